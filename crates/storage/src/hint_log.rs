@@ -178,6 +178,7 @@ impl HintLog {
                 }
             },
         )?;
+        replayed.finish().map_err(OpenError::io("read", dir))?;
         recovered.truncated_bytes = report.truncated_bytes;
         recovered.damages = report.damages;
         shared.lock().settled_seq = log.stats().last_seq;
@@ -195,7 +196,10 @@ impl HintLog {
             let cause = io::Error::other("there are hints for 65,536 nodes already");
             return Err(LogError::Exhausted { cause: Arc::new(cause) });
         }
-        let held = self.held(&mut state, &state::slot(hint));
+        let slot = state::slot(hint);
+        let held =
+            self.finish_removal(&mut state, &slot).and_then(|()| self.held(&mut state, &slot));
+        let held = held.map_err(|cause| LogError::Exhausted { cause: Arc::new(cause) })?;
         // Under the lock, so that the outcome cannot come before the submission is noted.
         let ticket = self.log.submit_with(KIND_ADD, 0, |buf| encode_hint(hint, buf))?;
         state.submitted_add(ticket, id, hint.clone(), held);
@@ -208,14 +212,33 @@ impl HintLog {
     /// Gives no answer and never fails: if the removal cannot be written, the hint comes back at the next opening.
     pub fn remove(&self, target: NodeId, key: &Key, version: Version) {
         let mut state = self.shared.lock();
-        let removal = Removal { slot: (target, key.detached()), version };
-        let held = self.held(&mut state, &removal.slot);
+        let slot = (target, key.detached());
+        let due = state.due_removals.entry(slot.clone()).or_insert(version);
+        *due = version.max(*due);
+        drop(self.finish_removal(&mut state, &slot)); // it stays due
+    }
+
+    /// Submits the removal that is due for a slot, if there is one.
+    fn finish_removal(&self, state: &mut State, slot: &Slot) -> io::Result<()> {
+        let Some(&version) = state.due_removals.get(slot) else { return Ok(()) };
+        let held = self.held(state, slot)?;
+        state.due_removals.remove(slot);
+        let removal = Removal { slot: slot.clone(), version };
         if !state.concerns(&removal, held.as_ref()) {
-            return;
+            return Ok(());
         }
         match self.log.submit_with(KIND_REMOVE, 0, |buf| encode_hint(&form_of(&removal), buf)) {
             Ok(ticket) => state.submitted_removal(ticket, removal, held),
             Err(_) => state.remove_unlogged(removal, held),
+        }
+        Ok(())
+    }
+
+    /// Tries the removals again whose hints could not be read.
+    fn finish_removals(&self) {
+        let mut state = self.shared.lock();
+        for slot in state.due_removals.keys().cloned().collect::<Vec<_>>() {
+            drop(self.finish_removal(&mut state, &slot)); // it stays due
         }
     }
 
@@ -326,6 +349,7 @@ impl HintLog {
     /// # Errors
     /// [`MaintainError`]. No hint is lost; the next call tries again.
     pub fn maintain(&self) -> Result<bool, MaintainError> {
+        self.finish_removals();
         if self.log.stats().segments < 2 {
             return Ok(false);
         }
@@ -406,11 +430,11 @@ impl HintLog {
 
     /// What a slot holds, as far as submissions are settled.
     ///
-    /// A hint that cannot be read is ignored. If it can be read later, there are two hints for a while, and both are
-    /// delivered.
-    fn held(&self, state: &mut State, slot: &Slot) -> Option<(Hint, Spot)> {
+    /// A read error must not pass for an empty slot. The slot would get a second hint, and the caller, which counts one, would
+    /// take both for delivered after the first.
+    fn held(&self, state: &mut State, slot: &Slot) -> io::Result<Option<(Hint, Spot)>> {
         if let Some(known) = state.known(slot) {
-            return known.cloned();
+            return Ok(known.cloned());
         }
         let (target, key) = slot;
         let mut greatest: Option<(Hint, Spot)> = None;
@@ -423,13 +447,15 @@ impl HintLog {
                     }
                 }
                 Err(ReadError::Damaged) => state.lose(spot),
-                Err(ReadError::Gone | ReadError::Io(_)) => {}
+                Err(ReadError::Gone) => {}
+                Err(ReadError::Io(error)) => return Err(error),
             }
         }
-        greatest
+        Ok(greatest)
     }
 
     fn found(&self, choose: impl FnOnce(&mut State) -> Vec<Spot>) -> Result<HintsFound, ReadError> {
+        self.finish_removals();
         let spots = choose(&mut self.shared.lock());
         let last = spots.last().map(|Spot { place: LogAddress { segment, offset }, .. }| {
             HintPlace { segment: *segment, offset: *offset }

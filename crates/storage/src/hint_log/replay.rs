@@ -1,5 +1,6 @@
 //! Replays the frames of a hint log when it is opened.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -21,11 +22,12 @@ pub(crate) struct Replayed {
     dir: PathBuf,
     /// The file that was last read from.
     file: Option<(u64, Arc<dyn File>)>,
+    error: Option<io::Error>,
 }
 
 impl Replayed {
     pub(crate) fn new(fs: Arc<dyn Fs>, dir: &Path) -> Self {
-        Self { fs, dir: dir.to_path_buf(), file: None }
+        Self { fs, dir: dir.to_path_buf(), file: None, error: None }
     }
 
     /// Applies one frame; `false` if its content is unknown.
@@ -57,9 +59,19 @@ impl Replayed {
 
     /// The hint that is held for this target and key.
     fn held(&mut self, target: NodeId, key: &Key, state: &State) -> Option<(Hint, Spot)> {
-        let spots = state.held.candidates(Some(target), key);
-        let mut read = spots.into_iter().filter_map(|spot| Some((self.read(spot).ok()?, spot)));
-        read.find(|(hint, _)| hint.key == *key)
+        for spot in state.held.candidates(Some(target), key) {
+            match self.read(spot) {
+                Ok(hint) if hint.key == *key => return Some((hint, spot)),
+                Err(ReadError::Io(error)) => self.error = Some(error),
+                _ => {}
+            }
+        }
+        None
+    }
+
+    /// Fails if an earlier frame could not be read again: its slot may have two hints now.
+    pub(crate) fn finish(self) -> io::Result<()> {
+        self.error.map_or(Ok(()), Err)
     }
 
     fn read(&mut self, Spot { place, bytes }: Spot) -> Result<Hint, ReadError> {

@@ -20,6 +20,8 @@ pub(crate) struct State {
     /// Hints that were found damaged since this was last taken: their targets, and the sizes of their frames.
     pub(crate) lost: Vec<(NodeId, u64)>,
     pub(crate) damaged: u64,
+    /// Removals that are not submitted yet, since the device has not given what their slots hold.
+    pub(crate) due_removals: BTreeMap<Slot, Version>,
     in_flight: InFlight<Write>,
     /// The slots that something is in flight for. What they hold is known without reading it.
     active: BTreeMap<Slot, Active>,
@@ -63,6 +65,7 @@ impl State {
             ready: Vec::new(),
             lost: Vec::new(),
             damaged: 0,
+            due_removals: BTreeMap::new(),
             in_flight: InFlight::new(),
             active: BTreeMap::new(),
             moving: 0,
@@ -184,11 +187,13 @@ impl State {
 
     /// Whether a hint at this place is there, and is not about to be removed.
     pub(crate) fn stays(&self, hint: &Hint, place: LogAddress) -> bool {
-        let active = self.active.get(&slot(hint));
+        let slot = slot(hint);
+        let is_due = self.due_removals.get(&slot) >= Some(&hint.record.version);
+        let active = self.active.get(&slot);
         let leaves = active.is_some_and(|active| {
             active.removals.iter().any(|version| hint.record.version <= *version)
         });
-        !leaves && self.held.is_live(place)
+        !leaves && !is_due && self.held.is_live(place)
     }
 
     pub(crate) fn summary(&self) -> HintSummary {

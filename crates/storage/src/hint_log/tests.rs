@@ -256,3 +256,31 @@ fn a_hint_replaced_or_removed_while_it_is_written_again_stays_so() {
     assert_eq!(held(&log), [hint(0, 2)]);
     assert_eq!(open(&fs.crash(Crash::Nothing)).1, [hint(0, 2)]);
 }
+
+fn fail_after(fs: &FaultFs, operations: u64) {
+    let at = fs.operations() + operations;
+    fs.set_fault(Some(Fault { at, kind: FaultKind::Io, sticky: false, seed: 0 }));
+}
+
+#[test]
+fn a_read_error_leaves_neither_a_second_hint_in_a_slot_nor_a_removed_one() {
+    let (fs, log) = hints();
+    add(&log, &hint(0, 1));
+    fail_after(&fs, 0);
+    assert!(log.add(7, &hint(0, 2)).is_err());
+    add(&log, &hint(0, 2));
+    assert_eq!(log.page(None, 9).unwrap().hints, [hint(0, 2)]);
+
+    for operations in 0..100 {
+        let copy = fs.fork();
+        fail_after(&copy, operations);
+        let opened = HintLog::open(Arc::new(copy), DIR.as_ref(), &options(), Box::new(|| {}));
+        assert!(opened.ok().is_none_or(|(log, _)| log.stats().hints == 1), "{operations}");
+    }
+
+    fail_after(&fs, 0);
+    remove(&log, &hint(0, 2));
+    assert_eq!(held(&log), []);
+    turn(&log);
+    assert_eq!(log.stats().hints, 0);
+}
