@@ -52,21 +52,13 @@ pub(crate) fn check(
     })
 }
 
-/// The floor and the purge horizon that the store is to keep to when it applies a client's write of this version.
-pub(crate) fn limits(
-    version: Timestamp,
-    status: ReplicaStatus,
-    cx: &Context<'_>,
-) -> Result<(Timestamp, Timestamp), PutOutcome> {
+/// The floor and the purge horizon that the store is to keep to when it applies a client's write.
+pub(crate) fn limits(status: ReplicaStatus, cx: &Context<'_>) -> (Timestamp, Timestamp) {
     let ReplicaStatus { write_floor, purge_horizon: horizon, .. } = status;
     let floor = if planted!(FloorIgnored) { Timestamp::ZERO } else { write_floor };
-    // A version that got past the floor of another owner in an earlier epoch must not be acknowledged in this one.
-    if cx.epoch.number > 0 && version < floor {
-        return Err(PutOutcome::Below(floor));
-    }
     // A store with promises takes records without a floor for merges.
     let least = if cx.has_promises { Timestamp::from_bits(1) } else { Timestamp::ZERO };
-    Ok((floor.max(least), horizon))
+    (floor.max(least), horizon)
 }
 
 /// Takes part in a client's write.
@@ -80,18 +72,11 @@ pub(crate) fn put(
     if let Err(why) = check(cx.id, &key, &record, cx) {
         return cx.respond(origin, Response::Put(PutOutcome::Refused(why)));
     }
-    let votes = status.votes;
-    match limits(record.version.timestamp, status, cx) {
-        Ok((floor, horizon)) => {
-            let record = match planted!(ExpiryFromArrival) {
-                true => expiring_from_now(record, cx.now),
-                false => record,
-            };
-            let request = StoreRequest::Apply { key, record, floor, horizon };
-            cx.store(request, StoreWaiter::Put { origin, votes });
-        }
-        Err(outcome) => cx.respond_as_replica(votes, origin, Response::Put(outcome)),
-    }
+    let (floor, horizon) = limits(status, cx);
+    let record =
+        if planted!(ExpiryFromArrival) { expiring_from_now(record, cx.now) } else { record };
+    let request = StoreRequest::Apply { key, record, floor, horizon };
+    cx.store(request, StoreWaiter::Put { origin, votes: status.votes });
 }
 
 /// A planted bug: the record with the same time to live, counted from now.
@@ -218,7 +203,11 @@ impl Replica {
                     outcomes.push(PutOutcome::Stored); // replaced by the store's answer
                     let floor = Timestamp::ZERO; // others hold the record already
                     let is_receiving = cx.is_receiving(quorate_ring::token(key.as_bytes()));
-                    let horizon = if is_receiving { Timestamp::ZERO } else { horizon };
+                    let horizon = if is_receiving {
+                        Timestamp::ZERO
+                    } else {
+                        horizon
+                    };
                     if is_receiving {
                         let value = record.value.as_ref().map_or(0, |value| value.len());
                         self.received_bytes += (key.as_bytes().len() + value) as u64;

@@ -144,9 +144,7 @@ impl Node {
         let Some(version) = clock.issue_accepted(now, routing) else { return Some(body) };
         let cx = context!(self, now);
         let status = self.incarnations.replica_status(&body.key, version.timestamp, cx);
-        let Ok((floor, horizon)) = replica::limits(version.timestamp, status, cx) else {
-            return Some(body);
-        };
+        let (floor, horizon) = replica::limits(status, cx);
 
         let ClientRequest { key, operation, quorum, timeout, .. } = body;
         let record = match operation {

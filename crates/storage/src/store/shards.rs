@@ -1,4 +1,6 @@
 //! The state of a store in memory, in parts by token: the index of durable records, and the writes in flight.
+//!
+//! This file is long because it has every step that takes the locks of these parts, so that their order can be checked in one place.
 
 mod added;
 mod expiries;
@@ -274,8 +276,12 @@ impl Shards {
         if !self.is_floor_first.load(Ordering::Relaxed) {
             return None;
         }
+        // Also if it is held: it may have passed the floor of another owner in an earlier epoch, and come by an exchange.
+        let is_late = matches!(arrival, Arrival::Write) && entry.timestamp() < bounds.floor;
         let greater = match verdict {
-            Verdict::Answer(Applied::Stored) | Verdict::Wait(_, Applied::Stored) => return None,
+            Verdict::Answer(Applied::Stored) | Verdict::Wait(_, Applied::Stored) if !is_late => {
+                return None;
+            }
             Verdict::Answer(_) | Verdict::Wait(..) => true,
             Verdict::Write { .. } => false,
         };
@@ -295,9 +301,8 @@ impl Shards {
             (Some(promise), _) => {
                 Some(Ok(Applied::Below(promise.max(held(part)).max(bounds.floor))))
             }
-            (None, Arrival::Write) if entry.timestamp() < bounds.floor => {
-                Some(Ok(Applied::Below(bounds.floor)))
-            }
+            // The next version of the write exceeds what is named here, and is acknowledged even where a greater one is held.
+            (None, _) if is_late => Some(Ok(Applied::Below(bounds.floor.max(held(part))))),
             (None, Arrival::WriteBack) if greater && entry.timestamp() < bounds.floor => {
                 Some(Ok(Applied::Below(held(part))))
             }

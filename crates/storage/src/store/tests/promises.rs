@@ -48,6 +48,19 @@ fn nothing_below_a_promise_is_accepted_and_nothing_greater_counts_as_an_ack_for_
 }
 
 #[test]
+fn a_write_below_the_floor_is_told_the_greater_of_the_floor_and_the_version_held() {
+    let (_, store) = promising();
+    put(&store, 1, 20);
+    put(&store, 2, 5);
+    let bounds = Bounds { floor: Timestamp::from_bits(10), horizon: Timestamp::ZERO };
+    for (number, expected) in [(1, 20), (2, 10), (3, 10)] {
+        store.apply_within(bounds, 0, key(number), record(5)).unwrap();
+        turn(&store);
+        assert_eq!(completions(&store).pop().unwrap().1, below(expected), "key {number}");
+    }
+}
+
+#[test]
 fn a_promise_survives_restarts_snapshots_and_compaction() {
     let (fs, store) = promising();
     assert_eq!(promise(&store, 1, 1_000_000), Some(Applied::Stored));
