@@ -483,7 +483,7 @@ impl Instances {
             return News::default();
         }
         let is_accepted_again = std::mem::take(&mut self.was_refused);
-        let peers = cx.ring.nodes().len() - 1;
+        let peers = cx.ring.nodes().len() - usize::from(cx.epoch.is_member);
         if let Some((own, theirs)) = self.cluster.as_mut().zip(cluster) {
             self.is_to_tell |= own.heard(from, theirs, peers);
         }

@@ -176,10 +176,11 @@ impl ClusterLevel {
     }
 
     /// Whether no data folder was made by a program that knows only earlier levels, and all members have said so.
-    fn is_all_new(&self, peers: usize) -> bool {
+    fn is_all_new(&self, cx: &Context<'_>) -> bool {
         let is_new = |levels: &Levels| levels.founded >= Level::NEWEST;
+        let mut others = cx.ring.nodes().iter().filter(|node| node.id != cx.id);
         self.own.as_ref().is_some_and(is_new)
-            && self.peers.values().filter(|(levels, _)| is_new(levels)).count() >= peers
+            && others.all(|node| self.peers.get(&node.id).is_some_and(|(levels, _)| is_new(levels)))
     }
 
     /// Whether there is a newer level than the one reached, and none is being persisted.
@@ -192,7 +193,7 @@ impl ClusterLevel {
     pub(crate) fn run(&mut self, is_new_cluster: bool, cx: &mut Context<'_>) {
         let Some(own) = self.own else { return };
         let is_founded_now = is_new_cluster && own.founded >= Level::NEWEST;
-        if is_founded_now || self.is_all_new(cx.ring.nodes().len() - 1) {
+        if is_founded_now || self.is_all_new(cx) {
             self.want(Level::NEWEST);
         }
         let Some(wanted) = self.wanted else { return };

@@ -10,7 +10,8 @@ impl Node {
     /// it reports each connection with [`connection_opened`](Self::connection_opened), carries out the [verdicts](Self::poll_verdict), and
     /// sends [`facts_before`](Self::facts_before) messages.
     pub fn identify(&mut self, process: Process, cluster: ClusterId) {
-        let is_alone = self.environment.ring.nodes().len() == 1;
+        let is_alone =
+            self.environment.ring.nodes().iter().all(|node| node.id == self.environment.id);
         let cluster = if is_alone { ClusterId::confirmed(cluster.number()) } else { cluster };
         self.instances.identify(process, cluster);
     }
