@@ -87,6 +87,7 @@ paths:
         - {$ref: "#/components/parameters/timeout_ms"}
         - {$ref: "#/components/parameters/wait"}
         - {$ref: "#/components/parameters/ttl_ms"}
+        - {$ref: "#/components/parameters/expires_ms"}
         - {$ref: "#/components/parameters/writeIfMatch"}
         - {$ref: "#/components/parameters/writeIfNoneMatch"}
       requestBody:
@@ -742,6 +743,7 @@ components:
     timeout_ms: {name: timeout_ms, in: query, description: The deadline., schema: {type: integer, minimum: 1, maximum: 60000}}
     wait: {name: wait, in: query, description: Answer when all owners of the key hold the write., schema: {enum: [owners]}}
     wait_ms: {name: wait_ms, in: query, description: 'Answer when the value has another version than in `If-None-Match`, or at the latest after so many milliseconds.', schema: {type: integer, minimum: 1, maximum: 60000}}
+    expires_ms: {name: expires_ms, in: query, description: "Instead of `ttl_ms`: when the value expires, in milliseconds since the Unix epoch; up to ten years ahead.", schema: {type: integer, minimum: 1}}
     ttl_ms: {name: ttl_ms, in: query, description: The value expires after so many milliseconds., schema: {type: integer, minimum: 1, maximum: 315360000000}}
     ifNoneMatch: {name: If-None-Match, in: header, description: 304 if the value has one of these ETags., schema: {type: string}}
     ifMatch: {name: If-Match, in: header, description: 412 if the value has none of these ETags., schema: {type: string}}
@@ -849,7 +851,7 @@ components:
         lacking: {type: array, items: {$ref: "#/components/schemas/NodeId"}}
         members: {type: array, items: {type: string}, description: Addresses of nodes to ask instead of one that is not in the cluster.}
     Item:
-      description: Needs `key` or `key_base64`. A put needs `value`, and only a put has `ttl_ms` and `content_type`; only writes have conditions, as in the headers.
+      description: Needs `key` or `key_base64`. A put needs `value`, and only a put has `ttl_ms` or `expires_ms`, and `content_type`; only writes have conditions, as in the headers.
       type: object
       required: [op]
       additionalProperties: false
@@ -860,6 +862,7 @@ components:
         value: {type: string, contentEncoding: base64}
         if_match: {type: string}
         if_none_match: {enum: ["*"]}
+        expires_ms: {type: integer, minimum: 1}
         ttl_ms: {type: integer, minimum: 1, maximum: 315360000000}
         content_type: {type: string, maxLength: 255}
     Result:

@@ -49,10 +49,9 @@ impl BatchItem {
 
     /// Writes a value.
     pub fn put(key: &[u8], content: impl Into<Content>) -> Self {
-        let Content { value, ttl, media_type } = content.into();
-        let ttl_ms = ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
+        let Content { value, expiry, media_type } = content.into();
         let item = Self::new("put", key).with("value", STANDARD.encode(value));
-        let item = ttl_ms.into_iter().fold(item, |item, ms| item.with("ttl_ms", ms));
+        let item = expiry.into_iter().fold(item, |item, (name, ms)| item.with(name, ms));
         media_type.into_iter().fold(item, |item, text| item.with("content_type", text))
     }
 

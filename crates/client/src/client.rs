@@ -367,7 +367,7 @@ impl Client {
         content: Content,
         options: &PutOptions,
     ) -> Result<HttpCall, ClientError> {
-        let target = target::of_write(key, options, content.ttl);
+        let target = target::of_write(key, options, content.expiry);
         let (body, media_type) = content.into_parts()?;
         Ok(HttpCall { media_type, ..self.client_call(method, target, body).of_key(key) })
     }

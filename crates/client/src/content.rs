@@ -20,7 +20,8 @@ use crate::{ClientError, Found, client::check_value, pool::HttpAnswer};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Content {
     pub(crate) value: Bytes,
-    pub(crate) ttl: Option<Duration>,
+    /// The parameter that says when it expires, with its milliseconds.
+    pub(crate) expiry: Option<(&'static str, u64)>,
     pub(crate) media_type: Option<String>,
 }
 
@@ -39,13 +40,20 @@ pub struct FoundContent {
 impl Content {
     /// A value without a type that never expires.
     pub fn new(value: impl Into<Bytes>) -> Self {
-        Self { value: value.into(), ttl: None, media_type: None }
+        Self { value: value.into(), expiry: None, media_type: None }
     }
 
     /// The same value, which expires after this time: 1 ms to ten years.
     #[must_use]
     pub fn with_ttl(self, ttl: Duration) -> Self {
-        Self { ttl: Some(ttl), ..self }
+        let ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
+        Self { expiry: Some(("ttl_ms", ms)), ..self }
+    }
+
+    /// The same value, which expires at this time instead, in milliseconds since the Unix epoch.
+    #[must_use]
+    pub fn expiring_at(self, unix_ms: u64) -> Self {
+        Self { expiry: Some(("expires_ms", unix_ms)), ..self }
     }
 
     /// The same value with a media type, such as `text/plain; charset=utf-8`. Readers get it as `Content-Type`.

@@ -16,17 +16,16 @@ const ENCODED: &AsciiSet =
 const ENCODED_WITH_SLASHES: &AsciiSet = &ENCODED.add(b'/');
 
 /// The path and query of a write.
-pub(crate) fn of_write(key: &[u8], options: &PutOptions, ttl: Option<Duration>) -> String {
+pub(crate) fn of_write(key: &[u8], options: &PutOptions, expiry: Option<(&str, u64)>) -> String {
     // The node names the owners that lack the write at its own deadline, which must be before the client's.
     let reserve =
         |after: Duration| if options.wait_for_owners { after / 10 } else { Duration::ZERO };
     let timeout = options.timeout.map(|after| after - reserve(after));
     let PutOptions { w, sloppy, consistency, wait_for_owners, .. } = *options;
     let mut target = of_key(key, "w", w, sloppy, consistency, timeout, wait_for_owners);
-    if let Some(ttl) = ttl {
+    if let Some((name, ms)) = expiry {
         let mark = if target.contains('?') { '&' } else { '?' };
-        write!(target, "{mark}ttl_ms={}", ttl.as_millis())
-            .expect("writing into memory cannot fail");
+        write!(target, "{mark}{name}={ms}").expect("writing into memory cannot fail");
     }
     target
 }
@@ -113,10 +112,7 @@ mod tests {
         );
         let put = PutOptions { wait_for_owners: true, ..PutOptions::default() };
         assert_eq!(of_write(b"k", &put, None), "/kv/k?wait=owners");
-        assert_eq!(
-            of_write(b"k", &put, Some(Duration::from_secs(9))),
-            "/kv/k?wait=owners&ttl_ms=9000"
-        );
+        assert_eq!(of_write(b"k", &put, Some(("ttl_ms", 9_000))), "/kv/k?wait=owners&ttl_ms=9000");
         let put = PutOptions { timeout, ..put };
         assert_eq!(of_write(b"k", &put, None), "/kv/k?timeout_ms=720&wait=owners");
         let get = GetOptions { r: Some(Replicas::Count(2)), ..GetOptions::default() };

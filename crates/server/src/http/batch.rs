@@ -23,7 +23,7 @@ use super::{
     params,
     problem::Problem,
     routes::Service,
-    value,
+    value::{self, Expiry},
 };
 
 const MAX_ITEMS: usize = 256;
@@ -48,6 +48,7 @@ struct ItemForm {
     if_match: Option<String>,
     if_none_match: Option<String>,
     ttl_ms: Option<u64>,
+    expires_ms: Option<u64>,
     content_type: Option<String>,
 }
 
@@ -94,8 +95,8 @@ pub(super) async fn call(
     if ask.for_change.is_some() {
         return Err(Problem::bad("wait_ms", "a batch does not wait for changes"));
     }
-    if ask.ttl_ms.is_some() {
-        return Err(Problem::bad("ttl_ms", "each put of a batch has its own"));
+    if let Some(expiry) = ask.expiry {
+        return Err(Problem::bad(expiry.name(), "each put of a batch has its own"));
     }
     let received = service.collect(upload, MAX_BYTES).await?;
     let form: Form = json::parse(&received.bytes)?;
@@ -133,8 +134,17 @@ pub(super) async fn call(
 
 impl ItemForm {
     fn read(self, service: &Service, ask: params::Ask) -> Result<Item, Problem> {
-        let Self { op, key, key_base64, value, if_match, if_none_match, ttl_ms, content_type } =
-            self;
+        let Self {
+            op,
+            key,
+            key_base64,
+            value,
+            if_match,
+            if_none_match,
+            ttl_ms,
+            expires_ms,
+            content_type,
+        } = self;
         let key = json::key(["key", "key_base64"], key, key_base64)?
             .ok_or_else(|| Problem::bad("key", "missing"))?;
         let operation = match (op, value) {
@@ -164,12 +174,12 @@ impl ItemForm {
             let value = value.map_err(|_| Problem::bad(name.as_str(), "not plain text"))?;
             headers.insert(name, value);
         }
-        if op != Op::Put && (ttl_ms.is_some() || content_type.is_some()) {
-            let name = if ttl_ms.is_some() { "ttl_ms" } else { "content_type" };
+        let expiry = Expiry::read(ttl_ms, expires_ms)?;
+        if op != Op::Put && (expiry.is_some() || content_type.is_some()) {
+            let name = expiry.map_or("content_type", Expiry::name);
             return Err(Problem::bad(name, "only a put has one"));
         }
-        let ttl_ms = ttl_ms.map(|ms| value::ttl_ms(Some(ms))).transpose()?;
-        let details = value::details(ttl_ms, content_type.as_deref(), service)?;
+        let details = value::details(expiry, content_type.as_deref(), service)?;
         let condition = kv::condition(&headers, service, ask.quorum)?;
         Ok(Item { key, operation, details: kv::with_condition(details, condition) })
     }

@@ -61,7 +61,7 @@ pub(super) async fn call(
     let operation = match *method {
         Method::PUT => {
             condition = check_write(headers, service, ask.quorum)?;
-            details = value::details(ask.ttl_ms, value::media_type(headers)?, service)
+            details = value::details(ask.expiry, value::media_type(headers)?, service)
                 .map_err(|problem| not_begun(problem, true, ask.quorum))?;
             let received = service.collect(upload, settings.max_value_bytes).await;
             let received = received.map_err(|problem| not_begun(problem, true, ask.quorum))?;
@@ -82,9 +82,9 @@ pub(super) async fn call(
         }
     };
     let is_write = operation != Operation::Get;
-    let params::Ask { quorum, atomic, timeout, wait, ttl_ms, .. } = ask;
-    if ttl_ms.is_some() && *method != Method::PUT {
-        return Err(Problem::bad("ttl_ms", "only a value that is written expires"));
+    let params::Ask { quorum, atomic, timeout, wait, expiry, .. } = ask;
+    if let Some(expiry) = expiry.filter(|_| *method != Method::PUT) {
+        return Err(Problem::bad(expiry.name(), "only a value that is written expires"));
     }
     if wait && !is_write {
         return Err(Problem::bad("wait", "only a write is waited for"));

@@ -5,7 +5,7 @@ use quorate_quorum::{Quorum, QuorumError};
 use super::{
     HttpSettings, key_path,
     problem::{Problem, shortened},
-    value,
+    value::Expiry,
 };
 
 /// How a client's request is to be run.
@@ -16,8 +16,7 @@ pub(super) struct Ask {
     pub(super) timeout: Duration,
     /// Whether the answer waits until all owners hold the write.
     pub(super) wait: bool,
-    /// After how many milliseconds the value expires.
-    pub(super) ttl_ms: Option<u64>,
+    pub(super) expiry: Option<Expiry>,
     /// For how long a read waits for a change.
     pub(super) for_change: Option<Duration>,
 }
@@ -26,7 +25,7 @@ impl Ask {
     /// That of a request without a query.
     pub(super) fn usual(settings: &HttpSettings, quorum: Quorum) -> Self {
         let timeout = settings.timeout;
-        Self { quorum, atomic: false, timeout, wait: false, ttl_ms: None, for_change: None }
+        Self { quorum, atomic: false, timeout, wait: false, expiry: None, for_change: None }
     }
 }
 
@@ -55,8 +54,19 @@ pub(super) fn ask(
     if query.is_empty() && !has_condition {
         return Ok(Ask::usual(settings, default));
     }
-    let names = ["r", "w", "sloppy", "timeout_ms", "consistency", "wait", "ttl_ms", "wait_ms"];
-    let [r, w, sloppy, timeout, consistency, wait, ttl_ms, for_change] = named(query, names)?;
+    let names = [
+        "r",
+        "w",
+        "sloppy",
+        "timeout_ms",
+        "consistency",
+        "wait",
+        "ttl_ms",
+        "expires_ms",
+        "wait_ms",
+    ];
+    let [r, w, sloppy, timeout, consistency, wait, ttl_ms, expires_ms, for_change] =
+        named(query, names)?;
     let n = default.n();
     let r = r.map(|text| count("r", &text, n)).transpose()?;
     let w = w.map(|text| count("w", &text, n)).transpose()?;
@@ -65,7 +75,9 @@ pub(super) fn ask(
     let consistency = consistency.map(|text| level(&text)).transpose()?;
     let wait = wait.map(|text| awaited(&text)).transpose()?.is_some();
     let for_change = for_change.map(|text| span_ms("wait_ms", &text)).transpose()?;
-    let ttl_ms = ttl_ms.map(|text| value::ttl_ms(number(&text))).transpose()?;
+    // What is no number is out of range.
+    let ms = |text: Vec<u8>| number(&text).unwrap_or(0);
+    let expiry = Expiry::read(ttl_ms.map(ms), expires_ms.map(ms))?;
 
     let majority = Quorum::majority(n);
     if has_condition {
@@ -109,7 +121,7 @@ pub(super) fn ask(
     }
     let atomic = consistency == Some(Consistency::Atomic);
     let timeout = timeout.unwrap_or(settings.timeout);
-    Ok(Ask { quorum, atomic, timeout, wait, ttl_ms, for_change })
+    Ok(Ask { quorum, atomic, timeout, wait, expiry, for_change })
 }
 
 /// Refuses a quorum that is not what its consistency promises.
@@ -333,6 +345,9 @@ mod tests {
             ("ttl_ms=0", "ttl_ms"),
             ("ttl_ms=315360000001", "ttl_ms"),
             ("ttl_ms=60s", "ttl_ms"),
+            ("expires_ms=0", "expires_ms"),
+            ("expires_ms=99999999999999", "expires_ms"),
+            ("expires_ms=5&ttl_ms=5", "expires_ms"),
             ("wait", "wait"),
             ("&r=1", ""),
         ] {

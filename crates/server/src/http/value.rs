@@ -16,21 +16,67 @@ pub(super) const ANY_BYTES: &str = "application/octet-stream";
 /// What curl sends unless it is told otherwise, and browsers with forms.
 const FORM: &str = "application/x-www-form-urlencoded";
 
+/// When a value expires, as its client says it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Expiry {
+    /// After so many milliseconds.
+    After(u64),
+    /// At this time, in milliseconds since the Unix epoch. It may have passed.
+    At(u64),
+}
+
+impl Expiry {
+    /// What the parameters or fields `ttl_ms` and `expires_ms` say.
+    ///
+    /// # Errors
+    /// `400` for both at once, for 0, and for more than ten years.
+    pub(super) fn read(
+        ttl_ms: Option<u64>,
+        expires_ms: Option<u64>,
+    ) -> Result<Option<Self>, Problem> {
+        let (expiry, ms, max) = match (ttl_ms, expires_ms) {
+            (None, None) => return Ok(None),
+            (Some(_), Some(_)) => return Err(Problem::bad("expires_ms", "given beside ttl_ms")),
+            (Some(ms), None) => (Self::After(ms), ms, MAX_TTL_MS),
+            (None, Some(ms)) => (Self::At(ms), ms, now().wall_ms.saturating_add(MAX_TTL_MS)),
+        };
+        match (1..=max).contains(&ms) {
+            true => Ok(Some(expiry)),
+            false => Err(Problem::bad(expiry.name(), format!("not 1 to {max}"))),
+        }
+    }
+
+    /// The name of its parameter.
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::After(_) => "ttl_ms",
+            Self::At(_) => "expires_ms",
+        }
+    }
+
+    fn unix_ms(self) -> u64 {
+        match self {
+            Self::After(ms) => now().wall_ms.saturating_add(ms),
+            Self::At(ms) => ms,
+        }
+    }
+}
+
 /// The details of a value that is written now; `None` if there are none.
 ///
 /// # Errors
 /// `400` for a bad type, `503` for a time to live while the cluster knows none.
 pub(super) fn details(
-    ttl_ms: Option<u64>,
+    expiry: Option<Expiry>,
     media_type: Option<&str>,
     service: &Service,
 ) -> Result<Option<WriteDetails>, Problem> {
     let media_type = media_type.filter(|text| says_something(text));
-    if ttl_ms.is_none() && media_type.is_none() {
+    if expiry.is_none() && media_type.is_none() {
         return Ok(None);
     }
     if !service.backend().has_expiry() {
-        return match ttl_ms {
+        return match expiry {
             Some(_) => Err(Problem::needs_upgrade("values that expire")),
             None => Ok(None), // as earlier versions do
         };
@@ -40,7 +86,7 @@ pub(super) fn details(
         MediaType::new(text).ok_or_else(|| Problem::bad(CONTENT_TYPE.as_str(), bad()))
     };
     let mut details = WriteDetails::default();
-    details.expires_ms = ttl_ms.map(|ttl_ms| now().wall_ms.saturating_add(ttl_ms));
+    details.expires_ms = expiry.map(Expiry::unix_ms);
     details.media_type = media_type.map(read).transpose()?;
     Ok(Some(details))
 }
@@ -70,15 +116,6 @@ fn says_something(text: &str) -> bool {
 /// `Quorate-Expires`, for a value that does.
 pub(super) fn expires(expires_ms: Option<u64>) -> Option<(HeaderName, HeaderValue)> {
     expires_ms.map(|ms| (QUORATE_EXPIRES, HeaderValue::from(ms)))
-}
-
-/// A time to live, as a parameter or a field gives it.
-///
-/// # Errors
-/// `400` unless it is between a millisecond and ten years.
-pub(super) fn ttl_ms(ms: Option<u64>) -> Result<u64, Problem> {
-    let ms = ms.filter(|ms| (1..=MAX_TTL_MS).contains(ms));
-    ms.ok_or_else(|| Problem::bad("ttl_ms", format!("not 1 to {MAX_TTL_MS}")))
 }
 
 impl Problem {
