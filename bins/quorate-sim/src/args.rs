@@ -1,7 +1,7 @@
 use std::{fmt, num::NonZeroU8, ops::Range};
 
 use clap::{Args, Parser, Subcommand};
-use quorate_simulator::{Fault, Profile, Scenario, Site};
+use quorate_simulator::{ElasticMix, Fault, Profile, Scenario, Site};
 
 /// Runs whole clusters in virtual time, each under the faults that its seed stands for, and judges them.
 ///
@@ -70,6 +70,9 @@ pub(crate) enum Command {
         /// How many to run at a time.
         #[arg(long, default_value = "2")]
         jobs: NonZeroU8,
+        /// Count only the seeds of one mix: calm, disks, hints, horizons, votes, sizes, conditions or expiry.
+        #[arg(long, value_parser = |name: &str| ElasticMix::named(name).ok_or("no such mix"))]
+        mix: Option<ElasticMix>,
         /// Print all that happens.
         #[arg(long)]
         log: bool,

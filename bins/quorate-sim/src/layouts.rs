@@ -1,5 +1,6 @@
 use std::{
     ops::Range,
+    panic::catch_unwind,
     sync::{
         Mutex, PoisonError,
         atomic::{AtomicU64, Ordering},
@@ -7,10 +8,15 @@ use std::{
     thread,
 };
 
-use quorate_simulator::{ElasticReport, run_elastic};
+use quorate_simulator::{ElasticMix, ElasticReport, run_elastic};
 
 /// Runs clusters whose layout changes, prints what was broken, and says whether nothing was.
-pub(crate) fn run(seeds: Range<u64>, jobs: usize, is_logged: bool) -> bool {
+pub(crate) fn run(
+    seeds: Range<u64>,
+    mix: Option<ElasticMix>,
+    jobs: usize,
+    is_logged: bool,
+) -> bool {
     let next = AtomicU64::new(seeds.start);
     let sum = Mutex::new(ElasticReport::default());
     thread::scope(|scope| {
@@ -21,8 +27,14 @@ pub(crate) fn run(seeds: Range<u64>, jobs: usize, is_logged: bool) -> bool {
                     if !seeds.contains(&seed) {
                         return;
                     }
-                    let (report, world) = run_elastic(seed, is_logged);
+                    let seed = mix.map_or(seed, |mix| mix.seed(seed));
+                    let ran = catch_unwind(|| run_elastic(seed, is_logged));
                     let mut sum = sum.lock().unwrap_or_else(PoisonError::into_inner);
+                    let Ok((report, world)) = ran else {
+                        println!("seed {seed}: BROKEN: a panic");
+                        sum.violations.push("a panic".to_owned());
+                        continue;
+                    };
                     world.trace().lines().iter().for_each(|line| println!("{line}"));
                     for violation in report.violations {
                         println!("seed {seed}: BROKEN: {violation}");

@@ -76,7 +76,9 @@ fn dispatch(command: Command) -> Result<bool> {
             }
             Ok(true)
         }
-        Command::Layouts { seeds, jobs, log } => Ok(layouts::run(seeds, jobs.get().into(), log)),
+        Command::Layouts { seeds, jobs, mix, log } => {
+            Ok(layouts::run(seeds, mix, jobs.get().into(), log))
+        }
         #[cfg(feature = "planted-bugs")]
         Command::Bugs(hunt) => bugs::run(&hunt),
         #[cfg(not(feature = "planted-bugs"))]

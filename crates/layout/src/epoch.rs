@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_planted::planted;
 use quorate_record::{NodeId, Timestamp, Writer};
 
 use crate::Layout;
@@ -73,7 +74,7 @@ impl Epoch {
 
     /// The nodes that decide the next epoch, in the order of their ids.
     pub fn voters(&self) -> impl Iterator<Item = NodeId> {
-        self.before.ids().filter(|node| !self.lost.contains(node))
+        self.before.ids().filter(|node| !self.lost.contains(node) || planted!(LostNodesVote))
     }
 
     /// Whether `node` is one of the voters.
@@ -99,7 +100,9 @@ impl Epoch {
     /// Whether `node` stays a member however the change ends. Only such nodes create hints.
     #[must_use]
     pub fn is_keeper(&self, node: NodeId) -> bool {
-        self.is_voter(node) && self.after.as_ref().is_none_or(|after| after.has(node))
+        let stays = self.after.as_ref().is_none_or(|after| after.has(node));
+        let is_there = self.is_voter(node) || planted!(JoiningHoldsHints);
+        is_there && (stays || planted!(LeavesWithHints))
     }
 
     /// Whether this incarnation of a node was known when the epoch was decided.

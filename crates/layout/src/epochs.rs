@@ -10,6 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use quorate_planted::planted;
 use quorate_record::{NodeId, Timestamp, Writer};
 
 use self::attempt::Attempt;
@@ -215,7 +216,8 @@ impl Epochs {
         let has_noted = |node: &NodeId| self.noted.get(node).is_some_and(|noted| *noted >= number);
         self.is_removed()
             && !self.state.epoch.is_changing()
-            && self.is_majority(self.state.epoch.voters().filter(has_noted).count())
+            && (self.is_majority(self.state.epoch.voters().filter(has_noted).count())
+                || planted!(StopsAtOnce))
     }
 
     /// Whether this node lacks data in this epoch. It then counts in no quorum until it was filled.
@@ -484,7 +486,7 @@ impl Epochs {
 
     /// Whether this node knows how it has voted.
     fn knows_vote(&self) -> bool {
-        self.state.votes_in == self.own.incarnation
+        self.state.votes_in == self.own.incarnation || planted!(VotesAtOnce)
     }
 
     fn is_majority(&self, count: usize) -> bool {

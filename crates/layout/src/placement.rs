@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, ops::RangeInclusive};
 
+use quorate_planted::planted;
 use quorate_record::{NodeId, Writer};
 use quorate_ring::Ring;
 
@@ -27,7 +28,8 @@ impl Placement {
             before: epoch.before.ring(),
             after: epoch.after.as_ref().map(Layout::ring),
             lost: epoch.lost.clone(),
-            is_resized: epoch.after.as_ref().is_some_and(is_resized),
+            is_resized: epoch.after.as_ref().is_some_and(is_resized)
+                && !planted!(ResizedWithoutExchanges),
         }
     }
 

@@ -16,7 +16,8 @@ use self::{
     queue::{Queue, Queued},
 };
 use crate::{
-    Action, ClientReply, NodeOptions, Refusal, conditional::Asked, context::Context, routing::Timer,
+    Action, ClientReply, NodeOptions, Refusal, conditional::Asked, context::Context,
+    quorums::Resize, routing::Timer,
 };
 
 /// A request that would wait for more than this part of its time is refused at once.
@@ -75,6 +76,11 @@ impl Admission {
     /// How many requests may run at once at present.
     pub(crate) fn limit(&self) -> usize {
         self.limiter.limit()
+    }
+
+    /// The layout has changed while requests wait.
+    pub(crate) fn resize(&mut self, resize: Resize) {
+        self.queue.resize(resize);
     }
 
     pub(crate) fn queued(&self) -> usize {

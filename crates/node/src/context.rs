@@ -21,6 +21,7 @@ use crate::{
     admission::Load,
     clock::NodeClock,
     handoff::HintWaiter,
+    quorums::Resize,
     routing::{Internal, Origin, Routing, StoreWaiter, Timer, Waiter},
 };
 
@@ -59,8 +60,7 @@ pub(crate) struct PresentEpoch {
 #[derive(Debug)]
 pub(crate) struct Change {
     pub(crate) placement: Placement,
-    /// R and W of the layout after it.
-    pub(crate) sizes: (usize, usize),
+    pub(crate) resize: Resize,
     /// The nodes that may hold hints.
     pub(crate) keepers: BTreeSet<NodeId>,
     /// Whether this node was filled with what it receives.

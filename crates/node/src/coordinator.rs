@@ -2,6 +2,7 @@
 //! and answers.
 
 mod hedge;
+mod planted;
 mod read;
 mod swap;
 mod version_wait;
@@ -34,6 +35,7 @@ use crate::{
     context::Context,
     handoff::HintWaiter,
     ids::IdMap,
+    quorums::{Resize, adapted},
     routing::{Timer, Waiter},
 };
 
@@ -142,12 +144,17 @@ impl Coordinator {
     }
 
     /// The owners of keys have changed. Open requests begin their present rounds again, within their deadlines.
-    pub(crate) fn relocate(&mut self, cx: &mut Context<'_>) {
+    pub(crate) fn relocate(&mut self, resize: Resize, cx: &mut Context<'_>) {
+        for wait in &mut self.version_waits {
+            if let VersionWait::First { body, .. } = wait {
+                body.quorum = resize.quorum(body.quorum);
+            }
+        }
         for id in sorted(self.writes.keys()) {
-            self.relocate_write(id, cx);
+            self.relocate_write(id, resize, cx);
         }
         for id in sorted(self.reads.keys()) {
-            self.relocate_read(id, cx);
+            self.relocate_read(id, resize, cx);
         }
         for id in sorted(self.owners_waits.keys()) {
             self.relocate_owners_wait(id, cx);
@@ -192,7 +199,7 @@ fn was_asked(asked_before: &mut Vec<NodeId>, node: NodeId) -> bool {
 /// The owners of a key and fallbacks, in both layouts while they change, and the quorums that a client's stands for there.
 fn participants(key: &Key, quorum: Quorum, is_write: bool, cx: &Context<'_>) -> Owners<NodeId> {
     let Some(change) = &cx.epoch.change else {
-        return Owners::of_one(&preference(key, cx), adapted(quorum, cx.ring));
+        return Owners::of_one(&preference(key, cx), adapted(quorum, cx.ring.owners()));
     };
     let token = quorate_ring::token(key.as_bytes());
     let owners = |ring: &Ring<NodeId>| -> Vec<NodeId> {
@@ -204,41 +211,13 @@ fn participants(key: &Key, quorum: Quorum, is_write: bool, cx: &Context<'_>) -> 
     let is_fallback = |node: &NodeId| {
         change.keepers.contains(node) && !before.contains(node) && !after.contains(node)
     };
-    let fallbacks = cx.ring.preference(token).copied().filter(is_fallback);
+    let ring = if planted!(JoiningHoldsHints) { rings[1] } else { cx.ring };
+    let fallbacks = ring.preference(token).copied().filter(is_fallback);
     let fallbacks: Vec<NodeId> = fallbacks.take(2 * cx.ring.owners()).collect();
-    let quorums = rings.map(|ring| adapted(quorum, ring));
-    // Once the change has ended, requests rely on what was done in the later layout with its own R and W.
-    let ((r, w), later) = (change.sizes, quorums[1]);
-    let later = Quorum::new(later.n(), later.r().max(r), later.w().max(w), later.sloppy());
-    let quorums = [quorums[0], later.expect("both are between one and all")];
-    let is_of_earlier = match is_write {
-        true => planted!(WritesOfEarlierOwners),
-        false => planted!(ReadsOfEarlierOwners),
-    };
-    if is_of_earlier {
-        return Owners::of_one(&before, quorums[0]);
-    }
-    if planted!(OneQuorumForBoth) {
-        let all: Vec<NodeId> = change.placement.owners(token).collect();
-        let quorum = Quorum::new(all.len(), quorum.r(), quorum.w(), quorum.sloppy());
-        return Owners::of_one(&all, quorum.expect("there are more owners, not fewer"));
-    }
-    Owners::of_two((&before, quorums[0]), (&after, quorums[1]), fallbacks)
-}
-
-/// The same quorum where keys have another number of owners: a majority stays one, and all stay all.
-fn adapted(quorum: Quorum, ring: &Ring<NodeId>) -> Quorum {
-    let (from, n) = (quorum.n(), ring.owners());
-    if from == n {
-        return quorum;
-    }
-    let adapt = |size: usize| match size {
-        _ if size == Quorum::majority(from) => Quorum::majority(n),
-        _ if size == from => n,
-        _ => size.min(n),
-    };
-    let (r, w) = (adapt(quorum.r()), adapt(quorum.w()));
-    Quorum::new(n, r, w, quorum.sloppy()).expect("sizes are between one and all")
+    let before = (&before[..], adapted(quorum, cx.ring.owners()));
+    let after = (&after[..], change.resize.quorum(quorum));
+    planted::owners(before, after, is_write)
+        .unwrap_or_else(|| Owners::of_two(before, after, fallbacks))
 }
 
 /// The owners of a key, then fallbacks in ring order: as many as are needed if all owners and as many fallbacks fail. To

@@ -147,7 +147,11 @@ impl Incarnations {
 
     /// The same for one token. A node has none where it has yet to be filled.
     pub(crate) fn purge_horizon_at(&self, token: u64, cx: &Context<'_>) -> Timestamp {
-        if cx.is_receiving(token) { Timestamp::ZERO } else { self.purge_horizon() }
+        if cx.is_receiving(token) && !planted!(HorizonWhileReceiving) {
+            Timestamp::ZERO
+        } else {
+            self.purge_horizon()
+        }
     }
 
     pub(crate) fn durable_horizon(&self) -> Timestamp {
@@ -192,6 +196,11 @@ impl Incarnations {
     /// The state is durable. Returns whether incarnations of peers were persisted with it.
     pub(crate) fn saved(&mut self, state: Notes) -> bool {
         self.state.saved(state)
+    }
+
+    /// The disk has refused the state.
+    pub(crate) fn not_saved(&mut self) {
+        self.state.failed();
     }
 
     /// The incarnation of a peer, as it said when the last connection began.
@@ -298,6 +307,7 @@ impl Incarnations {
             self.state.note_incarnation(peer, incarnation);
             self.state.save(SavedFor::Status { origin, frames: remembered }, cx);
         } else {
+            self.state.retry_for(peer, cx);
             self.answer_status(origin, remembered, knows, cx);
         }
     }

@@ -1,5 +1,7 @@
 //! This node in the epochs of the cluster: its vote, and being filled with what it receives.
 
+pub(crate) mod planted;
+
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     ops::RangeInclusive,
@@ -16,7 +18,7 @@ use quorate_record::{NodeId, Timestamp};
 
 use crate::{
     ExtensionMessage, ExtensionRequest, Message, Request, context::Context, ids::IdMap,
-    routing::Origin, usage::Usages,
+    quorums::Resize, routing::Origin, usage::Usages,
 };
 
 /// Records that are removed at a time.
@@ -63,6 +65,10 @@ pub(crate) struct ClusterLayout {
     next_call: u64,
     /// An epoch that is learnt once leftovers of an earlier ownership are removed.
     pending: Option<Arc<Epoch>>,
+    /// The disk has refused that, and it is tried again then.
+    prepare_at: Option<Instant>,
+    /// The epoch that the other parts are in.
+    adopted: Option<Arc<Epoch>>,
     filling: Filling,
     connected: BTreeSet<NodeId>,
     /// A later epoch, which this node enters once it has reached the level for it.
@@ -116,6 +122,7 @@ pub(crate) enum Untold {
 
 impl ClusterLayout {
     pub(crate) fn start(&mut self, epochs: Epochs, now: Instant) {
+        self.adopted = Some(Arc::clone(epochs.epoch()));
         self.epochs = Some(epochs);
         self.forget_at = Some(now + FORGET_LATE);
     }
@@ -146,7 +153,7 @@ impl ClusterLayout {
         let epochs = self.epochs.as_ref()?;
         let forget_at = self.forget_at.filter(|_| !self.is_forgetting);
         let list_at = self.filling.list_at;
-        epochs.next_wake().into_iter().chain(forget_at).chain(list_at).min()
+        epochs.next_wake().into_iter().chain(forget_at).chain(list_at).chain(self.prepare_at).min()
     }
 
     /// Has the epochs go on if time has passed that they wait for.
@@ -246,7 +253,7 @@ impl ClusterLayout {
     pub(crate) fn prepare(&mut self, id: NodeId, epoch: Arc<Epoch>) -> Vec<RangeInclusive<u64>> {
         let Some(epochs) = &self.epochs else { return Vec::new() };
         let (known, next) = (Placement::new(epochs.epoch()), Placement::new(&epoch));
-        self.pending = Some(epoch);
+        (self.pending, self.prepare_at) = (Some(epoch), None);
         quorate_layout::gained(id, &known, &next)
     }
 
@@ -262,15 +269,25 @@ impl ClusterLayout {
         self.pending.as_ref()
     }
 
-    /// This node has adopted an epoch, or has just started in it.
+    /// The disk has refused to remove records for the pending epoch.
+    pub(crate) fn prepare_later(&mut self, now: Instant) {
+        self.prepare_at = Some(now + RETRY_AFTER);
+    }
+
+    /// The pending epoch, if it is time for another attempt.
+    pub(crate) fn take_unprepared(&mut self, now: Instant) -> Option<Arc<Epoch>> {
+        self.prepare_at.take_if(|at| *at <= now).and_then(|_| self.pending.clone())
+    }
+
+    /// This node has adopted an epoch, or has just started in it. Returns what that means for the quorums of open requests.
     pub(crate) fn begin_epoch(
         &mut self,
         id: NodeId,
-        epoch: &Epoch,
+        epoch: &Arc<Epoch>,
         placement: &Placement,
         is_start: bool,
         now: Instant,
-    ) {
+    ) -> Resize {
         self.filling = Filling {
             receives: !placement.received_by(id).is_empty(),
             is_leaving: epoch.after.as_ref().is_some_and(|after| !after.has(id)),
@@ -280,12 +297,15 @@ impl ClusterLayout {
         let wait = if is_start { FORGET_LATE } else { FORGET_AFTER };
         self.forget_at = (!epoch.is_changing() && epoch.is_member(id)).then_some(now + wait);
         self.is_forgetting = false;
-        self.untold.clear(); // who has asked asks again in this epoch
+        self.untold.clear(); // their coordinators ask again in this epoch
+        let earlier = self.adopted.replace(Arc::clone(epoch));
+        Resize::new(&earlier.as_ref().unwrap_or(epoch).before, &epoch.before)
     }
 
     /// Whether records are to be removed that this node does not own.
     pub(crate) fn take_forgetting(&mut self, now: Instant) -> bool {
         let is_due = !self.is_forgetting && self.forget_at.is_some_and(|at| at <= now);
+        let is_due = is_due || (planted!(DroppedDuringChange) && planted::drops_early(self));
         self.is_forgetting |= is_due;
         is_due
     }
@@ -396,25 +416,29 @@ impl ClusterLayout {
         }
     }
 
-    /// Notes how far this node is with its part in the change, in which it holds so many hints. Returns whether it is filled.
-    pub(crate) fn update_progress(&mut self, hints: u64, is_voting: bool) -> bool {
+    /// Notes how far this node is with its part in the change, in which it holds so many hints. Returns whether it is filled;
+    /// `None` while a later epoch is being recorded, for which the exchanges so far say nothing.
+    pub(crate) fn update_progress(&mut self, hints: u64, is_voting: bool) -> Option<bool> {
         let missing: Vec<NodeId> = self.wanted().collect();
-        let Some(epochs) = &mut self.epochs else { return true };
+        let adopted = self.adopted.as_ref()?.number;
+        let epochs = self.epochs.as_mut().filter(|epochs| epochs.epoch().number == adopted)?;
         let Filling { receives, is_leaving, done, .. } = &self.filling;
         // A hint would be on the same disk as the copy that it stands for.
-        let is_compared =
-            missing.is_empty() || (planted!(FilledAfterOneExchange) && !done.is_empty());
+        let is_compared = missing.is_empty()
+            || (planted!(FilledAfterOneExchange) && !done.is_empty())
+            || (planted!(FilledByAQuorum) && missing.len() < epochs.epoch().before.w());
         if *receives && is_compared && hints == 0 && is_voting {
             epochs.filled();
         }
         let is_filled = !receives || epochs.is_filled();
         let mut progress = ChangeProgress::default();
-        progress.is_ready = is_filled && is_voting && (!is_leaving || hints == 0);
+        progress.is_ready =
+            is_filled && is_voting && (!is_leaving || hints == 0 || planted!(LeavesWithHints));
         progress.hints = hints;
         progress.done = done.iter().copied().collect();
         progress.missing = missing;
         epochs.set_progress(progress);
-        is_filled
+        Some(is_filled)
     }
 }
 

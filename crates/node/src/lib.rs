@@ -78,6 +78,7 @@ mod notes;
 mod options;
 mod promises;
 mod purge;
+mod quorums;
 mod ranges;
 mod repair;
 mod replica;

@@ -5,7 +5,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use bytes::Bytes;
@@ -17,6 +17,7 @@ use crate::{
     ExtensionAction, ExtensionRequest, ExtensionResponse, ExtensionStoreRequest, Refusal,
     context::Context,
     ids::IdMap,
+    quorums::Resize,
     routing::{Origin, StoreWaiter, Waiter},
 };
 
@@ -102,6 +103,7 @@ pub(crate) struct Lists {
 struct List {
     request: u64,
     asked: ListRequest,
+    deadline: Instant,
     waiting: BTreeSet<NodeId>,
     pages: BTreeMap<NodeId, Page>,
 }
@@ -122,11 +124,22 @@ impl Lists {
         let waiting: BTreeSet<NodeId> = members.filter(|node| !cx.is_down(*node)).collect();
         let nodes = waiting.clone();
         let ListRequest { prefix, after, limit, timeout, .. } = asked.clone();
-        self.open.insert(id, List { request, asked, waiting, pages: BTreeMap::new() });
+        let deadline = cx.now.instant + timeout;
+        self.open.insert(id, List { request, asked, deadline, waiting, pages: BTreeMap::new() });
         for node in nodes {
             let (prefix, after) = (prefix.clone(), after.clone());
             let body = ExtensionRequest::ListKeys { prefix, after, limit };
             cx.call_extension_within(timeout, node, body, Waiter::List { id });
+        }
+    }
+
+    /// The layout has changed. Open lists begin again, within their deadlines.
+    pub(crate) fn relocate(&mut self, resize: Resize, cx: &mut Context<'_>) {
+        let open: BTreeMap<u64, List> = self.open.drain().collect();
+        for List { request, mut asked, deadline, .. } in open.into_values() {
+            asked.replicas = resize.r(asked.replicas);
+            asked.timeout = deadline.saturating_duration_since(cx.now.instant);
+            self.start(request, asked, cx);
         }
     }
 
@@ -237,12 +250,13 @@ fn present(
 
 /// Whether so many owners of every key have answered, in both layouts while they change.
 fn covers(pages: &BTreeMap<NodeId, Page>, replicas: usize, cx: &Context<'_>) -> bool {
-    let change = cx.epoch.change.as_ref().and_then(|change| change.placement.after());
-    let covers = |ring: &quorate_ring::Ring<NodeId>| {
+    let change = cx.epoch.change.as_ref();
+    let after = change.and_then(|it| Some((it.placement.after()?, it.resize.r(replicas))));
+    let covers = |(ring, replicas): (&quorate_ring::Ring<NodeId>, usize)| {
         let needed = replicas.min(ring.owners());
         ring.arcs().all(|(_, owners)| owners.filter(|it| pages.contains_key(it)).count() >= needed)
     };
-    covers(cx.ring) && change.is_none_or(covers)
+    covers((cx.ring, replicas)) && after.is_none_or(covers)
 }
 
 #[cfg(test)]

@@ -426,7 +426,10 @@ impl Node {
                 self.incarnations.status_requested(origin, node, incarnation, frames, cx);
             }
             // The floor that this node has promised with its vote must stay above all purge horizons.
-            Request::Report if self.layout.epochs().is_some_and(Epochs::has_promised) => {
+            Request::Report
+                if self.layout.epochs().is_some_and(Epochs::has_promised)
+                    && !planted!(ReportsAfterPromise) =>
+            {
                 cx.respond(origin, Response::Refused(Refusal::Overloaded));
             }
             Request::Report => {
@@ -583,7 +586,8 @@ impl Node {
     fn not_reporting(&self) -> impl Iterator<Item = NodeId> {
         let votes = |peer| {
             let status = self.incarnations.status(peer);
-            status.is_some_and(|status| !status.is_recovering) || planted!(HorizonOfAnyPeer)
+            status.is_some_and(|status| !status.is_recovering)
+                || planted!(HorizonOfAnyPeer | RecoveringCountsForHorizon)
         };
         let peers = self.environment.peers.iter();
         peers.filter(move |&(id, state)| state != PeerState::Up || !votes(id)).map(|(id, _)| id)
@@ -604,9 +608,12 @@ impl Node {
             return;
         }
         let cx = context!(self, now);
+        // An exchange with a recovering owner fills no new one.
+        let sources =
+            self.layout.comparable(floor).filter(|peer| !self.incarnations.is_recovering(*peer));
         let wanted = Wanted {
             for_recovery: self.incarnations.wanted(self.anti_entropy.co_owners(), cx),
-            for_purge: self.purge.wanted().chain(self.layout.comparable(floor)).collect(),
+            for_purge: self.purge.wanted().chain(sources).collect(),
         };
         let is_filled = cx.is_filled();
         let horizons = |peer| {

@@ -215,7 +215,8 @@ impl Promises {
             self.has_failed = true;
             return false;
         };
-        let is_own = |(key, _): &(Key, Version)| cx.owns(cx.id, key);
+        let is_own =
+            |(key, _): &(Key, Version)| cx.owns(cx.id, key) && !planted!(PromisesNotHandedOver);
         let own: Vec<_> = promises.into_iter().filter(is_own).collect();
         let source = Source { left: own.len(), next };
         let is_empty = source.left == 0;

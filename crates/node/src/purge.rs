@@ -158,7 +158,7 @@ impl Purge {
     /// Gives up a round that has collected reports. A node has started a new incarnation, and has forgotten its promise.
     pub(crate) fn give_up(&mut self, now: Instant) {
         let is_open = matches!(self.step, Step::Reporting { .. } | Step::Comparing { .. });
-        if is_open && !planted!(HorizonOfAnyPeer) {
+        if is_open && !planted!(HorizonOfAnyPeer | RecoveringCountsForHorizon) {
             self.rest(now);
         }
     }

@@ -203,7 +203,7 @@ impl Replica {
                     outcomes.push(PutOutcome::Stored); // replaced by the store's answer
                     let floor = Timestamp::ZERO; // others hold the record already
                     let is_receiving = cx.is_receiving(quorate_ring::token(key.as_bytes()));
-                    let horizon = if is_receiving {
+                    let horizon = if is_receiving && !planted!(HorizonWhileReceiving) {
                         Timestamp::ZERO
                     } else {
                         horizon

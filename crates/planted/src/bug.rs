@@ -182,6 +182,66 @@ bugs! {
         "While the layout changes, writes need a quorum of the earlier owners only.";
     FilledAfterOneExchange, "filled-after-one-exchange",
         "A new owner counts as filled after an exchange with one of the earlier owners.";
+    WritesOfLaterOwners, "writes-of-later-owners",
+        "While the layout changes, writes need a quorum of the later owners only.";
+    AnswersOfAnyEpoch, "answers-of-any-epoch",
+        "Requests of clients are served, and their answers count, whichever epoch they belong to.";
+    EarlierAnswersKept, "earlier-answers-kept",
+        "A read that meets another epoch keeps the answers of the earlier one.";
+    FilledByAQuorum, "filled-by-a-quorum",
+        "A new owner counts as filled after exchanges with N−W+1 of the earlier owners.";
+    DroppedDuringChange, "dropped-during-change",
+        "An earlier owner drops what it gives up as soon as one new owner was compared with it.";
+    JoiningHoldsHints, "joining-holds-hints",
+        "A node that is about to join holds hints.";
+    LeavesWithHints, "leaves-with-hints",
+        "A node that is about to leave holds hints, and the change does not wait for them.";
+    HorizonWhileReceiving, "horizon-while-receiving",
+        "The purge horizon of a node applies at once to what it receives.";
+    ResizedWithoutExchanges, "resized-without-exchanges",
+        "N, R or W change, and owners that stay are not compared.";
+    EpochWithoutFloor, "epoch-without-floor",
+        "The document of an epoch has no write floor from the voters.";
+    ReportsAfterPromise, "reports-after-promise",
+        "A voter that has promised something on the next epoch still reports write floors.";
+    VotesAtOnce, "votes-at-once",
+        "A voter that lost its disk votes on epochs at once.";
+    VotesAfterOneAnswer, "votes-after-one-answer",
+        "A voter that lost its disk votes on epochs when one other voter has answered it.";
+    PastFillingCounts, "past-filling-counts",
+        "A new owner counts as filled although it has lost its disk since.";
+    StopsAtOnce, "stops-at-once",
+        "A removed node may stop as soon as it knows that the change has ended.";
+    LostNodesVote, "lost-nodes-vote",
+        "Nodes that were declared lost count among the voters.";
+    PastVotesCount, "past-votes-count",
+        "A vote counts although the voter has lost its disk since.";
+    RelocatedBlindly, "relocated-blindly",
+        "A conditional write that meets another epoch begins again without a look at what has become of it.";
+    ConditionNamedAgain, "condition-named-again",
+        "A conditional write that meets another epoch names its condition again, although it may be stored.";
+    PromisedByLaterOwners, "promised-by-later-owners",
+        "While the layout changes, a promise needs a majority of the later owners only.";
+    PromisedByEarlierOwners, "promised-by-earlier-owners",
+        "While the layout changes, a promise needs a majority of the earlier owners only.";
+    PromisedByUnion, "promised-by-union",
+        "While the layout changes, a promise needs one majority of the owners of both layouts.";
+    SwappedByLaterOwners, "swapped-by-later-owners",
+        "While the layout changes, the write under a promise needs a majority of the later owners only.";
+    SwappedByEarlierOwners, "swapped-by-earlier-owners",
+        "While the layout changes, the write under a promise needs a majority of the earlier owners only.";
+    PromisesNotHandedOver, "promises-not-handed-over",
+        "A node that is being filled does not take over the promises of other owners.";
+    RefusalCompletesExchange, "refusal-completes-exchange",
+        "An exchange counts as complete although a promise has refused a record.";
+    SettledByVotersOnly, "settled-by-voters-only",
+        "A promise that is in the way is settled only by a majority of voting replicas.";
+    ReadGivesUpAtPromise, "read-gives-up-at-promise",
+        "An atomic read fails if a promise keeps it from writing back.";
+    RecoveringCountsForHorizon, "recovering-counts-for-horizon",
+        "A recovering replica counts in rounds for the purge horizon, and accepts versions before it knows write floors.";
+    SupersededBelowFloor, "superseded-below-floor",
+        "What an atomic read writes back below the write floor counts as superseded where a greater record is held.";
 }
 
 impl Bug {

@@ -2,12 +2,12 @@
 //!
 //! Their `cfg` attributes refer to the features of the crate that uses them.
 
-/// Whether the simulator planted this bug. Always `false` without the feature `planted-bugs` of the calling crate.
+/// Whether the simulator planted this bug, or one of these. Always `false` without the feature `planted-bugs` of the calling crate.
 #[macro_export]
 macro_rules! planted {
-    ($bug:ident) => {{
+    ($($bug:ident)|+) => {{
         #[cfg(feature = "planted-bugs")]
-        let planted = $crate::is_planted($crate::Bug::$bug);
+        let planted = $($crate::is_planted($crate::Bug::$bug))||+;
         #[cfg(not(feature = "planted-bugs"))]
         let planted = false;
         planted

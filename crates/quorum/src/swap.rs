@@ -9,6 +9,7 @@
 //! looked at, and if that does not tell what became of it, the outcome is indeterminate.
 
 mod event;
+mod planted;
 #[cfg(test)]
 mod tests;
 
@@ -186,6 +187,7 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
         let is_open = matches!(self.step, Step::Promising | Step::Writing { .. });
         if let (Step::Writing { then: SwapOutcome::Written { name } }, Some(version)) =
             (&self.step, &self.version)
+            && !planted!(RelocatedBlindly)
         {
             self.perhaps.push((version.clone(), name.clone()));
         }
@@ -311,7 +313,8 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
         self.tries += 1;
         self.step = Step::Promising;
         let round = self.begin_round();
-        let is_first = self.tries == 1 && self.perhaps.is_empty();
+        let is_first =
+            self.tries == 1 && (self.perhaps.is_empty() || planted!(ConditionNamedAgain));
         for to in self.waiting.clone() {
             let version = version.clone();
             self.actions.push_back(SwapAction::Ask { to, round, version, is_first });
@@ -328,6 +331,9 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
 
     /// Whether these nodes are a majority of the owners, in each layout.
     fn is_majority<'a>(&'a self, nodes: impl Iterator<Item = &'a I> + Clone) -> bool {
+        if let Some(is_enough) = self.planted_majority(nodes.clone()) {
+            return is_enough;
+        }
         self.quorums.iter().all(|(layout, quorum)| {
             let owns =
                 |node: &&I| self.owners.iter().any(|(owner, of)| owner == *node && of.has(layout));
@@ -347,7 +353,8 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
         let voting = self.answers.iter().filter(|(_, votes, _)| *votes).map(|(node, ..)| node);
         let has_all = matches!(self.goal, Goal::Settle)
             && self.answers.len() == self.owners.len()
-            && !self.is_majority(voting);
+            && !self.is_majority(voting)
+            && !planted!(SettledByVotersOnly);
         self.answers.iter().filter(move |(_, votes, _)| *votes || has_all)
     }
 

@@ -7,7 +7,14 @@ use std::{
 
 use quorate_planted::{Bug, plant};
 
-use crate::{Profile, Scenario, run, run_elastic};
+use crate::{
+    Profile, Scenario,
+    elastic::{
+        ElasticMix,
+        scripts::{self, Script, changes, promises, votes},
+    },
+    run, run_elastic,
+};
 
 /// A planted bug that was found.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,89 +37,139 @@ pub struct FoundBug {
 #[deprecated(note = "use `FoundBug`")]
 pub type Found = FoundBug;
 
-/// The profile under which a bug shows itself best, and a seed of it that does.
+/// Where a bug shows itself best.
+#[derive(Clone, Copy)]
+enum Setting {
+    /// In this profile, with this seed.
+    Profile(&'static str, u64),
+    /// While the layout changes, with this seed of the mix.
+    Layouts(ElasticMix, u64),
+    /// In a schedule that seeds draw too seldom.
+    Script(Script),
+}
+
+/// The profile under which a bug shows itself best, and a seed of it that does. Bugs that need a change of the layout or a
+/// script have the default profile, which [`hunt`] ignores for them.
 #[must_use]
 pub fn known(bug: Bug) -> (Profile, u64) {
-    let (profile, seed) = match bug {
-        Bug::NoSecondRound => ("clock", 0),
-        Bug::OldRoundCounts => ("clock", 49),
-        Bug::AckCountedTwice => ("default", 0),
-        Bug::HintDroppedWithFallback => ("handoff", 76),
-        Bug::NoHintOnceAcked => ("handoff", 0),
-        Bug::NoAckIsRejected => ("default", 4),
-        Bug::AbsentFromFallback => ("sloppy", 0),
-        Bug::RepairNotAwaited => ("default", 53),
-        Bug::HintAckedEarly => ("sloppy", 5),
-        Bug::TimerLost => ("default", 10),
-        Bug::CallIdReused => ("default", 7),
-        Bug::PushToNonOwner => ("default", 0),
-        Bug::NoFirstPhase => ("atomic", 1),
-        Bug::AtomicHasManyVersions => ("atomic", 138),
-        Bug::NoWriteBack => ("atomic", 141),
-        Bug::ClockForgetsCeiling => ("clock", 27),
-        Bug::VersionReused => ("default", 0),
-        Bug::SkewNotRefused => ("clock", 0),
-        Bug::OneClockFollowed => ("clocks", 0),
-        Bug::CorrectedClockFollowed => ("clocks", 0),
-        Bug::HintForgottenEarly => ("sloppy", 0),
-        Bug::OwedHintDropped => ("sloppy", 0),
-        Bug::AbsentIsEqual => ("default", 10),
-        Bug::StoreOverwritesNewer => ("default", 0),
-        Bug::TombstoneDroppedByAge => ("crash", 8),
-        Bug::TornTailKept => ("disk", 12),
-        Bug::RecycledFrameAccepted => ("crash", 18),
-        Bug::SyncRetried => ("disk", 54),
-        Bug::SharedOpenFile => ("errors", 296),
-        Bug::RenameNotSynced => ("crash", 2),
-        Bug::MovesNotAwaited => ("crash", 1),
-        Bug::MovedThoughOverwritten => ("disk", 396),
-        Bug::PlaceNotUpdated => ("default", 5),
-        Bug::TombstonesNotMoved => ("default", 1),
-        Bug::CachedThoughOverwritten => ("default", 0),
-        Bug::SnapshotMissesWrites => ("default", 10),
-        Bug::TailNotReplayed => ("crash", 0),
-        Bug::DamagedIsAbsent => ("rot", 66),
-        Bug::ScrubTrustsIndex => ("rot", 6),
-        Bug::CorruptFrameServed => ("rot", 1),
-        Bug::CorruptFrameSkipped => ("rot", 2),
-        Bug::TiesByArrival => ("default", 0),
-        Bug::AnswersByUndurable => ("disk", 0),
-        Bug::DigestNotUpdated => ("default", 28),
-        Bug::SketchNotUpdated => ("default", 0),
-        Bug::StreamSkipsRange => ("default", 1),
-        Bug::FrameNotChecked => ("network", 0),
-        Bug::FailedWriteAcked => ("disk", 6),
-        Bug::BelowIsAnAck => ("graves", 43),
-        Bug::DeadHintRestamped => ("graves", 10),
-        Bug::DeadIsKept => ("thin", 480),
-        Bug::FloorIgnored => ("late", 679),
-        Bug::OldExchangeCounts => ("graves", 8),
-        Bug::OneExchangeIsEnough => ("thin", 80),
-        Bug::CountsAtOnce => ("lives", 217),
-        Bug::NoFence => ("late", 812),
-        Bug::FloorNotAwaited => ("rebuilt", 0),
-        Bug::HorizonOfAnyPeer => ("horizons", 998),
-        Bug::PromiseForgotten => ("conditions", 9),
-        Bug::PromiseIgnoredByWrites => ("conditions", 0),
-        Bug::PromiseIgnoredByMerges => ("conditions", 0),
-        Bug::SupersededBelowPromise => ("conditions", 0),
-        Bug::PromiseEndsEarly => ("conditions", 31),
-        Bug::RefusedWithoutSettling => ("conditions", 3),
-        Bug::WrittenAgainBlindly => ("conditions", 0),
-        Bug::PromiseInTheWay => ("conditions", 11),
-        Bug::ExpiryFromArrival => ("expiry", 0),
-        Bug::DroppedAtExpiry => ("expiry", 0),
-        Bug::ExpiredLeftAsItIs => ("expiry", 0),
-        Bug::PageEndIgnored => ("conditions", 0),
-        Bug::SecondInstanceAccepted => ("processes", 0),
-        Bug::OtherClusterAccepted => ("processes", 0),
-        // These show where the layout changes, which has no profile.
-        Bug::OneQuorumForBoth => ("default", 0),
-        Bug::ReadsOfEarlierOwners => ("default", 20),
-        Bug::WritesOfEarlierOwners => ("default", 12),
-        Bug::FilledAfterOneExchange => ("default", 16),
-    };
-    (Profile::named(profile).expect("the table names profiles that there are"), seed)
+    match setting(bug) {
+        Setting::Profile(name, seed) => {
+            (Profile::named(name).expect("the table names profiles that there are"), seed)
+        }
+        Setting::Layouts(_, seed) => (Profile::default(), seed),
+        Setting::Script(_) => (Profile::default(), 0),
+    }
+}
+
+fn setting(bug: Bug) -> Setting {
+    match bug {
+        Bug::NoSecondRound => Setting::Profile("clock", 0),
+        Bug::OldRoundCounts => Setting::Profile("clock", 49),
+        Bug::AckCountedTwice => Setting::Profile("default", 0),
+        Bug::HintDroppedWithFallback => Setting::Profile("handoff", 76),
+        Bug::NoHintOnceAcked => Setting::Profile("handoff", 0),
+        Bug::NoAckIsRejected => Setting::Profile("default", 4),
+        Bug::AbsentFromFallback => Setting::Profile("sloppy", 0),
+        Bug::RepairNotAwaited => Setting::Profile("default", 53),
+        Bug::HintAckedEarly => Setting::Profile("sloppy", 5),
+        Bug::TimerLost => Setting::Profile("default", 10),
+        Bug::CallIdReused => Setting::Profile("default", 7),
+        Bug::PushToNonOwner => Setting::Profile("default", 0),
+        Bug::NoFirstPhase => Setting::Profile("atomic", 1),
+        Bug::AtomicHasManyVersions => Setting::Profile("atomic", 138),
+        Bug::NoWriteBack => Setting::Profile("atomic", 141),
+        Bug::ClockForgetsCeiling => Setting::Profile("clock", 27),
+        Bug::VersionReused => Setting::Profile("default", 0),
+        Bug::SkewNotRefused => Setting::Profile("clock", 0),
+        Bug::OneClockFollowed => Setting::Profile("clocks", 0),
+        Bug::CorrectedClockFollowed => Setting::Profile("clocks", 0),
+        Bug::HintForgottenEarly => Setting::Profile("sloppy", 0),
+        Bug::OwedHintDropped => Setting::Profile("sloppy", 0),
+        Bug::AbsentIsEqual => Setting::Profile("default", 10),
+        Bug::StoreOverwritesNewer => Setting::Profile("default", 0),
+        Bug::TombstoneDroppedByAge => Setting::Profile("crash", 8),
+        Bug::TornTailKept => Setting::Profile("disk", 12),
+        Bug::RecycledFrameAccepted => Setting::Profile("crash", 18),
+        Bug::SyncRetried => Setting::Profile("disk", 54),
+        Bug::SharedOpenFile => Setting::Profile("errors", 296),
+        Bug::RenameNotSynced => Setting::Profile("crash", 2),
+        Bug::MovesNotAwaited => Setting::Profile("crash", 1),
+        Bug::MovedThoughOverwritten => Setting::Profile("disk", 396),
+        Bug::PlaceNotUpdated => Setting::Profile("default", 5),
+        Bug::TombstonesNotMoved => Setting::Profile("default", 1),
+        Bug::CachedThoughOverwritten => Setting::Profile("default", 0),
+        Bug::SnapshotMissesWrites => Setting::Profile("default", 10),
+        Bug::TailNotReplayed => Setting::Profile("crash", 0),
+        Bug::DamagedIsAbsent => Setting::Profile("rot", 66),
+        Bug::ScrubTrustsIndex => Setting::Profile("rot", 6),
+        Bug::CorruptFrameServed => Setting::Profile("rot", 1),
+        Bug::CorruptFrameSkipped => Setting::Profile("rot", 2),
+        Bug::TiesByArrival => Setting::Profile("default", 0),
+        Bug::AnswersByUndurable => Setting::Profile("disk", 0),
+        Bug::DigestNotUpdated => Setting::Profile("default", 28),
+        Bug::SketchNotUpdated => Setting::Profile("default", 0),
+        Bug::StreamSkipsRange => Setting::Profile("default", 1),
+        Bug::FrameNotChecked => Setting::Profile("network", 0),
+        Bug::FailedWriteAcked => Setting::Profile("disk", 6),
+        Bug::BelowIsAnAck => Setting::Profile("graves", 43),
+        Bug::DeadHintRestamped => Setting::Profile("graves", 10),
+        Bug::DeadIsKept => Setting::Profile("thin", 480),
+        Bug::FloorIgnored => Setting::Profile("late", 679),
+        Bug::OldExchangeCounts => Setting::Profile("graves", 8),
+        Bug::OneExchangeIsEnough => Setting::Profile("thin", 80),
+        Bug::CountsAtOnce => Setting::Profile("lives", 217),
+        Bug::NoFence => Setting::Profile("late", 812),
+        Bug::FloorNotAwaited => Setting::Profile("rebuilt", 0),
+        Bug::HorizonOfAnyPeer => Setting::Profile("horizons", 998),
+        Bug::RecoveringCountsForHorizon => Setting::Profile("rebuilt", 0),
+        Bug::PromiseForgotten => Setting::Profile("conditions", 9),
+        Bug::PromiseIgnoredByWrites => Setting::Profile("conditions", 0),
+        Bug::PromiseIgnoredByMerges => Setting::Profile("conditions", 0),
+        Bug::SupersededBelowPromise => Setting::Profile("conditions", 0),
+        Bug::PromiseEndsEarly => Setting::Profile("conditions", 31),
+        Bug::RefusedWithoutSettling => Setting::Profile("conditions", 3),
+        Bug::WrittenAgainBlindly => Setting::Profile("conditions", 0),
+        Bug::PromiseInTheWay => Setting::Profile("conditions", 11),
+        Bug::ExpiryFromArrival => Setting::Profile("expiry", 0),
+        Bug::DroppedAtExpiry => Setting::Profile("expiry", 0),
+        Bug::ExpiredLeftAsItIs => Setting::Profile("expiry", 0),
+        Bug::PageEndIgnored => Setting::Profile("conditions", 0),
+        Bug::SecondInstanceAccepted => Setting::Profile("processes", 0),
+        Bug::OtherClusterAccepted => Setting::Profile("processes", 0),
+        Bug::OneQuorumForBoth => Setting::Layouts(ElasticMix::Disks, 0),
+        Bug::ReadsOfEarlierOwners => Setting::Script(changes::earlier_owners_miss_the_end),
+        Bug::WritesOfEarlierOwners => Setting::Layouts(ElasticMix::Disks, 0),
+        Bug::FilledAfterOneExchange => Setting::Script(changes::one_owner_has_the_writes),
+        Bug::WritesOfLaterOwners => Setting::Layouts(ElasticMix::Disks, 0),
+        Bug::AnswersOfAnyEpoch => Setting::Script(changes::lost_node_reads),
+        Bug::EarlierAnswersKept => Setting::Script(changes::read_outlasts_a_change),
+        Bug::FilledByAQuorum => Setting::Script(changes::one_owner_has_the_writes),
+        Bug::DroppedDuringChange => Setting::Layouts(ElasticMix::Disks, 0),
+        Bug::JoiningHoldsHints => Setting::Script(changes::only_joining_nodes_are_reached),
+        Bug::LeavesWithHints => Setting::Script(changes::leaving_node_has_the_hints),
+        Bug::HorizonWhileReceiving => Setting::Layouts(ElasticMix::Horizons, 0),
+        Bug::ResizedWithoutExchanges => Setting::Script(changes::reads_shrink),
+        Bug::EpochWithoutFloor => Setting::Layouts(ElasticMix::Horizons, 0),
+        Bug::ReportsAfterPromise => Setting::Script(votes::purge_during_a_vote),
+        Bug::VotesAtOnce => Setting::Script(votes::voter_forgets_a_decision),
+        Bug::VotesAfterOneAnswer => Setting::Script(votes::voter_forgets_a_decision),
+        Bug::PastFillingCounts => Setting::Layouts(ElasticMix::Votes, 0),
+        Bug::StopsAtOnce => Setting::Layouts(ElasticMix::Votes, 0),
+        Bug::LostNodesVote => Setting::Script(votes::second_disk_is_lost),
+        Bug::PastVotesCount => Setting::Script(votes::voter_forgets_an_open_vote),
+        Bug::RelocatedBlindly => Setting::Layouts(ElasticMix::Conditions, 0),
+        Bug::ConditionNamedAgain => Setting::Layouts(ElasticMix::Conditions, 0),
+        Bug::PromisedByLaterOwners => Setting::Layouts(ElasticMix::Conditions, 0),
+        Bug::PromisedByEarlierOwners => Setting::Layouts(ElasticMix::Conditions, 0),
+        Bug::PromisedByUnion => Setting::Layouts(ElasticMix::Conditions, 0),
+        Bug::SwappedByLaterOwners => Setting::Script(promises::earlier_owners_miss_the_write),
+        Bug::SwappedByEarlierOwners => Setting::Script(promises::later_owners_miss_the_write),
+        Bug::PromisesNotHandedOver => Setting::Script(promises::promise_is_lost_with_a_disk),
+        Bug::RefusalCompletesExchange => Setting::Layouts(ElasticMix::Conditions, 0),
+        Bug::SettledByVotersOnly => Setting::Script(promises::promise_outlasts_two_owners),
+        Bug::ReadGivesUpAtPromise => Setting::Script(promises::read_meets_an_open_promise),
+        Bug::SupersededBelowFloor => Setting::Script(promises::write_back_is_late),
+    }
 }
 
 /// Plants a bug and runs `seeds` of a profile, one after the other, until it is found.
@@ -123,9 +180,10 @@ pub fn hunt(bug: Bug, profile: &Profile, seeds: impl IntoIterator<Item = u64>) -
     let mut tried = 0;
     seeds.into_iter().find_map(|seed| {
         tried += 1;
-        let violations = || match is_of_layouts(bug) {
-            true => run_elastic(seed, false).0.violations,
-            false => run(&Scenario::draw(seed, profile), false).violations,
+        let violations = || match setting(bug) {
+            Setting::Profile(..) => run(&Scenario::draw(seed, profile), false).violations,
+            Setting::Layouts(mix, _) => run_elastic(mix.seed(seed), false).0.violations,
+            Setting::Script(script) => scripts::run(script, seed),
         };
         let (by, what) = match catch_unwind(AssertUnwindSafe(violations)) {
             Ok(violations) => finders(&violations)?,
@@ -133,17 +191,6 @@ pub fn hunt(bug: Bug, profile: &Profile, seeds: impl IntoIterator<Item = u64>) -
         };
         Some(FoundBug { seed, tried, by, what })
     })
-}
-
-/// Whether a bug shows only where the layout of a cluster changes.
-fn is_of_layouts(bug: Bug) -> bool {
-    matches!(
-        bug,
-        Bug::OneQuorumForBoth
-            | Bug::ReadsOfEarlierOwners
-            | Bug::WritesOfEarlierOwners
-            | Bug::FilledAfterOneExchange
-    )
 }
 
 /// Who found the promises broken that a report names, and the first of these; `None` if none was.

@@ -73,7 +73,7 @@ mod workload;
 mod world;
 
 pub use coverage::Coverage;
-pub use elastic::{ElasticReport, run_elastic};
+pub use elastic::{ElasticMix, ElasticReport, run_elastic};
 pub use fault::{Family, Fault};
 pub use liveness::run_liveness;
 pub use machine::Loss;

@@ -58,7 +58,8 @@ fn contradiction(
     ops: &[Op],
     may_vanish: impl Fn(u64) -> bool,
 ) -> Option<&'static str> {
-    let writes = || ops.iter().filter_map(|op| op.may_write().map(|value| (op, value)));
+    let writes =
+        || ops.iter().filter_map(|op| op.may_write(listing.start_us).map(|value| (op, value)));
     let before = || writes().filter(|(op, _)| op.is_done() && op.end_us < listing.start_us);
     // Whether a write of this kind can have come after `earlier` and before the end of the list.
     let is_followed = |earlier: &Op, is_kind: &dyn Fn(u64) -> bool| {

@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use quorate_node::{
     ClientReply, ClientRequest, Condition, ConditionalReply, ListRequest, Operation, WriteDetails,
 };
-use quorate_quorum::Outcome;
+use quorate_quorum::{Outcome, Quorum};
 use quorate_record::{Key, Version};
 
 use crate::{
-    Answer, Answered, Fault, Random, Scenario, World,
+    Answer, Answered, Fault, NetworkOptions, Random, Scenario, World,
     expiries::Expiries,
     lists::{self, Listing},
     name,
@@ -55,10 +55,12 @@ impl Op {
         matches!(self.outcome, Told::Done { .. })
     }
 
-    /// The value that it has left, or may have.
-    pub(crate) fn may_write(&self) -> Option<u64> {
+    /// The value that an ordinary read from this time on may find because of it. Until a conditional write is refused, some
+    /// replica may hold an attempt of it.
+    pub(crate) fn may_write(&self, from_us: u64) -> Option<u64> {
         match (&self.call, self.outcome) {
-            (_, Told::Rejected | Told::Refused { .. }) | (Call::Read, _) => None,
+            (_, Told::Refused { .. }) if self.end_us < from_us => None,
+            (_, Told::Rejected) | (Call::Read, _) => None,
             (Call::Write { value } | Call::Swap { value, .. }, _) => Some(*value),
         }
     }
@@ -115,6 +117,17 @@ impl Swaps {
         }
     }
 
+    /// Requests have this quorum from now on, and their messages pass this network.
+    pub(crate) fn adapt(&mut self, quorum: Quorum, network: &NetworkOptions) {
+        self.scenario.quorum = quorum;
+        self.scenario.faults.insert(Fault::Duplication, network.duplication);
+    }
+
+    /// The key of a request that has no answer yet.
+    pub(crate) fn key_of(&self, request: u64) -> Option<&Key> {
+        self.waiting.get(&request).map(|(_, key, _)| key)
+    }
+
     pub(crate) fn are_answered(&self) -> bool {
         self.waiting.is_empty() && self.listing.is_empty()
     }
@@ -153,34 +166,51 @@ impl Swaps {
                 (value, Operation::Put(bytes))
             }
         };
-        let (quorum, timeout) = (scenario.quorum, scenario.timeout);
-        let body = |operation| ClientRequest {
-            key: key.clone(),
-            operation,
-            quorum,
-            atomic: true,
-            wait_for_owners: false,
-            timeout,
-        };
         let mut details = WriteDetails::default();
         if value != ABSENT {
             details.expires_ms = Expiries::draw(scenario, random, world.wall_ms(node));
         }
-        let (call, request) = if is_conditional {
-            let last = self.last.get(&key).copied().flatten();
-            let expected = last.and_then(|version| Some((version, *self.known.get(&version)?)));
-            let (condition, expects) = match expected {
-                Some((version, value)) => (Condition::AnyOf(vec![version]), value),
-                None => (Condition::Absent, ABSENT),
-            };
+        if is_conditional {
+            details.condition = Some(self.condition(&key));
+        }
+        let operation =
+            if !is_conditional && random.chance(0.7) { Operation::Get } else { operation };
+        self.send((client, node), key, (value, operation), details, world);
+    }
+
+    /// That a key is still as a client has seen it last.
+    pub(crate) fn condition(&self, key: &Key) -> Condition<Version> {
+        let last = self.last.get(key).copied().flatten().filter(|it| self.known.contains_key(it));
+        last.map_or(Condition::Absent, |version| Condition::AnyOf(vec![version]))
+    }
+
+    /// Has a client send an atomic request to a node; `value` is the number of what it writes.
+    pub(crate) fn send(
+        &mut self,
+        (client, node): (usize, usize),
+        key: Key,
+        (value, operation): (u64, Operation),
+        details: WriteDetails,
+        world: &mut World,
+    ) {
+        let call = match &details.condition {
+            Some(Condition::AnyOf(versions)) => {
+                Call::Swap { expects: self.known[&versions[0]], value }
+            }
+            Some(_) => Call::Swap { expects: ABSENT, value },
+            None if operation == Operation::Get => Call::Read,
+            None => Call::Write { value },
+        };
+        if details.condition.is_some() {
             world.coverage().count(Fault::Condition.name());
-            details.condition = Some(condition);
-            let request = world.ask_with(node, body(operation), details.clone());
-            (Call::Swap { expects, value }, request)
-        } else if random.chance(0.7) {
-            (Call::Read, world.ask(node, body(Operation::Get)))
-        } else {
-            (Call::Write { value }, world.ask_with(node, body(operation), details.clone()))
+        }
+        let Scenario { quorum, timeout, .. } = self.scenario;
+        let (atomic, wait_for_owners) = (true, false);
+        let body =
+            ClientRequest { key: key.clone(), operation, quorum, atomic, wait_for_owners, timeout };
+        let request = match call {
+            Call::Read => world.ask(node, body),
+            _ => world.ask_with(node, body, details.clone()),
         };
         if let Some(expires_ms) = details.expires_ms
             && call != Call::Read

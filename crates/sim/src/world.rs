@@ -26,13 +26,13 @@ use quorate_record::{Hint, Key, NodeId, Record, Timestamp, Version};
 use quorate_ring::{Ring, RingNode};
 use quorate_storage::fault::FaultFs;
 
-pub(crate) use self::clocks::CATCH_UP;
 use self::{
     agenda::{Happening, Planned},
     extra::Processes,
     layouts::Layouts,
     purges::Purges,
 };
+pub(crate) use self::{clocks::CATCH_UP, wires::HoldsBack};
 use crate::{
     Coverage, FileOptions, NetworkOptions, Random, Trace,
     machine::Machine,
@@ -131,6 +131,8 @@ pub struct World {
     broken: Vec<String>,
     pub(crate) broken_keys: BTreeSet<Key>,
     purges: Purges,
+    /// Which requests between nodes wait on their way, until this says otherwise.
+    pub(crate) holds_back: Option<HoldsBack>,
     at_this_time: u32,
     /// The frame that was encoded last; its memory is used again.
     encoded: Vec<u8>,
@@ -200,6 +202,7 @@ impl World {
             broken: Vec::new(),
             broken_keys: BTreeSet::new(),
             purges: Purges::default(),
+            holds_back: None,
             at_this_time: 0,
             encoded: Vec::new(),
             options,
@@ -348,7 +351,9 @@ impl World {
     pub fn ask(&mut self, node: usize, body: ClientRequest) -> u64 {
         self.next_request += 1;
         let request = self.next_request;
-        let at_us = self.now_us + micros(self.network.delay());
+        // A server takes the quorum of a request from the layout at its arrival. Here the client has done that.
+        let delay = if self.layouts.is_some() { Duration::ZERO } else { self.network.delay() };
+        let at_us = self.now_us + micros(delay);
         self.plan(at_us, Happening::Ask { node, request, body: Box::new(body) });
         request
     }

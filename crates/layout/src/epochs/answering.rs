@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
+use quorate_planted::planted;
 use quorate_record::NodeId;
 
 use super::{EpochAction, Epochs, Joining};
@@ -144,6 +145,7 @@ impl Epochs {
         let voters = self.state.epoch.voters().count();
         let knowing = self.told_votes.values().filter(|knows| **knows).count();
         let enough = voters - majority(voters) + 1;
+        let enough = if planted!(VotesAfterOneAnswer) { 1 } else { enough };
         let is_told = |voter: NodeId| {
             voter == self.own.node
                 || self.told_votes.contains_key(&voter)

@@ -6,6 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use quorate_planted::planted;
 use quorate_record::{NodeId, Timestamp};
 
 use super::{ASK_AGAIN, Epochs, STAGGER};
@@ -135,6 +136,7 @@ impl Epochs {
 
     /// A document with the floor of the voters and the latest incarnations.
     pub(super) fn completed(&self, mut document: Epoch, floor: Timestamp) -> Arc<Epoch> {
+        let floor = if planted!(EpochWithoutFloor) { Timestamp::ZERO } else { floor };
         document.floor = document.floor.max(floor);
         for node in document.members() {
             let known = match node == self.own.node {
@@ -177,7 +179,7 @@ impl Epochs {
         let is_current = |node: &NodeId| {
             let known = self.state.known.get(node).copied().unwrap_or(0);
             let voice = attempt.voices.get(node);
-            voice.is_some_and(|voice| *voice >= known)
+            voice.is_some_and(|voice| *voice >= known || planted!(PastVotesCount))
         };
         let count = self.state.epoch.voters().filter(is_current).count();
         count >= majority(self.state.epoch.voters().count())

@@ -5,6 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use quorate_planted::planted;
 use quorate_record::NodeId;
 
 use super::{ASK_AGAIN, Epochs, attempt::Aim};
@@ -59,7 +60,7 @@ pub enum ChangeError {
     #[error("this node cannot change the layout at present; ask another one")]
     NoVoter,
     /// New nodes have not said that they are ready.
-    #[error("{} not ready to join: start {} on an empty data folder with --join-as", list(.0), if .0.len() == 1 { "it" } else { "them" })]
+    #[error("{} not ready to join: start {} on an empty data folder with --join or --join-as", list(.0), if .0.len() == 1 { "it" } else { "them" })]
     NotReady(Vec<NodeId>),
     /// A lost node is not in the present layout, or stays in it.
     #[error("a lost node must be one that the layout has, and leave it: {0}")]
@@ -240,7 +241,7 @@ impl Epochs {
     pub(super) fn is_ready(&self, node: NodeId, known: &BTreeMap<NodeId, u64>) -> bool {
         self.reports.get(&node).is_some_and(|(incarnation, progress)| {
             let is_latest = known.get(&node).is_none_or(|latest| incarnation >= latest);
-            progress.is_ready && is_latest
+            progress.is_ready && (is_latest || planted!(PastFillingCounts))
         })
     }
 }

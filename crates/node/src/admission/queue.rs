@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Instant};
 
-use crate::{Operation, conditional::Asked};
+use crate::{Operation, conditional::Asked, quorums::Resize};
 
 /// Most bytes of values that wait, including those of clients that have hung up. The HTTP server no longer counts these
 /// among the bodies that it holds.
@@ -51,6 +51,12 @@ impl Queue {
     pub(super) fn push(&mut self, id: u64, queued: Queued) {
         self.bytes += queued.bytes();
         self.waiting.insert(id, queued);
+    }
+
+    pub(super) fn resize(&mut self, resize: Resize) {
+        for Queued { body: Asked { body, .. }, .. } in self.waiting.values_mut() {
+            body.quorum = resize.quorum(body.quorum);
+        }
     }
 
     pub(super) fn remove(&mut self, id: u64) -> Option<Queued> {

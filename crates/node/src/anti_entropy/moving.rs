@@ -28,7 +28,7 @@ impl Running {
 
     /// Fetches the next batch of what is to move, or reports that everything has moved.
     pub(super) fn fetch_next(&mut self, limits: Limits, cx: &mut Context<'_>) {
-        let is_gentle = cx.is_voting && !cx.load.pause.is_zero();
+        let is_gentle = cx.is_voting && cx.is_filled() && !cx.load.pause.is_zero();
         let max = if is_gentle { GENTLE_WINDOW } else { MAX_ITEMS };
         let max = limits.max_records.min(max);
         let Step::Move { direction, tokens, records, left, began } = &mut self.step else { return };
@@ -92,6 +92,9 @@ impl Running {
         }
         let refusals = || {
             outcomes.iter().filter_map(|outcome| match outcome {
+                PutOutcome::Refused(Refusal::Overloaded) if planted!(RefusalCompletesExchange) => {
+                    None
+                }
                 PutOutcome::Refused(why) => Some(why),
                 _ => None,
             })
@@ -114,8 +117,9 @@ impl Running {
         *left += refused;
         let source = if *direction == Direction::Pull { self.peer } else { cx.id };
         let took = cx.now.instant.saturating_duration_since(*began);
-        // A recovering node is in a hurry: it leaves half of the time to clients.
-        let pause = if cx.is_voting { cx.load.pause } else { cx.load.pause.min(took) };
+        // A node that is being filled leaves only half of the time to clients.
+        let pause =
+            if cx.is_voting && cx.is_filled() { cx.load.pause } else { cx.load.pause.min(took) };
         if pause.is_zero() {
             self.fetch_next(limits, cx);
         } else {

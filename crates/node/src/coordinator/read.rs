@@ -14,6 +14,7 @@ use crate::{
     ClientReply, ClientRequest, ExtensionRequest, ExtensionResponse, PutOutcome, Refusal, Request,
     RequestFailure, Response,
     context::Context,
+    quorums::Resize,
     routing::{Timer, Waiter},
 };
 
@@ -27,6 +28,7 @@ pub(super) struct Read {
     /// What the client has asked for, and whether it is atomic.
     quorum: (Quorum, bool),
     get: Get<NodeId, Record>,
+    /// The client has its answer, or gets it from a conditional write that has taken over.
     is_answered: bool,
     timeout: Duration,
     deadline: Instant,
@@ -48,6 +50,8 @@ pub(super) struct Read {
     is_passed_over: bool,
     /// The nodes that were asked before the coordinator took the read over.
     asked_before: Vec<NodeId>,
+    /// Events that count again in a later epoch: none, unless that bug is planted.
+    kept: Vec<GetEvent<NodeId, Record>>,
 }
 
 /// A read that the fast path gives up.
@@ -109,17 +113,20 @@ impl Coordinator {
     }
 
     /// The owners have changed: the read begins again, unless the client has its answer.
-    pub(super) fn relocate_read(&mut self, id: u64, cx: &mut Context<'_>) {
+    pub(super) fn relocate_read(&mut self, id: u64, resize: Resize, cx: &mut Context<'_>) {
         let Some(read) = self.reads.remove(&id) else { return };
         if let Some(at) = read.timer {
             cx.clear_timer(at, Timer::Read(id));
         }
         if !read.is_answered {
-            let Read { request, is_whole, key, quorum, timeout, deadline, .. } = *read;
-            self.begin_read((request, is_whole), key, quorum, timeout, deadline, cx);
+            let Read { request, is_whole, key, quorum, timeout, deadline, kept, .. } = *read;
+            let quorum = (resize.quorum(quorum.0), quorum.1);
+            let id = self.begin_read((request, is_whole), key, quorum, timeout, deadline, cx);
+            kept.into_iter().for_each(|event| self.read_event(id, event, cx));
         }
     }
 
+    /// Returns the id of the read.
     pub(crate) fn begin_read(
         &mut self,
         (request, is_whole): (u64, bool),
@@ -128,7 +135,7 @@ impl Coordinator {
         timeout: Duration,
         deadline: Instant,
         cx: &mut Context<'_>,
-    ) {
+    ) -> u64 {
         let now = cx.now.instant;
         self.count_read();
         let hedge_after = self.hedge_after(deadline.saturating_duration_since(now));
@@ -136,6 +143,7 @@ impl Coordinator {
         let read = Read::new((request, is_whole), key, quorum, times, (now, hedge_after), cx);
         let id = cx.fresh_id();
         self.run_read(id, Box::new(read), cx);
+        id
     }
 
     /// Goes on with a read of the fast path. Its call waits for an answer to this `id`.
@@ -302,6 +310,7 @@ impl Coordinator {
         cx: &mut Context<'_>,
     ) {
         if let Some(mut read) = self.reads.remove(&id) {
+            read.kept.extend(planted!(EarlierAnswersKept).then(|| event.clone()));
             read.get.handle(event, cx.now.instant);
             self.run_read(id, read, cx);
         }
@@ -358,8 +367,11 @@ impl Coordinator {
                 GetAction::SetTimer { at } => {
                     replace_timer(read.timer.replace(at), at, Timer::Read(id), cx);
                 }
-                GetAction::Reply(Err(GetError::TooFewReplicas { .. })) if read.is_passed_over => {
+                GetAction::Reply(Err(GetError::TooFewReplicas { .. }))
+                    if read.is_passed_over && !planted!(ReadGivesUpAtPromise) =>
+                {
                     let time_left = read.deadline.saturating_duration_since(now);
+                    read.is_answered = true;
                     self.read_by_swap(&read, time_left, cx);
                 }
                 // Another coordinator, whose clock is behind, would find the value again.
@@ -370,6 +382,7 @@ impl Coordinator {
                         && !planted!(ExpiredLeftAsItIs) =>
                 {
                     let time_left = read.deadline.saturating_duration_since(now);
+                    read.is_answered = true;
                     self.read_by_swap(&read, time_left, cx);
                 }
                 GetAction::Reply(result) => {
@@ -467,6 +480,7 @@ impl Read {
             written_back: None,
             is_passed_over: false,
             asked_before: Vec::new(),
+            kept: Vec::new(),
         }
     }
 

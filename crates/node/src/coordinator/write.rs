@@ -15,6 +15,7 @@ use crate::{
     WriteDetails,
     context::Context,
     handoff::HintWaiter,
+    quorums::Resize,
     routing::{Timer, Waiter},
 };
 
@@ -145,9 +146,10 @@ impl Coordinator {
     }
 
     /// The owners have changed: the write begins its present round again, under the same version.
-    pub(super) fn relocate_write(&mut self, id: u64, cx: &mut Context<'_>) {
+    pub(super) fn relocate_write(&mut self, id: u64, resize: Resize, cx: &mut Context<'_>) {
         let Some(mut write) = self.writes.remove(&id) else { return };
         write.calls.clear();
+        write.quorum = resize.quorum(write.quorum);
         let owners = participants(&write.key, write.quorum, true, cx);
         write.put.relocate(owners, |node| cx.is_down(*node), cx.now.instant);
         self.run_write(id, write, cx);

@@ -20,11 +20,13 @@ pub(crate) enum SavedFor {
     /// Tombstones below the new purge horizon are dropped.
     PurgeHorizon,
     /// This node votes for all of its keys.
-    Voting,
+    Voting { epoch: u64 },
     /// Nothing waits for it: the cluster is no longer new.
     EndOfNewCluster,
     /// This node is being filled with what it receives, and needs the write floors of the earlier owners.
     Filling,
+    /// The disk has refused it before.
+    Retry,
 }
 
 /// The state as it is on the disk, and as it is to be.
@@ -35,13 +37,15 @@ pub(super) struct PersistedState {
     latest: Notes,
     /// Of the incarnations of other nodes that are durable.
     digest: u64,
+    /// Whether the disk has refused it since the last retry.
+    has_failed: bool,
 }
 
 impl PersistedState {
     /// The state of the node `own`.
     pub(super) fn new(own: NodeId, state: Notes) -> Self {
         let digest = digest_of(&state, own);
-        Self { own, latest: state.clone(), durable: state, digest }
+        Self { own, latest: state.clone(), durable: state, digest, has_failed: false }
     }
 
     /// The [digest](crate::Standing::digest) of the durable incarnations of other nodes.
@@ -71,7 +75,7 @@ impl PersistedState {
     pub(super) fn vote(&mut self, incarnation: u64, horizon: Timestamp, cx: &mut Context<'_>) {
         self.latest.counted = incarnation;
         self.latest.horizon = self.latest.horizon.max(horizon);
-        self.save(SavedFor::Voting, cx);
+        self.save(SavedFor::Voting { epoch: cx.epoch.number }, cx);
     }
 
     /// The latest incarnation of a peer that is durable, or about to be.
@@ -101,6 +105,18 @@ impl PersistedState {
         let notes = self.latest.clone();
         let waiter = StoreWaiter::State { state: Box::new(notes.clone()), saved_for };
         cx.store(StoreRequest::KeepNotes { notes }, waiter);
+    }
+
+    pub(super) fn failed(&mut self) {
+        self.has_failed = true;
+    }
+
+    /// Tries again if the disk has refused the incarnation of a peer. That peer cannot recover until it is durable.
+    pub(super) fn retry_for(&mut self, peer: NodeId, cx: &mut Context<'_>) {
+        if self.has_failed && self.durable.lives.get(&peer) != self.latest.lives.get(&peer) {
+            self.has_failed = false;
+            self.save(SavedFor::Retry, cx);
+        }
     }
 
     /// This state is durable. Returns whether it has other incarnations of peers than before.

@@ -184,7 +184,7 @@ impl Incarnations {
                 || others().all(|peer| told(peer).is_some() || gone.contains(peer))
         };
         let floor = self.state.write_floor();
-        match votes || is_known() || planted!(FloorNotAwaited) {
+        match votes || is_known() || planted!(FloorNotAwaited | RecoveringCountsForHorizon) {
             true => floor,
             false => floor.max(wanted.next()),
         }

@@ -167,3 +167,16 @@ fn a_recovering_node_accepts_no_new_version_before_it_knows_the_floors_of_enough
     let status = incarnations.replica_status(&key("cat"), version, &surroundings.context());
     assert_eq!(status.write_floor, floor);
 }
+
+#[test]
+fn the_incarnation_of_a_peer_is_persisted_again_after_the_disk_has_refused_it() {
+    let (mut incarnations, mut surroundings) = (voting(), Surroundings::new(3));
+    let origin = Origin::Peer { node: id("n2"), via: 1, id: 1 };
+    for _ in 0..2 {
+        incarnations.status_requested(origin, id("n2"), 3, 10, &mut surroundings.context());
+        let requests = surroundings.store_requests();
+        let [StoreRequest::KeepNotes { notes }] = &requests[..] else { panic!("{requests:?}") };
+        assert_eq!(notes.lives[&id("n2")], 3);
+        incarnations.not_saved();
+    }
+}

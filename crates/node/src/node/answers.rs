@@ -243,7 +243,9 @@ impl Node {
         now: Now,
     ) {
         let is_saved = outcome.is_ok();
-        if is_saved && self.incarnations.saved(state) {
+        if !is_saved {
+            self.incarnations.not_saved();
+        } else if self.incarnations.saved(state) {
             self.environment.routing.raise_fence();
         }
         let cx = context!(self, now);
@@ -256,13 +258,16 @@ impl Node {
                 cx.respond(origin, Response::Refused(why));
             }
             (SavedFor::PurgeHorizon, _) => self.purge.horizon_saved(is_saved, cx),
-            (SavedFor::Voting, _) => {
+            (SavedFor::Voting { epoch }, _) => {
+                // In a later epoch this node may lack data that it was not filled with.
+                let is_saved =
+                    is_saved && self.layout.epochs().is_none_or(|it| it.epoch().number == epoch);
                 self.incarnations.recovery_saved(is_saved, now.instant);
                 if is_saved {
                     self.layout.recovered();
                 }
             }
-            (SavedFor::EndOfNewCluster | SavedFor::Filling, _) => {}
+            (SavedFor::EndOfNewCluster | SavedFor::Filling | SavedFor::Retry, _) => {}
         }
     }
 }

@@ -309,7 +309,10 @@ impl Node {
                 self.lists.found(origin, found, self.incarnations.purge_horizon(), cx);
             }
             (StoreWaiter::TombstoneCount, ExtensionStoreReply::Counted(count)) => {
-                self.purge.counted(count, cx);
+                // Earlier owners have purged below the floor of the epoch. Without as great a horizon, this node would take
+                // what was deleted there back from a restored backup.
+                let is_behind = self.incarnations.durable_horizon() < cx.epoch.floor;
+                self.purge.counted(count + u64::from(is_behind), cx);
             }
             (StoreWaiter::Layout, ExtensionStoreReply::Persisted(outcome)) => {
                 self.layout.persisted(outcome.is_ok(), now.instant);

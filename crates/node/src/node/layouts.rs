@@ -9,6 +9,7 @@ use quorate_layout::{
     ChangeError, Epoch, EpochAction, EpochState, Epochs, LayoutChange, Placement, Question,
 };
 use quorate_membership::PeerState;
+use quorate_planted::planted;
 use quorate_quorum::{Failure, Quorum};
 use quorate_record::NodeId;
 
@@ -17,9 +18,9 @@ use crate::{
     ExtensionAction, ExtensionMessage, ExtensionRequest, ExtensionResponse, ExtensionStoreRequest,
     LayoutStatus, Level, Message, Now, Refusal, Request, Response, Usage,
     context::{Change, PresentEpoch},
-    coordinator::Coordinator,
     fast::is_fast,
-    layout::{AnyMessage, FORGOTTEN_AT_ONCE, Later},
+    layout::{AnyMessage, FORGOTTEN_AT_ONCE, Later, planted::is_of_request},
+    quorums::Resize,
     routing::{Answer, Origin, StoreWaiter, Waiter},
 };
 
@@ -234,6 +235,8 @@ impl Node {
             || matches!(&message, Message::Request { body, .. } if body.is_of_client());
         let is_known =
             || is_of_fast_path() || self.environment.peers.state(from).is_some() || is_of_client();
+        let epoch =
+            if planted!(AnswersOfAnyEpoch) && is_of_request(&message) { own } else { epoch };
         if epoch == own && (self.layout.epochs().is_none() || is_known()) {
             return self.received(from, via, message, now);
         }
@@ -275,6 +278,9 @@ impl Node {
         {
             self.carry_out_layout(EpochAction::Found(epoch), now);
         }
+        if let Some(epoch) = self.layout.take_unprepared(now.instant) {
+            self.carry_out_layout(EpochAction::Found(epoch), now);
+        }
         self.layout.wake(now.instant);
         while let Some(action) = self.layout.poll_action() {
             self.carry_out_layout(action, now);
@@ -283,7 +289,10 @@ impl Node {
         if self.layout.take_forgetting(now.instant) {
             let Some(epochs) = self.layout.epochs() else { return };
             let (id, placement) = (self.environment.id, Placement::new(epochs.epoch()));
-            let ranges = placement.ranges(|token| !placement.owns(id, token));
+            let ranges = placement.ranges(|token| {
+                !placement.owns(id, token)
+                    || (planted!(DroppedDuringChange) && placement.after().is_some())
+            });
             let request = ExtensionStoreRequest::Forget { ranges, limit: FORGOTTEN_AT_ONCE };
             let epoch = self.environment.epoch.number;
             self.environment.routing.store_extension(request, StoreWaiter::Forgotten { epoch });
@@ -293,7 +302,8 @@ impl Node {
     fn update_layout(&mut self) {
         if let Some(change) = &mut self.environment.epoch.change {
             let is_voting = self.incarnations.is_voting();
-            change.is_filled = self.layout.update_progress(self.handoff.count(), is_voting);
+            let is_filled = self.layout.update_progress(self.handoff.count(), is_voting);
+            change.is_filled = is_filled.unwrap_or(change.is_filled);
         }
         if let Some(epochs) = self.layout.epochs_mut() {
             epochs.set_floor(self.incarnations.latest_floor());
@@ -303,7 +313,9 @@ impl Node {
             if is_new && self.incarnations.new_nodes() >= Quorum::majority(voters) {
                 epochs.begin_new_cluster();
             }
-            let may_rejoin = is_new || epochs.may_rejoin();
+            // A node outside of the cluster owns nothing that it could lack. So it counts as soon as a change adds it.
+            let is_outside = !self.environment.epoch.is_member && !epochs.is_member();
+            let may_rejoin = is_new || is_outside || epochs.may_rejoin();
             self.incarnations.set_standing(epochs.is_recovering(), may_rejoin);
         }
         if self.environment.has_promises {
@@ -357,11 +369,7 @@ impl Node {
             Some(pending) if pending.number == epoch && outcome == Ok(true) => {
                 self.layout.learn_pending(now.instant);
             }
-            Some(pending) if pending.number == epoch => {
-                // The epoch is found again when the next message of it comes.
-                let pending = Arc::clone(pending);
-                self.carry_out_layout(EpochAction::Found(pending), now);
-            }
+            Some(pending) if pending.number == epoch => self.layout.prepare_later(now.instant),
             _ if epoch == self.environment.epoch.number => {
                 self.layout.forgotten(outcome.ok(), now.instant);
             }
@@ -375,13 +383,14 @@ impl Node {
         for id in self.environment.routing.begin_epoch() {
             let waiter = self.environment.routing.call_with(id).map(|call| call.waiter);
             match waiter {
-                // The coordinator repeats these.
+                // These are repeated.
                 Some(
                     Waiter::Write { .. }
                     | Waiter::Read { .. }
                     | Waiter::ReadRepair { .. }
                     | Waiter::WaitForOwners { .. }
-                    | Waiter::Swap { .. },
+                    | Waiter::Swap { .. }
+                    | Waiter::List { .. },
                 ) => drop(self.environment.routing.end_call(id)),
                 _ => self.end_call(id, Err(Failure::Unknown), now),
             }
@@ -393,7 +402,7 @@ impl Node {
         let (id, placement) = (self.environment.id, Placement::new(epoch));
         let members = epoch.members();
         let is_member = self.layout.epochs().is_some_and(Epochs::is_member);
-        self.layout.begin_epoch(id, epoch, &placement, is_start, now.instant);
+        let resize = self.layout.begin_epoch(id, epoch, &placement, is_start, now.instant);
         let connected = self.layout.connected();
         let others: BTreeSet<NodeId> = members.iter().copied().filter(|it| *it != id).collect();
         let environment = &mut self.environment;
@@ -404,9 +413,9 @@ impl Node {
             floor: epoch.floor,
             is_member,
             is_keeper: is_member && epoch.is_keeper(id),
-            change: epoch.is_changing().then(|| Change {
+            change: epoch.after.as_ref().map(|after| Change {
                 placement: placement.clone(),
-                sizes: epoch.after.as_ref().map_or((1, 1), |after| (after.r(), after.w())),
+                resize: Resize::new(&epoch.before, after),
                 keepers: members.iter().copied().filter(|it| epoch.is_keeper(*it)).collect(),
                 is_filled: false,
             }),
@@ -426,7 +435,9 @@ impl Node {
         };
         self.anti_entropy.begin_epoch(others.iter().copied(), shared, context!(self, now));
         self.handoff.begin_epoch(|node| members.contains(&node), now);
-        self.coordinate(now, Coordinator::relocate);
+        self.admission.resize(resize);
+        self.coordinate(now, |it, cx| it.relocate(resize, cx));
+        self.lists.relocate(resize, context!(self, now));
         for peer in connected.into_iter().filter(|peer| others.contains(peer)) {
             self.incarnations.request_status(peer, context!(self, now));
         }

@@ -77,7 +77,7 @@ impl World {
                     request,
                     ExtensionStoreRequest::KeepLayout { .. } | ExtensionStoreRequest::Forget { .. }
                 ) {
-                    let reply = self.keep_layout(number, &process.local, request);
+                    let reply = self.keep_layout(number, node.writer(), &process.local, request);
                     return node.handle_extension(ExtensionEvent::Stored { id, reply }, now);
                 }
                 if let ExtensionStoreRequest::Promise { key, version, .. } = &request {
@@ -118,6 +118,7 @@ impl World {
             (promise, &reply)
         {
             self.coverage.count("state: promise made");
+            self.note_promise(number, version);
             let promised = self.machines[number].promised.entry(key).or_insert(version);
             *promised = version.max(*promised);
         }

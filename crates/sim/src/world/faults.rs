@@ -303,6 +303,7 @@ impl World {
         self.end(node, Loss::Process);
         self.remark(|| format!("{} is given an old copy of its disk", name(node)));
         self.machines[node].have(copy);
+        self.forget_epoch(node);
         let now = self.now_at(node);
         if let Err(error) = process::renew(&self.machines[node].fs, 0, now) {
             self.breaks(format!("{} cannot be restored: {error}", name(node)));

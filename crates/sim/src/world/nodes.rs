@@ -102,6 +102,7 @@ impl World {
                     };
                     if let StoreRequest::Apply { key, record, .. } = &request {
                         self.check_skew(node, record);
+                        self.check_promised(process.node.epoch(), key, record.version);
                         self.check_floor(node, &process, &request);
                         let machine = &mut self.machines[node];
                         let is_new = |_: &quorate_record::Version| {

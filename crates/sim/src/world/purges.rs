@@ -65,6 +65,11 @@ impl World {
         }
     }
 
+    /// The greatest version under which a key was deleted, acknowledged or not.
+    pub(crate) fn last_delete(&self, key: &Key) -> Option<Version> {
+        self.purges.deleted.get(key).copied()
+    }
+
     /// Notes an acknowledged write. Owners with a greater purge horizon hold it.
     pub(super) fn note_acknowledged(&mut self, key: &Key, version: Version) {
         let greatest = self.purges.acknowledged.entry(key.clone()).or_insert(version);
@@ -101,7 +106,12 @@ impl World {
         let of_key = self.purges.expiries.range((key.clone(), version)..);
         let mut of_key = of_key.take_while(|((other, _), _)| other == key);
         let has_expired = of_key.any(|(_, expiry_ms)| *expiry_ms <= horizon.wall_ms());
-        if version.timestamp < horizon && !is_held && !is_deleted && !has_expired {
+        if version.timestamp < horizon
+            && !is_held
+            && !is_deleted
+            && !has_expired
+            && self.is_settled_owner(node, key)
+        {
             let node = name(node);
             let what = format!("[horizon] {node} takes {key} {version} for deleted");
             self.breaks_about(key, what);

@@ -1,7 +1,7 @@
 //! Messages and connections.
 
 use bytes::{Bytes, BytesMut};
-use quorate_node::{Event, Facts, Message};
+use quorate_node::{Event, ExtensionMessage, ExtensionRequest, Facts, Message, Request};
 use quorate_record::NodeId;
 use quorate_transport::{
     Protocol, decode_extension, decode_facts, decode_message, encode_facts_frame, encode_frame,
@@ -13,6 +13,32 @@ use crate::{
     describe::describe_message,
     network::{Way, micros},
 };
+
+/// How long a request that is held back waits before it is looked at again.
+const HELD_BACK_US: u64 = 25_000;
+
+/// Which requests from one node to another are held back.
+#[derive(Clone, Copy)]
+pub(crate) struct HoldsBack {
+    pub(crate) plain: fn(usize, usize, &Request) -> bool,
+    pub(crate) extension: fn(usize, usize, &ExtensionRequest) -> bool,
+}
+
+impl HoldsBack {
+    fn matches(self, from: usize, to: usize, frames: &[u8]) -> bool {
+        let mut buffer = BytesMut::from(frames);
+        let Some(last) = std::iter::from_fn(|| next_frame(&mut buffer).ok()?).last() else {
+            return false;
+        };
+        match (decode_extension(&last), decode_message(&last, Protocol::NEWEST)) {
+            (Some(Ok(ExtensionMessage::Request { body, .. })), _) => {
+                (self.extension)(from, to, &body)
+            }
+            (_, Ok(Message::Request { body, .. })) => (self.plain)(from, to, &body),
+            _ => false,
+        }
+    }
+}
 
 impl World {
     pub(super) fn arrive(
@@ -34,6 +60,10 @@ impl World {
                 self.lose(number);
             }
             return;
+        }
+        if self.holds_back.is_some_and(|it| it.matches(from, to, &frame)) {
+            let later = Happening::Arrive { connection: number, way, frame, corrupted, replayed };
+            return self.plan(self.now_us + HELD_BACK_US, later);
         }
         let mut buffer = frame.try_into_mut().unwrap_or_else(|frame| BytesMut::from(&frame[..]));
         let mut next = || next_frame(&mut buffer).ok().flatten();

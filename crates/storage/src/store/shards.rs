@@ -303,6 +303,7 @@ impl Shards {
             }
             // The next version of the write exceeds what is named here, and is acknowledged even where a greater one is held.
             (None, _) if is_late => Some(Ok(Applied::Below(bounds.floor.max(held(part))))),
+            (None, Arrival::WriteBack) if planted!(SupersededBelowFloor) => None,
             (None, Arrival::WriteBack) if greater && entry.timestamp() < bounds.floor => {
                 Some(Ok(Applied::Below(held(part))))
             }

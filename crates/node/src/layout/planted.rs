@@ -1,0 +1,21 @@
+//! Parts of planted bugs in changes of the layout, which the simulator has to find.
+
+use std::mem;
+
+use super::ClusterLayout;
+use crate::{Message, Response};
+
+/// Whether a leaving node drops its data now, since a new owner has completed an exchange. That is so once.
+pub(super) fn drops_early(layout: &mut ClusterLayout) -> bool {
+    let mut reports = layout.epochs.iter().flat_map(|epochs| epochs.reports());
+    reports.any(|(_, progress)| !progress.done.is_empty())
+        && mem::take(&mut layout.filling.is_leaving)
+}
+
+/// Whether a message is a part of a client's read or write.
+pub(crate) fn is_of_request(message: &Message) -> bool {
+    match message {
+        Message::Request { body, .. } => body.is_of_client(),
+        Message::Response { body, .. } => matches!(body, Response::Put(_) | Response::Found(_)),
+    }
+}

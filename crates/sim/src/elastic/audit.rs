@@ -1,0 +1,117 @@
+//! What the states of the nodes have to fulfil, whether or not a client reads them.
+
+use std::collections::BTreeSet;
+
+use quorate_quorum::Quorum;
+use quorate_record::{Key, Version};
+
+use super::{Clients, MACHINES, clients::is_atomic};
+use crate::{World, name};
+
+/// What holds at every moment.
+pub(super) fn check(world: &mut World, clients: &Clients) {
+    world.check_epochs();
+    let voting_in: Vec<Option<u64>> = (0..MACHINES)
+        .map(|node| world.epoch_of_member(node).filter(|_| world.counts(node)))
+        .collect();
+    let epochs: BTreeSet<u64> = voting_in.iter().flatten().copied().collect();
+    for (key, acknowledged) in clients.acknowledged() {
+        if let Some(version) = acknowledged.strictly
+            && let Some(epoch) =
+                epochs.iter().find(|epoch| may_miss(world, **epoch, &voting_in, key, version))
+        {
+            let held: Vec<_> = (0..MACHINES)
+                .map(|node| world.version(node, key).map(|it| it.to_string()))
+                .collect();
+            return world.breaks(format!(
+                "[any_quorum] in epoch {epoch}, a read of {key} may miss {version}: {held:?}"
+            ));
+        }
+        if let Some(version) = acknowledged.at_all.filter(|it| !is_held(world, key, *it)) {
+            return world.breaks(format!("[held] no owner and no hint has {key} {version}"));
+        }
+    }
+}
+
+/// Whether a node would answer with something older than an acknowledged version. All deletes look alike to clients.
+fn lacks(world: &World, node: usize, key: &Key, version: Version) -> bool {
+    let is_deleted = || world.record(node, key).is_none_or(|record| record.is_tombstone());
+    world.version(node, key) < Some(version)
+        && !(world.last_delete(key) >= Some(version) && is_deleted())
+}
+
+/// Whether the nodes that vote in an epoch and lack a version make up a read quorum there.
+fn may_miss(
+    world: &World,
+    epoch: u64,
+    voting_in: &[Option<u64>],
+    key: &Key,
+    version: Version,
+) -> bool {
+    world.owners_in(epoch, key).all(|(layout, owners)| {
+        // Atomic requests ask majorities, whatever R and W are.
+        let r = if is_atomic(key) { Quorum::majority(layout.n()) } else { layout.r() };
+        let voting = owners.filter(|node| voting_in[*node] == Some(epoch));
+        voting.filter(|node| lacks(world, *node, key, version)).nth(r - 1).is_some()
+    })
+}
+
+/// Whether an owner or the hints of a member have a version. Nothing is claimed during a change, or of nodes that are down.
+fn is_held(world: &World, key: &Key, version: Version) -> bool {
+    let holds = |node: usize| !world.is_running(node) || !lacks(world, node, key, version);
+    let has_hint = |node: usize| {
+        let hints = world.hints(node);
+        !world.is_running(node)
+            || hints.iter().any(|hint| hint.key == *key && hint.record.version >= version)
+    };
+    let epoch = world.latest_epoch();
+    world.epoch(epoch).is_changing()
+        || world.owners_in(epoch, key).any(|(_, mut owners)| owners.any(holds))
+        || world.members().into_iter().any(has_hint)
+}
+
+/// What has yet to happen after the last fault; `None` if nothing.
+pub(super) fn unsettled(world: &World, clients: &Clients) -> Option<String> {
+    let (epoch, members) = (world.latest()?, world.members());
+    let number = epoch.number;
+    if !clients.are_answered() {
+        return Some("[answers] a request is never answered".to_owned());
+    }
+    if epoch.is_changing() {
+        let progress = |node: &usize| {
+            let mut reports = world.node(*node)?.layout()?.progress.into_iter();
+            reports.find(|(id, progress)| *id == name(*node) && !progress.is_ready)
+        };
+        let waits: Vec<_> = members.iter().filter_map(progress).collect();
+        return Some(format!("[ends] the change of epoch {number} does not end: {waits:?}"));
+    }
+    let first = |is: &dyn Fn(usize) -> bool| members.iter().copied().find(|it| is(*it)).map(name);
+    if let Some(node) = first(&|node| !world.is_whole(node)) {
+        return Some(format!("[ends] {node} does not vote in epoch {number}"));
+    }
+    if let Some(node) = first(&|node| !world.hints(node).is_empty()) {
+        return Some(format!("[hints] {node} never delivers its hints"));
+    }
+    if let Some(node) = first(&|node| world.tombstones(node) > 0) {
+        return Some(format!("[forgotten] {node} keeps tombstones or expired values"));
+    }
+    if let Some(node) = first(&|node| world.horizon(node) < epoch.floor) {
+        return Some(format!("[horizon] {node} never learns what earlier owners have purged"));
+    }
+    clients.keys().find_map(|key| {
+        let owners = world.owners_of(&key).into_iter();
+        let held: BTreeSet<_> = owners.map(|owner| world.version(owner, &key)).collect();
+        (held.len() > 1).then(|| format!("[converged] owners differ in {key}: {held:?}"))
+    })
+}
+
+/// Once replicas are equal, none holds less than was acknowledged.
+pub(super) fn check_settled(world: &mut World, clients: &Clients) {
+    for (key, acknowledged) in clients.acknowledged() {
+        let owner = world.owners_of(key)[0];
+        if let Some(version) = acknowledged.at_all.filter(|it| lacks(world, owner, key, *it)) {
+            let held = world.version(owner, key);
+            world.breaks(format!("[resurrection] {key} ends as {held:?}, below {version}"));
+        }
+    }
+}

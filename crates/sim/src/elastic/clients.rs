@@ -1,0 +1,217 @@
+//! The clients of a cluster whose layout changes, and whether their answers fit.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use quorate_node::{ClientReply, ClientRequest, Operation};
+use quorate_quorum::Quorum;
+use quorate_record::{Key, Version};
+
+use super::{ElasticMix, MACHINES, happens};
+use crate::{
+    Answer, Answered, Fault, Profile, Random, Scenario, World, swaps::Swaps, value::Values,
+};
+
+/// Keys of ordinary requests. There are enough that a missed write is not replaced at once.
+const KEYS: u64 = 24;
+/// Keys of atomic and conditional requests.
+const SWAPPED_KEYS: u64 = 2;
+pub(super) const TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(super) struct Clients {
+    mix: ElasticMix,
+    random: Random,
+    acknowledged: BTreeMap<Key, Acknowledged>,
+    open: BTreeMap<u64, OpenRequest>,
+    pub(super) swaps: Swaps,
+    pub(super) values: Values,
+    succeeded: u64,
+    failed: u64,
+}
+
+/// The greatest acknowledged versions of a key.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Acknowledged {
+    /// By a strict quorum, so every read has to find it.
+    pub(super) strictly: Option<Version>,
+    /// By any nodes, so it has to survive.
+    pub(super) at_all: Option<Version>,
+}
+
+struct OpenRequest {
+    key: Key,
+    is_strict: bool,
+    /// Whether its coordinator was a member when it began.
+    is_at_member: bool,
+    /// What a strict quorum had acknowledged then.
+    least: Option<Version>,
+}
+
+impl Clients {
+    pub(super) fn new(seed: u64, mix: ElasticMix, atomic_timeout: Duration) -> Self {
+        let profile = Profile::named("swaps").expect("there is one for conditions");
+        let mut scenario = Scenario::draw(seed, &profile);
+        (scenario.keys, scenario.hot, scenario.deletes) = (SWAPPED_KEYS, 0.3, 0.2);
+        scenario.timeout = atomic_timeout;
+        scenario.quorum = majorities(3);
+        let expiring = if mix == ElasticMix::Expiry { 0.5 } else { 0.0 };
+        scenario.faults = BTreeMap::from([
+            (Fault::Condition, 0.6),
+            (Fault::List, 0.1),
+            (Fault::Expiry, expiring),
+        ]);
+        Self {
+            mix,
+            random: Random::stream(seed, "clients"),
+            acknowledged: BTreeMap::new(),
+            open: BTreeMap::new(),
+            swaps: Swaps::new(&scenario),
+            values: Values::default(),
+            succeeded: 0,
+            failed: 0,
+        }
+    }
+
+    pub(super) fn acknowledged(&self) -> &BTreeMap<Key, Acknowledged> {
+        &self.acknowledged
+    }
+
+    pub(super) fn keys(&self) -> impl Iterator<Item = Key> {
+        self.acknowledged.keys().cloned().chain((0..SWAPPED_KEYS).map(Swaps::key))
+    }
+
+    pub(super) fn are_answered(&self) -> bool {
+        self.open.is_empty() && self.swaps.are_answered()
+    }
+
+    /// How many requests have succeeded, and how many failed.
+    pub(super) fn counts(&self) -> (u64, u64) {
+        (self.succeeded, self.failed)
+    }
+
+    pub(super) fn step(&mut self, world: &mut World) {
+        let (ordinary, swaps) = match self.mix {
+            ElasticMix::Conditions | ElasticMix::Expiry => (0.0, 25.0),
+            ElasticMix::Hints => (20.0, 0.0),
+            ElasticMix::Votes => (5.0, 3.0),
+            _ => (15.0, 5.0),
+        };
+        // Also nodes that are behind, or were removed.
+        let node = self.random.index(MACHINES);
+        if !world.paused_for(node).is_zero() {
+            return;
+        }
+        if happens(&mut self.random, swaps) {
+            self.swaps.adapt(majorities(usual_quorum(world, node).n()), world.network());
+            self.swaps.ask(0, node, world, &mut self.random, &mut self.values);
+        }
+        if happens(&mut self.random, ordinary) {
+            let key = Key::new(format!("plain{}", self.random.below(KEYS))).expect("a short key");
+            let deletes = if self.mix == ElasticMix::Horizons { 25 } else { 10 };
+            let operation = match self.random.below(100) {
+                share if share < deletes => Operation::Delete,
+                ..65 => Operation::Put(format!("value{}", self.random.number()).into()),
+                _ => Operation::Get,
+            };
+            let mut quorum = usual_quorum(world, node);
+            if self.mix == ElasticMix::Hints && operation != Operation::Get {
+                let w = if self.random.chance(0.5) { 1 } else { quorum.w() };
+                quorum = Quorum::new(quorum.n(), quorum.r(), w, true).expect("a lesser quorum");
+            }
+            self.ask(world, node, key, operation, quorum);
+        }
+    }
+
+    pub(super) fn ask(
+        &mut self,
+        world: &mut World,
+        node: usize,
+        key: Key,
+        operation: Operation,
+        quorum: Quorum,
+    ) {
+        let least = self.acknowledged.entry(key.clone()).or_default().strictly;
+        let is_at_member = world.epoch_of_member(node).is_some();
+        let is_strict = quorum.is_strict() && !quorum.sloppy();
+        let open = OpenRequest { key: key.clone(), is_strict, is_at_member, least };
+        let (atomic, wait_for_owners, timeout) = (false, false, TIMEOUT);
+        let body = ClientRequest { key, operation, quorum, atomic, wait_for_owners, timeout };
+        self.open.insert(world.ask(node, body), open);
+    }
+
+    pub(super) fn take_answers(&mut self, world: &mut World) {
+        for answered in world.take_answered() {
+            // A value that expires vanishes without a delete.
+            if let Some(key) =
+                self.swaps.key_of(answered.request).filter(|_| self.mix != ElasticMix::Expiry)
+                && let Answer::Reply(ClientReply::Written(Ok(receipt))) = &answered.answer
+            {
+                self.acknowledge(key.clone(), receipt.version, true);
+            }
+            let has_succeeded = match self.swaps.tell(&answered, world, &self.values) {
+                Some((_, has_succeeded)) => has_succeeded,
+                None => self.tell(&answered, world),
+            };
+            *(if has_succeeded { &mut self.succeeded } else { &mut self.failed }) += 1;
+        }
+    }
+
+    fn acknowledge(&mut self, key: Key, version: Version, is_strict: bool) {
+        let known = self.acknowledged.entry(key).or_default();
+        known.at_all = known.at_all.max(Some(version));
+        known.strictly = known.strictly.max(is_strict.then_some(version));
+    }
+
+    /// Judges the answer to an ordinary request, and returns whether it has succeeded.
+    fn tell(&mut self, Answered { request, answer, .. }: &Answered, world: &mut World) -> bool {
+        let open = self.open.remove(request).expect("only these clients ask");
+        let OpenRequest { key, is_strict, is_at_member, least } = open;
+        match answer {
+            Answer::Reply(ClientReply::Written(Ok(receipt))) => {
+                if is_strict && least >= Some(receipt.version) {
+                    world.breaks(format!("[order] #{request} writes {key} below {least:?}"));
+                }
+                self.acknowledge(key, receipt.version, is_strict);
+                true
+            }
+            Answer::Reply(ClientReply::Read(Ok(receipt))) => {
+                let live = receipt.found.as_ref().filter(|record| !record.is_tombstone());
+                let found = live.map(|record| record.version);
+                if found.or(world.last_delete(&key)) < least {
+                    world.breaks(format!(
+                        "[regular] #{request} finds {found:?} of {key}, and {least:?} was acknowledged"
+                    ));
+                }
+                true
+            }
+            _ => {
+                if self.mix == ElasticMix::Calm && is_at_member {
+                    world.breaks(format!("[served] #{request} fails without a fault: {answer:?}"));
+                }
+                false
+            }
+        }
+    }
+
+    /// Judges the histories of atomic and conditional requests, and the lists.
+    pub(super) fn judge(&self, world: &mut World) {
+        let (violations, tables) = self.swaps.judge(world.clocks_ahead_us());
+        tables.into_iter().for_each(|table| world.remark(|| table));
+        violations.into_iter().for_each(|what| world.breaks(what));
+    }
+}
+
+/// The quorum of a request that names none: that of the layout, as this node knows it.
+pub(super) fn usual_quorum(world: &World, node: usize) -> Quorum {
+    let layout = &world.epoch(world.node(node).map_or(0, |node| node.epoch())).before;
+    Quorum::new(layout.n(), layout.r(), layout.w(), false).expect("a layout has a quorum")
+}
+
+/// Whether all requests for a key are atomic or conditional.
+pub(super) fn is_atomic(key: &Key) -> bool {
+    !key.as_bytes().starts_with(b"plain")
+}
+
+fn majorities(n: usize) -> Quorum {
+    Quorum::new(n, Quorum::majority(n), Quorum::majority(n), false)
+        .expect("majorities are a quorum")
+}

@@ -1,0 +1,131 @@
+//! An operator who changes the layout, aborts changes, and empties removed nodes so that they can join again.
+
+use std::time::Duration;
+
+use quorate_layout::{Layout, LayoutNode, Placement};
+use quorate_node::LayoutStatus;
+use quorate_quorum::Quorum;
+use quorate_record::NodeId;
+use quorate_ring::RingNode;
+
+use super::{ElasticMix, MACHINES, happens, start};
+use crate::{Random, World, name};
+
+/// Without faults, a change that moves nothing ends within this time.
+const MAX_EMPTY_CHANGE: Duration = Duration::from_secs(1);
+
+pub(super) struct Operator {
+    mix: ElasticMix,
+    random: Random,
+    /// The epoch that declares a node lost, or may come to.
+    given_up: Option<u64>,
+    /// The latest epoch, and when it has to be over if it is a change that moves nothing.
+    watched: (u64, Option<Duration>),
+}
+
+impl Operator {
+    pub(super) fn new(seed: u64, mix: ElasticMix) -> Self {
+        Self { mix, random: Random::stream(seed, "operator"), given_up: None, watched: (0, None) }
+    }
+
+    pub(super) fn has_given_up_a_node(&self) -> bool {
+        self.given_up.is_some()
+    }
+
+    pub(super) fn step(&mut self, world: &mut World) {
+        self.given_up.take_if(|epoch| *epoch < world.latest_epoch());
+        if self.mix == ElasticMix::Calm {
+            self.watch(world);
+        }
+        let (changes, aborts) = match self.mix {
+            ElasticMix::Votes => (12.0, 2.0),
+            ElasticMix::Horizons => (1.5, 0.4),
+            _ => (3.0, 0.4),
+        };
+        if happens(&mut self.random, changes) {
+            self.change(world);
+        }
+        if happens(&mut self.random, aborts) {
+            world.abort_layout_change(self.random.index(MACHINES));
+        }
+        if happens(&mut self.random, 12.0) {
+            self.empty(world);
+        }
+    }
+
+    fn watch(&mut self, world: &mut World) {
+        let Some(epoch) = world.latest() else { return };
+        if epoch.number != self.watched.0 {
+            let is_empty = epoch.is_changing() && Placement::new(epoch).receivers().is_empty();
+            self.watched = (epoch.number, is_empty.then(|| world.now() + MAX_EMPTY_CHANGE));
+        } else if self.watched.1.is_some_and(|due| world.now() > due) {
+            world.breaks(format!("[ends] epoch {} moves nothing, and lasts", self.watched.0));
+        }
+    }
+
+    /// Gives a machine an empty disk if its node says that it may be stopped, or if it is declared lost.
+    fn empty(&mut self, world: &mut World) {
+        let node = self.random.index(MACHINES);
+        let is_lost = world.latest().is_some_and(|epoch| epoch.lost.contains(&name(node)));
+        let is_idle = world.node(node).is_some_and(|node| node.open_requests() == 0);
+        let may_stop = is_idle && status(world, node).is_some_and(|status| status.may_stop);
+        if may_stop || (is_lost && self.random.chance(0.2)) {
+            world.lose_disk(node);
+            start(world, node);
+        }
+    }
+
+    /// Plans a change on what one node knows, and asks that node for it.
+    fn change(&mut self, world: &mut World) {
+        let asked = self.random.index(MACHINES);
+        let Some(status) = status(world, asked) else { return };
+        if status.epoch.is_changing() || !status.is_member {
+            return;
+        }
+        let Some(after) = self.draw_layout(&status) else { return };
+        let members = world.members();
+        let others_are_whole =
+            |node: usize| members.iter().all(|other| *other == node || world.is_whole(*other));
+        let lost = members
+            .iter()
+            .copied()
+            .find(|&node| node != asked && !after.has(name(node)) && others_are_whole(node));
+        let may_give_up = self.mix.loses_disks() && self.given_up.is_none();
+        let lost = lost.filter(|_| may_give_up && self.random.chance(0.3));
+        if world.change_layout(asked, after, lost.map(name)).is_ok() && lost.is_some() {
+            self.given_up = Some(status.epoch.number + 1);
+        }
+    }
+
+    fn draw_layout(&mut self, status: &LayoutStatus) -> Option<Layout> {
+        let (before, random) = (&status.epoch.before, &mut self.random);
+        let turnover = *random.pick(&[0.0, 0.25, 0.25, 0.6]);
+        let mut nodes = before.nodes().to_vec();
+        nodes.retain(|_| !random.chance(turnover));
+        let joining = status.joining.iter().map(|(id, _)| *id);
+        let joining: Vec<NodeId> = joining.filter(|_| random.chance(1.5 * turnover)).collect();
+        nodes.extend(joining.into_iter().map(|id| LayoutNode::new(RingNode::new(id))));
+        for node in &mut nodes {
+            if random.chance(0.1) {
+                node.place.weight = *random.pick(&[0.5, 1.0, 2.0]);
+            }
+            if random.chance(0.1) {
+                node.place.zone = Some((*random.pick(&["a", "b", "c"])).to_owned());
+            }
+        }
+        let (mut n, mut r, mut w) = (before.n(), before.r(), before.w());
+        if random.chance(if self.mix == ElasticMix::Sizes { 0.7 } else { 0.05 }) {
+            n = 3 + random.index(3);
+            (r, w) = (Quorum::majority(n), Quorum::majority(n));
+            if random.chance(0.4) {
+                w += random.index(n - w + 1);
+                r = n + 1 - w;
+            }
+        }
+        Layout::new(nodes, before.vnodes(), n, r, w).ok().filter(|it| it.nodes().len() >= n)
+    }
+}
+
+fn status(world: &World, node: usize) -> Option<LayoutStatus> {
+    world.node(node)?.layout()
+}

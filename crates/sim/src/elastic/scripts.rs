@@ -1,0 +1,157 @@
+//! Schedules that seeds draw too seldom. Each is harmless to the real nodes, and shows a planted bug.
+
+pub(crate) mod changes;
+pub(crate) mod promises;
+pub(crate) mod votes;
+
+use std::time::Duration;
+
+use quorate_layout::Layout;
+use quorate_node::{Operation, Request};
+use quorate_quorum::Quorum;
+use quorate_record::Key;
+
+use super::{
+    Clients, ElasticMix, MACHINES, STEP, clients::usual_quorum, report, run_for, settle, start,
+};
+use crate::{World, WorldOptions, name, world::HoldsBack};
+
+pub(crate) type Script = fn(&mut Scripted);
+
+/// A cluster in which only that goes wrong which a script asks for.
+pub(crate) struct Scripted {
+    world: World,
+    clients: Clients,
+}
+
+/// Runs a script, lets the cluster settle, and returns the promises that were broken. The seed decides the delays.
+pub(crate) fn run(script: Script, seed: u64) -> Vec<String> {
+    let world =
+        World::before_start(WorldOptions { seed, nodes: MACHINES, ..WorldOptions::default() });
+    let mut cluster =
+        Scripted { world, clients: Clients::new(seed, ElasticMix::Disks, Duration::from_secs(20)) };
+    script(&mut cluster);
+    let Scripted { mut world, mut clients } = cluster;
+    world.holds_back = None;
+    world.join_all();
+    settle(&mut world, &mut clients);
+    report(&mut world, &clients).violations
+}
+
+/// Whether a request brings records from one node to another, or begins an exchange that may.
+fn moves_records(request: &Request) -> bool {
+    matches!(
+        request,
+        Request::Put { .. }
+            | Request::Merge { .. }
+            | Request::Overview { .. }
+            | Request::Fetch { .. }
+    )
+}
+
+impl Scripted {
+    /// Starts so many members, and so many nodes that are ready to join.
+    fn begin(&mut self, members: usize, joining: usize) {
+        self.world.change_layouts(members, 3);
+        (members..members + joining).for_each(|node| start(&mut self.world, node));
+        self.wait_ms(2_000);
+    }
+
+    fn wait_ms(&mut self, ms: u64) {
+        let until = self.world.now() + Duration::from_millis(ms);
+        while self.world.now() < until {
+            run_for(&mut self.world, &mut self.clients, STEP);
+        }
+    }
+
+    /// Runs until the moment at which a node adopts an epoch.
+    fn wait_for_epoch(&mut self, node: usize, epoch: u64) {
+        let until = self.world.now() + Duration::from_secs(10);
+        while self.world.node(node).is_some_and(|node| node.epoch() < epoch) {
+            assert!(self.world.now() < until, "{} never adopts epoch {epoch}", name(node));
+            self.world.step();
+        }
+    }
+
+    /// Cuts all links between two groups of nodes.
+    fn part(&mut self, these: &[usize], those: &[usize]) {
+        for &one in these {
+            for &other in those {
+                self.world.cut(one, other);
+                self.world.cut(other, one);
+            }
+        }
+    }
+
+    fn holds_back(&mut self) -> &mut HoldsBack {
+        self.world
+            .holds_back
+            .get_or_insert(HoldsBack { plain: |_, _, _| false, extension: |_, _, _| false })
+    }
+
+    /// Writes keys with different owners, each of which a single owner or fallback may acknowledge.
+    fn write_with_one_ack(&mut self, node: usize) {
+        let quorum = Quorum::new(3, 2, 1, true).expect("the numbers make a quorum");
+        for number in 0..24 {
+            let key = Key::new(format!("plain{number}")).expect("a short key");
+            self.clients.ask(&mut self.world, node, key, Operation::Put("value".into()), quorum);
+        }
+    }
+
+    fn lose_disk(&mut self, node: usize) {
+        self.world.lose_disk(node);
+        start(&mut self.world, node);
+    }
+
+    fn change(&mut self, node: usize, after: Layout, lost: Option<usize>) {
+        self.world.change_layout(node, after, lost.map(name)).expect("the node proposes it");
+    }
+
+    /// Has a node of epoch 0 propose that its own weight doubles.
+    fn change_weight(&mut self, node: usize) {
+        let before = &self.world.epoch(0).before;
+        let mut nodes = before.nodes().to_vec();
+        nodes[node].place.weight = 2.0;
+        let after = Layout::new(nodes, before.vnodes(), before.n(), before.r(), before.w());
+        self.change(node, after.expect("the sizes are as before"), None);
+    }
+
+    fn ask(&mut self, node: usize, operation: Operation) {
+        let (key, quorum) =
+            (Key::new("plain").expect("a short key"), usual_quorum(&self.world, node));
+        self.clients.ask(&mut self.world, node, key, operation, quorum);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_script_breaks_a_promise_without_a_planted_bug() {
+        let scripts = [
+            changes::earlier_owners_miss_the_end,
+            changes::leaving_node_has_the_hints,
+            changes::lost_node_reads,
+            changes::one_owner_has_the_writes,
+            changes::only_joining_nodes_are_reached,
+            changes::read_outlasts_a_change,
+            changes::reads_shrink,
+            promises::earlier_owners_miss_the_write,
+            promises::later_owners_miss_the_write,
+            promises::promise_is_lost_with_a_disk,
+            promises::promise_outlasts_two_owners,
+            promises::read_meets_an_open_promise,
+            promises::write_back_is_late,
+            votes::purge_during_a_vote,
+            votes::second_disk_is_lost,
+            votes::voter_forgets_a_decision,
+            votes::voter_forgets_an_open_vote,
+        ];
+        for (number, script) in scripts.into_iter().enumerate() {
+            for seed in 0..3 {
+                assert_eq!(run(script, seed), [""; 0], "script {number}, seed {seed}");
+            }
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! Rare schedules of reads, writes and hints while the layout changes.
+
+use quorate_layout::Layout;
+use quorate_node::{Operation, Request};
+
+use super::{Scripted, moves_records, start};
+use crate::{Loss, layout};
+
+/// New owners answer a read before they are filled, and the change ends while it waits for the earlier ones.
+pub(crate) fn read_outlasts_a_change(cluster: &mut Scripted) {
+    cluster.begin(3, 3);
+    cluster.ask(0, Operation::Put("value".into()));
+    cluster.wait_ms(100);
+    cluster.change(0, layout(3..6, 3), None);
+    cluster.wait_for_epoch(2, 1);
+    cluster.part(&[2], &[0, 1]);
+    cluster.ask(2, Operation::Get);
+    cluster.wait_ms(200);
+}
+
+/// A change ends and the key is written, while a majority of the earlier owners knows nothing of that.
+pub(crate) fn earlier_owners_miss_the_end(cluster: &mut Scripted) {
+    cluster.begin(3, 3);
+    cluster.change(0, layout(3..6, 3), None);
+    cluster.wait_for_epoch(0, 2);
+    cluster.holds_back().extension = |from, to, _| matches!(from, 1 | 2) || matches!(to, 1 | 2);
+    cluster.wait_ms(50);
+    cluster.ask(3, Operation::Put("value".into()));
+    cluster.wait_ms(50);
+    cluster.ask(1, Operation::Get);
+    cluster.wait_ms(200);
+}
+
+/// A node that was declared lost goes on in its epoch, and asks an owner that has missed the last write.
+pub(crate) fn lost_node_reads(cluster: &mut Scripted) {
+    cluster.begin(3, 2);
+    cluster.holds_back().extension = |from, to, _| from == 2 || to == 2;
+    cluster.change(0, layout([0, 3, 4], 3), Some(2));
+    cluster.wait_for_epoch(3, 2);
+    cluster.holds_back().plain = |_, to, request| to < 3 && moves_records(request);
+    cluster.ask(3, Operation::Put("value".into()));
+    cluster.wait_ms(50);
+    cluster.ask(2, Operation::Get);
+    cluster.wait_ms(200);
+}
+
+/// Only one of the earlier owners has acknowledged writes, and its exchanges are late.
+pub(crate) fn one_owner_has_the_writes(cluster: &mut Scripted) {
+    cluster.begin(3, 3);
+    cluster.holds_back().plain =
+        |from, to, request| (from == 2 || to == 2) && moves_records(request);
+    cluster.write_with_one_ack(2);
+    cluster.wait_ms(50);
+    // Before it keeps hints for the others.
+    cluster.world.end(2, Loss::Process);
+    start(&mut cluster.world, 2);
+    cluster.change(0, layout(3..6, 3), None);
+    cluster.wait_ms(15_000);
+}
+
+/// Writes reach only nodes that are about to join, and the change is aborted.
+pub(crate) fn only_joining_nodes_are_reached(cluster: &mut Scripted) {
+    cluster.begin(3, 3);
+    cluster.holds_back().plain = |_, _, request| moves_records(request);
+    cluster.change(0, layout(0..6, 3), None);
+    cluster.wait_ms(100);
+    cluster.write_with_one_ack(3);
+    cluster.wait_ms(2_000);
+    assert!(cluster.world.abort_layout_change(0));
+    cluster.wait_ms(200);
+}
+
+/// A node is removed while its hints are all that is left of some writes.
+pub(crate) fn leaving_node_has_the_hints(cluster: &mut Scripted) {
+    cluster.begin(4, 0);
+    cluster.holds_back().plain = |from, _, request| {
+        from == 3 && matches!(request, Request::Put { .. } | Request::Merge { .. })
+    };
+    cluster.write_with_one_ack(3);
+    cluster.wait_ms(2_000);
+    cluster.change(0, layout(0..3, 3), None);
+    cluster.wait_ms(3_000);
+}
+
+/// R becomes 1 while an owner lacks the last write.
+pub(crate) fn reads_shrink(cluster: &mut Scripted) {
+    cluster.begin(3, 0);
+    cluster.holds_back().plain = |_, to, request| {
+        (to == 2 || !matches!(request, Request::Put { .. })) && moves_records(request)
+    };
+    cluster.ask(0, Operation::Put("value".into()));
+    cluster.wait_ms(50);
+    let after = Layout::of_ring(cluster.world.ring(), 1, 3).expect("there are three owners");
+    cluster.change(0, after, None);
+    cluster.wait_ms(2_000);
+}

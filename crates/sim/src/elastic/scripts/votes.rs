@@ -1,0 +1,66 @@
+//! Rare schedules of votes on epochs.
+
+use std::time::Duration;
+
+use quorate_layout::Question;
+use quorate_node::{ExtensionRequest, Operation};
+
+use super::Scripted;
+use crate::{Loss, layout};
+
+/// Two of three voters decide an epoch. One of them loses its disk, and then reaches only the third.
+pub(crate) fn voter_forgets_a_decision(cluster: &mut Scripted) {
+    cluster.begin(3, 0);
+    cluster.part(&[2], &[0, 1]);
+    cluster.change_weight(0);
+    cluster.wait_for_epoch(0, 1);
+    cluster.world.join_all();
+    cluster.part(&[0], &[1, 2]);
+    cluster.lose_disk(1);
+    cluster.wait_ms(1_000);
+    cluster.change_weight(2);
+    cluster.wait_ms(3_000);
+}
+
+/// Of five voters one accepts a proposal and loses its disk, before the vote arrives that would make a majority.
+pub(crate) fn voter_forgets_an_open_vote(cluster: &mut Scripted) {
+    let (forgetful, late, proposer) = (2, 3, 4);
+    cluster.begin(5, 0);
+    cluster.part(&[proposer], &[0, 1]);
+    cluster.world.hold_up(forgetful, proposer, Duration::from_millis(100));
+    cluster.change_weight(proposer);
+    cluster.wait_ms(50);
+    cluster.world.hold_up(proposer, late, Duration::from_millis(1_500));
+    cluster.wait_ms(150);
+    cluster.part(&[proposer], &[forgetful]);
+    cluster.lose_disk(forgetful);
+    cluster.wait_ms(1_200);
+    cluster.part(&[late], &[0, 1, forgetful]);
+    cluster.wait_ms(300);
+    cluster.change_weight(0);
+    cluster.wait_ms(3_000);
+}
+
+/// While a lost node is replaced, one of the two remaining voters loses its disk.
+pub(crate) fn second_disk_is_lost(cluster: &mut Scripted) {
+    cluster.begin(3, 1);
+    replace_a_node_and_lose_a_disk(cluster);
+}
+
+pub(super) fn replace_a_node_and_lose_a_disk(cluster: &mut Scripted) {
+    cluster.world.end(2, Loss::Process);
+    cluster.change(0, layout([0, 1, 3], 3), Some(2));
+    cluster.wait_for_epoch(1, 1);
+    cluster.lose_disk(1);
+}
+
+/// A vote stays open while a tombstone is to be purged.
+pub(crate) fn purge_during_a_vote(cluster: &mut Scripted) {
+    cluster.begin(3, 0);
+    cluster.ask(0, Operation::Delete);
+    cluster.holds_back().extension = |_, _, request| matches!(request, ExtensionRequest::Layout(it) if matches!(it.body, Question::Accept(..)));
+    cluster.change_weight(0);
+    cluster.wait_ms(5_000);
+    cluster.world.holds_back = None;
+    cluster.wait_for_epoch(0, 1);
+}
