@@ -211,7 +211,7 @@ end_own_cluster() {
     rm -rf "$data_dir"
 }
 
-# own_cluster [COUNT [FIELDS]]: starts a cluster of one to three nodes on unused ports, with a temporary folder. The cluster
+# own_cluster [COUNT [FIELDS]]: starts a cluster of so many nodes (3) on unused ports, with a temporary folder. The cluster
 # and the folder are removed when the script ends. FIELDS are added to its nodes.json.
 own_cluster() {
     local count=${1:-3} fields=${2:+, $2} port i
@@ -219,9 +219,7 @@ own_cluster() {
     config=$data_dir/nodes.json
     for ((i = 0; i < 50; i++)); do
         port=$((21000 + RANDOM % 10000))
-        [[ $(status_of GET "127.0.0.1:$port" /)$(status_of GET "127.0.0.1:$((port + 1))" /)$(
-            status_of GET "127.0.0.1:$((port + 2))" /
-        ) == 000000000 ]] && break
+        [[ $(for ((j = 0; j < count; j++)); do status_of GET "127.0.0.1:$((port + j))" /; done | sort -u) == 000 ]] && break
     done
     for ((i = 1; i <= count; i++)); do
         printf '{"id": "n%d", "addr": "127.0.0.1:%d"}\n' $i $((port + i - 1))

@@ -1,6 +1,6 @@
 use std::fs;
 
-use quorate_tests::{Cluster, run};
+use quorate_tests::{Cluster, request_with, run};
 
 /// Runs `quorate` against a cluster; fails unless it succeeds.
 fn quorate(cluster: &Cluster, args: &[&str]) -> String {
@@ -74,7 +74,7 @@ fn folders_of_the_go_store_can_come_in_any_order() {
     let new = write(
         "n2",
         "kv_n2.wal",
-        r#"{"key":"cat","value":"bWVvdw==","ts":1700000000900000000,"writer_id":"n2"}
+        r#"{"key":"cat","value":"bWVvdw==","ts":1700000000000000002,"writer_id":"n2"}
 {"key":"dog","ts":1700000000900000000,"writer_id":"n2","deleted":true}
 {"key":"torn","va"#,
     );
@@ -118,4 +118,41 @@ fn a_backup_of_all_nodes_is_restored_into_another_layout_and_a_cut_one_is_refuse
     }
     let mistaken = run(&["restore", name, folder.path().join("new").to_str().unwrap()]);
     assert!(mistaken.stderr.contains("quorate import"), "{mistaken:?}");
+}
+
+#[test]
+fn types_and_expiries_are_the_same_after_a_compact_export_and_a_cut_one_is_noticed() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("all");
+    let name = file.to_str().unwrap();
+    let [from, to] = [1, 1].map(crate::expiry::cluster);
+    let (addr, value) = (from.node("n1").addr(), [b'a'; 10_000]);
+    let put = request_with(addr, "PUT", "/kv/a?ttl_ms=600000", &["Content-Type: text/csv"], &value);
+    let put = put.unwrap().expect_status(204);
+    quorate(&from, &["export", "--compact", "--output", name]);
+    let whole = fs::read(&file).unwrap();
+    assert!(whole.len() < 1_000);
+    quorate(&to, &["import", name]);
+    let got = to.node("n1").get("a").expect_status(200);
+    assert_eq!((&got.body[..], got.header("content-type")), (&value[..], "text/csv"));
+    assert_eq!(got.header("quorate-expires"), put.header("quorate-expires"));
+
+    fs::write(&file, &whole[..whole.len() - 4]).unwrap();
+    let refused = run(&["import", name, "--node", &to.node("n1").addr().to_string()]);
+    assert!(refused.code == Some(1) && refused.stderr.contains("cannot read"), "{refused:?}");
+}
+
+#[test]
+fn lines_are_read_as_windows_saves_them_or_the_encoding_is_named() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("lines");
+    let name = file.to_str().unwrap();
+    let cluster = Cluster::of(1).start();
+    let text = "\u{feff}{\"key\": \"cat\", \"value\": \"meow\"}\r\n\r\n";
+    fs::write(&file, text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>()).unwrap();
+    let refused = run(&["import", name, "--node", &cluster.node("n1").addr().to_string()]);
+    assert!(refused.stderr.contains("UTF-16"), "{refused:?}");
+    fs::write(&file, text).unwrap();
+    quorate(&cluster, &["import", name]);
+    assert_eq!(cluster.node("n1").get("cat").body, b"meow");
 }

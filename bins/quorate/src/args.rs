@@ -546,6 +546,9 @@ pub(crate) struct ExportArgs {
     /// Where to write; - for stdout.
     #[arg(long, env = "QUORATE_OUTPUT", default_value = "-", value_name = "FILE")]
     pub(crate) output: PathBuf,
+    /// Compress the lines with gzip.
+    #[arg(long, env = "QUORATE_COMPACT", value_parser = clap::builder::FalseyValueParser::new())]
+    pub(crate) compact: bool,
     #[command(flatten)]
     pub(crate) operator: OperatorArgs,
     #[command(flatten)]

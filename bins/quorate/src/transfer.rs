@@ -10,7 +10,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
+use flate2::{Compression, bufread::MultiGzDecoder, write::GzEncoder};
 use quorate_client::{Client, ClientError};
 use quorate_transfer::{BackupLine, Entry, Exported, Import, Reference, TransferError};
 use serde_json::Value;
@@ -27,7 +28,17 @@ pub(crate) fn export(args: &ExportArgs) -> Result<ExitCode> {
         Some("-") => Box::new(io::stdout().lock()),
         _ => Box::new(BufWriter::new(create(&args.output)?)),
     };
-    let done = write_values(&args.operator, &args.token, args.prefix.as_bytes(), &mut output)?;
+    let write = |output: &mut dyn Write| {
+        write_values(&args.operator, &args.token, args.prefix.as_bytes(), output)
+    };
+    let done = if args.compact {
+        let mut compressed = GzEncoder::new(&mut output, Compression::fast());
+        let done = write(&mut compressed)?;
+        compressed.finish().context("cannot write the last lines")?;
+        done
+    } else {
+        write(&mut output)?
+    };
     output.flush().context("cannot write the last lines")?;
     note(&format!("exported {} values, {} bytes\n", done.values, done.bytes));
     Ok(ExitCode::SUCCESS)
@@ -114,6 +125,7 @@ async fn add_lines(import: &mut Import, path: &Path, progress: &mut Progress) ->
         let file = File::open(path).with_context(|| format!("cannot read {name}"))?;
         Box::new(BufReader::new(check_whole(file, &name)?))
     };
+    let lines = decoded(lines).with_context(|| format!("cannot read {name}"))?;
     let (mut values, mut is_backup, mut is_whole) = (0, false, false);
     for (number, line) in lines.split(b'\n').enumerate() {
         let line = line.with_context(|| format!("cannot read {name}"))?;
@@ -137,6 +149,21 @@ async fn add_lines(import: &mut Import, path: &Path, progress: &mut Progress) ->
     }
     ensure!(is_whole || !is_backup, "{name} is only the beginning of a backup");
     Ok(())
+}
+
+/// The text of a file that may be compressed, or begin with a byte order mark.
+fn decoded(mut input: Box<dyn BufRead>) -> Result<Box<dyn BufRead>> {
+    if input.fill_buf()?.starts_with(&[0x1f, 0x8b]) {
+        input = Box::new(BufReader::new(MultiGzDecoder::new(input)));
+    }
+    match input.fill_buf()? {
+        [0xef, 0xbb, 0xbf, ..] => input.consume(3),
+        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [b'{', 0, ..] | [0, b'{', ..] => {
+            bail!("it is UTF-16; save it as UTF-8")
+        }
+        _ => {}
+    }
+    Ok(input)
 }
 
 /// Refuses a backup whose end is missing, before anything of it is imported.

@@ -13,10 +13,19 @@ pub struct Entry {
     pub value: Option<Bytes>,
     /// When it was written.
     pub at: Timestamp,
+    /// The same in nanoseconds, if its source has them; otherwise 0.
+    pub(crate) at_ns: u64,
     /// When the value expires, in milliseconds since the Unix epoch.
     pub expires_ms: Option<u64>,
     /// What the value is.
     pub media_type: Option<MediaType>,
+}
+
+/// Orders the entries of a key. A step of a timestamp is 15 nanoseconds, and the Go store counts single ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct WrittenAt {
+    pub(crate) timestamp: Timestamp,
+    pub(crate) ns: u64,
 }
 
 /// Why a line is no [`Entry`].
@@ -66,7 +75,11 @@ impl Entry {
     /// An entry; `value` is `None` if the key was deleted.
     #[must_use]
     pub fn new(key: Key, value: Option<Bytes>, at: Timestamp) -> Self {
-        Self { key, value, at, expires_ms: None, media_type: None }
+        Self { key, value, at, at_ns: 0, expires_ms: None, media_type: None }
+    }
+
+    pub(crate) const fn written(&self) -> WrittenAt {
+        WrittenAt { timestamp: self.at, ns: self.at_ns }
     }
 
     /// Reads a line of an export. Without a `version` the line is older than everything.
@@ -83,7 +96,14 @@ impl Entry {
         let media_type = line.content_type.map(|text| MediaType::new(&text).ok_or(text));
         let media_type = media_type.transpose().map_err(EntryError::MediaType)?;
         let value = Some(value.into());
-        Ok(Self { key: Key::new(key)?, value, at, expires_ms: line.expires_ms, media_type })
+        Ok(Self {
+            key: Key::new(key)?,
+            value,
+            at,
+            at_ns: 0,
+            expires_ms: line.expires_ms,
+            media_type,
+        })
     }
 }
 

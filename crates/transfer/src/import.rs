@@ -58,7 +58,7 @@ impl Import {
             btree_map::Entry::Vacant(place) => _ = place.insert(entry),
             btree_map::Entry::Occupied(mut place) => {
                 self.done.left += 1;
-                if entry.at > place.get().at {
+                if entry.written() > place.get().written() {
                     place.insert(entry);
                 }
             }
@@ -93,12 +93,12 @@ impl Import {
             let part = parts.entry(id.part()).or_default();
             let noted = part.get(id);
             // An earlier import has brought this, or something newer.
-            if noted.is_some_and(|noted| noted.covers(entry.at)) {
+            if noted.is_some_and(|noted| noted.covers(entry.written())) {
                 self.done.left += 1;
                 continue;
             }
             if noted.is_none() {
-                part.note(id, Noted { at: entry.at, state: State::Begun });
+                part.note(id, Noted { at: entry.written(), state: State::Begun });
             }
             open.push((id, entry, noted));
         }
@@ -109,7 +109,9 @@ impl Import {
         self.write_parts(&parts).await?;
         let brought = at_once(open, |(id, entry, noted)| {
             let client = Arc::clone(&self.client);
-            async move { Ok((id, Noted { at: entry.at, state: bring(&client, &entry, noted).await? })) }
+            async move {
+                Ok((id, Noted { at: entry.written(), state: bring(&client, &entry, noted).await? }))
+            }
         });
         for (id, noted) in brought.await? {
             let is_left = noted.state == State::Left;
@@ -174,7 +176,7 @@ async fn try_to_bring(
 ) -> Result<State, ClientError> {
     let key = entry.key.as_bytes();
     let held = client.version(key, &strict_get()).await?.map(|version| version.timestamp);
-    if !is_wanted(entry.at, noted, held) {
+    if !is_wanted(entry.written(), noted, held) {
         return Ok(State::Left);
     }
     match content(entry) {
@@ -187,15 +189,14 @@ async fn try_to_bring(
     }
 }
 
-/// The value with what is left of its time; `None` if it has expired, or was deleted.
+/// The value with its type and expiry; `None` if it has expired, or was deleted.
 fn content(entry: &Entry) -> Option<Content> {
     let mut content = Content::new(entry.value.clone()?);
     if let Some(media_type) = &entry.media_type {
         content = content.with_type(media_type.as_str());
     }
     let Some(expires_ms) = entry.expires_ms else { return Some(content) };
-    let left = Duration::from_millis(expires_ms).checked_sub(since_1970())?;
-    (left >= Duration::from_millis(1)).then(|| content.with_ttl(left))
+    (Duration::from_millis(expires_ms) > since_1970()).then(|| content.expiring_at(expires_ms))
 }
 
 #[expect(clippy::disallowed_methods, reason = "a program that imports has no other clock")]

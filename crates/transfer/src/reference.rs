@@ -164,7 +164,8 @@ impl Record {
 
     fn into_entry(self) -> Option<Entry> {
         let value = (!self.deleted).then(|| Bytes::from(self.value));
-        Some(Entry::new(Key::new(self.key.into_bytes()).ok()?, value, timestamp(self.ts)))
+        let entry = Entry::new(Key::new(self.key.into_bytes()).ok()?, value, timestamp(self.ts));
+        Some(Entry { at_ns: u64::try_from(self.ts).unwrap_or(0), ..entry })
     }
 }
 
