@@ -65,7 +65,7 @@ fn change(node: &Node, args: &[&str]) -> String {
 #[track_caller]
 fn wait_until_ready_to_join(node: &Node, id: &str) {
     eventually(&format!("{id} is ready to join"), PATIENCE, || {
-        node.json("/admin/layout")["joining"][0] == id
+        node.json("/admin/layout")["joining"].as_array().is_some_and(|ids| ids.contains(&id.into()))
     });
 }
 
@@ -304,4 +304,57 @@ fn an_aborted_change_can_be_repeated_and_a_removed_node_names_those_that_are_lef
     let ready = left.request("GET", "/ready", "").expect_status(503).text();
     assert!(ready.contains("n4 has left the cluster") && ready.contains(&members[0]), "{ready}");
     assert!(left.log().contains("this node has left the cluster"), "{}", left.log());
+}
+
+#[test]
+fn a_cluster_outlives_the_nodes_that_it_began_with() {
+    let mut cluster = crate::expiry::cluster(1);
+    cluster.node("n1").put("cat", "meow").expect_status(204);
+    cluster.start_to_join_at("n2", "n1");
+    wait_until_ready_to_join(cluster.node("n1"), "n2");
+    change(cluster.node("n1"), &["--add", "n2", "--remove", "n1"]);
+    eventually("n1 may stop", PATIENCE, || {
+        cluster.node("n1").json("/admin/layout")["may_stop"] == true
+    });
+    cluster.stop("n1");
+    cluster.stop("n2");
+    cluster.spawn("n2");
+    eventually("n2 starts without n1", PATIENCE, || cluster.node("n2").is_ready());
+
+    cluster.start_to_join_at("n3", "n2");
+    wait_until_ready_to_join(cluster.node("n2"), "n3");
+    change(cluster.node("n2"), &["--add", "n3", "--n", "2"]);
+    cluster.kill("n3");
+    std::fs::remove_dir_all(cluster.node("n3").data_dir()).unwrap();
+    cluster.spawn("n3");
+    eventually("n3 is filled again", PATIENCE, || cluster.node("n3").is_ready());
+    assert_eq!(cluster.node("n3").held_value("cat").unwrap(), b"meow");
+}
+
+#[test]
+fn new_nodes_count_in_quorums_before_they_are_filled() {
+    let mut cluster = crate::expiry::cluster(3);
+    for id in ["n4", "n5"] {
+        cluster.start_to_join(id);
+        wait_until_ready_to_join(cluster.node("n1"), id);
+    }
+    // The new nodes wait for an exchange with this one.
+    cluster.kill("n3");
+    let node = cluster.node("n1");
+    layout(node, &["change", "--yes", "--add", "n4,n5"]);
+    for key in 0..50 {
+        let path = format!("/kv/{key}?consistency=atomic&timeout_ms=20000");
+        node.request("PUT", &path, "x").expect_status(204);
+        node.request("GET", &path, "").expect_status(200);
+    }
+    assert_eq!(node.json("/admin/layout")["state"], "changing");
+}
+
+#[test]
+fn a_node_of_the_configuration_ignores_the_option_to_join_at_its_own_address() {
+    let mut cluster = Cluster::of(1).start();
+    cluster.stop("n1");
+    cluster.give_options("n1", &[format!("--join-as={}", cluster.node("n1").addr())]);
+    cluster.start_all();
+    cluster.node("n1").put("cat", "meow").expect_status(204);
 }

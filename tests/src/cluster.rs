@@ -111,8 +111,27 @@ impl Cluster {
         let addr = SocketAddr::from(([127, 0, 0, 1], free_ports(1)[0]));
         let mut node = Node::new(id, addr, self.folder.path(), &[]);
         node.give_options(&["--join-as".to_owned(), addr.to_string()]);
+        self.add(node);
+    }
+
+    /// The same with a configuration that has no nodes: the new one learns them from this member.
+    ///
+    /// # Panics
+    /// If it does not answer.
+    pub fn start_to_join_at(&mut self, id: &str, member: &str) {
+        let addr = SocketAddr::from(([127, 0, 0, 1], free_ports(1)[0]));
+        let mut node = Node::new(id, addr, self.folder.path(), &[]);
+        let config = self.folder().join(format!("{id}.json"));
+        fs::write(&config, "{}").expect("a configuration can be written");
+        node.configure(config);
+        let member = self.node(member).addr();
+        node.give_options(&[format!("--join={member}"), format!("--listen={addr}")]);
+        self.add(node);
+    }
+
+    fn add(&mut self, mut node: Node) {
         node.spawn();
-        eventually(&format!("{id} answers"), PATIENCE, || node.answers());
+        eventually(&format!("{} answers", node.id()), PATIENCE, || node.answers());
         self.nodes.push(node);
     }
 

@@ -1,3 +1,5 @@
+//! All commands and options. They share groups of options, and tests compare them with the reference, so they are in one file.
+
 use std::{ffi::OsString, net::SocketAddr, ops::RangeInclusive, path::PathBuf, time::Duration};
 
 use clap::{ArgAction, Args, Parser, Subcommand, ValueEnum};
@@ -155,7 +157,10 @@ pub(crate) struct ServeArgs {
     /// Listen here instead of at the node's address in the configuration; port 0 is any free one.
     #[arg(long, env = "QUORATE_LISTEN", value_parser = parse_listen_addr, value_name = "ADDR")]
     pub(crate) listen: Option<SocketAddr>,
-    /// Join the cluster of the configuration, which does not have this node. The other nodes reach it at this address.
+    /// Join the cluster of the node at this address. The configuration needs no `nodes` then.
+    #[arg(long, env = "QUORATE_JOIN", value_name = "ADDR", conflicts_with = "new_cluster")]
+    pub(crate) join: Option<String>,
+    /// Where the other nodes reach this one, which joins the cluster. With --join the default is --listen.
     #[arg(long, env = "QUORATE_JOIN_AS", value_name = "ADDR")]
     pub(crate) join_as: Option<Address>,
     /// Threads that serve requests.

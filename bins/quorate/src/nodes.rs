@@ -4,6 +4,7 @@ use std::{path::PathBuf, time::Duration};
 
 use anyhow::{Context, Result, bail};
 use quorate_client::{Client, ClientError, ClientOptions, Token};
+use quorate_record::NodeId;
 use quorate_server::config::{ClusterConfig, Secret};
 use tokio::{runtime, time::timeout};
 
@@ -69,6 +70,17 @@ impl Nodes {
         let named = args.node.node.as_deref();
         let nodes = Self::new(named, usual_addrs(config.as_ref()), options)?;
         Ok((nodes, config.filter(|_| named.is_none())))
+    }
+
+    /// The member at which the node `id` joins. The node shows its secret or its certificate.
+    pub(crate) fn for_joining(member: &str, id: NodeId, config: &ClusterConfig) -> Result<Self> {
+        let files = config.tls.as_ref().map(|files| files.of(id));
+        let own = files.as_ref().map(|files| (files.cert.as_path(), files.key.as_path()));
+        let options = Speaking { node: member, ca: None, own: Some(own) }.options(Some(config))?;
+        let operator_token = config.access.cluster_secrets.first().and_then(|it| Token::new(it));
+        let addrs = vec![authority_of(member).to_owned()];
+        let client = Client::new(&addrs, ClientOptions { operator_token, ..options });
+        Ok(Self { addrs, client: client.map_err(|error| Usage(format!("--join: {error}")))? })
     }
 
     fn new(named: Option<&str>, usual: Vec<String>, options: ClientOptions) -> Result<Self> {

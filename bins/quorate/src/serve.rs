@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::{Context, Result};
 use quorate_server::{
-    Ended, LiveAccess, ServeConfig, Tls,
+    Address, Ended, JoinInfo, LiveAccess, ServeConfig, Tls,
     config::{ClusterConfig, ClusterNode, Overrides},
     http::Access,
     local::Local,
@@ -17,7 +17,13 @@ use quorate_server::{
 use quorate_storage::RealFs;
 use tokio::sync::oneshot;
 
-use crate::{Usage, args::ServeArgs, files, nodes, signals::Signals};
+use crate::{
+    Usage,
+    args::ServeArgs,
+    files, layout,
+    nodes::{self, Nodes},
+    signals::Signals,
+};
 
 /// Runs one node until it is told to stop.
 pub(crate) fn run(args: &ServeArgs) -> Result<ExitCode> {
@@ -31,11 +37,13 @@ pub(crate) fn run(args: &ServeArgs) -> Result<ExitCode> {
     if args.new_cluster {
         declare_new_cluster(&data_dir(args))?;
     }
-    let overrides = args.overrides.clone().into();
-    let config = args.config.clone().or_else(nodes::usual_config);
-    let config = config.unwrap_or_else(|| PathBuf::from("nodes.json"));
+    let source = ConfigSource {
+        file: args.config.clone().or_else(nodes::usual_config),
+        overrides: args.overrides.clone().into(),
+        is_to_join: args.join.is_some(),
+    };
     loop {
-        let ended = serve(args, &config, &overrides, &signals)?;
+        let ended = serve(args, &source, &signals)?;
         let may_restart = signals.may_restart();
         match ended {
             Ended::ToBeginAnew(why) if may_restart => {
@@ -43,6 +51,27 @@ pub(crate) fn run(args: &ServeArgs) -> Result<ExitCode> {
             }
             Ended::ToBeginAnew(_) | Ended::Stopped => return Ok(ExitCode::SUCCESS),
         }
+    }
+}
+
+/// Where the configuration of a node comes from.
+#[derive(Clone)]
+struct ConfigSource {
+    file: Option<PathBuf>,
+    overrides: Overrides,
+    is_to_join: bool,
+}
+
+impl ConfigSource {
+    fn file(&self) -> &Path {
+        self.file.as_deref().unwrap_or(Path::new("nodes.json"))
+    }
+
+    fn load(&self) -> Result<ClusterConfig> {
+        Ok(match self.is_to_join {
+            true => ClusterConfig::load_to_join(self.file.as_deref(), &self.overrides)?,
+            false => ClusterConfig::load_with(self.file(), &self.overrides)?,
+        })
     }
 }
 
@@ -64,27 +93,28 @@ fn declare_new_cluster(data_dir: &Path) -> Result<()> {
 }
 
 /// Runs the node once, from the reading of its configuration to the closing of its files.
-fn serve(args: &ServeArgs, file: &Path, overrides: &Overrides, signals: &Signals) -> Result<Ended> {
-    let config = ClusterConfig::load_with(file, overrides)?;
+fn serve(args: &ServeArgs, source: &ConfigSource, signals: &Signals) -> Result<Ended> {
+    let (mut config, file) = (source.load()?, source.file());
     for warning in &config.warnings {
         tracing::warn!("{}: {warning}", file.display());
     }
     let id = args.id;
-    let addr = listen_addr(&config, file, args)?;
+    let join_as = join_as(args)?;
+    let join = args.join.as_ref().map(|member| join_info(member, args, &config)).transpose()?;
+    if let Some(join) = &join {
+        join.complete(&mut config);
+    }
+    let addr = listen_addr(&config, file, join_as.as_ref(), args)?;
     let tls = config.load_tls(id, file)?;
     let scheme = if tls.is_some() { "https" } else { "http" };
     let data_dir = data_dir(args);
     let access = LiveAccess::new(config.access.clone());
-    let reload = Reload {
-        config: file.to_owned(),
-        overrides: overrides.clone(),
-        tls: tls.clone(),
-        access: access.clone(),
-    };
+    let reload = Reload { source: source.clone(), tls: tls.clone(), access: access.clone() };
     let (stop, serving) = (stop_asked(signals.clone(), reload), signals.clone());
     let mut options = ServeConfig::new(config, id, data_dir);
     options.listen = Some(addr);
-    options.join_as = args.join_as.clone();
+    options.join_as = join_as;
+    options.join = join;
     options.tls = tls;
     options.access = Some(access);
     options.threads = args.threads;
@@ -97,21 +127,51 @@ fn serve(args: &ServeArgs, file: &Path, overrides: &Overrides, signals: &Signals
     quorate_server::run(options, stop).with_context(|| format!("node {id}"))
 }
 
-fn listen_addr(config: &ClusterConfig, file: &Path, args: &ServeArgs) -> Result<SocketAddr> {
+/// Where the other nodes reach this one, if it joins their cluster.
+fn join_as(args: &ServeArgs) -> Result<Option<Address>> {
+    if args.join_as.is_some() || args.join.is_none() {
+        return Ok(args.join_as.clone());
+    }
+    let listen = args.listen.filter(|addr| !addr.ip().is_unspecified() && addr.port() != 0);
+    let what = "--join: say where the other nodes reach this one, with --listen IP:PORT or --join-as HOST:PORT";
+    Ok(Some(listen.ok_or_else(|| Usage(what.into()))?.into()))
+}
+
+/// What the data folder says of the cluster, or else the member.
+fn join_info(member: &str, args: &ServeArgs, config: &ClusterConfig) -> Result<JoinInfo> {
+    if let Some(kept) = JoinInfo::kept(&data_dir(args)) {
+        return Ok(kept);
+    }
+    let nodes = Nodes::for_joining(member, args.id, config)?;
+    let page =
+        nodes::block_on(layout::look(&nodes, nodes::authority_of(member))).context("--join")?;
+    JoinInfo::from_json(&page["join"])
+        .with_context(|| format!("--join: {member} runs a version that cannot be joined"))
+}
+
+fn listen_addr(
+    config: &ClusterConfig,
+    file: &Path,
+    join_as: Option<&Address>,
+    args: &ServeArgs,
+) -> Result<SocketAddr> {
     let (id, file) = (args.id, file.display());
-    let node = match (config.node(id), &args.join_as) {
+    let node = match (config.node(id), join_as) {
         (Some(node), None) => node.clone(),
         (None, Some(addr)) => ClusterNode::new(id, addr.clone()),
-        (Some(_), Some(_)) => {
+        // All pods of a StatefulSet have the same options, whether they began the cluster or join it.
+        (Some(node), Some(addr)) if *addr == node.addr => node.clone(),
+        (Some(node), Some(addr)) => {
             let what = format!(
-                "--join-as: {file} has {id}, so it is in the cluster since the beginning; new nodes need new ids"
+                "the cluster of {file} has {id} at {}; a new node at {addr} needs a new id",
+                node.addr
             );
             return Err(Usage(what).into());
         }
         (None, None) => {
             let known: Vec<_> = config.nodes.iter().map(|node| node.id.as_str()).collect();
             let what = format!(
-                "{file} has no node {id}; it lists {}. A new node joins with --join-as ADDR",
+                "{file} has no node {id}; it lists {}. A new node joins with --join ADDR",
                 known.join(", ")
             );
             return Err(Usage(what).into());
@@ -159,8 +219,7 @@ async fn stop_asked(signals: Signals, reload: Reload) {
 
 /// What a running node reads again: certificates, tokens and secrets. All other settings need a restart.
 struct Reload {
-    config: PathBuf,
-    overrides: Overrides,
+    source: ConfigSource,
     tls: Option<Tls>,
     access: LiveAccess,
 }
@@ -188,7 +247,7 @@ impl Reload {
 
     /// Returns whether there are any.
     fn replace_access(&self) -> Result<bool> {
-        let access = ClusterConfig::load_with(&self.config, &self.overrides)?.access;
+        let access = self.source.load()?.access;
         let none = Access::default();
         let has_any = access != none || *self.access.current() != none;
         self.access.replace(access)?;

@@ -15,6 +15,7 @@ const NAMES: &[&str] = &[
     "config",
     "data-dir",
     "listen",
+    "join",
     "join-as",
     "new-cluster",
     "threads",

@@ -235,6 +235,23 @@ impl ClusterConfig {
         Ok(config)
     }
 
+    /// The same for a node that learns `nodes`, `vnodes`, `n`, `r` and `w` from [a member](crate::JoinInfo). Without a file
+    /// all settings have their defaults.
+    ///
+    /// # Errors
+    /// As [`load_with`](Self::load_with).
+    pub fn load_to_join(path: Option<&Path>, overrides: &Overrides) -> Result<Self, ConfigErrors> {
+        let loaded = path.map(|path| load::load(path, Purpose::Joining)).transpose()?;
+        let mut config = loaded.unwrap_or_else(|| Self::new(Vec::new()));
+        config.apply(overrides)?;
+        Ok(config)
+    }
+
+    /// Reads the nodes that a member has told. They come without the secret that their addresses may need.
+    pub(crate) fn parse_told(text: &str) -> Result<Self, ConfigErrors> {
+        load::read(text, "a member", Path::new(""), Purpose::ExposedNode)
+    }
+
     /// Whether programs on other machines can read and write all data without a token, although peers and
     /// operators need credentials.
     pub(crate) fn is_open_to_clients(&self, access: &Access) -> bool {

@@ -21,6 +21,7 @@ use serde_json::{Value, json};
 use crate::{
     config::{ClusterConfig, ClusterNode},
     http::{Elsewhere, NodeChanges},
+    join,
     moves::{Filled, Moves},
     overview::rounded,
     pages::View,
@@ -63,13 +64,14 @@ pub(crate) fn is_lost(fs: Arc<dyn Fs>, dir: &Path, levels: Levels) -> io::Result
     }
 }
 
-/// Reads what the data folder of the node `id` says of epochs. A new folder has those of the configuration, and a node that
-/// is not in there is to join.
+/// Reads what the data folder of the node `id` says of epochs. A new folder has the one that a member has `told`, or else
+/// that of the configuration. A node that is not in there is to join.
 pub(crate) fn open(
     fs: Arc<dyn Fs>,
     dir: &Path,
     id: NodeId,
     founding: Layout,
+    told: Option<Epoch>,
 ) -> io::Result<(LayoutFile, EpochState)> {
     let unread = |error| {
         let what = format!("the file `layout` cannot be read: {error}");
@@ -80,9 +82,10 @@ pub(crate) fn open(
         let state = EpochState::decode(&content);
         return Ok((file, state.map_err(|error| unread(io::Error::other(error)))?));
     }
-    let state = match founding.has(id) {
-        true => EpochState::new(Epoch::founding(founding)),
-        false => EpochState::untold(Epoch::founding(founding)),
+    let state = match told {
+        Some(epoch) => EpochState::told(id, epoch),
+        None if founding.has(id) => EpochState::new(Epoch::founding(founding)),
+        None => EpochState::untold(Epoch::founding(founding)),
     };
     if let Err(error) = file.write(&state.encode()) {
         tracing::warn!(%error, "cannot write the file `layout`"); // it is tried again before anything rests on it
@@ -116,7 +119,7 @@ pub(crate) fn changed(changes: &NodeChanges, status: &LayoutStatus) -> Result<La
         let joining = status.joining.iter().find(|(node, _)| node == id);
         let Some((_, joining)) = joining else {
             return Err(format!(
-                "{id} is not ready to join: start it with `quorate serve --id {id} --join-as ADDR`. Its data folder must be empty, \
+                "{id} is not ready to join: start it with `quorate serve --id {id}` and --join or --join-as. Its data folder must be empty, \
                  or that of a change that was aborted"
             ));
         };
@@ -260,6 +263,7 @@ impl View<'_> {
             "waits_for": names(&status.waits_for),
             "progress": progress.collect::<Vec<_>>(),
             "joining": names(&self.joining(&status)),
+            "join": join::to_json(&self.facts.founding, epoch),
             "summary": self.layout_summary(&status),
         })
     }
@@ -379,7 +383,7 @@ mod tests {
             let dir = Path::new("/data").join(id);
             fs.create_dir_all(&dir).unwrap();
             let id = NodeId::new(id).unwrap();
-            let (_, state) = open(Arc::new(fs.clone()), &dir, id, founding.clone()).unwrap();
+            let (_, state) = open(Arc::new(fs.clone()), &dir, id, founding.clone(), None).unwrap();
             (state.is_member(id), state.epoch.number)
         };
         assert_eq!(state("n1"), (true, 0));
@@ -400,7 +404,7 @@ mod tests {
         assert!(!is_lost(new), "the folder is new");
         Meta::open(&fs, dir, Meta { node, cluster: 1, incarnation: 1 }).unwrap();
         assert!(is_lost(new) && !is_lost(old));
-        open(Arc::new(fs.clone()), dir, node, founding(&config()).unwrap()).unwrap();
+        open(Arc::new(fs.clone()), dir, node, founding(&config()).unwrap(), None).unwrap();
         assert!(!is_lost(new));
         fs.tamper(&dir.join("layout"), |bytes| bytes.fill(1)).unwrap();
         assert!(is_lost(new) && is_lost(old));

@@ -8,6 +8,7 @@ mod driver;
 mod embed;
 mod host;
 pub mod http;
+mod join;
 mod layouts;
 mod levels;
 mod live_access;
@@ -27,6 +28,7 @@ pub use quorate_local as local;
 #[cfg(feature = "test-clock")]
 pub use clock::set_clock_offset_ms;
 pub use embed::EmbeddedNode;
+pub use join::JoinInfo;
 pub use live_access::{LiveAccess, NeedsRestart};
 pub use quorate_transport::{Address, Tls, TlsFiles};
 #[expect(deprecated, reason = "programs that were written for it keep working")]

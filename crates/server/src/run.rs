@@ -109,6 +109,8 @@ pub enum ServeError {
 pub(crate) struct Facts {
     /// Where other machines reach it.
     pub(crate) addr: Address,
+    /// The configuration with the nodes with which the cluster began.
+    pub(crate) founding: ClusterConfig,
     pub(crate) hints_dir: PathBuf,
     pub(crate) started: Instant,
     pub(crate) scrub: Arc<Scrub>,
@@ -199,13 +201,18 @@ async fn serve(
     let (lock, levels, opened) =
         open_files(&config, id, &ring, &data_dir, &stored).map_err(failed)?;
     let layout = layouts::founding(&founding).map_err(|error| failed(error.into()))?;
-    let layout = layouts::open(Arc::new(RealFs), &data_dir, id, layout);
+    if let Some(join) = &options.join {
+        join.keep(&data_dir).map_err(|error| failed(error.into()))?;
+    }
+    let told = options.join.map(|join| join.epoch);
+    let layout = layouts::open(Arc::new(RealFs), &data_dir, id, layout, told);
     let (layout_file, epochs) = layout.map_err(|error| failed(error.into()))?;
     let incarnation = opened.writer.incarnation;
     let (mut node, local) = opened.start(ring, node_options(&config), now());
-    identify(&mut node, addr, &RealFs, &data_dir);
     node.extend(levels);
     node.follow_layout(epochs, Some(place.dialled().to_string()), now());
+    // Only now: a node that is alone in its layout decides on the id of the cluster.
+    identify(&mut node, addr, &RealFs, &data_dir);
     if node.has_conditions() {
         local.store.expect_promises();
     }
@@ -234,7 +241,7 @@ async fn serve(
     let scrubbing = tasks.spawn(Arc::clone(&scrub).run(Arc::clone(&driver)));
     // Other machines cannot dial 0.0.0.0.
     let reached = if addr.ip().is_unspecified() { place.addr.clone() } else { addr.into() };
-    let facts = Facts { addr: reached, hints_dir, started: now().instant, scrub, access };
+    let facts = Facts { addr: reached, founding, hints_dir, started: now().instant, scrub, access };
     let settings = HttpSettings { tls, ..http_settings(&config, id) };
     let house =
         tasks.spawn(keep_house(Arc::clone(&driver), config.snapshot_interval, data_dir.clone()));
@@ -353,7 +360,7 @@ fn open_files(
     );
     if opened.notes.counted != opened.writer.incarnation {
         tracing::info!(
-            "new, or without all of its data: votes once it has been compared with its peers"
+            "the data folder is new or incomplete: waiting for the other replicas before serving reads"
         );
     }
     let truncated_bytes = opened.truncated_bytes();

@@ -5,7 +5,7 @@ use quorate_transport::{Address, Resolver, SystemResolver, Tls};
 
 #[expect(deprecated, reason = "what it is made from")]
 use crate::ServeOptions;
-use crate::{LiveAccess, config::ClusterConfig};
+use crate::{JoinInfo, LiveAccess, config::ClusterConfig};
 
 /// What to run: one node of a cluster.
 #[non_exhaustive]
@@ -20,6 +20,8 @@ pub struct ServeConfig {
     pub listen: Option<SocketAddr>,
     /// Where the other nodes reach this one, if it is not in the configuration: it is to join the cluster, or has joined it.
     pub join_as: Option<Address>,
+    /// What a member has told of the cluster, if the configuration was [completed](JoinInfo::complete) with that.
+    pub join: Option<JoinInfo>,
     /// What [`ClusterConfig::load_tls`] has read; if not given, it is read once at the start.
     pub tls: Option<Tls>,
     /// The tokens and secrets, to be replaced while the node runs; those of the configuration if not
@@ -44,6 +46,7 @@ impl ServeConfig {
             data_dir: data_dir.into(),
             listen: None,
             join_as: None,
+            join: None,
             tls: None,
             access: None,
             resolver: Arc::new(SystemResolver),

@@ -133,10 +133,7 @@ fn unless_zero(Seconds(interval): Seconds) -> Result<Option<Duration>, String> {
 
 fn nodes(fields: &mut Fields, problems: &mut Problems) -> Vec<ClusterNode> {
     let list = fields.take_list("nodes", problems);
-    if list.is_empty() {
-        let what = "a cluster needs at least one node, like {\"id\": \"n1\", \"addr\": \"127.0.0.1:9001\"}";
-        problems.add("nodes", what);
-    } else if list.len() > MAX_NODES {
+    if list.len() > MAX_NODES {
         problems.add("nodes", format!("{} nodes are more than {MAX_NODES}", list.len()));
     }
     let of_all = ["peer_addr", "admin_addr"].map(|name| {

@@ -15,6 +15,8 @@ pub(super) enum Purpose {
     Node,
     /// To run a node that may use addresses which others can reach, even if the file has no secret.
     ExposedNode,
+    /// To run a node that learns the other nodes from a member.
+    Joining,
     /// To find the nodes and ask them.
     Client,
 }
@@ -36,7 +38,7 @@ pub(super) fn parse(
     read(text.strip_prefix('\u{feff}').unwrap_or(text), source, folder, Purpose::Node)
 }
 
-fn read(
+pub(super) fn read(
     text: &str,
     source: &str,
     folder: &Path,
@@ -46,6 +48,10 @@ fn read(
         syntax::parse(text).map_err(|(place, what)| whole_file(source, place, what))?;
     let mut problems = Problems::new(outline);
     let mut config = build(value, folder, &mut problems);
+    if config.nodes.is_empty() && purpose != Purpose::Joining {
+        let what = "a cluster needs at least one node, like {\"id\": \"n1\", \"addr\": \"127.0.0.1:9001\"}";
+        problems.add("nodes", what);
+    }
     if purpose == Purpose::Node {
         check_exposure(&config, &mut problems);
     }

@@ -1,0 +1,106 @@
+//! What a member tells a node that is to join its cluster.
+
+use std::{fs, io, path::Path};
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use quorate_layout::{Epoch, EpochState};
+use quorate_storage::{RealFs, fs::write_anew};
+use serde_json::{Value, json};
+
+use crate::config::{ClusterConfig, ClusterNode};
+
+/// The name of its file in a data folder.
+const FILE: &str = "join";
+
+/// What a node needs in order to join a cluster without its `nodes.json`: the field `join` of `GET /admin/layout`.
+#[derive(Clone, Debug)]
+pub struct JoinInfo {
+    /// The nodes with which the cluster began. Peers and data folders recognise it by them.
+    founding: ClusterConfig,
+    pub(crate) epoch: Epoch,
+}
+
+impl JoinInfo {
+    /// Reads the field; `None` if it is something else.
+    #[must_use]
+    pub fn from_json(json: &Value) -> Option<Self> {
+        let founding = ClusterConfig::parse_told(&json["founding"].to_string()).ok()?;
+        let state = EpochState::decode(&STANDARD.decode(json["epoch"].as_str()?).ok()?).ok()?;
+        Some(Self { founding, epoch: Epoch::clone(&state.epoch) })
+    }
+
+    /// What a node has kept in this data folder, so that it starts without a member; `None` if it has to ask one.
+    #[must_use]
+    pub fn kept(data_dir: &Path) -> Option<Self> {
+        Self::from_json(&serde_json::from_slice(&fs::read(data_dir.join(FILE)).ok()?).ok()?)
+    }
+
+    /// Puts the nodes and quorums of the cluster into the configuration of a node.
+    pub fn complete(&self, config: &mut ClusterConfig) {
+        let ClusterConfig { nodes, vnodes, n, r, w, cluster, .. } = self.founding.clone();
+        (config.nodes, config.vnodes) = (nodes, vnodes);
+        (config.n, config.r, config.w) = (n, r, w);
+        config.cluster = config.cluster.take().or(cluster);
+    }
+
+    pub(crate) fn keep(&self, data_dir: &Path) -> io::Result<()> {
+        if Self::kept(data_dir).is_some() {
+            return Ok(());
+        }
+        write_anew(&RealFs, &data_dir.join(FILE), &to_json(&self.founding, &self.epoch).to_string())
+    }
+}
+
+pub(crate) fn to_json(founding: &ClusterConfig, epoch: &Epoch) -> Value {
+    let node = |node: &ClusterNode| {
+        let [peer_addr, admin_addr, client_addr] =
+            [&node.peer_addr, &node.admin_addr, &node.client_addr]
+                .map(|addr| addr.as_ref().map(ToString::to_string));
+        without_nulls(json!({
+            "id": node.id.as_str(), "zone": node.zone, "weight": node.weight,
+            "addr": node.addr.to_string(),
+            "peer_addr": peer_addr, "admin_addr": admin_addr, "client_addr": client_addr,
+        }))
+    };
+    let ClusterConfig { nodes, vnodes, n, r, w, cluster, .. } = founding;
+    let nodes: Vec<Value> = nodes.iter().map(node).collect();
+    let founding =
+        json!({ "nodes": nodes, "vnodes": vnodes, "n": n, "r": r, "w": w, "cluster": cluster });
+    let epoch = STANDARD.encode(EpochState::new(epoch.clone()).encode());
+    json!({ "founding": without_nulls(founding), "epoch": epoch })
+}
+
+fn without_nulls(mut object: Value) -> Value {
+    if let Some(fields) = object.as_object_mut() {
+        fields.retain(|_, value| !value.is_null());
+    }
+    object
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::layouts;
+
+    #[test]
+    fn a_node_learns_the_nodes_and_no_secret_and_keeps_them() {
+        let text = r#"{ "cluster": "a", "vnodes": 7, "n": 2, "r": 1,
+            "cluster_secret": "0123456789abcdef0123456789abcdef", "nodes": [
+            { "id": "n1", "addr": "db1:1", "peer_addr": "db1:2", "zone": "b", "weight": 0.3 },
+            { "id": "n2", "addr": "db2:1", "admin_addr": "db2:3", "client_addr": "db:4" }
+        ] }"#;
+        let founding = ClusterConfig::parse(text).unwrap();
+        let epoch = Epoch::founding(layouts::founding(&founding).unwrap()).repeated();
+        let told = to_json(&founding, &epoch);
+        assert!(!told.to_string().contains("0123456789abcdef"));
+
+        let folder = tempfile::tempdir().unwrap();
+        JoinInfo::from_json(&told).unwrap().keep(folder.path()).unwrap();
+        let kept = JoinInfo::kept(folder.path()).unwrap();
+        let mut config = ClusterConfig::new(Vec::new());
+        kept.complete(&mut config);
+        assert_eq!((&config.nodes, &config.cluster), (&founding.nodes, &founding.cluster));
+        assert_eq!(layouts::founding(&config).unwrap(), kept.epoch.before);
+        assert_eq!(kept.epoch, epoch);
+    }
+}
