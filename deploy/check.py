@@ -71,6 +71,8 @@ def check_kubernetes() -> None:
         for number in range(pods["spec"]["replicas"])
     ]
     assert json.loads(objects["ConfigMap"]["data"]["nodes.json"])["nodes"] == expected
+    args = pods["spec"]["template"]["spec"]["containers"][0]["args"]
+    assert f"--join-as=$(POD_NAME).{service}.{space}:9001" in args
 
 
 if __name__ == "__main__":

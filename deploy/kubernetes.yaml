@@ -10,8 +10,21 @@
 # Before: put your image's name in place of `quorate:0.1.0`, and choose size and class of the volumes. They cannot be
 # changed here later. Only local or network block storage keeps what a node has synced; see docs/deploy.md, "Disks".
 #
-# Nodes cannot join or leave yet: `replicas` and the list of nodes stay as they are once there is data. A pod beyond the
-# list ends with exit code 2. To use more than three nodes, list them all before the first start.
+# One more node, which is not ready until it is added. The list in the ConfigMap stays as it is:
+#
+#   kubectl -n quorate scale statefulset/quorate --replicas 4
+#   kubectl -n quorate exec quorate-0 -- /quorate layout                    # until it says "ready to join"
+#   kubectl -n quorate exec quorate-0 -- /quorate layout change --add quorate-3 --yes
+#   kubectl -n quorate exec quorate-0 -- /quorate layout wait
+#
+# One fewer, always the last, and never one of the first three. It can join again only with an empty volume:
+#
+#   kubectl -n quorate exec quorate-0 -- /quorate layout change --remove quorate-3 --yes
+#   kubectl -n quorate exec quorate-3 -- /quorate layout --node 127.0.0.1:9001   # until it says "may be stopped"
+#   kubectl -n quorate scale statefulset/quorate --replicas 3
+#   kubectl -n quorate delete pvc data-quorate-3
+#
+# Keep `replicas` below equal to the number of nodes, since `kubectl apply` sets it again.
 #
 # `--new-cluster` is left out, since options stay here: a new cluster serves once all three nodes run.
 #
@@ -94,8 +107,11 @@ spec:
       containers:
         - name: quorate
           image: quorate:0.1.0
-          args: [serve, --id=$(POD_NAME), --config=/etc/quorate/nodes.json, --data-dir=/data/node]
+          # The nodes of the ConfigMap ignore --join-as.
+          args: [serve, --id=$(POD_NAME), "--join-as=$(POD_NAME).quorate-nodes.quorate:9001", --data-dir=/data/node]
           env:
+            # Also for the commands of `kubectl exec`.
+            - {name: QUORATE_CONFIG, value: /etc/quorate/nodes.json}
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
           ports: [{name: http, containerPort: 9001}]
