@@ -1,4 +1,4 @@
-//! The failure detector.
+//! The failure detector. More than half of this file are its tests.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Debug;

@@ -1,4 +1,6 @@
 //! A store of records: the log holds them, and an index in memory says where.
+//!
+//! This file is long because it has the whole public interface with its documentation; the modules below do the work.
 
 mod backup;
 mod cache;
