@@ -355,7 +355,7 @@ impl ExtensionMessage {
 impl ExtensionRequest {
     /// Whether this is a replica's part in a client's request.
     pub(crate) fn is_of_client(&self) -> bool {
-        matches!(self, Self::Promise { .. } | Self::WriteBack { .. })
+        matches!(self, Self::Promise { .. } | Self::WriteBack { .. } | Self::ListKeys { .. })
     }
 
     /// How many bytes of values it carries.

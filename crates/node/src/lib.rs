@@ -120,6 +120,7 @@ pub use options::NodeOptions;
 pub use purge::HorizonStatus;
 pub use quorate_antientropy::{Cell, GroupSketch, Overview, Sketch, Symbol};
 pub use quorate_quorum::Condition;
+pub use quorums::Resize;
 pub use ranges::OwnedRange;
 pub use trace::TraceId;
 pub use usage::Usage;

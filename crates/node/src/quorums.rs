@@ -3,14 +3,20 @@
 use quorate_layout::Layout;
 use quorate_quorum::Quorum;
 
-/// N, R and W of two layouts, which may be equal.
+/// N, R and W of two layouts, which may be equal. A request that outlasts the first needs its quorum in terms of the second.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Resize {
+pub struct Resize {
     from: Quorum,
     to: Quorum,
 }
 
 impl Resize {
+    /// From the default quorum of one layout to that of a later one.
+    #[must_use]
+    pub const fn between(from: Quorum, to: Quorum) -> Self {
+        Self { from, to }
+    }
+
     pub(crate) fn new(from: &Layout, to: &Layout) -> Self {
         let quorum =
             |it: &Layout| Quorum::new(it.n(), it.r(), it.w(), false).expect("a layout has one");
@@ -19,7 +25,8 @@ impl Resize {
 
     /// The quorum in the later layout. What was enough for the earlier one is enough for the later one, whose requests rely
     /// on that.
-    pub(crate) fn quorum(self, quorum: Quorum) -> Quorum {
+    #[must_use]
+    pub fn quorum(self, quorum: Quorum) -> Quorum {
         let quorum = adapted(quorum, self.from.n());
         let (r, w) = (self.r(quorum.r()), self.size(quorum.w(), self.from.w(), self.to.w()));
         Quorum::new(self.to.n(), r, w, quorum.sloppy()).expect("sizes are between one and all")

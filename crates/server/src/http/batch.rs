@@ -194,7 +194,7 @@ impl Item {
         parts: &Parts,
     ) -> Running<'a> {
         let Self { key, operation, details } = self;
-        let params::Ask { quorum, atomic, timeout, .. } = ask;
+        let params::Ask { quorum, atomic, timeout, .. } = ask.in_layout(service.backend().quorum());
         let method = match operation {
             Operation::Get => Method::GET,
             Operation::Put(_) => Method::PUT,

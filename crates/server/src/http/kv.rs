@@ -82,7 +82,8 @@ pub(super) async fn call(
         }
     };
     let is_write = operation != Operation::Get;
-    let params::Ask { quorum, atomic, timeout, wait, expiry, .. } = ask;
+    let params::Ask { quorum, atomic, timeout, wait, expiry, .. } =
+        ask.in_layout(service.backend().quorum());
     if let Some(expiry) = expiry.filter(|_| *method != Method::PUT) {
         return Err(Problem::bad(expiry.name(), "only a value that is written expires"));
     }

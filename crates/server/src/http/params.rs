@@ -1,5 +1,6 @@
 use std::time::Duration;
 
+use quorate_node::Resize;
 use quorate_quorum::{Quorum, QuorumError};
 
 use super::{
@@ -12,6 +13,8 @@ use super::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Ask {
     pub(super) quorum: Quorum,
+    /// The quorum of the layout when the head of the request came.
+    default: Quorum,
     pub(super) atomic: bool,
     pub(super) timeout: Duration,
     /// Whether the answer waits until all owners hold the write.
@@ -25,7 +28,23 @@ impl Ask {
     /// That of a request without a query.
     pub(super) fn usual(settings: &HttpSettings, quorum: Quorum) -> Self {
         let timeout = settings.timeout;
-        Self { quorum, atomic: false, timeout, wait: false, expiry: None, for_change: None }
+        Self {
+            quorum,
+            default: quorum,
+            atomic: false,
+            timeout,
+            wait: false,
+            expiry: None,
+            for_change: None,
+        }
+    }
+
+    /// The same in a layout with this quorum. N, R and W may change while a body arrives, or a read waits.
+    pub(super) fn in_layout(self, default: Quorum) -> Self {
+        if default == self.default {
+            return self;
+        }
+        Self { quorum: Resize::between(self.default, default).quorum(self.quorum), default, ..self }
     }
 }
 
@@ -121,7 +140,7 @@ pub(super) fn ask(
     }
     let atomic = consistency == Some(Consistency::Atomic);
     let timeout = timeout.unwrap_or(settings.timeout);
-    Ok(Ask { quorum, atomic, timeout, wait, expiry, for_change })
+    Ok(Ask { quorum, default, atomic, timeout, wait, expiry, for_change })
 }
 
 /// Refuses a quorum that is not what its consistency promises.
@@ -235,6 +254,12 @@ mod tests {
     fn assert_quorum(query: &str, r: usize, w: usize, sloppy: bool) {
         let ask = ask(Some(query), &settings(), settings().quorum, false).unwrap();
         assert_eq!(ask.quorum, Quorum::new(3, r, w, sloppy).unwrap(), "{query}");
+    }
+
+    #[test]
+    fn a_request_that_outlasts_a_layout_needs_the_quorum_of_the_next() {
+        let [earlier, later] = [(2, 2), (1, 3)].map(|(r, w)| Quorum::new(3, r, w, true).unwrap());
+        assert_eq!(Ask::usual(&settings(), earlier).in_layout(later).quorum.w(), 3);
     }
 
     #[track_caller]
