@@ -91,7 +91,7 @@ impl Import {
         let mut open = Vec::new();
         for (id, entry) in batch {
             let part = parts.entry(id.part()).or_default();
-            let noted = part.get(id);
+            let noted = part.get(id, entry.written());
             // An earlier import has brought this, or something newer.
             if noted.is_some_and(|noted| noted.covers(entry.written())) {
                 self.done.left += 1;

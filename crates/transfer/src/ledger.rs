@@ -108,8 +108,11 @@ impl Part {
         bytes.into()
     }
 
-    pub(crate) fn get(&self, id: Id) -> Option<Noted> {
-        self.0.get(&id).copied()
+    /// What was done with a key, for which there is an entry from this time now. A note without nanoseconds may be of that entry.
+    pub(crate) fn get(&self, id: Id, at: WrittenAt) -> Option<Noted> {
+        let noted = *self.0.get(&id)?;
+        let is_same = noted.at == WrittenAt { ns: 0, ..at };
+        Some(if is_same { Noted { at, ..noted } } else { noted })
     }
 
     pub(crate) fn note(&mut self, id: Id, noted: Noted) {
@@ -161,9 +164,8 @@ mod tests {
     fn a_part_of_the_first_format_is_read() {
         let token = u64::from(FORMAT) << 56;
         let bytes = [token, 3, time(7).bits(), DELETED].map(u64::to_be_bytes).concat();
-        let noted = Part::from_bytes(&bytes).unwrap().get(Id { token, check: 3 });
-        let at = WrittenAt { timestamp: time(7), ns: 0 };
-        assert_eq!(noted, Some(Noted { at, state: State::Deleted }));
+        let noted = Part::from_bytes(&bytes).unwrap().get(Id { token, check: 3 }, written(7));
+        assert_eq!(noted, Some(Noted { at: written(7), state: State::Deleted }));
     }
 
     #[test]
