@@ -10,7 +10,7 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use quorate_storage::{
     RealFs,
-    doctor::{Diagnosis, Problem, ReadOnlyFs, Salvaged, examine, salvage},
+    doctor::{Diagnosis, FileProblem, ReadOnlyFs, Salvaged, examine, salvage},
     fs::Fs,
     lock_dir_unchanged,
 };
@@ -148,8 +148,8 @@ impl Report {
     }
 }
 
-fn problem_text(problem: &Problem) -> String {
-    let Problem { file, offset, bytes, what, meaning, advice } = problem;
+fn problem_text(problem: &FileProblem) -> String {
+    let FileProblem { file, offset, bytes, what, meaning, advice } = problem;
     let place = match (offset, bytes) {
         (None, _) => String::new(),
         (Some(offset), None) => format!(" at byte {offset}"),
@@ -158,8 +158,8 @@ fn problem_text(problem: &Problem) -> String {
     format!("\n{}{place}\n  {what}\n  meaning: {meaning}\n  to do: {advice}\n", file.display())
 }
 
-fn problem_json(problem: &Problem) -> Value {
-    let Problem { file, offset, bytes, what, meaning, advice } = problem;
+fn problem_json(problem: &FileProblem) -> Value {
+    let FileProblem { file, offset, bytes, what, meaning, advice } = problem;
     json!({
         "file": text(file), "offset": offset, "bytes": bytes,
         "what": what, "meaning": meaning, "advice": advice,

@@ -44,9 +44,13 @@ use crate::store::{Store, StoreOptions};
 pub use self::read_only::ReadOnlyFs;
 pub use self::salvage::{SalvageError, Salvaged, salvage};
 
+/// The former name of [`FileProblem`].
+#[deprecated(note = "use `FileProblem`")]
+pub type Problem = FileProblem;
+
 /// A problem in a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Problem {
+pub struct FileProblem {
     /// The file.
     pub file: PathBuf,
     /// Where in the file, in bytes; `None` if it is about the file as a whole.
@@ -75,7 +79,7 @@ pub struct Diagnosis {
     /// Hints that wait.
     pub hints: u64,
     /// In the order of reading.
-    pub problems: Vec<Problem>,
+    pub problems: Vec<FileProblem>,
 }
 
 /// Why a folder could not be looked at.
@@ -167,7 +171,7 @@ impl Diagnosis {
             Err(_) => ("it is not what was written".to_owned(), "put back a copy of it"),
         };
         let meaning = "nothing says whose data this is, so no node starts on it";
-        self.problem(Problem { file, offset: None, bytes: None, what, meaning, advice });
+        self.problem(FileProblem { file, offset: None, bytes: None, what, meaning, advice });
     }
 
     /// Looks at the small files that a node can do without.
@@ -196,7 +200,14 @@ impl Diagnosis {
             if !is_good {
                 let what = "it is not what was written".to_owned();
                 let advice = "start the node: it writes the file anew";
-                self.problem(Problem { file, offset: None, bytes: None, what, meaning, advice });
+                self.problem(FileProblem {
+                    file,
+                    offset: None,
+                    bytes: None,
+                    what,
+                    meaning,
+                    advice,
+                });
             }
         }
     }
@@ -211,7 +222,7 @@ impl Diagnosis {
             let what = "a part of it is not what was written".to_owned();
             let meaning = "if the other part is damaged, too, the node has forgotten how it has voted on the nodes of its cluster";
             let advice = "start the node: it writes the file anew, and if need be has the other owners fill it again";
-            self.problem(Problem { file, offset: None, bytes: None, what, meaning, advice });
+            self.problem(FileProblem { file, offset: None, bytes: None, what, meaning, advice });
         }
     }
 
@@ -247,7 +258,7 @@ impl Diagnosis {
                         "look at the disk",
                     ),
                 };
-            self.problem(Problem { file, offset, bytes: None, what, meaning, advice });
+            self.problem(FileProblem { file, offset, bytes: None, what, meaning, advice });
         }
         seq
     }
@@ -264,7 +275,7 @@ impl Diagnosis {
         if recovered.lost_records > 0 {
             let file = dir.join("log");
             let what = format!("{} keys have lost their newest record", recovered.lost_records);
-            self.problem(Problem {
+            self.problem(FileProblem {
                 file,
                 offset: None,
                 bytes: None,
@@ -289,10 +300,10 @@ impl Diagnosis {
         let file = if self.problems.iter().any(|it| it.file == file) { return } else { file };
         let file: PathBuf = if file == PathBuf::new() { dir.to_path_buf() } else { file };
         let meaning = "no node starts here";
-        self.problem(Problem { file, offset: None, bytes: None, what, meaning, advice });
+        self.problem(FileProblem { file, offset: None, bytes: None, what, meaning, advice });
     }
 
-    fn problem(&mut self, problem: Problem) {
+    fn problem(&mut self, problem: FileProblem) {
         self.problems.push(problem);
     }
 }

@@ -235,9 +235,6 @@ pub fn durable_replace(fs: &dyn Fs, from: &Path, to: &Path) -> io::Result<()> {
 ///
 /// # Errors
 /// As for [`durable_replace`]; if it was not written whole, nothing has changed.
-///
-/// # Errors
-/// What the file system says; the file is as it was then, or has the text.
 pub fn write_anew(fs: &dyn Fs, path: &Path, text: &str) -> io::Result<()> {
     let unfinished = path.with_extension("tmp");
     let file = fs.create(&unfinished)?;

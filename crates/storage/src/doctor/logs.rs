@@ -7,7 +7,7 @@ use bytes::Bytes;
 use quorate_record::{decode_hint, decode_record_view};
 
 use super::overlay::Overlay;
-use super::{Diagnosis, FORGETS, Problem, REPLICAS};
+use super::{Diagnosis, FORGETS, FileProblem, REPLICAS};
 use crate::fs::Fs;
 use crate::hint_log::{KIND_ADD, KIND_REMOVE};
 use crate::log::{Log, LogOptions};
@@ -63,7 +63,7 @@ impl Logs {
             |_| {},
             |frame| match (self.holds)(&frame) {
                 Some(is_record) => records += u64::from(is_record),
-                None => found.problem(Problem {
+                None => found.problem(FileProblem {
                     file: segment_path(dir, frame.place.segment),
                     offset: Some(frame.place.offset),
                     bytes: Some(frame.bytes.into()),
@@ -86,7 +86,7 @@ impl Logs {
         let infos = log.segments();
         if report.truncated_bytes > 0 {
             let last = infos.last();
-            found.problem(Problem {
+            found.problem(FileProblem {
                 file: last.map_or(dir.to_path_buf(), |last| segment_path(dir, last.number)),
                 offset: last.map(|last| last.used_bytes),
                 bytes: Some(report.truncated_bytes),
@@ -117,7 +117,7 @@ impl Logs {
             if fs.open(&file).is_err() {
                 // A log that was never written to may have neither.
                 if last > 0 || (has_segments && name == "released") {
-                    found.problem(Problem {
+                    found.problem(FileProblem {
                         file,
                         offset: None,
                         bytes: None,
@@ -131,7 +131,7 @@ impl Logs {
             found.files += 1;
             match bad {
                 Ok(offsets) => offsets.into_iter().for_each(|offset| {
-                    found.problem(Problem {
+                    found.problem(FileProblem {
                         file: file.clone(),
                         offset: Some(offset),
                         bytes: None,
@@ -146,7 +146,7 @@ impl Logs {
     }
 }
 
-fn explain(fs: &dyn Fs, dir: &Path, damage: &Damage) -> Problem {
+fn explain(fs: &dyn Fs, dir: &Path, damage: &Damage) -> FileProblem {
     let file = segment_path(dir, damage.segment);
     let is_there = fs.open(&file).is_ok();
     let lost = match (damage.last_seq + 1).saturating_sub(damage.first_seq) {
@@ -163,7 +163,7 @@ fn explain(fs: &dyn Fs, dir: &Path, damage: &Damage) -> Problem {
     } else {
         "what was written and synced here cannot be read"
     };
-    Problem {
+    FileProblem {
         file,
         offset: is_there.then_some(damage.offset),
         bytes: (damage.len > 0).then_some(damage.len),
