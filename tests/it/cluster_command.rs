@@ -67,11 +67,11 @@ fn read(folder: &Path) -> String {
     String::from_utf8_lossy(&fs::read(folder.join("output")).unwrap()).into_owned()
 }
 
-/// The first of three consecutive free ports.
+/// The first of three consecutive free ports. No other test gets the next one either, which `cluster add` takes.
 fn three_ports() -> u16 {
     eventually_some("three consecutive ports", PATIENCE, || {
-        let ports = free_ports(3);
-        let are_consecutive = ports[1] == ports[0] + 1 && ports[2] == ports[0] + 2;
+        let ports = free_ports(4);
+        let are_consecutive = ports.windows(2).all(|pair| pair[1] == pair[0] + 1);
         if are_consecutive { Ok(ports[0]) } else { Err(ports) }
     })
 }

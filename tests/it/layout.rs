@@ -150,20 +150,25 @@ fn nodes_join_leave_and_are_replaced_and_no_request_fails() {
 #[test]
 fn a_node_that_leaves_completes_the_requests_that_it_began() {
     const CLIENTS: usize = 16;
-    let cluster = Cluster::of(4).start();
-    let leaving = cluster.node("n4");
+    let cluster = crate::expiry::cluster(4);
+    let (leaving, stop) = (cluster.node("n4"), AtomicBool::new(false));
     thread::scope(|scope| {
         let write_until_refused = |name: usize| {
-            let written = (0..).map(|i| leaving.put(format!("{name}/{}", i % 10), i.to_string()));
+            let written = (0..)
+                .take_while(|_| !stop.load(Ordering::Relaxed))
+                .map(|i| leaving.put(format!("{name}/{}", i % 10), i.to_string()));
             let refused = { written }.find(|answer| answer.status != 204).expect("n4 leaves");
             let refused = refused.expect_status(503).json();
             assert_eq!(refused["outcome"], "rejected", "{refused}");
             assert_eq!(refused["members"].as_array().map(Vec::len), Some(3), "{refused}");
         };
-        for name in 0..CLIENTS {
-            scope.spawn(move || write_until_refused(name));
-        }
+        let _stop = StopOnDrop(&stop);
+        let clients: Vec<_> =
+            (0..CLIENTS).map(|name| scope.spawn(move || write_until_refused(name))).collect();
         change(cluster.node("n1"), &["--remove", "n4"]);
+        eventually("all clients are refused", PATIENCE, || {
+            clients.iter().all(|it| it.is_finished())
+        });
     });
 }
 
@@ -235,6 +240,7 @@ fn the_copies_and_quorums_of_a_cluster_change_while_it_runs() {
             assert_eq!(node.held_value(format!("key{i}")), Some(i.to_string().into()), "{id}");
         }
     }
+    eventually("n1 has recorded the epoch", PATIENCE, || node.log().contains("epoch=2"));
     let receipt = node.put("cat", "meow").expect_status(204).headers;
     assert!(receipt.iter().any(|(_, value)| value.contains("4/4")), "{receipt:?}");
 }
@@ -286,8 +292,9 @@ fn an_aborted_change_can_be_repeated_and_a_removed_node_names_those_that_are_lef
     change(cluster.node("n1"), &["--remove", "n4"]);
     let left = cluster.node("n4");
     eventually("n4 knows that it has left", PATIENCE, || {
-        left.json("/admin/layout")["member"] == false
+        left.log().contains("this node has left the cluster")
     });
+    assert_eq!(left.json("/admin/layout")["member"], false);
     let members: Vec<_> = ["n1", "n2", "n3"].map(|id| cluster.node(id).addr().to_string()).into();
     let refused = [left.put("cat", "purr"), left.get("cat"), left.request("GET", "/keys", "")];
     for refused in refused {
@@ -303,7 +310,6 @@ fn an_aborted_change_can_be_repeated_and_a_removed_node_names_those_that_are_lef
     assert_eq!(got.expect("it was written").value, "meow");
     let ready = left.request("GET", "/ready", "").expect_status(503).text();
     assert!(ready.contains("n4 has left the cluster") && ready.contains(&members[0]), "{ready}");
-    assert!(left.log().contains("this node has left the cluster"), "{}", left.log());
 }
 
 #[test]
@@ -342,6 +348,11 @@ fn new_nodes_count_in_quorums_before_they_are_filled() {
     cluster.kill("n3");
     let node = cluster.node("n1");
     layout(node, &["change", "--yes", "--add", "n4,n5"]);
+    for id in ["n1", "n2", "n4", "n5"] {
+        eventually("all are in the change", PATIENCE, || {
+            cluster.node(id).log().contains("epoch=1")
+        });
+    }
     for key in 0..50 {
         let path = format!("/kv/{key}?consistency=atomic&timeout_ms=20000");
         node.request("PUT", &path, "x").expect_status(204);

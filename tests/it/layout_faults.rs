@@ -280,7 +280,9 @@ fn of_two_changes_at_once_one_is_made_and_the_other_operator_is_told() {
     let asked: Vec<_> = [("n1", "n4"), ("n2", "n5")]
         .map(|(node, id)| {
             let addr = cluster.node(node).addr().to_string();
-            thread::spawn(move || run(&["layout", "change", "--yes", "--add", id, "--node", &addr]))
+            thread::spawn(move || {
+                run(&["layout", "change", "--yes", "--on-epoch=0", "--add", id, "--node", &addr])
+            })
         })
         .into_iter()
         .map(|asking| asking.join().expect("the command runs"))

@@ -21,6 +21,8 @@ const USUAL_NODES: [&str; 3] = ["127.0.0.1:9001", "127.0.0.1:9002", "127.0.0.1:9
 
 /// How long a node may take to say that it is there before the next one is asked.
 const ALIVE_WITHIN: Duration = Duration::from_millis(700);
+/// The same for the last one.
+const LAST_ALIVE_WITHIN: Duration = Duration::from_secs(5);
 
 /// The nodes that a command may ask.
 pub(crate) struct Nodes {
@@ -97,11 +99,13 @@ impl Nodes {
     pub(crate) async fn first_alive(&self) -> Result<&str> {
         let mut reasons = Vec::new();
         for addr in &self.addrs {
-            match timeout(ALIVE_WITHIN, self.client.get_text(addr, "/health")).await {
+            let within =
+                if Some(addr) == self.addrs.last() { LAST_ALIVE_WITHIN } else { ALIVE_WITHIN };
+            match timeout(within, self.client.get_text(addr, "/health")).await {
                 // What refuses to answer is there, and says more when it is asked for what is wanted.
                 Ok(Ok(_) | Err(ClientError::BadRequest { .. })) => return Ok(addr),
                 Ok(Err(error)) => reasons.push(format!("{addr}: {error}")),
-                Err(_) => reasons.push(format!("{addr}: no answer within {ALIVE_WITHIN:?}")),
+                Err(_) => reasons.push(format!("{addr}: no answer within {within:?}")),
             }
         }
         bail!(
