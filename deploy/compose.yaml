@@ -6,7 +6,7 @@
 #   curl http://127.0.0.1:9002/kv/cat
 #
 # `docker compose kill n3` ends a node as a crash would; `docker compose up --wait` starts it again.
-# Nodes cannot join or leave yet, so the number of nodes stays as it is once there is data.
+# A further node is a service with `--join-as n4:9001`, which `quorate layout change --add n4` adds; see docs/operations.md.
 #
 # Checked by `scripts/check-deploy`, with `docker compose config`.
 

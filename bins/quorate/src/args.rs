@@ -477,7 +477,7 @@ pub(crate) enum LayoutCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct ChangeArgs {
-    /// Nodes to add, separated by commas. Each runs already, with `quorate serve --join-as`.
+    /// Nodes to add, separated by commas. Each runs already, with `quorate serve --join`.
     #[arg(long, env = "QUORATE_ADD", value_delimiter = ',', value_name = "IDS")]
     pub(crate) add: Vec<NodeId>,
     /// Nodes to remove. Keep them running until `quorate layout` says that they may stop.

@@ -35,9 +35,15 @@ impl JoinInfo {
         Self::from_json(&serde_json::from_slice(&fs::read(data_dir.join(FILE)).ok()?).ok()?)
     }
 
-    /// Puts the nodes and quorums of the cluster into the configuration of a node.
+    /// Puts the nodes and quorums of the cluster into the configuration of a node. Addresses that it has already stay, since
+    /// machines may have moved.
     pub fn complete(&self, config: &mut ClusterConfig) {
-        let ClusterConfig { nodes, vnodes, n, r, w, cluster, .. } = self.founding.clone();
+        let ClusterConfig { mut nodes, vnodes, n, r, w, cluster, .. } = self.founding.clone();
+        for node in &mut nodes {
+            if let Some(own) = config.node(node.id) {
+                *node = ClusterNode { zone: node.zone.take(), weight: node.weight, ..own.clone() };
+            }
+        }
         (config.nodes, config.vnodes) = (nodes, vnodes);
         (config.n, config.r, config.w) = (n, r, w);
         config.cluster = config.cluster.take().or(cluster);
@@ -102,5 +108,9 @@ mod tests {
         assert_eq!((&config.nodes, &config.cluster), (&founding.nodes, &founding.cluster));
         assert_eq!(layouts::founding(&config).unwrap(), kept.epoch.before);
         assert_eq!(kept.epoch, epoch);
+
+        config.nodes[0].addr = "moved:1".parse().unwrap();
+        kept.complete(&mut config);
+        assert_eq!(config.nodes[0].addr.to_string(), "moved:1");
     }
 }

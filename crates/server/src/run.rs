@@ -171,6 +171,11 @@ async fn serve(
     // The nodes with which the cluster began. Whether they are the present ones, the data folder says.
     let founding = config.clone();
     if let (None, Some(addr)) = (config.node(id), options.join_as) {
+        if config.nodes.iter().any(|node| node.peer_addr.is_some() || node.admin_addr.is_some()) {
+            tracing::warn!(
+                "a node that joins has no peer_addr and no admin_addr: it serves peers and operators at {addr}"
+            );
+        }
         config.nodes.push(ClusterNode::new(id, addr));
     }
     let place = config.node(id).ok_or(ServeError::UnknownNode(id))?;

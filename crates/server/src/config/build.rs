@@ -139,7 +139,11 @@ fn nodes(fields: &mut Fields, problems: &mut Problems) -> Vec<ClusterNode> {
     let of_all = ["peer_addr", "admin_addr"].map(|name| {
         // Checked once here, so that a mistake is not reported for each node.
         let any = placeholder().addr;
-        fields.take_checked(name, problems, |text: String| addr_beside(&any, &text).map(|_| text))
+        fields.take_checked(name, problems, |text: String| match list.is_empty() {
+            true => Err("applies only to nodes that are listed; a node that joins has one address"
+                .to_owned()),
+            false => addr_beside(&any, &text).map(|_| text),
+        })
     });
     let mut seen = Seen::default();
     // Nodes with problems still count, so that one bad id does not make `n` look too large.
