@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 from quorate_kv import AsyncClient, Client, ListedKey, Value, Written
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Callable, Iterator, Sequence
     from types import TracebackType
 
     from typing_extensions import Self
@@ -33,6 +33,10 @@ class Blocking:
     def delete(self, key: str | bytes, **options: Any) -> Written:  # noqa: ANN401
         """Delete."""
         return self._loop.run_until_complete(self._client.delete(key, **options))
+
+    def update(self, key: str, function: Callable[[Value | None], str | bytes], **options: Any) -> Written:  # noqa: ANN401
+        """Update."""
+        return self._loop.run_until_complete(self._client.update(key, function, **options))
 
     def keys(self, prefix: str | bytes = b"", **options: Any) -> Iterator[ListedKey]:  # noqa: ANN401
         """List."""

@@ -186,3 +186,21 @@ def test_the_examples_of_the_readme_run(cluster: Cluster, capsys: pytest.Capture
             code = code.replace(f"127.0.0.1:{port}", addr)
         exec(compile(code, "README.md", "exec"), {})  # noqa: S102
         assert capsys.readouterr().out == "b'meow'\n"
+
+
+def test_an_update_begins_again_when_another_client_was_faster(cluster: Cluster, make_client: MakeClient) -> None:
+    key, seen = f"update/{make_client.__name__}", []
+    with make_client(cluster.addrs, timeout=10) as store, Client(cluster.addrs, timeout=10) as rival:
+
+        def append(value: bytes | None) -> bytes:
+            seen.append(value)
+            if value != b"rival":
+                rival.put(key, "rival", content_type="text/plain", consistency="atomic")
+            return (value or b"") + b"!"
+
+        store.update(key, append)
+        found = store.get(key, consistency="atomic")
+        assert found is not None
+        assert (seen, bytes(found), found.content_type) == ([None, b"rival"], b"rival!", "text/plain")
+        with pytest.raises(ConditionError):
+            store.update(key, append, timeout=0)

@@ -49,7 +49,7 @@ class Stand:
         """Listen on a free port."""
         self.requests = 0
         self.head = b""
-        self._says = says
+        self.says = says
         self._open: list[socket.socket] = []
         self._listener = socket.create_server(("127.0.0.1", 0))
         self.addr = f"127.0.0.1:{self._listener.getsockname()[1]}"
@@ -73,11 +73,11 @@ class Stand:
                 stream.read(length)
                 self.head = head
                 self.requests += 1
-                if self._says is SILENCE:
+                if self.says is SILENCE:
                     continue
-                if self._says == HANG_UP:
+                if self.says == HANG_UP:
                     break
-                client.sendall(self._says)
+                client.sendall(self.says)
             client.shutdown(socket.SHUT_RDWR)
 
     def __enter__(self) -> Self:
@@ -185,3 +185,15 @@ def test_errors_survive_pickling() -> None:
 def test_both_clients_take_the_same_arguments() -> None:
     for name in ["__init__", "get", "put", "delete", "wait_for_change"]:
         assert inspect.signature(getattr(Client, name)) == inspect.signature(getattr(AsyncClient, name))
+
+
+def test_an_update_repeats_no_write_with_an_unknown_outcome(make_client: MakeClient) -> None:
+    with Stand(FOUND) as node, make_client([node.addr]) as store:
+
+        def hang_up_from_now_on(_: bytes | None) -> str:
+            node.says = HANG_UP
+            return "purr"
+
+        with pytest.raises(IndeterminateError):
+            store.update("cat", hang_up_from_now_on)
+        assert node.requests == 2

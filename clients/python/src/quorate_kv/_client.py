@@ -9,13 +9,15 @@ import httpx
 
 from quorate_kv._answer import Answer, Value, Written
 from quorate_kv._attempts import Attempts, Nodes
+from quorate_kv._errors import ConditionError
 from quorate_kv._keys import ListedKey, Pages
 from quorate_kv._request import Call, Consistency, Options, Replicas, headers_of_write, target
+from quorate_kv._update import Conflicts, replacing
 from quorate_kv._wait import Wait
 
 if TYPE_CHECKING:
     import ssl
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Callable, Iterator, Sequence
     from types import TracebackType
 
     from typing_extensions import Self
@@ -105,6 +107,28 @@ class Client:
         return self._call(
             Call("DELETE", target(key, options), timeout or self._timeout, headers=headers_of_write(if_match=if_match))
         ).written()
+
+    def update(
+        self,
+        key: str | bytes,
+        function: Callable[[Value | None], str | bytes],
+        *,
+        ttl: float | None = None,
+        timeout: float = 10.0,
+    ) -> Written:
+        """Replace a value by what `function` makes of it, or of `None`. The type stays; the value expires after `ttl`.
+
+        If another client writes the key in between, `function` is called again with its value. After `timeout` seconds
+        of that the call raises `ConditionError`. A write with an unknown outcome raises `IndeterminateError`.
+        """
+        conflicts = Conflicts(timeout)
+        while True:
+            value = self.get(key, consistency="atomic")
+            new = function(value)
+            try:
+                return self.put(key, new, ttl=ttl, **replacing(value))
+            except ConditionError as error:
+                time.sleep(conflicts.pause(error))
 
     def keys(
         self, prefix: str | bytes = b"", *, strict: bool = True, timeout: float | None = None
