@@ -93,6 +93,34 @@ fn keys_and_values_are_not_interpreted_as_html() {
     assert_eq!(browser.evaluate("document.querySelectorAll('script').length"), 1);
 }
 
+#[test]
+fn keys_are_listed_a_page_at_a_time_read_by_a_click_and_replaced_on_a_condition() {
+    let Some(mut browser) = browser() else { return };
+    let cluster = crate::expiry::cluster(1);
+    let node = cluster.node("n1");
+    for number in 10..61 {
+        node.put(format!("a <b>/{number}"), format!("value {number}")).expect_status(204);
+    }
+    browser.open(&format!("http://{}/ui", node.addr()));
+    wait_for_text(&mut browser, "sentence", "The only node is up");
+    fill(&mut browser, "prefix", "a <");
+    browser.evaluate("document.querySelector('#list button').click()");
+    wait_for_text(&mut browser, "keys", "a <b>/59next page");
+    take_screenshots(&mut browser, "keys");
+    browser.evaluate("document.querySelector('#keys > div > button').click()");
+    wait_for_text(&mut browser, "keys", "a <b>/60");
+    browser.evaluate("document.querySelector('#keys button').click()");
+    wait_for_text(&mut browser, "answer", "value 60");
+
+    fill(&mut browser, "condition", "match");
+    fill(&mut browser, "ttl", "600");
+    click(&mut browser, "PUT");
+    wait_for_text(&mut browser, "answer", "Done (204");
+    assert_ne!(node.get("a <b>/60").header("quorate-expires"), "");
+    click(&mut browser, "PUT");
+    wait_for_text(&mut browser, "answer", "(412");
+}
+
 /// Gives the page the token that it asks for.
 fn give_token(browser: &mut Browser, asked_for: &str, token: &str) {
     wait_for_text(browser, "token-label", asked_for);

@@ -244,13 +244,27 @@ function receiptLines(receipt) {
   return lines;
 }
 
+let download = null; // the address of the last value that is no text
+
 function shown(type, data) {
   const limit = 64 * 1024;
-  const text = new TextDecoder().decode(data.slice(0, limit));
-  const isText = !/[\u0000-\u0008\u000e-\u001f\ufffd]/.test(text);
-  if (isText) return text + (data.byteLength > limit ? ' …' : '');
-  const hex = [...new Uint8Array(data.slice(0, 256))].map((byte) => byte.toString(16).padStart(2, '0'));
-  return hex.join(' ') + (data.byteLength > 256 ? ' …' : '');
+  const block = (text, most) => make('pre', { tabindex: 0, 'aria-label': 'value' }, text + (data.byteLength > most ? ' …' : ''));
+  if (/^image\/(png|jpeg|gif|webp|avif)$/.test(type) && data.byteLength <= 4 * limit) {
+    const binary = Array.from(new Uint8Array(data), (byte) => String.fromCharCode(byte)).join('');
+    return make('img', { src: `data:${type};base64,${btoa(binary)}`, alt: 'the value' });
+  }
+  const text = new TextDecoder().decode(data.slice(0, limit), { stream: data.byteLength > limit });
+  if (!/[\u0000-\u0008\u000e-\u001f\ufffd]/.test(text)) return block(text, limit);
+  const hex = Array.from(new Uint8Array(data.slice(0, 256)), (byte) => byte.toString(16).padStart(2, '0'));
+  if (download) URL.revokeObjectURL(download);
+  download = URL.createObjectURL(new Blob([data], { type: 'application/octet-stream' }));
+  return make('div', {}, block(hex.join(' '), 256), make('a', { href: download, download: 'value' }, `Download ${bytes(data.byteLength)}`));
+}
+
+function conditionOf(method) {
+  const condition = method === 'GET' ? '' : byId('condition').value;
+  if (condition === 'absent') return { 'If-None-Match': '*' };
+  return condition === 'match' ? { 'If-Match': `"${encodeURIComponent(byId('version').value.trim())}"` } : {};
 }
 
 byId('try').addEventListener('submit', async (event) => {
@@ -265,12 +279,14 @@ byId('try').addEventListener('submit', async (event) => {
   const query = new URLSearchParams();
   if (byId('consistency').value) query.set('consistency', byId('consistency').value);
   if (byId('timeout').value) query.set('timeout_ms', byId('timeout').value);
+  if (method === 'PUT' && byId('ttl').value) query.set('ttl_ms', byId('ttl').value * 1000);
+  const headers = conditionOf(method);
   const target = pathOf(key) + (query.size ? `?${query}` : '');
   const body = method === 'PUT' ? byId('value').value : undefined;
   const began = performance.now();
   let response;
   try {
-    response = await ask(target, 'client', { method, body });
+    response = await ask(target, 'client', { method, body, headers });
   } catch {
     answer.replaceChildren(make('p', { class: 'failing' }, method === 'GET' ? 'This node does not answer.' : 'This node does not answer. The write may have happened.'));
     return;
@@ -280,6 +296,7 @@ byId('try').addEventListener('submit', async (event) => {
   const good = response.ok || response.status === 404;
   const lines = receiptLines(response.headers.get('Quorate-Receipt') || '');
   if (method === 'GET' && response.ok) {
+    byId('version').value = response.headers.get('Quorate-Version');
     const expires = response.headers.get('Quorate-Expires');
     lines.push(`its type is ${response.headers.get('Content-Type')}`);
     if (expires) lines.push(`it expires on ${new Date(Number(expires)).toLocaleString()}`);
@@ -290,13 +307,55 @@ byId('try').addEventListener('submit', async (event) => {
   }
   const head = response.status === 404 ? 'There is no value' : good ? `Done` : (problem && (problem.detail || problem.title)) || response.statusText;
   const curl = ['curl', method === 'GET' ? '' : `-X ${method}`, body === undefined ? '' : `--data-binary ${quoted(body)}`,
+    ...Object.entries(headers).map(([name, value]) => `-H ${quoted(`${name}: ${value}`)}`),
     tokens.client ? '-H "Authorization: Bearer $TOKEN"' : '', quoted(location.origin + target)].filter(Boolean).join(' ');
   answer.replaceChildren(make('div', {},
     make('p', { class: good ? 'ok' : 'failing' }, `${head} (${response.status}, ${ms.toFixed(1)} ms)`),
     lines.length ? make('ul', {}, ...lines.map((line) => make('li', {}, line))) : null,
-    method === 'GET' && response.ok ? make('pre', { tabindex: 0, 'aria-label': 'value' }, shown(response.headers.get('Content-Type'), data)) : null,
+    method === 'GET' && response.ok ? shown(response.headers.get('Content-Type'), data) : null,
     make('p', { class: 'note' }, 'The same in a shell:'), make('pre', { tabindex: 0 }, curl)));
   refresh();
+});
+
+// --- keys ------------------------------------------------------------------------------------------------------------
+
+function button(text, action) {
+  const element = make('button', {}, text);
+  element.addEventListener('click', action);
+  return element;
+}
+
+function keyButton({ key, key_base64: encoded }) {
+  // The field for keys holds one line of text.
+  if (key === undefined || /[\r\n]/.test(key)) return make('code', {}, encoded ? `base64: ${encoded}` : JSON.stringify(key));
+  return button(key, () => {
+    byId('key').value = key;
+    byId('key').focus();
+    byId('try').requestSubmit();
+  });
+}
+
+async function listKeys(prefix, after = '') {
+  let list;
+  try {
+    list = await (await ask(`/keys?limit=${ROWS_A_PAGE}&prefix=${encodeURIComponent(prefix)}${after}`, 'client')).json();
+  } catch {
+    list = { detail: 'This node does not answer.' };
+  }
+  if (!list.keys) {
+    byId('keys').replaceChildren(make('p', { class: 'failing' }, list.detail || list.title));
+    return;
+  }
+  const [name, next] = list.next ? ['after', list.next] : ['after_base64', list.next_base64];
+  byId('keys').replaceChildren(make('div', {},
+    list.complete ? null : make('p', { class: 'degraded' }, `Keys may be missing: no answer from ${list.unreached.join(', ')}.`),
+    list.keys.length || next ? make('p', { class: 'buttons' }, ...list.keys.map(keyButton)) : make('p', {}, 'There are no such keys.'),
+    next ? button('next page', () => listKeys(prefix, `&${name}=${encodeURIComponent(next)}`)) : null));
+}
+
+byId('list').addEventListener('submit', (event) => {
+  event.preventDefault();
+  listKeys(byId('prefix').value);
 });
 
 // --- every second, while the page is looked at -----------------------------------------------------------------------
