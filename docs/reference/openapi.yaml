@@ -7,7 +7,7 @@ info:
     Every node serves the same paths. docs/reference/http.md explains them, who opens what, and each header and status.
 
     Left out are `/internal/stream`, which is the connection between two nodes, and `/watch`, which answers 501.
-    Every path also answers HEAD where it answers GET, 405 to other methods, and 408, 411, 431 or 501 to malformed requests.
+    Every path also answers HEAD where it answers GET, 405 to other methods, and 408, 411 or 501 to malformed requests.
 
     Checked by `scripts/openapi`: schemathesis compares it with running nodes.
 servers:
@@ -47,6 +47,7 @@ paths:
         "413": {$ref: "#/components/responses/TooLarge"}
         "414": {$ref: "#/components/responses/TooLong"}
         "421": {$ref: "#/components/responses/OtherHost"}
+        "431": {$ref: "#/components/responses/HeadTooLong"}
         "503": {$ref: "#/components/responses/TooFewReplicas"}
         "504": {$ref: "#/components/responses/TooLate"}
     head:
@@ -73,6 +74,7 @@ paths:
         "413": {$ref: "#/components/responses/TooLarge"}
         "414": {$ref: "#/components/responses/TooLong"}
         "421": {$ref: "#/components/responses/OtherHost"}
+        "431": {$ref: "#/components/responses/HeadTooLong"}
         "503": {$ref: "#/components/responses/TooFewReplicas"}
         "504": {$ref: "#/components/responses/TooLate"}
     put:
@@ -105,6 +107,7 @@ paths:
         "414": {$ref: "#/components/responses/TooLong"}
         "415": {$ref: "#/components/responses/Encoded"}
         "421": {$ref: "#/components/responses/OtherHost"}
+        "431": {$ref: "#/components/responses/HeadTooLong"}
         "503": {$ref: "#/components/responses/TooFewReplicas"}
         "504": {$ref: "#/components/responses/TooLate"}
     delete:
@@ -130,6 +133,7 @@ paths:
         "414": {$ref: "#/components/responses/TooLong"}
         "415": {$ref: "#/components/responses/Encoded"}
         "421": {$ref: "#/components/responses/OtherHost"}
+        "431": {$ref: "#/components/responses/HeadTooLong"}
         "503": {$ref: "#/components/responses/TooFewReplicas"}
         "504": {$ref: "#/components/responses/TooLate"}
   /batch:
@@ -171,6 +175,7 @@ paths:
         "414": {$ref: "#/components/responses/TooLong"}
         "415": {$ref: "#/components/responses/Encoded"}
         "421": {$ref: "#/components/responses/OtherHost"}
+        "431": {$ref: "#/components/responses/HeadTooLong"}
         "503": {$ref: "#/components/responses/Busy"}
   /keys:
     get:
@@ -209,6 +214,7 @@ paths:
         "413": {$ref: "#/components/responses/TooLarge"}
         "414": {$ref: "#/components/responses/TooLong"}
         "421": {$ref: "#/components/responses/OtherHost"}
+        "431": {$ref: "#/components/responses/HeadTooLong"}
         "503": {$ref: "#/components/responses/Busy"}
   /cluster:
     get:
@@ -230,6 +236,7 @@ paths:
         "413": {$ref: "#/components/responses/TooLarge"}
         "414": {$ref: "#/components/responses/TooLong"}
         "421": {$ref: "#/components/responses/OtherHost"}
+        "431": {$ref: "#/components/responses/HeadTooLong"}
         "503": {$ref: "#/components/responses/Busy"}
 
   /:
@@ -248,6 +255,7 @@ paths:
         "400": {$ref: "#/components/responses/BadRequest"}
         "413": {$ref: "#/components/responses/TooLarge"}
         "414": {$ref: "#/components/responses/TooLong"}
+        "431": {$ref: "#/components/responses/HeadTooLong"}
     options:
       operationId: optionsIndex
       tags: [probes]
@@ -262,6 +270,7 @@ paths:
         "403": {$ref: "#/components/responses/Forbidden"}
         "413": {$ref: "#/components/responses/TooLarge"}
         "414": {$ref: "#/components/responses/TooLong"}
+        "431": {$ref: "#/components/responses/HeadTooLong"}
         "503": {$ref: "#/components/responses/NotReady"}
   /ui:
     get:
@@ -277,6 +286,7 @@ paths:
         "400": {$ref: "#/components/responses/BadRequest"}
         "413": {$ref: "#/components/responses/TooLarge"}
         "414": {$ref: "#/components/responses/TooLong"}
+        "431": {$ref: "#/components/responses/HeadTooLong"}
   /health:
     get:
       operationId: getHealth
@@ -291,6 +301,7 @@ paths:
         "400": {$ref: "#/components/responses/BadRequest"}
         "413": {$ref: "#/components/responses/TooLarge"}
         "414": {$ref: "#/components/responses/TooLong"}
+        "431": {$ref: "#/components/responses/HeadTooLong"}
   /ready:
     get:
       operationId: getReady
@@ -305,6 +316,7 @@ paths:
         "400": {$ref: "#/components/responses/BadRequest"}
         "413": {$ref: "#/components/responses/TooLarge"}
         "414": {$ref: "#/components/responses/TooLong"}
+        "431": {$ref: "#/components/responses/HeadTooLong"}
         "503": {$ref: "#/components/responses/NotReady"}
 
   /metrics:
@@ -324,6 +336,7 @@ paths:
         "413": {$ref: "#/components/responses/TooLarge"}
         "414": {$ref: "#/components/responses/TooLong"}
         "421": {$ref: "#/components/responses/OtherHost"}
+        "431": {$ref: "#/components/responses/HeadTooLong"}
   /admin/status:
     get:
       operationId: getStatus
@@ -340,6 +353,7 @@ paths:
         "413": {$ref: "#/components/responses/TooLarge"}
         "414": {$ref: "#/components/responses/TooLong"}
         "421": {$ref: "#/components/responses/OtherHost"}
+        "431": {$ref: "#/components/responses/HeadTooLong"}
   /admin/overview:
     get:
       operationId: getOverview
@@ -356,6 +370,7 @@ paths:
         "413": {$ref: "#/components/responses/TooLarge"}
         "414": {$ref: "#/components/responses/TooLong"}
         "421": {$ref: "#/components/responses/OtherHost"}
+        "431": {$ref: "#/components/responses/HeadTooLong"}
 
   /admin/convergence:
     get:
@@ -373,6 +388,7 @@ paths:
         "413": {$ref: "#/components/responses/TooLarge"}
         "414": {$ref: "#/components/responses/TooLong"}
         "421": {$ref: "#/components/responses/OtherHost"}
+        "431": {$ref: "#/components/responses/HeadTooLong"}
     post:
       operationId: compareReplicas
       tags: [operators]
@@ -393,6 +409,7 @@ paths:
         "414": {$ref: "#/components/responses/TooLong"}
         "415": {$ref: "#/components/responses/Encoded"}
         "421": {$ref: "#/components/responses/OtherHost"}
+        "431": {$ref: "#/components/responses/HeadTooLong"}
   /admin/snapshot:
     post:
       operationId: writeSnapshot
@@ -410,6 +427,7 @@ paths:
         "414": {$ref: "#/components/responses/TooLong"}
         "415": {$ref: "#/components/responses/Encoded"}
         "421": {$ref: "#/components/responses/OtherHost"}
+        "431": {$ref: "#/components/responses/HeadTooLong"}
         "503": {$ref: "#/components/responses/Busy"}
   /admin/backup:
     post:
@@ -431,6 +449,7 @@ paths:
         "414": {$ref: "#/components/responses/TooLong"}
         "415": {$ref: "#/components/responses/Encoded"}
         "421": {$ref: "#/components/responses/OtherHost"}
+        "431": {$ref: "#/components/responses/HeadTooLong"}
         "503": {$ref: "#/components/responses/Busy"}
   /admin/gone:
     post:
@@ -451,6 +470,7 @@ paths:
         "414": {$ref: "#/components/responses/TooLong"}
         "415": {$ref: "#/components/responses/Encoded"}
         "421": {$ref: "#/components/responses/OtherHost"}
+        "431": {$ref: "#/components/responses/HeadTooLong"}
   /admin/clock:
     post:
       operationId: declareTime
@@ -470,6 +490,7 @@ paths:
         "414": {$ref: "#/components/responses/TooLong"}
         "415": {$ref: "#/components/responses/Encoded"}
         "421": {$ref: "#/components/responses/OtherHost"}
+        "431": {$ref: "#/components/responses/HeadTooLong"}
   /admin/upgrade/finish:
     post:
       operationId: finishUpgrade
@@ -491,6 +512,7 @@ paths:
         "414": {$ref: "#/components/responses/TooLong"}
         "415": {$ref: "#/components/responses/Encoded"}
         "421": {$ref: "#/components/responses/OtherHost"}
+        "431": {$ref: "#/components/responses/HeadTooLong"}
         "503": {$ref: "#/components/responses/Busy"}
   /admin/layout:
     get:
@@ -508,6 +530,7 @@ paths:
         "413": {$ref: "#/components/responses/TooLarge"}
         "414": {$ref: "#/components/responses/TooLong"}
         "421": {$ref: "#/components/responses/OtherHost"}
+        "431": {$ref: "#/components/responses/HeadTooLong"}
     post:
       operationId: changeLayout
       tags: [operators]
@@ -540,6 +563,7 @@ paths:
         "414": {$ref: "#/components/responses/TooLong"}
         "415": {$ref: "#/components/responses/Encoded"}
         "421": {$ref: "#/components/responses/OtherHost"}
+        "431": {$ref: "#/components/responses/HeadTooLong"}
     delete:
       operationId: abortLayoutChange
       tags: [operators]
@@ -562,6 +586,7 @@ paths:
         "414": {$ref: "#/components/responses/TooLong"}
         "415": {$ref: "#/components/responses/Encoded"}
         "421": {$ref: "#/components/responses/OtherHost"}
+        "431": {$ref: "#/components/responses/HeadTooLong"}
   /debug/hints:
     get:
       operationId: getHints
@@ -578,6 +603,7 @@ paths:
         "413": {$ref: "#/components/responses/TooLarge"}
         "414": {$ref: "#/components/responses/TooLong"}
         "421": {$ref: "#/components/responses/OtherHost"}
+        "431": {$ref: "#/components/responses/HeadTooLong"}
   /debug/ae:
     get:
       operationId: getAntiEntropy
@@ -594,6 +620,7 @@ paths:
         "413": {$ref: "#/components/responses/TooLarge"}
         "414": {$ref: "#/components/responses/TooLong"}
         "421": {$ref: "#/components/responses/OtherHost"}
+        "431": {$ref: "#/components/responses/HeadTooLong"}
   /debug/persist:
     get:
       operationId: getPersist
@@ -610,6 +637,7 @@ paths:
         "413": {$ref: "#/components/responses/TooLarge"}
         "414": {$ref: "#/components/responses/TooLong"}
         "421": {$ref: "#/components/responses/OtherHost"}
+        "431": {$ref: "#/components/responses/HeadTooLong"}
   /debug/peers:
     get:
       operationId: getPeers
@@ -626,6 +654,7 @@ paths:
         "413": {$ref: "#/components/responses/TooLarge"}
         "414": {$ref: "#/components/responses/TooLong"}
         "421": {$ref: "#/components/responses/OtherHost"}
+        "431": {$ref: "#/components/responses/HeadTooLong"}
   /debug/ring:
     get:
       operationId: getRing
@@ -644,6 +673,7 @@ paths:
         "413": {$ref: "#/components/responses/TooLarge"}
         "414": {$ref: "#/components/responses/TooLong"}
         "421": {$ref: "#/components/responses/OtherHost"}
+        "431": {$ref: "#/components/responses/HeadTooLong"}
 
   /internal/put:
     post:
@@ -667,6 +697,7 @@ paths:
         "414": {$ref: "#/components/responses/TooLong"}
         "415": {$ref: "#/components/responses/Encoded"}
         "421": {$ref: "#/components/responses/OtherHost"}
+        "431": {$ref: "#/components/responses/HeadTooLong"}
         "503": {$ref: "#/components/responses/Busy"}
         "504": {$ref: "#/components/responses/TooLate"}
   /internal/get:
@@ -691,6 +722,7 @@ paths:
         "414": {$ref: "#/components/responses/TooLong"}
         "415": {$ref: "#/components/responses/Encoded"}
         "421": {$ref: "#/components/responses/OtherHost"}
+        "431": {$ref: "#/components/responses/HeadTooLong"}
         "503": {$ref: "#/components/responses/Busy"}
         "504": {$ref: "#/components/responses/TooLate"}
   /internal/keys:
@@ -715,6 +747,7 @@ paths:
         "414": {$ref: "#/components/responses/TooLong"}
         "415": {$ref: "#/components/responses/Encoded"}
         "421": {$ref: "#/components/responses/OtherHost"}
+        "431": {$ref: "#/components/responses/HeadTooLong"}
         "503": {$ref: "#/components/responses/Busy"}
         "504": {$ref: "#/components/responses/TooLate"}
 
@@ -807,6 +840,8 @@ components:
     TooLong:
       description: Path and query have more than 4 KiB.
       content: {application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}}
+    HeadTooLong:
+      description: The head of the request has more than 64 lines or 16 KiB.
     Encoded:
       description: An encoded value, or a form that a browser sent.
       content: {application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}}
