@@ -329,7 +329,8 @@ fn a_cluster_outlives_the_nodes_that_it_began_with() {
 
     cluster.start_to_join_at("n3", "n2");
     wait_until_ready_to_join(cluster.node("n2"), "n3");
-    change(cluster.node("n2"), &["--add", "n3", "--n", "2"]);
+    let config = cluster.folder().join("n2.json");
+    change(cluster.node("n2"), &["--add", "n3", "--n", "2", "--config", config.to_str().unwrap()]);
     cluster.kill("n3");
     std::fs::remove_dir_all(cluster.node("n3").data_dir()).unwrap();
     cluster.spawn("n3");

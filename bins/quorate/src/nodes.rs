@@ -5,7 +5,7 @@ use std::{path::PathBuf, time::Duration};
 use anyhow::{Context, Result, bail};
 use quorate_client::{Client, ClientError, ClientOptions, Token};
 use quorate_record::NodeId;
-use quorate_server::config::{ClusterConfig, Secret};
+use quorate_server::config::{ClusterConfig, Overrides, Secret};
 use tokio::{runtime, time::timeout};
 
 use crate::{
@@ -207,7 +207,14 @@ pub(crate) fn known_config(args: &NodeArgs) -> Result<ClusterConfig> {
 /// The configuration that was named, or else the usual one, if it is good.
 fn config(args: &NodeArgs) -> Result<Option<ClusterConfig>> {
     if let Some(path) = &args.config {
-        return Ok(Some(ClusterConfig::load_for_client(path)?));
+        // The file of a node that has joined lists no nodes, and has the secret all the same.
+        let of_joined = |error| {
+            args.node
+                .as_ref()
+                .and_then(|_| ClusterConfig::load_to_join(Some(path), &Overrides::default()).ok())
+                .ok_or(error)
+        };
+        return Ok(Some(ClusterConfig::load_for_client(path).or_else(of_joined)?));
     }
     let found = usual_config().map(ClusterConfig::load_for_client).transpose();
     Ok(found.unwrap_or_else(|error| {

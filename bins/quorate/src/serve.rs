@@ -143,8 +143,9 @@ fn join_info(member: &str, args: &ServeArgs, config: &ClusterConfig) -> Result<J
         return Ok(kept);
     }
     let nodes = Nodes::for_joining(member, args.id, config)?;
-    let page =
-        nodes::block_on(layout::look(&nodes, nodes::authority_of(member))).context("--join")?;
+    let page = nodes::block_on(layout::look(&nodes, nodes::authority_of(member))).context(
+        "--join must name a member that is up, since the data folder is new or restored",
+    )?;
     JoinInfo::from_json(&page["join"])
         .with_context(|| format!("--join: {member} runs a version that cannot be joined"))
 }

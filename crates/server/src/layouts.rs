@@ -139,6 +139,12 @@ pub(crate) fn changed(changes: &NodeChanges, status: &LayoutStatus) -> Result<La
     // With a majority lost, there may be too few nodes left for as many copies as before.
     let most = if changes.is_forced { nodes.len().max(1) } else { usize::MAX };
     let n = changes.n.unwrap_or(before.n()).min(most);
+    if n > nodes.len() {
+        return Err(format!(
+            "{n} copies of each key need {n} nodes, and there would be {}: add a node first, or lower --n",
+            nodes.len()
+        ));
+    }
     let usual = |size| if n == before.n() { size } else { Quorum::majority(n) };
     let r = changes.r.unwrap_or(usual(before.r()));
     let w = changes.w.unwrap_or(usual(before.w()));

@@ -67,7 +67,7 @@ pub enum ChangeError {
     NotLost(NodeId),
     /// Too many owners of a range are lost.
     #[error(
-        "{lost} owners of some keys would be lost, and at most {limit} may be: acknowledged writes may be gone"
+        "{lost} owners of some keys would be lost, and at most {limit} may be: acknowledged writes may be gone. If a majority of all nodes is lost for good, see `quorate layout force`"
     )]
     TooManyLost {
         /// How many.
