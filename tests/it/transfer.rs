@@ -143,6 +143,18 @@ fn types_and_expiries_are_the_same_after_a_compact_export_and_a_cut_one_is_notic
 }
 
 #[test]
+fn values_that_are_too_long_for_one_batch_move_as_well() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("all");
+    let [from, to] = [1, 1].map(|nodes| Cluster::of(nodes).flag("--timeout=30s").start());
+    let value = vec![b'a'; 1 << 20];
+    (0..9).for_each(|key| drop(from.node("n1").put(key.to_string(), &value).expect_status(204)));
+    quorate(&from, &["export", "--output", file.to_str().unwrap()]);
+    quorate(&to, &["import", file.to_str().unwrap()]);
+    (0..9).for_each(|key| assert!(to.node("n1").get(key.to_string()).body == value, "{key}"));
+}
+
+#[test]
 fn lines_are_read_as_windows_saves_them_or_the_encoding_is_named() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("lines");

@@ -28,6 +28,8 @@ pub struct BatchResult {
     pub value: Option<Bytes>,
     /// What its writer has called it.
     pub media_type: Option<MediaType>,
+    /// When it expires, in milliseconds since the Unix epoch.
+    pub expires_ms: Option<u64>,
     /// Why it has failed.
     pub detail: Option<String>,
     /// Whether it is a write that has failed and may have happened nonetheless.
@@ -119,6 +121,7 @@ fn result(result: &Value) -> Option<BatchResult> {
         version: text("version").or_else(|| text("current")).and_then(|text| text.parse().ok()),
         value: value.map(Bytes::from),
         media_type: text("content_type").and_then(MediaType::new),
+        expires_ms: result.get("expires_ms").and_then(Value::as_u64),
         detail: text("detail").or_else(|| text("title")).map(str::to_owned),
         is_indeterminate: text("outcome") == Some("indeterminate"),
     })

@@ -1,6 +1,6 @@
 use std::{collections::BTreeMap, io, sync::Arc};
 
-use quorate_client::{Client, HeldKey};
+use quorate_client::{BatchItem, BatchResult, Client, HeldKey};
 use quorate_record::Key;
 use quorate_ring::token;
 
@@ -8,7 +8,7 @@ use crate::{
     Entry, TransferError, entry,
     import::{failed, strict_get},
     ledger,
-    patience::{at_once, patiently},
+    patience::{at_once, batch, groups, patiently},
 };
 
 /// What an export has done so far.
@@ -116,22 +116,39 @@ async fn lines(
         key.starts_with(prefix) && !key.starts_with(ledger::PREFIX.as_bytes())
     };
     let wanted = keys.into_iter().filter(|((_, key), held)| !held.is_deleted && is_wanted(key));
-    let lines = at_once(wanted, |(place, _)| {
+    let lines = at_once(groups(wanted.map(|(place, _)| place)), |places| {
         let client = Arc::clone(client);
         async move {
-            let (key, options) = (&place.1, strict_get());
-            let found = patiently(|| client.get_content(key.as_bytes(), &options)).await;
-            let found = found.map_err(|source| failed("read", &key.to_string(), source))?;
-            let line = found.map(|content| {
-                let version = content.found.version;
-                let entry = Entry::new(key.clone(), Some(content.found.value), version.timestamp);
-                let (expires_ms, media_type) = (content.expires_ms, content.media_type);
-                entry::line(&Entry { expires_ms, media_type, ..entry }, &version)
-            });
-            Ok(line.map(|line| (place, line)))
+            let reads = places.iter().map(|(_, key)| BatchItem::get(key.as_bytes())).collect();
+            let mut lines = Vec::new();
+            for (read, place) in batch(&client, reads).await.into_iter().zip(places) {
+                lines.extend(line(&client, &place.1, read).await?.map(|line| (place, line)));
+            }
+            Ok(lines)
         }
     });
     Ok(lines.await?.into_iter().flatten().collect())
+}
+
+/// The line of a key that has a value. The key is read again if its batch has failed to.
+async fn line(
+    client: &Client,
+    key: &Key,
+    read: Option<BatchResult>,
+) -> Result<Option<Vec<u8>>, TransferError> {
+    let found = match read {
+        Some(it) => it.value.zip(it.version).map(|found| (found, it.expires_ms, it.media_type)),
+        None => {
+            let options = strict_get();
+            let found = patiently(|| client.get_content(key.as_bytes(), &options)).await;
+            let found = found.map_err(|source| failed("read", &key.to_string(), source))?;
+            found.map(|it| ((it.found.value, it.found.version), it.expires_ms, it.media_type))
+        }
+    };
+    Ok(found.map(|((value, version), expires_ms, media_type)| {
+        let entry = Entry::new(key.clone(), Some(value), version.timestamp);
+        entry::line(&Entry { expires_ms, media_type, ..entry }, &version)
+    }))
 }
 
 impl Source {

@@ -5,17 +5,21 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use quorate_client::{Client, ClientError, Consistency, Content, GetOptions, PutOptions};
+use quorate_client::{
+    BatchItem, Client, ClientError, Consistency, Content, GetOptions, PutOptions,
+};
 
 use crate::{
     Entry, TransferError,
     ledger::{self, Id, Noted, Part, State, is_wanted},
-    patience::{at_once, patiently},
+    patience::{at_once, batch, groups, patiently},
 };
 
 /// So many entries are written between two updates of the ledger, or so many bytes.
 const BATCH_ENTRIES: usize = 16 * 1024;
 const BATCH_BYTES: usize = 16 << 20;
+/// A longer value is written by a request of its own, so that the others fit into one.
+const MAX_GROUPED_BYTES: usize = 64 << 10;
 
 /// Brings entries into a cluster, in any order.
 ///
@@ -107,13 +111,8 @@ impl Import {
         }
         // An import that is interrupted here leaves in the ledger which keys may be its own.
         self.write_parts(&parts).await?;
-        let brought = at_once(open, |(id, entry, noted)| {
-            let client = Arc::clone(&self.client);
-            async move {
-                Ok((id, Noted { at: entry.written(), state: bring(&client, &entry, noted).await? }))
-            }
-        });
-        for (id, noted) in brought.await? {
+        let brought = at_once(groups(open), |group| bring_group(Arc::clone(&self.client), group));
+        for (id, noted) in brought.await?.into_iter().flatten() {
             let is_left = noted.state == State::Left;
             *(if is_left { &mut self.done.left } else { &mut self.done.written }) += 1;
             parts.entry(id.part()).or_default().note(id, noted);
@@ -153,13 +152,50 @@ impl Import {
     }
 }
 
-/// Brings one entry into the cluster, if that has nothing newer.
+/// Brings entries into the cluster: short values by one request that reads and one that writes, all else one by one.
+async fn bring_group(
+    client: Arc<Client>,
+    group: Vec<(Id, Entry, Option<Noted>)>,
+) -> Result<Vec<(Id, Noted)>, TransferError> {
+    let reads = group.iter().map(|(_, entry, _)| BatchItem::get(entry.key.as_bytes())).collect();
+    let (mut writes, mut sent, mut others) = (Vec::new(), Vec::new(), Vec::new());
+    for (read, (id, entry, noted)) in batch(&client, reads).await.into_iter().zip(group) {
+        let held = read.map(|read| read.value.and(read.version).map(|version| version.timestamp));
+        let is_short = entry.value.as_ref().is_some_and(|value| value.len() <= MAX_GROUPED_BYTES);
+        match (held.map(|held| is_wanted(entry.written(), noted, held)), content(&entry)) {
+            (Some(true), Some(content)) if is_short => {
+                writes.push(BatchItem::put(entry.key.as_bytes(), content));
+                sent.push((id, entry, noted));
+            }
+            (Some(false), _) => others.push((id, entry, noted, Some(State::Left))),
+            _ => others.push((id, entry, noted, None)),
+        }
+    }
+    let mut brought = Vec::new();
+    for (written, (id, entry, noted)) in batch(&client, writes).await.into_iter().zip(sent) {
+        let state = match written.and_then(|written| written.version) {
+            Some(version) => State::Written(version.timestamp),
+            None => bring(&client, &entry, noted, 1).await?,
+        };
+        brought.push((id, Noted { at: entry.written(), state }));
+    }
+    for (id, entry, noted, state) in others {
+        let state = match state {
+            Some(state) => state,
+            None => bring(&client, &entry, noted, 0).await?,
+        };
+        brought.push((id, Noted { at: entry.written(), state }));
+    }
+    Ok(brought)
+}
+
+/// Brings one entry into the cluster, if that has nothing newer, after so many attempts whose outcome is not known.
 async fn bring(
     client: &Client,
     entry: &Entry,
     noted: Option<Noted>,
+    mut attempts: u32,
 ) -> Result<State, TransferError> {
-    let mut attempts = 0;
     let state = patiently(|| {
         attempts += 1;
         try_to_bring(client, entry, noted)

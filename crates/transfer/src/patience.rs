@@ -2,13 +2,16 @@
 
 use std::time::Duration;
 
-use quorate_client::ClientError;
+use quorate_client::{BatchItem, BatchResult, Client, ClientError, Consistency, PutOptions};
 use tokio::{task::JoinSet, time::sleep};
 
 use crate::TransferError;
 
 /// How many calls are under way at once.
-const AT_ONCE: usize = 64;
+const AT_ONCE: usize = 32;
+/// How many requests a batch has.
+const BATCH_ITEMS: usize = 64;
+const BATCH_TIMEOUT: Duration = Duration::from_secs(10);
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_secs(2);
 const ATTEMPTS: u32 = 12;
@@ -57,4 +60,33 @@ where
         outcomes.push(outcome.expect("a call does not panic")?);
     }
     Ok(outcomes)
+}
+
+/// The items in groups that fit a batch each.
+pub(crate) fn groups<T>(items: impl IntoIterator<Item = T>) -> Vec<Vec<T>> {
+    let mut items = items.into_iter();
+    let next = || {
+        Some(items.by_ref().take(BATCH_ITEMS).collect::<Vec<_>>()).filter(|group| !group.is_empty())
+    };
+    std::iter::from_fn(next).collect()
+}
+
+/// Sends requests as one batch with strict quorums, once. A request without a result has failed, perhaps after it took effect.
+/// The caller sends it alone then, which tells the reason, and also works with nodes that know no batches.
+pub(crate) async fn batch(client: &Client, items: Vec<BatchItem>) -> Vec<Option<BatchResult>> {
+    let count = items.len();
+    if count == 0 {
+        return Vec::new();
+    }
+    let options = PutOptions {
+        consistency: Some(Consistency::Quorum),
+        timeout: Some(BATCH_TIMEOUT),
+        ..PutOptions::default()
+    };
+    let succeeded =
+        |result: BatchResult| matches!(result.status, 200 | 204 | 404).then_some(result);
+    match client.batch(items, &options).await {
+        Ok(results) => results.into_iter().map(succeeded).collect(),
+        Err(_) => vec![None; count],
+    }
 }
