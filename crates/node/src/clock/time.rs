@@ -52,6 +52,8 @@ pub(crate) struct NodeTime {
     /// The latest time that a majority of nodes has gone by, this one among them. It outlasts corrections of clocks, also
     /// when the others go down, but not a majority that contradicts it.
     common: Epoch,
+    /// How much further this process may follow single nodes. Step by step, wrong clocks could lead it anywhere.
+    catch_up_ms: i64,
     clocks: BTreeMap<NodeId, PeerClock>,
     /// No peer refuses a version up to this time, as far as they have told their clocks.
     accepted_by_all: Epoch,
@@ -104,6 +106,7 @@ impl NodeTime {
             reached: if is_new || planted!(CorrectedClockFollowed) { UNKNOWN } else { reached },
             is_declared: false,
             common: UNKNOWN,
+            catch_up_ms: MAX_RESTART_MS,
             clocks: BTreeMap::new(),
             accepted_by_all: i64::MAX,
             others: SILENT,
@@ -220,9 +223,13 @@ impl NodeTime {
             most.sort_unstable();
             let limit =
                 most.get(self.majority - 1).map_or(i64::MAX, |time| time + self.max_skew_ms);
-            let limit = limit.min(present + MAX_RESTART_MS);
+            let limit = limit.min(present + self.catch_up_ms.max(self.max_skew_ms));
             common =
                 least.into_iter().find(|time| *time <= limit).map_or(common, |it| it.max(common));
+            let step_ms = common.saturating_sub(present);
+            if step_ms > self.max_skew_ms {
+                self.catch_up_ms -= step_ms;
+            }
         }
         if !planted!(CorrectedClockFollowed) {
             self.common = self.common.max(common);
@@ -261,10 +268,13 @@ impl NodeTime {
         self.corrected(own, self.others.reached)
     }
 
-    /// The wall clock, or what versions have reached if no majority contradicts that.
+    /// The wall clock, or what versions have reached as far as no majority contradicts that.
     fn own(&self, wall_ms: u64, elapsed_ms: i64) -> Epoch {
         let is_ignored = self.is_refuted(self.reached) && !self.is_declared;
-        let reached = if is_ignored { UNKNOWN } else { self.reached };
+        // It still counts for a majority at an earlier time. Otherwise nodes whose disks are apart after a restart would drop
+        // their times one after the other.
+        let reached =
+            if is_ignored { self.others.reached_with_own.min(self.reached) } else { self.reached };
         self.corrected(epoch(wall_ms, elapsed_ms), reached.max(self.common))
     }
 
