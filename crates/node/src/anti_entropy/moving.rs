@@ -12,6 +12,11 @@ use super::{
 };
 use crate::{MAX_ITEMS, PutOutcome, Refusal, Request, context::Context, routing::Waiter};
 
+/// Whether this node is neither recovering nor being filled, so that its exchanges can wait for clients.
+fn has_its_data(cx: &Context<'_>) -> bool {
+    cx.is_voting && cx.is_filled()
+}
+
 impl Running {
     pub(super) fn move_records(
         &mut self,
@@ -28,7 +33,7 @@ impl Running {
 
     /// Fetches the next batch of what is to move, or reports that everything has moved.
     pub(super) fn fetch_next(&mut self, limits: Limits, cx: &mut Context<'_>) {
-        let is_gentle = cx.is_voting && cx.is_filled() && !cx.load.pause.is_zero();
+        let is_gentle = has_its_data(cx) && !cx.load.pause.is_zero();
         let max = if is_gentle { GENTLE_WINDOW } else { MAX_ITEMS };
         let max = limits.max_records.min(max);
         let Step::Move { direction, tokens, records, left, began } = &mut self.step else { return };
@@ -118,8 +123,7 @@ impl Running {
         let source = if *direction == Direction::Pull { self.peer } else { cx.id };
         let took = cx.now.instant.saturating_duration_since(*began);
         // A node that is being filled leaves only half of the time to clients.
-        let pause =
-            if cx.is_voting && cx.is_filled() { cx.load.pause } else { cx.load.pause.min(took) };
+        let pause = if has_its_data(cx) { cx.load.pause } else { cx.load.pause.min(took) };
         if pause.is_zero() {
             self.fetch_next(limits, cx);
         } else {
