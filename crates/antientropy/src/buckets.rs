@@ -41,11 +41,11 @@ impl Ranges {
     /// The buckets that overlap the ranges, in order.
     #[must_use]
     pub fn buckets(&self) -> Vec<u16> {
-        let mut buckets: Vec<u16> = self
-            .within(&(0..=u64::MAX))
-            .flat_map(|range| bucket_of(*range.start())..=bucket_of(*range.end()))
-            .collect();
-        buckets.dedup();
+        let mut buckets: Vec<u16> = Vec::new();
+        for range in self.within(&(0..=u64::MAX)) {
+            let unlisted = buckets.last().map_or(0, |last| last + 1);
+            buckets.extend(bucket_of(*range.start()).max(unlisted)..bucket_of(*range.end()) + 1);
+        }
         buckets
     }
 }
