@@ -118,21 +118,26 @@ impl Writer {
         }
         // How many of the batch's frames are settled already.
         let mut settled = 0;
+        let mut has_news = true;
         // Under the other policies what is written is acknowledged, and a sync is not waited for.
         if self.policy != SyncPolicy::Always && self.poison.is_none() {
             self.settle(&batch, 0, self.written_since(first_seq), refusal.take());
             settled = batch.frames.len();
+            has_news = self.syncs_answered.is_open(batch.sync_wanted);
         }
         if self.poison.is_none() && self.sync_is_due(now, &batch) {
             let outcome = self.sync();
             refusal = self.refusal(outcome).or(refusal);
+            has_news = true;
         }
         if self.poison.is_none() {
             self.syncs_answered.up_to(batch.sync_wanted, self.unsynced_since.is_none());
         }
-        // `next_seq` is lower again if the sync found no room.
-        let written = self.written_since(first_seq).max(settled);
-        self.settle(&batch, settled, written, refusal);
+        if has_news {
+            // `next_seq` is lower again if the sync found no room.
+            let written = self.written_since(first_seq).max(settled);
+            self.settle(&batch, settled, written, refusal);
+        }
         let finished = batch.closed;
         self.batch = batch;
         Turn { deadline: self.deadline(), finished }
@@ -194,22 +199,24 @@ impl Writer {
             outcome,
         };
         let all = batch.frames.len();
-        let runs = if let Some(cause) = &self.poison {
-            let error = LogError::Poisoned { cause: cause.clone() };
-            [run(from, from, Ok(0)), run(from, all, Err(error.clone())), run(all, all, Err(error))]
-        } else {
-            let attempted = self.attempted.max(written);
-            let refusal = refusal.unwrap_or(LogError::NoSpace);
-            let cause = match &refusal {
-                LogError::Exhausted { cause } => cause.clone(),
-                _ => Arc::new(io::ErrorKind::StorageFull.into()),
-            };
-            [
-                run(from, written, Ok(self.next_seq - 1)),
-                run(written, attempted, Err(LogError::Poisoned { cause })),
-                run(attempted, all, Err(refusal)),
-            ]
+        if let Some(cause) = self.poison.clone() {
+            return self.publish([run(from, all, Err(LogError::Poisoned { cause }))]);
+        }
+        let good = run(from, written, Ok(self.next_seq - 1));
+        if written == all {
+            return self.publish([good]);
+        }
+        let attempted = self.attempted.max(written);
+        let refusal = refusal.unwrap_or(LogError::NoSpace);
+        let cause = match &refusal {
+            LogError::Exhausted { cause } => cause.clone(),
+            _ => Arc::new(io::ErrorKind::StorageFull.into()),
         };
+        let unknown = run(written, attempted, Err(LogError::Poisoned { cause }));
+        self.publish([good, unknown, run(attempted, all, Err(refusal))]);
+    }
+
+    fn publish<const N: usize>(&mut self, runs: [Progress<'_>; N]) {
         let counters = Counters {
             last_seq: self.next_seq - 1,
             durable_seq: self.synced_through,
