@@ -527,8 +527,25 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
         self.reply(Ok(receipt));
     }
 
+    /// The size of a majority and the number of its answers, in the layout that lacks most of them.
+    fn shortfall(&self) -> (usize, usize) {
+        let has_answered = |owner: &I| {
+            let mut answers = self.answers.iter();
+            answers.any(|(node, votes, answer)| {
+                node == owner && *votes && !matches!(answer, Answer::Below)
+            })
+        };
+        let counts = self.quorums.iter().map(|(layout, quorum)| {
+            let acks =
+                self.owners.iter().filter(|(owner, of)| of.has(layout) && has_answered(owner));
+            let needed = Quorum::majority(quorum.n());
+            (needed, acks.count().min(needed))
+        });
+        counts.max_by_key(|(needed, acked)| needed - acked).expect("there is always a layout")
+    }
+
     fn fail(&mut self, is_late: bool) {
-        let (needed, _) = self.sizes();
+        let (needed, acked) = self.shortfall();
         let may_be_stored = self.may_be_stored || !self.waiting.is_empty();
         let sent = match &self.step {
             Step::Writing { then: SwapOutcome::Written { name } } if may_be_stored => Some(name),
@@ -542,10 +559,6 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
             false => Outcome::Indeterminate,
         };
         let name = names.pop().filter(|_| names.is_empty());
-        let acked = self.answers.iter().filter(|(_, votes, answer)| {
-            *votes && matches!(answer, Answer::Promised(_) | Answer::Stored | Answer::Holds(_))
-        });
-        let acked = acked.count().min(needed);
         let error = match is_late {
             true => PutError::TimedOut { needed, acked, outcome },
             false => PutError::TooFewReplicas { needed, acked, outcome },

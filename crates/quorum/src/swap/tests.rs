@@ -197,3 +197,16 @@ fn a_key_is_settled_by_all_owners_where_too_few_vote() {
     }
     assert_eq!(actions(&mut swap).len(), 3, "it is written again although all hold it");
 }
+
+#[test]
+fn an_error_describes_the_layout_without_a_majority() {
+    let (now, quorum) = (origin(), Quorum::new(3, 2, 2, false).unwrap());
+    let owners = Owners::of_two((&[1, 2, 3], quorum), (&[1, 4, 5], quorum), []);
+    let mut swap: Machine = Swap::start_in(owners, Goal::Read, None, 7, TIMEOUT, now);
+    swap.handle(SwapEvent::Issued { version: 10 }, now);
+    handle(&mut swap, [1, 2, 3].map(|from| promised(from, 1, None)), now);
+    actions(&mut swap);
+    swap.handle(SwapEvent::TimerFired, now + TIMEOUT);
+    let error = PutError::TimedOut { needed: 2, acked: 1, outcome: Outcome::Rejected };
+    assert_eq!(actions(&mut swap), [SwapAction::Reply(Err(SwapError { error, name: None }))]);
+}
