@@ -13,7 +13,7 @@ use std::{
 
 use quorate_node::{ExtensionMessage, Facts, Message, Process, TraceId};
 use quorate_record::NodeId;
-use tokio::task::JoinHandle;
+use tokio::{sync::Notify, task::JoinHandle};
 
 use crate::{
     Address, DialError, Identity, Introduction, Outbox, Received, Resolver, SendError, Stream,
@@ -100,6 +100,7 @@ struct Shared {
     outbox: Mutex<Option<Outbox>>,
     last_error: Mutex<Option<String>>,
     is_retired: AtomicBool,
+    peer_is_up: Notify,
 }
 
 impl Link {
@@ -221,6 +222,12 @@ impl Link {
         if let Some(outbox) = locked(&self.shared.outbox).as_ref() {
             outbox.close();
         }
+    }
+
+    /// Says that the peer is up, for instance because it has connected to this node. A link without a connection then cuts its
+    /// wait short.
+    pub fn note_peer_is_up(&self) {
+        self.shared.peer_is_up.notify_one();
     }
 
     /// How many bytes wait to be written.
@@ -390,7 +397,12 @@ impl Keeper {
             {
                 backoff.reset();
             }
-            tokio::time::sleep(backoff.wait(random())).await;
+            let wait = backoff.wait(random());
+            // Two nodes whose connections end at once would otherwise have each other dial without a pause.
+            let least = wait.min(self.options.first_wait / 2);
+            tokio::time::sleep(least).await;
+            // Fails if there was no sign of the peer.
+            let _ = tokio::time::timeout(wait - least, self.shared.peer_is_up.notified()).await;
         }
     }
 

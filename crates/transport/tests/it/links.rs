@@ -1,4 +1,4 @@
-use std::{net::SocketAddr, sync::Arc};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use quorate_node::Message;
 use quorate_record::NodeId;
@@ -114,6 +114,23 @@ async fn a_peer_that_is_not_there_fails_sends_at_once_until_it_comes() {
     assert_eq!(peer, id("n2"));
     assert!(reason.starts_with("cannot connect to 127.0.0.1:"), "{reason}");
     assert_eq!(link.queued_bytes(), 0);
+}
+
+/// Without the notes, the waits between these attempts would add up to half an hour.
+#[tokio::test]
+async fn a_link_dials_early_when_its_peer_is_known_to_be_up() {
+    let other = Identity { fingerprint: 8, ..identity("n2") };
+    let acceptor = Acceptor::new(other, [id("n1")], Trust::default(), StreamOptions::default());
+    let listener = Listener::start(acceptor).await;
+    let (handler, mut events) = report();
+    let options =
+        LinkOptions { longest_wait: Duration::from_secs(3_600), ..LinkOptions::default() };
+    let link =
+        Link::start(id("n2"), listener.addr, identity("n1"), Trust::default(), handler, options);
+    for _ in 0..16 {
+        assert!(matches!(next(&mut events).await, Event::Unreachable { .. }));
+        link.note_peer_is_up();
+    }
 }
 
 #[tokio::test]
