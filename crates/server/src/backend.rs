@@ -2,13 +2,14 @@
 
 use std::{
     sync::{
-        Arc,
+        Arc, Weak,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
 
 use hyper::{Method, Request, StatusCode, body::Incoming};
+use quorate_layout::Placement;
 use quorate_node::{
     ClientReply, ClientRequest, Condition, ConditionalReply, KeyList, Level, ListRequest, Node,
     Refusal, Response, TraceId, UpgradeError, WaitRequest, WriteDetails,
@@ -271,6 +272,10 @@ impl Backend for NodeBackend {
 
     fn quorum(&self) -> Quorum {
         self.driver.quorum(self.settings.quorum)
+    }
+
+    fn layout_change(&self) -> Option<Weak<Placement>> {
+        self.driver.layout_change()
     }
 
     fn elsewhere(&self) -> Option<Elsewhere> {

@@ -12,6 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use quorate_layout::Placement;
 use quorate_node::{
     Action, ClientReply, ClientRequest, ConditionalReply, Event, ExtensionEvent,
     ExtensionStoreRequest, Facts, IdMap, KeyList, Level, Message, Node, Now, Refusal, Request,
@@ -58,6 +59,8 @@ pub(crate) struct Driver {
     searches: mpsc::UnboundedSender<(u64, ExtensionStoreRequest)>,
     /// N, R and W of the present epoch, 16 bits each; 0 before the first one that was decided.
     sizes: AtomicU64,
+    /// The owners before and after the change of the layout that is in progress.
+    change: Mutex<Option<Arc<Placement>>>,
 }
 
 /// The request of the node to be restarted in a new incarnation.
@@ -128,6 +131,7 @@ impl Driver {
             adopted: Notify::new(),
             searches,
             sizes: AtomicU64::new(0),
+            change: Mutex::new(None),
             state: Mutex::new(state),
             local,
             _lock: lock,
@@ -285,6 +289,10 @@ impl Driver {
         };
         let via = self.lock().fresh_number();
         let Some(stream) = self.greet(via, peer, stream).await else { return };
+        // The peer says that it is ready by now, and its operator may go on to stop the next node.
+        if let Some(link) = self.links().and_then(|links| links.get(peer)) {
+            link.note_peer_is_up();
+        }
         let on_messages = |epoch, messages: Vec<Message>| {
             let requests =
                 messages.into_iter().filter(|message| matches!(message, Message::Request { .. }));

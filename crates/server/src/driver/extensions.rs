@@ -153,7 +153,7 @@ impl Driver {
                 }
             }
             ExtensionAction::EpochAdopted(epoch) => {
-                self.note_sizes(&epoch.before);
+                self.note_epoch(&epoch);
                 let nodes: Vec<_> = epoch.members().iter().map(NodeId::to_string).collect();
                 let (epoch, is_changing) = (epoch.number, epoch.is_changing());
                 tracing::info!(epoch, is_changing, nodes = nodes.join(", "), "a new layout holds");

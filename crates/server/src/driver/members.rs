@@ -2,11 +2,11 @@
 
 use std::{
     path::Path,
-    sync::{Arc, PoisonError, atomic::Ordering},
+    sync::{Arc, PoisonError, Weak, atomic::Ordering},
     time::Duration,
 };
 
-use quorate_layout::{Layout, LayoutChange};
+use quorate_layout::{Epoch, LayoutChange, Placement};
 use quorate_node::{Event, ExtensionStoreReply, Node, Refusal, Usage};
 use quorate_quorum::Quorum;
 use quorate_record::NodeId;
@@ -72,7 +72,16 @@ impl Driver {
         Quorum::new(n, r, w, configured.sloppy()).unwrap_or(configured)
     }
 
-    pub(super) fn note_sizes(&self, layout: &Layout) {
+    /// See [`Backend::layout_change`](crate::http::Backend::layout_change).
+    pub(crate) fn layout_change(&self) -> Option<Weak<Placement>> {
+        self.change.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(Arc::downgrade)
+    }
+
+    /// Keeps what requests need of an epoch outside of the node's lock.
+    pub(super) fn note_epoch(&self, epoch: &Epoch) {
+        let change = epoch.is_changing().then(|| Arc::new(Placement::new(epoch)));
+        *self.change.lock().unwrap_or_else(PoisonError::into_inner) = change;
+        let layout = &epoch.before;
         let sizes = [layout.n(), layout.r(), layout.w()];
         let sizes = sizes.iter().fold(0, |sizes, size| sizes << 16 | (*size as u64 & 0xffff));
         self.sizes.store(sizes, Ordering::Relaxed);

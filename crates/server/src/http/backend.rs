@@ -1,6 +1,10 @@
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 use hyper::{Method, Request, StatusCode, body::Incoming};
+use quorate_layout::Placement;
 use quorate_node::{
     ClientReply, ClientRequest, Condition, ConditionalReply, KeyList, Level, ListRequest, Refusal,
     TraceId, UpgradeError, WaitRequest, WriteDetails,
@@ -203,6 +207,12 @@ pub trait Backend: Send + Sync + 'static {
     /// The quorum of requests that name none, if the layout of the cluster has changed since the start.
     fn quorum(&self) -> Quorum {
         self.settings().quorum
+    }
+
+    /// The owners before and after the change of the layout that is in progress, for receipts. The reference lasts as long as
+    /// that change.
+    fn layout_change(&self) -> Option<Weak<Placement>> {
+        None
     }
 
     /// The tokens that let callers in at present, if they are not those of the

@@ -4,14 +4,14 @@ use std::{collections::VecDeque, time::Duration};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use hyper::{
-    Method,
+    Method, StatusCode,
     header::{HeaderMap, HeaderValue, IF_MATCH, IF_NONE_MATCH},
     http::request::Parts,
 };
 use quorate_node::{ClientRequest, Operation, WriteDetails};
 use quorate_record::Key;
-use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 use tokio::time::Instant;
 
 use super::{
@@ -58,6 +58,33 @@ enum Op {
     Get,
     Put,
     Delete,
+}
+
+#[derive(Serialize)]
+struct Results {
+    results: Vec<ItemResult>,
+}
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum ItemResult {
+    Done {
+        status: u16,
+        #[serde(flatten)]
+        record: RecordForm,
+    },
+    Failed(Map<String, Value>),
+}
+
+#[derive(Default, Serialize)]
+struct RecordForm {
+    version: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expires_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    content_type: Option<String>,
 }
 
 struct Item {
@@ -129,7 +156,7 @@ pub(super) async fn call(
     while !running.is_empty() {
         results.extend(end(service, running.pop_front(), &mut left_bytes).await);
     }
-    Ok(answer::json(&json!({ "results": results })))
+    Ok(answer::json(&Results { results }))
 }
 
 impl ItemForm {
@@ -218,53 +245,45 @@ async fn end(
     service: &Service,
     running: Option<Running<'_>>,
     left_bytes: &mut usize,
-) -> Option<Map<String, Value>> {
+) -> Option<ItemResult> {
     let result = match running? {
-        Running::Refused(problem) => problem.shown(),
+        Running::Refused(problem) => Err(problem),
         Running::Begun { begun, method, since, _share } => {
-            let result = shown(begun.done().await, left_bytes);
-            let status = result.get("status").and_then(Value::as_u64).unwrap_or_default();
-            let status = u16::try_from(status).ok().and_then(|it| it.try_into().ok());
-            let status = status.unwrap_or(hyper::StatusCode::INTERNAL_SERVER_ERROR);
+            let result = begun.done().await.and_then(|done| shown(done, left_bytes));
+            let status = result.as_ref().map_or_else(Problem::status, |(status, _)| *status);
             service.backend().answered(&method, status, since.elapsed());
             result
         }
     };
-    Some(result)
+    Some(match result {
+        Ok((status, record)) => ItemResult::Done { status: status.as_u16(), record },
+        Err(problem) => ItemResult::Failed(problem.shown()),
+    })
 }
 
-fn shown(done: Result<Done, Problem>, left_bytes: &mut usize) -> Map<String, Value> {
-    let fields = match done {
-        Ok(Done::Written(receipt, expires_ms)) => {
-            let version = json!(receipt.version.to_string());
-            let mut fields = vec![("status", json!(204)), ("version", version)];
-            fields.extend(expires_ms.map(|ms| ("expires_ms", json!(ms))));
-            fields
+fn shown(done: Done, left_bytes: &mut usize) -> Result<(StatusCode, RecordForm), Problem> {
+    match done {
+        Done::Written(receipt, expires_ms, _) => {
+            let version = Some(receipt.version.to_string());
+            Ok((
+                StatusCode::NO_CONTENT,
+                RecordForm { version, expires_ms, ..RecordForm::default() },
+            ))
         }
-        Ok(Done::Read(receipt, media_type)) => {
+        Done::Read(receipt, media_type, _) => {
             let expires_ms = receipt.found.as_ref().and_then(|record| record.expires_ms);
             let version = receipt.found.as_ref().map(|record| record.version.to_string());
-            match receipt.found.and_then(|record| record.value) {
-                Some(value) if value.len() > *left_bytes => {
-                    return Problem::too_large(MAX_BYTES).shown();
-                }
-                Some(value) => {
-                    *left_bytes -= value.len();
-                    let value = STANDARD.encode(value);
-                    let mut fields = vec![
-                        ("status", json!(200)),
-                        ("version", json!(version)),
-                        ("value", json!(value)),
-                    ];
-                    fields.extend(expires_ms.map(|ms| ("expires_ms", json!(ms))));
-                    let media_type = media_type.map(|it| ("content_type", json!(it.as_str())));
-                    fields.extend(media_type);
-                    fields
-                }
-                None => vec![("status", json!(404)), ("version", json!(version))],
-            }
+            let Some(value) = receipt.found.and_then(|record| record.value) else {
+                return Ok((
+                    StatusCode::NOT_FOUND,
+                    RecordForm { version, ..RecordForm::default() },
+                ));
+            };
+            *left_bytes =
+                left_bytes.checked_sub(value.len()).ok_or_else(|| Problem::too_large(MAX_BYTES))?;
+            let value = Some(STANDARD.encode(value));
+            let content_type = media_type.map(|it| it.as_str().to_owned());
+            Ok((StatusCode::OK, RecordForm { version, value, expires_ms, content_type }))
         }
-        Err(problem) => return problem.shown(),
-    };
-    fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
+    }
 }

@@ -1,4 +1,4 @@
-use std::time::Duration;
+use std::{sync::Weak, time::Duration};
 
 use bytes::Bytes;
 use hyper::{
@@ -9,6 +9,7 @@ use hyper::{
     },
     http::request::Parts,
 };
+use quorate_layout::Placement;
 use quorate_node::{
     ClientReply, ClientRequest, Condition as WriteCondition, ConditionalReply, Operation, Refusal,
     RequestFailure, TraceId, WriteDetails,
@@ -23,7 +24,8 @@ use super::{
     conditions::{self, Condition},
     key_path, params,
     problem::Problem,
-    receipt, refusal,
+    receipt::{self, ChangingOwners},
+    refusal,
     routes::Service,
     trace, value,
 };
@@ -108,15 +110,19 @@ pub(super) fn answer(
     waited: bool,
 ) -> Result<Answer, Problem> {
     match done {
-        Done::Written(receipt, expires_ms) => {
+        Done::Written(receipt, expires_ms, owners) => {
+            let proof = receipt::written(&receipt, owners.as_deref(), settings.node, waited);
             let mut answer = match waited {
-                true => waited_for(&receipt, settings)?,
-                false => written(&receipt, settings, false),
+                true => waited_for(&receipt, proof)?,
+                false => written(&receipt, proof),
             };
             add_headers(&mut answer, value::expires(expires_ms));
             Ok(answer)
         }
-        Done::Read(receipt, media_type) => found(receipt, media_type, headers),
+        Done::Read(receipt, media_type, owners) => {
+            let proof = receipt::read(&receipt, owners.as_deref());
+            found(receipt, proof, media_type, headers)
+        }
     }
 }
 
@@ -126,6 +132,8 @@ pub(super) struct Begun {
     is_write: bool,
     expires_ms: Option<u64>,
     quorum: Quorum,
+    /// The change of the layout during which it began, and the token of its key.
+    change: Option<(Weak<Placement>, u64)>,
 }
 
 enum Awaited {
@@ -136,9 +144,9 @@ enum Awaited {
 /// What came of a request that has ended well.
 pub(super) enum Done {
     /// With the time at which the value expires.
-    Written(PutReceipt<NodeId, Version>, Option<u64>),
+    Written(PutReceipt<NodeId, Version>, Option<u64>, Option<Box<ChangingOwners>>),
     /// With the type of the value.
-    Read(GetReceipt<NodeId, Record>, Option<MediaType>),
+    Read(GetReceipt<NodeId, Record>, Option<MediaType>, Option<Box<ChangingOwners>>),
 }
 
 /// The details of a write with this condition.
@@ -164,6 +172,8 @@ impl Begun {
         let (is_write, quorum) = (request.operation != Operation::Get, request.quorum);
         let backend = service.backend();
         let expires_ms = details.as_ref().and_then(|details| details.expires_ms);
+        let token = || quorate_ring::token(request.key.as_bytes());
+        let change = backend.layout_change().map(|placement| (placement, token()));
         let reply = match (details, trace) {
             (None, trace) if !is_write => Awaited::Plain(backend.read(request, trace)),
             (None, None) => Awaited::Plain(backend.client(request)),
@@ -174,12 +184,12 @@ impl Begun {
                 Awaited::Conditional { reply, needs_absence }
             }
         };
-        Self { reply, is_write, expires_ms, quorum }
+        Self { reply, is_write, expires_ms, quorum, change }
     }
 
     /// Waits until it has ended.
     pub(super) async fn done(self) -> Result<Done, Problem> {
-        let Self { reply, is_write, expires_ms, quorum } = self;
+        let Self { reply, is_write, expires_ms, quorum, change } = self;
         let reply = match reply {
             Awaited::Plain(reply) => reply.await,
             Awaited::Conditional { reply, needs_absence } => match reply.await {
@@ -195,15 +205,17 @@ impl Begun {
                 Err(gone) => Err(gone),
             },
         };
+        let owners =
+            change.and_then(|(placement, token)| ChangingOwners::of(&*placement.upgrade()?, token));
         match reply {
             Ok(ClientReply::Written(Ok(receipt))) if is_write => {
-                Ok(Done::Written(receipt, expires_ms))
+                Ok(Done::Written(receipt, expires_ms, owners))
             }
             Ok(ClientReply::Written(Err(failure))) if is_write => Err(unwritten(&failure)),
             Ok(ClientReply::Read(Ok(mut receipt))) if !is_write => {
                 let (found, media_type) = receipt.found.map(Record::into_written).unzip();
                 receipt.found = found;
-                Ok(Done::Read(receipt, media_type.flatten()))
+                Ok(Done::Read(receipt, media_type.flatten(), owners))
             }
             Ok(ClientReply::Read(Err(failure))) if !is_write => Err(unread(&failure)),
             Ok(ClientReply::Refused(refusal)) => Err(refused(&refusal, is_write, quorum)),
@@ -268,24 +280,23 @@ fn condition_failed(current: Option<Version>, needs_absence: bool) -> Problem {
         .headers(headers)
 }
 
-fn written(receipt: &PutReceipt<NodeId, Version>, settings: &HttpSettings, waited: bool) -> Answer {
+fn written(receipt: &PutReceipt<NodeId, Version>, proof: (HeaderName, HeaderValue)) -> Answer {
     let mut answer = answer::empty(StatusCode::NO_CONTENT);
     add_headers(&mut answer, receipt::version(&receipt.version));
-    add_headers(&mut answer, [receipt::written(receipt, settings.node, waited)]);
+    add_headers(&mut answer, [proof]);
     answer
 }
 
 /// The answer to a write with `wait=owners`.
 fn waited_for(
     receipt: &PutReceipt<NodeId, Version>,
-    settings: &HttpSettings,
+    proof: (HeaderName, HeaderValue),
 ) -> Result<Answer, Problem> {
     if receipt.lacking.is_empty() {
-        return Ok(written(receipt, settings, true));
+        return Ok(written(receipt, proof));
     }
     let lacking: Vec<&str> = receipt.lacking.iter().map(NodeId::as_str).collect();
     let detail = format!("acknowledged, but not yet held by {}", lacking.join(", "));
-    let proof = receipt::written(receipt, settings.node, true);
     let headers = receipt::version(&receipt.version).into_iter().chain([proof]);
     let problem = Problem::new(StatusCode::GATEWAY_TIMEOUT, detail);
     Err(with_acks(problem, receipt.w, receipt.acks.len())
@@ -296,10 +307,10 @@ fn waited_for(
 
 fn found(
     receipt: GetReceipt<NodeId, Record>,
+    proof: (HeaderName, HeaderValue),
     media_type: Option<MediaType>,
     request: &HeaderMap,
 ) -> Result<Answer, Problem> {
-    let proof = receipt::read(&receipt);
     let version = receipt.found.as_ref().map(|record| receipt::version(&record.version));
     let condition =
         version.as_ref().map(|[(_, etag), _]| conditions::check(request, etag.as_bytes()));
@@ -355,7 +366,13 @@ fn unwritten(failure: &RequestFailure<PutError>) -> Problem {
         PutError::TooFewReplicas { needed, acked, .. }
         | PutError::ClockTooFar { needed, acked, .. } => (false, needed, acked),
     };
-    let detail = detail(failure.error, failure.reason.as_ref());
+    let detail = match failure.error {
+        // A conditional write can have its majority and still no outcome.
+        PutError::TooFewReplicas { .. } if acked >= needed => {
+            "concurrent writes of the key kept this one from being decided".to_owned()
+        }
+        error => detail(error, failure.reason.as_ref()),
+    };
     let problem = match failure.error.outcome() {
         _ if is_late => Problem::new(StatusCode::GATEWAY_TIMEOUT, detail),
         Outcome::Rejected => Problem::unavailable(detail),

@@ -4,6 +4,7 @@ use std::io::Write as _;
 
 use bytes::Bytes;
 use hyper::header::{ETAG, HeaderName, HeaderValue};
+use quorate_layout::Placement;
 use quorate_quorum::{GetReceipt, Holder, PutReceipt};
 use quorate_record::{NodeId, Record, Version};
 
@@ -12,6 +13,18 @@ const QUORATE_RECEIPT: HeaderName = HeaderName::from_static("quorate-receipt");
 
 /// Room for the longest usual text, so that it is allocated once.
 const USUAL_BYTES: usize = 96;
+
+/// The owners of a key before and after a change of the layout. A request needs a quorum of each.
+#[derive(Debug)]
+pub(super) struct ChangingOwners([Vec<NodeId>; 2]);
+
+impl ChangingOwners {
+    /// `None` if the token keeps its owners.
+    pub(super) fn of(placement: &Placement, token: u64) -> Option<Box<Self>> {
+        let rings = [placement.before(), placement.after().filter(|_| placement.moves(token))?];
+        Some(Box::new(Self(rings.map(|ring| ring.owners_of(token).copied().collect()))))
+    }
+}
 
 /// `ETag` and `Quorate-Version`.
 pub(super) fn version(version: &Version) -> [(HeaderName, HeaderValue); 2] {
@@ -27,18 +40,22 @@ pub(super) fn version(version: &Version) -> [(HeaderName, HeaderValue); 2] {
 /// `Quorate-Receipt` of a write; see [`add_written`].
 pub(super) fn written(
     receipt: &PutReceipt<NodeId, Version>,
+    owners: Option<&ChangingOwners>,
     this: NodeId,
     waited: bool,
 ) -> (HeaderName, HeaderValue) {
     let mut text = Vec::with_capacity(USUAL_BYTES);
-    add_written(receipt, this, waited, &mut text);
+    add_written(receipt, owners, this, waited, &mut text);
     (QUORATE_RECEIPT, header(Bytes::from(text)))
 }
 
 /// `Quorate-Receipt` of a read; see [`add_read`].
-pub(super) fn read(receipt: &GetReceipt<NodeId, Record>) -> (HeaderName, HeaderValue) {
+pub(super) fn read(
+    receipt: &GetReceipt<NodeId, Record>,
+    owners: Option<&ChangingOwners>,
+) -> (HeaderName, HeaderValue) {
     let mut text = Vec::with_capacity(USUAL_BYTES);
-    add_read(receipt, &mut text);
+    add_read(receipt, owners, &mut text);
     (QUORATE_RECEIPT, header(Bytes::from(text)))
 }
 
@@ -47,11 +64,17 @@ pub(super) fn read(receipt: &GetReceipt<NodeId, Record>) -> (HeaderName, HeaderV
 /// `lacking=n2` says which of them do not hold it, or `owners=all` that there is none.
 pub(super) fn add_written(
     receipt: &PutReceipt<NodeId, Version>,
+    owners: Option<&ChangingOwners>,
     this: NodeId,
     waited: bool,
     text: &mut Vec<u8>,
 ) {
-    begin(text, b"w=", receipt.acks.len(), receipt.n);
+    let replica_of = |node: &NodeId| {
+        let hint = receipt.hinted.iter().find(|(_, holder)| *holder == Holder::Fallback(*node));
+        hint.map_or(*node, |(replica, _)| *replica)
+    };
+    text.extend_from_slice(b"w=");
+    add_quorums(text, receipt.acks.iter().map(replica_of), receipt.n, owners);
     list(text, b" acks=", &receipt.acks, add_node);
     list(text, b" hinted=", &receipt.hinted, |text, (replica, holder)| {
         add_node(text, replica);
@@ -69,16 +92,40 @@ pub(super) fn add_written(
 }
 
 /// The receipt of a read: `r=2/3 from=n1,n3 repaired=n2 quorum=strict`.
-pub(super) fn add_read(receipt: &GetReceipt<NodeId, Record>, text: &mut Vec<u8>) {
-    begin(text, b"r=", receipt.from.len(), receipt.n);
+pub(super) fn add_read(
+    receipt: &GetReceipt<NodeId, Record>,
+    owners: Option<&ChangingOwners>,
+    text: &mut Vec<u8>,
+) {
+    text.extend_from_slice(b"r=");
+    add_quorums(text, receipt.from.iter().copied(), receipt.n, owners);
     list(text, b" from=", &receipt.from, add_node);
     list(text, b" repaired=", &receipt.repaired, add_node);
     end(text, receipt.sloppy);
 }
 
-fn begin(text: &mut Vec<u8>, word: &[u8], reached: usize, n: usize) {
-    text.extend_from_slice(word);
-    add_count(text, reached);
+/// Adds how many of `n` replicas have answered: `2/3`, or `2/3+2/3` for the owners before and after a change.
+fn add_quorums(
+    text: &mut Vec<u8>,
+    answered: impl ExactSizeIterator<Item = NodeId> + Clone,
+    n: usize,
+    owners: Option<&ChangingOwners>,
+) {
+    let Some(ChangingOwners([before, after])) = owners else {
+        return add_quorum(text, answered.len(), n);
+    };
+    // The fallback of a read owns the key in neither layout, and is counted in both.
+    let count = |these: &[NodeId], others: &[NodeId]| {
+        answered.clone().filter(|node| these.contains(node) || !others.contains(node)).count()
+    };
+    add_quorum(text, count(before, after), before.len());
+    text.push(b'+');
+    add_quorum(text, count(after, before), after.len());
+}
+
+fn add_quorum(text: &mut Vec<u8>, reached: usize, n: usize) {
+    // A request that overlaps the beginning or end of a change may have answers from the owners of both layouts.
+    add_count(text, reached.min(n));
     text.push(b'/');
     add_count(text, n);
 }
@@ -109,4 +156,32 @@ fn end(text: &mut Vec<u8>, sloppy: bool) {
 
 fn header(text: Bytes) -> HeaderValue {
     HeaderValue::from_maybe_shared(text).expect("numbers, versions and node ids are plain ASCII")
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_quorum::Round;
+
+    use super::*;
+
+    fn ids(names: &str) -> Vec<NodeId> {
+        names.split(',').map(|name| NodeId::new(name).unwrap()).collect()
+    }
+
+    #[test]
+    fn during_a_change_each_ack_counts_in_the_layouts_of_its_replica() {
+        let owners = ChangingOwners([ids("a,b,c"), ids("b,c,d,e")]);
+        let receipt = PutReceipt {
+            version: "0000000000000001-a.1".parse().unwrap(),
+            w: 2,
+            n: 3,
+            acks: ids("a,b,d,f"),
+            hinted: vec![(ids("e")[0], Holder::Fallback(ids("f")[0]))],
+            sloppy: true,
+            lacking: ids("c,e"),
+            round: Round::First,
+        };
+        let (_, text) = written(&receipt, Some(&owners), ids("a")[0], false);
+        assert_eq!(text, "w=2/3+3/4 acks=a,b,d,f hinted=e@f quorum=sloppy");
+    }
 }

@@ -145,9 +145,9 @@ fn head_of(key: &Key, method: Method) -> Parts {
 /// Whether this is a write, or a read that has found a value of which a copy may wait to be sent.
 fn has_usual_fields(done: &Done) -> bool {
     match done {
-        Done::Written(_, expires_ms) => expires_ms.is_none(),
-        Done::Read(_, Some(_)) => false,
-        Done::Read(receipt, None) => receipt.found.as_ref().is_some_and(|record| {
+        Done::Written(_, expires_ms, _) => expires_ms.is_none(),
+        Done::Read(_, Some(_), _) => false,
+        Done::Read(receipt, None, _) => receipt.found.as_ref().is_some_and(|record| {
             let value = record.value.as_ref().filter(|_| record.expires_ms.is_none());
             value.is_some_and(|value| value.len() <= FREE_ANSWER_BYTES)
         }),
@@ -158,17 +158,17 @@ fn has_usual_fields(done: &Done) -> bool {
 fn whole(done: Done, settings: &HttpSettings, findings: &Findings) -> Answer {
     let mut fields = Vec::with_capacity(USUAL_BYTES);
     let (status, value) = match done {
-        Done::Written(receipt, _) => {
+        Done::Written(receipt, _, owners) => {
             add_version(&receipt.version, &mut fields);
-            receipt::add_written(&receipt, settings.node, false, &mut fields);
+            receipt::add_written(&receipt, owners.as_deref(), settings.node, false, &mut fields);
             fields.extend_from_slice(COMMON_FIELDS);
             (StatusCode::NO_CONTENT, Bytes::new())
         }
-        Done::Read(receipt, _) => {
+        Done::Read(receipt, _, owners) => {
             if let Some(record) = &receipt.found {
                 add_version(&record.version, &mut fields);
             }
-            receipt::add_read(&receipt, &mut fields);
+            receipt::add_read(&receipt, owners.as_deref(), &mut fields);
             fields.extend_from_slice(COMMON_FIELDS);
             fields.extend_from_slice(VALUE_FIELDS);
             (StatusCode::OK, receipt.found.and_then(|record| record.value).unwrap_or_default())

@@ -78,7 +78,7 @@ pub(super) async fn read(
 
 /// Whether this is what the client knows already. Without a version it waits for a value.
 fn is_known(done: &Done, headers: &HeaderMap) -> bool {
-    let Done::Read(receipt, _) = done else { return false };
+    let Done::Read(receipt, ..) = done else { return false };
     let found = receipt.found.as_ref();
     if !headers.contains_key(IF_NONE_MATCH) {
         return found.is_none_or(|record| record.value.is_none());
@@ -92,7 +92,7 @@ fn is_known(done: &Done, headers: &HeaderMap) -> bool {
 /// The version that was read, and when its value expires.
 fn seen(done: &Done) -> (Option<Version>, Option<u64>) {
     match done {
-        Done::Read(receipt, _) => {
+        Done::Read(receipt, ..) => {
             let found = receipt.found.as_ref();
             (found.map(|record| record.version), found.and_then(|record| record.expires_ms))
         }

@@ -232,9 +232,10 @@ const quoted = (text) => `'${text.replaceAll("'", "'\\''")}'`;
 function receiptLines(receipt) {
   const fields = Object.fromEntries(receipt.split(' ').map((field) => field.split('=')));
   const list = (names) => names.split(',').join(', ');
+  const counts = (quorums) => quorums.replace(/\+(.*)/, ' present and $1 future').replaceAll('/', ' of ');
   const lines = [];
-  if (fields.w) lines.push(`${fields.w.replace('/', ' of ')} replicas have it${fields.acks ? `: ${list(fields.acks)}` : ''}`);
-  if (fields.r) lines.push(`${fields.r.replace('/', ' of ')} replicas were asked${fields.from ? `: ${list(fields.from)}` : ''}`);
+  if (fields.w) lines.push(`${counts(fields.w)} replicas have it${fields.acks ? `: ${list(fields.acks)}` : ''}`);
+  if (fields.r) lines.push(`${counts(fields.r)} replicas were asked${fields.from ? `: ${list(fields.from)}` : ''}`);
   for (const hint of (fields.hinted || '').split(',').filter(Boolean)) {
     const [target, holder] = hint.split('@');
     lines.push(`${holder} keeps it for ${target}, which has missed it`);
