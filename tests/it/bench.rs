@@ -112,3 +112,12 @@ fn invalid_options_of_bench_are_usage_errors() {
         assert!(finished.stderr.contains(message), "{}", finished.stderr);
     }
 }
+
+#[test]
+fn many_keys_are_loaded_in_batches_and_none_is_left_out() {
+    let cluster = Cluster::of(3).start();
+    let bench = "bench --load --keys 1001 --connections 3 --mix get --secs 100ms --warm-up 0s --timeout 30s --consistency quorum";
+    let finished = run_in(cluster.folder(), &bench.split(' ').collect::<Vec<_>>(), &[]);
+    assert_eq!(finished.code, Some(0), "{finished:?}");
+    assert_eq!(run_in(cluster.folder(), &["list", "bench-"], &[]).stdout.lines().count(), 1_001);
+}

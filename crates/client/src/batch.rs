@@ -1,10 +1,12 @@
 //! Many requests in one: `POST /batch`.
 
+use std::collections::BTreeMap;
+
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use hyper::Method;
 use quorate_record::{MediaType, Version};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use crate::{Client, ClientError, Content, PutOptions, answer::CallKind, client::check};
 
@@ -97,7 +99,8 @@ impl Client {
         let count = items.len();
         let items: Vec<Value> = items.into_iter().map(|item| item.fields.into()).collect();
         let target = crate::target::of_batch(options);
-        let body = json!({ "items": items }).to_string();
+        let body =
+            serde_json::to_vec(&BTreeMap::from([("items", items)])).expect("all keys are text");
         let call = self.client_call(Method::POST, target, body.into());
         let kind = if is_write { CallKind::Write } else { CallKind::Read };
         let answer = self.call(&call, kind, options.timeout).await?;
@@ -130,6 +133,8 @@ fn result(result: &Value) -> Option<BatchResult> {
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
+
+    use serde_json::json;
 
     use super::*;
 

@@ -1,14 +1,10 @@
 use std::{
     pin::pin,
-    sync::{
-        Arc, Mutex, MutexGuard, PoisonError, Weak,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
     thread,
     time::{Duration, Instant},
 };
 
-use bytes::Bytes;
 use quorate_client::{AddressError, ClientError};
 use tokio::{
     sync::Semaphore,
@@ -17,20 +13,18 @@ use tokio::{
 };
 
 use crate::{
-    LoadOperation, LoadProgress, LoadReport, Pace, Phase, Plan, PlanError,
+    LoadProgress, LoadReport, Pace, Phase, Plan, PlanError,
     pace::Schedule,
-    random::Random,
+    preload::load,
     session::Session,
-    tally::{OperationFailure, OperationOutcome, Tally},
-    workload::{OperationGenerator, PlannedOperation, ValueGenerator},
+    tally::{OperationOutcome, Tally},
+    workload::{OperationGenerator, PlannedOperation},
 };
 
 /// The interval between reports of progress.
-const TICK: Duration = Duration::from_millis(250);
+pub(crate) const TICK: Duration = Duration::from_millis(250);
 /// The pause after a failed attempt to connect.
-const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
-/// The greatest number of attempts to write a key while loading.
-const LOAD_ATTEMPTS: u32 = 5;
+pub(crate) const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
 /// The shortest sleep of the pacer. It starts all operations that became due meanwhile together.
 const MIN_SLEEP: Duration = Duration::from_micros(50);
 /// The shortest sleep while at least [`BACKLOG`] operations wait for a connection. Further ones make no
@@ -167,74 +161,6 @@ async fn open(plan: &Plan) -> Result<Vec<Session>, LoadError> {
             Err(LoadError::NobodyReached { last })
         }
         _ => Ok(sessions),
-    }
-}
-
-/// Writes every key once, and returns the sessions.
-async fn load(
-    plan: &Plan,
-    sessions: Vec<Session>,
-    on_progress: &mut impl FnMut(&LoadProgress),
-) -> Result<Vec<Session>, LoadError> {
-    let (begin, keys) = (now(), plan.workload.keys);
-    let next = Arc::new(AtomicU64::new(0));
-    let values = Arc::new(ValueGenerator::new(&plan.workload));
-    let mut writers = JoinSet::<Result<Session, LoadError>>::new();
-    for (i, mut session) in (0u64..).zip(sessions) {
-        let (next, values) = (Arc::clone(&next), Arc::clone(&values));
-        let mut random = Random::new(plan.workload.seed ^ (i << 32));
-        writers.spawn(async move {
-            loop {
-                let key = next.fetch_add(1, Ordering::Relaxed);
-                if key >= keys {
-                    return Ok(session);
-                }
-                write_with_retries(&mut session, key, values.draw(&mut random)).await?;
-            }
-        });
-    }
-    let (mut sessions, mut ticks) = (Vec::new(), interval(TICK));
-    loop {
-        tokio::select! {
-            written = writers.join_next() => match written {
-                Some(session) => sessions.push(session.expect("a writer does not panic")?),
-                None => return Ok(sessions),
-            },
-            _ = ticks.tick() => {
-                let done = next.load(Ordering::Relaxed).min(keys);
-                let phase = Phase::Loading { done, keys };
-                on_progress(&LoadProgress::new(phase, now() - begin));
-            }
-        }
-    }
-}
-
-/// Writes a key, with retries. After an indeterminate write it reads the key instead of writing it again,
-/// so that each key is written once.
-async fn write_with_retries(
-    session: &mut Session,
-    key: u64,
-    value: Bytes,
-) -> Result<(), LoadError> {
-    let mut operation = PlannedOperation { operation: LoadOperation::Put, key, value };
-    let mut indeterminate = None;
-    let mut attempts = 1;
-    loop {
-        let failure = match (session.perform(&operation).await, &indeterminate) {
-            (OperationOutcome::Done, _) | (OperationOutcome::Absent, None) => return Ok(()),
-            (OperationOutcome::Absent, Some(failure)) => OperationFailure::clone(failure),
-            (OperationOutcome::Failed(failure), _) => failure,
-        };
-        if attempts == LOAD_ATTEMPTS {
-            let OperationFailure { kind, detail, .. } = indeterminate.unwrap_or(failure);
-            return Err(LoadError::Loading { kind, detail });
-        }
-        if failure.is_indeterminate() {
-            operation.operation = LoadOperation::Get;
-            indeterminate = Some(failure);
-        }
-        sleep(RECONNECT_PAUSE * attempts).await;
-        attempts += 1;
     }
 }
 
@@ -399,6 +325,6 @@ async fn report_progress(run: &ActiveRun, on_progress: &mut impl FnMut(&LoadProg
 }
 
 #[expect(clippy::disallowed_methods, reason = "the driver is the only place that reads the clock")]
-fn now() -> Instant {
+pub(crate) fn now() -> Instant {
     Instant::now()
 }

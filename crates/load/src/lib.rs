@@ -37,6 +37,7 @@ mod latency;
 mod mix;
 mod pace;
 mod plan;
+mod preload;
 mod progress;
 mod random;
 mod report;

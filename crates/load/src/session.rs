@@ -2,8 +2,8 @@ use std::{io::Write, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use quorate_client::{
-    AddressError, Client, ClientError, ClientOptions, Conditional, Connection, GetOptions,
-    PutOptions,
+    AddressError, BatchItem, BatchResult, Client, ClientError, ClientOptions, Conditional,
+    Connection, GetOptions, PutOptions,
 };
 
 use crate::{
@@ -23,12 +23,26 @@ pub(crate) struct Session {
     put: PutOptions,
     /// For writes on conditions, if these are to be measured.
     conditional: Option<Client>,
-    /// A buffer with the prefix of all keys and the number of the last key.
-    key: Vec<u8>,
-    prefix_bytes: usize,
+    /// For batches while the keys are loaded; `None` afterwards, and if the node has none.
+    batches: Option<Client>,
+    key: KeyBuffer,
     reached: bool,
     /// Whether there was an answer to the last operation, successful or not. Initially true.
     was_answered: bool,
+}
+
+/// The prefix of all keys, and the number of the last one.
+struct KeyBuffer {
+    bytes: Vec<u8>,
+    prefix_bytes: usize,
+}
+
+impl KeyBuffer {
+    fn numbered(&mut self, number: u64) -> &[u8] {
+        self.bytes.truncate(self.prefix_bytes);
+        write!(self.bytes, "{number}").expect("writing to a vector cannot fail");
+        &self.bytes
+    }
 }
 
 impl Session {
@@ -42,7 +56,10 @@ impl Session {
         let (nodes, node_index, client) =
             (Arc::clone(nodes), first % nodes.len(), requests.client());
         let connection = Connection::new(&nodes[node_index], &client)?;
+        let batches =
+            Client::fixed([&nodes[node_index]], ClientOptions { retries: 0, ..client.clone() })?;
         Ok(Self {
+            batches: Some(batches),
             nodes,
             node_index,
             connection,
@@ -50,8 +67,7 @@ impl Session {
             get: requests.get(),
             put: requests.put(),
             conditional: None,
-            key: key_prefix.into(),
-            prefix_bytes: key_prefix.len(),
+            key: KeyBuffer { bytes: key_prefix.into(), prefix_bytes: key_prefix.len() },
             reached: true,
             was_answered: true,
         })
@@ -103,19 +119,37 @@ impl Session {
             self.select_next_node();
         }
         self.was_answered = answered;
-        performed.unwrap_or_else(|error| {
-            let (detail, took) = (error.to_string(), Duration::ZERO);
-            OperationOutcome::Failed(OperationFailure { kind: kind(&error), detail, took })
-        })
+        performed.unwrap_or_else(|error| failed(&error))
+    }
+
+    /// Writes several keys in one batch, and returns the outcome of each; none if no batch was sent.
+    pub(crate) async fn put_all(&mut self, puts: &[PlannedOperation]) -> Vec<OperationOutcome> {
+        let Some(client) = self.batches.as_ref().filter(|_| puts.len() > 1) else {
+            return Vec::new();
+        };
+        let items =
+            puts.iter().map(|put| BatchItem::put(self.key.numbered(put.key), put.value.clone()));
+        match client.batch(items, &self.put).await {
+            Ok(results) => results.into_iter().map(batched).collect(),
+            Err(error) => {
+                if matches!(error, ClientError::BadRequest { .. }) {
+                    self.end_batches();
+                }
+                puts.iter().map(|_| failed(&error)).collect()
+            }
+        }
+    }
+
+    /// Closes the connection for batches.
+    pub(crate) fn end_batches(&mut self) {
+        self.batches = None;
     }
 
     async fn perform_connected(
         &mut self,
         operation: &PlannedOperation,
     ) -> Result<OperationOutcome, ClientError> {
-        self.key.truncate(self.prefix_bytes);
-        write!(self.key, "{}", operation.key).expect("writing to a vector cannot fail");
-        let Self { connection, key, .. } = self;
+        let (connection, key) = (&mut self.connection, self.key.numbered(operation.key));
         if let Some(client) = &self.conditional {
             let (value, get) = (operation.value.clone(), &self.get);
             // These are atomic whatever else is said.
@@ -146,6 +180,21 @@ impl Session {
             }
         }
     }
+}
+
+fn failed(error: &ClientError) -> OperationOutcome {
+    let (detail, took) = (error.to_string(), Duration::ZERO);
+    OperationOutcome::Failed(OperationFailure { kind: kind(error), detail, took })
+}
+
+fn batched(result: BatchResult) -> OperationOutcome {
+    let kind = match result.status {
+        204 => return OperationOutcome::Done,
+        _ if result.is_indeterminate => OperationFailure::INDETERMINATE.to_owned(),
+        status => format!("status {status}"),
+    };
+    let (detail, took) = (result.detail.unwrap_or_default(), Duration::ZERO);
+    OperationOutcome::Failed(OperationFailure { kind, detail, took })
 }
 
 fn outcome(written: Conditional) -> OperationOutcome {

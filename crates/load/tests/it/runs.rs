@@ -169,3 +169,14 @@ async fn an_invalid_plan_is_refused() {
     assert!(matches!(outcome, Err(LoadError::Plan(PlanError::NoNode))), "{outcome:?}");
     assert_eq!(server.requests(), 0);
 }
+
+#[tokio::test]
+async fn a_node_without_batches_is_loaded_key_by_key() {
+    let server = Server::start(Fault::None).await;
+    let mut plan = plan(&server, Mix::C);
+    plan.workload.keys = 1_001;
+    let report = report(&plan).await;
+    assert_eq!((server.keys(), server.writes()), (1_001, 1_001));
+    let batches = server.requests() as u64 - 1_001 - report.total.done;
+    assert!((1..=4).contains(&batches), "each connection tries one at most: {batches}");
+}

@@ -112,6 +112,8 @@ async fn answer(
             Some(value) => (200, value.clone()),
             None => (404, Bytes::new()),
         }
+    } else if head.method == "POST" {
+        (404, Bytes::new()) // like a node that knows no batches
     } else {
         recorded.values.insert(head.uri.path().to_owned(), body);
         recorded.writes += 1;
