@@ -109,6 +109,7 @@ impl Epoch {
     #[must_use]
     pub fn names(&self, writer: Writer) -> bool {
         self.incarnations.get(&writer.node).is_some_and(|known| *known >= writer.incarnation)
+            || planted!(EpochWithoutIncarnations)
     }
 
     /// Where a node was reached when the epoch was decided.

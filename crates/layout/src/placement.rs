@@ -184,7 +184,7 @@ pub fn lacks_data(node: Writer, known: &Epoch, is_filled: bool, next: &Epoch) ->
     let after = had.after.as_ref().filter(|_| is_filled);
     let had_it = |token| {
         let is_owner = had.before.owns(&id, token) || after.is_some_and(|it| it.owns(&id, token));
-        is_owner && known.is_member(id)
+        is_owner && (known.is_member(id) || planted!(LostNodeCountsEmpty))
     };
     let rings = [&had.before, &has.before].into_iter().chain(&had.after);
     !ranges_between(ends(rings), |token| has.before.owns(&id, token) && !had_it(token)).is_empty()

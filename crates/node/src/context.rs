@@ -10,7 +10,7 @@ use std::{
 
 use quorate_layout::Placement;
 use quorate_membership::{Membership, PeerState};
-use quorate_planted::buggify;
+use quorate_planted::{buggify, planted};
 use quorate_quorum::Quorum;
 use quorate_record::{ClockError, Key, NodeId, Timestamp, Version};
 use quorate_ring::Ring;
@@ -155,6 +155,21 @@ impl Context<'_> {
     pub(crate) fn is_receiving(&self, token: u64) -> bool {
         let change = self.epoch.change.as_ref().filter(|change| !change.is_filled);
         change.is_some_and(|change| change.placement.receives(self.id, token))
+    }
+
+    /// Whether this node owns a token only since the change began, and has yet to be filled with it. When N, R or W change,
+    /// owners that stay are filled as well.
+    pub(crate) fn is_new_owner(&self, token: u64) -> bool {
+        self.is_receiving(token) && !self.ring.owns(&self.id, token)
+    }
+
+    /// The purge horizon of this node as it applies to a token. What a new owner lacks is not known to be deleted.
+    pub(crate) fn horizon_at(&self, token: u64, horizon: Timestamp) -> Timestamp {
+        if self.is_new_owner(token) && !planted!(HorizonWhileReceiving) {
+            Timestamp::ZERO
+        } else {
+            horizon
+        }
     }
 
     /// Whether a node is permanently lost, according to an operator.

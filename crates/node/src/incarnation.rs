@@ -26,6 +26,7 @@ use crate::{
     Action, ExtensionResponse, Notes, Request, Response, Standing, StoreRequest,
     by_node::ByNode,
     context::Context,
+    layout::planted::taken_over,
     replica::ReplicaStatus,
     routing::{Answer, Origin, StoreWaiter, Waiter},
 };
@@ -118,7 +119,7 @@ impl Incarnations {
     /// The layout has changed: no new version below this floor is accepted, and what was learnt of other owners no longer
     /// holds.
     pub(crate) fn begin_epoch(&mut self, floor: Timestamp, cx: &mut Context<'_>) {
-        self.raise_floor(floor, cx);
+        self.raise_floor(taken_over(floor), cx);
         self.recovery.begin_epoch();
         for known in self.peers.values_mut() {
             known.status = None;
@@ -145,13 +146,9 @@ impl Incarnations {
         if self.is_voting() { self.durable_horizon() } else { Timestamp::ZERO }
     }
 
-    /// The same for one token. A node has none where it has yet to be filled.
+    /// The same for one token.
     pub(crate) fn purge_horizon_at(&self, token: u64, cx: &Context<'_>) -> Timestamp {
-        if cx.is_receiving(token) && !planted!(HorizonWhileReceiving) {
-            Timestamp::ZERO
-        } else {
-            self.purge_horizon()
-        }
+        cx.horizon_at(token, self.purge_horizon())
     }
 
     pub(crate) fn durable_horizon(&self) -> Timestamp {

@@ -363,7 +363,7 @@ impl ClusterLayout {
 
     /// Whether this node owns a token only since the change began, and too few earlier owners have told it what it must refuse.
     pub(crate) fn is_untold(&self, token: u64, floor: Timestamp, cx: &Context<'_>) -> bool {
-        if !cx.has_promises || !cx.is_receiving(token) || cx.ring.owns(&cx.id, token) {
+        if !cx.has_promises || !cx.is_new_owner(token) {
             return false;
         }
         let earlier = || cx.ring.owners_of(token).copied().filter(|owner| !cx.is_lost(*owner));
@@ -427,7 +427,7 @@ impl ClusterLayout {
         let is_compared = missing.is_empty()
             || (planted!(FilledAfterOneExchange) && !done.is_empty())
             || (planted!(FilledByAQuorum) && missing.len() < epochs.epoch().before.w());
-        if *receives && is_compared && hints == 0 && is_voting {
+        if *receives && is_compared && (hints == 0 || planted!(FilledWithHints)) && is_voting {
             epochs.filled();
         }
         let is_filled = !receives || epochs.is_filled();

@@ -163,12 +163,14 @@ impl Purge {
         }
     }
 
-    /// The store has counted the tombstones.
-    pub(crate) fn counted(&mut self, count: u64, cx: &mut Context<'_>) {
+    /// The store has counted the tombstones. `horizon` is the present one of this node.
+    pub(crate) fn counted(&mut self, count: u64, horizon: Timestamp, cx: &mut Context<'_>) {
         if !matches!(self.step, Step::Counting) {
             return;
         }
-        if count == 0 {
+        // Earlier owners have purged below the floor of the epoch. Without as great a horizon, this node would take what was
+        // deleted there back from a restored backup.
+        if count == 0 && horizon >= cx.epoch.floor {
             return self.rest(cx.now.instant);
         }
         let nodes: BTreeSet<NodeId> = cx.ring.nodes().iter().map(|node| node.id).collect();
@@ -283,7 +285,7 @@ mod tests {
         assert!(purge.is_due(surroundings.now.instant));
         purge.begin(true, &mut surroundings.context());
         assert_eq!(surroundings.store_requests(), [StoreRequest::CountTombstones]);
-        purge.counted(1, &mut surroundings.context());
+        purge.counted(1, Timestamp::ZERO, &mut surroundings.context());
         let asked: Vec<NodeId> = surroundings.requests().into_iter().map(|(to, _)| to).collect();
         assert_eq!(asked, ["n1", "n2", "n3"].map(id));
         let Step::Reporting { round, .. } = purge.step else { panic!("{purge:?}") };

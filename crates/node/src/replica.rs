@@ -202,13 +202,9 @@ impl Replica {
                     waiting += 1;
                     outcomes.push(PutOutcome::Stored); // replaced by the store's answer
                     let floor = Timestamp::ZERO; // others hold the record already
-                    let is_receiving = cx.is_receiving(quorate_ring::token(key.as_bytes()));
-                    let horizon = if is_receiving && !planted!(HorizonWhileReceiving) {
-                        Timestamp::ZERO
-                    } else {
-                        horizon
-                    };
-                    if is_receiving {
+                    let token = quorate_ring::token(key.as_bytes());
+                    let horizon = cx.horizon_at(token, horizon);
+                    if cx.is_receiving(token) {
                         let value = record.value.as_ref().map_or(0, |value| value.len());
                         self.received_bytes += (key.as_bytes().len() + value) as u64;
                     }

@@ -242,6 +242,16 @@ bugs! {
         "A recovering replica counts in rounds for the purge horizon, and accepts versions before it knows write floors.";
     SupersededBelowFloor, "superseded-below-floor",
         "What an atomic read writes back below the write floor counts as superseded where a greater record is held.";
+    FilledWithHints, "filled-with-hints",
+        "A new owner counts as filled while it holds hints for what it receives.";
+    EpochFloorIgnored, "epoch-floor-ignored",
+        "A node takes over neither the write floor of an epoch nor those of the earlier owners.";
+    HeldBelowFloorStored, "held-below-floor-stored",
+        "A write below the floor is acknowledged where its record is held, and new owners take over no floors.";
+    LostNodeCountsEmpty, "lost-node-counts-empty",
+        "A node that was declared lost ends its recovery without an exchange, and counts after an abort.";
+    EpochWithoutIncarnations, "epoch-without-incarnations",
+        "An epoch holds for every incarnation of its nodes.";
 }
 
 impl Bug {

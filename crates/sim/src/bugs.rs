@@ -11,7 +11,7 @@ use crate::{
     Profile, Scenario,
     elastic::{
         ElasticMix,
-        scripts::{self, Script, changes, promises, votes},
+        scripts::{self, Script, changes, floors, promises, votes},
     },
     run, run_elastic,
 };
@@ -157,6 +157,11 @@ fn setting(bug: Bug) -> Setting {
         Bug::StopsAtOnce => Setting::Layouts(ElasticMix::Votes, 0),
         Bug::LostNodesVote => Setting::Script(votes::second_disk_is_lost),
         Bug::PastVotesCount => Setting::Script(votes::voter_forgets_an_open_vote),
+        Bug::FilledWithHints => Setting::Script(changes::new_owner_has_the_hints),
+        Bug::EpochFloorIgnored => Setting::Script(floors::slow_write_meets_new_owners),
+        Bug::HeldBelowFloorStored => Setting::Script(floors::slow_write_is_repeated_below_a_floor),
+        Bug::LostNodeCountsEmpty => Setting::Script(changes::lost_node_is_empty_at_an_abort),
+        Bug::EpochWithoutIncarnations => Setting::Layouts(ElasticMix::Votes, 64),
         Bug::RelocatedBlindly => Setting::Layouts(ElasticMix::Conditions, 0),
         Bug::ConditionNamedAgain => Setting::Layouts(ElasticMix::Conditions, 0),
         Bug::PromisedByLaterOwners => Setting::Layouts(ElasticMix::Conditions, 0),

@@ -235,8 +235,12 @@ impl World {
 
     /// The hints in a node's queue, if it runs and its device gives them.
     pub(crate) fn hints(&self, node: usize) -> Vec<Hint> {
-        let process = self.machines[node].process.as_ref();
-        process.and_then(|process| process.hints()).unwrap_or_default()
+        self.readable_hints(node).unwrap_or_default()
+    }
+
+    /// The same; `None` if the node is down or its disk fails.
+    pub(crate) fn readable_hints(&self, node: usize) -> Option<Vec<Hint>> {
+        self.machines[node].process.as_ref()?.hints()
     }
 
     /// Whether a node is running, paused or not.

@@ -2,6 +2,9 @@
 
 use std::mem;
 
+use quorate_planted::planted;
+use quorate_record::Timestamp;
+
 use super::ClusterLayout;
 use crate::{Message, Response};
 
@@ -18,4 +21,9 @@ pub(crate) fn is_of_request(message: &Message) -> bool {
         Message::Request { body, .. } => body.is_of_client(),
         Message::Response { body, .. } => matches!(body, Response::Put(_) | Response::Found(_)),
     }
+}
+
+/// The write floor that a node takes over from an epoch or an earlier owner.
+pub(crate) fn taken_over(floor: Timestamp) -> Timestamp {
+    if planted!(EpochFloorIgnored | HeldBelowFloorStored) { Timestamp::ZERO } else { floor }
 }

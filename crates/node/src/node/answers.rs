@@ -12,6 +12,7 @@ use crate::{
     context::Environment,
     coordinator::Coordinator,
     incarnation::SavedFor,
+    layout::planted::taken_over,
     promises, replica,
     routing::{Answer, Call, StoreWaiter, Waiter},
 };
@@ -123,8 +124,9 @@ impl Node {
 
     fn status_told(&mut self, peer: NodeId, status: &Standing, now: Now) {
         self.incarnations.status_told(peer, status, context!(self, now));
-        if self.layout.floor_told(peer, status.floor, !status.is_recovering) {
-            self.incarnations.take_over_floor(status.floor, context!(self, now));
+        let floor = taken_over(status.floor);
+        if self.layout.floor_told(peer, floor, !status.is_recovering) {
+            self.incarnations.take_over_floor(floor, context!(self, now));
         }
         for &(node, incarnation) in &status.lives {
             self.learn(node, incarnation, now);
@@ -205,7 +207,7 @@ impl Node {
                 self.incarnations.frames_counted(peer, frames, cx);
             }
             (StoreWaiter::TombstoneCount, StoreReply::Counted(count)) => {
-                self.purge.counted(count, cx);
+                self.purge.counted(count, self.incarnations.durable_horizon(), cx);
             }
             (StoreWaiter::TombstonesDropped, StoreReply::Dropped { next }) => {
                 self.purge.dropped(next, now.instant);

@@ -309,10 +309,7 @@ impl Node {
                 self.lists.found(origin, found, self.incarnations.purge_horizon(), cx);
             }
             (StoreWaiter::TombstoneCount, ExtensionStoreReply::Counted(count)) => {
-                // Earlier owners have purged below the floor of the epoch. Without as great a horizon, this node would take
-                // what was deleted there back from a restored backup.
-                let is_behind = self.incarnations.durable_horizon() < cx.epoch.floor;
-                self.purge.counted(count + u64::from(is_behind), cx);
+                self.purge.counted(count, self.incarnations.durable_horizon(), cx);
             }
             (StoreWaiter::Layout, ExtensionStoreReply::Persisted(outcome)) => {
                 self.layout.persisted(outcome.is_ok(), now.instant);

@@ -56,13 +56,13 @@ fn may_miss(
     })
 }
 
-/// Whether an owner or the hints of a member have a version. Nothing is claimed during a change, or of nodes that are down.
+/// Whether an owner or the hints of a member have a version. Nothing is claimed during a change, or of disks that cannot be read.
 fn is_held(world: &World, key: &Key, version: Version) -> bool {
     let holds = |node: usize| !world.is_running(node) || !lacks(world, node, key, version);
     let has_hint = |node: usize| {
-        let hints = world.hints(node);
-        !world.is_running(node)
-            || hints.iter().any(|hint| hint.key == *key && hint.record.version >= version)
+        world.readable_hints(node).is_none_or(|hints| {
+            hints.iter().any(|hint| hint.key == *key && hint.record.version >= version)
+        })
     };
     let epoch = world.latest_epoch();
     world.epoch(epoch).is_changing()

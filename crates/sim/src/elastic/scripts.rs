@@ -1,13 +1,14 @@
 //! Schedules that seeds draw too seldom. Each is harmless to the real nodes, and shows a planted bug.
 
 pub(crate) mod changes;
+pub(crate) mod floors;
 pub(crate) mod promises;
 pub(crate) mod votes;
 
 use std::time::Duration;
 
-use quorate_layout::Layout;
-use quorate_node::{Operation, Request};
+use quorate_layout::{Layout, Question};
+use quorate_node::{ExtensionRequest, Operation, Request};
 use quorate_quorum::Quorum;
 use quorate_record::Key;
 
@@ -49,6 +50,16 @@ fn moves_records(request: &Request) -> bool {
     )
 }
 
+/// Whether a request is of the second phase of a vote.
+fn is_accept(request: &ExtensionRequest) -> bool {
+    matches!(request, ExtensionRequest::Layout(it) if matches!(it.body, Question::Accept(..)))
+}
+
+/// Keys for ordinary requests.
+fn plain_keys() -> impl Iterator<Item = Key> {
+    (0..).map(|number| Key::new(format!("plain{number}")).expect("a short key"))
+}
+
 impl Scripted {
     /// Starts so many members, and so many nodes that are ready to join.
     fn begin(&mut self, members: usize, joining: usize) {
@@ -64,13 +75,19 @@ impl Scripted {
         }
     }
 
-    /// Runs until the moment at which a node adopts an epoch.
-    fn wait_for_epoch(&mut self, node: usize, epoch: u64) {
-        let until = self.world.now() + Duration::from_secs(10);
-        while self.world.node(node).is_some_and(|node| node.epoch() < epoch) {
-            assert!(self.world.now() < until, "{} never adopts epoch {epoch}", name(node));
+    /// Runs until the moment at which something holds.
+    fn wait_until(&mut self, what: &str, holds: impl Fn(&World) -> bool) {
+        let until = self.world.now() + Duration::from_secs(20);
+        while !holds(&self.world) {
+            assert!(self.world.now() < until, "not in time: {what}");
             self.world.step();
         }
+    }
+
+    fn wait_for_epoch(&mut self, node: usize, epoch: u64) {
+        self.wait_until(&format!("{} adopts epoch {epoch}", name(node)), |world| {
+            world.node(node).is_none_or(|node| node.epoch() >= epoch)
+        });
     }
 
     /// Cuts all links between two groups of nodes.
@@ -92,8 +109,7 @@ impl Scripted {
     /// Writes keys with different owners, each of which a single owner or fallback may acknowledge.
     fn write_with_one_ack(&mut self, node: usize) {
         let quorum = Quorum::new(3, 2, 1, true).expect("the numbers make a quorum");
-        for number in 0..24 {
-            let key = Key::new(format!("plain{number}")).expect("a short key");
+        for key in plain_keys().take(24) {
             self.clients.ask(&mut self.world, node, key, Operation::Put("value".into()), quorum);
         }
     }
@@ -109,11 +125,15 @@ impl Scripted {
 
     /// Has a node of epoch 0 propose that its own weight doubles.
     fn change_weight(&mut self, node: usize) {
+        self.change(node, self.with_double_weight(node), None);
+    }
+
+    fn with_double_weight(&self, node: usize) -> Layout {
         let before = &self.world.epoch(0).before;
         let mut nodes = before.nodes().to_vec();
         nodes[node].place.weight = 2.0;
         let after = Layout::new(nodes, before.vnodes(), before.n(), before.r(), before.w());
-        self.change(node, after.expect("the sizes are as before"), None);
+        after.expect("the sizes are as before")
     }
 
     fn ask(&mut self, node: usize, operation: Operation) {
@@ -132,11 +152,15 @@ mod tests {
         let scripts = [
             changes::earlier_owners_miss_the_end,
             changes::leaving_node_has_the_hints,
+            changes::lost_node_is_empty_at_an_abort,
             changes::lost_node_reads,
+            changes::new_owner_has_the_hints,
             changes::one_owner_has_the_writes,
             changes::only_joining_nodes_are_reached,
             changes::read_outlasts_a_change,
             changes::reads_shrink,
+            floors::slow_write_is_repeated_below_a_floor,
+            floors::slow_write_meets_new_owners,
             promises::earlier_owners_miss_the_write,
             promises::later_owners_miss_the_write,
             promises::promise_is_lost_with_a_disk,

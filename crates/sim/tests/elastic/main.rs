@@ -15,3 +15,13 @@ fn nodes_join_leave_and_are_replaced_while_clients_are_served() {
     }
     assert!(epochs > 50 && succeeded > 500 && lost_disks > 5, "{epochs} {succeeded} {lost_disks}");
 }
+
+#[test]
+fn seeds_that_once_failed_are_silent() {
+    for (seed, what) in [
+        (9_369, "an owner gave up its purge horizon while R and W changed"),
+        (9_994, "the audit took hints on a failed disk for lost"),
+    ] {
+        assert_eq!(run_elastic(seed, false).0.violations, [""; 0], "seed {seed}: {what}");
+    }
+}

@@ -279,7 +279,9 @@ impl Shards {
         // Also if it is held: it may have passed the floor of another owner in an earlier epoch, and come by an exchange.
         let is_late = matches!(arrival, Arrival::Write) && entry.timestamp() < bounds.floor;
         let greater = match verdict {
-            Verdict::Answer(Applied::Stored) | Verdict::Wait(_, Applied::Stored) if !is_late => {
+            Verdict::Answer(Applied::Stored) | Verdict::Wait(_, Applied::Stored)
+                if !is_late || planted!(HeldBelowFloorStored) =>
+            {
                 return None;
             }
             Verdict::Answer(_) | Verdict::Wait(..) => true,

@@ -2,9 +2,11 @@
 
 use quorate_layout::Layout;
 use quorate_node::{Operation, Request};
+use quorate_quorum::Quorum;
+use quorate_record::Key;
 
-use super::{Scripted, moves_records, start};
-use crate::{Loss, layout};
+use super::{Scripted, moves_records, plain_keys, start};
+use crate::{Loss, layout, name};
 
 /// New owners answer a read before they are filled, and the change ends while it waits for the earlier ones.
 pub(crate) fn read_outlasts_a_change(cluster: &mut Scripted) {
@@ -92,5 +94,52 @@ pub(crate) fn reads_shrink(cluster: &mut Scripted) {
     cluster.wait_ms(50);
     let after = Layout::of_ring(cluster.world.ring(), 1, 3).expect("there are three owners");
     cluster.change(0, after, None);
+    cluster.wait_ms(2_000);
+}
+
+/// A fallback takes the place of the only owner that has a write, and then loses its disk with the copy and the hint.
+pub(crate) fn new_owner_has_the_hints(cluster: &mut Scripted) {
+    fn is_fetching(from: usize, request: &Request) -> bool {
+        from == 3 && !matches!(request, Request::Put { .. } | Request::Merge { .. })
+    }
+    cluster.begin(4, 0);
+    let (before, after) = (cluster.world.ring().clone(), cluster.with_double_weight(3).ring());
+    let passes_on = |key: &Key| {
+        let token = quorate_ring::token(key.as_bytes());
+        !before.owns(&name(3), token) && !after.owns(&name(0), token)
+    };
+    let key = plain_keys().take(1_000).find(passes_on).expect("the node gains from each other one");
+    cluster.holds_back().plain = |_, to, request| {
+        (to != 0 || !matches!(request, Request::Put { .. })) && moves_records(request)
+    };
+    let quorum = Quorum::new(3, 2, 2, true).expect("the numbers make a quorum");
+    cluster.clients.ask(&mut cluster.world, 3, key, Operation::Put("value".into()), quorum);
+    cluster.wait_ms(2_000);
+    // The owners that stay are compared first, so they get nothing.
+    cluster.holds_back().plain =
+        |from, to, request| moves_records(request) && (to == 0 || !is_fetching(from, request));
+    cluster.change_weight(3);
+    cluster.wait_ms(15_000);
+    cluster.holds_back().plain =
+        |from, _, request| moves_records(request) && !is_fetching(from, request);
+    cluster.wait_ms(15_000);
+    cluster.lose_disk(3);
+    cluster.wait_ms(200);
+}
+
+/// A node that was declared lost starts with an empty disk, and its replacement is aborted.
+pub(crate) fn lost_node_is_empty_at_an_abort(cluster: &mut Scripted) {
+    cluster.begin(3, 1);
+    cluster.holds_back().plain = |_, to, request| {
+        (to == 1 || !matches!(request, Request::Put { .. })) && moves_records(request)
+    };
+    cluster.ask(0, Operation::Put("value".into()));
+    cluster.wait_ms(8_000); // an open write would be repeated in each epoch
+    cluster.world.end(2, Loss::Process);
+    cluster.change(0, layout([0, 1, 3], 3), Some(2));
+    cluster.wait_for_epoch(1, 1);
+    cluster.lose_disk(2);
+    cluster.wait_ms(2_000);
+    assert!(cluster.world.abort_layout_change(0));
     cluster.wait_ms(2_000);
 }

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use quorate_layout::Question;
-use quorate_node::{ExtensionRequest, Operation};
+use quorate_node::Operation;
 
-use super::Scripted;
+use super::{Scripted, is_accept};
 use crate::{Loss, layout};
 
 /// Two of three voters decide an epoch. One of them loses its disk, and then reaches only the third.
@@ -58,7 +57,7 @@ pub(super) fn replace_a_node_and_lose_a_disk(cluster: &mut Scripted) {
 pub(crate) fn purge_during_a_vote(cluster: &mut Scripted) {
     cluster.begin(3, 0);
     cluster.ask(0, Operation::Delete);
-    cluster.holds_back().extension = |_, _, request| matches!(request, ExtensionRequest::Layout(it) if matches!(it.body, Question::Accept(..)));
+    cluster.holds_back().extension = |_, _, request| is_accept(request);
     cluster.change_weight(0);
     cluster.wait_ms(5_000);
     cluster.world.holds_back = None;
