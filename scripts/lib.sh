@@ -211,16 +211,23 @@ end_own_cluster() {
     rm -rf "$data_dir"
 }
 
+# Prints the first of $1 consecutive ports of 127.0.0.1 that are unused.
+free_ports() {
+    local port i j
+    for ((i = 0; i < 50; i++)); do
+        port=$((21000 + RANDOM % 10000))
+        [[ $(for ((j = 0; j < $1; j++)); do status_of GET "127.0.0.1:$((port + j))" /; done | sort -u) == 000 ]] && break
+    done
+    echo "$port"
+}
+
 # own_cluster [COUNT [FIELDS]]: starts a cluster of so many nodes (3) on unused ports, with a temporary folder. The cluster
 # and the folder are removed when the script ends. FIELDS are added to its nodes.json.
 own_cluster() {
     local count=${1:-3} fields=${2:+, $2} port i
     data_dir=$(mktemp -d)
     config=$data_dir/nodes.json
-    for ((i = 0; i < 50; i++)); do
-        port=$((21000 + RANDOM % 10000))
-        [[ $(for ((j = 0; j < count; j++)); do status_of GET "127.0.0.1:$((port + j))" /; done | sort -u) == 000 ]] && break
-    done
+    port=$(free_ports "$count")
     for ((i = 1; i <= count; i++)); do
         printf '{"id": "n%d", "addr": "127.0.0.1:%d"}\n' $i $((port + i - 1))
     done | paste -sd , | sed "s|.*|{\"nodes\": [&]$fields}|" >"$config"

@@ -354,11 +354,19 @@ fn new_nodes_count_in_quorums_before_they_are_filled() {
             cluster.node(id).log().contains("epoch=1")
         });
     }
+    let mut quorums = Vec::new();
     for key in 0..50 {
         let path = format!("/kv/{key}?consistency=atomic&timeout_ms=20000");
-        node.request("PUT", &path, "x").expect_status(204);
-        node.request("GET", &path, "").expect_status(200);
+        for (method, body, status) in [("PUT", "x", 204), ("GET", "", 200)] {
+            let reply = node.request(method, &path, body).expect_status(status);
+            quorums.extend(reply.header("quorate-receipt").split(' ').next().map(str::to_owned));
+        }
     }
+    assert!(
+        quorums.iter().all(|it| matches!(&it[2..], "2/3" | "2/3+2/3" | "2/3+3/3")),
+        "{quorums:?}"
+    );
+    assert!(["w=2/3+2/3", "r=2/3+2/3"].iter().all(|both| quorums.iter().any(|it| it == both)));
     assert_eq!(node.json("/admin/layout")["state"], "changing");
 }
 
@@ -369,4 +377,34 @@ fn a_node_of_the_configuration_ignores_the_option_to_join_at_its_own_address() {
     cluster.give_options("n1", &[format!("--join-as={}", cluster.node("n1").addr())]);
     cluster.start_all();
     cluster.node("n1").put("cat", "meow").expect_status(204);
+}
+
+#[test]
+fn of_two_changes_at_once_one_is_made_and_the_other_operator_is_told() {
+    let mut cluster = Cluster::of(3).start();
+    let joining = ["n4", "n5"];
+    for (node, id) in ["n1", "n2"].into_iter().zip(joining) {
+        cluster.start_to_join(id);
+        wait_until_ready_to_join(cluster.node(node), id);
+    }
+    let asked: Vec<_> = [("n1", "n4"), ("n2", "n5")]
+        .map(|(node, id)| {
+            let addr = cluster.node(node).addr().to_string();
+            thread::spawn(move || {
+                run(&["layout", "change", "--yes", "--on-epoch=0", "--add", id, "--node", &addr])
+            })
+        })
+        .into_iter()
+        .map(|asking| asking.join().expect("the command runs"))
+        .collect();
+    let made = asked.iter().position(|done| done.code == Some(0)).expect("one of them is made");
+    let other = &asked[1 - made];
+    assert_eq!(other.code, Some(1), "{}{}", other.stdout, other.stderr);
+    let is_told = ["another change", "a change is in progress", "planned on epoch"];
+    assert!(is_told.iter().any(|text| other.stderr.contains(text)), "{}", other.stderr);
+    eventually("one of the two is added", PATIENCE, || {
+        let page = cluster.node("n3").json("/admin/layout");
+        let ids = page["nodes"].as_array().unwrap().iter().map(|node| &node["id"]);
+        page["state"] == "settled" && ids.eq(["n1", "n2", "n3", joining[made]].iter())
+    });
 }

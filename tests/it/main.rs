@@ -20,7 +20,6 @@ mod hints;
 mod incarnations;
 mod keys_and_values;
 mod layout;
-mod layout_faults;
 mod limits;
 mod listeners;
 mod lists;

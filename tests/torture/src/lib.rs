@@ -10,6 +10,7 @@
 
 mod clients;
 mod conditions;
+mod hot_keys;
 mod judge;
 mod links;
 mod namespaces;
@@ -23,6 +24,8 @@ mod run;
 mod stores;
 mod value;
 
+pub use hot_keys::HotKeys;
 pub use plan::Kind;
+pub use registers::HotKeyReport;
 pub use report::{Availability, Report};
 pub use run::{Options, run};

@@ -15,7 +15,6 @@ use quorate_simulator::Random;
 use quorate_tests::{Reply, talk};
 
 use crate::{
-    Report,
     clients::{CLIENT_TIMEOUT, CONNECT_TIMEOUT, Clients, TIMEOUT_MS},
     order::{self, Verdict},
 };
@@ -35,6 +34,20 @@ pub(crate) const ABSENT: u64 = 0;
 #[derive(Debug, Default)]
 pub(crate) struct Registers {
     keys: Mutex<BTreeMap<u64, Register>>,
+}
+
+/// What the linearizability checker says of the hot keys.
+#[non_exhaustive]
+#[derive(Clone, Debug, Default)]
+pub struct HotKeyReport {
+    /// The operations on keys whose histories are linearizable.
+    pub in_order: u64,
+    /// The operations on keys for which the search was given up.
+    pub undecided: u64,
+    /// The keys whose histories are not linearizable.
+    pub violations: Vec<String>,
+    /// These histories.
+    pub tables: Vec<String>,
 }
 
 /// What the clients know of one key.
@@ -105,22 +118,21 @@ impl Registers {
         }
     }
 
-    /// Adds the number of operations to a report, and the keys that are not linearizable.
-    pub(crate) fn judge(self, report: &mut Report) {
-        let keys = self.keys.into_inner().unwrap_or_else(PoisonError::into_inner);
-        for (key, register) in &keys {
-            let verdict = order::judge(register);
-            let name = match verdict {
-                Verdict::Open => "of hot keys undecided",
-                Verdict::Linearizable | Verdict::Violation => "of hot keys in order",
-            };
-            *report.outcomes.entry(name).or_default() += register.ops.len() as u64;
-            if verdict == Verdict::Violation {
-                let what = "no order of its operations explains what clients were told";
-                report.violations.push(format!("[order] register-{key}: {what}"));
-                report.tables.push(order::table(*key, register));
+    /// Looks for an order of the operations of each key.
+    pub(crate) fn judge(&self) -> HotKeyReport {
+        let mut report = HotKeyReport::default();
+        for (key, register) in self.lock().iter() {
+            match order::judge(register) {
+                Verdict::Linearizable => report.in_order += register.ops.len() as u64,
+                Verdict::Open => report.undecided += register.ops.len() as u64,
+                Verdict::Violation => {
+                    let what = "no order of its operations explains what clients were told";
+                    report.violations.push(format!("[order] register-{key}: {what}"));
+                    report.tables.push(order::table(*key, register));
+                }
             }
         }
+        report
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<u64, Register>> {

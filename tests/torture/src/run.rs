@@ -145,7 +145,12 @@ pub fn run(options: &Options) -> Report {
     let ended = Ended { end_us, settled_us, equal_after, hintless_after, faults };
     let dumps = Dumps::take(&cluster, scope);
     let mut report = judge::judge(options, &cluster, &placement, dumps, &timeline, asked, ended);
-    registers.judge(&mut report);
+    let hot = registers.judge();
+    report
+        .outcomes
+        .extend([("of hot keys in order", hot.in_order), ("of hot keys undecided", hot.undecided)]);
+    report.violations.extend(hot.violations);
+    report.tables.extend(hot.tables);
     report
 }
 
