@@ -63,8 +63,9 @@ pub fn run_elastic(seed: u64, is_logged: bool) -> (ElasticReport, World) {
         clients.step(&mut world);
         run_for(&mut world, &mut clients, STEP);
     }
-    let lost_disks = faults.end(&mut world);
+    let (over_at, lost_disks) = (faults.over_at(), faults.end(&mut world));
     settle(&mut world, &mut clients);
+    check_unblocked(&mut world, &mut clients, over_at);
     (ElasticReport { lost_disks, ..report(&mut world, &clients) }, world)
 }
 
@@ -86,6 +87,26 @@ fn settle(world: &mut World, clients: &mut Clients) {
             return world.breaks(why);
         }
         run_for(world, clients, 4 * STEP);
+    }
+}
+
+/// After the last fault, no promise keeps a key from being read or written.
+fn check_unblocked(world: &mut World, clients: &mut Clients, over_at: Duration) {
+    // Pauses and delays that began before the end of the faults run out.
+    run_for(world, clients, over_at.saturating_sub(world.now()));
+    for is_write in [false, true] {
+        if !world.broken().is_empty() {
+            return;
+        }
+        let (_, failed) = clients.counts();
+        clients.use_atomic_keys(world, is_write);
+        let until = world.now() + MAX_SETTLING;
+        while !clients.are_answered() && world.now() < until {
+            run_for(world, clients, STEP);
+        }
+        if clients.counts().1 > failed || !clients.are_answered() {
+            world.breaks("[unblocked] an atomic request fails after the last fault".to_owned());
+        }
     }
 }
 

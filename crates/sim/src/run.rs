@@ -59,6 +59,10 @@ const FORGOTTEN_WITHIN: Duration = Duration::from_secs(120);
 /// A hint whose target refused it is tried again after half a minute at the latest.
 const HINTS_WITHIN: Duration = Duration::from_secs(40);
 
+/// From this seed on, clusters are at the newest level, as new ones are. Below it they are at the oldest one that their
+/// requests allow, as in an upgrade that is not finished.
+const NEWEST_LEVEL_FROM_SEED: u64 = 1_000_000;
+
 /// Runs a scenario: clients under faults, then recovery without faults, then the checkers.
 #[must_use]
 pub fn run(scenario: &Scenario, with_log: bool) -> RunReport {
@@ -99,7 +103,7 @@ impl Run {
         if scenario.has_extra_processes() {
             world.distinguish_processes();
         }
-        if scenario.has_conditions() {
+        if scenario.has_conditions() || scenario.seed >= NEWEST_LEVEL_FROM_SEED {
             world.extend_nodes();
         }
         let nemesis = Nemesis::new(scenario, &mut world);

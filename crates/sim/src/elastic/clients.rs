@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use quorate_node::{ClientReply, ClientRequest, Operation};
+use quorate_node::{ClientReply, ClientRequest, Operation, WriteDetails};
 use quorate_quorum::Quorum;
 use quorate_record::{Key, Version};
 
@@ -118,6 +118,19 @@ impl Clients {
                 quorum = Quorum::new(quorum.n(), quorum.r(), w, true).expect("a lesser quorum");
             }
             self.ask(world, node, key, operation, quorum);
+        }
+    }
+
+    /// Has a member read each key of atomic requests, or write it on the condition that it is as it was last seen.
+    pub(super) fn use_atomic_keys(&mut self, world: &mut World, is_write: bool) {
+        let node = *self.random.pick(&world.members());
+        self.swaps.adapt(majorities(usual_quorum(world, node).n()), world.network());
+        for key in (0..SWAPPED_KEYS).map(Swaps::key) {
+            let (value, bytes) = self.values.make(&key, 8);
+            let operation = if is_write { Operation::Put(bytes) } else { Operation::Get };
+            let mut details = WriteDetails::default();
+            details.condition = is_write.then(|| self.swaps.condition(&key));
+            self.swaps.send((0, node), key, (value, operation), details, world);
         }
     }
 

@@ -15,6 +15,7 @@ pub(super) struct Faults {
     /// What ends a fault, and when.
     repairs: Vec<(Duration, Repair)>,
     lost_disks: u64,
+    over_at: Duration,
     /// An earlier state of the files of a machine.
     backup: Option<(usize, FaultFs)>,
     _sites: Armed,
@@ -47,7 +48,16 @@ impl Faults {
         let per_second = if mix == ElasticMix::Calm { 0.0 } else { *random.pick(&[1.0, 2.0, 5.0]) };
         let share = if mix != ElasticMix::Calm && random.chance(0.3) { 0.1 } else { 0.0 };
         let _sites = arm(Site::ALL.iter().copied().filter(|_| random.chance(share)), seed);
-        Self { mix, random, per_second, repairs: Vec::new(), lost_disks: 0, backup: None, _sites }
+        Self {
+            mix,
+            random,
+            per_second,
+            repairs: Vec::new(),
+            lost_disks: 0,
+            over_at: Duration::ZERO,
+            backup: None,
+            _sites,
+        }
     }
 
     /// A node that the operator has given up counts as a lost disk, of which there is one at a time.
@@ -76,6 +86,11 @@ impl Faults {
         }
     }
 
+    /// When the last of the faults so far ends by itself.
+    pub(super) fn over_at(&self) -> Duration {
+        self.over_at
+    }
+
     /// Ends all faults, and returns how many disks were lost.
     pub(super) fn end(mut self, world: &mut World) -> u64 {
         self.repair_until(Duration::MAX, world);
@@ -91,6 +106,7 @@ impl Faults {
         let longest = Duration::from_millis(*self.random.pick(&[200, 200, 600, 1_500, 5_000]));
         let span = self.random.between(longest / 4, longest);
         let until = world.now() + span;
+        self.over_at = until.max(self.over_at);
         match self.random.below(20) {
             kind @ 0..3 => {
                 let power = Loss::Power(Crash::Random(self.random.number()));

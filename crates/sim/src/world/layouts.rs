@@ -45,6 +45,16 @@ impl Decided {
     fn new(epoch: Arc<Epoch>) -> Self {
         Self { placement: Placement::new(&epoch), epoch }
     }
+
+    /// Whether a change that only adds a node moves more than the share of that node.
+    fn moves_too_much(&self) -> bool {
+        let Epoch { before, after: Some(after), .. } = &*self.epoch else { return false };
+        let sizes = |layout: &Layout| (layout.n(), layout.r(), layout.w());
+        let only_adds = after.nodes().len() == before.nodes().len() + 1
+            && before.nodes().iter().all(|node| after.nodes().contains(node))
+            && sizes(before) == sizes(after);
+        only_adds && self.placement.receivers().into_iter().any(|node| before.has(node))
+    }
 }
 
 impl Layouts {
@@ -259,7 +269,7 @@ impl World {
         let is_new = !layouts.decided.contains_key(&number);
         let known =
             layouts.decided.entry(number).or_insert_with(|| Decided::new(Arc::clone(&epoch)));
-        let is_other = known.epoch != epoch;
+        let (is_other, moves_too_much) = (known.epoch != epoch, is_new && known.moves_too_much());
         if is_new && let Some(receiver) = layouts.unfilled(&epoch) {
             self.breaks(format!(
                 "[filled] epoch {number} relies on {receiver}, which was not filled"
@@ -267,6 +277,9 @@ impl World {
         }
         if is_new {
             self.check_epochs();
+        }
+        if moves_too_much {
+            self.breaks(format!("[share] epoch {number} adds a node, and moves data to others"));
         }
         if is_other {
             self.breaks(format!("[one_epoch] epoch {number} has two documents"));
