@@ -207,7 +207,8 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
         match event {
             SwapEvent::Issued { version } => {
                 if matches!(self.step, Step::Issuing) && !self.replied {
-                    self.version = Some(version);
+                    // The wait for a version says nothing about how long other coordinators take.
+                    (self.version, self.tried_at) = (Some(version), now);
                     self.ask();
                 }
                 return;
@@ -287,7 +288,6 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
         }
         if matches!(self.step, Step::Pausing) && self.wake_at.is_some_and(|at| at <= now) {
             self.wake_at = None;
-            self.tried_at = now;
             self.issue();
         }
     }

@@ -210,3 +210,15 @@ fn an_error_describes_the_layout_without_a_majority() {
     let error = PutError::TimedOut { needed: 2, acked: 1, outcome: Outcome::Rejected };
     assert_eq!(actions(&mut swap), [SwapAction::Reply(Err(SwapError { error, name: None }))]);
 }
+
+#[test]
+fn a_late_version_does_not_lengthen_the_pause_before_the_next_try() {
+    let began = origin();
+    let now = began + TIMEOUT / 2;
+    let mut swap: Machine = Swap::start(&[1, 2, 3], Goal::Read, None, 7, TIMEOUT, began);
+    swap.handle(SwapEvent::Issued { version: 10 }, now);
+    handle(&mut swap, [1, 2].map(|from| SwapEvent::Below { from, round: 1, by: 11 }), now);
+    actions(&mut swap);
+    swap.handle(SwapEvent::TimerFired, now + 2 * FIRST_WAIT);
+    assert_eq!(actions(&mut swap), [SwapAction::Issue { above: Some(11) }]);
+}
