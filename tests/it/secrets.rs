@@ -57,6 +57,8 @@ fn commands_send_the_client_token() {
     assert_eq!(run(put, &[("QUORATE_TOKEN", A)]).code, Some(0));
     let got = run(&["get", "cat", "--token", A], &[]);
     assert_eq!((got.code, got.stdout.as_str()), (Some(0), "meow"));
+    let exported = run(&["export", "--token", A], &[]);
+    assert_eq!((exported.code, exported.stdout.lines().count()), (Some(0), 1), "{exported:?}");
     assert_eq!(run(&["delete", "cat", "--token", A], &[]).code, Some(0));
 }
 
