@@ -125,3 +125,15 @@ fn a_limited_token_lists_the_keys_that_it_opens() {
     }
     assert_eq!(status("unknown", ""), 401);
 }
+
+#[test]
+fn the_longest_prefix_and_key_fit_into_a_request_when_all_bytes_are_escaped() {
+    let cluster = crate::expiry::cluster(1);
+    let (node, escaped) = (cluster.node("n1"), "%C3%A9".repeat(511));
+    let key = "é".repeat(511) + "b";
+    node.put(&key, "x").expect_status(204);
+    assert_eq!(
+        node.json(&format!("/keys?prefix={escaped}&after={escaped}a"))["keys"][0]["key"],
+        key
+    );
+}

@@ -32,6 +32,8 @@ fn a_read_waits_for_a_value_for_another_one_and_for_none() {
     let second = known(&found);
     let delete = || _ = other.delete("cat").expect_status(204);
     wait_while(&cluster, "n1", &[&second], delete).expect_status(404);
+    other.put("cat", "c").expect_status(204);
+    wait_while(&cluster, "n1", &["If-None-Match: *"], delete).expect_status(404);
     assert!(began.elapsed() < PATIENCE, "nothing waited for its time");
 }
 
@@ -60,7 +62,7 @@ fn a_node_stops_although_requests_wait() {
     });
     thread::sleep(Duration::from_millis(100));
     cluster.stop("n1");
-    assert!(matches!(waiting.join().unwrap(), Ok(404) | Err(_)));
+    assert!(matches!(waiting.join().unwrap(), Ok(503) | Err(_)));
 }
 
 #[test]

@@ -163,8 +163,10 @@ pub(super) fn check_head(
     needs_known_host: bool,
 ) -> Result<(), Problem> {
     let uri_bytes = parts.uri.path_and_query().map_or(0, |path| path.as_str().len());
-    if uri_bytes > MAX_URI_BYTES {
-        let detail = format!("the path and query are longer than {MAX_URI_BYTES} bytes");
+    // A list names two keys: its prefix, and the one that it goes on after.
+    let max_bytes = if parts.uri.path() == "/keys" { 2 * MAX_URI_BYTES } else { MAX_URI_BYTES };
+    if uri_bytes > max_bytes {
+        let detail = format!("the path and query are longer than {max_bytes} bytes");
         return Err(Problem::new(StatusCode::URI_TOO_LONG, detail));
     }
     if parts.headers.len() > MAX_HEADERS {

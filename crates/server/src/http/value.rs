@@ -42,7 +42,9 @@ impl Expiry {
         };
         match (1..=max).contains(&ms) {
             true => Ok(Some(expiry)),
-            false => Err(Problem::bad(expiry.name(), format!("not 1 to {max}"))),
+            false => {
+                Err(Problem::bad(expiry.name(), format!("{} is not 1 to {max}", expiry.name())))
+            }
         }
     }
 

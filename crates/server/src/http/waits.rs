@@ -53,8 +53,11 @@ pub(super) async fn read(
             kv::call(service, key.clone(), ask, (method, headers), upload, Duration::ZERO).await?
         };
         let left = until.saturating_duration_since(Instant::now());
-        if left.is_zero() || service.is_stopping() || !is_known(&done, headers) {
+        if left.is_zero() || !is_known(&done, headers) {
             return Ok(done);
+        }
+        if service.is_stopping() {
+            return Err(Problem::unavailable("this node is stopping; wait at another one"));
         }
         let (above, expires_ms) = seen(&done);
         let expires = expires_ms.map(|ms| Duration::from_millis(ms.saturating_sub(now().wall_ms)));
@@ -76,12 +79,15 @@ pub(super) async fn read(
     }
 }
 
-/// Whether this is what the client knows already. Without a version it waits for a value.
+/// Whether this is what the client knows already. Without a version it waits for a value, with `*` for none.
 fn is_known(done: &Done, headers: &HeaderMap) -> bool {
     let Done::Read(receipt, ..) = done else { return false };
     let found = receipt.found.as_ref();
     if !headers.contains_key(IF_NONE_MATCH) {
         return found.is_none_or(|record| record.value.is_none());
+    }
+    if headers.get(IF_NONE_MATCH).is_some_and(|tag| tag == "*") {
+        return found.is_some_and(|record| record.value.is_some());
     }
     found.is_some_and(|record| {
         let [(_, etag), _] = receipt::version(&record.version);
