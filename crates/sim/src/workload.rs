@@ -134,7 +134,7 @@ impl Workload {
             return;
         }
         let at_us = micros(answered.at);
-        let outcome = self.outcome(op, &answered.answer);
+        let outcome = self.outcome(op, &answered.answer, world);
         let success = matches!(
             outcome,
             Some(OpOutcome::Acked { .. } | OpOutcome::Found { .. } | OpOutcome::Absent { .. })
@@ -222,7 +222,7 @@ impl Workload {
     }
 
     /// What a client knows by an answer; `None` if nothing.
-    fn outcome(&self, op: OpId, answer: &Answer) -> Option<OpOutcome> {
+    fn outcome(&self, op: OpId, answer: &Answer, world: &World) -> Option<OpOutcome> {
         let asked = self.history.op(op);
         let failed = |fate| match (asked.is_write(), fate) {
             (false, _) => OpOutcome::Failed,
@@ -256,7 +256,9 @@ impl Workload {
                         OpOutcome::Found { id, version: *version, strict, from }
                     }
                     Some(Record { value: None, version, .. }) => {
-                        OpOutcome::Absent { version: Some(*version), strict, from }
+                        // An atomic read may write a tombstone again, under a promised version that no delete has.
+                        let version = Some(*version).filter(|it| !world.promised.contains(it));
+                        OpOutcome::Absent { version, strict, from }
                     }
                     None => OpOutcome::Absent { version: None, strict, from },
                 })

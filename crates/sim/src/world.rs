@@ -108,6 +108,8 @@ pub struct World {
     processes: Processes,
     /// Whether nodes get extension messages.
     are_extended: bool,
+    /// All versions that some node has promised.
+    pub(crate) promised: BTreeSet<Version>,
     /// The details of writes that no node has got yet, and the answers to others, by request.
     details: BTreeMap<u64, WriteDetails>,
     /// Lists that no node was asked for yet, and answers to others.
@@ -181,6 +183,7 @@ impl World {
             machines: ids.into_iter().map(machine).collect(),
             processes: Processes::default(),
             are_extended: false,
+            promised: BTreeSet::new(),
             details: BTreeMap::new(),
             asked_lists: BTreeMap::new(),
             lists: BTreeMap::new(),

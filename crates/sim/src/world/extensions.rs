@@ -119,6 +119,7 @@ impl World {
         {
             self.coverage.count("state: promise made");
             self.note_promise(number, version);
+            self.promised.insert(version);
             let promised = self.machines[number].promised.entry(key).or_insert(version);
             *promised = version.max(*promised);
         }
