@@ -9,7 +9,7 @@ use quorate_planted::planted;
 use quorate_record::NodeId;
 
 use super::{ASK_AGAIN, Epochs, attempt::Aim};
-use crate::{Layout, LayoutError, Placement, Question, vote::majority};
+use crate::{Epoch, Layout, LayoutError, Placement, Question, vote::majority};
 
 /// Epochs that were decided by force have multiples of this as numbers, so that they are later than those of lost nodes.
 const FORCED_STEP: u64 = 65_536;
@@ -67,7 +67,7 @@ pub enum ChangeError {
     NotLost(NodeId),
     /// Too many owners of a range are lost.
     #[error(
-        "{lost} owners of some keys would be lost, and at most {limit} may be: acknowledged writes may be gone. If a majority of all nodes is lost for good, see `quorate layout force`"
+        "{lost} owners of some keys would be lost, and at most {limit} may be: acknowledged writes may be gone. If they are lost for good all the same, see `quorate layout force`"
     )]
     TooManyLost {
         /// How many.
@@ -75,15 +75,15 @@ pub enum ChangeError {
         /// How many may be lost.
         limit: usize,
     },
-    /// Another node has lost data and has yet to be filled, so none may be declared lost.
-    #[error("{} still recovering: a lost node may have the only copy of what it lacks", list(.0))]
+    /// Another node is down, or has lost data and has yet to be filled, so none may be declared lost.
+    #[error("{} down or still recovering, and a lost node may have the only other copy of a write: wait for all nodes that are not lost", list(.0))]
     Recovering(Vec<NodeId>),
     /// Nodes are to be declared lost by force, and answer, or may do so.
     #[error("{} not down: only nodes that will never come back may be given up by force", list(.0))]
     StillUp(Vec<NodeId>),
     /// There is a majority without the lost nodes, which can decide on the change.
     #[error(
-        "a majority of the nodes is left, so force is not needed: use `quorate layout change --lost`"
+        "a majority and enough copies are left without these nodes: use `quorate layout change --lost`, or name all nodes that are lost"
     )]
     NoForce,
     /// The layout is invalid.
@@ -95,6 +95,13 @@ fn list(nodes: &[NodeId]) -> String {
     let names: Vec<_> = nodes.iter().map(NodeId::as_str).collect();
     let verb = if nodes.len() == 1 { "is" } else { "are" };
     format!("{} {verb}", names.join(", "))
+}
+
+/// Whether each acknowledged write is left on an owner that is not lost.
+fn check_lost(next: &Epoch) -> Result<(), ChangeError> {
+    let (lost, limit) =
+        (Placement::new(next).most_lost(), next.before.r().min(next.before.w()) - 1);
+    if lost > limit { Err(ChangeError::TooManyLost { lost, limit }) } else { Ok(()) }
 }
 
 impl LayoutChange {
@@ -135,15 +142,11 @@ impl Epochs {
         self.check_nodes(&after, &lost, now)?;
         let next = epoch.followed_by(epoch.before.clone(), Some(after), lost);
         if !next.lost.is_empty() {
+            check_lost(&next)?;
             let others = recovering.iter().filter(|node| !next.lost.contains(node));
             let others: Vec<NodeId> = others.copied().collect();
             if !others.is_empty() {
                 return Err(ChangeError::Recovering(others));
-            }
-            let limit = next.before.r().min(next.before.w()) - 1;
-            let lost = Placement::new(&next).most_lost();
-            if lost > limit {
-                return Err(ChangeError::TooManyLost { lost, limit });
             }
         }
         self.propose(Aim::Layout(Box::new(next)), now, now);
@@ -151,7 +154,9 @@ impl Epochs {
         Ok(())
     }
 
-    /// Begins a change without a vote, since a majority of the voters is lost for ever. A change in progress is given up. If the
+    /// Begins a change that may lose acknowledged writes, since too many nodes are lost for ever.
+    ///
+    /// If a majority of the voters is left, it votes as usual. Otherwise there is no vote, and a change in progress is given up. If the
     /// lost nodes run elsewhere, there are two clusters; where they meet, this epoch wins over those of the others.
     ///
     /// # Errors
@@ -162,12 +167,17 @@ impl Epochs {
         let epoch = &self.state.epoch;
         self.check_nodes(&after, &lost, now)?;
         let left = epoch.voters().filter(|voter| !lost.contains(voter)).count();
-        if left >= majority(epoch.voters().count()) {
-            return Err(ChangeError::NoForce);
-        }
         let mut next = epoch.followed_by(epoch.before.clone(), Some(after), lost);
-        next.number = (epoch.number / FORCED_STEP + 1) * FORCED_STEP;
-        self.announce_decided(self.completed(next, self.floor));
+        if left < majority(epoch.voters().count()) {
+            next.number = (epoch.number / FORCED_STEP + 1) * FORCED_STEP;
+            self.announce_decided(self.completed(next, self.floor));
+        } else if check_lost(&next).is_ok() {
+            return Err(ChangeError::NoForce);
+        } else if epoch.is_changing() {
+            return Err(ChangeError::InProgress);
+        } else {
+            self.propose(Aim::Layout(Box::new(next)), now, now);
+        }
         self.save();
         Ok(())
     }

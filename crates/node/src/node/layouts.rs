@@ -103,8 +103,8 @@ impl Node {
         outcome
     }
 
-    /// Begins a change although a majority of the nodes is permanently lost, as an operator knows. If they still run elsewhere,
-    /// there are two clusters from then on.
+    /// Begins a change although a majority of the nodes, or of the owners of some keys, is permanently lost, as an operator knows.
+    /// If a majority still runs elsewhere, there are two clusters from then on.
     ///
     /// # Errors
     /// [`ChangeError`]; [`ChangeError::StillUp`] if one of them answers.
