@@ -145,6 +145,13 @@ fn a_node_is_added_and_removed_and_the_present_ones_start_again() {
     let again = ClusterProcess::start_in(folder, addrs[0].port(), 3);
     assert_eq!(request(addrs[1], "GET", "/kv/cat", b"").unwrap().expect_status(200).body, b"meow");
     assert!(request(addrs[0], "GET", "/health", b"").is_err(), "{}", again.output());
+
+    for founder in ["n2", "n3"] {
+        call(&again, &["add"]);
+        call(&again, &["remove", founder]);
+    }
+    let added = call(&again, &["add"]);
+    assert!(added.contains("n4, n5, n6, n7"), "without any node of nodes.json: {added}");
 }
 
 #[test]

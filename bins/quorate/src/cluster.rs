@@ -24,7 +24,7 @@ use self::{
     layout::Layout,
     members::{Member, Members},
     output::{Output, Screen, log_path},
-    process::Node,
+    process::{Entry, Node},
 };
 use crate::{
     args::{ClusterArgs, ClusterCommand},
@@ -66,9 +66,9 @@ async fn supervise(
     let ids: Vec<_> = members.iter().map(|member| member.id).collect();
     let outputs = Output::of_nodes(&ids, &args.data_dir, args.show_logs, screen);
     let mut nodes = Vec::new();
-    let is_new = layout.is_new(&args.data_dir);
+    let entry = if layout.is_new(&args.data_dir) { Entry::NewCluster } else { Entry::Restart };
     for (member, output) in members.iter().zip(outputs) {
-        nodes.push(Node::start(member, &layout.path, args, is_new, log, output)?);
+        nodes.push(Node::start(member, &layout.path, args, entry, log, output)?);
     }
     let outcome = tokio::select! {
         () = signals.next() => Ok(()),
@@ -117,9 +117,14 @@ async fn watch(
         }
         let (config, data_dir) = (layout.path.display(), args.data_dir.join(id.as_str()));
         let again = format!("serve --id {id} --config {config} --data-dir {}", data_dir.display());
+        let present =
+            Members::read(&args.data_dir).map(|it| it.of(&layout.config)).unwrap_or_default();
+        let joined = present.iter().find(|member| member.id == id && member.has_joined);
+        let join_as =
+            joined.map(|member| format!(" --join-as {}", member.addr)).unwrap_or_default();
         let insecure = if args.trust.insecure { " --insecure" } else { "" };
         screen.say(&format!(
-            "{id} has ended ({status}); start it again with: {} {again}{insecure}",
+            "{id} has ended ({status}); start it again with: {} {again}{join_as}{insecure}",
             program().display()
         ));
     }
@@ -142,7 +147,10 @@ fn follow(
         }
         let output = Output::of_nodes(&[member.id], &args.data_dir, args.show_logs, screen);
         let output = output.into_iter().next().expect("one for each node");
-        nodes.push(Node::start(member, &layout.path, args, false, log, output)?);
+        let runs =
+            |other: &&Member| nodes.iter().any(|node| node.id == other.id && node.is_running());
+        let entry = members.iter().find(runs).map_or(Entry::Restart, |it| Entry::JoinAt(&it.addr));
+        nodes.push(Node::start(member, &layout.path, args, entry, log, output)?);
     }
     let has_left = |node: &&mut Node| members.iter().all(|member| member.id != node.id);
     for node in nodes.iter_mut().filter(has_left).filter(|node| !node.has_left) {

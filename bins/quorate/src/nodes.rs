@@ -26,7 +26,7 @@ const LAST_ALIVE_WITHIN: Duration = Duration::from_secs(5);
 
 /// The nodes that a command may ask.
 pub(crate) struct Nodes {
-    addrs: Vec<String>,
+    pub(crate) addrs: Vec<String>,
     pub(crate) client: Client,
 }
 

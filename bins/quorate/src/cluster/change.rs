@@ -8,7 +8,7 @@ use quorate_server::config::ClusterConfig;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
-use super::members::Members;
+use super::members::{Member, Members};
 use crate::{
     args::{ClusterAddArgs, ClusterRemoveArgs, OperatorArgs},
     layout,
@@ -27,7 +27,18 @@ fn cluster(data_dir: &Path, operator: &OperatorArgs) -> Result<(Nodes, ClusterCo
     if operator.node.config.is_none() && path.exists() {
         operator.node.config = Some(path);
     }
-    Ok((Nodes::for_operators(&operator)?, known_config(&operator.node)?))
+    let (mut nodes, config) = (Nodes::for_operators(&operator)?, known_config(&operator.node)?);
+    if operator.node.node.is_none() {
+        // The address of a node that has left may be that of the next one to join.
+        let addr =
+            |member: Member| match config.node(member.id).and_then(|node| node.admin_addr.as_ref())
+            {
+                Some(addr) => addr.to_string(),
+                None => member.addr,
+            };
+        nodes.addrs = Members::read(data_dir)?.of(&config).into_iter().map(addr).collect();
+    }
+    Ok((nodes, config))
 }
 
 pub(super) fn add(args: &ClusterAddArgs) -> Result<ExitCode> {

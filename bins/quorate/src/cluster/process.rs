@@ -32,13 +32,22 @@ pub(super) struct Node {
     forwarding: Vec<JoinHandle<()>>,
 }
 
+/// How a node comes into the cluster.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Entry<'a> {
+    NewCluster,
+    Restart,
+    /// It asks the member at this address, since all nodes of the configuration may have left.
+    JoinAt(&'a str),
+}
+
 impl Node {
-    /// Starts a node of the cluster with the configuration at `config`, which is new or not.
+    /// Starts a node of the cluster with the configuration at `config`.
     pub(super) fn start(
         member: &Member,
         config: &Path,
         args: &ClusterArgs,
-        is_new_cluster: bool,
+        entry: Entry<'_>,
         log: LevelFilter,
         output: Output,
     ) -> Result<Self> {
@@ -53,7 +62,11 @@ impl Node {
         }
         let id = member.id;
         let join_as = member.has_joined.then_some(["--join-as", &member.addr]);
-        let new_cluster = is_new_cluster.then_some("--new-cluster");
+        let entry: &[&str] = match entry {
+            Entry::NewCluster => &["--new-cluster"],
+            Entry::Restart => &[],
+            Entry::JoinAt(addr) => &["--join", addr],
+        };
         let mut child = command
             .args([
                 "serve",
@@ -67,7 +80,7 @@ impl Node {
             .arg(config)
             .arg("--data-dir")
             .arg(args.data_dir.join(id.as_str()))
-            .args(new_cluster)
+            .args(entry)
             .args(join_as.into_iter().flatten())
             .env_remove("QUORATE_JOIN_AS")
             .env_remove("QUORATE_SERVE_JOIN_AS")
