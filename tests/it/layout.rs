@@ -211,6 +211,9 @@ fn a_lost_majority_is_given_up_by_force() {
     assert!(refused.code != Some(0) && refused.stderr.contains("not down"), "{}", refused.stderr);
     cluster.kill("n2");
     cluster.kill("n3");
+    eventually("the node says what to do", PATIENCE, || {
+        layout(cluster.node("n1"), &[]).contains("quorate layout force --lost n2,n3")
+    });
     eventually("the change is forced", PATIENCE, || try_force().code == Some(0));
     let ended = layout(cluster.node("n1"), &["wait", "--timeout", "1m"]);
     assert!(ended.contains("n1, n4, n5"), "{ended}");
@@ -367,7 +370,8 @@ fn new_nodes_count_in_quorums_before_they_are_filled() {
         "{quorums:?}"
     );
     assert!(["w=2/3+2/3", "r=2/3+2/3"].iter().all(|both| quorums.iter().any(|it| it == both)));
-    assert_eq!(node.json("/admin/layout")["state"], "changing");
+    let summary = node.json("/cluster")["summary"]["text"].to_string();
+    assert!(summary.contains("The layout is changing: "), "{summary}");
 }
 
 #[test]
@@ -407,4 +411,36 @@ fn of_two_changes_at_once_one_is_made_and_the_other_operator_is_told() {
         let ids = page["nodes"].as_array().unwrap().iter().map(|node| &node["id"]);
         page["state"] == "settled" && ids.eq(["n1", "n2", "n3", joining[made]].iter())
     });
+}
+
+#[test]
+fn two_of_five_nodes_are_given_up_by_force_although_a_majority_is_left() {
+    let mut cluster = crate::expiry::cluster(5);
+    for i in 0..20 {
+        let path = format!("/kv/key{i}?wait=owners&timeout_ms=20000");
+        cluster.node("n1").request("PUT", &path, "x").expect_status(204);
+    }
+    cluster.kill("n2");
+    cluster.kill("n3");
+    let addr = cluster.node("n1").addr().to_string();
+    let give_up = |how| run(&["layout", how, "--yes", "--lost", "n2,n3", "--node", &addr]);
+    assert!(give_up("change").stderr.contains("quorate layout force"));
+    eventually("the change is forced", PATIENCE, || give_up("force").code == Some(0));
+    let ended = layout(cluster.node("n1"), &["wait", "--timeout", "1m"]);
+    assert!(ended.contains("epoch 2: n1, n4, n5"), "{ended}");
+    (0..20).for_each(|i| assert_eq!(cluster.node("n1").get(format!("key{i}")).text(), "x"));
+}
+
+#[test]
+fn a_script_may_repeat_its_change_and_the_layout_shows_weights_and_zones() {
+    let cluster = crate::expiry::cluster(3);
+    let node = cluster.node("n1");
+    let args = ["change", "--yes", "--on-epoch=0", "--weight=n2=2", "--zone=n3=b"];
+    let after = r#"n1, n2 (weight 2), n3 (zone "b") with n=3 r=2 w=2"#;
+    assert!(layout(node, &args).contains(after));
+    assert!(layout(node, &args).ends_with(" already.\n"));
+    assert!(layout(node, &[]).contains(after));
+    let addr = format!("--node={}", node.addr());
+    let other = run(&["layout", "change", "--yes", "--on-epoch=0", "--weight=n2=3", &addr]);
+    assert_eq!(other.code, Some(1), "{other:?}");
 }

@@ -467,7 +467,7 @@ pub(crate) struct LayoutArgs {
 pub(crate) enum LayoutCommand {
     /// Change the nodes. Says what moves where, and asks.
     Change(Box<ChangeArgs>),
-    /// Change the nodes although a majority of them is permanently lost. What only these had is lost, too.
+    /// Change the nodes although a majority of them, or of the owners of some keys, is permanently lost. What only these had is lost, too.
     Force(Box<ChangeArgs>),
     /// Wait until no change is in progress.
     Wait(WaitArgs),

@@ -7,7 +7,8 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
+use quorate_client::ClientError;
 use quorate_record::NodeId;
 use quorate_server::size;
 use serde_json::Value;
@@ -40,10 +41,9 @@ fn show(operator: &OperatorArgs) -> Result<ExitCode> {
     block_on(async {
         let addr = nodes.first_alive().await?;
         let page = look(&nodes, addr).await?;
-        let ids = |nodes: &Value| names(nodes, "id");
-        let mut text = format!("epoch {}: {}", page["epoch"], ids(&page["nodes"]));
+        let mut text = format!("epoch {}: {}", page["epoch"], shown(&page["nodes"], &page));
         if page["after"].is_array() {
-            write!(text, "; changing to {}", ids(&page["after"]))?;
+            write!(text, "; changing to {}", shown(&page["after"], &page["after_sizes"]))?;
         }
         writeln!(text, "\n{}", summary(&page))?;
         print(text)
@@ -66,14 +66,23 @@ fn change(args: &ChangeArgs, is_forced: bool) -> Result<ExitCode> {
     }
     block_on(async {
         let addr = nodes.first_alive().await?;
+        let present = look(&nodes, addr).await?;
+        if is_repeated(args, &present) {
+            let state = if present["after"].is_null() { "done" } else { "in progress" };
+            print(format!("This change is {state} already.\n"))?;
+            return Ok(ExitCode::SUCCESS);
+        }
         let refused = || "the layout stays as it is";
         let plan = nodes.client.change_layout(addr, &format!("plan=true&{changes}")).await;
         let plan = plan.with_context(refused)?;
-        print(describe(&plan))?;
+        ensure!(
+            plan["after_nodes"].is_array(),
+            "{addr} runs an earlier version; use its command, or upgrade it"
+        );
+        print(describe(&present, &plan))?;
         if is_forced {
             print(
-                "A majority of the nodes is given up. What only these nodes had is lost. If they still run elsewhere, there will be two \
-                 clusters.\n",
+                "What only the lost nodes had will be lost. If they still run elsewhere, there may be two clusters.\n",
             )?;
         }
         if !args.yes && !is_confirmed()? {
@@ -84,13 +93,50 @@ fn change(args: &ChangeArgs, is_forced: bool) -> Result<ExitCode> {
         let begun = nodes.client.change_layout(addr, &format!("epoch={epoch}&{changes}")).await;
         begun.with_context(refused)?;
         let page = later(&nodes, addr, epoch).await?;
-        let decided = if page["after"].is_null() { &page["nodes"] } else { &page["after"] };
-        if names(decided, "id") != names(&plan["after"], "") {
+        let (decided, sizes) = target(&page);
+        if shown(decided, sizes) != shown(&plan["after_nodes"], &plan) {
             bail!("the nodes have decided on another change; see `quorate layout`");
         }
         print("The change has begun. `quorate layout wait` says when it has ended.\n")?;
         Ok(ExitCode::SUCCESS)
     })
+}
+
+/// The nodes, and what has N, R and W, once the change in progress has ended.
+fn target(page: &Value) -> (&Value, &Value) {
+    if page["after"].is_null() {
+        (&page["nodes"], page)
+    } else {
+        (&page["after"], &page["after_sizes"])
+    }
+}
+
+/// Whether a script asks again for a change that has begun since the epoch that it names.
+fn is_repeated(args: &ChangeArgs, page: &Value) -> bool {
+    args.on_epoch.is_some_and(|epoch| page["epoch"].as_u64() > Some(epoch))
+        && is_as_asked(args, page)
+}
+
+/// Whether the layout has all of these changes, or will have them.
+fn is_as_asked(args: &ChangeArgs, page: &Value) -> bool {
+    let (nodes, sizes) = target(page);
+    let node = |id: &str| nodes.as_array()?.iter().find(|node| node["id"] == id);
+    let all_have = |pairs: &[String], has: fn(&Value, &str) -> bool| {
+        pairs.iter().all(|pair| {
+            pair.split_once('=')
+                .is_some_and(|(id, text)| node(id).is_some_and(|node| has(node, text)))
+        })
+    };
+    let is_size = |(name, size): (&str, Option<u16>)| size.is_none_or(|size| sizes[name] == size);
+    let is_lost = |id: &NodeId| {
+        page["lost"].as_array().is_some_and(|ids| ids.iter().any(|it| it == id.as_str()))
+    };
+    args.add.iter().all(|id| node(id.as_str()).is_some())
+        && args.remove.iter().chain(&args.lost).all(|id| node(id.as_str()).is_none())
+        && (page["after"].is_null() || args.lost.iter().all(is_lost))
+        && all_have(&args.weight, |node, weight| node["weight"].as_f64() == weight.parse().ok())
+        && all_have(&args.zone, |node, zone| node["zone"].as_str().unwrap_or_default() == zone)
+        && [("n", args.n), ("r", args.r), ("w", args.w)].into_iter().all(is_size)
 }
 
 fn wait(args: &WaitArgs) -> Result<ExitCode> {
@@ -153,6 +199,11 @@ fn abort(args: &AbortArgs) -> Result<ExitCode> {
 
 pub(crate) async fn look(nodes: &Nodes, addr: &str) -> Result<Value> {
     let page = nodes.client.get_text(addr, "/admin/layout").await;
+    if let Err(ClientError::BadRequest { status: 404, .. }) = page {
+        bail!(
+            "{addr} has no /admin/layout: it runs an earlier version, or serves operators at another address"
+        );
+    }
     let page = page.with_context(|| format!("{addr} does not tell its layout"))?;
     Ok(serde_json::from_str(&page)?)
 }
@@ -167,8 +218,8 @@ async fn later(nodes: &Nodes, addr: &str, epoch: u64) -> Result<Value> {
         }
         if Instant::now() >= until {
             bail!(
-                "the nodes have not decided within {DECIDED_WITHIN:?}: a majority of them must be up. The change may still \
-                 begin; see `quorate layout`"
+                "the nodes have not decided within {DECIDED_WITHIN:?}, and may still do so; {}",
+                summary(&page)
             );
         }
         sleep(ASK_EVERY).await;
@@ -202,10 +253,13 @@ fn escaped(text: &str) -> String {
 }
 
 /// What a plan says, for people.
-fn describe(plan: &Value) -> String {
-    let mut text =
-        format!("from: {}\nto:   {}\n", names(&plan["before"], ""), names(&plan["after"], ""));
-    let _ = writeln!(text, "n={} r={} w={}", plan["n"], plan["r"], plan["w"]);
+fn describe(present: &Value, plan: &Value) -> String {
+    let (from, to) = (shown(&present["nodes"], present), shown(&plan["after_nodes"], plan));
+    let mut text = format!("from: {from}\nto:   {to}\n");
+    let [n, r, w] = ["n", "r", "w"].map(|name| plan[name].as_u64().unwrap_or_default());
+    if r + w <= n {
+        text += "r + w is not above n, so a read may miss an acknowledged write\n";
+    }
     for part in plan["moves"].as_array().into_iter().flatten() {
         let percent = part["share_of_copies"].as_f64().unwrap_or_default() * 100.0;
         let node = part["to"].as_str().unwrap_or_default();
@@ -221,6 +275,20 @@ fn describe(plan: &Value) -> String {
         text.push('\n');
     }
     text
+}
+
+/// A layout on one line: `n1, n2 (weight 2, zone "b"), n3 with n=3 r=2 w=2`.
+fn shown(nodes: &Value, sizes: &Value) -> String {
+    let nodes = nodes.as_array().into_iter().flatten().map(|node| {
+        let id = node["id"].as_str().unwrap_or_default();
+        let weight =
+            node["weight"].as_f64().filter(|it| *it != 1.0).map(|it| format!("weight {it}"));
+        let zone = node["zone"].as_str().map(|zone| format!("zone {zone:?}"));
+        let details: Vec<_> = weight.into_iter().chain(zone).collect();
+        if details.is_empty() { id.to_owned() } else { format!("{id} ({})", details.join(", ")) }
+    });
+    let nodes = nodes.collect::<Vec<_>>().join(", ");
+    format!("{nodes} with n={} r={} w={}", sizes["n"], sizes["r"], sizes["w"])
 }
 
 fn is_confirmed() -> Result<bool> {

@@ -99,8 +99,9 @@ fn text(status: &Value) -> String {
     });
     let summary = best(status).and_then(|(_, node)| node["summary"]["text"].as_str());
     let summary = summary.map_or(String::new(), |text| format!("{text}\n"));
-    let count = nodes(status).count();
-    let mut text = format!("{summary}{count} nodes{quorums}\n\n{}", table(status));
+    let count = nodes(status).filter(|(_, node)| node["member"] != false).count();
+    let noun = if count == 1 { "node" } else { "nodes" };
+    let mut text = format!("{summary}{count} {noun}{quorums}\n\n{}", table(status));
     let reasons = reasons(status);
     if !reasons.is_empty() {
         text += "\n";

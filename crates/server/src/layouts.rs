@@ -8,7 +8,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorate_layout::{Epoch, EpochState, Joining, Layout, LayoutError, LayoutNode, MAX_ADDR_BYTES};
+use quorate_layout::{
+    ChangeError, Epoch, EpochState, Joining, Layout, LayoutError, LayoutNode, MAX_ADDR_BYTES,
+};
 use quorate_membership::PeerState;
 use quorate_node::{LayoutStatus, Level, Levels, Usage};
 use quorate_quorum::Quorum;
@@ -164,6 +166,7 @@ pub(crate) fn plan(
         "epoch": epoch.number,
         "before": ids(&epoch.before),
         "after": ids(after),
+        "after_nodes": nodes(after),
         "n": after.n(), "r": after.r(), "w": after.w(),
         "moves": moves.page(),
     });
@@ -178,6 +181,11 @@ pub(crate) fn joining(
     let is_there = |at| now.saturating_duration_since(at) < MAX_SILENCE;
     let joining = joining.iter().filter(|(_, joining)| is_there(joining.at));
     joining.map(|(node, joining)| (*node, joining.addr.clone())).collect()
+}
+
+fn nodes(layout: &Layout) -> Vec<Value> {
+    let node = |LayoutNode { place, addr, .. }: &LayoutNode| json!({ "id": place.id.as_str(), "addr": addr, "zone": place.zone, "weight": place.weight });
+    layout.nodes().iter().map(node).collect()
 }
 
 fn ids(layout: &Layout) -> Vec<String> {
@@ -231,17 +239,6 @@ impl View<'_> {
     pub(crate) fn layout(&self) -> Value {
         let Some(status) = self.node.layout() else { return Value::Null };
         let epoch = &status.epoch;
-        let nodes = |layout: &Layout| {
-            let node = |node: &LayoutNode| {
-                json!({
-                    "id": node.place.id.as_str(),
-                    "addr": node.addr,
-                    "zone": node.place.zone,
-                    "weight": node.place.weight,
-                })
-            };
-            layout.nodes().iter().map(node).collect::<Vec<_>>()
-        };
         let names = |nodes: &[NodeId]| nodes.iter().map(NodeId::to_string).collect::<Vec<_>>();
         let filled = self.filled(&status);
         let progress = status.progress.iter().map(|(node, progress)| {
@@ -311,6 +308,18 @@ impl View<'_> {
                 "{id} is not in the cluster yet; add it with: quorate layout change --add {id}"
             );
         }
+        if self.node.level() < Level::LAYOUTS {
+            return format!("the layout cannot change: {}", ChangeError::NotUpgraded);
+        }
+        let (down, up): (Vec<_>, Vec<_>) =
+            status.epoch.voters().partition(|node| self.is_down(*node));
+        if down.len() >= up.len() {
+            let lost = listed(down.iter().chain(&status.epoch.lost).copied()).replace(", ", ",");
+            return format!(
+                "nothing can be decided without a majority: start {}, or if their data is lost for good, quorate layout force --lost {lost}",
+                listed(down)
+            );
+        }
         if status.epoch.is_changing() {
             return match status.waits_for.first() {
                 Some(node) => self.why_waiting(status, *node),
@@ -329,11 +338,12 @@ impl View<'_> {
         }
     }
 
+    fn is_down(&self, node: NodeId) -> bool {
+        self.node.peers().any(|peer| peer.id == node && peer.state == PeerState::Down)
+    }
+
     fn why_waiting(&self, status: &LayoutStatus, node: NodeId) -> String {
-        let is_down = |node: NodeId| {
-            self.node.peers().any(|peer| peer.id == node && peer.state == PeerState::Down)
-        };
-        if is_down(node) {
+        if self.is_down(node) {
             return format!("waits for {node}, which is down: start it, or quorate layout abort");
         }
         let progress = status.progress.iter().find(|(other, _)| *other == node);
@@ -343,7 +353,7 @@ impl View<'_> {
                  go back with: quorate layout abort"
             );
         };
-        let down = progress.missing.iter().copied().find(|node| is_down(*node));
+        let down = progress.missing.iter().copied().find(|node| self.is_down(*node));
         match (down, progress.missing.is_empty(), progress.hints) {
             (Some(down), ..) => format!(
                 "{node} waits for {down}, which is down: start it, or if its data is lost, quorate layout abort, then change \

@@ -231,6 +231,7 @@ impl View<'_> {
             "version": env!("CARGO_PKG_VERSION"),
             "level": self.node.level().number(),
             "epoch": self.node.epoch(),
+            "member": self.node.layout().is_none_or(|layout| layout.is_member),
             "newest_level": Level::NEWEST.number(),
             "state": if self.ready().is_ok() { "ready" } else { "not ready" },
             "reason": self.ready().err(),

@@ -120,6 +120,12 @@ impl Driver {
         let outbox = stream.outbox();
         let inbound = Inbound { peer, outbox: outbox.clone() };
         let Some(introduction) = stream.introduction() else {
+            if self.look(Node::epoch) > 0 {
+                if self.may_log(peer) {
+                    tracing::warn!(%peer, "refused a peer whose version knows no changes of the layout; upgrade it");
+                }
+                return None;
+            }
             self.lock().open_inbound(connection, inbound);
             return Some(stream);
         };

@@ -54,7 +54,12 @@ impl Observed {
 
 impl View<'_> {
     pub(crate) fn summary(&self) -> Summary {
-        self.condition().summary()
+        let mut summary = self.condition().summary();
+        if let Some(status) = self.node.layout().filter(|it| it.is_member && it.epoch.is_changing())
+        {
+            summary.text += &format!(" The layout is changing: {}.", self.layout_summary(&status));
+        }
+        summary
     }
 
     fn condition(&self) -> Condition {
@@ -66,7 +71,9 @@ impl View<'_> {
             Some(_) => NodeState::Recovering,
             None => NodeState::Up,
         };
-        nodes.push((id, own));
+        if self.node.layout().is_none_or(|status| status.is_member) {
+            nodes.push((id, own));
+        }
         nodes.sort_unstable_by_key(|(id, _)| *id);
         let votes = |id: &NodeId| nodes.contains(&(*id, NodeState::Up));
         let (_, r, w) = self.sizes();
@@ -184,7 +191,7 @@ impl View<'_> {
         let (n, r, w) = self.sizes();
         let mut page = json!({
             "node": self.node.writer().node.as_str(),
-            "summary": condition.summary(),
+            "summary": self.summary(),
             "n": n, "r": r, "w": w,
             "epoch": self.node.epoch(),
             "changing": self.node.layout().is_some_and(|layout| layout.epoch.is_changing()),
