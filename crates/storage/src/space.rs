@@ -94,6 +94,9 @@ pub(crate) struct Space {
 struct State {
     active: Option<Ground>,
     next: Option<Spare>,
+    /// The writer has taken the next file, and has yet to make it the active one. A file that was created now would come a
+    /// whole segment too early, and leave no place among the spares for a recycled one.
+    is_switching: bool,
     /// Whole files from recycling.
     idle: VecDeque<Spare>,
     /// Leftovers of an earlier run, or of an attempt that failed: it is unknown what of them is on disk.
@@ -164,7 +167,9 @@ impl Space {
 
     /// Makes `file`, which only this type uses, the active segment: its last frame ends at `head`.
     pub(crate) fn set_active(&self, file: Arc<dyn File>, head: u64, ready: u64, end: u64) {
-        self.lock().active = Some(Ground { file, head, ready, end });
+        let mut state = self.lock();
+        (state.active, state.is_switching) = (Some(Ground { file, head, ready, end }), false);
+        drop(state);
         self.changed.notify_all();
     }
 
@@ -212,6 +217,7 @@ impl Space {
         let mut state = self.lock();
         loop {
             if let Some(next) = state.next.take_if(|next| next.ready >= ready) {
+                state.is_switching = true;
                 return Ok(next);
             }
             if state.working {
@@ -233,10 +239,7 @@ impl Space {
     /// Gives back a file from [`Self::take_next`] that could not be used.
     pub(crate) fn return_next(&self, spare: Spare) {
         let mut state = self.lock();
-        // Another one may have been created meanwhile.
-        if let Some(other) = state.next.replace(spare) {
-            state.idle.push_front(other);
-        }
+        (state.next, state.is_switching) = (Some(spare), false);
     }
 
     /// Prepares one more piece if the writer's head is too near; says whether it did.
@@ -345,7 +348,7 @@ impl Space {
         }
         let missing = (active.head + ahead).saturating_sub(active.end);
         match &state.next {
-            _ if missing == 0 || active.ready < active.end => Job::Nothing,
+            _ if missing == 0 || state.is_switching || active.ready < active.end => Job::Nothing,
             None => Job::Create,
             Some(next) if next.ready < missing.min(next.end) => {
                 let len = self.options.chunk_bytes.min(next.end - next.ready);
@@ -451,5 +454,32 @@ impl Space {
 
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fault::FaultFs;
+
+    #[test]
+    fn no_file_is_created_while_the_writer_goes_on_to_the_next_segment() {
+        const END: u64 = 16 << 10;
+        let (fs, dir) = (FaultFs::new(), Path::new("/log"));
+        fs.create_dir_all(dir).unwrap();
+        let options = SpaceOptions {
+            segment_bytes: END,
+            ahead_bytes: 4_096,
+            chunk_bytes: 4_096,
+            max_spares: 1,
+        };
+        let space = Space::new(Arc::new(fs), dir, options, Vec::new());
+        space.set_active(space.take_next(END).unwrap().file, END, END, END);
+        let next = space.take_next(4_096).unwrap();
+        assert!(!space.step().unwrap());
+        assert_eq!(space.spares(), 0);
+        space.set_active(next.file, END, END, END);
+        assert!(space.step().unwrap());
+        assert_eq!(space.spares(), 1);
     }
 }
