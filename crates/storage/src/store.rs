@@ -7,6 +7,7 @@ mod cache;
 mod compaction;
 mod list;
 mod maintenance;
+mod name_table;
 mod names;
 mod open;
 mod options;
@@ -231,7 +232,7 @@ impl Store {
         let entry = shards
             .entry(token, key.as_bytes(), &record.stamp(), record.is_tombstone())
             .map_err(too_many_writers)?;
-        shards.apply(id, (entry, record.expiry_ms()), bounds, arrival, |tag| {
+        shards.apply(id, (key, entry, record.expiry_ms()), bounds, arrival, |tag| {
             log.submit_with(KIND_RECORD, tag, |buf| encode_record(key, record, buf))
         })
     }
@@ -455,7 +456,8 @@ impl Store {
     }
 
     /// The first `limit` keys behind `after` that begin with `prefix`, in the order of their bytes, and whether there are
-    /// more. Deleted keys are among them as long as their tombstones are there. Reads something of every record.
+    /// more. Deleted keys are among them as long as their tombstones are there. The first list reads something of every
+    /// record, unless [`expect_lists`](Self::expect_lists) has had that done.
     ///
     /// A key that is there all the time is found, whatever is written meanwhile.
     ///
@@ -468,6 +470,12 @@ impl Store {
         limit: usize,
     ) -> Result<(Vec<StoredKey>, bool), ReadError> {
         self.core.list_keys(prefix, after, limit)
+    }
+
+    /// Has the store's thread collect the names of all keys in the background, so that the first list is as quick as later
+    /// ones. A store with more than 1 GiB of records leaves that to the first list, since it would read from the disk at random.
+    pub fn expect_lists(&self) {
+        self.core.expect_lists();
     }
 
     /// The digest of all records with tokens in `tokens`, without those that are known to be damaged. Costs about as

@@ -1,7 +1,7 @@
 //! Lists of keys in the order of their bytes.
 
 use std::io;
-use std::sync::PoisonError;
+use std::sync::{MutexGuard, PoisonError};
 
 use quorate_record::{Key, MAX_HEAD_BYTES, Version, decode_record_head};
 
@@ -12,6 +12,9 @@ use crate::frame::frame_bytes;
 use crate::index::{Entry, Position, SHARDS};
 use crate::log::Drive;
 use crate::read::ReadError;
+
+/// Room for so many keys of a page is allocated at once.
+const USUAL_PAGE: usize = 1_000;
 
 /// How many entries are copied under one lock.
 const BATCH_ENTRIES: usize = 512;
@@ -33,6 +36,9 @@ pub struct StoredKey {
 /// When a page has passed over so many names of keys that are gone, the files of names are written again without them.
 const MANY_GONE: usize = if cfg!(test) { 10 } else { 20_000 };
 
+/// A log with no more live bytes than this is likely to stay in the page cache.
+const MAX_SCANNED_AHEAD_BYTES: u64 = 1 << 30;
+
 impl Core {
     pub(super) fn list_keys(
         &self,
@@ -41,104 +47,111 @@ impl Core {
         limit: usize,
     ) -> Result<(Vec<StoredKey>, bool), ReadError> {
         let from = after.map_or_else(Vec::new, next).max(prefix.to_vec());
-        let mut kept = self.names.lock().unwrap_or_else(PoisonError::into_inner);
-        let has_thread = matches!(self.options.log.drive, Drive::Threads);
+        let mut kept = self.kept_names();
+        let list = |mut names: Names| {
+            self.complete(&mut names)?;
+            let page = self.page(&mut names, prefix, &from, limit)?;
+            Ok::<_, ReadError>((names, page))
+        };
         // Without the names that are kept, all records are looked at once more.
-        if let Some(mut names) = kept.take()
-            && self.take_in_added(&mut names).is_ok_and(|is_all| is_all)
-            && (has_thread || self.merge_all_due(&mut names).is_ok())
-            && let Ok(page) = self.page(&mut names, prefix, &from, limit)
-        {
-            *kept = Some(names);
-            return Ok(page);
-        }
-        let mut names = self.look_for_names()?;
-        let page = self.page(&mut names, prefix, &from, limit)?;
+        let listed = kept.take().map(list).filter(Result::is_ok);
+        let (names, page) = listed.unwrap_or_else(|| list(self.new_names()))?;
         *kept = Some(names);
         Ok(page)
     }
 
-    /// Has the names, if a list has asked for them, keep up with new keys, so that the next list finds them soon. A store
-    /// without threads does that in the next list.
-    pub(super) fn tend_names(&self) {
-        let merged = {
-            let Ok(mut kept) = self.names.try_lock() else { return };
-            let Some(mut names) = kept.take() else { return };
-            if self.are_many_added() && !self.take_in_added(&mut names).is_ok_and(|is_all| is_all) {
-                return;
+    pub(super) fn expect_lists(&self) {
+        if self.shards.counts().live_bytes <= MAX_SCANNED_AHEAD_BYTES {
+            self.kept_names().get_or_insert_with(|| self.new_names());
+        }
+    }
+
+    /// Has the names, if lists are expected, keep up with new keys, and scans the next shard for older ones. Returns whether
+    /// shards are left. A store without threads does all that in the next list.
+    pub(super) fn tend_names(&self, is_quiet: bool) -> bool {
+        let (due, added, is_scanning) = {
+            let Ok(mut kept) = self.names.try_lock() else { return false };
+            let Some(mut names) = kept.take() else { return false };
+            if self.advance(&mut names).is_err() {
+                return false; // the next list begins anew, and reports it
             }
-            let merged = names.to_merge();
-            *kept = Some(names);
-            merged
+            let names = kept.insert(names);
+            if is_quiet {
+                names.sort();
+            }
+            (names.to_merge(), names.added, names.next_shard < SHARDS)
         };
-        let Some(old) = merged else { return };
-        // Lists go on meanwhile.
-        let new = self.merge(&old);
-        let mut kept = self.names.lock().unwrap_or_else(PoisonError::into_inner);
-        match new {
-            Ok(new) => kept.iter_mut().for_each(|names| names.replace(&old, new.clone())),
-            Err(_) => *kept = None,
-        }
-    }
-
-    /// Whether it is time to take in new keys.
-    fn are_many_added(&self) -> bool {
-        self.shards.account().added.are_many()
-    }
-
-    /// Adds the names of keys that were added to the index since the last call. Returns false if those are not known.
-    fn take_in_added(&self, names: &mut Names) -> Result<bool, ReadError> {
-        let Some(added) = self.shards.account().added.take() else { return Ok(false) };
-        for position in added {
-            if let Some(held) = self.head_at(position)? {
-                self.add_name(names, &held)?;
+        if let Some(old) = due {
+            // Lists go on meanwhile.
+            let new = self.merge(&old, added);
+            let mut kept = self.kept_names();
+            match new {
+                Ok(new) => kept.iter_mut().for_each(|names| names.replace(&old, new.clone())),
+                Err(_) => *kept = None,
             }
         }
-        Ok(true)
+        is_scanning
     }
 
-    fn add_name(&self, names: &mut Names, held: &StoredKey) -> io::Result<()> {
-        names.add(held.key.as_bytes());
+    fn kept_names(&self) -> MutexGuard<'_, Option<Names>> {
+        self.names.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// No names yet. From now on, new keys are noted.
+    fn new_names(&self) -> Names {
+        let _ = self.shards.account().added.take();
+        Names::default()
+    }
+
+    /// Adds all names that are missing.
+    fn complete(&self, names: &mut Names) -> Result<(), ReadError> {
+        let must_merge =
+            names.next_shard < SHARDS || !matches!(self.options.log.drive, Drive::Threads);
+        loop {
+            self.advance(names)?;
+            while let Some(old) = names.to_merge().filter(|_| must_merge) {
+                names.replace(&old, self.merge(&old, names.added)?);
+            }
+            if names.next_shard == SHARDS {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Adds the names of new keys, and those of the next shard if one is left.
+    fn advance(&self, names: &mut Names) -> Result<(), ReadError> {
+        let (mut batch, mut last) = (Vec::new(), None);
+        loop {
+            let added = self.shards.account().added.take();
+            let added = added.ok_or_else(|| io::Error::other("keys are added too fast"))?;
+            added.iter().try_for_each(|name| self.add_name(names, name))?;
+            if names.next_shard == SHARDS {
+                return Ok(());
+            }
+            self.shards.copy_entries(names.next_shard, last, BATCH_ENTRIES, &mut batch);
+            let Some(entry) = batch.last() else {
+                names.next_shard += 1;
+                return Ok(());
+            };
+            last = Some(entry.position());
+            for entry in &batch {
+                if let Some(held) = self.head_at(entry.position())? {
+                    self.add_name(names, held.key.as_bytes())?;
+                }
+            }
+        }
+    }
+
+    fn add_name(&self, names: &mut Names, name: &[u8]) -> io::Result<()> {
+        names.add(name);
         if names.is_full() { names.save(&self.names_folder) } else { Ok(()) }
     }
 
-    /// Looks at all records for their names.
-    fn look_for_names(&self) -> Result<Names, ReadError> {
-        let mut names = Names::default();
-        // From now on, new keys are noted.
-        let _ = self.shards.account().added.take();
-        let mut batch = Vec::new();
-        for shard in 0..SHARDS {
-            let mut last = None;
-            loop {
-                self.shards.copy_entries(shard, last, BATCH_ENTRIES, &mut batch);
-                let Some(entry) = batch.last() else { break };
-                last = Some(entry.position());
-                for entry in &batch {
-                    if let Some(held) = self.head_at(entry.position())? {
-                        self.add_name(&mut names, &held)?;
-                    }
-                }
-                if self.are_many_added() && !self.take_in_added(&mut names)? {
-                    return Err(io::Error::other("keys are added too fast").into());
-                }
-            }
-            self.merge_all_due(&mut names)?;
-        }
-        Ok(names)
-    }
-
-    fn merge_all_due(&self, names: &mut Names) -> io::Result<()> {
-        while let Some(old) = names.to_merge() {
-            let new = self.merge(&old)?;
-            names.replace(&old, new);
-        }
-        Ok(())
-    }
-
-    /// Makes one file of several, without the keys that the index does not have any more.
-    fn merge(&self, files: &[NameFile]) -> io::Result<NameFile> {
-        let is_there = |name: &[u8]| self.shards.get(self.position(name)).is_some();
+    /// Makes one file of several, without the keys that the index does not have any more. Looking them up takes most of the
+    /// time, and is left out while the index has as many keys as were ever `added`.
+    fn merge(&self, files: &[NameFile], added: u64) -> io::Result<NameFile> {
+        let has_all = self.shards.counts().entries >= added;
+        let is_there = |name: &[u8]| has_all || self.shards.get(self.position(name)).is_some();
         merge(&self.names_folder, files, is_there)
     }
 
@@ -150,7 +163,8 @@ impl Core {
         from: &[u8],
         limit: usize,
     ) -> Result<(Vec<StoredKey>, bool), ReadError> {
-        let (mut found, mut gone, mut has_more) = (Vec::new(), 0, false);
+        let (mut found, mut gone, mut has_more) =
+            (Vec::with_capacity(limit.min(USUAL_PAGE)), 0, false);
         let mut sorted = names.from(from)?;
         while let Some(name) = sorted.next()?.filter(|name| name.starts_with(prefix)) {
             if found.len() == limit {
@@ -166,7 +180,7 @@ impl Core {
         if gone > MANY_GONE {
             names.save(&self.names_folder)?;
             let old = names.files();
-            let new = self.merge(&old)?;
+            let new = self.merge(&old, names.added)?;
             names.replace(&old, new);
         }
         Ok((found, has_more))

@@ -90,8 +90,11 @@ fn run(core: &Core, bell: &Bell) {
             (written, quiet_since) = (core.written_bytes(), began);
         }
         let quiet = began.duration_since(quiet_since) >= QUIET_AFTER;
-        core.tend_names();
+        let is_scanning = core.tend_names(quiet);
         pause = match core.compact(STEP_BYTES, quiet) {
+            Ok(Step::Idle) if is_scanning => {
+                now().duration_since(began) * core.patience(quiet).max(1)
+            }
             Ok(Step::Idle) => LOOK_EVERY,
             Ok(Step::Waiting) => WAIT,
             // The pause leaves disk and processor to requests.

@@ -4,18 +4,15 @@
 //! become one. So there are few files, and a name is written a few times. The files have no names in their folder, and are
 //! gone when the process ends: the log has all keys.
 
-use std::collections::BTreeSet;
 use std::io;
-use std::ops::Bound;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use super::name_table::NameTable;
 use crate::fs::{File, Fs};
 
 /// The most memory for names that are not in a file yet.
-const MAX_RECENT_BYTES: usize = if cfg!(test) { 1_000 } else { 3 << 20 };
-/// What such a name takes besides its bytes.
-const NAME_BYTES: usize = 48;
+const MAX_RECENT_BYTES: usize = if cfg!(test) { 240 } else { 768 << 10 };
 
 /// So many files of one tier become one of the next.
 const MERGED_FILES: usize = if cfg!(test) { 3 } else { 8 };
@@ -52,8 +49,11 @@ impl Folder {
 /// The names of all keys of the index, and of some that were removed since.
 #[derive(Default)]
 pub(super) struct Names {
-    recent: BTreeSet<Box<[u8]>>,
-    recent_bytes: usize,
+    /// The shards of the index from this one on have yet to be scanned for names.
+    pub(super) next_shard: usize,
+    /// How many names were ever added.
+    pub(super) added: u64,
+    recent: NameTable,
     files: Vec<NameFile>,
 }
 
@@ -67,23 +67,26 @@ pub(super) struct NameFile {
 
 impl Names {
     pub(super) fn add(&mut self, name: &[u8]) {
-        if self.recent.insert(name.into()) {
-            self.recent_bytes += name.len() + NAME_BYTES;
-        }
+        self.recent.push(name);
+        self.added += 1;
+    }
+
+    /// Sorts the names in memory, which the next list would otherwise have to do.
+    pub(super) fn sort(&mut self) {
+        self.recent.sort();
     }
 
     /// Whether [`save`](Self::save) is due.
     pub(super) fn is_full(&self) -> bool {
-        self.recent_bytes > MAX_RECENT_BYTES
+        self.recent.memory_bytes() > MAX_RECENT_BYTES
     }
 
     /// Moves the names in memory to a file.
     pub(super) fn save(&mut self, folder: &Folder) -> io::Result<()> {
         let mut file = Writer::create(folder, 0)?;
-        self.recent.iter().try_for_each(|name| file.push(name))?;
+        self.recent.sorted_from(&[]).try_for_each(|name| file.push(name))?;
         self.files.push(file.finish()?);
         self.recent.clear();
-        self.recent_bytes = 0;
         Ok(())
     }
 
@@ -109,10 +112,8 @@ impl Names {
     }
 
     /// The names from this one on.
-    pub(super) fn from(&self, from: &[u8]) -> io::Result<Sorted<'_>> {
-        let range = (Bound::Included(from), Bound::Unbounded);
-        let recent = self.recent.range::<[u8], _>(range);
-        Sorted::new(&self.files, Box::new(recent.map(|name| &**name)), from)
+    pub(super) fn from(&mut self, from: &[u8]) -> io::Result<Sorted<'_>> {
+        Sorted::new(&self.files, Box::new(self.recent.sorted_from(from)), from)
     }
 }
 

@@ -227,7 +227,7 @@ impl Shards {
     pub(crate) fn apply(
         &self,
         id: u64,
-        (entry, expiry_ms): (Entry, Option<u64>),
+        (key, entry, expiry_ms): (&Key, Entry, Option<u64>),
         bounds: Bounds,
         arrival: Arrival,
         submit: impl FnOnce(u64) -> Result<Ticket, LogError>,
@@ -257,7 +257,7 @@ impl Shards {
             Verdict::Write { .. } => {
                 // Under the lock, so that the outcome cannot come before the write is noted.
                 submit(number as u64)?;
-                part.submitted_until(entry, Cause::Applied(id), expiry_ms);
+                part.record_submitted(id, key.as_bytes(), entry, expiry_ms);
             }
         }
         Ok(())

@@ -1,31 +1,26 @@
-use crate::index::Position;
+use crate::store::name_table::NameTable;
 
-/// New positions of the index, for who asks repeatedly.
+/// The names of keys that are new in the index, until lists take them in.
 #[derive(Default)]
 pub(crate) struct Added {
     /// Since the last call of [`take`](Self::take); `None` if there was none, or if there were too many.
-    positions: Option<Vec<Position>>,
+    names: Option<NameTable>,
 }
 
 impl Added {
-    const MOST: usize = if cfg!(test) { 50 } else { 1 << 17 };
+    const MAX_BYTES: usize = if cfg!(test) { 650 } else { 16 << 20 };
 
-    /// Whether it is time to take them: so many more take a list a few milliseconds.
-    pub(crate) fn are_many(&self) -> bool {
-        self.positions.as_ref().is_none_or(|positions| positions.len() > Self::MOST / 100)
-    }
-
-    pub(super) fn note(&mut self, position: Position) {
-        if let Some(positions) = &mut self.positions {
-            positions.push(position);
-            if positions.len() > Self::MOST {
-                self.positions = None;
+    pub(super) fn note(&mut self, name: &[u8]) {
+        if let Some(names) = &mut self.names {
+            names.push(name);
+            if names.memory_bytes() > Self::MAX_BYTES {
+                self.names = None;
             }
         }
     }
 
     /// What was added since the last call, if that is known. From now on it is noted.
-    pub(crate) fn take(&mut self) -> Option<Vec<Position>> {
-        self.positions.replace(Vec::new())
+    pub(crate) fn take(&mut self) -> Option<NameTable> {
+        self.names.replace(NameTable::default())
     }
 }

@@ -18,6 +18,8 @@ pub(crate) struct Part {
     /// Durable records only.
     pub(crate) index: Shard,
     in_flight: VecDeque<Write>,
+    /// The keys of the records in flight, one after the other. Copies, since a key may be part of a large buffer.
+    keys: VecDeque<u8>,
     /// The number of the oldest write in flight; they are counted in the order of their tickets.
     oldest: u64,
     /// Frames of durable records that were read recently.
@@ -31,6 +33,7 @@ pub(crate) struct Part {
 struct Write {
     entry: Entry,
     cause: Cause,
+    key_bytes: usize,
     /// When the value expires.
     expiry_ms: Option<u64>,
     /// Other requests that this write answers once it is durable, by id. Boxed, as there are hardly ever any.
@@ -69,6 +72,7 @@ impl Part {
         Self {
             index,
             in_flight: VecDeque::new(),
+            keys: VecDeque::new(),
             oldest: 0,
             cache: Cache::new(cache_bytes),
             promises: Promises::default(),
@@ -117,15 +121,27 @@ impl Part {
     }
 
     pub(super) fn submitted(&mut self, entry: Entry, cause: Cause) {
-        self.submitted_until(entry, cause, None);
+        self.in_flight.push_back(Write {
+            entry,
+            cause,
+            key_bytes: 0,
+            expiry_ms: None,
+            waiters: None,
+        });
     }
 
-    /// The same for a value that expires.
-    pub(super) fn submitted_until(&mut self, entry: Entry, cause: Cause, expiry_ms: Option<u64>) {
-        if let Cause::Applied(_) = cause {
-            self.greatest.insert(entry.position(), self.oldest + self.in_flight.len() as u64);
-        }
-        self.in_flight.push_back(Write { entry, cause, expiry_ms, waiters: None });
+    /// The same for the record of a request with this id.
+    pub(super) fn record_submitted(
+        &mut self,
+        id: u64,
+        key: &[u8],
+        entry: Entry,
+        expiry_ms: Option<u64>,
+    ) {
+        self.greatest.insert(entry.position(), self.oldest + self.in_flight.len() as u64);
+        self.keys.extend(key);
+        let (cause, key_bytes) = (Cause::Applied(id), key.len());
+        self.in_flight.push_back(Write { entry, cause, key_bytes, expiry_ms, waiters: None });
     }
 
     pub(super) fn settle(
@@ -135,7 +151,7 @@ impl Part {
         account: &mut Account,
         moves: &Moves,
     ) {
-        let Write { entry, cause, expiry_ms, waiters } =
+        let Write { entry, cause, key_bytes, expiry_ms, waiters } =
             self.in_flight.pop_front().expect("every submission is noted");
         let number = self.oldest;
         self.oldest += 1;
@@ -149,9 +165,10 @@ impl Part {
                     greatest.remove();
                 }
                 if is_written {
-                    self.merge(entry.at(place, bytes), writers, account);
+                    self.merge(entry.at(place, bytes), key_bytes, writers, account);
                     expiry_ms.into_iter().for_each(|at_ms| self.expires(&entry, at_ms));
                 }
+                self.keys.drain(..key_bytes);
                 settled.complete(id, Applied::Stored);
                 let waiters = waiters.map(|waiters| *waiters).unwrap_or_default();
                 waiters.into_iter().for_each(|(id, answer)| settled.complete(id, answer));
@@ -177,14 +194,14 @@ impl Part {
         }
     }
 
-    fn merge(&mut self, entry: Entry, writers: &Writers, account: &mut Account) {
+    fn merge(&mut self, entry: Entry, key_bytes: usize, writers: &Writers, account: &mut Account) {
         match self.take_in(entry, writers) {
             Merged::Lost(_) => return,
             Merged::Replaced(old) => {
                 account.healed += u64::from(old.is_damaged());
                 account.usage.remove(&old);
             }
-            Merged::Added => account.added.note(entry.position()),
+            Merged::Added => account.added.note(&self.keys.make_contiguous()[..key_bytes]),
         }
         if !planted!(CachedThoughOverwritten) {
             self.cache.remove(entry.position());

@@ -89,11 +89,26 @@ fn names_of_keys_that_were_purged_are_passed_over_once() {
     turn(&store);
     assert_eq!(store.drop_tombstones(None, 100), (30, None));
     assert_eq!(listed(&store, "key", None, 100).0.len(), 10);
-    let names = store.core.names.lock().unwrap();
-    let mut kept = names.as_ref().unwrap().from(b"").unwrap();
+    let mut names = store.core.names.lock().unwrap();
+    let mut kept = names.as_mut().unwrap().from(b"").unwrap();
     let mut count = 0;
     while kept.next().unwrap().is_some() {
         count += 1;
     }
     assert_eq!(count, 10);
+}
+
+#[test]
+fn names_are_collected_ahead_while_keys_are_added_and_the_first_list_reads_only_its_own() {
+    let (fs, store) = store();
+    (0..100).for_each(|number| put(&store, number, 7 * number + 1));
+    store.expect_lists();
+    let mut count = 100;
+    while store.core.tend_names(count % 9 == 0) {
+        put(&store, count, 7 * count + 1);
+        count += 1;
+    }
+    damage(&fs, &store, 3); // a scan would fail on it
+    assert_eq!(listed(&store, "key1", None, 1_000).0.len(), 111);
+    assert_eq!(listed(&store, "key2", None, 1_000).0.len(), 111);
 }

@@ -1,0 +1,58 @@
+//! Names of keys in memory, without an allocation for each.
+
+use std::ops::Range;
+
+/// Names in the order in which they were added, or in that of their bytes after [`sort`](Self::sort).
+#[derive(Default)]
+pub(crate) struct NameTable {
+    bytes: Vec<u8>,
+    spans: Vec<Range<u32>>,
+    /// So many names were there when they were last sorted.
+    sorted: usize,
+}
+
+impl NameTable {
+    pub(crate) fn push(&mut self, name: &[u8]) {
+        let end = |bytes: &[u8]| u32::try_from(bytes.len()).expect("tables have a few MiB");
+        let start = end(&self.bytes);
+        self.bytes.extend_from_slice(name);
+        self.spans.push(start..end(&self.bytes));
+    }
+
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.bytes.len() + size_of_val(&self.spans[..])
+    }
+
+    pub(super) fn sort(&mut self) {
+        if self.sorted < self.spans.len() {
+            // The stable sort makes use of the part that is in order already.
+            self.spans.sort_by_key(|span| name(&self.bytes, span));
+            self.spans.dedup_by_key(|span| name(&self.bytes, span));
+            self.sorted = self.spans.len();
+        }
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &[u8]> {
+        self.spans.iter().map(|span| name(&self.bytes, span))
+    }
+
+    /// The names from this one on, in order.
+    pub(super) fn sorted_from<'a>(
+        &'a mut self,
+        from: &[u8],
+    ) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        self.sort();
+        let first = self.spans.partition_point(|span| name(&self.bytes, span) < from);
+        self.spans[first..].iter().map(|span| name(&self.bytes, span))
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.bytes.clear();
+        self.spans.clear();
+        self.sorted = 0;
+    }
+}
+
+fn name<'a>(bytes: &'a [u8], span: &Range<u32>) -> &'a [u8] {
+    &bytes[span.start as usize..span.end as usize]
+}
