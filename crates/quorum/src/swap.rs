@@ -512,7 +512,11 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
         self.waiting.clear();
         // Where all is slow, others take longer, too.
         let took = now.saturating_duration_since(self.tried_at);
-        let longest = FIRST_WAIT.max(took) * (1 << self.tries.min(3));
+        let longest = match self.perhaps.is_empty() {
+            true => FIRST_WAIT.max(took) * (1 << self.tries.min(3)),
+            // A record names only the last few that it replaced. After more writes of others, the outcome stays unknown.
+            false => took * (1 + self.tries / 4),
+        };
         // SplitMix64 (Steele and others 2014): each attempt waits for a part of its own.
         self.jitter = self.jitter.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.jitter ^ (self.jitter >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
