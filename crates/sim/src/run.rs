@@ -10,7 +10,7 @@ use quorate_quorum::Repair;
 use quorate_record::{Key, NodeId, Record, Version};
 
 use crate::{
-    Coverage, Fault, Random, Scenario, Told, World,
+    Coverage, Fault, Loss, Random, Scenario, Told, World,
     check::{self, Last, Violation},
     describe::{describe_key, describe_record},
     name,
@@ -167,7 +167,7 @@ impl Run {
         (0..self.world.nodes()).for_each(|node| self.world.check_sketches(node));
         self.hear();
         let round = self.round();
-        let healed = self.world.now();
+        let mut healed = self.world.now();
         // Two rounds would do if each exchange could move everything.
         let keys = usize::try_from(self.scenario.keys).unwrap_or(usize::MAX);
         let parts = keys.div_ceil(self.scenario.node.anti_entropy_max_per_tick);
@@ -176,7 +176,17 @@ impl Run {
         // Nodes find each other first.
         self.world.run_for(self.workload.patience());
         self.world.declare_time_if_needed();
+        let mut may_have_lost_hints = self.scenario.node.anti_entropy_interval.is_none()
+            && self.scenario.of(Fault::Wipe) > 0.0;
         while !self.is_settled() {
+            if self.world.now() - healed > limit
+                && self.world.all_count()
+                && self.hints_left() == 0
+                && std::mem::take(&mut may_have_lost_hints)
+            {
+                self.switch_on_anti_entropy();
+                healed = self.world.now();
+            }
             if !self.world.broken().is_empty() {
                 break; // who knows whether it ever settles
             }
@@ -204,6 +214,18 @@ impl Run {
             self.world.breaks(
                 "[settled] anti-entropy goes on moving records between equal replicas".to_owned(),
             );
+        }
+    }
+
+    /// Nothing else brings an owner the write whose hint was lost with a disk.
+    fn switch_on_anti_entropy(&mut self) {
+        self.scenario.node.anti_entropy_interval = Some(Duration::from_millis(200));
+        for node in 0..self.world.nodes() {
+            self.world.reconfigure(node, self.scenario.files, self.scenario.node.clone());
+            self.world.end(node, Loss::Process);
+            if let Err(error) = self.world.start(node) {
+                self.world.breaks(format!("{} does not start: {error}", name(node)));
+            }
         }
     }
 
