@@ -95,19 +95,21 @@ fn check_unblocked(world: &mut World, clients: &mut Clients, over_at: Duration) 
     // Pauses and delays that began before the end of the faults run out.
     run_for(world, clients, over_at.saturating_sub(world.now()));
     for is_write in [false, true] {
-        if !world.broken().is_empty() {
-            return;
-        }
-        let (_, failed) = clients.counts();
-        clients.use_atomic_keys(world, is_write);
-        let until = world.now() + MAX_SETTLING;
-        while !clients.are_answered() && world.now() < until {
-            run_for(world, clients, STEP);
-        }
-        if clients.counts().1 > failed || !clients.are_answered() {
-            world.breaks("[unblocked] an atomic request fails after the last fault".to_owned());
+        // The first attempt may contend with an owner that writes the key again to end an earlier promise.
+        if world.broken().is_empty() && !(0..2).any(|_| are_served(world, clients, is_write)) {
+            world.breaks("[unblocked] atomic requests fail after the last fault".to_owned());
         }
     }
+}
+
+/// Whether a read or a write of each key of atomic requests succeeds.
+fn are_served(world: &mut World, clients: &mut Clients, is_write: bool) -> bool {
+    let ((_, failed), until) = (clients.counts(), world.now() + MAX_SETTLING);
+    clients.use_atomic_keys(world, is_write);
+    while !clients.are_answered() && world.now() < until {
+        run_for(world, clients, STEP);
+    }
+    clients.are_answered() && clients.counts().1 == failed
 }
 
 fn report(world: &mut World, clients: &Clients) -> ElasticReport {
