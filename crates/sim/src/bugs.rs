@@ -118,7 +118,7 @@ fn setting(bug: Bug) -> Setting {
         Bug::OldExchangeCounts => Setting::Profile("graves", 8),
         Bug::OneExchangeIsEnough => Setting::Profile("thin", 80),
         Bug::CountsAtOnce => Setting::Profile("lives", 217),
-        Bug::NoFence => Setting::Profile("late", 812),
+        Bug::NoFence => Setting::Script(votes::owner_forgets_an_ack),
         Bug::FloorNotAwaited => Setting::Profile("rebuilt", 0),
         Bug::HorizonOfAnyPeer => Setting::Profile("horizons", 998),
         Bug::RecoveringCountsForHorizon => Setting::Profile("rebuilt", 340),

@@ -167,6 +167,7 @@ mod tests {
             promises::promise_outlasts_two_owners,
             promises::read_meets_an_open_promise,
             promises::write_back_is_late,
+            votes::owner_forgets_an_ack,
             votes::purge_during_a_vote,
             votes::second_disk_is_lost,
             votes::voter_forgets_a_decision,

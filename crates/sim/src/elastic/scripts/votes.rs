@@ -1,10 +1,10 @@
-//! Rare schedules of votes on epochs.
+//! Rare schedules of votes on epochs, and of answers that a node forgets with its disk.
 
 use std::time::Duration;
 
 use quorate_node::Operation;
 
-use super::{Scripted, is_accept};
+use super::{Scripted, is_accept, moves_records, plain_keys, usual_quorum};
 use crate::{Loss, layout};
 
 /// Two of three voters decide an epoch. One of them loses its disk, and then reaches only the third.
@@ -62,4 +62,20 @@ pub(crate) fn purge_during_a_vote(cluster: &mut Scripted) {
     cluster.wait_ms(5_000);
     cluster.world.holds_back = None;
     cluster.wait_for_epoch(0, 1);
+}
+
+/// An owner acknowledges a write, loses its disk and is filled by the others, before the second ack of the write comes.
+pub(crate) fn owner_forgets_an_ack(cluster: &mut Scripted) {
+    cluster.begin(4, 0);
+    let key = plain_keys().find(|key| !cluster.world.owners_of(key).contains(&3));
+    let (key, quorum) =
+        (key.expect("the fourth node does not own all keys"), usual_quorum(&cluster.world, 3));
+    cluster.holds_back().plain = |from, to, request| from == 3 && to != 1 && moves_records(request);
+    cluster.clients.ask(&mut cluster.world, 3, key, Operation::Put("value".into()), quorum);
+    cluster.wait_ms(50);
+    cluster.holds_back().plain = |from, _, request| from == 3 && moves_records(request);
+    cluster.lose_disk(1);
+    cluster.wait_until("the owner is filled", |world| world.counts(1));
+    cluster.holds_back().plain = |from, to, request| (from, to) != (3, 0) && moves_records(request);
+    cluster.wait_ms(100);
 }
