@@ -545,7 +545,7 @@ paths:
         - {name: n, in: query, description: How many nodes own each key., schema: {type: integer, minimum: 1}}
         - {name: r, in: query, description: How many of them a read needs., schema: {type: integer, minimum: 1}}
         - {name: w, in: query, description: How many of them a write needs., schema: {type: integer, minimum: 1}}
-        - {name: force, in: query, description: Whether a majority of the nodes is lost for ever., schema: {$ref: "#/components/schemas/Flag"}}
+        - {name: force, in: query, description: Whether a majority of the nodes or of the owners of some keys is lost for ever., schema: {$ref: "#/components/schemas/Flag"}}
         - {name: plan, in: query, description: Whether only to say what would move., schema: {$ref: "#/components/schemas/Flag"}}
       responses:
         "200":
@@ -838,7 +838,7 @@ components:
       description: The body is larger than `limit_bytes`.
       content: {application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}}
     TooLong:
-      description: Path and query have more than 4 KiB.
+      description: Path and query have more than 4 KiB, for `/keys` 8 KiB.
       content: {application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}}
     HeadTooLong:
       description: The head of the request has more than 64 lines or 16 KiB.

@@ -149,7 +149,8 @@ fn follow(
         let output = output.into_iter().next().expect("one for each node");
         let runs =
             |other: &&Member| nodes.iter().any(|node| node.id == other.id && node.is_running());
-        let entry = members.iter().find(runs).map_or(Entry::Restart, |it| Entry::JoinAt(&it.addr));
+        let addr = members.iter().find(runs).map(|other| other.operated_at(&layout.config));
+        let entry = addr.as_deref().map_or(Entry::Restart, Entry::JoinAt);
         nodes.push(Node::start(member, &layout.path, args, entry, log, output)?);
     }
     let has_left = |node: &&mut Node| members.iter().all(|member| member.id != node.id);

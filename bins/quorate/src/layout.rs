@@ -69,7 +69,8 @@ fn change(args: &ChangeArgs, is_forced: bool) -> Result<ExitCode> {
         let present = look(&nodes, addr).await?;
         if is_repeated(args, &present) {
             let state = if present["after"].is_null() { "done" } else { "in progress" };
-            print(format!("This change is {state} already.\n"))?;
+            let (nodes, sizes) = target(&present);
+            print(format!("The change to {} is {state} already.\n", shown(nodes, sizes)))?;
             return Ok(ExitCode::SUCCESS);
         }
         let refused = || "the layout stays as it is";
@@ -111,9 +112,15 @@ fn target(page: &Value) -> (&Value, &Value) {
     }
 }
 
-/// Whether a script asks again for a change that has begun since the epoch that it names.
+/// Whether a script asks again for the change that has followed the epoch that it names.
 fn is_repeated(args: &ChangeArgs, page: &Value) -> bool {
-    args.on_epoch.is_some_and(|epoch| page["epoch"].as_u64() > Some(epoch))
+    let is_settled = page["after"].is_null();
+    let expected = args.on_epoch.map(|epoch| epoch.saturating_add(1 + u64::from(is_settled)));
+    let was_there = |id: &NodeId| {
+        page["nodes"].as_array().is_some_and(|nodes| nodes.iter().any(|it| it["id"] == id.as_str()))
+    };
+    expected.is_some_and(|epoch| page["epoch"] == epoch)
+        && (is_settled || args.remove.iter().all(was_there))
         && is_as_asked(args, page)
 }
 

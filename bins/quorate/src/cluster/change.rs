@@ -8,7 +8,7 @@ use quorate_server::config::ClusterConfig;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
-use super::members::{Member, Members};
+use super::members::Members;
 use crate::{
     args::{ClusterAddArgs, ClusterRemoveArgs, OperatorArgs},
     layout,
@@ -30,13 +30,8 @@ fn cluster(data_dir: &Path, operator: &OperatorArgs) -> Result<(Nodes, ClusterCo
     let (mut nodes, config) = (Nodes::for_operators(&operator)?, known_config(&operator.node)?);
     if operator.node.node.is_none() {
         // The address of a node that has left may be that of the next one to join.
-        let addr =
-            |member: Member| match config.node(member.id).and_then(|node| node.admin_addr.as_ref())
-            {
-                Some(addr) => addr.to_string(),
-                None => member.addr,
-            };
-        nodes.addrs = Members::read(data_dir)?.of(&config).into_iter().map(addr).collect();
+        let members = Members::read(data_dir)?.of(&config);
+        nodes.addrs = members.iter().map(|member| member.operated_at(&config)).collect();
     }
     Ok((nodes, config))
 }
@@ -73,7 +68,8 @@ pub(super) fn remove(args: &ClusterRemoveArgs) -> Result<ExitCode> {
     };
     block_on(async {
         layout::change_and_wait(&nodes, &format!("remove={id}")).await?;
-        wait_for(&nodes, Some(&member.addr), |page| page["may_stop"] == true).await?;
+        wait_for(&nodes, Some(&member.operated_at(&config)), |page| page["may_stop"] == true)
+            .await?;
         members.remove(id);
         members.write()?;
         print(format!("{id} has left, and is stopped\n"))

@@ -21,6 +21,15 @@ pub(super) struct Member {
     pub(super) has_joined: bool,
 }
 
+impl Member {
+    /// Where it serves operators.
+    pub(super) fn operated_at(&self, config: &ClusterConfig) -> String {
+        config
+            .node(self.id)
+            .map_or_else(|| self.addr.clone(), |node| node.operated_at().to_string())
+    }
+}
+
 /// The file in the data folder of the cluster that says so.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Members {

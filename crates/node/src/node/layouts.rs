@@ -117,6 +117,11 @@ impl Node {
         if !up.is_empty() {
             return Err(ChangeError::StillUp(up));
         }
+        // A vote would end the upgrade on each voter, whatever version the other nodes run.
+        let nodes = self.environment.ring.nodes().len();
+        if self.level() < Level::LAYOUTS && nodes >= change.lost.len() + Quorum::majority(nodes) {
+            return Err(ChangeError::NotUpgraded);
+        }
         let epochs = self.layout.epochs_mut().ok_or(ChangeError::NotUpgraded)?;
         let outcome = epochs.force(change, now.instant);
         self.settle(now);
