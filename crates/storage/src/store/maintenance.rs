@@ -91,14 +91,15 @@ fn run(core: &Core, bell: &Bell) {
         }
         let quiet = began.duration_since(quiet_since) >= QUIET_AFTER;
         let is_scanning = core.tend_names(quiet);
+        let tended = now();
         pause = match core.compact(STEP_BYTES, quiet) {
             Ok(Step::Idle) if is_scanning => {
-                now().duration_since(began) * core.patience(quiet).max(1)
+                LOOK_EVERY.min(tended.duration_since(began) * core.patience(quiet).max(1))
             }
             Ok(Step::Idle) => LOOK_EVERY,
             Ok(Step::Waiting) => WAIT,
             // The pause leaves disk and processor to requests.
-            Ok(Step::Moved { .. }) => now().duration_since(began) * core.patience(quiet),
+            Ok(Step::Moved { .. }) => now().duration_since(tended) * core.patience(quiet),
             Ok(Step::Released { .. } | Step::Kept { .. }) => Duration::ZERO,
             Err(_) => RETRY,
         };
