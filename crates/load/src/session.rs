@@ -23,7 +23,7 @@ pub(crate) struct Session {
     put: PutOptions,
     /// For writes on conditions, if these are to be measured.
     conditional: Option<Client>,
-    /// For batches while the keys are loaded; `None` afterwards, and if the node has none.
+    /// For batches while the keys are loaded; `None` afterwards, and if the node has none or has failed.
     batches: Option<Client>,
     key: KeyBuffer,
     reached: bool,
@@ -97,6 +97,7 @@ impl Session {
     }
 
     fn select_next_node(&mut self) {
+        self.end_batches(); // they go to the node that has failed
         self.node_index = (self.node_index + 1) % self.nodes.len();
         self.connection = Connection::new(&self.nodes[self.node_index], &self.client)
             .expect("`new` accepted the addresses");
