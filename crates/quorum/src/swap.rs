@@ -348,14 +348,21 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
     }
 
     /// The answers that count. If too few owners vote for a majority, the answers of all owners settle the key: otherwise
-    /// an open promise could keep the others from being filled for ever.
+    /// an open promise could keep the others from being filled for ever. An owner that refuses has not told what it holds, which may
+    /// be the only copy.
     fn counted(&self) -> impl Iterator<Item = &(I, bool, Answer<V, P>)> {
         let voting = self.answers.iter().filter(|(_, votes, _)| *votes).map(|(node, ..)| node);
         let has_all = matches!(self.goal, Goal::Settle)
             && self.answers.len() == self.owners.len()
+            && !self.is_outbid()
             && !self.is_majority(voting)
             && !planted!(SettledByVotersOnly);
         self.answers.iter().filter(move |(_, votes, _)| *votes || has_all)
+    }
+
+    /// Whether an owner has refused the version of this round.
+    fn is_outbid(&self) -> bool {
+        self.answers.iter().any(|(.., answer)| matches!(answer, Answer::Below))
     }
 
     /// Whether a majority can still give an answer that these have given.
@@ -512,7 +519,7 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
         self.waiting.clear();
         // Where all is slow, others take longer, too.
         let took = now.saturating_duration_since(self.tried_at);
-        let longest = match self.perhaps.is_empty() {
+        let longest = match self.perhaps.is_empty() || !self.is_outbid() {
             true => FIRST_WAIT.max(took) * (1 << self.tries.min(3)),
             // A record names only the last few that it replaced. After more writes of others, the outcome stays unknown.
             false => took * (1 + self.tries / 4),

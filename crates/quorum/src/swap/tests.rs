@@ -222,3 +222,16 @@ fn a_late_version_does_not_lengthen_the_pause_before_the_next_try() {
     swap.handle(SwapEvent::TimerFired, now + 2 * FIRST_WAIT);
     assert_eq!(actions(&mut swap), [SwapAction::Issue { above: Some(11) }]);
 }
+
+#[test]
+fn recovering_owners_do_not_settle_a_key_without_the_record_of_the_voting_one() {
+    let now = origin();
+    let mut swap: Machine = Swap::start(&[1, 2, 3], Goal::Settle, Some(9), 7, TIMEOUT, now);
+    swap.handle(SwapEvent::Issued { version: 10 }, now);
+    actions(&mut swap);
+    let empty = |from| SwapEvent::Promised { from, round: 1, votes: false, found: None };
+    handle(&mut swap, [empty(2), empty(3), SwapEvent::Below { from: 1, round: 1, by: 11 }], now);
+    assert_eq!(actions(&mut swap), [], "nothing is written");
+    swap.handle(SwapEvent::TimerFired, now + 2 * FIRST_WAIT);
+    assert_eq!(actions(&mut swap), [SwapAction::Issue { above: Some(11) }]);
+}
