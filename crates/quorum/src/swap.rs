@@ -7,6 +7,8 @@
 //!
 //! A write that was refused may be stored somewhere all the same. So it is never sent again before the present record was
 //! looked at, and if that does not tell what became of it, the outcome is indeterminate.
+//!
+//! The file is long because all steps decide on the same answers.
 
 mod event;
 mod planted;
@@ -14,7 +16,6 @@ mod planted;
 mod tests;
 
 use std::collections::VecDeque;
-use std::iter;
 use std::time::{Duration, Instant};
 
 use quorate_planted::planted;
@@ -53,6 +54,8 @@ pub struct Swap<I, V, P> {
     /// Versions under which the new record may be stored somewhere, each with the one that clients would know it by. One of
     /// them may take effect until a majority holds something greater.
     perhaps: Vec<(V, V)>,
+    /// The same of attempts that all owners have refused. A message that comes twice may be refused once and stored once.
+    refused: Vec<(V, V)>,
     waiting: Vec<I>,
     answers: Vec<(I, bool, Answer<V, P>)>,
     /// Whether an owner may have stored the record of this round.
@@ -143,6 +146,7 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
             version: None,
             above: above.clone(),
             perhaps: Vec::new(),
+            refused: Vec::new(),
             waiting: Vec::new(),
             answers: Vec::new(),
             may_be_stored: false,
@@ -444,10 +448,10 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
         if !self.may_reach(acks.iter()) && !self.waits_for_all() {
             let may_be_stored = self.may_be_stored || !self.waiting.is_empty();
             if let (SwapOutcome::Written { name }, Some(version)) = (then, self.version.clone())
-                && may_be_stored
                 && !planted!(WrittenAgainBlindly)
             {
-                self.perhaps.push((version, name));
+                let attempts = if may_be_stored { &mut self.perhaps } else { &mut self.refused };
+                attempts.push((version, name));
             }
             self.try_again(now);
         }
@@ -472,17 +476,18 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
         let name = greatest.as_ref().and_then(|found| found.name.clone());
         let over = greatest.as_ref().map(|found| &found.over[..]).unwrap_or_default();
         let first = self.perhaps.iter().map(|(version, _)| version).min();
-        if let (Some(first), Some(at)) = (first, at) {
-            let mut past = iter::once(at).chain(&name).chain(over);
-            let own = past.find_map(|it| self.perhaps.iter().find(|(version, _)| version == it));
-            if let Some((_, name)) = own.cloned() {
-                // It has taken effect, and may have been replaced since.
-                return self.write(again, SwapOutcome::Written { name });
-            }
-            // If these versions go back behind the first attempt, all were passed over. Nothing else tells.
-            if at > first && over.iter().all(|version| version >= first) {
-                return self.fail(false);
-            }
+        let attempt =
+            |it: &V| self.perhaps.iter().chain(&self.refused).find(|(version, _)| version == it);
+        if let Some((_, name)) = at.into_iter().chain(&name).chain(over).find_map(attempt).cloned()
+        {
+            // It has taken effect, and may have been replaced since.
+            return self.write(again, SwapOutcome::Written { name });
+        }
+        // If these versions go back behind the first attempt, all were passed over. Nothing else tells.
+        if first
+            .is_some_and(|first| at > Some(first) && over.iter().all(|version| version >= first))
+        {
+            return self.fail(false);
         }
         let is_older = |than: &V| at.is_none_or(|at| at < than);
         if first.is_some_and(|first| Some(first) < self.floor.as_ref() && is_older(first)) {

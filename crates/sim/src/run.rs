@@ -206,15 +206,20 @@ impl Run {
         self.world.count_healed();
         // Exchanges that were under way may yet count what they moved.
         self.world.run_for(round);
-        let moved = self.moved();
-        self.world.run_for(round);
-        // Where a replica has lost a record for good, each comparison tries in vain to give it a lesser one, both ways.
-        let in_vain = self.lost_for_good(&self.dumps()).len() * self.world.nodes() * 8;
-        if self.moved() - moved > in_vain as u64 {
+        // A key that is written again to end a promise may move once more.
+        if (0..4).all(|_| self.moves_records_within(round)) {
             self.world.breaks(
                 "[settled] anti-entropy goes on moving records between equal replicas".to_owned(),
             );
         }
+    }
+
+    fn moves_records_within(&mut self, round: Duration) -> bool {
+        let moved = self.moved();
+        self.world.run_for(round);
+        // Where a replica has lost a record for good, each comparison tries in vain to give it a lesser one, both ways.
+        let in_vain = self.lost_for_good(&self.dumps()).len() * self.world.nodes() * 8;
+        self.moved() - moved > in_vain as u64
     }
 
     /// Nothing else brings an owner the write whose hint was lost with a disk.
