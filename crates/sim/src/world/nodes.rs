@@ -253,17 +253,19 @@ impl World {
             return self.breaks_about(&key, what);
         }
         let before = machine.answered_for.get(&key).copied();
-        let held = match process.local.store.get(&key) {
+        let found = process.local.store.get(&key);
+        let is_deleted = matches!(&found, Ok(Some(record)) if record.is_tombstone());
+        let held = match found {
             Ok(record) => record.map(|record| record.version),
             // The disk has failed, or the record was not read since its frame was damaged.
             Err(ReadError::Io(_)) => before.max(Some(answered)),
             Err(_) if machine.damaged => before.max(Some(answered)),
             Err(_) => None,
         };
-        let before = machine.answered_for.get(&key).copied();
         let horizon = process.local.store.horizon();
         let is_forgotten = before.max(Some(answered)).is_some_and(|it| it.timestamp < horizon);
-        if held.is_none() && is_forgotten {
+        // A recovering replica takes in an older tombstone after it has purged its own.
+        if is_forgotten && (held.is_none() || (is_deleted && held < before)) {
             machine.answered_for.remove(&key);
             return;
         }
