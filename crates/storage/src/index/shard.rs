@@ -99,7 +99,7 @@ impl Shard {
         (number as u64) << (u64::BITS - SHARD_BITS)
     }
 
-    /// Maintains a sketch of `cells` cells for each bucket from now on.
+    /// Maintains a sketch of `cells` cells for each large bucket from now on.
     ///
     /// # Panics
     /// If the shard is not empty.
@@ -170,10 +170,12 @@ impl Shard {
         let mut rest = entries;
         loop {
             rest = self.leaves.last_mut().expect("there is always one").append(rest);
-            let Some(next) = rest.first() else { return Ok(()) };
+            let Some(next) = rest.first() else { break };
             self.fences.push(next.position());
             self.leaves.push(Leaf::default());
         }
+        (0..BUCKETS).for_each(|bucket| self.sketch_if_due(bucket, writers));
+        Ok(())
     }
 
     /// Removes the entry of a position.
@@ -296,8 +298,8 @@ impl Shard {
         })
     }
 
-    /// Adds the undamaged records with these tokens to `sum`. Reads the entries of two buckets at most if sketches of
-    /// as many cells are maintained, else all of them.
+    /// Adds the undamaged records with these tokens to `sum`. Reads the entries of the buckets at the ends of the
+    /// range, and of those that have no sketch of as many cells.
     pub(crate) fn add_to_sketch(
         &self,
         sum: &mut Sketch,
@@ -320,9 +322,14 @@ impl Shard {
         let last = (*tokens.end()).min(self.first_token + SHARD_SPAN);
         let buckets = if first > last { 0..0 } else { bucket(first)..bucket(last) + 1 };
         buckets.map(move |at| {
-            let start = self.first_token + at as u64 * (BUCKET_SPAN + 1);
-            (at, first.max(start)..=last.min(start + BUCKET_SPAN))
+            let (start, end) = self.tokens_of(at).into_inner();
+            (at, first.max(start)..=last.min(end))
         })
+    }
+
+    fn tokens_of(&self, bucket: usize) -> RangeInclusive<u64> {
+        let start = self.first_token + bucket as u64 * (BUCKET_SPAN + 1);
+        start..=start + BUCKET_SPAN
     }
 
     fn entries_of(&self, tokens: &RangeInclusive<u64>) -> impl Iterator<Item = &Entry> {
@@ -353,6 +360,7 @@ impl Shard {
             }
         };
         self.count_in(&entry, writers);
+        self.sketch_if_due(bucket(entry.token()), writers);
         if let Merged::Replaced(old) = merged
             && planted!(DigestNotUpdated)
         {
@@ -452,6 +460,14 @@ impl Shard {
                 self.leaves[lower].merge(&next);
                 return;
             }
+        }
+    }
+
+    fn sketch_if_due(&mut self, bucket: usize, writers: &Writers) {
+        if self.sketches.is_due(bucket, self.digests[bucket].count) {
+            let mut sketch = self.sketches.empty();
+            sketches::scan(&mut sketch, self.entries_of(&self.tokens_of(bucket)), writers);
+            self.sketches.keep(bucket, sketch);
         }
     }
 

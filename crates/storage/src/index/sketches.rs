@@ -4,7 +4,8 @@ use super::{Entry, Writers};
 
 /// The sketches of the buckets of a shard, which every change updates, if they are maintained at all.
 ///
-/// A sketch is allocated with the first record of its bucket.
+/// A bucket gets its sketch when it has more records than that has cells. Until then its entries are read about as fast, and a
+/// write saves the cache misses of a dozen cells.
 #[derive(Default)]
 pub(crate) struct Sketches {
     cells: usize,
@@ -18,10 +19,27 @@ impl Sketches {
         Self { cells, buckets }
     }
 
+    /// Whether a bucket with so many records is to have a sketch, and has none.
+    pub(crate) fn is_due(&self, bucket: usize, records: u64) -> bool {
+        // The stores of the simulator have few records, and their sketches are to be tested too.
+        let most =
+            if cfg!(feature = "buggify") && bucket.is_multiple_of(2) { 0 } else { self.cells };
+        records > most as u64 && matches!(self.buckets.get(bucket), Some(None))
+    }
+
+    /// A sketch without records.
+    pub(crate) fn empty(&self) -> Sketch {
+        Sketch::new(self.cells)
+    }
+
+    /// Maintains this sketch of all records of a bucket from now on.
+    pub(crate) fn keep(&mut self, bucket: usize, sketch: Sketch) {
+        self.buckets[bucket] = Some(Box::new(sketch));
+    }
+
     /// Adds an undamaged record.
     pub(crate) fn add(&mut self, bucket: usize, entry: &Entry, digest_hash: u64) {
-        if let Some(sketch) = self.buckets.get_mut(bucket) {
-            let sketch = sketch.get_or_insert_with(|| Box::new(Sketch::new(self.cells)));
+        if let Some(Some(sketch)) = self.buckets.get_mut(bucket) {
             sketch.add(&symbol(entry, digest_hash));
         }
     }
@@ -35,11 +53,13 @@ impl Sketches {
 
     /// Adds the sketch of a bucket to `sum`; `false` if there is none with as many cells.
     pub(crate) fn add_to(&self, sum: &mut Sketch, bucket: usize) -> bool {
-        let is_kept = !self.buckets.is_empty() && self.cells >= sum.cells().len();
-        if is_kept && let Some(sketch) = &self.buckets[bucket] {
-            sum.combine(sketch);
+        match self.buckets.get(bucket) {
+            Some(Some(sketch)) if self.cells >= sum.cells().len() => {
+                sum.combine(sketch);
+                true
+            }
+            _ => false,
         }
-        is_kept
     }
 }
 

@@ -23,8 +23,8 @@ pub struct StoreOptions {
     /// default: next to the cost of a request over the network, a system call is small.
     pub cache_bytes: u64,
     /// Cells of the sketch that is maintained for each of the [`BUCKETS`](crate::BUCKETS), 32 bytes each once a bucket
-    /// has records. With them [`Store::sketches`](crate::Store::sketches) costs the same for any number of records, and
-    /// a write 0.2 µs more. 0 by default: sketches are computed when they are asked for.
+    /// has more records than that. With them the cost of [`Store::sketches`](crate::Store::sketches) has a bound for any number
+    /// of records, and a write costs 0.2 µs more. 0 by default: sketches are computed when they are asked for.
     pub sketch_cells: usize,
     /// The key of the hash that tells keys apart in memory. It must be secret, so that clients cannot construct
     /// collisions. Random by default, and then kept in snapshots.

@@ -241,7 +241,7 @@ proptest! {
         later in prop::collection::vec(any_step(), 0..10),
     ) {
         let (writers, _) = writers();
-        let (mut shard, mut model) = (Shard::new(NUMBER), Model::default());
+        let (mut shard, mut model) = (Shard::new(NUMBER).keeping_sketches(8), Model::default());
         for entry in entries {
             let _ = model.merge(entry, &writers);
         }
@@ -259,6 +259,9 @@ proptest! {
         prop_assert!(shard.range(..).eq(model.0.values()));
         let all = 0..=u64::MAX;
         prop_assert_eq!(shard.digest(&all, &writers), model.digest(&all, &writers));
+        let mut sum = Sketch::new(8);
+        shard.add_to_sketch(&mut sum, &all, &writers);
+        prop_assert_eq!(sum, model.sketch(8, &all, &writers));
     }
 }
 
