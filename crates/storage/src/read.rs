@@ -182,6 +182,7 @@ impl Walk {
     }
 
     fn run(&mut self, from_offset: u64, max_bytes: u64, each: &mut dyn FnMut(Frame<'_>)) -> Walked {
+        self.window.limit_reads(max_bytes);
         let mut offset = from_offset.max(DATA_OFFSET);
         let until = offset.saturating_add(max_bytes.max(1));
         // In the middle of a segment the number is known only from the frame itself. A walk never goes on from a bad

@@ -132,11 +132,13 @@ pub(crate) struct Window {
     max_payload: u64,
     buf: Vec<u8>,
     start: u64,
+    /// How much is read at once.
+    read_bytes: u64,
     /// Bytes that the device could not read; they count as zeros.
     unreadable_bytes: u64,
 }
 
-/// How much is read at once.
+/// How much is read at once, unless a reader needs less.
 const WINDOW_BYTES: u64 = 256 * 1024;
 
 /// How much is read at once around an error, so that one bad spot hides little.
@@ -158,8 +160,14 @@ impl Window {
             max_payload,
             buf: Vec::new(),
             start: 0,
+            read_bytes: WINDOW_BYTES,
             unreadable_bytes: 0,
         }
+    }
+
+    /// Reads no further ahead than it takes to pass over about so many bytes.
+    pub(crate) fn limit_reads(&mut self, bytes: u64) {
+        self.read_bytes = bytes.saturating_add(SMALL_READ_BYTES as u64).min(WINDOW_BYTES);
     }
 
     pub(crate) fn size(&self) -> u64 {
@@ -174,7 +182,7 @@ impl Window {
     pub(crate) fn bytes(&mut self, offset: u64, len: u64) -> Option<&[u8]> {
         let end = offset.checked_add(len).filter(|end| *end <= self.size)?;
         if offset < self.start || end > self.start + self.buf.len() as u64 {
-            self.fill(offset, len.max(WINDOW_BYTES).min(self.size - offset));
+            self.fill(offset, len.max(self.read_bytes).min(self.size - offset));
         }
         let from = index(offset - self.start);
         Some(&self.buf[from..from + index(len)])
@@ -321,6 +329,19 @@ mod tests {
             );
             assert!(window.buf.capacity() <= 4096, "no more than the file has");
         }
+    }
+
+    #[test]
+    fn a_limited_window_reads_little_ahead_and_still_gives_long_frames() {
+        use crate::fault::FaultFs;
+        use crate::fs::Fs;
+        let file = FaultFs::new().create(Path::new("/segment")).unwrap();
+        file.write_at(&vec![7; 1 << 20], 0).unwrap();
+        let mut window = Window::open(file, 1, 1 << 20).unwrap();
+        window.limit_reads(32 << 10);
+        assert_eq!(window.bytes(0, 8), Some(&[7; 8][..]));
+        assert_eq!(window.buf.len(), 36 << 10);
+        assert_eq!(window.bytes(8, 100_000).map(<[u8]>::len), Some(100_000));
     }
 
     #[test]
