@@ -16,7 +16,7 @@ use quorate_layout::Placement;
 use quorate_node::{
     Action, ClientReply, ClientRequest, ConditionalReply, Event, ExtensionEvent,
     ExtensionStoreRequest, Facts, IdMap, KeyList, Level, Message, Node, Now, Refusal, Request,
-    Response, TraceId, UpgradeError,
+    Response, StoreRequest, TraceId, UpgradeError,
 };
 use quorate_record::NodeId;
 use quorate_storage::{BackupError, DirLock, LayoutFile, Meta, MetaError, RealFs};
@@ -44,6 +44,7 @@ pub(crate) struct Driver {
     _lock: DirLock,
     links: OnceLock<PeerLinks>,
     stored: Arc<Notify>,
+    corked: Notify,
     earlier_wake: Notify,
     /// Starts a measurement of how long tasks that are ready wait for their turn.
     busy: Notify,
@@ -87,6 +88,7 @@ struct State {
     stated_epochs: BTreeMap<NodeId, u64>,
     next_number: u64,
     wake_at: Option<Instant>,
+    is_corked: bool,
 }
 
 struct Inbound {
@@ -122,6 +124,7 @@ impl Driver {
             stated_epochs: BTreeMap::new(),
             next_number: 0,
             wake_at: None,
+            is_corked: false,
         };
         let (file_requests, requested) = mpsc::unbounded_channel();
         let (searches, searched) = mpsc::unbounded_channel();
@@ -137,6 +140,7 @@ impl Driver {
             _lock: lock,
             links: OnceLock::new(),
             stored,
+            corked: Notify::new(),
             earlier_wake: Notify::new(),
             renewal: OnceLock::new(),
             renewed: Notify::new(),
@@ -145,6 +149,7 @@ impl Driver {
             busy: Notify::new(),
         });
         tasks.spawn(Arc::clone(&driver).report_stored());
+        tasks.spawn(Arc::clone(&driver).uncork());
         tasks.spawn(Arc::clone(&driver).report_time());
         tasks.spawn(Arc::clone(&driver).report_lag());
         tasks.spawn(Arc::clone(&driver).keep_cluster_id());
@@ -398,6 +403,9 @@ impl Driver {
                     }
                 }
                 Action::Store { id, request } => {
+                    if let StoreRequest::Apply { .. } = request {
+                        self.cork(state);
+                    }
                     if let Some(reply) = self.local.submit(id, request) {
                         state.node.handle(Event::Store { id, reply }, now);
                     }
@@ -459,6 +467,23 @@ impl Driver {
             _ => Event::Unsent { to, id },
         };
         state.node.handle(event, now);
+    }
+
+    /// Has the writes of all tasks that are ready share one sync.
+    fn cork(&self, state: &mut State) {
+        if !std::mem::replace(&mut state.is_corked, true) {
+            self.local.store.cork();
+            self.corked.notify_one();
+        }
+    }
+
+    /// Runs behind the tasks that were ready when the store was corked.
+    async fn uncork(self: Arc<Self>) {
+        loop {
+            self.corked.notified().await;
+            self.lock().is_corked = false;
+            self.local.store.uncork();
+        }
     }
 
     /// Reports the store's replies, all that are ready at a time.

@@ -1,5 +1,6 @@
 //! The public interface of the log.
 
+mod cork;
 mod options;
 mod own_turn;
 

@@ -133,6 +133,8 @@ struct Queue {
     writer_waits: bool,
     /// A thread that submits is about to take a turn itself.
     turn_expected: bool,
+    /// More submissions are about to come.
+    is_corked: bool,
 }
 
 /// What the writer takes at one turn.
@@ -198,6 +200,9 @@ struct Outcomes {
 const KEPT_BYTES: usize = 16 << 20;
 const KEPT_FRAMES: usize = KEPT_BYTES / 128;
 
+/// A corked queue wakes the writer when it is filled to this part, long before it refuses anything.
+const CORKED_PART: u64 = 16;
+
 /// How many runs of failures are remembered for later calls of `wait`.
 const REMEMBERED_FAILURES: usize = 4096;
 
@@ -215,6 +220,7 @@ impl Shared {
             nudged: false,
             writer_waits: false,
             turn_expected: false,
+            is_corked: false,
         };
         let outcomes = Outcomes {
             through: 0,
@@ -281,7 +287,8 @@ impl Shared {
         let ticket = Ticket(queue.next_ticket);
         queue.next_ticket += 1;
         // Notifying costs a system call, and a busy writer looks at the queue by itself.
-        if !queue.turn_expected && std::mem::take(&mut queue.writer_waits) {
+        let is_held = queue.is_corked && total < self.queue_bytes / CORKED_PART;
+        if !queue.turn_expected && !is_held && std::mem::take(&mut queue.writer_waits) {
             drop(guard);
             self.work.notify_one();
         }
@@ -306,6 +313,19 @@ impl Shared {
     /// From now on until the next turn, submissions do not wake the writer.
     pub(crate) fn expect_turn(&self) {
         self.lock_queue().turn_expected = true;
+    }
+
+    pub(crate) fn cork(&self) {
+        self.lock_queue().is_corked = true;
+    }
+
+    pub(crate) fn uncork(&self) {
+        let mut queue = self.lock_queue();
+        queue.is_corked = false;
+        if queue.end > 0 && !queue.turn_expected && std::mem::take(&mut queue.writer_waits) {
+            drop(queue);
+            self.work.notify_one();
+        }
     }
 
     /// Makes the writer turn once although there may be nothing to write.

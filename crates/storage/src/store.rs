@@ -595,6 +595,16 @@ impl Store {
         self.core.log.own_turn()
     }
 
+    /// Has what is submitted until [`uncork`](Self::uncork) share a sync, see [`Log::cork`].
+    pub fn cork(&self) {
+        self.core.log.cork();
+    }
+
+    /// See [`Log::uncork`].
+    pub fn uncork(&self) {
+        self.core.log.uncork();
+    }
+
     /// Does the log's work on the caller's thread, see [`Log::turn`].
     ///
     /// # Panics

@@ -728,7 +728,8 @@ impl Shards {
                 }
             }
         }
-        for (number, ats) in by_part.iter_mut().enumerate().filter(|(_, ats)| !ats.is_empty()) {
+        let grouped = if is_large { &mut by_part[..] } else { &mut [] };
+        for (number, ats) in grouped.iter_mut().enumerate().filter(|(_, ats)| !ats.is_empty()) {
             self.note_use(number);
             let mut part = self.part(number);
             part.touch(ats.len());

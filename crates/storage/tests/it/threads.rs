@@ -163,6 +163,24 @@ fn a_turn_of_the_submitter_writes_and_syncs_on_its_thread_or_is_left_to_the_log(
 }
 
 #[test]
+fn a_corked_log_is_written_when_it_is_uncorked_synced_or_filling_up() {
+    let dir = tempfile::tempdir().unwrap();
+    let options = LogOptions { queue_bytes: 16 << 10, ..options(SyncPolicy::Always) };
+    let (log, _) = Log::open(Arc::new(RealFs), dir.path(), &options, |_| {}, |_| {}).unwrap();
+    for round in 0..20 {
+        log.cork();
+        log.submit(1, b"synced").unwrap();
+        log.sync().unwrap();
+        assert_eq!(log.durable_seq(), 3 * round + 1);
+        let large = log.submit(1, &[0; 1 << 10]).unwrap();
+        assert_eq!(log.wait(large).unwrap(), 3 * round + 2);
+        let held = log.submit(1, b"held").unwrap();
+        log.uncork();
+        assert_eq!(log.wait(held).unwrap(), 3 * round + 3);
+    }
+}
+
+#[test]
 fn a_listener_that_panics_ends_the_log_and_all_waiting() {
     for sync in [SyncPolicy::Always, SyncPolicy::Os] {
         let dir = tempfile::tempdir().unwrap();
