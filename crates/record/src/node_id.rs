@@ -39,6 +39,11 @@ impl NodeId {
         std::str::from_utf8(self.as_ref()).expect("only ASCII was let in")
     }
 
+    /// The text with zeros behind it.
+    pub(crate) fn padded(&self) -> &[u8; MAX_NODE_ID_BYTES] {
+        &self.0
+    }
+
     /// The bytes as numbers, which compare fast and in the same order.
     fn words(&self) -> [u128; 2] {
         let (words, _) = self.0.as_chunks();

@@ -117,8 +117,7 @@ impl Stamp {
         bytes[8..16].copy_from_slice(&self.content.to_le_bytes());
         bytes[16..24].copy_from_slice(&timestamp.bits().to_le_bytes());
         bytes[24..32].copy_from_slice(&writer.incarnation.to_le_bytes());
-        let node = writer.node.as_str().as_bytes();
-        bytes[32..32 + node.len()].copy_from_slice(node);
+        bytes[32..].copy_from_slice(writer.node.padded());
         XxHash3_64::oneshot(&bytes)
     }
 }
