@@ -93,7 +93,9 @@ impl Upload {
                 None => {
                     let start = *start.get_or_insert_with(Instant::now);
                     let due = start + limits.body_due(bytes.len());
-                    timeout_at(due, self.incoming.frame()).await.map_err(|_| too_slow())?
+                    // Boxed, so that small bodies do not have the state of a timer.
+                    let frame = Box::pin(timeout_at(due, self.incoming.frame()));
+                    frame.await.map_err(|_| too_slow())?
                 }
             };
             let frame = match frame {
@@ -108,9 +110,11 @@ impl Upload {
             if !share.grow(data.len()) {
                 return Err(full().closing());
             }
-            if announced == Some(data.len()) && data.len() >= MIN_SHARED_BYTES {
+            if announced == Some(data.len()) {
                 self.state = State::Finished;
-                return Ok(Received { bytes: data, _share: share });
+                let is_shared = data.len() >= MIN_SHARED_BYTES;
+                let bytes = if is_shared { data } else { Bytes::copy_from_slice(&data) };
+                return Ok(Received { bytes, _share: share });
             }
             if bytes.is_empty() {
                 bytes.reserve(announced.unwrap_or(data.len()).min(MAX_ADVANCE_BYTES));

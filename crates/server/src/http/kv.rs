@@ -83,10 +83,21 @@ pub(super) async fn call(
             Operation::Get
         }
     };
+    let request = request(key, operation, ask.in_layout(service.backend().quorum()), waited)?;
+    let details = with_condition(details, condition);
+    Begun::new(service, request, details, trace::of(headers)).done().await
+}
+
+/// What the node is to do for a request that has `waited` for so long.
+pub(super) fn request(
+    key: Key,
+    operation: Operation,
+    ask: params::Ask,
+    waited: Duration,
+) -> Result<ClientRequest, Problem> {
     let is_write = operation != Operation::Get;
-    let params::Ask { quorum, atomic, timeout, wait, expiry, .. } =
-        ask.in_layout(service.backend().quorum());
-    if let Some(expiry) = expiry.filter(|_| *method != Method::PUT) {
+    let params::Ask { quorum, atomic, timeout, wait, expiry, .. } = ask;
+    if let Some(expiry) = expiry.filter(|_| !matches!(operation, Operation::Put(_))) {
         return Err(Problem::bad(expiry.name(), "only a value that is written expires"));
     }
     if wait && !is_write {
@@ -96,9 +107,7 @@ pub(super) async fn call(
     let Some(timeout) = timeout.checked_sub(waited).filter(|left| !left.is_zero()) else {
         return Err(refused(&Refusal::Overloaded, is_write, quorum));
     };
-    let request = ClientRequest { key, operation, quorum, atomic, wait_for_owners: wait, timeout };
-    let details = with_condition(details, condition);
-    Begun::new(service, request, details, trace::of(headers)).done().await
+    Ok(ClientRequest { key, operation, quorum, atomic, wait_for_owners: wait, timeout })
 }
 
 /// The answer to a request that has ended well and had these headers. `waited` says whether the client has waited for all

@@ -414,8 +414,8 @@ impl Service {
             }
             None => Err(kv::not_begun(too_many(), !method.is_safe(), ask.quorum)),
         };
-        let took = self.served(&result, method, came, pace);
-        trace::log(parts, status_of(&result), took);
+        let took = self.served(result.as_ref(), method, came, pace);
+        trace::log(parts, status_of(result.as_ref()), took);
         result
     }
 
@@ -424,7 +424,8 @@ impl Service {
         let came = Instant::now();
         match pace.due(came) {
             Some(due) => {
-                sleep_until(due.min(came + timeout)).await;
+                // Boxed, so that other requests do not have the state of a timer.
+                Box::pin(sleep_until(due.min(came + timeout))).await;
                 (came, came.elapsed())
             }
             None => (came, Duration::ZERO),
@@ -434,7 +435,7 @@ impl Service {
     /// Notes what came of a client's request, and returns how long it took.
     pub(super) fn served(
         &self,
-        result: &Result<Answer, Problem>,
+        result: Result<&Answer, &Problem>,
         method: &Method,
         came: Instant,
         pace: &Pace,
@@ -484,8 +485,8 @@ fn ambiguous(ambiguity: Ambiguity) -> Problem {
     .closing()
 }
 
-fn status_of(result: &Result<Answer, Problem>) -> StatusCode {
-    result.as_ref().map_or_else(Problem::status, Answer::status)
+fn status_of(result: Result<&Answer, &Problem>) -> StatusCode {
+    result.map_or_else(Problem::status, Answer::status)
 }
 
 pub(super) fn too_many() -> Problem {

@@ -4,6 +4,8 @@
 //! fields that mean nothing here. Finding that out costs much less than the checks in `routes` and `admit`, which get all other
 //! requests. The answer has the same few fields each time, so they are made as one piece.
 
+use std::{mem, time::Duration};
+
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::{
@@ -15,6 +17,7 @@ use hyper::{
     },
     http::request::Parts,
 };
+use quorate_node::Operation;
 use quorate_record::{Key, Version};
 
 use super::{
@@ -22,9 +25,10 @@ use super::{
     admit::Class,
     body::Upload,
     connection::{Findings, Pace},
-    kv::{self, Done},
+    kv::{self, Begun, Done},
     listeners::Scope,
     params::Ask,
+    problem::Problem,
     receipt,
     routes::{FREE_ANSWER_BYTES, Service, too_many},
     value,
@@ -46,12 +50,14 @@ const VALUE_FIELDS: &[u8] =
 pub(super) struct Usual {
     key: Key,
     method: Method,
+    /// Empty. hyper reads the next request into the map of the last answer, so one allocation serves them all.
+    headers: HeaderMap,
 }
 
 impl Usual {
-    /// Recognises a usual request; `None` for all others, which may be good or bad.
+    /// Recognises a usual request, and takes its header fields; `None` for all others, which may be good or bad.
     pub(super) fn of(
-        parts: &Parts,
+        parts: &mut Parts,
         body: &Incoming,
         service: &Service,
         scope: Scope,
@@ -88,7 +94,8 @@ impl Usual {
             return None;
         }
         let key = Key::new(Bytes::copy_from_slice(raw_key.as_bytes())).ok()?;
-        Some(Self { key, method: parts.method.clone() })
+        parts.headers.clear();
+        Some(Self { key, method: parts.method.clone(), headers: mem::take(&mut parts.headers) })
     }
 
     /// Carries the request out and answers it.
@@ -99,39 +106,49 @@ impl Usual {
         findings: &Findings,
         pace: &Pace,
     ) -> Answer {
-        let Self { key, method } = self;
         let settings = service.settings();
-        let (quorum, timeout) = (service.backend().quorum(), settings.timeout);
-        let ask = Ask::usual(settings, quorum);
-        let headers = HeaderMap::new();
-        let mut upload = Upload::new(&headers, body);
-        let (came, waited) = service.turn(timeout, pace).await;
-        let mut is_whole = false;
-        let result = match service.share() {
-            Some(_share) => {
-                let head = (&method, &headers);
-                let done = kv::call(service, key.clone(), ask, head, &mut upload, waited).await;
-                done.and_then(|done| {
-                    is_whole = findings.takes_fields() && has_usual_fields(&done);
-                    if is_whole {
-                        return Ok(whole(done, settings, findings));
-                    }
-                    let answer = kv::answer(done, &headers, settings, false)?;
-                    service.with_room(answer)
-                })
-            }
-            None => Err(kv::not_begun(too_many(), method == Method::PUT, quorum)),
-        };
-        service.served(&result, &method, came, pace);
-        match result {
-            Ok(mut answer) if is_whole => {
+        let mut upload = Upload::new(&self.headers, body);
+        let (came, waited) = service.turn(settings.timeout, pace).await;
+        match self.call(service, &mut upload, waited).await {
+            Ok(done) if findings.takes_fields() && has_usual_fields(&done) => {
+                let mut answer = whole(done, settings, findings);
+                *answer.headers_mut() = self.headers;
                 if service.is_stopping() {
                     answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
                 }
+                service.served(Ok(&answer), &self.method, came, pace);
                 answer
             }
-            result => service.finish(result, upload, &head_of(&key, method)),
+            done => {
+                let answer = done.and_then(|done| kv::answer(done, &self.headers, settings, false));
+                let result = answer.and_then(|answer| service.with_room(answer));
+                service.served(result.as_ref(), &self.method, came, pace);
+                service.finish(result, upload, &head_of(&self.key, self.method))
+            }
         }
+    }
+
+    /// What is left of [`kv::call`] without parameters and header fields.
+    async fn call(
+        &self,
+        service: &Service,
+        upload: &mut Upload,
+        waited: Duration,
+    ) -> Result<Done, Problem> {
+        let (settings, is_put) = (service.settings(), self.method == Method::PUT);
+        let not_begun = |problem| kv::not_begun(problem, is_put, service.backend().quorum());
+        let _share = service.share().ok_or_else(|| not_begun(too_many()))?;
+        let mut received; // holds its part of the memory until the answer is known
+        let operation = if is_put {
+            received =
+                service.collect(upload, settings.max_value_bytes).await.map_err(not_begun)?;
+            Operation::Put(mem::take(&mut received.bytes))
+        } else {
+            Operation::Get
+        };
+        let ask = Ask::usual(settings, service.backend().quorum());
+        let request = kv::request(self.key.clone(), operation, ask, waited)?;
+        Begun::new(service, request, None, None).done().await
     }
 }
 
@@ -174,7 +191,7 @@ fn whole(done: Done, settings: &HttpSettings, findings: &Findings) -> Answer {
             (StatusCode::OK, receipt.found.and_then(|record| record.value).unwrap_or_default())
         }
     };
-    findings.add_fields(fields.into());
+    findings.add_fields(fields);
     let mut answer = Response::new(Full::new(value));
     *answer.status_mut() = status;
     answer

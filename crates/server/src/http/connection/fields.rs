@@ -42,7 +42,7 @@ impl Unwritten {
         stream: Pin<&mut impl AsyncWrite>,
         cx: &mut Context<'_>,
         answer: &[IoSlice<'_>],
-        fields: &Bytes,
+        fields: &[u8],
     ) -> Poll<io::Result<usize>> {
         let head: &[u8] = answer.first().map_or(&[], |head| head);
         let status_bytes = head.iter().position(|&byte| byte == b'\n').map_or(0, |end| end + 1);
@@ -61,7 +61,7 @@ impl Unwritten {
             return Poll::Ready(Ok(written.saturating_sub(fields.len())));
         }
         self.0 = match written.checked_sub(status_bytes) {
-            Some(written) => fields.slice(written..),
+            Some(written) => Bytes::copy_from_slice(&fields[written..]),
             None => [&status[written..], fields].concat().into(),
         };
         Poll::Ready(Ok(status_bytes))
@@ -79,7 +79,7 @@ mod tests {
     /// Writes an answer as hyper does, to a socket that takes so many bytes at a time.
     async fn written(at_a_time: usize) -> String {
         let (mut near, mut far) = duplex(at_a_time);
-        let fields = Bytes::from_static(b"A: 1\r\nB: 2\r\n");
+        let fields = b"A: 1\r\nB: 2\r\n";
         let writing = async move {
             let (head, body) = (b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\n", b"meow");
             let (mut unwritten, mut sent) = (Unwritten::default(), 0);
@@ -92,7 +92,7 @@ mod tests {
                 sent += poll_fn(|cx| {
                     ready!(unwritten.poll_write(Pin::new(&mut near), cx))?;
                     match sent {
-                        0 => unwritten.poll_begin(Pin::new(&mut near), cx, &answer, &fields),
+                        0 => unwritten.poll_begin(Pin::new(&mut near), cx, &answer, fields),
                         _ => Pin::new(&mut near).poll_write_vectored(cx, &answer),
                     }
                 })

@@ -202,22 +202,20 @@ async fn serve_connection(
     let HttpLimits {
         head_timeout, idle_timeout, write_timeout, first_pause, longest_pause, ..
     } = service.settings().limits;
-    let pace = Arc::new(Pace::new(Pauses { first: first_pause, most: longest_pause }));
+    let pace = &Pace::new(Pauses { first: first_pause, most: longest_pause });
     let read_limits = ReadLimits { head: head_timeout, idle: idle_timeout };
     let (socket, findings) = CheckedStream::new(socket, read_limits, Arc::clone(&registered.0));
     let socket = WriteTimeout::new(socket, write_timeout);
-    let closing = Arc::clone(&findings);
+    let (service, findings) = (&*service, &*findings);
     let handler = service_fn(move |mut request: Request<Incoming>| {
         if let Some(shown) = &shown {
             request.extensions_mut().insert(shown.clone());
         }
-        let (service, findings) = (Arc::clone(&service), Arc::clone(&findings));
-        let pace = Arc::clone(&pace);
         let number = findings.next_request();
         let ambiguity = findings.ambiguity(number);
-        let (parts, body) = request.into_parts();
+        let (mut parts, body) = request.into_parts();
         let usual = match ambiguity {
-            None => Usual::of(&parts, &body, &service, scope, &findings),
+            None => Usual::of(&mut parts, &body, service, scope, findings),
             Some(_) => None,
         };
         // Before this returns, a usual request is gone: hyper then reads the next one into the memory that it was in.
@@ -227,7 +225,7 @@ async fn serve_connection(
         };
         async move {
             let mut answer = match asked {
-                Ok((usual, body)) => usual.answer(body, &service, &findings, &pace).await,
+                Ok((usual, body)) => usual.answer(body, service, findings, pace).await,
                 // Boxed, so that usual requests do not have its state.
                 Err(request) => {
                     let answer = async {
@@ -237,7 +235,7 @@ async fn serve_connection(
                         {
                             ambiguity = Some(Ambiguity::Body);
                         }
-                        service.answer(*request, ambiguity, scope, &pace).await
+                        service.answer(*request, ambiguity, scope, pace).await
                     };
                     Box::pin(answer).await
                 }
@@ -274,7 +272,7 @@ async fn serve_connection(
         biased;
         ended = connection.as_mut() => ended,
         _ = asked_to_end.next() => {
-            closing.close();
+            findings.close();
             connection.as_mut().graceful_shutdown();
             connection.await
         }

@@ -10,7 +10,6 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
 use hyper::{
     Method, Request, Version,
     body::Body,
@@ -76,7 +75,7 @@ pub(in crate::http) struct Findings {
     is_flushed: AtomicBool,
     has_fields: AtomicBool,
     /// What is to be added to the next answer.
-    fields: Mutex<Bytes>,
+    fields: Mutex<Vec<u8>>,
 }
 
 /// How long to wait for bytes behind a head of HTTP/1.0 that announces none. They may come in a packet of
@@ -245,7 +244,7 @@ impl Findings {
     }
 
     /// Adds whole lines to the head of the answer that is given next.
-    pub(in crate::http) fn add_fields(&self, fields: Bytes) {
+    pub(in crate::http) fn add_fields(&self, fields: Vec<u8>) {
         *self.fields.lock().unwrap_or_else(PoisonError::into_inner) = fields;
         self.has_fields.store(true, Ordering::Relaxed);
     }
@@ -334,7 +333,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for CheckedStream<S> {
             flushed = Pin::new(stream).poll_flush(cx);
         }
         self.is_stalled = flushed.is_pending();
-        if flushed.is_ready() {
+        // hyper also flushes when it has written nothing.
+        if flushed.is_ready() && !self.findings.is_flushed.load(Ordering::Relaxed) {
             self.findings.is_flushed.store(true, Ordering::Relaxed);
             self.findings.release();
         }
@@ -372,7 +372,7 @@ impl<S: AsyncWrite + Unpin> CheckedStream<S> {
         let mut fields = findings.fields.lock().unwrap_or_else(PoisonError::into_inner);
         let accepted = ready!(unwritten.poll_begin(stream, cx, bufs, &fields))?;
         if accepted > 0 {
-            *fields = Bytes::new();
+            *fields = Vec::new();
             findings.has_fields.store(false, Ordering::Relaxed);
         }
         Poll::Ready(Ok(accepted))
