@@ -205,13 +205,13 @@ impl List {
         // Behind the last key of a page, its node may hold others.
         let ends = pages.values().filter(|page| page.has_more && !planted!(PageEndIgnored));
         let end = ends.filter_map(|page| page.keys.last()).map(|last| &last.key).min().cloned();
-        let mut held: BTreeMap<&Key, BTreeMap<NodeId, &KeyListEntry>> = BTreeMap::new();
+        let mut held: BTreeMap<&Key, BTreeMap<&NodeId, &KeyListEntry>> = BTreeMap::new();
         for (node, page) in &pages {
             let within =
                 page.keys.iter().take_while(|it| end.as_ref().is_none_or(|end| it.key <= *end));
-            within.for_each(|it| _ = held.entry(&it.key).or_default().insert(*node, it));
+            within.for_each(|it| _ = held.entry(&it.key).or_default().insert(node, it));
         }
-        let mut keys = Vec::new();
+        let mut keys = Vec::with_capacity(held.len().min(asked.limit));
         let mut next = end.clone();
         for (key, by_node) in held {
             let Some(version) = present(key, &by_node, &pages, cx) else { continue };
@@ -232,7 +232,7 @@ impl List {
 /// The version of the value of a key, if a read of the owners that have answered would find one.
 fn present(
     key: &Key,
-    by_node: &BTreeMap<NodeId, &KeyListEntry>,
+    by_node: &BTreeMap<&NodeId, &KeyListEntry>,
     pages: &BTreeMap<NodeId, Page>,
     cx: &Context<'_>,
 ) -> Option<Version> {

@@ -355,7 +355,7 @@ fn parse_response_body(input: &mut Input<'_>, may_not_count: bool) -> Option<Ext
             let horizon = Timestamp::from_bits(input.long()?);
             let has_more = input.take()? != [0];
             let count = usize::try_from(u32::from_le_bytes(input.take()?)).ok()?;
-            let mut keys = Vec::new();
+            let mut keys = Vec::with_capacity(count.min(quorate_node::MAX_LISTED));
             for _ in 0..count {
                 keys.push(input.listed()?);
             }

@@ -213,14 +213,20 @@ impl Driver {
 
     /// Has the store look for keys, on a thread that may block.
     pub(super) async fn search(self: Arc<Self>, mut requests: FileRequests) {
-        while let Some((id, request)) = requests.recv().await {
-            let driver = Arc::clone(&self);
-            let search = move || driver.local.submit_extension(id, request);
-            let Ok(Some(reply)) = tokio::task::spawn_blocking(search).await else { continue };
-            self.update(|state, now| {
-                state.node.handle_extension(ExtensionEvent::Stored { id, reply }, now);
-            });
-        }
+        // One thread for all of them: the allocator keeps megabytes for each thread that has made a page.
+        let (searches, searched) = std::sync::mpsc::channel();
+        tokio::task::spawn_blocking(move || {
+            for (id, request) in searched {
+                let Some(reply) = self.local.submit_extension(id, request) else { continue };
+                self.update(|state, now| {
+                    state.node.handle_extension(ExtensionEvent::Stored { id, reply }, now);
+                });
+            }
+        });
+        // The thread ends when this task is dropped, and the sender with it.
+        while let Some(request) = requests.recv().await
+            && searches.send(request).is_ok()
+        {}
     }
 
     fn keep_file(&self, request: &ExtensionStoreRequest) -> Option<ExtensionStoreReply> {

@@ -3,7 +3,8 @@
 use hyper::http::request::Parts;
 use quorate_node::{KeyList, ListRequest, MAX_LISTED};
 use quorate_quorum::Quorum;
-use quorate_record::{Key, NodeId};
+use quorate_record::{Key, NodeId, Version};
+use serde::{Serialize, Serializer};
 use serde_json::{Map, Value, json};
 
 use super::{
@@ -72,23 +73,44 @@ fn read(
     Ok((request, is_strict.unwrap_or(false)))
 }
 
-fn shown(list: &KeyList) -> Map<String, Value> {
-    let keys = list.keys.iter().map(|(key, version)| {
-        let mut shown = Map::new();
-        json::name_key(&mut shown, key);
-        shown.insert("version".into(), version.to_string().into());
-        shown
+/// A page as it is sent. As a tree of values it would take several times the memory.
+#[derive(Serialize)]
+struct ShownPage<'a> {
+    complete: bool,
+    #[serde(serialize_with = "entries")]
+    keys: &'a [(Key, Version)],
+    #[serde(flatten)]
+    next: Map<String, Value>,
+    unreached: Value,
+}
+
+#[derive(Serialize)]
+struct ShownEntry {
+    #[serde(flatten)]
+    key: ShownKey,
+    version: String,
+}
+
+fn entries<S: Serializer>(keys: &[(Key, Version)], to: S) -> Result<S::Ok, S::Error> {
+    to.collect_seq(
+        keys.iter().map(|(key, version)| ShownEntry {
+            key: ShownKey::new(key),
+            version: version.to_string(),
+        }),
+    )
+}
+
+fn shown(list: &KeyList) -> ShownPage<'_> {
+    let next = list.next.iter().map(|key| match ShownKey::new(key) {
+        ShownKey::Key(text) => ("next".into(), text.into()),
+        ShownKey::KeyBase64(text) => ("next_base64".into(), text.into()),
     });
-    let mut page = Map::new();
-    page.insert("keys".into(), keys.collect::<Vec<_>>().into());
-    match list.next.as_ref().map(ShownKey::new) {
-        Some(ShownKey::Key(text)) => _ = page.insert("next".into(), text.into()),
-        Some(ShownKey::KeyBase64(text)) => _ = page.insert("next_base64".into(), text.into()),
-        None => {}
+    ShownPage {
+        complete: list.is_complete,
+        keys: &list.keys,
+        next: next.collect(),
+        unreached: names(&list.unreached),
     }
-    page.insert("complete".into(), list.is_complete.into());
-    page.insert("unreached".into(), names(&list.unreached));
-    page
 }
 
 fn names(nodes: &[NodeId]) -> Value {
