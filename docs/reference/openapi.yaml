@@ -884,6 +884,7 @@ components:
         current: {type: [string, "null"]}
         version: {type: [string, "null"]}
         lacking: {type: array, items: {$ref: "#/components/schemas/NodeId"}}
+        reason: {type: string, description: "`not_a_member` from a node that is not in the cluster."}
         members: {type: array, items: {type: string}, description: Addresses of nodes to ask instead of one that is not in the cluster.}
     Item:
       description: Needs `key` or `key_base64`. A put needs `value`, and only a put has `ttl_ms` or `expires_ms`, and `content_type`; only writes have conditions, as in the headers.

@@ -191,6 +191,28 @@ fn a_change_that_cannot_be_is_refused_with_what_to_do() {
 }
 
 #[test]
+fn metrics_say_how_much_a_change_has_yet_to_move() {
+    let mut cluster = Cluster::of(3).start();
+    for i in 0..20 {
+        cluster.node("n1").put(format!("key{i}"), "x".repeat(1_000)).expect_status(204);
+    }
+    let is_any_left = |cluster: &Cluster| {
+        let metrics = cluster.node("n2").request("GET", "/metrics", "");
+        let text = metrics.text();
+        let left = text.lines().find_map(|line| line.strip_prefix("quorate_layout_left_bytes "));
+        left.expect("the metric") != "0"
+    };
+    assert!(!is_any_left(&cluster));
+    cluster.start_to_join("n4");
+    wait_until_ready_to_join(cluster.node("n1"), "n4");
+    cluster.kill("n3"); // so nothing moves
+    layout(cluster.node("n1"), &["change", "--yes", "--add", "n4"]);
+    eventually("bytes are left", PATIENCE, || is_any_left(&cluster));
+    cluster.start("n3");
+    eventually("none are left", PATIENCE, || !is_any_left(&cluster));
+}
+
+#[test]
 fn a_lost_majority_is_given_up_by_force() {
     let mut cluster = Cluster::of(3).start();
     let node = cluster.node("n1");
@@ -209,6 +231,7 @@ fn a_lost_majority_is_given_up_by_force() {
     });
     let refused = try_force();
     assert!(refused.code != Some(0) && refused.stderr.contains("not down"), "{}", refused.stderr);
+    assert!(refused.stdout.contains("100 % of the keys may lose"), "{}", refused.stdout);
     cluster.kill("n2");
     cluster.kill("n3");
     eventually("the node says what to do", PATIENCE, || {
@@ -303,6 +326,7 @@ fn an_aborted_change_can_be_repeated_and_a_removed_node_names_those_that_are_lef
     for refused in refused {
         let problem = refused.expect_status(503).json();
         assert_eq!(problem["members"], serde_json::json!(members), "{problem}");
+        assert_eq!(problem["reason"], "not_a_member");
         let detail = problem["detail"].as_str().expect("a text");
         assert!(detail.starts_with("n4 has left the cluster; send requests to"), "{detail}");
     }

@@ -267,6 +267,13 @@ fn describe(present: &Value, plan: &Value) -> String {
     if r + w <= n {
         text += "r + w is not above n, so a read may miss an acknowledged write\n";
     }
+    if let Some(share) = plan["share_at_risk"].as_f64().filter(|share| *share > 0.0) {
+        let percent = (share * 100.0).ceil();
+        let _ = writeln!(
+            text,
+            "{percent} % of the keys may lose acknowledged writes: a write quorum of their owners is lost"
+        );
+    }
     for part in plan["moves"].as_array().into_iter().flatten() {
         let percent = part["share_of_copies"].as_f64().unwrap_or_default() * 100.0;
         let node = part["to"].as_str().unwrap_or_default();

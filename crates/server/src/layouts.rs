@@ -25,7 +25,7 @@ use crate::{
     http::{Elsewhere, NodeChanges},
     join,
     moves::{Filled, Moves},
-    overview::rounded,
+    overview::{rounded, share_with_fewer},
     pages::View,
     size,
 };
@@ -161,7 +161,11 @@ pub(crate) fn plan(
     usages: &BTreeMap<NodeId, Usage>,
 ) -> (Value, Moves) {
     let lost = lost.iter().copied().collect();
-    let moves = Moves::between(&epoch.before.ring(), &after.ring(), &lost, usages);
+    let before = epoch.before.ring();
+    let moves = Moves::between(&before, &after.ring(), &lost, usages);
+    // Where W owners are lost, they may be all that have acknowledged a write.
+    let enough = epoch.before.n() - epoch.before.w() + 1;
+    let share_at_risk = share_with_fewer(&before, enough, |node| !lost.contains(node));
     let page = json!({
         "epoch": epoch.number,
         "before": ids(&epoch.before),
@@ -169,6 +173,7 @@ pub(crate) fn plan(
         "after_nodes": nodes(after),
         "n": after.n(), "r": after.r(), "w": after.w(),
         "moves": moves.page(),
+        "share_at_risk": share_at_risk,
     });
     (page, moves)
 }
@@ -184,7 +189,10 @@ pub(crate) fn joining(
 }
 
 fn nodes(layout: &Layout) -> Vec<Value> {
-    let node = |LayoutNode { place, addr, .. }: &LayoutNode| json!({ "id": place.id.as_str(), "addr": addr, "zone": place.zone, "weight": place.weight });
+    let node = |LayoutNode { place, addr, .. }: &LayoutNode| {
+        let id = place.id.as_str();
+        json!({ "id": id, "addr": addr, "zone": place.zone, "weight": place.weight })
+    };
     layout.nodes().iter().map(node).collect()
 }
 
@@ -269,6 +277,12 @@ impl View<'_> {
             "join": join::to_json(&self.facts.founding, epoch),
             "summary": self.layout_summary(&status),
         })
+    }
+
+    /// About how many bytes the change in progress has yet to move.
+    pub(crate) fn left_bytes(&self) -> u64 {
+        let filled = self.node.layout().map(|status| self.filled(&status)).unwrap_or_default();
+        filled.values().map(|node| node.left_bytes).sum()
     }
 
     /// How far the nodes are that receive something.

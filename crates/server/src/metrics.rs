@@ -110,6 +110,7 @@ fn gauges(view: &View<'_>, registry: &mut Registry) {
     let is_changing = view.node.layout().is_some_and(|layout| layout.epoch.is_changing());
     add("layout_epoch", "Number of the layout's epoch", view.node.epoch());
     add("layout_changing", "1 while nodes join or leave", u64::from(is_changing));
+    add("layout_left_bytes", "Bytes that a layout change has yet to move", view.left_bytes());
     add("ready", "1 if reads can be answered", u64::from(view.ready().is_ok()));
 }
 

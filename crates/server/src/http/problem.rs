@@ -84,7 +84,7 @@ impl Problem {
     #[must_use]
     pub(super) fn instead_at(mut self, elsewhere: Elsewhere) -> Self {
         self.detail = elsewhere.detail.into();
-        self.field("members", elsewhere.members)
+        self.field("reason", "not_a_member").field("members", elsewhere.members)
     }
 
     #[must_use]

@@ -365,7 +365,12 @@ impl Service {
             Route::Overview => operator::overview(self, query),
             Route::Health => Ok(operator::health()),
             Route::Ready => operator::ready(self),
-            Route::Metrics => Ok(exposition::answer(self.backend.metrics(), &parts.headers)),
+            Route::Metrics => {
+                if self.backend.layout_change().is_some() {
+                    let _ = self.backend.ask_usage().await; // for the bytes that are left
+                }
+                Ok(exposition::answer(self.backend.metrics(), &parts.headers))
+            }
             Route::Page(DebugPage::Convergence) if parts.method == Method::POST => {
                 operator::compare(self, query)
             }

@@ -15,6 +15,7 @@ use hyper::{Method, StatusCode};
 use quorate_membership::PeerState;
 use quorate_node::PeerStatus;
 use quorate_record::{Key, NodeId};
+use quorate_ring::Ring;
 use serde_json::{Value, json};
 
 use crate::pages::{View, millis};
@@ -54,7 +55,11 @@ impl Observed {
 
 impl View<'_> {
     pub(crate) fn summary(&self) -> Summary {
-        let mut summary = self.condition().summary();
+        self.summary_of(&self.condition())
+    }
+
+    fn summary_of(&self, condition: &Condition) -> Summary {
+        let mut summary = condition.summary();
         if let Some(status) = self.node.layout().filter(|it| it.is_member && it.epoch.is_changing())
         {
             summary.text += &format!(" The layout is changing: {}.", self.layout_summary(&status));
@@ -81,9 +86,9 @@ impl View<'_> {
         let voting = nodes.iter().filter(|(id, _)| votes(id)).count();
         let unwritable = match self.config.sloppy {
             true => f64::from(u8::from(voting < w)),
-            false => self.share_with_fewer(w, votes),
+            false => share_with_fewer(self.node.ring(), w, votes),
         };
-        let unreadable = self.share_with_fewer(r, votes);
+        let unreadable = share_with_fewer(self.node.ring(), r, votes);
         let hints = self.node.hints().stats(self.now.wall_ms).count;
         Condition { unreadable, unwritable, hints, compared: self.compared(), nodes }
     }
@@ -102,21 +107,6 @@ impl View<'_> {
     fn silence_of(&self, peer: NodeId) -> Option<Duration> {
         let answered = self.node.evidence(peer, self.now)?.last_answered?;
         Some(self.now.instant.saturating_duration_since(answered))
-    }
-
-    /// The share of the tokens that have fewer than `needed` such owners.
-    fn share_with_fewer(&self, needed: usize, such: impl Fn(&NodeId) -> bool) -> f64 {
-        let ring = self.node.ring();
-        let others = ring.nodes().iter().filter(|node| !such(&node.id)).count();
-        // Then so few are others that there are enough among any owners.
-        if others + needed <= ring.owners() {
-            return 0.0;
-        }
-        let lacking = ring.arcs().filter_map(|(tokens, owners)| {
-            let has_fewer = owners.filter(|owner| such(owner)).count() < needed;
-            has_fewer.then(|| turn(tokens.end() - tokens.start()))
-        });
-        lacking.sum::<f64>().min(1.0)
     }
 
     /// In how many keys this node differed from its peers when it was last compared with each, and how long ago the
@@ -191,7 +181,7 @@ impl View<'_> {
         let (n, r, w) = self.sizes();
         let mut page = json!({
             "node": self.node.writer().node.as_str(),
-            "summary": self.summary(),
+            "summary": self.summary_of(&condition),
             "n": n, "r": r, "w": w,
             "epoch": self.node.epoch(),
             "changing": self.node.layout().is_some_and(|layout| layout.epoch.is_changing()),
@@ -221,4 +211,22 @@ impl View<'_> {
 pub(crate) fn turn(token: u64) -> f64 {
     const TOKENS: f64 = 18_446_744_073_709_551_616.0;
     token as f64 / TOKENS
+}
+
+/// The share of the tokens that have fewer than `needed` such owners.
+pub(crate) fn share_with_fewer(
+    ring: &Ring<NodeId>,
+    needed: usize,
+    such: impl Fn(&NodeId) -> bool,
+) -> f64 {
+    let others = ring.nodes().iter().filter(|node| !such(&node.id)).count();
+    // Then so few are others that there are enough among any owners.
+    if others + needed <= ring.owners() {
+        return 0.0;
+    }
+    let lacking = ring.arcs().filter_map(|(tokens, owners)| {
+        let has_fewer = owners.filter(|owner| such(owner)).count() < needed;
+        has_fewer.then(|| turn(tokens.end() - tokens.start()))
+    });
+    lacking.sum::<f64>().min(1.0)
 }
