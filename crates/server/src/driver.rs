@@ -477,7 +477,7 @@ impl Driver {
         }
     }
 
-    /// Runs behind the tasks that were ready when the store was corked.
+    /// With one thread, this runs behind the tasks that were ready when the store was corked. With more it may run earlier.
     async fn uncork(self: Arc<Self>) {
         loop {
             self.corked.notified().await;

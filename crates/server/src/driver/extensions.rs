@@ -215,7 +215,7 @@ impl Driver {
     pub(super) async fn search(self: Arc<Self>, mut requests: FileRequests) {
         // One thread for all of them: the allocator keeps megabytes for each thread that has made a page.
         let (searches, searched) = std::sync::mpsc::channel();
-        tokio::task::spawn_blocking(move || {
+        let thread = tokio::task::spawn_blocking(move || {
             for (id, request) in searched {
                 let Some(reply) = self.local.submit_extension(id, request) else { continue };
                 self.update(|state, now| {
@@ -224,9 +224,19 @@ impl Driver {
             }
         });
         // The thread ends when this task is dropped, and the sender with it.
-        while let Some(request) = requests.recv().await
-            && searches.send(request).is_ok()
-        {}
+        let pass_on = async move {
+            while let Some(request) = requests.recv().await {
+                let _ = searches.send(request); // the thread has panicked, see below
+            }
+        };
+        tokio::select! {
+            () = pass_on => {}
+            Err(error) = thread => {
+                if let Ok(panic) = error.try_into_panic() {
+                    std::panic::resume_unwind(panic);
+                }
+            }
+        }
     }
 
     fn keep_file(&self, request: &ExtensionStoreRequest) -> Option<ExtensionStoreReply> {
