@@ -502,7 +502,8 @@ impl Store {
     }
 
     /// One sketch of `cells` cells for each set of disjoint ranges, of all records without those that are known to be
-    /// damaged. Looks at the records one by one unless it [keeps](StoreOptions::sketch_cells) as many cells.
+    /// damaged. Looks at the records one by one unless it [keeps](StoreOptions::sketch_cells) as many cells, and
+    /// in buckets with few records.
     #[must_use]
     pub fn sketches(&self, sets: &[Vec<RangeInclusive<u64>>], cells: usize) -> Vec<Sketch> {
         let sum = |set: &Vec<RangeInclusive<u64>>| {

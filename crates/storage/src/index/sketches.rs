@@ -4,8 +4,8 @@ use super::{Entry, Writers};
 
 /// The sketches of the buckets of a shard, which every change updates, if they are maintained at all.
 ///
-/// A bucket gets its sketch when it has more records than that has cells. Until then its entries are read about as fast, and a
-/// write saves the cache misses of a dozen cells.
+/// A bucket gets its sketch when it has more than half as many records as that has cells. Until then its few entries are read
+/// when a sketch is asked for, and a write saves the cache misses of a dozen cells.
 #[derive(Default)]
 pub(crate) struct Sketches {
     cells: usize,
@@ -23,7 +23,7 @@ impl Sketches {
     pub(crate) fn is_due(&self, bucket: usize, records: u64) -> bool {
         // The stores of the simulator have few records, and their sketches are to be tested too.
         let most =
-            if cfg!(feature = "buggify") && bucket.is_multiple_of(2) { 0 } else { self.cells };
+            if cfg!(feature = "buggify") && bucket.is_multiple_of(2) { 0 } else { self.cells / 2 };
         records > most as u64 && matches!(self.buckets.get(bucket), Some(None))
     }
 

@@ -78,8 +78,8 @@ impl Threshold {
         Self { percent: options.compact_at_percent, bytes: 0 }
     }
 
-    /// Beside writes, most of a file has to come free. A store that is smaller than a segment would otherwise copy all of its
-    /// records whenever one is full.
+    /// Beside writes, the dead bytes have to amount to most of a segment. A store that is smaller than one would otherwise
+    /// copy all of its records whenever one is full.
     pub(crate) fn beside_writes(options: &StoreOptions) -> Self {
         Self { bytes: options.log.segment_bytes / 4 * 3, ..Self::of(options) }
     }

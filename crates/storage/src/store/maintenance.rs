@@ -71,10 +71,11 @@ impl Core {
 
     /// How long compaction pauses after a step, as a multiple of the step's time.
     fn patience(&self, quiet: bool) -> u32 {
-        let percent = Waste::of(self).percent();
+        let waste = Waste::of(self);
+        let is_little = waste.dead_bytes < self.options.log.segment_bytes;
         match self.options.compact_at_percent {
             _ if quiet => 1,
-            limit if percent < limit + limit / 6 => 7,
+            limit if is_little || waste.percent() < limit + limit / 6 => 7,
             // Writes that are faster than compaction would fill the disk.
             _ => 0,
         }

@@ -15,7 +15,8 @@ pub struct StoreOptions {
     pub snapshot_after_bytes: u64,
     /// Dead bytes in the log, in percent of the live ones, from which segments are compacted while there are writes. At
     /// a sixth more compaction does not pause any more; without writes it begins at a sixth. A greater value means less
-    /// copying, and more space on the disk. Beside writes, the store's thread also waits until three quarters of a segment are dead.
+    /// copying, and more space on the disk. Beside writes, the store's thread also waits until the dead bytes amount to
+    /// three quarters of a segment, and pauses until they amount to a whole one.
     pub compact_at_percent: u64,
     /// Memory for a cache of small records that were read recently, with 128 bytes of overhead for each. A hit saves
     /// the system call that reads the file, which the page cache of the system does not. Each of 256 parts of the token
@@ -23,8 +24,8 @@ pub struct StoreOptions {
     /// default: next to the cost of a request over the network, a system call is small.
     pub cache_bytes: u64,
     /// Cells of the sketch that is maintained for each of the [`BUCKETS`](crate::BUCKETS), 32 bytes each once a bucket
-    /// has more records than that. With them the cost of [`Store::sketches`](crate::Store::sketches) has a bound for any number
-    /// of records, and a write costs 0.2 µs more. 0 by default: sketches are computed when they are asked for.
+    /// has more than half as many records. With them the cost of [`Store::sketches`](crate::Store::sketches) has a bound for any
+    /// number of records, and a write costs 0.2 µs more. 0 by default: sketches are computed when they are asked for.
     pub sketch_cells: usize,
     /// The key of the hash that tells keys apart in memory. It must be secret, so that clients cannot construct
     /// collisions. Random by default, and then kept in snapshots.
