@@ -7,8 +7,8 @@ use quorate_torture::HotKeys;
 
 use crate::{FOUNDERS, load::Load};
 
-/// Filling a fourth node with its part of these takes more than 20 s beside the clients.
-const VALUES: usize = 1_000_000;
+/// With so many, each change takes more than 20 s beside the clients.
+const VALUES: usize = 2_000_000;
 const DELETED: usize = 200;
 const MAX_CHANGE: Duration = Duration::from_secs(300);
 
