@@ -6,7 +6,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use super::Core;
-use super::compaction::{Step, Threshold, Waste};
+use super::compaction::{Step, Waste};
 
 /// How much of a segment one step looks at. A write waits for the frames of one step at most.
 const STEP_BYTES: u64 = 32 << 10;
@@ -71,11 +71,10 @@ impl Core {
 
     /// How long compaction pauses after a step, as a multiple of the step's time.
     fn patience(&self, quiet: bool) -> u32 {
-        let waste = Waste::of(self);
-        let is_little = waste.dead_bytes < self.options.log.segment_bytes;
+        let percent = Waste::of(self).percent();
         match self.options.compact_at_percent {
             _ if quiet => 1,
-            limit if is_little || waste.percent() < limit + limit / 6 => 7,
+            limit if percent < limit + limit / 6 => 7,
             // Writes that are faster than compaction would fill the disk.
             _ => 0,
         }
@@ -93,11 +92,7 @@ fn run(core: &Core, bell: &Bell) {
         let quiet = began.duration_since(quiet_since) >= QUIET_AFTER;
         let is_scanning = core.tend_names(quiet);
         let tended = now();
-        let threshold = match quiet {
-            true => Threshold::when_quiet(&core.options),
-            false => Threshold::beside_writes(&core.options),
-        };
-        pause = match core.compact(STEP_BYTES, threshold) {
+        pause = match core.compact(STEP_BYTES, quiet) {
             Ok(Step::Idle) if is_scanning => {
                 LOOK_EVERY.min(tended.duration_since(began) * core.patience(quiet).max(1))
             }
