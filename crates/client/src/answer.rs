@@ -87,6 +87,10 @@ impl CallFailure {
             {
                 (ClientError::Lacking { lacking }, false)
             }
+            // An earlier version does not know this kind of write, so nothing has happened.
+            (StatusCode::NOT_IMPLEMENTED, CallKind::Write) => {
+                (ClientError::BadRequest { status: status.as_u16(), detail }, false)
+            }
             // Without a stated outcome, a failed write may have happened.
             (_, CallKind::Write) if status.is_server_error() => {
                 let version = problem.get("version").and_then(Value::as_str);
@@ -222,7 +226,7 @@ mod tests {
         let failure = failure_of(413, r#"{"limit_bytes":100,"detail":"long"}"#, CallKind::Write);
         let too_large = ClientError::TooLarge { detail: "long".into(), limit_bytes: Some(100) };
         assert_eq!((failure.error, failure.retriable), (too_large, false));
-        for status in [400, 401, 403, 405, 421, 431] {
+        for status in [400, 401, 403, 405, 421, 431, 501] {
             let failure = failure_of(status, r#"{"title":"why"}"#, CallKind::Write);
             let bad = ClientError::BadRequest { status, detail: "why".into() };
             assert_eq!((failure.error, failure.retriable), (bad, false));

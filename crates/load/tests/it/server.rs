@@ -113,7 +113,7 @@ async fn answer(
             None => (404, Bytes::new()),
         }
     } else if head.method == "POST" {
-        (404, Bytes::new()) // like a node that knows no batches
+        (501, Bytes::new()) // like a node of 4f40c55, which knows no batches
     } else {
         recorded.values.insert(head.uri.path().to_owned(), body);
         recorded.writes += 1;
