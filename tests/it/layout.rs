@@ -192,7 +192,7 @@ fn a_change_that_cannot_be_is_refused_with_what_to_do() {
 
 #[test]
 fn metrics_say_how_much_a_change_has_yet_to_move() {
-    let mut cluster = Cluster::of(3).start();
+    let mut cluster = crate::expiry::cluster(4);
     for i in 0..20 {
         cluster.node("n1").put(format!("key{i}"), "x".repeat(1_000)).expect_status(204);
     }
@@ -203,10 +203,8 @@ fn metrics_say_how_much_a_change_has_yet_to_move() {
         left.expect("the metric") != "0"
     };
     assert!(!is_any_left(&cluster));
-    cluster.start_to_join("n4");
-    wait_until_ready_to_join(cluster.node("n1"), "n4");
-    cluster.kill("n3"); // so nothing moves
-    layout(cluster.node("n1"), &["change", "--yes", "--add", "n4"]);
+    cluster.kill("n3"); // so its part of n4's data cannot move
+    layout(cluster.node("n1"), &["change", "--yes", "--remove", "n4"]);
     eventually("bytes are left", PATIENCE, || is_any_left(&cluster));
     cluster.start("n3");
     eventually("none are left", PATIENCE, || !is_any_left(&cluster));

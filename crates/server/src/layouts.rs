@@ -281,21 +281,26 @@ impl View<'_> {
 
     /// About how many bytes the change in progress has yet to move.
     pub(crate) fn left_bytes(&self) -> u64 {
-        let filled = self.node.layout().map(|status| self.filled(&status)).unwrap_or_default();
-        filled.values().map(|node| node.left_bytes).sum()
+        let Some(status) = self.node.layout() else { return 0 };
+        let Some((moves, usages)) = self.moves(&status) else { return 0 };
+        moves.left_bytes(&usages, |node| !status.epoch.before.has(node))
     }
 
     /// How far the nodes are that receive something.
     fn filled(&self, status: &LayoutStatus) -> BTreeMap<NodeId, Filled> {
-        let epoch = &status.epoch;
-        let Some(after) = &epoch.after else { return BTreeMap::new() };
-        let usages = self.node.usages(self.now);
-        let (before, after) = (epoch.before.ring(), after.ring());
-        let moves = Moves::between(&before, &after, &epoch.lost, &usages);
+        let Some((moves, usages)) = self.moves(status) else { return BTreeMap::new() };
         let filled = usages.iter().filter_map(|(node, usage)| {
-            Some((*node, moves.filled(*node, usage, !epoch.before.has(*node))?))
+            Some((*node, moves.filled(*node, usage, !status.epoch.before.has(*node))?))
         });
         filled.collect()
+    }
+
+    /// What the change in progress moves, and what the nodes have told of their data.
+    fn moves(&self, status: &LayoutStatus) -> Option<(Moves, BTreeMap<NodeId, Usage>)> {
+        let epoch = &status.epoch;
+        let after = epoch.after.as_ref()?.ring();
+        let usages = self.node.usages(self.now);
+        Some((Moves::between(&epoch.before.ring(), &after, &epoch.lost, &usages), usages))
     }
 
     /// The nodes that are ready to join, and that this one has connected to.

@@ -113,6 +113,18 @@ impl Moves {
         Ok(())
     }
 
+    /// About how many bytes are left for all nodes. One that does not answer counts with all that it is to receive.
+    pub(crate) fn left_bytes(
+        &self,
+        usages: &BTreeMap<NodeId, Usage>,
+        is_new: impl Fn(NodeId) -> bool,
+    ) -> u64 {
+        let filled = self.to.keys().filter_map(|&node| {
+            self.filled(node, &usages.get(&node).copied().unwrap_or_default(), is_new(node))
+        });
+        filled.map(|filled| filled.left_bytes).sum()
+    }
+
     /// How far a node is; `None` if it receives nothing or has not told it. `is_new` says that it had no data before.
     pub(crate) fn filled(&self, node: NodeId, usage: &Usage, is_new: bool) -> Option<Filled> {
         let all = self.bytes_to(node).filter(|_| self.to.contains_key(&node))?;
@@ -198,6 +210,16 @@ mod tests {
         );
         usages.remove(&id("n4"));
         assert_eq!(moves.check_room(&usages), Ok(()));
+    }
+
+    #[test]
+    fn all_is_left_for_a_node_that_does_not_answer() {
+        let (moves, mut usages) = one_more(0);
+        let all = moves.bytes_to(id("n4")).unwrap();
+        usages.insert(id("n4"), Usage::new(0, 30 * MB));
+        assert_eq!(moves.left_bytes(&usages, |_| true), all - 30 * MB);
+        usages.remove(&id("n4"));
+        assert_eq!(moves.left_bytes(&usages, |_| true), all);
     }
 
     #[test]
