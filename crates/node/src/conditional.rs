@@ -5,7 +5,7 @@ use std::ops::{Deref, DerefMut};
 use quorate_quorum::{Condition, PutError};
 use quorate_record::{Attributes, MediaType, Record, Version};
 
-use crate::{ClientReply, ClientRequest, RequestFailure};
+use crate::{ClientReply, ClientRequest, Operation, RequestFailure};
 
 /// What a client says of its write beyond the [`ClientRequest`].
 #[non_exhaustive]
@@ -49,10 +49,29 @@ pub(crate) struct Asked {
 }
 
 impl WriteDetails {
+    /// Whether they name a type and nothing else.
+    pub(crate) fn is_type_only(&self) -> bool {
+        matches!(self, Self { condition: None, expires_ms: None, media_type: Some(_) })
+    }
+
     /// The record of a value with these details.
     pub(crate) fn describe(&self, record: Record, mut attributes: Attributes) -> Record {
         attributes.media_type = self.media_type.clone();
         Record { expires_ms: self.expires_ms, ..record }.with_attributes(&attributes)
+    }
+}
+
+/// The record that a write without a condition stores.
+pub(crate) fn record_of(
+    operation: Operation,
+    version: Version,
+    details: Option<&WriteDetails>,
+) -> Record {
+    let Operation::Put(value) = operation else { return Record::tombstone(version) };
+    let record = Record::live(version, value);
+    match details {
+        Some(details) => details.describe(record, Attributes::default()),
+        None => record,
     }
 }
 

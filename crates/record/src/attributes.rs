@@ -148,6 +148,15 @@ impl Record {
         self.expires_ms.is_some() && self.expiry_ms().is_some_and(|expiry_ms| expiry_ms <= wall_ms)
     }
 
+    /// Whether it is a value that does not expire and has no attribute but, perhaps, its type.
+    #[must_use]
+    pub fn is_plain_value(&self) -> bool {
+        self.value.as_ref().is_some_and(|value| match self.expires_ms {
+            None => true,
+            Some(bits) => bits == HAS_ATTRIBUTES && value.first() == Some(&flag::MEDIA_TYPE),
+        })
+    }
+
     /// The same record with these attributes. A tombstone has none.
     #[must_use]
     pub fn with_attributes(self, attributes: &Attributes) -> Self {
@@ -155,7 +164,7 @@ impl Record {
         else {
             return self;
         };
-        let mut front = Vec::new();
+        let mut front = Vec::with_capacity(MAX_ATTRIBUTE_BYTES);
         attributes.encode(&mut front);
         let mut bytes = Vec::with_capacity(front.len() + value.len());
         bytes.extend_from_slice(&front);
@@ -225,6 +234,8 @@ mod tests {
                 assert_eq!(record.name(), name.unwrap_or(version(7)));
                 assert_eq!(record.expiry_ms(), expires_ms);
                 let expected = Record { version: name.unwrap_or(version(7)), ..plain };
+                let is_plain = name.is_none() && attributes.over.is_empty() && expires_ms.is_none();
+                assert_eq!(record.is_plain_value(), is_plain);
                 assert_eq!(record.into_written(), (expected, media_type));
             }
         }

@@ -4,15 +4,16 @@ use std::time::{Duration, Instant};
 
 use quorate_planted::planted;
 use quorate_quorum::{Failure, Put, PutAction, PutError, PutEvent, Quorum, Round};
-use quorate_record::{Attributes, Hint, HintKind, Key, NodeId, Record, Timestamp, Version};
+use quorate_record::{Hint, HintKind, Key, NodeId, Record, Timestamp, Version};
 
 use super::{
     Coordinator, Report, participants, patience, preference, replace_timer,
     version_wait::VersionWait, was_asked,
 };
 use crate::{
-    ClientReply, ClientRequest, Operation, PutOutcome, Refusal, Request, RequestFailure, Response,
+    ClientReply, ClientRequest, PutOutcome, Refusal, Request, RequestFailure, Response,
     WriteDetails,
+    conditional::record_of,
     context::Context,
     handoff::HintWaiter,
     quorums::Resize,
@@ -80,13 +81,7 @@ impl Coordinator {
         };
         cx.counters.writes += 1;
         let ClientRequest { key, operation, quorum, wait_for_owners, .. } = body;
-        let record = match operation {
-            Operation::Put(value) => match details {
-                Some(it) => it.describe(Record::live(version, value), Attributes::default()),
-                None => Record::live(version, value),
-            },
-            Operation::Delete | Operation::Get => Record::tombstone(version),
-        };
+        let record = record_of(operation, version, details.as_deref());
         let (now, timeout) = (cx.now.instant, deadline.saturating_duration_since(cx.now.instant));
         let owners = participants(&key, quorum, true, cx);
         let is_down = |node: &NodeId| cx.is_down(*node);

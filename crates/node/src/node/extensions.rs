@@ -98,14 +98,17 @@ impl Node {
         now: Now,
     ) {
         let details = Some(Box::new(details));
-        self.client_asked(request, Asked { body, details, is_whole: false }, now);
-        self.settle(now);
+        self.ask_and_settle(request, Asked { body, details, is_whole: false }, now);
     }
 
     /// Has the node coordinate a read. It ends in [`Action::Reply`](crate::Action::Reply), and the record in it has its
     /// attributes, which [`into_written`](quorate_record::Record::into_written) takes off.
     pub fn read_whole(&mut self, request: u64, body: ClientRequest, now: Now) {
-        match self.client_asked(request, Asked { body, details: None, is_whole: true }, now) {
+        self.ask_and_settle(request, Asked { body, details: None, is_whole: true }, now);
+    }
+
+    fn ask_and_settle(&mut self, request: u64, asked: Asked, now: Now) {
+        match self.client_asked(request, asked, now) {
             true => self.settle_request(now),
             false => self.settle(now),
         }

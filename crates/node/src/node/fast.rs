@@ -9,9 +9,9 @@ use quorate_record::{NodeId, Record};
 
 use super::Node;
 use crate::{
-    Action, ClientReply, ClientRequest, Message, Now, Operation, PutOutcome, Request, Response,
-    StoreReply, StoreRequest,
-    conditional::Asked,
+    Action, ClientReply, ClientRequest, Level, Message, Now, Operation, PutOutcome, Request,
+    Response, StoreReply, StoreRequest, WriteDetails,
+    conditional::{Asked, record_of},
     context::Environment,
     coordinator::{TakenRead, TakenWrite},
     fast::{
@@ -45,7 +45,9 @@ impl Node {
         let Asked { body, details, is_whole } = asked;
         let refused = match body.operation {
             Operation::Get => self.begin_read((request, is_whole), body, now),
-            Operation::Put(_) | Operation::Delete => self.begin_write(request, body, now),
+            Operation::Put(_) | Operation::Delete => {
+                self.begin_write(request, body, details.as_deref(), now)
+            }
         };
         let is_fast = refused.is_none();
         if let Some(body) = refused {
@@ -57,9 +59,9 @@ impl Node {
 
     /// Whether nothing is special about a request, this node and the cluster.
     fn may_be_fast(&self, asked: &Asked) -> bool {
-        let Environment { epoch, ring, routing, .. } = &self.environment;
+        let Environment { epoch, level, ring, routing, .. } = &self.environment;
         self.fast.has_room()
-            && asked.details.is_none()
+            && asked.details.as_ref().is_none_or(|it| it.is_type_only() && *level >= Level::EXPIRY)
             && !asked.atomic
             && !asked.wait_for_owners
             && asked.quorum.n() == ring.owners()
@@ -124,6 +126,7 @@ impl Node {
         &mut self,
         request: u64,
         body: ClientRequest,
+        details: Option<&WriteDetails>,
         now: Now,
     ) -> Option<ClientRequest> {
         let bytes = match &body.operation {
@@ -147,10 +150,8 @@ impl Node {
         let (floor, horizon) = replica::limits(status, cx);
 
         let ClientRequest { key, operation, quorum, timeout, .. } = body;
-        let record = match operation {
-            Operation::Put(value) => Record::live(version, value),
-            Operation::Delete | Operation::Get => Record::tombstone(version),
-        };
+        let record = record_of(operation, version, details);
+        let bytes = value_bytes(&record); // with its type, as the end of a call counts it
         let write = FastWrite {
             request,
             key: key.clone(),
@@ -198,7 +199,7 @@ impl Node {
         let Some(request) = self.fast.get(id) else { return Some(reply) };
         let is_usual = match (request, &reply) {
             (FastRequest::Read(_), StoreReply::Read(Response::Found(Some(own)))) => {
-                own.value.is_some() && own.expires_ms.is_none()
+                own.is_plain_value()
             }
             (FastRequest::Write(_), StoreReply::Applied(PutOutcome::Stored)) => true,
             _ => false,
@@ -286,7 +287,7 @@ impl Node {
     /// Enough replicas hold the same value.
     fn answer_read(&mut self, id: u64, now: Now) {
         let Some(FastRequest::Read(read)) = self.fast.remove(id) else { return };
-        let FastRead { request, quorum, began, nearest, compared, .. } = read;
+        let FastRead { request, is_whole, quorum, began, nearest, compared, .. } = read;
         let own = compared.map(|compared| compared.own);
         let Environment { id, clock, .. } = &mut self.environment;
         if let Some(own) = &own
@@ -296,7 +297,7 @@ impl Node {
             let _ = clock.observe(own.version.timestamp, now);
         }
         let receipt = GetReceipt {
-            found: own,
+            found: if is_whole { own } else { own.map(Record::as_written) },
             r: quorum.r(),
             n: quorum.n(),
             from: std::iter::once(*id).chain(nearest).collect(),

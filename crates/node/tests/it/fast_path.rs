@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_node::ClientReply;
+use quorate_node::{ClientReply, Level};
 
 use crate::world::{World, id, key, quorum, without_anti_entropy, written};
 
@@ -61,6 +61,24 @@ fn usual_requests_stay_on_the_fast_path_and_leave_nothing_open() {
     world.run(Duration::from_secs(2));
     assert_eq!(world.node(id(1)).open_requests(), 0);
     assert_eq!(world.node(id(1)).hints().stats(0).count, 0);
+}
+
+#[test]
+fn a_value_with_a_type_is_usual_once_the_cluster_knows_types() {
+    for (level, has_type, fast_answers) in [(Level::EXPIRY, true, 2), (Level::OLDEST, false, 1)] {
+        let run = |mut world: World| {
+            written(world.put(id(1), "first", "meow", quorum(true))); // waits for the clock's ceiling
+            let before = world.node(id(1)).answered_on_fast_path();
+            let put = written(world.put_typed(id(1), "cat", level));
+            world.run(MS * 5);
+            let got = world.get(id(1), "cat", quorum(false));
+            let held = world.held(id(2), &key("cat")).cloned().expect("it was written");
+            assert_eq!(held.attributes().media_type.is_some(), has_type);
+            ((put, got, held), world.node(id(1)).answered_on_fast_path() - before)
+        };
+        let (full, _) = run(World::without_fast_path(3, without_anti_entropy()));
+        assert_eq!(run(World::new(3, without_anti_entropy())), (full, fast_answers));
+    }
 }
 
 #[test]

@@ -8,14 +8,14 @@ use std::{
 use bytes::Bytes;
 use quorate_hints::hint_bytes;
 use quorate_node::{
-    Action, ClientReply, ClientRequest, ClockStatus, Event, GroupSketch, Message, Node,
-    NodeOptions, Notes, Now, Operation, PutOutcome, Refusal, Response, Sketch, StoreReply,
-    StoreRequest, Symbol,
+    Action, ClientReply, ClientRequest, ClockStatus, Event, GroupSketch, Level, Levels, Message,
+    Node, NodeOptions, Notes, Now, Operation, PutOutcome, Refusal, Response, Sketch, StoreReply,
+    StoreRequest, Symbol, WriteDetails,
 };
 use quorate_quorum::{PutReceipt, Quorum};
 use quorate_record::{
-    Digest, Hint, HintKind, HintSummary, HintsFound, HintsHeld, Key, NodeId, Record, Timestamp,
-    Version, Writer,
+    Digest, Hint, HintKind, HintSummary, HintsFound, HintsHeld, Key, MediaType, NodeId, Record,
+    Timestamp, Version, Writer,
 };
 use quorate_ring::{Ring, RingNode};
 
@@ -402,6 +402,23 @@ impl World {
         let (key, operation) = (self::key(key), Operation::Put(vec![0; bytes].into()));
         let (quorum, atomic, wait_for_owners) = (quorum(false), false, false);
         self.begin(at, ClientRequest { key, operation, quorum, atomic, wait_for_owners, timeout })
+    }
+
+    /// Writes a value with a type, on a node that is told of this level first.
+    pub(crate) fn put_typed(&mut self, at: NodeId, key: &str, level: Level) -> ClientReply {
+        let (key, operation) = (self::key(key), Operation::Put("meow".into()));
+        let (quorum, atomic, wait_for_owners) = (quorum(false), false, false);
+        let body =
+            ClientRequest { key, operation, quorum, atomic, wait_for_owners, timeout: TIMEOUT };
+        let mut details = WriteDetails::default();
+        details.media_type = MediaType::new("text/plain");
+        self.next_request += 1;
+        let (request, now) = (self.next_request, self.now_at(at));
+        let node = self.machine(at).node.as_mut().expect("it runs");
+        node.extend(Levels::new(level, level));
+        node.write_with(request, body, details, now);
+        self.report(at, Event::Woken);
+        self.answer_to(request)
     }
 
     fn begin(&mut self, at: NodeId, body: ClientRequest) -> u64 {

@@ -17,8 +17,8 @@ use hyper::{
     },
     http::request::Parts,
 };
-use quorate_node::Operation;
-use quorate_record::{Key, Version};
+use quorate_node::{Operation, WriteDetails};
+use quorate_record::{Key, MediaType, Version};
 
 use super::{
     Answer, HttpSettings,
@@ -38,18 +38,17 @@ use super::{
 const SEC_FETCH_MODE: HeaderName = HeaderName::from_static("sec-fetch-mode");
 
 /// Room for the fields of an answer, so that it is allocated once.
-const USUAL_BYTES: usize = 384;
+const USUAL_BYTES: usize = 448;
 
 /// Fields that all answers to clients have.
 const COMMON_FIELDS: &[u8] = b"\r\nX-Content-Type-Options: nosniff\r\nCache-Control: no-store\r\n";
-/// Fields that answers with a value have besides. It may be a page with a script.
-const VALUE_FIELDS: &[u8] =
-    b"Content-Type: application/octet-stream\r\nContent-Security-Policy: sandbox\r\n";
 
 /// A request of which all checks are done.
 pub(super) struct Usual {
     key: Key,
     method: Method,
+    /// The type of a value that is written.
+    details: Option<Box<WriteDetails>>,
     /// Empty. hyper reads the next request into the map of the last answer, so one allocation serves them all.
     headers: HeaderMap,
 }
@@ -78,13 +77,14 @@ impl Usual {
             return None;
         }
         let (mut hosts, mut lengths, mut tokens) = (0, 0, 0);
+        let mut content_type = None;
         for (name, text) in &parts.headers {
             match *name {
                 HOST if findings.knows_host(text, service.hosts()) => hosts += 1,
                 CONTENT_LENGTH => lengths += 1,
                 AUTHORIZATION => tokens += 1,
                 USER_AGENT | ACCEPT | ACCEPT_ENCODING | ACCEPT_LANGUAGE | CONNECTION => {}
-                CONTENT_TYPE if !value::is_chosen(text) => {}
+                CONTENT_TYPE if content_type.is_none() => content_type = Some(text.to_str().ok()?),
                 _ if name == SEC_FETCH_MODE => {}
                 _ => return None,
             }
@@ -94,13 +94,15 @@ impl Usual {
             return None;
         }
         let key = Key::new(Bytes::copy_from_slice(raw_key.as_bytes())).ok()?;
+        let details = value::details(None, content_type.filter(|_| is_put), service).ok()?;
         parts.headers.clear();
-        Some(Self { key, method: parts.method.clone(), headers: mem::take(&mut parts.headers) })
+        let (method, headers) = (parts.method.clone(), mem::take(&mut parts.headers));
+        Some(Self { key, method, details: details.map(Box::new), headers })
     }
 
     /// Carries the request out and answers it.
     pub(super) async fn answer(
-        self,
+        mut self,
         body: Incoming,
         service: &Service,
         findings: &Findings,
@@ -130,7 +132,7 @@ impl Usual {
 
     /// What is left of [`kv::call`] without parameters and header fields.
     async fn call(
-        &self,
+        &mut self,
         service: &Service,
         upload: &mut Upload,
         waited: Duration,
@@ -148,7 +150,7 @@ impl Usual {
         };
         let ask = Ask::usual(settings, service.backend().quorum());
         let request = kv::request(self.key.clone(), operation, ask, waited)?;
-        Begun::new(service, request, None, None).done().await
+        Begun::new(service, request, self.details.take().map(|details| *details), None).done().await
     }
 }
 
@@ -163,8 +165,7 @@ fn head_of(key: &Key, method: Method) -> Parts {
 fn has_usual_fields(done: &Done) -> bool {
     match done {
         Done::Written(_, expires_ms, _) => expires_ms.is_none(),
-        Done::Read(_, Some(_), _) => false,
-        Done::Read(receipt, None, _) => receipt.found.as_ref().is_some_and(|record| {
+        Done::Read(receipt, ..) => receipt.found.as_ref().is_some_and(|record| {
             let value = record.value.as_ref().filter(|_| record.expires_ms.is_none());
             value.is_some_and(|value| value.len() <= FREE_ANSWER_BYTES)
         }),
@@ -181,13 +182,13 @@ fn whole(done: Done, settings: &HttpSettings, findings: &Findings) -> Answer {
             fields.extend_from_slice(COMMON_FIELDS);
             (StatusCode::NO_CONTENT, Bytes::new())
         }
-        Done::Read(receipt, _, owners) => {
+        Done::Read(receipt, media_type, owners) => {
             if let Some(record) = &receipt.found {
                 add_version(&record.version, &mut fields);
             }
             receipt::add_read(&receipt, owners.as_deref(), &mut fields);
             fields.extend_from_slice(COMMON_FIELDS);
-            fields.extend_from_slice(VALUE_FIELDS);
+            add_type(media_type.as_ref(), &mut fields);
             (StatusCode::OK, receipt.found.and_then(|record| record.value).unwrap_or_default())
         }
     };
@@ -195,6 +196,16 @@ fn whole(done: Done, settings: &HttpSettings, findings: &Findings) -> Answer {
     let mut answer = Response::new(Full::new(value));
     *answer.status_mut() = status;
     answer
+}
+
+/// The type of a value, and the policies for browsers: it may be a page or a script.
+fn add_type(media_type: Option<&MediaType>, fields: &mut Vec<u8>) {
+    fields.extend_from_slice(b"Content-Type: ");
+    fields.extend_from_slice(media_type.map_or(value::ANY_BYTES, MediaType::as_str).as_bytes());
+    fields.extend_from_slice(b"\r\nContent-Security-Policy: sandbox\r\n");
+    if media_type.is_some() {
+        fields.extend_from_slice(b"Cross-Origin-Resource-Policy: same-origin\r\n");
+    }
 }
 
 /// The names have the letter case in which hyper writes all others.

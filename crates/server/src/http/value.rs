@@ -103,11 +103,6 @@ pub(super) fn media_type(headers: &HeaderMap) -> Result<Option<&str>, Problem> {
 }
 
 /// Whether a `Content-Type` was chosen by the client, and says more than the default.
-pub(super) fn is_chosen(value: &HeaderValue) -> bool {
-    value.to_str().map_or(true, says_something)
-}
-
-/// The same of its text.
 fn says_something(text: &str) -> bool {
     let essence = text.split(';').next().unwrap_or_default().trim();
     !(essence.is_empty()

@@ -1,7 +1,7 @@
 //! Requests that take the short way are answered like all others.
 
 use quorate_node::ClientReply;
-use quorate_record::Record;
+use quorate_record::{Attributes, MediaType, Record};
 
 use super::{
     Server,
@@ -47,8 +47,10 @@ async fn the_usual_answer_has_the_fields_of_all_others_in_the_same_letter_case()
     let asked = server.backend.asked.lock().unwrap().pop().unwrap();
     assert_eq!((asked.key.as_bytes(), &value_of(&asked)[..]), (&b"cat"[..], &b"meow"[..]));
 
-    for value in ["meow", ""] {
-        let record = Record::live(version(2), value);
+    for (value, media_type) in [("meow", None), ("", None), ("meow", MediaType::new("text/html"))] {
+        let mut attributes = Attributes::default();
+        attributes.media_type = media_type;
+        let record = Record::live(version(2), value).with_attributes(&attributes);
         server.backend.says(ClientReply::Read(Ok(get_receipt(Some(record)))));
         let [other, usual] = both(&server, "GET /kv/cat", "", value.len()).await;
         assert_eq!(usual, other);
