@@ -556,6 +556,12 @@ impl Store {
         self.core.scrub(from, max_bytes)
     }
 
+    /// Loads the index entries of these keys into the processor's cache. Reading or writing a few dozen keys right after this
+    /// takes less time, since their cache misses have overlapped. It changes no result.
+    pub fn prefetch<'a>(&self, keys: impl IntoIterator<Item = &'a Key>) {
+        self.core.shards.prefetch(keys.into_iter().map(|key| self.token(key)));
+    }
+
     /// The token of a key.
     #[must_use]
     pub fn token(&self, key: &Key) -> u64 {
@@ -583,7 +589,8 @@ impl Store {
     }
 
     /// Does a step of compaction, of about `max_bytes`: copies live records of the segment with the most dead bytes,
-    /// and in the end removes the segment. A store whose log has threads does this by itself.
+    /// and in the end removes the segment. It needs as much memory as it reads.
+    /// A store whose log has threads does this by itself.
     ///
     /// # Errors
     /// [`CompactError`].

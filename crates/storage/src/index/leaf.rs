@@ -17,6 +17,9 @@ const BLOCKS: usize = 8;
 /// Neighbours that have together no more entries than this are merged.
 const MERGED_ENTRIES: usize = MAX_ENTRIES * 3 / 4;
 
+/// Signs around a guess that a search compares. Counting them without branches is faster than a mispredicted branch.
+const WINDOW: usize = 32;
+
 /// A leaf of the index: up to 128 entries with neighbouring positions.
 ///
 /// The entries are in blocks of one size, all full but the last, which keeps the heap from fragmenting. They stay in
@@ -90,7 +93,7 @@ impl Leaf {
     /// Where the entry of this position is, or would be. The search begins at `guess`.
     pub(crate) fn find(&self, position: Position, guess: usize) -> Result<usize, usize> {
         let least = Sign::least(position);
-        self.touch_row(guess);
+        black_box(self.rows.blocks[0].is_some()); // is loaded together with the signs
         let mut at = self.below(least, guess);
         if at == self.len || !self.rows.signs[at].has_leading_of(least) {
             return Err(at);
@@ -105,24 +108,24 @@ impl Leaf {
 
     /// Loads the signs near the guess into the cache, and the blocks' addresses.
     pub(crate) fn touch_row(&self, guess: usize) {
-        black_box(self.rows.signs[guess.min(MAX_ENTRIES - 1)]);
-        black_box(self.rows.blocks[0].is_some());
+        let Rows { signs, blocks } = &*self.rows;
+        let start = window_start(guess);
+        black_box([signs[start], signs[start + WINDOW / 2], signs[start + WINDOW - 1]]);
+        black_box([blocks[0].is_some(), blocks[BLOCKS - 1].is_some()]);
     }
 
     /// Loads the entry of this position into the cache, or a neighbour if there is none.
     pub(crate) fn touch_entry(&self, position: Position, guess: usize) {
         let at = self.below(Sign::least(position), guess);
         if at < self.len {
-            black_box(self.entry(at).timestamp());
+            black_box(*self.entry(at));
         }
     }
 
     /// How many entries have lesser leading bits.
     fn below(&self, least: Sign, guess: usize) -> usize {
-        // Counting in a window without branches is faster than a mispredicted branch.
-        const WINDOW: usize = 32;
         let signs = &self.rows.signs;
-        let start = guess.saturating_sub(WINDOW / 2).min(MAX_ENTRIES - WINDOW);
+        let start = window_start(guess);
         let window: &[Sign; WINDOW] = signs[start..].first_chunk().expect("it is inside");
         let count: u32 = window.iter().map(|it| u32::from(it.0 < least.0)).sum();
         let at = start + count as usize;
@@ -268,6 +271,10 @@ impl Sign {
     fn has_leading_of(self, other: Self) -> bool {
         self.0 >> SLOT_BITS == other.0 >> SLOT_BITS
     }
+}
+
+fn window_start(guess: usize) -> usize {
+    guess.saturating_sub(WINDOW / 2).min(MAX_ENTRIES - WINDOW)
 }
 
 /// The partition point of a sorted row of `len` items: how many of them are below. An exponential search from `guess`,

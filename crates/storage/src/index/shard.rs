@@ -1,5 +1,6 @@
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
+use std::hint::black_box;
 use std::ops::{Bound, RangeBounds, RangeInclusive};
 
 use quorate_planted::planted;
@@ -27,6 +28,7 @@ const BUCKET_SPAN: u64 = SHARD_SPAN >> BUCKET_BITS;
 /// The entries of one part of the token space, in order: at most one for each position.
 ///
 /// A tree of two levels: the fences, and the leaves between them.
+#[repr(C)] // what a search needs comes first
 pub(crate) struct Shard {
     first_token: u64,
     /// Leaf `i` has the entries from fence `i` up to the next fence, which is excluded; the first fence is below all
@@ -396,6 +398,28 @@ impl Shard {
                 self.leaves[leaf].touch_entry(position, guess);
             }
         }
+    }
+
+    /// Loads into the cache what it takes to choose a leaf: the first step of a search for a token of this shard.
+    pub(crate) fn touch_fences(&self, token: u64) {
+        let guess = interpolate(token - self.first_token, SHARD_SPAN, self.fences.len());
+        black_box((
+            self.fences.get(guess).map(|it| it.token),
+            self.leaves.get(guess).map(Leaf::len),
+        ));
+    }
+
+    /// The second step. Returns what the [last one](Leaf::touch_entry) needs.
+    pub(crate) fn touch_leaf(&self, token: u64) -> (&Leaf, usize) {
+        let (leaf, guess) = self.guess(Position::first_of(token));
+        self.leaves[leaf].touch_row(guess);
+        (&self.leaves[leaf], guess)
+    }
+
+    /// Loads into the cache what a change at this token updates besides its entry.
+    pub(crate) fn touch_sums(&self, token: u64) {
+        black_box((self.counts.entries, self.digests[bucket(token)].count));
+        self.sketches.touch(bucket(token));
     }
 
     /// The leaf for a position, and where in it the entry is or would be.

@@ -27,6 +27,11 @@ impl Sketches {
         records > most as u64 && matches!(self.buckets.get(bucket), Some(None))
     }
 
+    /// Loads into the cache whether a bucket has a sketch.
+    pub(crate) fn touch(&self, bucket: usize) {
+        std::hint::black_box(self.buckets.get(bucket).map(Option::is_some));
+    }
+
     /// A sketch without records.
     pub(crate) fn empty(&self) -> Sketch {
         Sketch::new(self.cells)

@@ -20,7 +20,6 @@ use crate::frame::frame_bytes;
 use crate::index::{Position, SHARDS};
 use crate::queue::{LogAddress, LogError};
 use crate::read::ReadError;
-use crate::recovery::Frame;
 use crate::segment::DATA_OFFSET;
 use crate::segments::SegmentInfo;
 
@@ -224,35 +223,33 @@ fn move_frames(
     offset: u64,
     max_bytes: u64,
 ) -> Result<(Option<u64>, u64), CompactError> {
-    let mut bytes = 0;
-    let mut stopped = None;
+    // The records are looked up together, which is worth a copy of them.
+    let (mut found, mut payloads) = (Vec::new(), Vec::new());
     let walked = core.log.walk(segment, offset, max_bytes, &mut |frame| {
-        if stopped.is_none() {
-            match move_frame(core, &frame) {
-                Ok(true) => bytes += u64::from(frame.bytes),
-                Ok(false) => {}
-                Err(error) => stopped = Some((frame.place.offset, error)),
-            }
+        // The latest ceiling and notes are moved by themselves, and older ones are dead.
+        if frame.kind == KIND_RECORD
+            && let Ok(record) = decode_record_view(frame.payload)
+        {
+            let payload = payloads.len()..payloads.len() + frame.payload.len();
+            payloads.extend_from_slice(frame.payload);
+            found.push((core.position(record.key), frame.place, payload));
         }
     })?;
-    match stopped {
-        // The queue of the log is full. The next step begins with this frame.
-        Some((offset, LogError::Busy { .. })) => Ok((Some(offset), bytes)),
-        Some((_, error)) => Err(error.into()),
-        None => Ok((walked.next_offset, bytes)),
+    core.shards.prefetch(found.iter().map(|(position, ..)| position.token));
+    let mut bytes = 0;
+    for (position, place, payload) in found {
+        let payload = &payloads[payload];
+        let submit =
+            |tag| core.log.submit_with(KIND_RECORD, tag, |to| to.extend_from_slice(payload));
+        match core.shards.move_record(position, place, submit) {
+            Ok(true) => bytes += frame_bytes(payload.len() as u64),
+            Ok(false) => {}
+            // The queue of the log is full. The next step begins with this frame.
+            Err(LogError::Busy { .. }) => return Ok((Some(place.offset), bytes)),
+            Err(error) => return Err(error.into()),
+        }
     }
-}
-
-/// Copies a frame to the head of the log if it is live, and says whether it is.
-fn move_frame(core: &Core, frame: &Frame<'_>) -> Result<bool, LogError> {
-    let submit =
-        |tag| core.log.submit_with(frame.kind, tag, |buf| buf.extend_from_slice(frame.payload));
-    // The latest ceiling and notes are moved by themselves, and older ones are dead.
-    if frame.kind != KIND_RECORD {
-        return Ok(false);
-    }
-    let Ok(record) = decode_record_view(frame.payload) else { return Ok(false) };
-    core.shards.move_record(core.position(record.key), frame.place, submit)
+    Ok((walked.next_offset, bytes))
 }
 
 /// The records that the index still names in a segment whose good frames were all moved.

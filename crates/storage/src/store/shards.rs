@@ -1,6 +1,6 @@
 //! The state of a store in memory, in parts by token: the index of durable records, and the writes in flight.
 //!
-//! This file is long because it has every step that takes the locks of these parts, so that their order can be checked in one place.
+//! This file is long because it has every step that waits for the locks of these parts, so that their order can be checked in one place.
 
 mod added;
 mod expiries;
@@ -8,6 +8,7 @@ mod latest;
 mod moves;
 mod notes;
 mod part;
+mod prefetch;
 mod promises;
 
 use std::collections::BTreeSet;
@@ -709,6 +710,11 @@ impl Shards {
         let (frames, error) = (progress.frames, progress.outcome.as_ref().err());
         let is_large = frames.len() >= GROUPED_FROM;
         for (at, written) in frames.iter().enumerate() {
+            if !is_large && at.is_multiple_of(prefetch::AT_ONCE) {
+                let next = frames[at..].iter().take(prefetch::AT_ONCE);
+                let tags = next.filter_map(|frame| usize::try_from(frame.tag).ok());
+                self.prefetch_writes(tags.filter(|tag| *tag < SHARDS));
+            }
             match usize::try_from(written.tag) {
                 Ok(number) if number < SHARDS && is_large => by_part[number].push(at),
                 Ok(number) if number < SHARDS => {

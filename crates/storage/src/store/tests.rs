@@ -245,6 +245,19 @@ fn a_value_above_the_limit_is_refused_before_anything_is_promised() {
 }
 
 #[test]
+fn prefetching_takes_any_keys_and_waits_for_no_lock() {
+    let (_, store) = store();
+    (1..=20).for_each(|number| put(&store, number, number));
+    let before = contents(&store);
+    // Some are absent, and each comes twice.
+    let keys: Vec<Key> = (2..100).map(|number| key(number / 2)).collect();
+    let locked = store.core.shards.part(crate::index::shard_of(store.token(&keys[0])));
+    (0..keys.len()).for_each(|count| store.prefetch(&keys[..count]));
+    drop(locked);
+    assert_eq!(contents(&store), before);
+}
+
+#[test]
 fn a_reopened_store_is_the_same() {
     let (fs, store) = store();
     (1..100).for_each(|timestamp| put(&store, timestamp % 13, timestamp));

@@ -1,5 +1,6 @@
 use std::cmp;
-use std::collections::{HashMap, VecDeque, hash_map};
+use std::collections::{HashMap, VecDeque};
+use std::hint::black_box;
 
 use quorate_planted::planted;
 
@@ -13,7 +14,8 @@ use crate::queue::{LogAddress, LogError, WrittenFrame};
 use crate::store::Applied;
 use crate::store::cache::Cache;
 
-/// One part of the token space.
+/// One part of the token space. The fields are in the order of their use, so that a search reads the cache line of the lock.
+#[repr(C)]
 pub(crate) struct Part {
     /// Durable records only.
     pub(crate) index: Shard,
@@ -22,12 +24,12 @@ pub(crate) struct Part {
     keys: VecDeque<u8>,
     /// The number of the oldest write in flight; they are counted in the order of their tickets.
     oldest: u64,
+    /// Which write in flight has the greatest record of a key. The oldest need not be here: mostly it is the only one.
+    greatest: HashMap<Position, u64, BuildPositionHasher>,
+    pub(crate) promises: Promises,
     /// Frames of durable records that were read recently.
     pub(super) cache: Cache,
-    pub(crate) promises: Promises,
     pub(crate) expiries: Expiries,
-    /// Which write in flight has the greatest record of a key.
-    greatest: HashMap<Position, u64, BuildPositionHasher>,
 }
 
 struct Write {
@@ -89,13 +91,9 @@ impl Part {
             return Verdict::Answer(answer);
         }
         let is_absent = known.is_none();
-        if self.greatest.is_empty() {
-            return Verdict::Write { is_absent };
-        }
         let in_flight = self
-            .greatest
-            .get(&entry.position())
-            .map(|&number| (number, answer(&self.write(number).entry, entry, writers)));
+            .greatest_in_flight(entry.position())
+            .map(|number| (number, answer(&self.write(number).entry, entry, writers)));
         match in_flight {
             Some((_, Some(answer))) if planted!(AnswersByUndurable) => Verdict::Answer(answer),
             Some((number, Some(answer))) => Verdict::Wait(number, answer),
@@ -106,8 +104,15 @@ impl Part {
 
     /// The greatest record of a position, durable or in flight.
     pub(super) fn greatest(&self, position: Position) -> Option<&Entry> {
-        let in_flight = self.greatest.get(&position).map(|&number| &self.write(number).entry);
+        let in_flight = self.greatest_in_flight(position).map(|number| &self.write(number).entry);
         in_flight.or_else(|| self.index.get(position))
+    }
+
+    /// The number of the write in flight that has the greatest record of a position.
+    fn greatest_in_flight(&self, position: Position) -> Option<u64> {
+        let Write { entry, cause, .. } = self.in_flight.front()?;
+        let is_oldest = matches!(cause, Cause::Applied(_)) && entry.position() == position;
+        self.greatest.get(&position).copied().or(is_oldest.then_some(self.oldest))
     }
 
     pub(super) fn wait(&mut self, number: u64, id: u64, answer: Applied) {
@@ -118,6 +123,23 @@ impl Part {
     /// Loads into the cache what settling the oldest `count` writes reads of the index.
     pub(super) fn touch(&self, count: usize) {
         self.index.touch(self.in_flight.iter().take(count).map(|write| write.entry.position()));
+    }
+
+    /// Loads into the cache the fields that a write reads.
+    pub(super) fn touch_fields(&self) {
+        black_box((
+            self.in_flight.len(),
+            self.keys.len(),
+            self.greatest.len(),
+            self.promises.len(),
+        ));
+    }
+
+    /// Loads into the cache what settling the oldest write changes besides its entry, and returns its token.
+    pub(super) fn touch_oldest(&self) -> Option<u64> {
+        let token = self.in_flight.front()?.entry.token();
+        self.index.touch_sums(token);
+        Some(token)
     }
 
     pub(super) fn submitted(&mut self, entry: Entry, cause: Cause) {
@@ -138,7 +160,11 @@ impl Part {
         entry: Entry,
         expiry_ms: Option<u64>,
     ) {
-        self.greatest.insert(entry.position(), self.oldest + self.in_flight.len() as u64);
+        if self.in_flight.is_empty() {
+            self.in_flight.clear(); // goes back to the first slot, which is most likely in the cache
+        } else {
+            self.greatest.insert(entry.position(), self.oldest + self.in_flight.len() as u64);
+        }
         self.keys.extend(key);
         let (cause, key_bytes) = (Cause::Applied(id), key.len());
         self.in_flight.push_back(Write { entry, cause, key_bytes, expiry_ms, waiters: None });
@@ -159,10 +185,8 @@ impl Part {
         let is_written = settled.error.is_none();
         match cause {
             Cause::Applied(id) => {
-                if let hash_map::Entry::Occupied(greatest) = self.greatest.entry(entry.position())
-                    && *greatest.get() == number
-                {
-                    greatest.remove();
+                if self.greatest.get(&entry.position()) == Some(&number) {
+                    self.greatest.remove(&entry.position());
                 }
                 if is_written {
                     self.merge(entry.at(place, bytes), key_bytes, writers, account);

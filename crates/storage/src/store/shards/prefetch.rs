@@ -1,0 +1,73 @@
+//! Loads parts of the index into the processor's cache before they are searched.
+//!
+//! A search follows four pointers, and in a large index each is a cache miss. Here several searches take each step together, so
+//! that their misses overlap.
+
+use std::hint::black_box;
+use std::sync::MutexGuard;
+
+use super::Shards;
+use super::part::Part;
+use crate::index::{Position, shard_of};
+
+/// About as many loads as a core has in flight.
+pub(super) const AT_ONCE: usize = 16;
+
+impl Shards {
+    /// Prepares searches for these tokens.
+    pub(crate) fn prefetch(&self, mut tokens: impl Iterator<Item = u64>) {
+        let mut next = [0; AT_ONCE];
+        loop {
+            let mut count = 0;
+            for token in tokens.by_ref().take(AT_ONCE) {
+                next[count] = token;
+                count += 1;
+            }
+            let numbers = next[..count].iter().map(|token| shard_of(*token));
+            self.prefetch_parts(numbers, |at, _| Some(next[at]));
+            if count < AT_ONCE {
+                return;
+            }
+        }
+    }
+
+    /// Prepares the oldest write in flight of up to [`AT_ONCE`] parts for being settled.
+    pub(super) fn prefetch_writes(&self, numbers: impl Iterator<Item = usize> + Clone) {
+        self.prefetch_parts(numbers, |_, part| part.touch_oldest());
+    }
+
+    /// Holds several parts at once, but waits for none: one that is locked is left out.
+    fn prefetch_parts(
+        &self,
+        numbers: impl Iterator<Item = usize> + Clone,
+        token_in: impl Fn(usize, &Part) -> Option<u64>,
+    ) {
+        // Locking waits for its cache line, and this does not.
+        let mut count = 0;
+        for number in numbers.clone() {
+            black_box(self.parts[number].is_poisoned());
+            count += 1;
+        }
+        if count < 2 {
+            return;
+        }
+        let mut parts: [Option<MutexGuard<'_, Part>>; AT_ONCE] = Default::default();
+        for (part, number) in parts.iter_mut().zip(numbers) {
+            *part = self.parts[number].try_lock().ok();
+        }
+        parts[..count].iter().flatten().for_each(|part| part.touch_fields());
+        let mut searches = [None; AT_ONCE];
+        for (at, part) in parts[..count].iter().enumerate() {
+            searches[at] = part.as_ref().and_then(|part| Some((&part.index, token_in(at, part)?)));
+        }
+        let searches = searches[..count].iter().flatten();
+        searches.clone().for_each(|(index, token)| index.touch_fences(*token));
+        let mut leaves = [None; AT_ONCE];
+        for (leaf, (index, token)) in leaves.iter_mut().zip(searches) {
+            *leaf = Some((index.touch_leaf(*token), Position::first_of(*token)));
+        }
+        for ((leaf, guess), position) in leaves.into_iter().map_while(|leaf| leaf) {
+            leaf.touch_entry(position, guess);
+        }
+    }
+}
