@@ -1,5 +1,6 @@
 //! Runs a node: carries its actions out and reports what happens.
 
+mod batch;
 mod connections;
 mod extensions;
 mod links;
@@ -14,11 +15,11 @@ use std::{
 
 use quorate_layout::Placement;
 use quorate_node::{
-    Action, ClientReply, ClientRequest, ConditionalReply, Event, ExtensionEvent,
-    ExtensionStoreRequest, Facts, IdMap, KeyList, Level, Message, Node, Now, Refusal, Request,
-    Response, StoreRequest, TraceId, UpgradeError,
+    Action, ClientReply, ConditionalReply, Event, ExtensionEvent, ExtensionStoreRequest, Facts,
+    IdMap, KeyList, Level, Message, Node, Now, Refusal, Request, Response, StoreRequest, TraceId,
+    UpgradeError,
 };
-use quorate_record::NodeId;
+use quorate_record::{Key, NodeId};
 use quorate_storage::{BackupError, DirLock, LayoutFile, Meta, MetaError, RealFs};
 use quorate_transport::{Accepting, Outbox, PeerLinks, Received, SendError};
 use serde_json::{Value, json};
@@ -27,8 +28,8 @@ use tokio::{
     task::JoinSet,
 };
 
-use self::connections::Connections;
 pub(crate) use self::connections::identify;
+use self::{batch::Batch, connections::Connections};
 use crate::{
     backups::BACKUPS_DIR,
     clock::now,
@@ -44,7 +45,7 @@ pub(crate) struct Driver {
     _lock: DirLock,
     links: OnceLock<PeerLinks>,
     stored: Arc<Notify>,
-    corked: Notify,
+    batch_opened: Notify,
     earlier_wake: Notify,
     /// Starts a measurement of how long tasks that are ready wait for their turn.
     busy: Notify,
@@ -88,7 +89,7 @@ struct State {
     stated_epochs: BTreeMap<NodeId, u64>,
     next_number: u64,
     wake_at: Option<Instant>,
-    is_corked: bool,
+    batch: Batch,
 }
 
 struct Inbound {
@@ -124,7 +125,7 @@ impl Driver {
             stated_epochs: BTreeMap::new(),
             next_number: 0,
             wake_at: None,
-            is_corked: false,
+            batch: Batch::default(),
         };
         let (file_requests, requested) = mpsc::unbounded_channel();
         let (searches, searched) = mpsc::unbounded_channel();
@@ -140,7 +141,7 @@ impl Driver {
             _lock: lock,
             links: OnceLock::new(),
             stored,
-            corked: Notify::new(),
+            batch_opened: Notify::new(),
             earlier_wake: Notify::new(),
             renewal: OnceLock::new(),
             renewed: Notify::new(),
@@ -149,7 +150,7 @@ impl Driver {
             busy: Notify::new(),
         });
         tasks.spawn(Arc::clone(&driver).report_stored());
-        tasks.spawn(Arc::clone(&driver).uncork());
+        tasks.spawn(Arc::clone(&driver).close_batches());
         tasks.spawn(Arc::clone(&driver).report_time());
         tasks.spawn(Arc::clone(&driver).report_lag());
         tasks.spawn(Arc::clone(&driver).keep_cluster_id());
@@ -165,22 +166,6 @@ impl Driver {
 
     pub(crate) fn links(&self) -> Option<&PeerLinks> {
         self.links.get()
-    }
-
-    /// Has the node coordinate a client's request.
-    pub(crate) fn client(
-        &self,
-        body: ClientRequest,
-        trace: Option<TraceId>,
-    ) -> oneshot::Receiver<ClientReply> {
-        let (sender, receiver) = oneshot::channel();
-        let mut state = self.lock();
-        let request = state.fresh_number();
-        state.clients.insert(request, sender);
-        trace.and_then(|trace| state.traces.insert(request, trace));
-        self.report(&mut state, [Event::Client { request, body }]);
-        self.measure_lag_if_busy(&state);
-        receiver
     }
 
     fn measure_lag_if_busy(&self, state: &State) {
@@ -299,6 +284,7 @@ impl Driver {
             link.note_peer_is_up();
         }
         let on_messages = |epoch, messages: Vec<Message>| {
+            self.local.store.prefetch(messages.iter().filter_map(key_of));
             let requests =
                 messages.into_iter().filter(|message| matches!(message, Message::Request { .. }));
             let mut state = self.lock();
@@ -469,23 +455,6 @@ impl Driver {
         state.node.handle(event, now);
     }
 
-    /// Has the writes of all tasks that are ready share one sync.
-    fn cork(&self, state: &mut State) {
-        if !std::mem::replace(&mut state.is_corked, true) {
-            self.local.store.cork();
-            self.corked.notify_one();
-        }
-    }
-
-    /// With one thread, this runs behind the tasks that were ready when the store was corked. With more it may run earlier.
-    async fn uncork(self: Arc<Self>) {
-        loop {
-            self.corked.notified().await;
-            self.lock().is_corked = false;
-            self.local.store.uncork();
-        }
-    }
-
     /// Reports the store's replies, all that are ready at a time.
     async fn report_stored(self: Arc<Self>) {
         loop {
@@ -554,6 +523,16 @@ fn respond(outbox: &Outbox, epoch: u64, message: &Message) {
         let refusal = Response::Refused(Refusal::Overloaded);
         // If even that does not fit, the asker gives up at its deadline.
         let _ = outbox.try_send_in(epoch, &Message::Response { id: *id, notes: 0, body: refusal });
+    }
+}
+
+/// The key that a peer asks to read or write.
+fn key_of(message: &Message) -> Option<&Key> {
+    match message {
+        Message::Request { body: Request::Get { key, .. } | Request::Put { key, .. }, .. } => {
+            Some(key)
+        }
+        _ => None,
     }
 }
 

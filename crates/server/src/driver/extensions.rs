@@ -3,9 +3,8 @@
 use std::sync::Arc;
 
 use quorate_node::{
-    ClientReply, ClientRequest, ConditionalReply, ExtensionAction, ExtensionEvent,
-    ExtensionMessage, ExtensionStoreReply, ExtensionStoreRequest, KeyList, Level, ListRequest, Now,
-    TraceId, UpgradeError, WaitRequest, WriteDetails,
+    ExtensionAction, ExtensionEvent, ExtensionMessage, ExtensionStoreReply, ExtensionStoreRequest,
+    KeyList, Level, ListRequest, Now, UpgradeError, WaitRequest,
 };
 use quorate_record::NodeId;
 use quorate_storage::RealFs;
@@ -30,24 +29,6 @@ impl Driver {
         receiver
     }
 
-    /// Has the node coordinate a client's write with details.
-    pub(crate) fn write_with(
-        &self,
-        body: ClientRequest,
-        details: WriteDetails,
-        trace: Option<TraceId>,
-    ) -> oneshot::Receiver<ConditionalReply> {
-        let (sender, receiver) = oneshot::channel();
-        self.update(|state, now| {
-            let request = state.fresh_number();
-            state.conditional.insert(request, sender);
-            trace.and_then(|trace| state.traces.insert(request, trace));
-            state.node.write_with(request, body, details, now);
-            self.measure_lag_if_busy(state);
-        });
-        receiver
-    }
-
     /// Has the node say when something may have changed for a key.
     pub(crate) fn wait_for_change(&self, asked: &WaitRequest) -> oneshot::Receiver<()> {
         let (sender, receiver) = oneshot::channel();
@@ -66,23 +47,6 @@ impl Driver {
             let request = state.fresh_number();
             state.lists.insert(request, sender);
             state.node.list_keys(request, asked, now);
-        });
-        receiver
-    }
-
-    /// Has the node coordinate a client's read. The record that is found has its attributes.
-    pub(crate) fn read(
-        &self,
-        body: ClientRequest,
-        trace: Option<TraceId>,
-    ) -> oneshot::Receiver<ClientReply> {
-        let (sender, receiver) = oneshot::channel();
-        self.update(|state, now| {
-            let request = state.fresh_number();
-            state.clients.insert(request, sender);
-            trace.and_then(|trace| state.traces.insert(request, trace));
-            state.node.read_whole(request, body, now);
-            self.measure_lag_if_busy(state);
         });
         receiver
     }
