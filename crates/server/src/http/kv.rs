@@ -135,7 +135,7 @@ pub(super) fn answer(
     }
 }
 
-/// A request that the node has begun.
+/// A request that was handed to the node.
 pub(super) struct Begun {
     reply: Awaited,
     is_write: bool,
