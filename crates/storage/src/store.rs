@@ -30,7 +30,7 @@ use quorate_histogram::Histogram;
 use quorate_planted::buggify;
 use quorate_record::{Digest, Key, Record, Sketch, Stamp, Timestamp, Version, encode_record};
 
-use self::compaction::Compaction;
+use self::compaction::{Compaction, Threshold};
 use self::maintenance::Maintenance;
 use self::shards::{Arrival, Shards, encode_promise};
 pub(crate) use self::shards::{Notes, decode_promise};
@@ -595,7 +595,7 @@ impl Store {
     /// # Errors
     /// [`CompactError`].
     pub fn compact(&self, max_bytes: u64) -> Result<Step, CompactError> {
-        self.core.compact(max_bytes, false)
+        self.core.compact(max_bytes, Threshold::of(&self.core.options))
     }
 
     /// Has the caller's thread write what is submitted next, see [`Log::own_turn`]. When it has, the completions are there.
@@ -682,10 +682,9 @@ impl Core {
         self.log.submit_with(KIND_CEILING, tag, |buf| buf.extend(bits))
     }
 
-    fn compact(&self, max_bytes: u64, quiet: bool) -> Result<Step, CompactError> {
+    fn compact(&self, max_bytes: u64, threshold: Threshold) -> Result<Step, CompactError> {
         let mut compaction = self.compaction.lock().unwrap_or_else(PoisonError::into_inner);
-        let percent = self.options.compact_at_percent;
-        compaction.step(self, max_bytes, if quiet { percent / 6 } else { percent })
+        compaction.step(self, max_bytes, threshold)
     }
 }
 

@@ -15,7 +15,7 @@ use quorate_record::{Key, Timestamp, decode_record_view};
 use super::read::len;
 use super::shards::encode_promise;
 use super::usage::Named;
-use super::{Core, KIND_RECORD};
+use super::{Core, KIND_RECORD, StoreOptions};
 use crate::frame::frame_bytes;
 use crate::index::{Position, SHARDS};
 use crate::queue::{LogAddress, LogError};
@@ -63,6 +63,30 @@ pub enum CompactError {
 /// writes.
 const MAX_IN_FLIGHT_BYTES: u64 = 1 << 20;
 
+/// The dead bytes from which a segment is compacted. Both bounds have to be exceeded.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Threshold {
+    /// In percent of the live bytes.
+    percent: u64,
+    bytes: u64,
+}
+
+impl Threshold {
+    /// For a step that the caller asks for.
+    pub(crate) fn of(options: &StoreOptions) -> Self {
+        Self { percent: options.compact_at_percent, bytes: 0 }
+    }
+
+    /// For the store's own thread, which goes further while nothing is written.
+    ///
+    /// Fewer dead bytes than a segment holds free no file. A store that is smaller than a segment would otherwise copy nearly all
+    /// of its records whenever one is full.
+    pub(crate) fn in_background(options: &StoreOptions, is_quiet: bool) -> Self {
+        let percent = options.compact_at_percent / if is_quiet { 6 } else { 1 };
+        Self { percent, bytes: options.log.segment_bytes }
+    }
+}
+
 /// Where compaction stands.
 #[derive(Debug, Default)]
 pub(crate) struct Compaction {
@@ -78,20 +102,20 @@ struct Victim {
 }
 
 impl Compaction {
-    /// Goes on with about `max_bytes`. A segment is chosen if it has no live bytes, or if all dead bytes are more than
-    /// `at_percent` of all live ones.
+    /// Goes on with about `max_bytes`. A segment is chosen if it has no live bytes, or if all dead bytes exceed
+    /// `threshold`.
     pub(crate) fn step(
         &mut self,
         core: &Core,
         max_bytes: u64,
-        at_percent: u64,
+        threshold: Threshold,
     ) -> Result<Step, CompactError> {
         if let Some(error) = core.shards.moves.take_failure() {
             self.victim = None;
             return Err(error.into());
         }
         let Some(victim) = &mut self.victim else {
-            let Some(victim) = Waste::of(core).victim(at_percent) else { return Ok(Step::Idle) };
+            let Some(victim) = Waste::of(core).victim(threshold) else { return Ok(Step::Idle) };
             self.victim = Some(victim);
             return Ok(Step::Moved { bytes: 0 });
         };
@@ -206,11 +230,12 @@ impl Waste {
     }
 
     /// The segment to compact, if it is time to.
-    fn victim(&self, at_percent: u64) -> Option<Victim> {
+    fn victim(&self, threshold: Threshold) -> Option<Victim> {
         if let Some(segment) = self.empty {
             return Some(Victim { segment, next_offset: None });
         }
-        let is_due = self.percent() > at_percent || buggify!(CompactEarly);
+        let is_exceeded = self.percent() > threshold.percent && self.dead_bytes > threshold.bytes;
+        let is_due = is_exceeded || buggify!(CompactEarly);
         let (segment, ..) = self.worst.filter(|_| is_due)?;
         Some(Victim { segment, next_offset: Some(DATA_OFFSET) })
     }

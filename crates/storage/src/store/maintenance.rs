@@ -6,7 +6,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use super::Core;
-use super::compaction::{Step, Waste};
+use super::compaction::{Step, Threshold, Waste};
 
 /// How much of a segment one step looks at. A write waits for the frames of one step at most.
 const STEP_BYTES: u64 = 32 << 10;
@@ -92,7 +92,8 @@ fn run(core: &Core, bell: &Bell) {
         let quiet = began.duration_since(quiet_since) >= QUIET_AFTER;
         let is_scanning = core.tend_names(quiet);
         let tended = now();
-        pause = match core.compact(STEP_BYTES, quiet) {
+        let threshold = Threshold::in_background(&core.options, quiet);
+        pause = match core.compact(STEP_BYTES, threshold) {
             Ok(Step::Idle) if is_scanning => {
                 LOOK_EVERY.min(tended.duration_since(began) * core.patience(quiet).max(1))
             }

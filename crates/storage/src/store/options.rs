@@ -15,7 +15,7 @@ pub struct StoreOptions {
     pub snapshot_after_bytes: u64,
     /// Dead bytes in the log, in percent of the live ones, from which segments are compacted while there are writes. At
     /// a sixth more compaction does not pause any more; without writes it begins at a sixth. A greater value means less
-    /// copying, and more space on the disk.
+    /// copying, and more space on the disk. The store's own thread also waits until the dead bytes would fill a segment.
     pub compact_at_percent: u64,
     /// Memory for a cache of small records that were read recently, with 128 bytes of overhead for each. A hit saves
     /// the system call that reads the file, which the page cache of the system does not. Each of 256 parts of the token

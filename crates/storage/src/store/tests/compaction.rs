@@ -26,6 +26,26 @@ fn compaction_keeps_the_log_short_and_everything_in_it() {
 }
 
 #[test]
+fn in_the_background_a_small_store_copies_less_and_its_log_stays_short() {
+    let copied_bytes = |threshold| {
+        let (_, store) = store();
+        for timestamp in 1..500 {
+            put(&store, timestamp % 6, timestamp);
+            while store.core.compact(600, threshold).unwrap() != Step::Idle {
+                turn(&store);
+            }
+            assert!(store.stats().segments <= 2);
+        }
+        store.stats().compacted_bytes
+    };
+    let on_request = copied_bytes(Threshold::of(&options()));
+    for is_quiet in [false, true] {
+        let in_background = copied_bytes(Threshold::in_background(&options(), is_quiet));
+        assert!(in_background < on_request / 2, "{in_background} and {on_request}");
+    }
+}
+
+#[test]
 fn a_record_overwritten_while_it_moves_stays_overwritten() {
     let (fs, store) = store();
     (0..40).for_each(|number| put(&store, number, number + 1));
