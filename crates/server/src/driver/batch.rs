@@ -1,8 +1,9 @@
 //! What the tasks that are ready at the same time do together: their clients' requests begin in a row, and their writes share a
 //! sync.
 //!
-//! With one thread, a batch is closed behind the tasks that were ready when it was opened. With more it may be closed earlier. No
-//! timer is involved, so a single request does not wait.
+//! With one thread, a batch is closed behind the tasks that were ready when it was opened. With more it may be closed earlier. While
+//! it grows, the sockets are polled again first: a sync or a packet costs as much as several requests. No timer is involved, and a
+//! single request does not wait.
 
 use std::{mem, sync::Arc};
 
@@ -16,10 +17,17 @@ use super::{Driver, State};
 /// Most requests that begin under one lock and at one time.
 const MAX_IN_A_ROW: usize = 32;
 
+/// A batch of so many requests and writes waits for no more.
+const ENOUGH: usize = 64;
+
+/// Most times that a batch lets the runtime poll the sockets.
+const MAX_POLLS: usize = 4;
+
 #[derive(Default)]
 pub(super) struct Batch {
-    is_open: bool,
     is_corked: bool,
+    /// How many requests and writes it has; 0 while none is open.
+    size: usize,
     arrived: Vec<Arrived>,
 }
 
@@ -81,20 +89,21 @@ impl Driver {
         waiting(state).insert(request, sender);
         trace.and_then(|trace| state.traces.insert(request, trace));
         state.batch.arrived.push(Arrived { request, body, kind });
-        self.open(&mut state.batch);
+        self.add_to(&mut state.batch);
         receiver
     }
 
-    /// Holds the store's writes back until the batch is closed.
+    /// Adds a write to the batch: the store holds it back until the batch is closed.
     pub(super) fn cork(&self, state: &mut State) {
         if !mem::replace(&mut state.batch.is_corked, true) {
             self.local.store.cork();
-            self.open(&mut state.batch);
         }
+        self.add_to(&mut state.batch);
     }
 
-    fn open(&self, batch: &mut Batch) {
-        if !mem::replace(&mut batch.is_open, true) {
+    fn add_to(&self, batch: &mut Batch) {
+        batch.size += 1;
+        if batch.size == 1 {
             self.batch_opened.notify_one();
         }
     }
@@ -103,14 +112,15 @@ impl Driver {
         let mut arrived = Vec::new();
         loop {
             self.batch_opened.notified().await;
+            while_growing(|| self.lock().batch.size).await;
             mem::swap(&mut arrived, &mut self.lock().batch.arrived);
             self.begin_all(&mut arrived);
             let is_corked = {
                 let batch = &mut self.lock().batch;
-                batch.is_open = false;
                 // Other threads have added these meanwhile.
-                if !batch.arrived.is_empty() {
-                    self.open(batch);
+                batch.size = batch.arrived.len();
+                if batch.size > 0 {
+                    self.batch_opened.notify_one();
                 }
                 mem::take(&mut batch.is_corked)
             };
@@ -139,5 +149,50 @@ impl Driver {
                 self.measure_lag_if_busy(state);
             });
         }
+    }
+}
+
+/// Lets other tasks run, and those that the sockets wake meanwhile, for as long as that adds to a small batch.
+async fn while_growing(mut size: impl FnMut() -> usize) {
+    let mut before = 1;
+    for _ in 0..MAX_POLLS {
+        let now = size();
+        if now <= before || now >= ENOUGH {
+            return;
+        }
+        before = now;
+        tokio::task::yield_now().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{
+        pin::pin,
+        task::{Context, Waker},
+    };
+
+    use super::*;
+
+    /// How often a batch yields that has these sizes, one after the other.
+    fn polls(sizes: impl IntoIterator<Item = usize>) -> usize {
+        let mut sizes = sizes.into_iter();
+        let mut waiting = pin!(while_growing(|| sizes.next().unwrap()));
+        let cx = &mut Context::from_waker(Waker::noop());
+        (0..).take_while(|_| waiting.as_mut().poll(cx).is_pending()).count()
+    }
+
+    #[test]
+    fn a_single_request_and_a_large_batch_do_not_wait() {
+        assert_eq!(polls([1]), 0);
+        assert_eq!(polls([ENOUGH]), 0);
+    }
+
+    #[test]
+    fn a_small_batch_waits_while_it_grows_but_not_for_ever() {
+        assert_eq!(polls([2, 2]), 1);
+        assert_eq!(polls([2, 5, 5]), 2);
+        assert_eq!(polls([2, ENOUGH]), 1);
+        assert_eq!(polls(2..), MAX_POLLS);
     }
 }
