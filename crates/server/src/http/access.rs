@@ -102,7 +102,7 @@ impl Access {
 fn find<'a, T>(token: &[u8], known: &'a [T], text: impl Fn(&T) -> &String) -> Option<&'a T> {
     let mut found = None;
     for candidate in known {
-        if bool::from(text(candidate).as_bytes().ct_eq(token)) && !token.is_empty() {
+        if are_equal(text(candidate).as_bytes(), token) && !token.is_empty() {
             found = Some(candidate);
         }
     }
@@ -110,6 +110,17 @@ fn find<'a, T>(token: &[u8], known: &'a [T], text: impl Fn(&T) -> &String) -> Op
 }
 
 /// Leaves the token out.
+/// Compares in a time that depends on the lengths alone. Each step of `subtle` costs a call, so it gets eight bytes at a time.
+fn are_equal(one: &[u8], other: &[u8]) -> bool {
+    if one.len() != other.len() {
+        return false;
+    }
+    let ((words, rest), (other_words, other_rest)) = (one.as_chunks(), other.as_chunks());
+    let pairs = words.iter().zip(other_words);
+    let equal = pairs.map(|(a, b)| u64::from_ne_bytes(*a).ct_eq(&u64::from_ne_bytes(*b)));
+    equal.fold(rest.ct_eq(other_rest), |all, it| all & it).into()
+}
+
 impl fmt::Debug for ClientToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ClientToken")
@@ -142,6 +153,19 @@ mod tests {
         assert!(!token.opens(b"app", false) && !token.opens(b"cat", true));
         let token = token.read_only();
         assert!(token.opens(b"app/cat", false) && !token.opens(b"app/cat", true));
+    }
+
+    #[test]
+    fn every_byte_of_a_token_counts() {
+        for len in 1..=25 {
+            let token = vec![b'a'; len];
+            assert!(are_equal(&token, &token) && !are_equal(&token, &token[1..]));
+            for at in 0..len {
+                let mut other = token.clone();
+                other[at] = b'b';
+                assert!(!are_equal(&token, &other), "byte {at} of {len}");
+            }
+        }
     }
 
     #[test]
