@@ -1,6 +1,6 @@
 //! Frames: how a stream of bytes is cut into messages. Pure, so that a simulator can use it too.
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use quorate_node::{ExtensionMessage, Facts, Message};
 use quorate_planted::planted;
 use quorate_record::MAX_ENCODED_BYTES;
@@ -109,8 +109,8 @@ pub fn next_frame(buffer: &mut BytesMut) -> Result<Option<Bytes>, FrameError> {
     if buffer.len() < FRAME_HEADER_BYTES + header.body_bytes {
         return Ok(None);
     }
-    let body = buffer.split_to(FRAME_HEADER_BYTES + header.body_bytes).freeze();
-    let body = body.slice(FRAME_HEADER_BYTES..);
+    buffer.advance(FRAME_HEADER_BYTES);
+    let body = buffer.split_to(header.body_bytes).freeze();
     match crc32fast::hash(&body) {
         computed if computed == header.crc || planted!(FrameNotChecked) => Ok(Some(body)),
         computed => Err(FrameError::BadCrc { computed, stated: header.crc }),

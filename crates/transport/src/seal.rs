@@ -1,7 +1,7 @@
 //! Frames that only the peer can have sent, each once and in its place: instead of a CRC they carry
 //! a keyed check. Pure, like the frames without.
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use ring::aead::{Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 
 use crate::{
@@ -122,9 +122,11 @@ impl Opener {
         if self.counted.key.open_in_place(nonce, Aad::from(text), &mut seal).is_err() {
             return Err(FrameError::BadSeal);
         }
-        let frame = buffer.split_to(frame_bytes).freeze();
-        if text_bytes > LENGTH_BYTES {
-            return Ok(Some(frame.slice(LENGTH_BYTES..text_bytes)));
+        buffer.advance(LENGTH_BYTES);
+        let body = buffer.split_to(text_bytes - LENGTH_BYTES).freeze();
+        buffer.advance(SEAL_BYTES);
+        if !body.is_empty() {
+            return Ok(Some(body));
         }
         self.ended = true;
         Ok(None)

@@ -25,6 +25,9 @@ use crate::{
 /// How many bytes are read at once, and how many may be read past the end of a frame.
 const READ_BYTES: usize = 64 * 1024;
 
+/// About as many messages as one read of a busy stream brings. A list that grows would copy them twice.
+const USUAL_MESSAGES: usize = 16;
+
 /// With less room than this, a read gets new memory.
 const ENOUGH_BYTES: usize = 8 * 1024;
 
@@ -370,6 +373,9 @@ impl Frames {
                 if let Some(message) = decode_extension(&body) {
                     return Ok(Some(Received::Extension(message?)));
                 }
+            }
+            if messages.is_empty() {
+                messages.reserve(USUAL_MESSAGES);
             }
             messages.push(decode_message(&body, self.protocol)?);
         }
