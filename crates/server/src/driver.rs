@@ -283,14 +283,13 @@ impl Driver {
         if let Some(link) = self.links().and_then(|links| links.get(peer)) {
             link.note_peer_is_up();
         }
-        let on_messages = |epoch, messages: Vec<Message>| {
+        let on_messages = |epoch, mut messages: Vec<Message>| {
             self.local.store.prefetch(messages.iter().filter_map(key_of));
-            let requests =
-                messages.into_iter().filter(|message| matches!(message, Message::Request { .. }));
+            messages.retain(|message| matches!(message, Message::Request { .. }));
             let mut state = self.lock();
             // It is gone once another process of the peer has replaced this one.
             if state.inbound.contains_key(&via) {
-                self.receive(&mut state, epoch, (peer, via), requests);
+                self.receive(&mut state, epoch, (peer, via), messages);
             }
         };
         let (mut trace, mut epoch) = (None, 0);
@@ -337,7 +336,7 @@ impl Driver {
         state: &mut State,
         epoch: u64,
         (from, via): (NodeId, u64),
-        messages: impl IntoIterator<Item = Message>,
+        messages: Vec<Message>,
     ) {
         let now = now();
         for message in messages {
@@ -492,7 +491,12 @@ impl Driver {
                 }
             };
             tokio::select! {
-                () = due => self.handle_all([Event::Woken]),
+                () = due => self.update(|state, now| {
+                    // Mostly the deadline was that of a request which has ended since.
+                    if state.node.next_wake().is_some_and(|at| at <= now.instant) {
+                        state.node.handle(Event::Woken, now);
+                    }
+                }),
                 () = self.earlier_wake.notified() => {}
             }
         }

@@ -239,7 +239,7 @@ impl Node {
         let is_of_client =
             || matches!(&message, Message::Request { body, .. } if body.is_of_client());
         let is_known =
-            || is_of_fast_path() || self.environment.peers.state(from).is_some() || is_of_client();
+            || is_of_fast_path() || is_of_client() || self.environment.peers.state(from).is_some();
         let epoch =
             if planted!(AnswersOfAnyEpoch) && is_of_request(&message) { own } else { epoch };
         if epoch == own && (self.layout.epochs().is_none() || is_known()) {

@@ -52,11 +52,10 @@ impl LinkHandler for Driver {
     }
 
     /// On a connection that this node has opened, peers send only answers.
-    fn messages(&self, peer: NodeId, messages: Vec<Message>) {
-        let answers =
-            messages.into_iter().filter(|message| matches!(message, Message::Response { .. }));
+    fn messages(&self, peer: NodeId, mut messages: Vec<Message>) {
+        messages.retain(|message| matches!(message, Message::Response { .. }));
         let mut state = self.lock();
         let epoch = state.stated_epochs.get(&peer).copied().unwrap_or(0);
-        self.receive(&mut state, epoch, (peer, 0), answers);
+        self.receive(&mut state, epoch, (peer, 0), messages);
     }
 }
