@@ -36,7 +36,7 @@ const HOLD_OFF: Duration = Duration::from_secs(30);
 /// Other nodes do not learn of an accepted process that has been silent for longer.
 const MAX_SILENCE: Duration = Duration::from_secs(2);
 
-/// How long the accepted processes are sent in full after they have changed.
+/// How long the accepted processes are sent in full after they have changed, and for as long again as peers rest: each has to get them.
 const TOLD_FOR: Duration = Duration::from_secs(3);
 
 /// With more peers than this, it is not looked before each status request whether the accepted processes have changed.
@@ -62,9 +62,9 @@ pub(crate) struct Instances {
     /// The process for which each peer has refused the own one, and until when that holds.
     rivals: BTreeMap<NodeId, (Process, Instant)>,
     facts_sent: u64,
-    /// What was sent last, and since when it is the same.
+    /// What was sent last, and until when it is sent in full.
     own_claims: Vec<(NodeId, Instance, bool)>,
-    changed: Option<Instant>,
+    told_until: Option<Instant>,
     /// When it was looked whether they are the same; `None` if a connection has come or gone since.
     looked: Option<Instant>,
 }
@@ -163,14 +163,14 @@ impl Instances {
     /// Whether peers need to know in full which processes are accepted.
     fn is_unsettled(&self, now: Instant) -> bool {
         !self.arrivals.is_empty()
-            || self.changed.is_some_and(|at| now < at + TOLD_FOR)
+            || self.told_until.is_some_and(|until| now < until)
             || self.peers.values().filter_map(|known| known.facts.as_ref()).any(|it| it.has_pending)
     }
 
-    fn note_own_claims(&mut self, claims: &[Claim], now: Instant) {
+    fn note_own_claims(&mut self, claims: &[Claim], until: Instant) {
         let claims = claims.iter().map(Claim::summary);
         if !claims.clone().eq(self.own_claims.iter().copied()) {
-            (self.own_claims, self.changed) = (claims.collect(), Some(now));
+            (self.own_claims, self.told_until) = (claims.collect(), Some(until));
         }
     }
 
@@ -470,7 +470,7 @@ impl Instances {
             .values()
             .map(|arrival| Claim { is_pending: true, ..Claim::new(arrival.peer, arrival.process) });
         let claims: Vec<Claim> = accepted.chain(pending).collect();
-        self.note_own_claims(&claims, now);
+        self.note_own_claims(&claims, now + TOLD_FOR + peers.longest_rest());
         let (number, cluster) = (self.facts_sent, self.cluster_id());
         Facts { number, cluster, claims: Some(claims), ..Facts::default() }
     }
@@ -558,6 +558,21 @@ mod tests {
         instances.run(&surroundings.context());
         let refused = Verdict::Refused { connection: 2, rival: process(5) };
         assert_eq!(instances.poll_verdict(), Some(refused));
+    }
+
+    #[test]
+    fn a_change_of_the_accepted_processes_is_told_until_every_resting_peer_was_pinged() {
+        let mut surroundings = Surroundings::new(20);
+        let mut instances = instances(&mut surroundings);
+        let body = Request::Meet { wall_ms: 0, incarnation: 1, progress: 0 };
+        let ping = Message::Request { id: 1, time_left: MS, body };
+        let mut has_claims_after = |time| {
+            surroundings.pass(time);
+            let cx = surroundings.context();
+            instances.facts_before(&ping, cx.peers, cx.now.instant).unwrap().claims.is_some()
+        };
+        assert!(has_claims_after(MS));
+        assert!(has_claims_after(MS * 7_500), "the longest time between two pings");
     }
 
     #[test]
