@@ -239,7 +239,7 @@ impl Context<'_> {
     ) {
         let id = self.call(within, to, body, waiter);
         let within = if buggify!(CallTimesOut) { Duration::from_millis(1) } else { within };
-        self.set_timer(self.now.instant + within, Timer::Call(id));
+        self.routing.limit_call(id, self.now.instant + within);
     }
 
     /// Asks `to` by an extension request. The part [drops](Self::drop_call) the call when it no longer waits for the answer.
@@ -265,7 +265,7 @@ impl Context<'_> {
         waiter: Waiter,
     ) {
         let id = self.call_extension(within, to, body, waiter);
-        self.set_timer(self.now.instant + within, Timer::Call(id));
+        self.routing.limit_call(id, self.now.instant + within);
     }
 
     pub(crate) fn drop_call(&mut self, id: u64) {

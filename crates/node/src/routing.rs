@@ -193,6 +193,8 @@ pub(crate) struct Call {
     pub(crate) waiter: Waiter,
     pub(crate) sent: Instant,
     value_bytes: usize,
+    /// When it is given up, unless its waiter sees to that.
+    deadline: Option<Instant>,
 }
 
 /// What a peer was asked.
@@ -353,7 +355,7 @@ impl Routing {
         now: Instant,
     ) -> (u64, bool) {
         let id = if planted!(CallIdReused) { self.fresh_id() % 64 } else { self.fresh_id() };
-        self.calls.insert(id, Call { to, waiter, sent: now, value_bytes });
+        self.calls.insert(id, Call { to, waiter, sent: now, value_bytes, deadline: None });
         // Without status requests a peer that is slow would be taken for one that is down.
         // A wait takes up to a minute, and costs the peer nothing.
         let has_room = to == self.id
@@ -439,9 +441,18 @@ impl Routing {
         ids
     }
 
+    /// Has a request fail at this time unless it has ended.
+    pub(crate) fn limit_call(&mut self, id: u64, at: Instant) {
+        if let Some(call) = self.calls.get_mut(&id) {
+            call.deadline = Some(at);
+            self.set_timer(at, Timer::Call(id));
+        }
+    }
+
     /// Ends a request: its answer has come, or nothing waits for it any more.
     pub(crate) fn end_call(&mut self, id: u64) -> Option<Call> {
         let call = self.calls.remove(&id)?;
+        call.deadline.into_iter().for_each(|at| self.clear_timer(at, Timer::Call(id)));
         if let Some(calls) = self.peers.get_mut(call.to)
             && !matches!(call.waiter, Waiter::Wait { .. })
         {

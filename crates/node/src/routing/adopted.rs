@@ -55,7 +55,7 @@ impl Routing {
         value_bytes: usize,
         sent: Instant,
     ) {
-        self.calls.insert(id, Call { to, waiter, sent, value_bytes });
+        self.calls.insert(id, Call { to, waiter, sent, value_bytes, deadline: None });
     }
 
     /// The same for what was asked of the store.

@@ -74,3 +74,14 @@ fn timers_fire_in_order_once_their_time_has_come() {
     assert_eq!(fired, [Timer::Write(3), Timer::Read(2)]);
     assert_eq!(routing.next_wake(), Some(start + MS * 2));
 }
+
+#[test]
+fn a_call_that_has_ended_leaves_no_timer_behind() {
+    let mut routing = routing();
+    let (call, _) = ping(&mut routing, "n2", Waiter::Status);
+    let deadline = origin() + MS;
+    routing.limit_call(call, deadline);
+    assert_eq!(routing.next_wake(), Some(deadline));
+    routing.end_call(call);
+    assert_eq!(routing.next_wake(), None);
+}
