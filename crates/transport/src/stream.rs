@@ -2,6 +2,7 @@ use std::{
     future::poll_fn,
     io,
     pin::{Pin, pin},
+    sync::LazyLock,
     task::Poll,
     time::Duration,
 };
@@ -11,7 +12,7 @@ use quorate_node::{ExtensionMessage, Facts, Message};
 use quorate_record::{MAX_KEY_BYTES, MAX_VALUE_BYTES};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf},
-    time::{Instant, Sleep, sleep, timeout},
+    time::{Instant, Sleep, sleep, sleep_until, timeout},
 };
 
 use crate::{
@@ -287,7 +288,8 @@ async fn read(
     }
 }
 
-/// One timer for all reads: setting one for each would cost more than the reading.
+/// One timer for all reads: setting one for each would cost more than the reading. Those of all streams fire together, so an idle
+/// node wakes once for them, however many peers it has.
 struct Silence {
     after: Duration,
     timer: Pin<Box<Sleep>>,
@@ -296,8 +298,17 @@ struct Silence {
 
 impl Silence {
     fn new(after: Duration) -> Self {
-        Self { after, timer: Box::pin(sleep(after)), broken: false }
+        // The first period is shorter, and does not count.
+        Self { after, timer: Box::pin(sleep_until(next_multiple(after))), broken: true }
     }
+}
+
+/// The next time that is a multiple of `period` after an origin which the whole process shares.
+fn next_multiple(period: Duration) -> Instant {
+    static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+    let now = Instant::now();
+    let over = now.saturating_duration_since(*ORIGIN).as_nanos().checked_rem(period.as_nanos());
+    now + period - Duration::from_nanos(over.and_then(|it| it.try_into().ok()).unwrap_or(0))
 }
 
 /// Waits for a read; fails if nothing has come for the time of `silence`, noticed after twice that

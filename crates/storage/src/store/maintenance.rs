@@ -13,6 +13,8 @@ const STEP_BYTES: u64 = 32 << 10;
 
 /// How long to wait when nothing is to do.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// The same while nothing is written: waking is most of what an idle store costs.
+const LOOK_EVERY_IF_QUIET: Duration = Duration::from_millis(250);
 /// How long to wait for the disk.
 const WAIT: Duration = Duration::from_micros(500);
 /// How long to wait after a failure.
@@ -97,6 +99,7 @@ fn run(core: &Core, bell: &Bell) {
             Ok(Step::Idle) if is_scanning => {
                 LOOK_EVERY.min(tended.duration_since(began) * core.patience(quiet).max(1))
             }
+            Ok(Step::Idle) if quiet => LOOK_EVERY_IF_QUIET,
             Ok(Step::Idle) => LOOK_EVERY,
             Ok(Step::Waiting) => WAIT,
             // The pause leaves disk and processor to requests.
