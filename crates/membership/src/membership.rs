@@ -27,11 +27,13 @@ pub enum MembershipAction<I> {
     },
 }
 
-/// So many peers are pinged in every [`MembershipOptions::ping_every`].
-const PINGED_AT_ONCE: usize = 16;
-/// The longest time between two pings of a peer, in [`MembershipOptions::ping_every`]. By default these are 7 s: connections on
+/// With more peers than this, those that answer rest.
+const FEW_PEERS: usize = 16;
+/// The time between two pings of a peer that rests, in [`MembershipOptions::ping_every`]. By default these are 7 s: connections on
 /// which nothing comes for 10 s may be given up.
-const MAX_INTERVALS: usize = 14;
+const RESTING_INTERVALS: u32 = 14;
+/// So many resting peers have their turn together. Waking for a ping costs more than sending it.
+const PINGED_TOGETHER: u32 = 8;
 
 /// The state of each peer, up, suspect or down, as this node sees it.
 ///
@@ -46,8 +48,8 @@ const MAX_INTERVALS: usize = 14;
 /// the intervals between its answers to pings. If most connected peers fall silent together, this node
 /// is probably cut off itself, and marks them down later. Correctness must not depend on these states.
 ///
-/// With more than 16 peers, one that has answered a ping rests: it is pinged again after a time that grows with the number of
-/// peers, or as soon as an answer is [overdue](Self::overdue). A peer that was not asked anything is not silent.
+/// With more than 16 peers, one that has answered a ping rests: it is pinged again after 14 times
+/// [`MembershipOptions::ping_every`], or as soon as an answer is [overdue](Self::overdue). A peer that was not asked anything is not silent.
 #[derive(Clone, Debug)]
 pub struct Membership<I> {
     peers: BTreeMap<I, Peer>,
@@ -77,8 +79,8 @@ impl<I: Copy + Ord + Debug> Membership<I> {
     /// How much longer than [`MembershipOptions::ping_every`] a peer is left alone after it has answered a ping. Zero with up to 16
     /// peers, unless [set](Self::set_least_rest).
     pub fn longest_rest(&self) -> Duration {
-        let intervals = self.peers.len().div_ceil(PINGED_AT_ONCE).clamp(1, MAX_INTERVALS);
-        let rest = self.options.ping_every * u32::try_from(intervals - 1).unwrap_or(0);
+        let intervals = if self.peers.len() > FEW_PEERS { RESTING_INTERVALS } else { 1 };
+        let rest = self.options.ping_every * (intervals - 1);
         rest.max(self.least_rest)
     }
 
@@ -93,7 +95,8 @@ impl<I: Copy + Ord + Debug> Membership<I> {
         let (rest, count) = (self.longest_rest(), u32::try_from(self.peers.len()).unwrap_or(1));
         let interval = self.options.ping_every + rest;
         for (number, known) in (0..).zip(self.peers.values_mut()) {
-            known.set_rest(rest, now + interval * number / count);
+            let first_of_group = number - number % PINGED_TOGETHER;
+            known.set_rest(rest, now + interval * first_of_group / count);
         }
     }
 
@@ -216,6 +219,19 @@ impl<I: Copy + Ord + Debug> Membership<I> {
         if let Some(known) = self.peers.get_mut(&peer) {
             known.mark_overdue(sent, &self.options);
         }
+    }
+
+    /// Has `peer` pinged as soon as if it did not [rest](Self), since it has something to tell or to learn. The answer to a ping
+    /// that was sent before does not replace that one.
+    pub fn end_rest(&mut self, peer: I, now: Instant) {
+        if let Some(known) = self.peers.get_mut(&peer) {
+            known.end_rest(now, &self.options);
+        }
+    }
+
+    /// The same for all peers.
+    pub fn end_rests(&mut self, now: Instant) {
+        self.peers.values_mut().for_each(|known| known.end_rest(now, &self.options));
     }
 
     /// Whether `peer` is up, is not slow and has no overdue answer. Prefer prompt peers if there is a
@@ -605,11 +621,11 @@ mod tests {
     }
 
     #[test]
-    fn many_peers_are_pinged_seldom_and_not_together() {
+    fn many_peers_are_pinged_seldom_and_in_small_groups() {
         let (mut peers, start) = crowd();
         let all: Vec<u8> = (0..100).collect();
-        let mut pinged = vec![0; 12];
-        while let Some(at) = peers.next_wake().filter(|&at| at < start + ms(6_000)) {
+        let mut pinged = vec![0; 28];
+        while let Some(at) = peers.next_wake().filter(|&at| at < start + ms(14_000)) {
             peers.tick(at);
             for action in actions(&mut peers) {
                 let Ping { peer } = action else { panic!("{action:?}") };
@@ -617,9 +633,9 @@ mod tests {
                 peers.ponged(peer, at, at + ms(1));
             }
         }
-        assert_eq!(peers.longest_rest(), ms(3_000));
-        assert!(pinged.iter().all(|count| (5..=25).contains(count)), "{pinged:?}");
-        assert!((165..=190).contains(&pinged.iter().sum::<i32>()), "{pinged:?}");
+        assert_eq!(peers.longest_rest(), ms(6_500));
+        assert!(pinged.iter().all(|count| *count <= 16), "{pinged:?}");
+        assert!((195..=205).contains(&pinged.iter().sum::<i32>()), "{pinged:?}");
         assert!(all.iter().all(|&peer| peers.is_up(peer)));
     }
 
@@ -637,6 +653,22 @@ mod tests {
             Changed { peer: 0, from: Suspect, to: Down },
         ];
         assert_eq!(changes, expected);
+    }
+
+    #[test]
+    fn a_rest_that_is_ended_brings_one_more_ping_even_while_one_is_under_way() {
+        let (mut peers, start) = crowd();
+        let at = start + ms(500);
+        peers.end_rests(at);
+        peers.tick(at);
+        assert_eq!(actions(&mut peers).len(), 100);
+        peers.end_rest(0, at + ms(1));
+        (0..100).for_each(|peer| peers.ponged(peer, at, at + ms(2)));
+        peers.tick(at + ms(499));
+        assert_eq!(actions(&mut peers), []);
+        peers.tick(at + ms(500));
+        let pinged = actions(&mut peers);
+        assert!(pinged.contains(&Ping { peer: 0 }) && pinged.len() <= 17, "{pinged:?}");
     }
 
     #[test]

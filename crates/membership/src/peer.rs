@@ -60,9 +60,10 @@ pub(crate) struct Peer {
     silent_since: Instant, // later than `last_answered` if this node itself was stopped meanwhile
     next_ping: Instant,    // at least one interval after the last, also if the connection flaps
     pinged_at: Option<Instant>,
-    rest: Duration, // after the answer to a ping, about; zero if there are few peers
-    turn: Instant,  // a time at which it is pinged after a rest, and so at all later intervals
-    asked: bool,    // by a ping that nothing has been answered since
+    rest: Duration,  // after the answer to a ping, about; zero if there are few peers
+    turn: Instant,   // a time at which it is pinged after a rest, and so at all later intervals
+    asked: bool,     // by a ping that nothing has been answered since
+    is_wanted: bool, // it is pinged once more before it rests again
     heartbeats: Heartbeats,
     rtt: Option<Duration>,
     usual_rtt: Option<Duration>,
@@ -86,6 +87,7 @@ impl Peer {
             rest: Duration::ZERO,
             turn: now,
             asked: false,
+            is_wanted: false,
             heartbeats: Heartbeats::new(options),
             rtt: None,
             usual_rtt: None,
@@ -100,7 +102,7 @@ impl Peer {
     }
 
     /// From now on it rests after each answer to a ping until its turn comes again, for about so long. Its `turn` is at another
-    /// time than those of others, so that not all peers are pinged together.
+    /// time than those of most others, so that not all peers are pinged together.
     pub(crate) fn set_rest(&mut self, rest: Duration, turn: Instant) {
         (self.rest, self.turn) = (rest, turn);
     }
@@ -178,10 +180,16 @@ impl Peer {
     pub(crate) fn mark_overdue(&mut self, sent: Instant, options: &MembershipOptions) {
         let is_silent = self.last_answered.is_none_or(|answered| answered <= sent);
         if is_silent && self.is_resting() {
-            let earliest = self.pinged_at.map(|at| at + options.ping_every);
-            self.next_ping = self.next_ping.min(earliest.unwrap_or(sent).max(sent));
+            self.end_rest(sent, options);
         }
         self.overdue |= is_silent;
+    }
+
+    /// Has the next ping come as if it did not rest, but not before `from`.
+    pub(crate) fn end_rest(&mut self, from: Instant, options: &MembershipOptions) {
+        let earliest = self.pinged_at.map(|at| at + options.ping_every);
+        self.next_ping = self.next_ping.min(earliest.unwrap_or(from).max(from));
+        self.is_wanted = true;
     }
 
     pub(crate) fn is_prompt(&self) -> bool {
@@ -197,6 +205,8 @@ impl Peer {
         if !self.rest.is_zero() {
             // The intervals between its heartbeats depend on this node.
             self.heartbeats.interrupt();
+        }
+        if !self.rest.is_zero() && !self.is_wanted {
             let (earliest, interval) =
                 (sent_at + options.ping_every, options.ping_every + self.rest);
             let since_turn = earliest.saturating_duration_since(self.turn).as_micros();
@@ -261,7 +271,7 @@ impl Peer {
         // Those whose rest is over soon are pinged together, which saves wake-ups.
         let may_be_early = self.is_resting()
             && self.pinged_at.is_none_or(|at| at + options.ping_every <= now)
-            && self.next_ping <= now + self.rest / 64;
+            && self.next_ping <= now + self.rest / 16;
         let due = self.connected_at.is_some() && (may_be_early || self.next_ping <= now);
         if due {
             self.pinged_at = Some(now);
@@ -269,7 +279,7 @@ impl Peer {
             if self.is_resting() {
                 self.silent_since = self.silent_since.max(now);
             }
-            self.asked = true;
+            (self.asked, self.is_wanted) = (true, false);
         }
         due
     }

@@ -422,6 +422,10 @@ impl Node {
                     return cx.respond(origin, Response::Refused(Refusal::Malformed));
                 };
                 self.learn(node, incarnation, now);
+                // It may say by this that it votes now. Two recovering nodes would never let each other rest.
+                if self.incarnations.is_voting() && self.incarnations.is_recovering(node) {
+                    self.environment.peers.end_rest(node, now.instant);
+                }
                 let cx = context!(self, now);
                 self.incarnations.status_requested(origin, node, incarnation, frames, cx);
             }

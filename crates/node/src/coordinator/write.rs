@@ -228,6 +228,8 @@ impl Coordinator {
     pub(crate) fn write_timer_fired(&mut self, id: u64, cx: &mut Context<'_>) {
         if let Some(write) = self.writes.get_mut(&id) {
             write.timer = None;
+            let calls = write.calls.clone();
+            self.report_overdue(&calls, cx);
         }
         self.write_event(id, PutEvent::TimerFired, cx);
     }

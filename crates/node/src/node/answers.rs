@@ -267,6 +267,8 @@ impl Node {
                 self.incarnations.recovery_saved(is_saved, now.instant);
                 if is_saved {
                     self.layout.recovered();
+                    // A peer that is pinged by a node which it takes for recovering asks for its status.
+                    self.environment.peers.end_rests(now.instant);
                 }
             }
             (SavedFor::EndOfNewCluster | SavedFor::Filling | SavedFor::Retry, _) => {}

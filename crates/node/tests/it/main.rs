@@ -4,6 +4,7 @@ mod clocks;
 mod cluster;
 mod fast_path;
 mod incarnations;
+mod many_peers;
 mod new_cluster;
 mod owners;
 mod queue;
