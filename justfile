@@ -81,6 +81,10 @@ torture *args:
 overload *args:
     scripts/overload "$@"
 
+# Measure the CPU time of 30 idle nodes (Linux)
+idle *args:
+    scripts/idle "$@"
+
 # Measure a node with a blocked log or a full disk at half of the peak load (full disk: Linux, root)
 survive *args:
     scripts/survive "$@"
