@@ -109,7 +109,6 @@ fn find<'a, T>(token: &[u8], known: &'a [T], text: impl Fn(&T) -> &String) -> Op
     found
 }
 
-/// Leaves the token out.
 /// Compares in a time that depends on the lengths alone. Each step of `subtle` costs a call, so it gets eight bytes at a time.
 fn are_equal(one: &[u8], other: &[u8]) -> bool {
     if one.len() != other.len() {
@@ -121,6 +120,7 @@ fn are_equal(one: &[u8], other: &[u8]) -> bool {
     equal.fold(rest.ct_eq(other_rest), |all, it| all & it).into()
 }
 
+/// Leaves the token out.
 impl fmt::Debug for ClientToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ClientToken")
