@@ -164,7 +164,7 @@ impl World {
         let Some(open) = self.close(node, request) else { return };
         self.count_reply(&reply);
         if let ClientReply::Written(Ok(receipt)) = &reply {
-            self.note_acknowledged(&open.key, receipt.version);
+            self.note_acknowledged(&open.key, receipt.version, &receipt.acks);
         }
         self.answer(request, Answer::Reply(reply));
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate_node::StoreRequest;
-use quorate_record::{Key, Timestamp, Version};
+use quorate_record::{Key, NodeId, Timestamp, Version};
 
 use super::{World, name};
 use crate::process::Process;
@@ -11,8 +11,8 @@ use crate::process::Process;
 /// What purge horizons are judged by.
 #[derive(Debug, Default)]
 pub(super) struct Purges {
-    /// The greatest acknowledged version of each key.
-    acknowledged: BTreeMap<Key, Version>,
+    /// The greatest acknowledged version of each key, and the nodes whose acks were counted.
+    acknowledged: BTreeMap<Key, (Version, Vec<NodeId>)>,
     /// The greatest version of each key under which it was deleted, acknowledged or not.
     deleted: BTreeMap<Key, Version>,
     /// When values expire, in milliseconds since the Unix epoch.
@@ -71,9 +71,10 @@ impl World {
     }
 
     /// Notes an acknowledged write. Owners with a greater purge horizon hold it.
-    pub(super) fn note_acknowledged(&mut self, key: &Key, version: Version) {
-        let greatest = self.purges.acknowledged.entry(key.clone()).or_insert(version);
-        *greatest = version.max(*greatest);
+    pub(super) fn note_acknowledged(&mut self, key: &Key, version: Version, acks: &[NodeId]) {
+        if self.purges.acknowledged.get(key).is_none_or(|(greatest, _)| *greatest < version) {
+            self.purges.acknowledged.insert(key.clone(), (version, acks.to_vec()));
+        }
         for owner in self.owners_of(key) {
             self.check_held_below_horizon(owner, key);
         }
@@ -98,7 +99,7 @@ impl World {
     fn check_held_below_horizon(&mut self, node: usize, key: &Key) {
         let machine = &self.machines[node];
         let Some(process) = machine.process.as_ref().filter(|_| !machine.damaged) else { return };
-        let Some(&version) = self.purges.acknowledged.get(key) else { return };
+        let Some(&(version, ref acks)) = self.purges.acknowledged.get(key) else { return };
         let is_deleted = self.purges.deleted.get(key) >= Some(&version);
         let is_held = process.local.store.version(key) >= Some(version);
         let horizon = horizon_of(process);
@@ -111,10 +112,22 @@ impl World {
             && !is_deleted
             && !has_expired
             && self.is_settled_owner(node, key)
+            && !self.has_rotted_on_all(acks, key, version)
         {
             let node = name(node);
             let what = format!("[horizon] {node} takes {key} {version} for deleted");
             self.breaks_about(key, what);
         }
+    }
+
+    /// Whether damage has destroyed each copy that an acknowledgement stood for. Then no exchange can bring the write.
+    fn has_rotted_on_all(&self, acks: &[NodeId], key: &Key, version: Version) -> bool {
+        let has_rotted = |node: usize| {
+            let machine = &self.machines[node];
+            let read = |process: &Process| process.local.store.get(key).ok().flatten();
+            let readable = || machine.process.as_deref().and_then(read).map(|it| it.version);
+            machine.damaged && readable() < Some(version)
+        };
+        acks.iter().all(|id| self.number_of(*id).is_some_and(has_rotted))
     }
 }
