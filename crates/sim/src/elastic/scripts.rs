@@ -3,12 +3,13 @@
 pub(crate) mod changes;
 pub(crate) mod floors;
 pub(crate) mod promises;
+pub(crate) mod purges;
 pub(crate) mod votes;
 
 use std::time::Duration;
 
 use quorate_layout::{Layout, Question};
-use quorate_node::{ExtensionRequest, Operation, Request};
+use quorate_node::{ExtensionRequest, NodeOptions, Operation, Request};
 use quorate_quorum::Quorum;
 use quorate_record::Key;
 
@@ -55,6 +56,15 @@ fn is_accept(request: &ExtensionRequest) -> bool {
     matches!(request, ExtensionRequest::Layout(it) if matches!(it.body, Question::Accept(..)))
 }
 
+/// Options with which tombstones are purged soon, and write floors are at the clocks.
+fn without_grace() -> NodeOptions {
+    NodeOptions {
+        anti_entropy_interval: Some(Duration::from_millis(300)),
+        write_grace: Duration::ZERO,
+        ..NodeOptions::default()
+    }
+}
+
 /// Keys for ordinary requests.
 fn plain_keys() -> impl Iterator<Item = Key> {
     (0..).map(|number| Key::new(format!("plain{number}")).expect("a short key"))
@@ -66,6 +76,22 @@ impl Scripted {
         self.world.change_layouts(members, 3);
         (members..members + joining).for_each(|node| start(&mut self.world, node));
         self.wait_ms(2_000);
+    }
+
+    /// Sets the options of the nodes that start from now on.
+    fn configure(&mut self, options: &NodeOptions) {
+        for machine in 0..MACHINES {
+            self.world.reconfigure(machine, WorldOptions::default().files, options.clone());
+        }
+    }
+
+    /// Deletes the key of [`Self::ask`], and waits until the first three nodes have purged the tombstone.
+    fn delete_and_purge(&mut self) {
+        self.ask(0, Operation::Delete);
+        self.wait_ms(50);
+        self.wait_until("the tombstone is purged", |world| {
+            (0..3).all(|node| world.tombstones(node) == 0)
+        });
     }
 
     fn wait_ms(&mut self, ms: u64) {
@@ -167,6 +193,9 @@ mod tests {
             promises::promise_outlasts_two_owners,
             promises::read_meets_an_open_promise,
             promises::write_back_is_late,
+            purges::horizon_rises_during_a_recovery,
+            purges::old_copy_has_a_deleted_value,
+            purges::writes_arrive_after_a_purge_round,
             votes::owner_forgets_an_ack,
             votes::purge_during_a_vote,
             votes::second_disk_is_lost,

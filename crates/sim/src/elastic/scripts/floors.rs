@@ -1,12 +1,10 @@
 //! Rare schedules in which a slow clock issues a version below the purge horizon of the earlier owners.
 
-use std::time::Duration;
-
-use quorate_node::{NodeOptions, Operation, Request};
+use quorate_node::{Operation, Request};
 use quorate_record::Key;
 
-use super::{MACHINES, Scripted, is_accept, moves_records, usual_quorum};
-use crate::{WorldOptions, layout};
+use super::{Scripted, is_accept, moves_records, usual_quorum, without_grace};
+use crate::layout;
 
 /// The write is repeated when the change ends, and new owners make up its quorum.
 pub(crate) fn slow_write_meets_new_owners(cluster: &mut Scripted) {
@@ -27,20 +25,10 @@ pub(crate) fn slow_write_is_repeated_below_a_floor(cluster: &mut Scripted) {
 
 /// Only the two new owners get the write, after they were filled.
 fn write_at_the_end_of_a_change(cluster: &mut Scripted) {
-    let node = NodeOptions {
-        anti_entropy_interval: Some(Duration::from_millis(300)),
-        write_grace: Duration::ZERO,
-        ..NodeOptions::default()
-    };
-    (0..MACHINES)
-        .for_each(|it| cluster.world.reconfigure(it, WorldOptions::default().files, node.clone()));
+    cluster.configure(&without_grace());
     cluster.world.set_clock_ahead(3, -4_900_000);
     cluster.begin(3, 2);
-    cluster.ask(0, Operation::Delete);
-    cluster.wait_ms(50);
-    cluster.wait_until("the tombstone is purged", |world| {
-        (0..3).all(|node| world.tombstones(node) == 0)
-    });
+    cluster.delete_and_purge();
     cluster.change(0, layout([0, 3, 4], 3), None);
     cluster.wait_for_epoch(3, 1);
     cluster.holds_back().extension = |_, _, request| is_accept(request);
