@@ -1,5 +1,6 @@
 //! This node in the epochs of the cluster: its vote, and being filled with what it receives.
 
+mod deferred;
 pub(crate) mod planted;
 
 use std::{
@@ -16,10 +17,9 @@ use quorate_layout::{
 use quorate_planted::planted;
 use quorate_record::{NodeId, Timestamp};
 
-use crate::{
-    ExtensionMessage, ExtensionRequest, Message, Request, context::Context, ids::IdMap,
-    quorums::Resize, routing::Origin, usage::Usages,
-};
+use self::deferred::Queue;
+pub(crate) use self::deferred::{AnyMessage, DeferredRequest, Later};
+use crate::{context::Context, ids::IdMap, quorums::Resize, routing::Origin, usage::Usages};
 
 /// Records that are removed at a time.
 pub(crate) const FORGOTTEN_AT_ONCE: usize = 4_096;
@@ -33,8 +33,6 @@ const FORGET_LATE: Duration = Duration::from_secs(3_600);
 const LIST_AGAIN_AFTER: Duration = Duration::from_millis(200);
 /// What the disk has refused is tried again after this.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// Most messages of later epochs that wait until this node has adopted them.
-const MAX_LATER: usize = 4_096;
 
 /// The layout of the cluster, as a node knows it.
 #[non_exhaustive]
@@ -73,8 +71,8 @@ pub(crate) struct ClusterLayout {
     connected: BTreeSet<NodeId>,
     /// A later epoch, which this node enters once it has reached the level for it.
     above_level: Option<Arc<Epoch>>,
-    later: VecDeque<Later>,
-    untold: VecDeque<Untold>,
+    later: Queue<Later>,
+    deferred: Queue<DeferredRequest>,
     forget_at: Option<Instant>,
     is_forgetting: bool,
     pub(crate) usages: Usages,
@@ -93,31 +91,11 @@ struct Filling {
     listed: BTreeSet<NodeId>,
     /// Those that have told their write floor since, and whether they vote.
     floors: BTreeMap<NodeId, (Timestamp, bool)>,
+    /// This node's durable write floor, and whether it was filled, when deferred requests were last served. `None` if `floors`
+    /// has changed since.
+    served_at: Option<(Timestamp, bool)>,
     begun: BTreeMap<NodeId, u64>,
     done: BTreeSet<NodeId>,
-}
-
-/// A message of an epoch that this node does not know yet.
-#[derive(Debug)]
-pub(crate) struct Later {
-    pub(crate) epoch: u64,
-    pub(crate) from: NodeId,
-    pub(crate) via: u64,
-    pub(crate) message: AnyMessage,
-}
-
-/// A message of either kind.
-#[derive(Debug)]
-pub(crate) enum AnyMessage {
-    Plain(Message),
-    Extension(ExtensionMessage),
-}
-
-/// A request for a key of which this node does not know yet what earlier owners have promised.
-#[derive(Debug)]
-pub(crate) enum Untold {
-    Plain(Origin, Request),
-    Extension(Origin, ExtensionRequest),
 }
 
 impl ClusterLayout {
@@ -227,13 +205,12 @@ impl ClusterLayout {
 
     /// Keeps a message until its epoch is adopted. Without room it is dropped, and its sender asks again.
     pub(crate) fn hold(&mut self, later: Later) {
-        if self.later.len() < MAX_LATER {
-            self.later.push_back(later);
-        }
+        let value_bytes = later.value_bytes();
+        self.later.push(later, value_bytes);
     }
 
     pub(crate) fn take_later(&mut self) -> VecDeque<Later> {
-        std::mem::take(&mut self.later)
+        self.later.take()
     }
 
     /// Enters a later epoch once the node has reached the level for it.
@@ -297,7 +274,7 @@ impl ClusterLayout {
         let wait = if is_start { FORGET_LATE } else { FORGET_AFTER };
         self.forget_at = (!epoch.is_changing() && epoch.is_member(id)).then_some(now + wait);
         self.is_forgetting = false;
-        self.untold.clear(); // their coordinators ask again in this epoch
+        self.deferred.take(); // their coordinators retry in this epoch
         let earlier = self.adopted.replace(Arc::clone(epoch));
         Resize::new(&earlier.as_ref().unwrap_or(epoch).before, &epoch.before)
     }
@@ -350,8 +327,8 @@ impl ClusterLayout {
     /// A node has told its write floor. Returns whether it is to be taken over.
     pub(crate) fn floor_told(&mut self, from: NodeId, floor: Timestamp, votes: bool) -> bool {
         let is_new = self.filling.listed.contains(&from) && !self.filling.done.contains(&from);
-        if is_new {
-            self.filling.floors.insert(from, (floor, votes));
+        if is_new && self.filling.floors.insert(from, (floor, votes)) != Some((floor, votes)) {
+            self.filling.served_at = None;
         }
         is_new
     }
@@ -374,19 +351,22 @@ impl ClusterLayout {
             && !earlier().all(|owner| self.has_told(owner, floor))
     }
 
-    /// Keeps a request until that is known. Without room it is dropped, and its coordinator gives up.
-    pub(crate) fn hold_untold(&mut self, untold: Untold) {
-        if self.untold.len() < MAX_LATER {
-            self.untold.push_back(untold);
-        }
+    /// Defers a request that [`Self::is_untold`] applies to.
+    pub(crate) fn defer(&mut self, request: DeferredRequest) {
+        let value_bytes = request.value_bytes();
+        self.deferred.push(request, value_bytes);
     }
 
-    pub(crate) fn take_untold(&mut self) -> VecDeque<Untold> {
-        std::mem::take(&mut self.untold)
-    }
-
-    pub(crate) fn has_untold(&self) -> bool {
-        !self.untold.is_empty()
+    /// Returns the deferred requests if [`Self::is_untold`] may have changed since they were deferred, and none otherwise. This
+    /// is called after every event, so serving them each time would cost the square of their number.
+    pub(crate) fn take_deferred(
+        &mut self,
+        floor: Timestamp,
+        is_filled: bool,
+    ) -> VecDeque<DeferredRequest> {
+        let progress = Some((floor, is_filled));
+        let has_changed = std::mem::replace(&mut self.filling.served_at, progress) != progress;
+        if has_changed { self.deferred.take() } else { VecDeque::new() }
     }
 }
 
@@ -468,6 +448,31 @@ mod tests {
         layout.exchange_begun(id("n2"), 3, floor);
         layout.exchange_ended(id("n2"), 3, true);
         assert_eq!(layout.wanted().collect::<Vec<_>>(), [id("n3")]);
+    }
+
+    #[test]
+    fn deferred_requests_are_served_again_only_after_progress() {
+        let mut layout = ClusterLayout::default();
+        layout.filling.sources = [id("n2")].into();
+        let floor = Timestamp::from_wall_ms(7);
+        let request = || DeferredRequest::Plain(Origin::Own { call: 1 }, crate::Request::Report);
+        // Like the node, defers again what it was given.
+        let serve = |layout: &mut ClusterLayout, floor, is_filled| {
+            let served = layout.take_deferred(floor, is_filled);
+            let count = served.len();
+            served.into_iter().for_each(|request| layout.defer(request));
+            count
+        };
+        assert_eq!(serve(&mut layout, Timestamp::ZERO, false), 0);
+        layout.defer(request());
+        assert_eq!(serve(&mut layout, Timestamp::ZERO, false), 0);
+        assert!(layout.promises_listed(id("n2")) && layout.floor_told(id("n2"), floor, true));
+        assert_eq!(serve(&mut layout, Timestamp::ZERO, false), 1, "a floor was reported");
+        layout.floor_told(id("n2"), floor, true);
+        assert_eq!(serve(&mut layout, Timestamp::ZERO, false), 0, "the same floor again");
+        assert_eq!(serve(&mut layout, floor, false), 1, "the floor is durable");
+        assert_eq!(serve(&mut layout, floor, true), 1, "the node is filled");
+        assert_eq!(serve(&mut layout, floor, true), 0);
     }
 
     #[test]

@@ -26,7 +26,7 @@ use crate::{
     handoff::{Handoff, HintWaiter},
     incarnation::{self, Incarnations},
     instances::{Changes, Instances},
-    layout::{ClusterLayout, Untold},
+    layout::{ClusterLayout, DeferredRequest},
     level::ClusterLevel,
     lists::Lists,
     promises::Promises,
@@ -409,7 +409,7 @@ impl Node {
         }
         let cx = context!(self, now);
         if cx.epoch.change.is_some() && self.is_untold(&body, now) {
-            return self.layout.hold_untold(Untold::Plain(origin, body));
+            return self.layout.defer(DeferredRequest::Plain(origin, body));
         }
         let cx = context!(self, now);
         match body {

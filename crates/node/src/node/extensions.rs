@@ -11,7 +11,7 @@ use crate::{
     Refusal, WaitRequest, WriteDetails,
     conditional::Asked,
     context::Environment,
-    layout::Untold,
+    layout::DeferredRequest,
     promises::{self, PROMISES_AT_ONCE},
     routing::{Answer, Origin, StoreWaiter, Waiter},
 };
@@ -214,7 +214,7 @@ impl Node {
             | ExtensionRequest::WriteBack { ref key, .. }
                 if self.layout.is_untold(token(key), self.incarnations.durable_floor(), cx) =>
             {
-                self.layout.hold_untold(Untold::Extension(origin, body));
+                self.layout.defer(DeferredRequest::Extension(origin, body));
             }
             ExtensionRequest::Promise { key, .. } | ExtensionRequest::WriteBack { key, .. }
                 if self.incarnations.is_untold(&key, cx) =>
@@ -342,12 +342,11 @@ impl Node {
                 self.promises.ask(peer, None, cx);
             }
         }
-        if self.layout.has_untold() {
-            for untold in self.layout.take_untold() {
-                match untold {
-                    Untold::Plain(origin, body) => self.serve(origin, body, now),
-                    Untold::Extension(origin, body) => self.serve_extension(origin, body, now),
-                }
+        let (floor, is_filled) = (self.incarnations.durable_floor(), cx.is_filled());
+        for request in self.layout.take_deferred(floor, is_filled) {
+            match request {
+                DeferredRequest::Plain(origin, body) => self.serve(origin, body, now),
+                DeferredRequest::Extension(origin, body) => self.serve_extension(origin, body, now),
             }
         }
     }
