@@ -1,10 +1,12 @@
 use std::{
+    fs,
     sync::atomic::{AtomicU64, Ordering},
     thread,
     time::Duration,
 };
 
 use quorate_tests::{Cluster, Node, PATIENCE, eventually, eventually_some, now, request_with};
+use serde_json::{Value, json};
 
 /// Adds one to the number under a key, if no other client does so at the same time. `None` if that is not known.
 fn step(node: &Node) -> Option<bool> {
@@ -57,6 +59,35 @@ fn p6_no_step_of_a_counter_is_lost_while_nodes_are_killed() {
         assert!((done..=done + unknown).contains(&count), "{count}, {done} and {unknown} perhaps");
     }
     assert!(done >= 20, "only {done} steps");
+}
+
+#[test]
+fn p8_two_of_three_nodes_create_more_keys_than_their_promise_tables_hold() {
+    const LIMIT: usize = 1_024;
+    let mut cluster = Cluster::of(3).field("max_promises", LIMIT).flag("--new-cluster").start();
+    eventually("the cluster counts", PATIENCE, || step(cluster.node("n1")) == Some(true));
+    cluster.kill("n3");
+    let node = cluster.node("n1");
+    let create = |number| json!({"op": "put", "key": format!("k{number}"), "value": "eA==", "if_none_match": "*"});
+    for first in (0..3 * LIMIT).step_by(64) {
+        let batch = json!({"items": (first..first + 64).map(create).collect::<Vec<_>>()});
+        let (body, headers) = (batch.to_string(), ["Content-Type: application/json"]);
+        // After a timeout on a busy machine, a retry may find the key created.
+        eventually("the keys are created", PATIENCE, || {
+            let reply = request_with(node.addr(), "POST", "/batch", &headers, body.as_bytes());
+            let reply = reply.unwrap().json();
+            let is_created = |result: &Value| result["status"] == 204 || result["status"] == 412;
+            reply["results"].as_array().is_some_and(|results| results.iter().all(is_created))
+        });
+    }
+    let metrics = node.request("GET", "/metrics", b"").text();
+    assert!(metrics.contains("\nquorate_promises_max 1024\n"), "{metrics}");
+    let count = metrics.lines().find_map(|line| line.strip_prefix("quorate_promises "));
+    assert!((1..=LIMIT).contains(&count.unwrap().parse().unwrap()), "{count:?}");
+
+    fs::remove_dir_all(cluster.node("n3").data_dir()).unwrap();
+    cluster.start("n3");
+    eventually("the rebuilt node is ready", PATIENCE, || cluster.node("n3").is_ready());
 }
 
 /// Prints its figures. QUORATE_BIN should name an optimised program.

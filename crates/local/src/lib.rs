@@ -5,8 +5,8 @@
 mod open;
 
 use quorate_node::{
-    ExtensionStoreReply, ExtensionStoreRequest, GroupSketch, KeyListEntry, PutOutcome, Refusal,
-    Response, StoreReply, StoreRequest,
+    ExtensionStoreReply, ExtensionStoreRequest, GroupSketch, KeyListEntry, OpenPromise,
+    PromiseTable, PutOutcome, Refusal, Response, StoreReply, StoreRequest,
 };
 use quorate_planted::planted;
 use quorate_record::{Key, MAX_NODE_ID_BYTES, NodeId, Version};
@@ -177,9 +177,7 @@ impl Local {
             }
             ExtensionStoreRequest::TendPromises { floor } => {
                 store.forget_promises(floor);
-                let found = store.promises_in_the_way().into_iter();
-                let found = found.map(|(key, version)| (store.token(&key), key, version));
-                return Some(ExtensionStoreReply::Promises(found.collect()));
+                return Some(ExtensionStoreReply::PromiseTable(Box::new(promise_table(store))));
             }
             _ => return None,
         };
@@ -211,6 +209,18 @@ impl Local {
         });
         applied.into_iter().map(local_reply).chain(hinted).collect()
     }
+}
+
+fn promise_table(store: &Store) -> PromiseTable {
+    let survey = store.survey_promises();
+    let open =
+        survey.open.into_iter().map(|it| OpenPromise::new(it.key, it.version, it.held_bytes));
+    let mut table = PromiseTable::default();
+    table.limit = Some(store.max_promises());
+    table.fulfilled = survey.fulfilled;
+    table.open = open.collect();
+    table.blocking = store.promises_in_the_way();
+    table
 }
 
 fn local_reply(completion: Completion<Applied>) -> (u64, LocalReply) {

@@ -67,6 +67,8 @@ pub(crate) enum Report {
     TimedOut,
     /// A peer has not answered a request of this time, which is late.
     Overdue { peer: NodeId, sent: Instant },
+    /// An attempt to [settle a key](Coordinator::settle_key) has ended.
+    Settled { key: Key, is_success: bool },
     /// A hint is to be kept for a replica that did not answer.
     KeepHint { hint: Hint, waiter: HintWaiter },
 }

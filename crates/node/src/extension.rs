@@ -12,8 +12,8 @@ use quorate_quorum::Condition;
 use quorate_record::{Key, NodeId, Record, Timestamp, Version};
 
 use crate::{
-    ConditionalReply, KeyList, KeyListEntry, Level, Levels, PutOutcome, Refusal, UpgradeError,
-    Usage, message::value_bytes,
+    ConditionalReply, KeyList, KeyListEntry, Level, Levels, PromiseTable, PutOutcome, Refusal,
+    UpgradeError, Usage, message::value_bytes,
 };
 
 /// What one node sends another beside [`Message`](crate::Message)s, over the same connections.
@@ -98,6 +98,14 @@ pub enum ExtensionRequest {
     },
     /// A request of a later version. Answered by [`ExtensionResponse::Unsupported`].
     Unknown,
+    /// Like [`Self::Promise`] without a condition, but granted even if the promise table is full. An owner sends it to settle
+    /// an open promise of its own.
+    PromiseToSettle {
+        /// The key.
+        key: Key,
+        /// The version.
+        version: Version,
+    },
 }
 
 /// The answer to an [`ExtensionRequest`].
@@ -260,7 +268,7 @@ pub enum ExtensionStoreRequest {
         /// It has to be above this.
         floor: Timestamp,
     },
-    /// Take over a promise of another node, whatever is held. Ends in [`ExtensionStoreReply::Applied`].
+    /// Adopt a promise of another node, whatever is held and even if the promise table is full. Ends in [`ExtensionStoreReply::Applied`].
     AdoptPromise {
         /// The key.
         key: Key,
@@ -286,8 +294,9 @@ pub enum ExtensionStoreRequest {
         /// About how many.
         limit: usize,
     },
-    /// Forget the promises that this write floor makes needless, and list those that have kept the store from taking a
-    /// record since the last time. Ends in [`ExtensionStoreReply::Promises`].
+    /// Forget the promises that this write floor makes needless, and describe the rest. Ends in
+    /// [`ExtensionStoreReply::PromiseTable`]. A store without a limit on promises may instead list only the
+    /// [blocking](PromiseTable::blocking) ones, in [`ExtensionStoreReply::Promises`].
     TendPromises {
         /// The durable write floor.
         floor: Timestamp,
@@ -339,6 +348,8 @@ pub enum ExtensionStoreReply {
     Counted(u64),
     /// To [`ExtensionStoreRequest::Forget`]: whether these were all. Then they do not come back after a crash.
     Forgotten(Result<bool, Refusal>),
+    /// To [`ExtensionStoreRequest::TendPromises`].
+    PromiseTable(Box<PromiseTable>),
 }
 
 impl ExtensionMessage {
@@ -355,7 +366,13 @@ impl ExtensionMessage {
 impl ExtensionRequest {
     /// Whether this is a replica's part in a client's request.
     pub(crate) fn is_of_client(&self) -> bool {
-        matches!(self, Self::Promise { .. } | Self::WriteBack { .. } | Self::ListKeys { .. })
+        matches!(
+            self,
+            Self::Promise { .. }
+                | Self::PromiseToSettle { .. }
+                | Self::WriteBack { .. }
+                | Self::ListKeys { .. }
+        )
     }
 
     /// How many bytes of values it carries.

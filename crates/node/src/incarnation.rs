@@ -175,6 +175,14 @@ impl Incarnations {
         cx.keep_clock_above(self.state.write_floor());
     }
 
+    /// Raises the write floor and persists it.
+    pub(crate) fn persist_floor(&mut self, floor: Timestamp, cx: &mut Context<'_>) {
+        if floor > self.durable_floor() {
+            self.raise_floor(floor, cx);
+            self.state.save(SavedFor::Floor, cx);
+        }
+    }
+
     /// Raises the write floor, to promise it to `origin`. Returns whether it is durable. If not, it is being persisted.
     pub(crate) fn promise_floor(
         &mut self,

@@ -319,9 +319,11 @@ impl ClusterLayout {
         self.filling.list_at = (!is_filled).then_some(now + LIST_AGAIN_AFTER);
     }
 
-    /// The promises of a node were taken over. Returns whether its write floor is to be asked for.
-    pub(crate) fn promises_listed(&mut self, from: NodeId) -> bool {
-        self.filling.sources.contains(&from) && self.filling.listed.insert(from)
+    /// The promises of a node were adopted.
+    pub(crate) fn promises_listed(&mut self, from: NodeId) {
+        if self.filling.sources.contains(&from) {
+            self.filling.listed.insert(from);
+        }
     }
 
     /// A node has told its write floor. Returns whether it is to be taken over.
@@ -438,7 +440,8 @@ mod tests {
         layout.exchange_ended(id("n2"), 2, true);
         assert_eq!(layout.wanted().count(), 2, "its promises are not known");
         assert!(!layout.floor_told(id("n2"), floor, true), "that was before its promises");
-        assert!(layout.promises_listed(id("n2")) && layout.floor_told(id("n2"), floor, true));
+        layout.promises_listed(id("n2"));
+        assert!(layout.floor_told(id("n2"), floor, true));
         layout.exchange_begun(id("n2"), 2, Timestamp::ZERO);
         layout.exchange_ended(id("n2"), 2, true);
         assert_eq!(layout.wanted().count(), 2, "its write floor does not hold here yet");
@@ -466,7 +469,8 @@ mod tests {
         assert_eq!(serve(&mut layout, Timestamp::ZERO, false), 0);
         layout.defer(request());
         assert_eq!(serve(&mut layout, Timestamp::ZERO, false), 0);
-        assert!(layout.promises_listed(id("n2")) && layout.floor_told(id("n2"), floor, true));
+        layout.promises_listed(id("n2"));
+        assert!(layout.floor_told(id("n2"), floor, true));
         assert_eq!(serve(&mut layout, Timestamp::ZERO, false), 1, "a floor was reported");
         layout.floor_told(id("n2"), floor, true);
         assert_eq!(serve(&mut layout, Timestamp::ZERO, false), 0, "the same floor again");

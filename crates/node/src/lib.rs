@@ -117,6 +117,7 @@ pub use message::{
 pub use node::{Node, PeerStatus};
 pub use notes::{Notes, NotesError};
 pub use options::NodeOptions;
+pub use promises::{OpenPromise, PromiseTable};
 pub use purge::HorizonStatus;
 pub use quorate_antientropy::{Cell, GroupSketch, Overview, Sketch, Symbol};
 pub use quorate_quorum::Condition;

@@ -29,7 +29,7 @@ use crate::{
     layout::{ClusterLayout, DeferredRequest},
     level::ClusterLevel,
     lists::Lists,
-    promises::Promises,
+    promises::{Upkeep, adoption::Adoptions},
     purge::{self, Purge},
     repair::Repair,
     replica::{self, Replica},
@@ -53,6 +53,7 @@ mod extensions;
 mod fast;
 mod layouts;
 mod processes;
+mod promises;
 mod status;
 
 /// One replica and coordinator: everything of a Quorate node that decides.
@@ -78,7 +79,8 @@ pub struct Node {
     purge: Purge,
     repair: Repair,
     level: ClusterLevel,
-    promises: Promises,
+    promises: Upkeep,
+    adoptions: Adoptions,
     lists: Lists,
     waits: Waits,
     layout: ClusterLayout,
@@ -145,7 +147,8 @@ impl Node {
             purge: Purge::new(&options, start),
             repair: Repair::default(),
             level: ClusterLevel::default(),
-            promises: Promises::default(),
+            promises: Upkeep::default(),
+            adoptions: Adoptions::default(),
             lists: Lists::default(),
             waits: Waits::default(),
             layout: ClusterLayout::default(),
@@ -347,6 +350,7 @@ impl Node {
                 Report::Succeeded { took } => self.admission.succeeded(took),
                 Report::TimedOut => self.admission.timed_out(&self.environment.peers),
                 Report::Overdue { peer, sent } => self.environment.peers.overdue(peer, sent),
+                Report::Settled { key, is_success } => self.promises.settled(&key, is_success),
                 Report::KeepHint { hint, waiter } => {
                     let PresentEpoch { number, is_keeper, .. } = self.environment.epoch;
                     let floor = self.incarnations.latest_floor();

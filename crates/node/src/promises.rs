@@ -1,36 +1,22 @@
-//! Promises of this node as a replica: to take no record of a key below a version any more.
+//! A replica's promises: each says that the replica accepts no record of a key below a version.
 //!
-//! A conditional write rests on them: what a majority has promised not to take cannot appear later. The store refuses what
-//! is below a promise, on whichever way it comes. This part answers the requests of coordinators, lets promises go that are
-//! no longer needed, and has a key settled if a promise keeps this node from taking what another replica holds.
+//! A conditional write relies on them, because a record that a majority has promised to reject cannot appear later. The store
+//! enforces promises on every path. This module serves the requests of coordinators.
 
-use std::{
-    collections::BTreeMap,
-    mem,
-    time::{Duration, Instant},
-};
+pub(crate) mod adoption;
+mod upkeep;
 
-use quorate_planted::planted;
-use quorate_quorum::{Condition, Failure, ReplicaRecord};
-use quorate_record::{Key, NodeId, Record, Timestamp, Version};
+use quorate_quorum::{Condition, ReplicaRecord};
+use quorate_record::{Key, Record, Timestamp, Version};
 
+pub(crate) use self::upkeep::Upkeep;
+pub use self::upkeep::{OpenPromise, PromiseTable};
 use crate::{
-    ExtensionRequest, ExtensionResponse, ExtensionStoreRequest, PutOutcome, Refusal, Response,
-    StoreRequest,
+    ExtensionResponse, ExtensionStoreRequest, PutOutcome, Refusal, Response, StoreRequest,
     context::Context,
     replica::{self, ReplicaStatus},
-    routing::{Origin, StoreWaiter, Waiter},
+    routing::{Origin, StoreWaiter},
 };
-
-/// How often promises are looked through. One that has been in the way for so long is settled: earlier, that would disturb
-/// the write that it is for.
-const TEND_EVERY: Duration = Duration::from_secs(1);
-
-/// A node that takes longer to list its promises is asked again.
-const LIST_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// How many promises are sent to another node at a time.
-pub(crate) const PROMISES_AT_ONCE: usize = 512;
 
 /// A request to promise something.
 #[derive(Debug, PartialEq, Eq)]
@@ -41,25 +27,6 @@ pub(crate) struct PromiseRequest {
     pub(crate) condition: Option<Condition<Version>>,
     pub(crate) votes: bool,
     pub(crate) floor: Timestamp,
-}
-
-#[derive(Debug, Default)]
-pub(crate) struct Promises {
-    tend_at: Option<Instant>,
-    is_tending: bool,
-    /// Those that were in the way at the last look.
-    in_the_way: Vec<(Key, Version)>,
-    /// Nodes whose promises this one takes over.
-    sources: BTreeMap<NodeId, Source>,
-    has_failed: bool,
-}
-
-/// How far the promises of another node were taken over.
-#[derive(Debug, Default)]
-struct Source {
-    /// So many of the last page are not durable yet.
-    left: usize,
-    next: Option<u64>,
 }
 
 /// What a record means to a conditional write.
@@ -90,6 +57,28 @@ pub(crate) fn promise(
     } else {
         submit(request, cx);
     }
+}
+
+/// Makes a promise for another owner that is settling a key, even if the promise table is full. Otherwise two owners whose
+/// tables are full of different open promises could never make room.
+pub(crate) fn promise_to_settle(
+    origin: Origin,
+    key: Key,
+    version: Version,
+    status: ReplicaStatus,
+    cx: &mut Context<'_>,
+) {
+    if let Err(why) = replica::check(cx.id, &key, &Record::tombstone(version), cx) {
+        return cx.respond_extension(origin, ExtensionResponse::Refused(why));
+    }
+    let ReplicaStatus { votes, write_floor: floor, .. } = status;
+    if version.timestamp < floor {
+        return cx.respond_extension(origin, ExtensionResponse::Below(floor));
+    }
+    // Adoption ignores the record that is held. `promise_read` rejects the version if that record is greater.
+    let promise = ExtensionStoreRequest::AdoptPromise { key: key.clone(), version };
+    let request = PromiseRequest { origin, key, version, condition: None, votes, floor };
+    cx.store_extension(promise, StoreWaiter::Promise { request: Box::new(request) });
 }
 
 fn submit(request: Box<PromiseRequest>, cx: &mut Context<'_>) {
@@ -180,114 +169,13 @@ pub(crate) fn write_back(
     cx.store_extension(request, StoreWaiter::WriteBack { origin, votes });
 }
 
-/// The store has listed promises for another node.
-pub(crate) fn listed(origin: Origin, promises: Vec<(u64, Key, Version)>, cx: &mut Context<'_>) {
-    let next = promises.last().filter(|_| promises.len() >= PROMISES_AT_ONCE);
-    let next = next.map(|(token, ..)| *token);
-    let promises = promises.into_iter().map(|(_, key, version)| (key, version)).collect();
-    cx.respond_extension(origin, ExtensionResponse::Promises { promises, next });
-}
-
-impl Promises {
-    pub(crate) fn next_wake(&self) -> Option<Instant> {
-        self.tend_at.filter(|_| !self.is_tending)
-    }
-
-    /// Asks a node for its promises, since this one has forgotten its own.
-    pub(crate) fn ask(&mut self, peer: NodeId, after: Option<u64>, cx: &mut Context<'_>) {
-        if after.is_none() && self.sources.contains_key(&peer) {
-            return;
-        }
-        self.sources.insert(peer, Source::default());
-        let body = ExtensionRequest::ListPromises { after };
-        cx.call_extension_within(LIST_TIMEOUT, peer, body, Waiter::Promises);
-    }
-
-    /// A node has told promises. Returns whether all of them were taken over.
-    pub(crate) fn told(
-        &mut self,
-        from: NodeId,
-        outcome: Result<ExtensionResponse, Failure>,
-        cx: &mut Context<'_>,
-    ) -> bool {
-        let Ok(ExtensionResponse::Promises { promises, next }) = outcome else {
-            self.sources.remove(&from);
-            self.has_failed = true;
-            return false;
-        };
-        let is_own =
-            |(key, _): &(Key, Version)| cx.owns(cx.id, key) && !planted!(PromisesNotHandedOver);
-        let own: Vec<_> = promises.into_iter().filter(is_own).collect();
-        let source = Source { left: own.len(), next };
-        let is_empty = source.left == 0;
-        self.sources.insert(from, source);
-        for (key, version) in own {
-            let request = ExtensionStoreRequest::AdoptPromise { key, version };
-            cx.store_extension(request, StoreWaiter::PromiseAdopted { from });
-        }
-        is_empty && self.page_ended(from, cx)
-    }
-
-    /// A promise that was taken over is durable, or could not be kept. Returns whether it was the last one of that node.
-    pub(crate) fn adopted(
-        &mut self,
-        from: NodeId,
-        outcome: &PutOutcome,
-        cx: &mut Context<'_>,
-    ) -> bool {
-        let Some(source) = self.sources.get_mut(&from) else { return false };
-        if matches!(outcome, PutOutcome::Refused(_)) {
-            self.sources.remove(&from);
-            self.has_failed = true;
-            return false;
-        }
-        source.left -= 1;
-        source.left == 0 && self.page_ended(from, cx)
-    }
-
-    fn page_ended(&mut self, from: NodeId, cx: &mut Context<'_>) -> bool {
-        let next = self.sources.get(&from).and_then(|source| source.next);
-        match next {
-            Some(_) => self.ask(from, next, cx),
-            None => drop(self.sources.remove(&from)),
-        }
-        next.is_none()
-    }
-
-    /// Whether promises could not be taken over since the last call. That is tried again after a pause.
-    pub(crate) fn has_failed(&mut self) -> bool {
-        mem::take(&mut self.has_failed)
-    }
-
-    /// Looks promises through if it is time to.
-    pub(crate) fn run(&mut self, floor: Timestamp, cx: &mut Context<'_>) {
-        let now = cx.now.instant;
-        if !cx.has_promises || self.is_tending || self.tend_at.is_some_and(|at| now < at) {
-            return;
-        }
-        self.is_tending = true;
-        let request = ExtensionStoreRequest::TendPromises { floor };
-        cx.store_extension(request, StoreWaiter::PromisesTended);
-    }
-
-    /// The store has told which promises are in the way. Returns those that have been for a while.
-    pub(crate) fn tended(
-        &mut self,
-        found: Vec<(u64, Key, Version)>,
-        now: Instant,
-    ) -> Vec<(Key, Version)> {
-        self.is_tending = false;
-        self.tend_at = Some(now + TEND_EVERY);
-        let found = found.into_iter().map(|(_, key, version)| (key, version)).collect();
-        let due = mem::replace(&mut self.in_the_way, found);
-        if planted!(PromiseInTheWay) { Vec::new() } else { due }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{MS, Surroundings, id, key, record, version};
+    use crate::{
+        routing::Internal,
+        testing::{Surroundings, id, key, record, version},
+    };
 
     const VOTES: ReplicaStatus =
         ReplicaStatus { votes: true, write_floor: Timestamp::ZERO, purge_horizon: Timestamp::ZERO };
@@ -319,11 +207,17 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_written_again_once_a_promise_has_been_in_the_way_for_a_while() {
-        let (mut promises, now) = (Promises::default(), crate::testing::origin());
-        let found = || vec![(1, key("cat"), version(5))];
-        assert_eq!(promises.tended(found(), now), []);
-        assert_eq!(promises.next_wake(), Some(now + TEND_EVERY));
-        assert_eq!(promises.tended(found(), now + MS), [(key("cat"), version(5))]);
+    fn a_promise_to_settle_a_key_bypasses_the_limit_but_not_the_floor() {
+        let mut surroundings = Surroundings::new(3);
+        let status = ReplicaStatus { write_floor: version(5).timestamp, ..VOTES };
+        let origin = Origin::Own { call: 1 };
+        for ms in [4, 5] {
+            promise_to_settle(origin, key("cat"), version(ms), status, &mut surroundings.context());
+        }
+        let response = ExtensionResponse::Below(status.write_floor);
+        assert_eq!(surroundings.internal(), [Internal::ExtensionResponse { call: 1, response }]);
+        let stores = surroundings.extension_stores().into_iter().map(|(request, _)| request);
+        let expected = ExtensionStoreRequest::AdoptPromise { key: key("cat"), version: version(5) };
+        assert_eq!(stores.collect::<Vec<_>>(), [expected]);
     }
 }

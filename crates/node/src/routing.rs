@@ -153,6 +153,7 @@ pub(crate) enum StoreWaiter {
     },
     PromiseAdopted {
         from: NodeId,
+        page: u64,
     },
     Layout,
     Forgotten {

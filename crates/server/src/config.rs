@@ -28,6 +28,7 @@ mod zones;
 use std::{fmt, path::Path, time::Duration};
 
 use quorate_record::{MAX_VALUE_BYTES, NodeId};
+use quorate_storage::DEFAULT_MAX_PROMISES;
 use quorate_transport::{Address, Tls, TlsFiles};
 
 #[expect(deprecated, reason = "programs that were written for them keep working")]
@@ -93,6 +94,8 @@ pub struct ClusterConfig {
     pub max_in_flight: usize,
     /// Most client connections at once.
     pub max_connections: usize,
+    /// The size of the promise table, which conditional writes use.
+    pub max_promises: usize,
     /// How far ahead of a node's clock a version may be, in milliseconds.
     pub max_clock_skew_ms: u64,
     /// How long a client connection may stay idle.
@@ -183,6 +186,7 @@ impl ClusterConfig {
             max_value_bytes: MAX_VALUE_BYTES,
             max_in_flight: 4096,
             max_connections: 4096,
+            max_promises: DEFAULT_MAX_PROMISES,
             idle_timeout: Duration::from_secs(75),
             shutdown_delay: Duration::ZERO,
             max_clock_skew_ms: 10_000,

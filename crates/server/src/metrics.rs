@@ -101,6 +101,8 @@ fn gauges(view: &View<'_>, registry: &mut Registry) {
     let store = view.local.store.stats();
     add("keys", "Keys held, tombstones included", store.keys);
     add("tombstones", "Keys held that were deleted", store.tombstones);
+    add("promises", "Promises held for conditional writes", view.local.store.promises() as u64);
+    add("promises_max", "Size of the promise table", view.local.store.max_promises() as u64);
     add("damaged_records", "Records held that cannot be read", store.damaged);
     add("live_bytes", "Bytes of the records held", store.live_bytes);
     add("dead_bytes", "Bytes of log and snapshots beyond that", store.dead_bytes);

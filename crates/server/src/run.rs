@@ -221,6 +221,7 @@ async fn serve(
     if node.has_conditions() {
         local.store.expect_promises();
     }
+    local.store.set_max_promises(config.max_promises);
     local.store.expect_lists();
     let mut tasks = JoinSet::new();
     let driver = Driver::start(node, local, lock, layout_file, stored, &mut tasks);

@@ -47,6 +47,8 @@ pub fn run_elastic(seed: u64, is_logged: bool) -> (ElasticReport, World) {
         world.keep_log();
     }
     world.remark(|| format!("--- mix: {mix:?}"));
+    // Large enough for the two keys with conditions, since no request may fail without a fault.
+    world.shrink_promise_tables(3..=4);
     world.change_layouts(3 + random.index(3), 3);
     world.set_join_option(seed.is_multiple_of(3));
     (0..MACHINES).for_each(|node| start(&mut world, node));

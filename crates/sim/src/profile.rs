@@ -295,6 +295,17 @@ impl Profile {
             },
             Self {
                 nodes: &[3, 3, 4, 5],
+                keys: 8..=24,
+                atomic: 1.0,
+                timeout: Duration::from_secs(2),
+                ..Self::of_few_keys(
+                    "promises",
+                    "conditional writes to more keys than small promise tables hold, while disks are lost and messages are late",
+                    &[LATE, CONDITIONS, &[(Fault::Kill, 0.0, 8.0), (Fault::Offset, 0.0, 500.0)]].concat(),
+                )
+            },
+            Self {
+                nodes: &[3, 3, 4, 5],
                 operations: 200..=500,
                 atomic: 1.0,
                 timeout: Duration::from_secs(2),

@@ -104,6 +104,9 @@ impl Run {
         if scenario.has_extra_processes() {
             world.distinguish_processes();
         }
+        if scenario.has_conditions() {
+            world.shrink_promise_tables(2..=2 * scenario.keys);
+        }
         if scenario.has_conditions() || scenario.seed >= NEWEST_LEVEL_FROM_SEED {
             world.extend_nodes();
         }
@@ -202,6 +205,7 @@ impl Run {
         if self.scenario.forgets && self.world.broken().is_empty() {
             self.forget();
         }
+        self.world.check_room_for_promises();
         self.hear();
         self.settled_us = Some(micros(self.world.now()));
         self.world.count_healed();

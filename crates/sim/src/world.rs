@@ -9,6 +9,7 @@ mod faults;
 pub(crate) mod layouts;
 mod nodes;
 mod owed;
+mod promises;
 mod purges;
 mod wires;
 
@@ -24,7 +25,7 @@ use quorate_node::{
 };
 use quorate_record::{Hint, Key, NodeId, Record, Timestamp, Version};
 use quorate_ring::{Ring, RingNode};
-use quorate_storage::fault::FaultFs;
+use quorate_storage::{DEFAULT_MAX_PROMISES, fault::FaultFs};
 
 use self::{
     agenda::{Happening, Planned},
@@ -108,6 +109,8 @@ pub struct World {
     processes: Processes,
     /// Whether nodes get extension messages.
     are_extended: bool,
+    /// The size of each node's promise table.
+    max_promises: usize,
     /// All versions that some node has promised.
     pub(crate) promised: BTreeSet<Version>,
     /// The details of writes that no node has got yet, and the answers to others, by request.
@@ -185,6 +188,7 @@ impl World {
             machines: ids.into_iter().map(machine).collect(),
             processes: Processes::default(),
             are_extended: false,
+            max_promises: DEFAULT_MAX_PROMISES,
             promised: BTreeSet::new(),
             details: BTreeMap::new(),
             asked_lists: BTreeMap::new(),

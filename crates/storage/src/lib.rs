@@ -63,9 +63,10 @@ pub use recovery::{Damage, Frame, OpenError, Recovery};
 pub use scrub_note::ScrubNote;
 pub use segments::SegmentInfo;
 pub use store::{
-    Applied, BUCKETS, BackupError, BackupInfo, Bounds, CompactError, MAX_NOTES_BYTES, Recovered,
-    Restored, Scanned, ScrubPosition, Scrubbed, SnapshotError, SnapshotInfo, Step, Store,
-    StoreOptions, StoreStats, StoredKey, remove_unfinished_backups, restore,
+    Applied, BUCKETS, BackupError, BackupInfo, Bounds, CompactError, DEFAULT_MAX_PROMISES,
+    MAX_NOTES_BYTES, PromiseSurvey, Recovered, Restored, Scanned, ScrubPosition, Scrubbed,
+    SnapshotError, SnapshotInfo, Step, Store, StoreOptions, StoreStats, StoredKey,
+    UnfulfilledPromise, remove_unfinished_backups, restore,
 };
 
 /// Compiles the example in the README.

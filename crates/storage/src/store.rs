@@ -12,6 +12,7 @@ mod names;
 mod open;
 mod options;
 mod partial;
+mod promises;
 mod read;
 mod reports;
 mod shards;
@@ -50,6 +51,7 @@ pub(crate) use self::open::random;
 pub use self::options::StoreOptions;
 pub(crate) use self::partial::PartialCopy;
 pub use self::partial::remove_unfinished_backups;
+pub use self::promises::{DEFAULT_MAX_PROMISES, PromiseSurvey, UnfulfilledPromise};
 pub use self::read::{Scanned, ScrubPosition, Scrubbed};
 pub use self::reports::{Applied, Recovered, SnapshotError, StoreStats};
 pub use self::snapshot::SnapshotInfo;
@@ -237,75 +239,6 @@ impl Store {
         })
     }
 
-    /// Promises to take no record of a key below `version` from now on, from whichever side it comes. Completes with
-    /// [`Applied::Stored`] once that is durable; everything that was submitted before can be read then. Completes with
-    /// [`Applied::Below`] if the key holds something as great, has a greater promise, or `floor` is above the version.
-    ///
-    /// Call [`Self::expect_promises`] before.
-    ///
-    /// # Errors
-    /// As for [`Self::apply`]. [`LogError::Busy`] if there are 65,536 promises.
-    pub fn promise(
-        &self,
-        id: u64,
-        key: &Key,
-        version: &Version,
-        floor: Timestamp,
-    ) -> Result<(), LogError> {
-        let entry = self.core.entry_of_promise(key, version).map_err(too_many_writers)?;
-        let submit = |tag| self.core.submit_promise(key, version, tag);
-        self.core.shards.promise(id, entry, key, floor, submit)
-    }
-
-    /// Keeps a promise of another store, whatever is held.
-    ///
-    /// # Errors
-    /// As for [`Self::promise`].
-    pub fn adopt_promise(&self, id: u64, key: &Key, version: &Version) -> Result<(), LogError> {
-        let entry = self.core.entry_of_promise(key, version).map_err(too_many_writers)?;
-        let submit = |tag| self.core.submit_promise(key, version, tag);
-        self.core.shards.adopt_promise(id, entry, key, submit)
-    }
-
-    /// From now on a record below a promise or the floor is [refused](Applied::Below) whatever is held. Otherwise what a
-    /// [promise](Self::promise) excludes would be taken for superseded.
-    pub fn expect_promises(&self) {
-        self.core.shards.put_floors_first();
-    }
-
-    /// How many promises there are.
-    #[must_use]
-    pub fn promises(&self) -> usize {
-        self.core.shards.promise_count()
-    }
-
-    /// The durable promises with tokens above `after`, in the order of their tokens, about `limit`.
-    #[must_use]
-    pub fn list_promises(&self, after: Option<u64>, limit: usize) -> Vec<(u64, Key, Version)> {
-        let promises = self.core.shards.durable_promises().into_iter();
-        let mut promises: Vec<_> = promises
-            .map(|(key, version, _)| (self.token(&key), key, version))
-            .filter(|(token, ..)| after.is_none_or(|after| *token > after))
-            .collect();
-        promises.sort_unstable_by_key(|(token, ..)| *token);
-        // Those of one token are not separated.
-        if let Some(&(last, ..)) = promises.get(limit.saturating_sub(1)) {
-            promises.truncate(promises.partition_point(|(token, ..)| *token <= last));
-        }
-        promises
-    }
-
-    /// Promises that have kept this store from taking a record of another replica since the last call.
-    #[must_use]
-    pub fn promises_in_the_way(&self) -> Vec<(Key, Version)> {
-        self.core.shards.take_in_the_way()
-    }
-
-    /// Forgets promises that are kept by now and below this write floor, and those below the purge horizon.
-    pub fn forget_promises(&self, floor: Timestamp) {
-        self.core.shards.forget_promises(floor);
-    }
-
     /// Persists a ceiling for the clock. Completes like [`Self::apply`], with [`Applied::Stored`].
     ///
     /// # Errors
@@ -352,7 +285,7 @@ impl Store {
     /// Removes records with tokens in `ranges`, which are disjoint and in order, at most `limit`, as if they had never been
     /// stored. Returns whether these were all. A snapshot is made then, so that they do not come back after a crash.
     ///
-    /// There must be no writes to these tokens meanwhile.
+    /// The promises for these tokens are removed too. There must be no writes to these tokens meanwhile.
     ///
     /// # Errors
     /// [`SnapshotError`]. The records are gone, but may come back.
@@ -361,6 +294,11 @@ impl Store {
         ranges: &[RangeInclusive<u64>],
         limit: usize,
     ) -> Result<bool, SnapshotError> {
+        self.core.shards.remove_promises(|promise, _| {
+            let token = promise.entry.token();
+            let range = ranges.get(ranges.partition_point(|range| *range.end() < token));
+            range.is_some_and(|range| range.contains(&token))
+        });
         let mut left = limit;
         for range in ranges {
             for number in shard_of(*range.start())..=shard_of(*range.end()) {

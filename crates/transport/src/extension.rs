@@ -27,6 +27,9 @@ use crate::{
 const REQUEST: u8 = 0x7d;
 const RESPONSE: u8 = 0xfd;
 
+/// Follows a promise request that settles a key. Receivers that do not know it skip it, and see an ordinary request.
+const TO_SETTLE: u8 = 1;
+
 mod request {
     pub(super) const RAISE_LEVEL: u16 = 1;
     pub(super) const PROMISE: u16 = 2;
@@ -85,6 +88,13 @@ fn encode_request(body: &ExtensionRequest, out: &mut Vec<u8>) {
             put_key(key, out);
             put_version(version, out);
             put_condition(condition.as_ref(), out);
+        }
+        ExtensionRequest::PromiseToSettle { key, version } => {
+            out.extend(request::PROMISE.to_le_bytes());
+            put_key(key, out);
+            put_version(version, out);
+            put_condition(None, out);
+            out.push(TO_SETTLE);
         }
         ExtensionRequest::WriteBack { key, record } => {
             out.extend(request::WRITE_BACK.to_le_bytes());
@@ -292,7 +302,12 @@ fn parse_request(input: &mut Input<'_>) -> Option<ExtensionMessage> {
         request::RAISE_LEVEL => ExtensionRequest::RaiseLevel { level: input.level()? },
         request::PROMISE => {
             let (key, version) = (input.key()?, input.version()?);
-            ExtensionRequest::Promise { key, version, condition: input.condition()? }
+            match input.condition()? {
+                None if input.take() == Some([TO_SETTLE]) => {
+                    ExtensionRequest::PromiseToSettle { key, version }
+                }
+                condition => ExtensionRequest::Promise { key, version, condition },
+            }
         }
         request::WRITE_BACK => {
             ExtensionRequest::WriteBack { key: input.key()?, record: input.record()? }

@@ -1,7 +1,7 @@
 //! Conditional writes, and what else has to know for certain what is there.
 //!
 //! Besides clients, an atomic read runs one if a promise keeps it from having a majority hold what it found, and a replica
-//! if a promise keeps it from taking a record.
+//! to settle an open promise.
 
 use std::{
     collections::VecDeque,
@@ -130,13 +130,10 @@ impl Coordinator {
         self.begin_swap(asked, Goal::Read, None, time_left, cx);
     }
 
-    /// A promise with this version has kept this replica from taking a record for a while.
+    /// Writes the current value of a key again, which fulfills this replica's open promise for it. Ends in [`Report::Settled`].
     pub(crate) fn settle_key(&mut self, key: Key, promise: Version, cx: &mut Context<'_>) {
-        let is_running = |swap: &Swapping| swap.asker == Asker::Replica && swap.key == key;
-        if !self.swaps.values().any(|swap| is_running(swap)) {
-            let asked = (Asker::Replica, key, None, Box::default());
-            self.begin_swap(asked, Goal::Settle, Some(promise), SETTLE_TIMEOUT, cx);
-        }
+        let asked = (Asker::Replica, key, None, Box::default());
+        self.begin_swap(asked, Goal::Settle, Some(promise), SETTLE_TIMEOUT, cx);
     }
 
     fn begin_swap(
@@ -345,7 +342,10 @@ impl Coordinator {
                 SwapAction::Ask { to, round, version, is_first } => {
                     let key = swapping.key.clone();
                     let condition = swapping.details.condition.clone().filter(|_| is_first);
-                    let body = ExtensionRequest::Promise { key, version, condition };
+                    let body = match swapping.asker {
+                        Asker::Replica => ExtensionRequest::PromiseToSettle { key, version },
+                        _ => ExtensionRequest::Promise { key, version, condition },
+                    };
                     let waiter = Waiter::Swap { id, round };
                     swapping.calls.push(cx.call_extension(time_left, to, body, waiter));
                 }
@@ -404,7 +404,10 @@ impl Coordinator {
             _ => {}
         }
         match swapping.asker {
-            Asker::Replica => {}
+            Asker::Replica => {
+                let (key, is_success) = (swapping.key.clone(), result.is_ok());
+                self.reports.push_back(Report::Settled { key, is_success });
+            }
             Asker::Read(request, is_whole) => {
                 let reply = read(result, swapping.reason.clone(), is_whole);
                 self.reply(request, ClientReply::Read(reply), cx);

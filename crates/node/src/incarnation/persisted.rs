@@ -23,8 +23,8 @@ pub(crate) enum SavedFor {
     Voting { epoch: u64 },
     /// Nothing waits for it: the cluster is no longer new.
     EndOfNewCluster,
-    /// This node is being filled with what it receives, and needs the write floors of the earlier owners.
-    Filling,
+    /// The write floor has risen, to that of a previous owner or to make room for promises.
+    Floor,
     /// The disk has refused it before.
     Retry,
 }

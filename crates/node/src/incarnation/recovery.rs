@@ -16,7 +16,7 @@ use std::{
 use quorate_planted::planted;
 use quorate_record::{Key, NodeId, Timestamp};
 
-use super::{Incarnations, SavedFor};
+use super::Incarnations;
 use crate::{Standing, context::Context};
 
 /// The pause after a failed exchange.
@@ -290,15 +290,6 @@ impl Incarnations {
     pub(crate) fn declare_gone(&mut self, node: NodeId, cx: &mut Context<'_>) {
         self.recovery.gone.insert(node);
         self.end_recovery(cx);
-    }
-
-    /// Takes over the write floor of an earlier owner of what this node receives. What that owner has promised and forgotten is
-    /// below it.
-    pub(crate) fn take_over_floor(&mut self, floor: Timestamp, cx: &mut Context<'_>) {
-        if floor > self.durable_floor() {
-            self.raise_floor(floor, cx);
-            self.state.save(SavedFor::Filling, cx);
-        }
     }
 
     /// Has this node vote for all of its keys, if enough exchanges were completed.

@@ -117,16 +117,20 @@ impl Node {
             self.coordinate(now, Coordinator::resume_writes);
         }
         match status {
-            Some(status) => self.status_told(peer, &status, now),
+            Some(status) => self.status_told(peer, &status, sent, now),
             None => self.incarnations.status_missed(peer),
         }
     }
 
-    fn status_told(&mut self, peer: NodeId, status: &Standing, now: Now) {
+    fn status_told(&mut self, peer: NodeId, status: &Standing, sent: Instant, now: Now) {
         self.incarnations.status_told(peer, status, context!(self, now));
+        if self.adoptions.status_received(peer, sent) {
+            self.incarnations.promises_told(peer);
+            self.layout.promises_listed(peer);
+        }
         let floor = taken_over(status.floor);
         if self.layout.floor_told(peer, floor, !status.is_recovering) {
-            self.incarnations.take_over_floor(floor, context!(self, now));
+            self.incarnations.persist_floor(floor, context!(self, now));
         }
         for &(node, incarnation) in &status.lives {
             self.learn(node, incarnation, now);
@@ -271,7 +275,7 @@ impl Node {
                     self.environment.peers.end_rests(now.instant);
                 }
             }
-            (SavedFor::EndOfNewCluster | SavedFor::Filling | SavedFor::Retry, _) => {}
+            (SavedFor::EndOfNewCluster | SavedFor::Floor | SavedFor::Retry, _) => {}
         }
     }
 }

@@ -7,12 +7,12 @@ use quorate_record::{Key, NodeId, Version};
 use super::Node;
 use crate::{
     ClientRequest, ExtensionAction, ExtensionEvent, ExtensionMessage, ExtensionRequest,
-    ExtensionResponse, ExtensionStoreReply, ExtensionStoreRequest, Level, Levels, ListRequest, Now,
-    Refusal, WaitRequest, WriteDetails,
+    ExtensionResponse, ExtensionStoreReply, Level, Levels, ListRequest, Now, PromiseTable, Refusal,
+    WaitRequest, WriteDetails,
     conditional::Asked,
     context::Environment,
     layout::DeferredRequest,
-    promises::{self, PROMISES_AT_ONCE},
+    promises::{self, adoption},
     routing::{Answer, Origin, StoreWaiter, Waiter},
 };
 
@@ -205,23 +205,31 @@ impl Node {
             ExtensionRequest::Watch { key, above, timeout } => {
                 self.waits.watch(origin, (key, above, timeout), cx);
             }
-            ExtensionRequest::ListPromises { after } => {
-                let request =
-                    ExtensionStoreRequest::ListPromises { after, limit: PROMISES_AT_ONCE };
-                cx.store_extension(request, StoreWaiter::PromiseList { origin });
-            }
+            ExtensionRequest::ListPromises { after } => adoption::serve_page(origin, after, cx),
             ExtensionRequest::Promise { ref key, .. }
+            | ExtensionRequest::PromiseToSettle { ref key, .. }
             | ExtensionRequest::WriteBack { ref key, .. }
                 if self.layout.is_untold(token(key), self.incarnations.durable_floor(), cx) =>
             {
                 self.layout.defer(DeferredRequest::Extension(origin, body));
             }
-            ExtensionRequest::Promise { key, .. } | ExtensionRequest::WriteBack { key, .. }
+            ExtensionRequest::Promise { key, .. }
+            | ExtensionRequest::PromiseToSettle { key, .. }
+            | ExtensionRequest::WriteBack { key, .. }
                 if self.incarnations.is_untold(&key, cx) =>
             {
                 cx.respond_extension(origin, ExtensionResponse::Refused(Refusal::Overloaded));
             }
+            ExtensionRequest::PromiseToSettle { key, version } if cx.has_promises => {
+                self.promises.count_request();
+                let status = self.incarnations.replica_status(&key, version.timestamp, cx);
+                promises::promise_to_settle(origin, key, version, status, cx);
+            }
+            ExtensionRequest::Promise { key, .. } if self.promises.rejects(&key, cx) => {
+                cx.respond_extension(origin, ExtensionResponse::Refused(Refusal::Overloaded));
+            }
             ExtensionRequest::Promise { key, version, condition } if cx.has_promises => {
+                self.promises.count_request();
                 let status = self.incarnations.replica_status(&key, version.timestamp, cx);
                 promises::promise(origin, key, version, condition, status, cx);
             }
@@ -251,14 +259,8 @@ impl Node {
                 self.coordinate(now, |it, cx| it.write_back_answered(id, to, outcome, cx));
             }
             Waiter::Promises => {
-                let cx = context!(self, now);
-                if self.promises.told(to, outcome, cx) {
-                    self.promises_listed(to, now);
-                }
-                if self.promises.has_failed() {
-                    self.incarnations.exchange_failed(now.instant);
-                    self.layout.listing_failed(now.instant);
-                }
+                let progress = self.adoptions.page_received(to, outcome, context!(self, now));
+                self.adoption_progressed(to, progress, now);
             }
             Waiter::Wait { id } => self.waits.answered(id, context!(self, now)),
             Waiter::Usage { id } => {
@@ -292,21 +294,18 @@ impl Node {
                 cx.respond_extension(origin, response);
             }
             (StoreWaiter::PromiseList { origin }, ExtensionStoreReply::Promises(promises)) => {
-                promises::listed(origin, promises, cx);
+                adoption::page_read(origin, promises, cx);
+            }
+            (StoreWaiter::PromisesTended, ExtensionStoreReply::PromiseTable(table)) => {
+                self.promises_reviewed(*table, now);
             }
             (StoreWaiter::PromisesTended, ExtensionStoreReply::Promises(found)) => {
-                for (key, version) in self.promises.tended(found, now.instant) {
-                    self.coordinate(now, |it, cx| it.settle_key(key, version, cx));
-                }
+                let blocking = found.into_iter().map(|(_, key, version)| (key, version)).collect();
+                self.promises_reviewed(PromiseTable { blocking, ..PromiseTable::default() }, now);
             }
-            (StoreWaiter::PromiseAdopted { from }, ExtensionStoreReply::Applied(outcome)) => {
-                if self.promises.adopted(from, &outcome, cx) {
-                    self.promises_listed(from, now);
-                }
-                if self.promises.has_failed() {
-                    self.incarnations.exchange_failed(now.instant);
-                    self.layout.listing_failed(now.instant);
-                }
+            (StoreWaiter::PromiseAdopted { from, page }, ExtensionStoreReply::Applied(outcome)) => {
+                let progress = self.adoptions.promise_stored(from, page, &outcome, cx);
+                self.adoption_progressed(from, progress, now);
             }
             (StoreWaiter::Keys { origin }, ExtensionStoreReply::Keys(found)) => {
                 self.lists.found(origin, found, self.incarnations.purge_horizon(), cx);
@@ -321,42 +320,6 @@ impl Node {
                 self.forgotten(epoch, outcome, now);
             }
             (waiter, reply) => panic!("the store answered {waiter:?} with {reply:?}"),
-        }
-    }
-
-    /// Looks after promises, and takes over those of others if this node has forgotten its own.
-    pub(super) fn run_promises(&mut self, now: Now) {
-        if !self.environment.has_promises {
-            return;
-        }
-        let cx = context!(self, now);
-        self.promises.run(self.incarnations.durable_floor(), cx);
-        for peer in self.incarnations.untold_peers(self.anti_entropy.co_owners(), cx) {
-            self.promises.ask(peer, None, cx);
-        }
-        if cx.epoch.change.is_none() {
-            return;
-        }
-        for peer in self.layout.unlisted(now.instant) {
-            if cx.peers.is_up(peer) && self.incarnations.status(peer).is_some() {
-                self.promises.ask(peer, None, cx);
-            }
-        }
-        let (floor, is_filled) = (self.incarnations.durable_floor(), cx.is_filled());
-        for request in self.layout.take_deferred(floor, is_filled) {
-            match request {
-                DeferredRequest::Plain(origin, body) => self.serve(origin, body, now),
-                DeferredRequest::Extension(origin, body) => self.serve_extension(origin, body, now),
-            }
-        }
-    }
-
-    /// The promises of a node were taken over.
-    fn promises_listed(&mut self, from: NodeId, now: Now) {
-        self.incarnations.promises_told(from);
-        if self.layout.promises_listed(from) {
-            // What it has forgotten until then is below its write floor.
-            self.incarnations.request_status(from, context!(self, now));
         }
     }
 

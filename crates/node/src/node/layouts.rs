@@ -401,6 +401,7 @@ impl Node {
             }
         }
         self.replica.begin_epoch();
+        self.adoptions.begin_epoch();
         self.layout.usages.begin_epoch(now.instant);
         self.purge.give_up(now.instant);
 

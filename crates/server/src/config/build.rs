@@ -37,6 +37,7 @@ pub(super) const FIELDS: &[&str] = &[
     "max_value_bytes",
     "max_in_flight",
     "max_connections",
+    "max_promises",
     "idle_timeout_s",
     "shutdown_delay_s",
     "max_clock_skew_ms",
@@ -93,6 +94,9 @@ pub(super) fn build(value: Value, folder: &Path, problems: &mut Problems) -> Clu
     let limit = |limit| within(limit, 1, to_usize(MAX_LIMIT), "a machine has no room for more");
     fields.set("max_in_flight", &mut config.max_in_flight, problems, limit);
     fields.set("max_connections", &mut config.max_connections, problems, limit);
+    fields.set("max_promises", &mut config.max_promises, problems, |max| {
+        within(max, 1_024, to_usize(MAX_LIMIT), "the node scans the whole table regularly")
+    });
     fields.set("idle_timeout_s", &mut config.idle_timeout, problems, |Seconds(timeout)| {
         let fits = timeout >= Duration::from_secs(1);
         if fits { long(timeout) } else { Err("must be 1 s or more".to_owned()) }

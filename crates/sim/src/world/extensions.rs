@@ -30,6 +30,7 @@ impl World {
         if let Some(process) = self.machines[node].process.as_mut().filter(|_| self.are_extended) {
             process.node.extend(Levels::new(Level::NEWEST, Level::NEWEST));
             process.local.store.expect_promises();
+            process.local.store.set_max_promises(self.max_promises);
             self.follow_layout(node);
         }
     }
@@ -80,11 +81,14 @@ impl World {
                     let reply = self.keep_layout(number, node.writer(), &process.local, request);
                     return node.handle_extension(ExtensionEvent::Stored { id, reply }, now);
                 }
-                if let ExtensionStoreRequest::Promise { key, version, .. } = &request {
+                if let ExtensionStoreRequest::Promise { key, version, .. }
+                | ExtensionStoreRequest::AdoptPromise { key, version } = &request
+                {
                     self.machines[number].promising.insert(id, (key.clone(), *version));
                 }
                 match process.local.submit_extension(id, request) {
                     Some(reply) => {
+                        self.count_promises(&reply);
                         node.handle_extension(ExtensionEvent::Stored { id, reply }, now);
                     }
                     None => self.plan_turn_of(number, &mut process.turns, Which::Store),

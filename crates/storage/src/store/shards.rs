@@ -27,6 +27,7 @@ pub(crate) use self::notes::Notes;
 use self::part::{Cause, Part, Settled, Verdict};
 use self::promises::Promise;
 pub(crate) use self::promises::{decode_promise, encode_promise};
+use super::promises::{DEFAULT_MAX_PROMISES, PromiseSurvey, UnfulfilledPromise};
 use super::usage::Usage;
 use super::{Applied, Bounds};
 use crate::completion::Completion;
@@ -39,9 +40,6 @@ use crate::queue::{LogAddress, LogError, Progress, Ticket};
 const CEILING_TAG: u64 = SHARDS as u64;
 /// The tag of frames that hold notes.
 const NOTES_TAG: u64 = CEILING_TAG + 1;
-
-/// Most promises at a time.
-const MAX_PROMISES: usize = 1 << 16;
 
 /// On which way a record has come, which decides what a promise or a floor means for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,6 +72,8 @@ pub(crate) struct Shards {
     pub(crate) moves: Moves,
     /// How many promises there are, to be read without a lock.
     promise_count: AtomicUsize,
+    /// Promises for new keys are rejected while there are this many.
+    pub(crate) max_promises: AtomicUsize,
     /// Whether a write below the floor is refused whatever is held, as conditional writes need it.
     is_floor_first: AtomicBool,
     ready: Mutex<Vec<Completion<Applied>>>,
@@ -122,6 +122,7 @@ impl Shards {
             horizon: AtomicU64::new(0),
             moves: Moves::default(),
             promise_count: AtomicUsize::new(0),
+            max_promises: AtomicUsize::new(DEFAULT_MAX_PROMISES),
             is_floor_first: AtomicBool::new(false),
             ready: Mutex::default(),
             on_progress,
@@ -337,6 +338,9 @@ impl Shards {
             self.complete(id, Applied::Below(least));
             return Ok(());
         }
+        if promised.is_none() && self.promise_count() >= self.max_promises.load(Ordering::Relaxed) {
+            return Err(LogError::Busy { queued_bytes: 0 });
+        }
         self.submit_promise(part, id, entry, key, submit)
     }
 
@@ -348,10 +352,6 @@ impl Shards {
         key: &Key,
         submit: impl FnOnce(u64) -> Result<Ticket, LogError>,
     ) -> Result<(), LogError> {
-        let is_new = part.promises.get(entry.position()).is_none();
-        if is_new && self.promise_count.load(Ordering::Relaxed) >= MAX_PROMISES {
-            return Err(LogError::Busy { queued_bytes: 0 });
-        }
         submit(shard_of(entry.token()) as u64)?;
         let promise = Promise { entry, key: key.detached(), place: None, is_in_the_way: false };
         self.take_in_promise(&mut part, promise);
@@ -359,10 +359,10 @@ impl Shards {
         Ok(())
     }
 
-    /// Keeps a promise of another store unless there is a greater one.
+    /// Keeps a promise of another store unless there is a greater one. The limit on promises does not apply.
     ///
     /// # Errors
-    /// As [`Self::promise`].
+    /// What `submit` says.
     pub(crate) fn adopt_promise(
         &self,
         id: u64,
@@ -426,21 +426,53 @@ impl Shards {
         found
     }
 
-    /// Forgets promises that a write floor, or the purge horizon, makes needless.
+    /// The keys and versions of the durable promises in one part, with their tokens.
+    pub(crate) fn durable_promises_in(&self, number: usize) -> Vec<(u64, Key, Version)> {
+        let part = self.part(number);
+        let durable = part.promises.iter().filter(|promise| promise.place.is_some());
+        durable
+            .map(|it| (it.entry.token(), it.key.clone(), it.entry.version(&self.writers)))
+            .collect()
+    }
+
+    /// Divides the promises into fulfilled and open ones.
+    pub(crate) fn survey_promises(&self) -> PromiseSurvey {
+        let mut survey = PromiseSurvey::default();
+        for part in self.promising() {
+            for promise in part.promises.iter() {
+                let held = part.index.get(promise.entry.position());
+                if promise.is_fulfilled_by(held, &self.writers) {
+                    survey.fulfilled.push(promise.entry.timestamp());
+                } else {
+                    survey.open.push(UnfulfilledPromise {
+                        key: promise.key.clone(),
+                        version: promise.entry.version(&self.writers),
+                        held_bytes: held.map_or(0, Entry::bytes),
+                    });
+                }
+            }
+        }
+        survey
+    }
+
+    /// Forgets the fulfilled promises below a write floor, and all promises below the purge horizon.
     pub(crate) fn forget_promises(&self, floor: Timestamp) {
         let horizon = self.horizon();
+        self.remove_promises(|promise, index| {
+            let Promise { entry, .. } = promise;
+            let is_below_floor = entry.timestamp() < floor || planted!(PromiseEndsEarly);
+            entry.timestamp() < horizon
+                || is_below_floor
+                    && promise.is_fulfilled_by(index.get(entry.position()), &self.writers)
+        });
+    }
+
+    /// Removes the promises that `is_needless` selects. It gets the part of the index that has the promise's key.
+    pub(crate) fn remove_promises(&self, is_needless: impl Fn(&Promise, &Shard) -> bool) {
         for mut part in self.promising() {
             let Part { promises, index, .. } = &mut *part;
             let before = promises.len();
-            promises.retain(|promise| {
-                let at = promise.entry.timestamp();
-                let held = index.get(promise.entry.position());
-                let is_kept =
-                    held.is_some_and(|held| !held.is_older(&promise.entry, &self.writers));
-                let is_needless =
-                    (is_kept && (at < floor || planted!(PromiseEndsEarly))) || at < horizon;
-                !is_needless
-            });
+            promises.retain(|promise| !is_needless(promise, index));
             self.promise_count.fetch_sub(before - promises.len(), Ordering::Relaxed);
         }
     }

@@ -116,6 +116,17 @@ fn the_bytes_are_frozen() {
     assert_eq!(crc32fast::hash(first.as_bytes()), FIRST_GOLDEN, "{first}");
 }
 
+#[test]
+fn a_promise_to_settle_is_an_ordinary_promise_with_one_more_byte() {
+    let (key, version) = (Key::new("cat").unwrap(), version(9));
+    let request = |body| ExtensionMessage::Request { id: 7, time_left: Duration::ZERO, body };
+    let ordinary =
+        request(ExtensionRequest::Promise { key: key.clone(), version, condition: None });
+    let to_settle = request(ExtensionRequest::PromiseToSettle { key, version });
+    assert_eq!(encoded(&to_settle), [&encoded(&ordinary)[..], &[1]].concat());
+    assert_eq!(decode_extension(&encoded(&to_settle)), Some(Ok(to_settle)));
+}
+
 const FIRST_GOLDEN: u32 = 1_663_182_784;
 const ALL_GOLDEN: u32 = 2_750_537_153;
 

@@ -22,7 +22,14 @@ pub(crate) struct Promise {
     pub(crate) is_in_the_way: bool,
 }
 
-/// The promises of one part of the token space; hardly ever any.
+impl Promise {
+    /// Whether `held`, the durable record of the key, has at least the promised version.
+    pub(crate) fn is_fulfilled_by(&self, held: Option<&Entry>, writers: &Writers) -> bool {
+        held.is_some_and(|held| !held.is_older(&self.entry, writers))
+    }
+}
+
+/// The promises of one part of the token space.
 #[derive(Default)]
 pub(crate) struct Promises(HashMap<Position, Promise, BuildPositionHasher>);
 

@@ -112,3 +112,58 @@ fn a_read_cannot_write_back_what_was_passed_over_below_the_floor() {
     assert_eq!(write_back(1, 8), below(12));
     assert_eq!(write_back(2, 8), Some(Applied::Stored));
 }
+
+#[test]
+fn a_full_table_rejects_new_keys_but_not_adopted_promises() {
+    let (_, store) = promising();
+    store.set_max_promises(1);
+    assert_eq!(promise(&store, 1, 10), Some(Applied::Stored));
+    let rejected = store.promise(0, &key(2), &version(10), Timestamp::ZERO);
+    assert!(matches!(rejected, Err(LogError::Busy { .. })), "{rejected:?}");
+    assert_eq!(promise(&store, 1, 11), Some(Applied::Stored), "the key has a promise already");
+    store.adopt_promise(0, &key(2), &version(10)).unwrap();
+    turn(&store);
+    assert_eq!(completions(&store).pop().unwrap().1, Some(Applied::Stored));
+    assert_eq!(store.promises(), 2);
+}
+
+#[test]
+fn a_survey_tells_fulfilled_promises_from_open_ones() {
+    let (_, store) = promising();
+    put(&store, 2, 5);
+    promise(&store, 1, 10);
+    promise(&store, 2, 11);
+    put(&store, 1, 10);
+    let PromiseSurvey { fulfilled, open } = store.survey_promises();
+    assert_eq!(fulfilled, [Timestamp::from_bits(10)]);
+    let [open] = &open[..] else { panic!("{open:?}") };
+    assert_eq!((&open.key, open.version), (&key(2), version(11)));
+    assert!(open.held_bytes > 0);
+}
+
+#[test]
+fn pages_list_each_promise_once_in_token_order() {
+    let (_, store) = promising();
+    (0..300).for_each(|number| _ = promise(&store, number, 10));
+    let mut tokens = Vec::new();
+    loop {
+        let page = store.list_promises(tokens.last().copied(), 7);
+        tokens.extend(page.iter().map(|(token, ..)| *token));
+        if page.len() < 7 {
+            break;
+        }
+    }
+    let mut expected: Vec<_> = (0..300).map(|number| store.token(&key(number))).collect();
+    expected.sort_unstable();
+    assert_eq!(tokens, expected);
+}
+
+#[test]
+fn promises_are_removed_with_their_range() {
+    let (_, store) = promising();
+    promise(&store, 1, 10);
+    promise(&store, 2, 10);
+    let token = store.token(&key(1));
+    assert!(store.forget(&[token..=token], usize::MAX).unwrap());
+    assert_eq!(store.list_promises(None, 10), [(store.token(&key(2)), key(2), version(10))]);
+}

@@ -1,0 +1,127 @@
+use std::ops::Range;
+
+use super::*;
+use crate::testing::{MS, START_MS, Surroundings, id, key, version};
+
+const LIMIT: usize = 32;
+
+/// A node whose clock is 10 s past `version(0)`.
+fn surroundings(nodes: usize) -> Surroundings {
+    let mut surroundings = Surroundings::new(nodes);
+    surroundings.pass(10_000 * MS);
+    surroundings
+}
+
+/// A table with a promise for each of these milliseconds.
+fn table(fulfilled: Range<u64>, open: Range<u64>) -> PromiseTable {
+    let open_promise = |ms: u64| OpenPromise::new(key(&ms.to_string()), version(ms), 0);
+    PromiseTable {
+        limit: Some(LIMIT),
+        fulfilled: fulfilled.rev().map(|ms| version(ms).timestamp).collect(),
+        open: open.rev().map(open_promise).collect(),
+        blocking: Vec::new(),
+    }
+}
+
+fn review(table: PromiseTable, surroundings: &mut Surroundings) -> Cleanup {
+    Upkeep::default().reviewed(table, &surroundings.context())
+}
+
+fn starts_review(upkeep: &mut Upkeep, floor: Timestamp, surroundings: &mut Surroundings) -> bool {
+    upkeep.run(floor, &mut surroundings.context());
+    !surroundings.extension_stores().is_empty()
+}
+
+#[test]
+fn a_table_that_is_less_than_half_full_is_left_alone() {
+    assert_eq!(review(table(0..7, 7..15), &mut surroundings(1)), Cleanup::default());
+}
+
+#[test]
+fn the_floor_rises_just_above_the_older_half_of_the_fulfilled_promises() {
+    let cleanup = review(table(9_000..9_016, 0..0), &mut surroundings(1));
+    assert_eq!(cleanup.floor, Some(version(9_007).timestamp.next()));
+}
+
+#[test]
+fn the_floor_stays_in_the_past() {
+    let past = Timestamp::from_wall_ms(START_MS + 10_000 - MIN_FLOOR_LAG_MS);
+    assert_eq!(review(table(9_976..9_992, 0..0), &mut surroundings(1)).floor, Some(past));
+    assert_eq!(review(table(9_990..10_022, 0..0), &mut surroundings(1)).floor, None);
+}
+
+#[test]
+fn a_few_fulfilled_promises_raise_the_floor_only_in_a_full_table() {
+    assert_eq!(review(table(0..2, 9_900..9_929), &mut surroundings(1)).floor, None);
+    assert!(review(table(0..2, 9_900..9_930), &mut surroundings(1)).floor.is_some());
+}
+
+#[test]
+fn open_promises_are_settled_oldest_first_unless_they_are_recent() {
+    let settled = review(table(0..0, 8_998..9_014), &mut surroundings(1)).settle;
+    assert_eq!(settled, [8_998, 8_999, 9_000].map(|ms| (key(&ms.to_string()), version(ms))));
+}
+
+#[test]
+fn a_node_settles_the_keys_of_which_it_is_the_first_owner_before_others() {
+    let mut surroundings = surroundings(3);
+    let settled = review(table(0..0, 0..32), &mut surroundings).settle;
+    let ring = surroundings.context().ring;
+    let is_first = |key: &Key| ring.owners_of_key(key.as_bytes()).next() == Some(&id("n1"));
+    let expected = table(0..0, 0..32).open.iter().filter(|it| is_first(&it.key)).count();
+    assert!(expected > 0 && settled.len() == expected, "{settled:?}");
+    assert!(settled.iter().all(|(key, _)| is_first(key)));
+
+    let mut rest = table(0..0, 0..64);
+    rest.open.retain(|promise| !is_first(&promise.key));
+    assert!(!review(rest, &mut surroundings).settle.is_empty());
+}
+
+#[test]
+fn large_records_are_settled_a_few_at_a_time() {
+    let (mut upkeep, mut surroundings) = (Upkeep::default(), surroundings(1));
+    let mut large = table(0..0, 0..32);
+    large.open.iter_mut().for_each(|promise| promise.held_bytes = MAX_SETTLING_BYTES / 2);
+    assert_eq!(upkeep.reviewed(large.clone(), &surroundings.context()).settle.len(), 2);
+    assert_eq!(upkeep.reviewed(large.clone(), &surroundings.context()).settle, []);
+    large.open.pop();
+    upkeep.settled(&key("0"), true);
+    assert!(starts_review(&mut upkeep, Timestamp::ZERO, &mut surroundings));
+    assert_eq!(upkeep.reviewed(large, &surroundings.context()).settle, [(key("2"), version(2))]);
+}
+
+#[test]
+fn a_node_that_is_being_rebuilt_does_not_settle_the_promises_that_it_adopted() {
+    let mut surroundings = surroundings(1);
+    surroundings.is_voting = false;
+    assert_eq!(review(table(0..0, 0..64), &mut surroundings).settle, []);
+}
+
+#[test]
+fn many_requests_or_a_new_floor_cause_an_early_review_and_a_failure_does_not() {
+    let (mut upkeep, mut surroundings) = (Upkeep::default(), surroundings(1));
+    let floor = upkeep.reviewed(table(0..16, 16..32), &surroundings.context()).floor.unwrap();
+    upkeep.settled(&key("16"), false);
+    assert!(!starts_review(&mut upkeep, Timestamp::ZERO, &mut surroundings));
+    assert!(starts_review(&mut upkeep, floor, &mut surroundings));
+    upkeep.reviewed(table(0..0, 0..0), &surroundings.context());
+    for _ in 0..LIMIT / 8 {
+        assert!(!starts_review(&mut upkeep, floor, &mut surroundings));
+        upkeep.count_request();
+    }
+    assert!(starts_review(&mut upkeep, floor, &mut surroundings));
+}
+
+#[test]
+fn a_blocking_promise_is_settled_after_a_second() {
+    let (mut upkeep, mut surroundings) = (Upkeep::default(), surroundings(3));
+    let blocking = vec![(key("cat"), version(5))];
+    let table = PromiseTable { blocking: blocking.clone(), ..PromiseTable::default() };
+    assert_eq!(upkeep.reviewed(table.clone(), &surroundings.context()).settle, []);
+    surroundings.pass(999 * MS);
+    assert_eq!(upkeep.reviewed(table.clone(), &surroundings.context()).settle, []);
+    surroundings.pass(MS);
+    assert_eq!(upkeep.reviewed(table.clone(), &surroundings.context()).settle, blocking);
+    surroundings.pass(1_000 * MS);
+    assert_eq!(upkeep.reviewed(table, &surroundings.context()).settle, [], "it is being settled");
+}

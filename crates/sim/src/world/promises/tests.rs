@@ -1,0 +1,164 @@
+use std::ops::Range;
+
+use quorate_node::{
+    ClientReply, ClientRequest, Condition, ExtensionRequest, Operation, WriteDetails,
+};
+use quorate_quorum::Quorum;
+use quorate_record::{Key, Version};
+
+use super::*;
+use crate::{Answer, Loss, WorldOptions, world::HoldsBack};
+
+const LIMIT: usize = 128;
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Three nodes with small promise tables, of which the third is down.
+fn two_of_three() -> World {
+    let mut world = World::new(WorldOptions::default());
+    world.max_promises = LIMIT;
+    world.extend_nodes();
+    world.run_for(2 * SECOND);
+    world.end(2, Loss::Process);
+    world
+}
+
+fn key(number: usize) -> Key {
+    Key::new(format!("key{number}")).expect("a short key")
+}
+
+fn send(world: &mut World, node: usize, number: usize, condition: Condition<Version>) {
+    let body = ClientRequest {
+        key: key(number),
+        operation: Operation::Put("value".into()),
+        quorum: Quorum::new(3, 2, 2, false).expect("majorities"),
+        atomic: true,
+        wait_for_owners: false,
+        timeout: Duration::from_millis(800),
+    };
+    let mut details = WriteDetails::default();
+    details.condition = Some(condition);
+    world.ask_with(node, body, details);
+}
+
+/// Creates these keys at the first two nodes, at up to 500 per second. Returns how many were created.
+fn create(world: &mut World, keys: Range<usize>) -> usize {
+    for number in keys {
+        send(world, number % 2, number, Condition::Absent);
+        world.run_for(Duration::from_millis(2));
+    }
+    world.run_until_answered();
+    let is_written = |answer: &Answer| matches!(answer, Answer::Reply(ClientReply::Written(Ok(_))));
+    world.take_answered().iter().filter(|it| is_written(&it.answer)).count()
+}
+
+fn set_limit(world: &mut World, limit: usize) {
+    world.max_promises = limit;
+    for process in world.machines.iter().filter_map(|machine| machine.process.as_ref()) {
+        process.local.store.set_max_promises(limit);
+    }
+}
+
+fn rebuild_third_node(world: &mut World) {
+    world.lose_disk(2);
+    world.start(2).expect("it starts");
+    world.run_for(10 * SECOND);
+    assert!(world.all_count());
+}
+
+#[test]
+fn a_majority_creates_many_more_keys_than_its_tables_hold() {
+    let mut world = two_of_three();
+    for round in 0..20 {
+        assert_eq!(create(&mut world, round * LIMIT..(round + 1) * LIMIT), LIMIT, "{round}");
+        assert!(world.promise_counts().iter().all(|count| *count < LIMIT));
+    }
+    rebuild_third_node(&mut world);
+    assert_eq!(world.records(2).len(), 20 * LIMIT);
+    assert_eq!(world.broken(), [""; 0]);
+}
+
+#[test]
+fn nodes_that_restart_with_overfull_tables_make_room() {
+    let mut world = two_of_three();
+    set_limit(&mut world, usize::MAX);
+    assert_eq!(create(&mut world, 0..4 * LIMIT), 4 * LIMIT);
+    set_limit(&mut world, LIMIT);
+    for node in 0..2 {
+        world.end(node, Loss::Process);
+        world.start(node).expect("it starts");
+    }
+    assert_eq!(world.promise_counts(), [4 * LIMIT, 4 * LIMIT, 0]);
+    world.check_room_for_promises();
+    assert_eq!(create(&mut world, 4 * LIMIT..5 * LIMIT), LIMIT);
+    assert_eq!(world.broken(), [""; 0]);
+}
+
+#[test]
+fn a_rebuilt_node_adopts_more_promises_than_its_table_holds() {
+    let mut world = two_of_three();
+    set_limit(&mut world, usize::MAX);
+    assert_eq!(create(&mut world, 0..4 * LIMIT), 4 * LIMIT);
+    world.max_promises = LIMIT; // for the node that starts next
+    rebuild_third_node(&mut world);
+    assert_eq!(world.broken(), [""; 0]);
+}
+
+#[test]
+fn two_nodes_whose_tables_are_full_of_different_open_promises_make_room() {
+    let mut world = two_of_three();
+    // The peer stays up, so each node promises until its table is full. The held requests end with the connections.
+    let extension = |_, _, request: &_| matches!(request, ExtensionRequest::Promise { .. });
+    world.holds_back = Some(HoldsBack { plain: |_, _, _| false, extension });
+    assert_eq!(create(&mut world, 0..2 * LIMIT), 0);
+    assert_eq!(world.promise_counts(), [LIMIT, LIMIT, 0]);
+    world.end(0, Loss::Process);
+    world.holds_back = None;
+    world.start(0).expect("it starts");
+    world.check_room_for_promises();
+    assert_eq!(create(&mut world, 0..2 * LIMIT), 2 * LIMIT);
+    assert_eq!(world.broken(), [""; 0]);
+}
+
+#[test]
+fn a_node_without_a_majority_does_not_fill_its_table() {
+    let mut world = two_of_three();
+    world.end(1, Loss::Process);
+    world.run_for(10 * SECOND);
+    assert_eq!(create(&mut world, 0..4 * LIMIT), 0);
+    assert!(world.promise_counts()[0] < LIMIT, "{:?}", world.promise_counts());
+}
+
+#[test]
+fn failed_conditions_on_absent_keys_do_not_fill_the_tables() {
+    let mut world = two_of_three();
+    // A promise is settled after a second, so the rate must be well below the limit per second.
+    for number in 0..8 * LIMIT {
+        send(&mut world, number % 2, number, Condition::Present);
+        world.run_for(Duration::from_millis(30));
+        assert!(world.promise_counts().iter().all(|count| *count < LIMIT), "{number}");
+    }
+    assert_eq!(world.broken(), [""; 0]);
+}
+
+/// The sources raise their floors and forget promises after the rebuilt node got their status, and before it reads their
+/// promises. It must not accept a write that one of the forgotten promises excludes.
+#[test]
+fn a_rebuilt_node_adopts_a_floor_above_the_promises_that_it_missed() {
+    let mut world = two_of_three();
+    let extension = |_, _, request: &_| matches!(request, ExtensionRequest::ListPromises { .. });
+    world.holds_back = Some(HoldsBack { plain: |_, _, _| false, extension });
+    world.lose_disk(2);
+    world.start(2).expect("it starts");
+    world.run_for(SECOND);
+    assert_eq!(create(&mut world, 0..LIMIT), LIMIT);
+    let floor = |world: &World, node| world.node(node).expect("it runs").horizon().floor;
+    let raised = floor(&world, 0);
+    assert!(raised > floor(&world, 2));
+    world.holds_back = None;
+    let until = world.now() + 10 * SECOND;
+    while !world.counts(2) {
+        assert!(world.now() < until, "the node is not rebuilt");
+        world.step();
+    }
+    assert!(floor(&world, 2) >= raised);
+}
