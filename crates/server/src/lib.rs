@@ -15,6 +15,7 @@ mod live_access;
 pub mod log;
 mod metrics;
 mod moves;
+mod open_files;
 mod overview;
 mod pages;
 mod run;

@@ -41,6 +41,7 @@ use crate::{
     http::{self, HttpLimits, HttpSettings, Listeners},
     layouts, levels,
     local::{HINTS_DIR, Local, LocalOptions, Opened},
+    open_files::FileBudget,
     scrub::Scrub,
 };
 
@@ -200,11 +201,12 @@ async fn serve(
     listeners.peers = bind_beside(&place.peer_addr)?;
     listeners.operators = bind_beside(&place.admin_addr)?;
     let addr = listeners.main.local_addr().unwrap_or(addr);
+    let files = FileBudget::of_process(&config, &listeners);
 
     let stored = Arc::new(Notify::new());
     let failed = |source| ServeError::Data { dir: data_dir.clone(), source };
     let (lock, levels, opened) =
-        open_files(&config, id, &ring, &data_dir, &stored).map_err(failed)?;
+        open_files(&config, id, &ring, &data_dir, files, &stored).map_err(failed)?;
     let layout = layouts::founding(&founding).map_err(|error| failed(error.into()))?;
     if let Some(join) = &options.join {
         join.keep(&data_dir).map_err(|error| failed(error.into()))?;
@@ -249,7 +251,7 @@ async fn serve(
     // Other machines cannot dial 0.0.0.0.
     let reached = if addr.ip().is_unspecified() { place.addr.clone() } else { addr.into() };
     let facts = Facts { addr: reached, founding, hints_dir, started: now().instant, scrub, access };
-    let settings = HttpSettings { tls, ..http_settings(&config, id) };
+    let settings = HttpSettings { tls, ..http_settings(&config, id, files) };
     let house =
         tasks.spawn(keep_house(Arc::clone(&driver), config.snapshot_interval, data_dir.clone()));
     let shutdown_delay = config.shutdown_delay;
@@ -298,9 +300,9 @@ async fn serve(
 /// Listens with room for `max_connections` that were not accepted yet. Where the queue is full the system drops
 /// connections silently, and they are tried again a second later.
 fn bind(addr: SocketAddr, max_connections: usize) -> io::Result<TcpListener> {
-    let wanted = u32::try_from(max_connections).unwrap_or(u32::MAX).min(i32::MAX as u32);
+    let wanted = max_connections.min(i32::MAX as usize);
     let system = fs::read_to_string("/proc/sys/net/core/somaxconn");
-    let most = system.ok().and_then(|text| text.trim().parse::<u32>().ok());
+    let most = system.ok().and_then(|text| text.trim().parse::<usize>().ok());
     if let Some(most) = most.filter(|&most| most < wanted) {
         tracing::warn!(
             "up to {most} new connections can wait to be accepted, not {wanted} (max_connections): a burst of more is \
@@ -311,7 +313,7 @@ fn bind(addr: SocketAddr, max_connections: usize) -> io::Result<TcpListener> {
     // A port is free again at once when a node is restarted.
     socket.set_reuseaddr(true)?;
     socket.bind(addr)?;
-    socket.listen(wanted)
+    socket.listen(u32::try_from(http::listen_backlog(wanted)).unwrap_or(u32::MAX))
 }
 
 /// Waits for the first task that panics, and returns the payload of the panic.
@@ -334,6 +336,7 @@ fn open_files(
     id: NodeId,
     ring: &Ring<NodeId>,
     dir: &Path,
+    files: FileBudget,
     stored: &Arc<Notify>,
 ) -> Result<(DirLock, Levels, Opened), Box<dyn std::error::Error + Send + Sync>> {
     let lock = lock_dir(dir)?;
@@ -355,6 +358,7 @@ fn open_files(
     for log in [&mut options.store.log, &mut options.hints.log] {
         log.sync = log_sync(config.sync);
         log.queue_bytes = LOG_QUEUE_BYTES;
+        log.max_open_files = files.segments;
     }
     let stored = Arc::clone(stored);
     let notify = move || stored.notify_one();
@@ -423,7 +427,7 @@ fn node_options(config: &ClusterConfig) -> NodeOptions {
     }
 }
 
-fn http_settings(config: &ClusterConfig, id: NodeId) -> HttpSettings {
+fn http_settings(config: &ClusterConfig, id: NodeId, files: FileBudget) -> HttpSettings {
     let quorum = Quorum::new(config.n, config.r, config.w, config.sloppy)
         .expect("the configuration was checked");
     let addresses = config.nodes.iter().flat_map(|node| {
@@ -435,9 +439,13 @@ fn http_settings(config: &ClusterConfig, id: NodeId) -> HttpSettings {
         timeout: config.timeout,
         max_value_bytes: config.max_value_bytes,
         max_in_flight: config.max_in_flight,
-        max_connections: config.max_connections,
+        max_connections: files.connections,
         allowed_hosts: addresses.chain(config.allowed_hosts.iter().cloned()).collect(),
-        limits: HttpLimits { idle_timeout: config.idle_timeout, ..HttpLimits::default() },
+        limits: HttpLimits {
+            idle_timeout: config.idle_timeout,
+            max_refusals: files.spare_connections,
+            ..HttpLimits::default()
+        },
         ..HttpSettings::new(id, quorum)
     }
 }

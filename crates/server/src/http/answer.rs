@@ -26,7 +26,11 @@ pub(super) fn json(body: &impl Serialize) -> Answer {
 }
 
 pub(super) fn json_line(body: &impl Serialize) -> Bytes {
-    let mut line = BytesMut::with_capacity(256).writer();
+    json_line_with_capacity(body, 256)
+}
+
+pub(super) fn json_line_with_capacity(body: &impl Serialize, capacity_bytes: usize) -> Bytes {
+    let mut line = BytesMut::with_capacity(capacity_bytes).writer();
     serde_json::to_writer(&mut line, body).expect("our own forms have text for keys");
     let mut line = line.into_inner();
     line.put_u8(b'\n');

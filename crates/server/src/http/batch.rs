@@ -1,6 +1,9 @@
-//! `POST /batch`: many requests of a client in one. Each is for itself: they run side by side, and some may fail.
+//! `POST /batch`: many requests of a client in one. Items are independent: they run concurrently, and some may fail.
+//!
+//! A batch can be rejected as a whole only before its first item starts. From then on the response is `200`, because
+//! clients retry a rejected batch and would repeat its writes.
 
-use std::{collections::VecDeque, time::Duration};
+use std::{collections::VecDeque, fmt, mem, sync::Arc, time::Duration};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use hyper::{
@@ -10,32 +13,65 @@ use hyper::{
 };
 use quorate_node::{ClientRequest, Operation, WriteDetails};
 use quorate_record::Key;
-use serde::{Deserialize, Serialize};
+use serde::{
+    Deserialize, Deserializer, Serialize,
+    de::{self, IgnoredAny, SeqAccess, Visitor},
+};
 use serde_json::{Map, Value};
 use tokio::time::Instant;
 
 use super::{
     Access, Answer, admit, answer,
     body::Upload,
-    budget::{Budget, Share},
+    budget::{Budget, Held, Share},
     json,
     kv::{self, Begun, Done},
     params,
     problem::Problem,
-    routes::Service,
+    routes::{FREE_ANSWER_BYTES, Service, no_room},
     value::{self, Expiry},
 };
 
 const MAX_ITEMS: usize = 256;
 /// Most bytes of the body, and of all values in the answer.
 const MAX_BYTES: usize = 8 << 20;
-/// So many run at a time, since each may bring a long value.
+/// Most items that run at once.
 const MAX_BEGUN: usize = 32;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Form {
+    #[serde(deserialize_with = "limited_items")]
     items: Vec<ItemForm>,
+}
+
+/// Stops at the first item beyond [`MAX_ITEMS`]: a body can hold 600,000, and parsed they take ten times its size.
+fn limited_items<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<ItemForm>, D::Error> {
+    struct Items;
+
+    impl<'de> Visitor<'de> for Items {
+        type Value = Vec<ItemForm>;
+
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str("a sequence")
+        }
+
+        fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Self::Value, A::Error> {
+            let mut items = Vec::new();
+            while items.len() < MAX_ITEMS {
+                let Some(item) = seq.next_element()? else { return Ok(items) };
+                items.push(item);
+            }
+            match seq.next_element::<IgnoredAny>()? {
+                Some(_) => {
+                    Err(de::Error::custom(format!("too many `items`: more than {MAX_ITEMS}")))
+                }
+                None => Ok(items),
+            }
+        }
+    }
+
+    from.deserialize_seq(Items)
 }
 
 #[derive(Deserialize)]
@@ -99,6 +135,40 @@ impl Item {
     }
 }
 
+/// The memory of the values in a response, reserved before each one is encoded.
+struct ValueMemory {
+    /// Bytes of the values so far, before encoding.
+    value_bytes: usize,
+    /// Their length in base64. `held` covers all but the first [`FREE_ANSWER_BYTES`].
+    encoded_bytes: usize,
+    held: Held,
+}
+
+impl ValueMemory {
+    fn new(service: &Service) -> Self {
+        let held = service.answer_bytes().hold(0).expect("an empty share always fits");
+        Self { value_bytes: 0, encoded_bytes: 0, held }
+    }
+
+    /// Reserves memory for one more value.
+    ///
+    /// # Errors
+    /// `413` if the values would exceed [`MAX_BYTES`], `503` if the memory for responses is used up.
+    fn reserve(&mut self, value_bytes: usize) -> Result<(), Problem> {
+        if self.value_bytes + value_bytes > MAX_BYTES {
+            return Err(Problem::too_large(MAX_BYTES));
+        }
+        let encoded_bytes = self.encoded_bytes + value_bytes.div_ceil(3) * 4;
+        let counted = |bytes: usize| bytes.saturating_sub(FREE_ANSWER_BYTES);
+        if !self.held.grow(counted(encoded_bytes) - counted(self.encoded_bytes)) {
+            return Err(no_room());
+        }
+        self.value_bytes += value_bytes;
+        self.encoded_bytes = encoded_bytes;
+        Ok(())
+    }
+}
+
 /// An item that runs, or did not begin.
 enum Running<'a> {
     Begun { begun: Begun, method: Method, since: Instant, _share: Share<&'a Budget> },
@@ -125,11 +195,9 @@ pub(super) async fn call(
     if let Some(expiry) = ask.expiry {
         return Err(Problem::bad(expiry.name(), "each put of a batch has its own"));
     }
-    let received = service.collect(upload, MAX_BYTES).await?;
-    let form: Form = json::parse(&received.bytes)?;
-    if form.items.len() > MAX_ITEMS {
-        return Err(Problem::bad("items", format!("more than {MAX_ITEMS}")));
-    }
+    // The body is freed once it is parsed, and its share of the memory then covers the items.
+    let mut received = service.collect(upload, MAX_BYTES).await?;
+    let form: Form = json::parse(&mem::take(&mut received.bytes))?;
     let items = form.items.into_iter().map(|item| item.read(service, ask));
     let items: Vec<Item> = items.collect::<Result<_, _>>()?;
     let mut keys: Vec<&Key> = items.iter().map(|item| &item.key).collect();
@@ -140,11 +208,12 @@ pub(super) async fn call(
     let has_condition = items.iter().any(Item::has_condition);
     let atomic = if has_condition { params::ask(query, settings, quorum, true)? } else { ask };
 
+    // No error may be returned from here on.
     let (mut results, mut running) = (Vec::with_capacity(items.len()), VecDeque::new());
-    let mut left_bytes = MAX_BYTES;
+    let mut memory = ValueMemory::new(service);
     for item in items {
         if running.len() == MAX_BEGUN {
-            results.extend(end(service, running.pop_front(), &mut left_bytes).await);
+            results.extend(end(service, running.pop_front(), &mut memory).await);
         }
         let ask = if item.has_condition() { atomic } else { ask };
         let is_open = admit::allows(&item.key, item.operation != Operation::Get, parts, access);
@@ -154,9 +223,20 @@ pub(super) async fn call(
         });
     }
     while !running.is_empty() {
-        results.extend(end(service, running.pop_front(), &mut left_bytes).await);
+        results.extend(end(service, running.pop_front(), &mut memory).await);
     }
-    Ok(answer::json(&Results { results }))
+    Ok(response(results, memory))
+}
+
+/// The response keeps `memory` until it is written.
+fn response(results: Vec<ItemResult>, memory: ValueMemory) -> Answer {
+    /// Enough for a typical result without its value. A buffer that grows would copy the values, and double in size.
+    const RESULT_BYTES: usize = 128;
+    let capacity = memory.encoded_bytes + (results.len() + 1) * RESULT_BYTES;
+    let body = answer::json_line_with_capacity(&Results { results }, capacity);
+    let mut response = answer::with_body(StatusCode::OK, Some("application/json"), body);
+    response.extensions_mut().insert(Arc::new(memory.held));
+    response
 }
 
 impl ItemForm {
@@ -244,12 +324,12 @@ impl Item {
 async fn end(
     service: &Service,
     running: Option<Running<'_>>,
-    left_bytes: &mut usize,
+    memory: &mut ValueMemory,
 ) -> Option<ItemResult> {
     let result = match running? {
         Running::Refused(problem) => Err(problem),
         Running::Begun { begun, method, since, _share } => {
-            let result = begun.done().await.and_then(|done| shown(done, left_bytes));
+            let result = begun.done().await.and_then(|done| shown(done, memory));
             let status = result.as_ref().map_or_else(Problem::status, |(status, _)| *status);
             service.backend().answered(&method, status, since.elapsed());
             result
@@ -261,7 +341,7 @@ async fn end(
     })
 }
 
-fn shown(done: Done, left_bytes: &mut usize) -> Result<(StatusCode, RecordForm), Problem> {
+fn shown(done: Done, memory: &mut ValueMemory) -> Result<(StatusCode, RecordForm), Problem> {
     match done {
         Done::Written(receipt, expires_ms, _) => {
             let version = Some(receipt.version.to_string());
@@ -279,8 +359,7 @@ fn shown(done: Done, left_bytes: &mut usize) -> Result<(StatusCode, RecordForm),
                     RecordForm { version, ..RecordForm::default() },
                 ));
             };
-            *left_bytes =
-                left_bytes.checked_sub(value.len()).ok_or_else(|| Problem::too_large(MAX_BYTES))?;
+            memory.reserve(value.len())?;
             let value = Some(STANDARD.encode(value));
             let content_type = media_type.map(|it| it.as_str().to_owned());
             Ok((StatusCode::OK, RecordForm { version, value, expires_ms, content_type }))

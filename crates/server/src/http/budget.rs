@@ -8,38 +8,38 @@ use std::{
 
 /// A limited resource: requests at once, or bytes at once. Requests that get no share are refused at once.
 #[derive(Debug)]
-pub(super) struct Budget {
+pub(crate) struct Budget {
     used: AtomicUsize,
     most: usize,
 }
 
 /// A part of a [`Budget`], given back when dropped.
 #[derive(Debug)]
-pub(super) struct Share<B: Deref<Target = Budget>> {
+pub(crate) struct Share<B: Deref<Target = Budget>> {
     budget: B,
     amount: usize,
 }
 
 /// A share with an owned reference to its budget.
-pub(super) type Held = Share<Arc<Budget>>;
+pub(crate) type Held = Share<Arc<Budget>>;
 
 impl Budget {
-    pub(super) fn new(most: usize) -> Self {
+    pub(crate) fn new(most: usize) -> Self {
         Self { used: AtomicUsize::new(0), most }
     }
 
     /// A share of `amount`; `None` if that much is not left.
-    pub(super) fn take(&self, amount: usize) -> Option<Share<&Self>> {
+    pub(crate) fn take(&self, amount: usize) -> Option<Share<&Self>> {
         Share::of(self, amount)
     }
 
     /// The same, with an owned reference to this budget.
-    pub(super) fn hold(self: &Arc<Self>, amount: usize) -> Option<Held> {
+    pub(crate) fn hold(self: &Arc<Self>, amount: usize) -> Option<Held> {
         Share::of(Arc::clone(self), amount)
     }
 
     /// Whether `amount` is left now.
-    pub(super) fn has(&self, amount: usize) -> bool {
+    pub(crate) fn has(&self, amount: usize) -> bool {
         self.add(self.used.load(Ordering::Relaxed), amount).is_some()
     }
 
@@ -55,7 +55,7 @@ impl<B: Deref<Target = Budget>> Share<B> {
     }
 
     /// Takes `amount` more; `false`, and nothing has changed, if that much is not left.
-    pub(super) fn grow(&mut self, amount: usize) -> bool {
+    pub(crate) fn grow(&mut self, amount: usize) -> bool {
         // Only the sum matters, nothing else is published by it: relaxed is enough.
         let took = self.budget.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |used| {
             self.budget.add(used, amount)

@@ -48,9 +48,10 @@ pub(super) fn name_key(shown: &mut Map<String, Value>, key: &Key) {
 pub(super) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Problem> {
     serde_json::from_slice(body).map_err(|error| {
         let message = error.to_string();
-        let is_about_field = ["unknown field `", "missing field `", "duplicate field `"]
-            .iter()
-            .any(|beginning| message.starts_with(beginning));
+        let is_about_field =
+            ["unknown field `", "missing field `", "duplicate field `", "too many `"]
+                .iter()
+                .any(|beginning| message.starts_with(beginning));
         let field = message.split('`').nth(1).filter(|_| is_about_field).unwrap_or("body");
         Problem::bad(field, shortened_message(&message))
     })

@@ -56,10 +56,18 @@ pub(super) struct Service {
 }
 
 /// Shorter answers are not counted: there is memory for one on each connection.
-pub(super) const FREE_ANSWER_BYTES: usize = 64 << 10;
+pub(crate) const FREE_ANSWER_BYTES: usize = 64 << 10;
 
-/// As many requests wait for a change at a time.
-const MAX_WAITS: usize = 4_096;
+/// The facts about a request that its connection knows.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Arrival {
+    /// The part of the request that has two meanings.
+    pub(super) ambiguity: Option<Ambiguity>,
+    /// The paths that its listener serves.
+    pub(super) scope: Scope,
+    /// `false` if `max_connections` other connections are busy.
+    pub(super) has_slot: bool,
+}
 
 /// `no-store`: a value may change at any time, and what a node says of itself does.
 const NO_STORE: HeaderValue = HeaderValue::from_static("no-store");
@@ -135,7 +143,7 @@ impl Service {
             log: Throttle::default(),
             spread: Spread::default(),
             is_closed: AtomicBool::new(false),
-            waits: Budget::new(MAX_WAITS),
+            waits: Budget::new(waits::limit(settings.max_connections)),
             closing: Notify::new(),
             backend,
         }
@@ -186,14 +194,11 @@ impl Service {
         upload.ignore(&self.settings().limits, &self.body_bytes).await
     }
 
-    /// Answers one request. `ambiguity` says what has two meanings in it, `scope` which
-    /// paths its listener serves, `pace` whether its
-    /// connection was refused before.
+    /// Answers one request. `pace` knows whether its connection was rejected before.
     pub(super) async fn answer(
         &self,
         request: Request<Incoming>,
-        ambiguity: Option<Ambiguity>,
-        scope: Scope,
+        Arrival { ambiguity, scope, has_slot }: Arrival,
         pace: &Pace,
     ) -> Answer {
         let (parts, incoming) = request.into_parts();
@@ -205,6 +210,10 @@ impl Service {
         }
         let mut upload = Upload::new(&parts.headers, incoming);
         let result = match opened {
+            Ok(route) if !has_slot && matches!(route.class(), Class::Client | Class::Peer) => {
+                let problem = Problem::unavailable("too many connections");
+                Err(problem.field("outcome", "rejected").closing())
+            }
             Ok(route) => self.carry_out(route, &parts, &mut upload, pace).await,
             Err(problem) => Err(problem),
         };
@@ -234,13 +243,19 @@ impl Service {
         answer
     }
 
-    /// Counts the memory of a long answer until it is written. Clients that do not read their answers must
-    /// not take up all memory with them.
+    /// The memory for large responses that have not been written yet.
+    pub(super) fn answer_bytes(&self) -> &Arc<Budget> {
+        &self.answer_bytes
+    }
+
+    /// Counts the memory of a large response until it is written, so that slow readers cannot use up all memory.
+    ///
+    /// # Errors
+    /// `503` with `Retry-After` if there is no room. So this is only for requests that have written nothing.
     pub(super) fn with_room(&self, mut answer: Answer) -> Result<Answer, Problem> {
         let bytes = answer.body().size_hint().exact().and_then(|len| usize::try_from(len).ok());
         if let Some(bytes) = bytes.filter(|bytes| *bytes > FREE_ANSWER_BYTES) {
-            let full = || Problem::overloaded("too many long answers have not been taken yet");
-            let held = self.answer_bytes.hold(bytes).ok_or_else(full)?;
+            let held = self.answer_bytes.hold(bytes).ok_or_else(no_room)?;
             answer.extensions_mut().insert(Arc::new(held));
         }
         Ok(answer)
@@ -336,8 +351,7 @@ impl Service {
             self.check_member()?;
             // Its items are counted instead.
             let access = self.backend.access().unwrap_or_else(|| Arc::clone(&self.access));
-            let answer = batch::call(self, &access, parts, upload).await?;
-            return self.with_room(answer);
+            return batch::call(self, &access, parts, upload).await;
         }
         let _share = match route.class() {
             Class::Client | Class::Peer | Class::Stream => {
@@ -405,7 +419,9 @@ impl Service {
         if let Some(wait) = ask.for_change {
             let done = waits::read(self, key, (ask, wait), parts, upload).await;
             let answer = done.and_then(|done| kv::answer(done, headers, self.settings(), false));
-            return answer.and_then(|answer| self.with_room(answer));
+            let result = answer.and_then(|answer| self.with_room(answer));
+            self.set_pace(result.as_ref(), pace);
+            return result;
         }
         let result = match self.share() {
             Some(_share) => {
@@ -445,15 +461,20 @@ impl Service {
         came: Instant,
         pace: &Pace,
     ) -> Duration {
+        self.set_pace(result, pace);
+        let took = came.elapsed();
+        self.backend.answered(method, status_of(result), took);
+        took
+    }
+
+    /// Delays the next request on the connection if this one was rejected for overload.
+    fn set_pace(&self, result: Result<&Answer, &Problem>, pace: &Pace) {
         match result {
             Err(problem) if problem.is_overload() => {
                 pace.refuse(Instant::now(), self.spread.next());
             }
             _ => pace.forget(),
         }
-        let took = came.elapsed();
-        self.backend.answered(method, status_of(result), took);
-        took
     }
 
     /// Whether the sender of a request for this key may call it, as far as `Host` does not matter.
@@ -492,6 +513,10 @@ fn ambiguous(ambiguity: Ambiguity) -> Problem {
 
 fn status_of(result: Result<&Answer, &Problem>) -> StatusCode {
     result.map_or_else(Problem::status, Answer::status)
+}
+
+pub(super) fn no_room() -> Problem {
+    Problem::overloaded("too many large responses are waiting to be read")
 }
 
 pub(super) fn too_many() -> Problem {

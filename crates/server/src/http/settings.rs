@@ -23,8 +23,9 @@ pub struct HttpSettings {
     pub max_value_bytes: usize,
     /// Most requests of clients and peers at once; further ones are refused with `503`.
     pub max_in_flight: usize,
-    /// Most connections at once. The next one replaces the connection that has been idle the longest; if
-    /// none is idle, it is refused with `503`.
+    /// Most connections with a request at once. Further client requests get `503`; probes, peers and operators are
+    /// still served. Above this many open connections, the one that has been idle the longest is closed. Long polls
+    /// leave a quarter of them, up to 256, to other requests.
     pub max_connections: usize,
     /// What `Host` may name besides localhost and the loopback addresses: names and addresses,
     /// with or without a port, which is not compared.
@@ -60,12 +61,13 @@ pub struct HttpLimits {
     pub max_answer_bytes_in_flight: usize,
     /// How long a client may read nothing of an answer.
     pub write_timeout: Duration,
-    /// How long the rest of a refused body is read and discarded, so that the client sees the refusal.
+    /// How long the rest of a refused body is read and discarded, so that the client sees the refusal. An evicted
+    /// connection has as long to finish, unless others are waiting to be accepted.
     pub linger: Duration,
     /// Most bytes of a refused body that are read and discarded.
     pub linger_bytes: usize,
-    /// Most connections above `max_connections` that get a `503`; more are only closed. As many idle
-    /// connections may be closing for new ones at once.
+    /// Most open connections above `max_connections`, at least 1; further ones wait to be accepted. They are closing, or
+    /// serve a probe, a peer, an operator or a `503`.
     pub max_refusals: usize,
     /// How long after a refusal for overload the next request on the same connection is delayed, if it comes
     /// sooner. Doubles each time, up to `longest_pause`, and varies by a quarter.

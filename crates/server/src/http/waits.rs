@@ -28,6 +28,16 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(200);
 /// A node that begins to stop in the wrong moment is noticed after this.
 const LONGEST_WAIT: Duration = Duration::from_secs(10);
 
+const MAX_LONG_POLLS: usize = 4_096;
+/// Long polls leave a quarter of the connections to other requests, and at most this many.
+const MAX_RESERVED_CONNECTIONS: usize = 256;
+
+/// The most long polls at once. Each occupies a connection for up to a minute.
+pub(super) fn limit(max_connections: usize) -> usize {
+    let reserved = max_connections.div_ceil(4).min(MAX_RESERVED_CONNECTIONS);
+    (max_connections - reserved).min(MAX_LONG_POLLS)
+}
+
 /// Reads a key, again whenever something was stored for it, until there is a change or the time is over.
 pub(super) async fn read(
     service: &Service,
@@ -60,6 +70,7 @@ pub(super) async fn read(
             return Err(Problem::unavailable("this node is stopping; wait at another one"));
         }
         let (above, expires_ms) = seen(&done);
+        drop(done); // its value must not stay in memory during the wait
         let expires = expires_ms.map(|ms| Duration::from_millis(ms.saturating_sub(now().wall_ms)));
         let timeout =
             expires.map_or(left, |expires| left.min(expires + FIRST_PAUSE)).min(LONGEST_WAIT);
@@ -103,5 +114,16 @@ fn seen(done: &Done) -> (Option<Version>, Option<u64>) {
             (found.map(|record| record.version), found.and_then(|record| record.expires_ms))
         }
         Done::Written(..) => (None, None),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_polls_never_get_all_connections() {
+        assert_eq!([0, 1, 2, 8, 1024, 4096].map(limit), [0, 0, 1, 6, 768, 3840]);
+        assert_eq!(limit(usize::MAX), MAX_LONG_POLLS);
     }
 }

@@ -1,17 +1,19 @@
 use std::{
     collections::BTreeMap,
+    mem,
     sync::{
         Arc,
         atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
     },
 };
 
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
-/// The connections of a listener, and which of them are idle: those that wait for a request, or for
-/// the rest of its head. When there are too many connections, the one that has been idle the longest is
-/// closed for a new one. Otherwise clients that begin requests and do not go on would lock out all
-/// others, peers included.
+/// The connections of a listener, and which of them are busy with a request.
+///
+/// At most `max_connections` are busy. All others are idle: they wait for a request or for the rest of its head, or
+/// their request found no free slot. When too many are open, the one that has been idle the longest is evicted. So
+/// clients cannot lock out probes and peers, whether they hold connections with requests or without.
 ///
 /// A request costs a few relaxed atomics. The search for an idle connection happens only at the limit.
 /// The queue has each connection under a moment that is not later than when it became idle, and corrects
@@ -26,8 +28,13 @@ pub(super) struct IdleQueue {
 #[derive(Debug, Default)]
 struct Shared {
     moments: AtomicU64,
-    idle: AtomicUsize,
+    open: AtomicUsize,
+    busy: AtomicUsize,
+    max_busy: AtomicUsize,
+    /// Connections that were evicted and are still open.
     evicted: AtomicUsize,
+    /// Whether the listener cannot accept a connection until another one closes.
+    is_full: watch::Sender<bool>,
 }
 
 /// What one connection is doing.
@@ -46,44 +53,63 @@ const CLOSED: u64 = u64::MAX - 2;
 pub(super) struct Registered(pub(super) Arc<Activity>);
 
 impl IdleQueue {
-    /// For about `max_connections` at once; with more it only takes more memory.
     pub(super) fn new(max_connections: usize) -> Self {
-        Self { shared: Arc::default(), queue: BTreeMap::new(), max_connections }
+        let shared = Arc::new(Shared { max_busy: max_connections.into(), ..Shared::default() });
+        Self { shared, queue: BTreeMap::new(), max_connections }
     }
 
     /// Adds a new connection, which is idle until the head of a request has come.
     pub(super) fn register(&mut self) -> Registered {
-        if self.queue.len() > 2 * self.max_connections {
+        if self.queue.len() > 2 * self.max_connections.max(self.shared.open.load(Relaxed)) {
             self.queue.retain(|_, activity| activity.idle_since.load(Relaxed) != CLOSED);
         }
         let (shared, now) = (Arc::clone(&self.shared), self.shared.next_moment());
-        shared.idle.fetch_add(1, Relaxed);
+        shared.open.fetch_add(1, Relaxed);
         let idle_since = AtomicU64::new(now);
         let activity = Arc::new(Activity { shared, idle_since, eviction: Notify::new() });
         self.queue.insert(now, Arc::clone(&activity));
         Registered(activity)
     }
 
-    /// How many connections were evicted and have not closed yet.
-    pub(super) fn evicted(&self) -> usize {
-        self.shared.evicted.load(Relaxed)
+    /// Evicts idle connections until at most `max_connections` stay open.
+    pub(super) fn evict_surplus(&mut self) {
+        while self.staying() > self.max_connections && self.evict() {}
     }
 
-    /// Has the connection close that has been idle the longest; `false` if none is idle.
+    /// Tells evicted connections whether new ones are waiting for them to close.
+    pub(super) fn set_full(&self, is_full: bool) {
+        self.shared.is_full.send_if_modified(|was| mem::replace(was, is_full) != is_full);
+    }
+
+    /// Lets any number of connections be busy. For the last requests of a listener that has stopped.
+    pub(super) fn lift_limit(&self) {
+        self.shared.max_busy.store(usize::MAX, Relaxed);
+    }
+
+    /// The number of open connections that are not evicted.
+    fn staying(&self) -> usize {
+        self.shared.open.load(Relaxed).saturating_sub(self.shared.evicted.load(Relaxed))
+    }
+
+    /// Evicts the connection that has been idle the longest; `false` if none is idle.
     pub(super) fn evict(&mut self) -> bool {
         // Each connection is met at most once where it was queued and once where it belongs.
         for _ in 0..2 * self.queue.len() {
-            if self.shared.idle.load(Relaxed) == 0 {
+            if self.staying() <= self.shared.busy.load(Relaxed) {
                 return false;
             }
             let Some((queued, activity)) = self.queue.pop_first() else { return false };
             match activity.idle_since.load(Relaxed) {
-                CLOSED | EVICTED => {}
-                since if since <= queued && activity.evict(since) => return true,
+                CLOSED => {}
+                since if since <= queued && activity.evict(since) => {
+                    // It stays in the queue, because a request may still cancel the eviction.
+                    self.queue.insert(self.shared.next_moment(), activity);
+                    return true;
+                }
                 since if queued < since && since < CLOSED => {
                     self.queue.insert(since, activity);
                 }
-                // Busy: it will become idle later than now.
+                // Busy or evicted: if it becomes idle, that is later than now.
                 _ => {
                     self.queue.insert(self.shared.next_moment(), activity);
                 }
@@ -104,30 +130,57 @@ impl Activity {
     /// The connection waits for a request.
     pub(super) fn set_idle(&self) {
         if self.change(BUSY, self.shared.next_moment()) {
-            self.shared.idle.fetch_add(1, Relaxed);
+            self.shared.busy.fetch_sub(1, Relaxed);
         }
     }
 
-    /// The head of a request has come.
-    pub(super) fn set_busy(&self) {
-        let since = self.idle_since.load(Relaxed);
-        if since < CLOSED && self.change(since, BUSY) {
-            self.shared.idle.fetch_sub(1, Relaxed);
+    /// The head of a request has arrived. Returns whether the connection is busy now, which cancels an eviction. It
+    /// stays idle or evicted if `max_connections` others are busy.
+    pub(super) fn set_busy(&self) -> bool {
+        if self.is_busy() {
+            return true;
         }
+        let Shared { busy, max_busy, evicted, .. } = &*self.shared;
+        let take_slot = |busy: usize| (busy < max_busy.load(Relaxed)).then(|| busy + 1);
+        if busy.fetch_update(Relaxed, Relaxed, take_slot).is_err() {
+            return false;
+        }
+        if self.idle_since.swap(BUSY, Relaxed) == EVICTED {
+            evicted.fetch_sub(1, Relaxed);
+        }
+        true
     }
 
-    /// Comes when the connection is to close for another one.
+    /// Whether the connection has one of the `max_connections` slots for requests.
+    pub(super) fn is_busy(&self) -> bool {
+        self.idle_since.load(Relaxed) == BUSY
+    }
+
+    pub(super) fn is_evicted(&self) -> bool {
+        self.idle_since.load(Relaxed) == EVICTED
+    }
+
+    /// Completes when the connection is evicted.
     pub(super) async fn evicted(&self) {
-        self.eviction.notified().await;
+        while !self.is_evicted() {
+            self.eviction.notified().await;
+        }
+    }
+
+    /// Completes when the listener cannot accept a connection until another one closes.
+    pub(super) async fn listener_full(&self) {
+        drop(self.shared.is_full.subscribe().wait_for(|is_full| *is_full).await);
     }
 
     /// Evicts the connection, unless a request has just come.
     fn evict(&self, since: u64) -> bool {
+        // Counted first: another thread may cancel the eviction at once.
+        self.shared.evicted.fetch_add(1, Relaxed);
         let is_evicted = self.change(since, EVICTED);
         if is_evicted {
-            self.shared.idle.fetch_sub(1, Relaxed);
-            self.shared.evicted.fetch_add(1, Relaxed);
             self.eviction.notify_one();
+        } else {
+            self.shared.evicted.fetch_sub(1, Relaxed);
         }
         is_evicted
     }
@@ -141,10 +194,11 @@ impl Activity {
 impl Drop for Registered {
     fn drop(&mut self) {
         let Activity { shared, idle_since, .. } = &*self.0;
+        shared.open.fetch_sub(1, Relaxed);
         match idle_since.swap(CLOSED, Relaxed) {
-            BUSY | CLOSED => {}
+            BUSY => drop(shared.busy.fetch_sub(1, Relaxed)),
             EVICTED => drop(shared.evicted.fetch_sub(1, Relaxed)),
-            _ => drop(shared.idle.fetch_sub(1, Relaxed)),
+            _ => {}
         }
     }
 }
@@ -172,10 +226,10 @@ mod tests {
             assert!(idle.evict());
             assert!(is_evicted(&connections[at]), "{at}");
         }
-        assert_eq!(idle.evicted(), 3);
+        assert_eq!(idle.staying(), 0);
         assert!(!idle.evict());
         drop(connections);
-        assert_eq!(idle.evicted(), 0);
+        assert_eq!(idle.shared.evicted.load(Relaxed), 0);
     }
 
     #[test]
@@ -187,8 +241,28 @@ mod tests {
         assert!(!idle.evict());
         busy.0.set_idle();
         assert!(idle.evict());
-        busy.0.set_busy();
-        assert!(is_evicted(&busy), "a later request does not change that");
+        assert!(is_evicted(&busy));
+    }
+
+    #[test]
+    fn a_request_cancels_an_eviction_until_the_connection_is_idle_again() {
+        let mut idle = IdleQueue::new(1);
+        let connection = idle.register();
+        assert!(idle.evict() && connection.0.set_busy());
+        assert!(!is_evicted(&connection) && !idle.evict());
+        connection.0.set_idle();
+        assert!(idle.evict() && is_evicted(&connection));
+    }
+
+    #[test]
+    fn a_request_beyond_the_limit_gets_no_slot_and_its_connection_can_be_evicted() {
+        let mut idle = IdleQueue::new(1);
+        let (first, second) = (idle.register(), idle.register());
+        assert!(first.0.set_busy() && !second.0.set_busy());
+        idle.evict_surplus();
+        assert!(is_evicted(&second) && !is_evicted(&first));
+        drop(first);
+        assert!(second.0.set_busy());
     }
 
     #[test]
@@ -204,7 +278,7 @@ mod tests {
     fn a_connection_that_becomes_idle_is_found_after_searches_in_vain() {
         let mut idle = IdleQueue::new(4);
         let connections: Vec<_> = (0..4).map(|_| idle.register()).collect();
-        connections.iter().for_each(|connection| connection.0.set_busy());
+        assert!(connections.iter().all(|connection| connection.0.set_busy()));
         assert!((0..10).all(|_| !idle.evict()));
         connections[3].0.set_idle();
         assert!(idle.evict() && is_evicted(&connections[3]));

@@ -2,7 +2,6 @@ use std::{convert::Infallible, io, pin::pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use http_body_util::BodyExt;
 use hyper::{
     Request, StatusCode, body::Incoming, server::conn::http1, service::service_fn,
     upgrade::Upgraded,
@@ -10,7 +9,7 @@ use hyper::{
 use hyper_util::rt::TokioIo;
 use quorate_transport::{PeerCertificate, Tls, tune};
 use tokio::{
-    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
+    io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},
     sync::watch,
     task::{JoinError, JoinSet},
@@ -19,22 +18,28 @@ use tokio::{
 
 use super::{
     backlog,
-    idle::{IdleQueue, Registered},
+    idle::{Activity, IdleQueue, Registered},
     pace::{Pace, Pauses},
     scan::Ambiguity,
     stream::{CheckedStream, ReadLimits},
     write_timeout::WriteTimeout,
 };
 use crate::http::{
-    Backend, HttpLimits, Listeners, listeners::Scope, problem::Problem, routes::Service,
+    Backend, HttpLimits, Listeners,
+    listeners::Scope,
+    routes::{Arrival, Service},
     usual::Usual,
 };
 
 /// Most bytes of a request line and its headers.
 const MAX_HEAD_BYTES: usize = 16 * 1024;
 
-/// How long to wait after the system refused a connection, mostly because no file descriptor is left.
+/// How long to wait before accepting again when all connections or file descriptors are in use.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+/// The time that an evicted connection has for its handshake and first request, even while others wait to be accepted.
+/// Without it, a burst of new connections would evict a probe or a peer before its request is read.
+const MIN_GRACE: Duration = Duration::from_millis(250);
 
 /// How long requests are still taken on idle connections when the listener has stopped. Without it a write that is on
 /// its way would end without an answer, and some clients and proxies would send it again.
@@ -118,11 +123,15 @@ async fn serve_from(
     let limits = service.settings().limits.clone();
     let (stop, stopped) = watch::channel(());
     let served = Served { service: Arc::clone(&service), scope, stopped };
-    let (mut connections, mut refusals) = (JoinSet::new(), JoinSet::new());
+    let max_open = max_connections.saturating_add(limits.max_refusals.max(1));
+    let mut connections = JoinSet::new();
     let mut idle = IdleQueue::new(max_connections);
     let mut shutdown = pin!(shutdown);
     let mut paused_until = None;
     loop {
+        idle.evict_surplus();
+        let is_full = connections.len() >= max_open;
+        idle.set_full(is_full || paused_until.is_some());
         let accepted = async {
             if let Some(until) = paused_until {
                 sleep_until(until).await;
@@ -133,25 +142,17 @@ async fn serve_from(
             biased; // ended connections are counted before new ones
             () = &mut shutdown => break,
             Some(ended) = connections.join_next() => report(ended),
-            Some(ended) = refusals.join_next() => report(ended),
-            accepted = accepted => match accepted {
+            // Busy connections may have become idle by then.
+            () = async { sleep(ACCEPT_PAUSE).await }, if is_full => {}
+            accepted = accepted, if !is_full => match accepted {
                 Ok(socket) => {
                     paused_until = None;
-                    let evicted = idle.evicted();
-                    if connections.len() < max_connections + evicted
-                        || (evicted < limits.max_refusals && idle.evict())
-                    {
-                        connections.spawn(connection(socket, idle.register(), served.clone()));
-                    } else if service.settings().tls.is_none() && refusals.len() < limits.max_refusals {
-                        refusals.spawn(refuse(socket, limits.clone()));
-                    }
+                    connections.spawn(connection(socket, idle.register(), served.clone()));
                 }
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept a connection");
                     // Mostly no file descriptor is left, and an idle connection has one.
-                    if idle.evicted() < limits.max_refusals {
-                        idle.evict();
-                    }
+                    idle.evict();
                     paused_until = Some(Instant::now() + ACCEPT_PAUSE);
                 }
             }
@@ -163,8 +164,9 @@ async fn serve_from(
         tracing::debug!(%error, "new connections are established until the listener is closed");
     }
     // Beside those that are open: each brings one request, and the idle ones are about to close.
+    idle.lift_limit();
     // Linux queues one more than `listen` was given.
-    for socket in backlog::close(listener, max_connections.saturating_add(1)).await {
+    for socket in backlog::close(listener, listen_backlog(max_connections) + 1).await {
         connections.spawn(connection(socket, idle.register(), served.clone()));
     }
     drop(stop);
@@ -176,6 +178,12 @@ async fn serve_from(
     if drained.await.is_err() {
         tracing::warn!(open = connections.len(), "connections cut off");
     }
+}
+
+/// How many connections may wait to be accepted. The system drops further ones, probes and peers among them, so a small
+/// `max_connections` does not shorten the queue. Waiting connections use no file descriptors.
+pub(crate) fn listen_backlog(max_connections: usize) -> usize {
+    max_connections.clamp(1024, i32::MAX as usize)
 }
 
 /// A connection that panicked ends alone.
@@ -204,11 +212,12 @@ async fn encrypted(
     registered: Registered,
     mut served: Served,
 ) {
+    let linger = served.service.settings().limits.linger;
     let accepted = tokio::select! {
         biased;
         accepted = tls.accept(socket) => accepted,
         () = last_call(&mut served.stopped, opened, || true) => return,
-        () = registered.0.evicted() => return,
+        _ = eviction(&registered.0, opened, linger, || true) => return,
     };
     match accepted {
         Ok((stream, shown)) => serve_connection(stream, opened, registered, shown, served).await,
@@ -225,13 +234,19 @@ async fn serve_connection(
 ) {
     let Served { service, scope, mut stopped } = served;
     let HttpLimits {
-        head_timeout, idle_timeout, write_timeout, first_pause, longest_pause, ..
+        head_timeout,
+        idle_timeout,
+        write_timeout,
+        first_pause,
+        longest_pause,
+        linger,
+        ..
     } = service.settings().limits;
     let pace = &Pace::new(Pauses { first: first_pause, most: longest_pause });
     let read_limits = ReadLimits { head: head_timeout, idle: idle_timeout };
     let (socket, findings) = CheckedStream::new(socket, read_limits, Arc::clone(&registered.0));
     let socket = WriteTimeout::new(socket, write_timeout);
-    let (service, findings) = (&*service, &*findings);
+    let (service, findings, activity) = (&*service, &*findings, &*registered.0);
     let handler = service_fn(move |mut request: Request<Incoming>| {
         if let Some(shown) = &shown {
             request.extensions_mut().insert(shown.clone());
@@ -239,9 +254,10 @@ async fn serve_connection(
         let number = findings.next_request();
         let ambiguity = findings.ambiguity(number);
         let (mut parts, body) = request.into_parts();
+        let has_slot = activity.is_busy();
         let usual = match ambiguity {
-            None => Usual::of(&mut parts, &body, service, scope, findings),
-            Some(_) => None,
+            None if has_slot => Usual::of(&mut parts, &body, service, scope, findings),
+            _ => None,
         };
         // Before this returns, a usual request is gone: hyper then reads the next one into the memory that it was in.
         let asked = match usual {
@@ -260,7 +276,7 @@ async fn serve_connection(
                         {
                             ambiguity = Some(Ambiguity::Body);
                         }
-                        service.answer(*request, ambiguity, scope, pace).await
+                        service.answer(*request, Arrival { ambiguity, scope, has_slot }, pace).await
                     };
                     Box::pin(answer).await
                 }
@@ -285,10 +301,11 @@ async fn serve_connection(
         .serve_connection(TokioIo::new(socket), handler)
         .with_upgrades();
     let mut connection = pin!(connection);
+    let is_unused = || !findings.has_requests();
     let asked_to_end = async {
         tokio::select! {
-            () = last_call(&mut stopped, opened, || !findings.has_requests()) => {}
-            () = registered.0.evicted() => {}
+            () = last_call(&mut stopped, opened, is_unused) => None,
+            evicted_at = eviction(activity, opened, linger, is_unused) => Some(evicted_at),
         }
     };
     // Polled only when it has been woken itself, not with each request.
@@ -296,14 +313,60 @@ async fn serve_connection(
     let ended = tokio::select! {
         biased;
         ended = connection.as_mut() => ended,
-        _ = asked_to_end.next() => {
+        Some(evicted_at) = asked_to_end.next() => {
             findings.close();
             connection.as_mut().graceful_shutdown();
-            connection.await
+            tokio::select! {
+                biased;
+                ended = connection => ended,
+                // Boxed, so that open connections do not have its state.
+                () = Box::pin(cut_off(activity, evicted_at, linger)) => Ok(()),
+            }
         }
     };
     if let Err(error) = ended {
         tracing::debug!(%error, "a connection ended early");
+    }
+}
+
+/// Completes when an evicted connection has to close, and returns when it was evicted. A connection that has not sent a
+/// request yet gets a grace period, in which a request may cancel the eviction.
+async fn eviction(
+    activity: &Activity,
+    opened: Instant,
+    linger: Duration,
+    is_unused: impl Fn() -> bool,
+) -> Instant {
+    loop {
+        activity.evicted().await;
+        let evicted_at = Instant::now();
+        if is_unused() {
+            Box::pin(grace(activity, opened, linger)).await;
+        }
+        if activity.is_evicted() {
+            return evicted_at;
+        }
+    }
+}
+
+/// Completes when an evicted connection has taken too long to close, because its client sends or reads slowly. Never
+/// completes while the connection has a slot: only then can its request be a write.
+async fn cut_off(activity: &Activity, evicted_at: Option<Instant>, linger: Duration) {
+    if let Some(evicted_at) = evicted_at {
+        grace(activity, evicted_at, linger).await;
+        if !activity.is_busy() {
+            return;
+        }
+    }
+    std::future::pending().await
+}
+
+/// Completes `linger` after `since`, or as early as [`MIN_GRACE`] after it if the listener is full.
+async fn grace(activity: &Activity, since: Instant, linger: Duration) {
+    sleep_until(since + MIN_GRACE).await;
+    tokio::select! {
+        () = activity.listener_full() => {}
+        () = sleep_until(since + linger) => {}
     }
 }
 
@@ -329,46 +392,11 @@ pub(crate) fn bare_socket(upgraded: Upgraded) -> Result<(TcpStream, Bytes), Upgr
     Ok((parts.io.into_inner().into_inner().into_inner(), parts.read_buf))
 }
 
-/// Answers a connection beyond the limit with `503`, without reading its request: a write on it is
-/// certain not to have happened.
-async fn refuse(mut socket: TcpStream, limits: HttpLimits) {
-    let problem = Problem::unavailable("too many connections").field("outcome", "rejected");
-    let answer = problem.closing().into_answer();
-    let (parts, body) = answer.into_parts();
-    let body = body.collect().await.map(http_body_util::Collected::to_bytes);
-    let body = body.unwrap_or_else(|never: Infallible| match never {});
-    let told = timeout(limits.linger, async {
-        socket.write_all(&raw(&parts, &body)).await?;
-        socket.shutdown().await?;
-        // Until the other side has closed too, or what it sent would make the answer a reset.
-        let mut rest = [0; 4096];
-        let mut seen_bytes = 0;
-        while seen_bytes < limits.linger_bytes {
-            match socket.read(&mut rest).await? {
-                0 => break,
-                read => seen_bytes += read,
-            }
-        }
-        io::Result::Ok(())
-    });
-    if let Ok(Err(error)) = told.await {
-        tracing::debug!(%error, "a connection beyond the limit ended early");
-    }
-}
-
-fn raw(parts: &hyper::http::response::Parts, body: &Bytes) -> Vec<u8> {
-    let mut text = format!("HTTP/1.1 {}\r\ncontent-length: {}\r\n", parts.status, body.len());
-    for (name, value) in &parts.headers {
-        let value = value.to_str().expect("a problem's headers are plain text");
-        text.push_str(&format!("{name}: {value}\r\n"));
-    }
-    text.push_str("\r\n");
-    [text.as_bytes(), body].concat()
-}
-
 #[cfg(test)]
 mod tests {
     use std::collections::VecDeque;
+
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
     use crate::http::tests::{fake::Fake, settings};

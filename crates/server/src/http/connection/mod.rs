@@ -5,7 +5,7 @@
 //! |---|---|
 //! | `listener` | too many connections; requests lost when the node stops |
 //! | `backlog` | connections that are reset because the listener closes before it has accepted them |
-//! | `idle` | idle connections that keep new ones out |
+//! | `idle` | idle or busy connections that keep probes and peers out |
 //! | `stream`, `scan` | requests with two meanings, heads that do not end, silence |
 //! | `fields` | answers whose heads cost more than finding the value |
 //! | `write_timeout` | clients that read nothing of their answers |
@@ -20,8 +20,8 @@ mod scan;
 mod stream;
 mod write_timeout;
 
-pub(crate) use listener::bare_socket;
 pub use listener::serve;
+pub(crate) use listener::{bare_socket, listen_backlog};
 pub(super) use pace::{Pace, Spread};
 pub(super) use scan::Ambiguity;
 #[cfg(feature = "fuzzing")]

@@ -290,8 +290,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for CheckedStream<S> {
         // A connection with a part of a head is idle: it can be closed for another one.
         let is_asking = self.scan.requests > asked || self.scan.awaited().is_none();
         if self.is_idle && is_asking {
-            self.is_idle = false;
-            self.activity.set_busy();
+            self.is_idle = !self.activity.set_busy();
         }
         match self.scan.state {
             State::Ambiguous(ambiguity) => {

@@ -8,7 +8,7 @@ use super::{
     super::{Access, ClientToken},
     Server,
     fake::{get_receipt, put_receipt, version},
-    start,
+    start, start_with,
 };
 
 async fn results(server: &Server, headers: &str, items: Value) -> Value {
@@ -76,6 +76,49 @@ async fn a_batch_with_an_item_that_makes_no_sense_does_nothing() {
         assert_eq!(reply.status, 400, "{query}");
     }
     server.backend.assert_not_asked();
+}
+
+#[tokio::test]
+async fn parsing_stops_at_the_first_item_beyond_the_limit() {
+    let server = start().await;
+    let items: Vec<_> = (0..257).map(|i| json!({"op": "delete", "key": i.to_string()})).collect();
+    assert_eq!(results(&server, "", json!(items[..256])).await.as_array().unwrap().len(), 256);
+    let body = json!({ "items": items }).to_string().replace("]}", ", and no JSON from here on");
+    let reply = server.call("POST /batch", "", body).await;
+    reply.assert_problem(400, &[("parameter", json!("items"))]);
+}
+
+#[tokio::test]
+async fn without_memory_for_the_response_only_large_reads_of_a_batch_fail() {
+    let server = start_with(|settings| settings.limits.max_answer_bytes_in_flight = 0).await;
+    let found = get_receipt(Some(Record::live(version(1), vec![b'x'; 30 << 10])));
+    server.backend.says(ClientReply::Read(Ok(found)));
+    let written = ConditionalReply::Plain(Box::new(ClientReply::Written(Ok(put_receipt()))));
+    *server.backend.conditional_reply.lock().unwrap() = Some(written);
+    let items = json!([
+        {"op": "put", "key": "lock", "value": "", "if_none_match": "*"},
+        {"op": "get", "key": "fits"},
+        {"op": "get", "key": "does not fit"},
+    ]);
+    let results = results(&server, "", items).await;
+    let statuses: Vec<_> = (0..3).map(|i| &results[i]["status"]).collect();
+    assert_eq!(statuses, [204, 200, 503]);
+}
+
+#[tokio::test]
+async fn a_batch_response_is_counted_until_it_is_read() {
+    const LEN: usize = 8 << 20; // more than the socket buffers hold
+    let server = start_with(|settings| settings.limits.max_answer_bytes_in_flight = 2 * LEN).await;
+    let found = get_receipt(Some(Record::live(version(1), vec![b'x'; LEN])));
+    server.backend.says(ClientReply::Read(Ok(found)));
+    let item = json!([{"op": "get", "key": "cat"}]);
+    let body = json!({ "items": item }).to_string();
+    let mut slow = server.connect().await;
+    let head = format!("Host: localhost\r\nContent-Length: {}", body.len());
+    slow.send(format!("POST /batch HTTP/1.1\r\n{head}\r\n\r\n{body}")).await;
+    server.backend.asked_for(1).await;
+    assert_eq!(results(&server, "", item).await[0]["status"], 503);
+    assert_eq!(slow.reply().await.json()["results"][0]["status"], 200);
 }
 
 #[tokio::test]

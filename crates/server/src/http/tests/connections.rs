@@ -1,5 +1,6 @@
 use std::time::Duration;
 
+use bytes::Bytes;
 use quorate_node::ClientReply;
 use quorate_record::Record;
 use serde_json::json;
@@ -7,6 +8,7 @@ use serde_json::json;
 use tokio::net::TcpListener;
 
 use super::{
+    super::HttpLimits,
     Listeners, Server, Wire,
     fake::{get_receipt, put_receipt, version},
     settings, start, start_on, start_with,
@@ -118,33 +120,105 @@ async fn long_answers_share_a_limit_until_they_are_taken() {
 }
 
 #[tokio::test]
-async fn connections_beyond_the_limit_are_told_so_and_closed_if_none_is_idle() {
+async fn while_all_connections_are_busy_clients_are_rejected_and_probes_and_peers_are_served() {
     let server = start_with(|settings| settings.max_connections = 2).await;
     let mut first = waiting(&server).await;
     let mut other = server.connect().await;
     other.send("DELETE /kv/b HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
     server.backend.asked_for(2).await;
-    let mut third = server.connect().await;
-    let reply = third.call("GET /health", "", "").await;
-    reply.assert_problem(503, &[("outcome", json!("rejected"))]);
-    assert_eq!(reply.header("retry-after"), "1");
-    assert!(third.ends().await);
+    for (line, body) in [("GET /kv/c", ""), ("PUT /kv/c", "meow"), ("POST /batch", "{}")] {
+        let mut third = server.connect().await;
+        let reply = third.call(line, "", body).await;
+        reply.assert_problem(503, &[("outcome", json!("rejected"))]);
+        assert_eq!(reply.header("retry-after"), "1");
+        assert!(third.ends().await);
+    }
+    assert_eq!(server.backend.asked.lock().unwrap().len(), 2);
+    for line in ["GET /health", "GET /ready", "GET /metrics", "GET /admin/status"] {
+        assert_eq!(server.call(line, "", "").await.status, 200, "{line}");
+    }
+    let mut peer = server.connect().await;
+    let upgrade = "Connection: upgrade\r\nUpgrade: quorate/1\r\n";
+    assert_eq!(peer.call("POST /internal/stream", upgrade, "").await.status, 101);
+    peer.send("ping").await;
+    assert_eq!(peer.bytes(4).await, b"ping");
     server.backend.answer_all(&ClientReply::Written(Ok(put_receipt())));
     assert_eq!(first.reply().await.status, 204);
     assert_eq!(other.reply().await.status, 204);
 }
 
 #[tokio::test]
-async fn connections_beyond_the_refusals_are_only_closed() {
+async fn slow_clients_beyond_the_limit_are_cut_off_for_a_probe() {
+    let upload = "HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1000\r\n\r\nx";
+    for beginning in [String::new(), format!("PUT /kv/a {upload}"), format!("GET /health {upload}")]
+    {
+        let hour = Duration::from_secs(3600);
+        let server = start_with(|settings| {
+            settings.max_connections = 1;
+            let HttpLimits { max_refusals, linger, head_timeout, body_grace, body_timeout, .. } =
+                &mut settings.limits;
+            (*max_refusals, *linger, *head_timeout) = (2, hour, hour);
+            (*body_grace, *body_timeout) = (hour, hour);
+        })
+        .await;
+        let mut busy = waiting(&server).await;
+        let mut slow = Vec::new();
+        for _ in 0..5 {
+            let mut wire = server.connect().await;
+            wire.send(&beginning).await;
+            slow.push(wire);
+        }
+        assert_eq!(server.call("GET /health", "", "").await.status, 200, "{beginning}");
+        server.backend.answer_all(&ClientReply::Written(Ok(put_receipt())));
+        assert_eq!(busy.reply().await.status, 204);
+    }
+}
+
+#[tokio::test]
+async fn a_new_connection_outlives_a_burst_of_later_ones() {
     let server = start_with(|settings| {
-        settings.max_connections = 0;
-        settings.limits.max_refusals = 1;
+        settings.max_connections = 1;
+        settings.limits.linger = Duration::from_secs(3600);
     })
     .await;
-    let mut told = server.connect().await;
-    assert_eq!(told.reply().await.status, 503); // and is read from until it closes
-    let mut closed = server.connect().await;
-    assert!(closed.ends().await);
+    let mut first = server.connect().await;
+    let _later = [answered(&server).await, answered(&server).await];
+    assert_eq!(first.call("DELETE /kv/a", "", "").await.status, 204);
+}
+
+#[tokio::test]
+async fn a_slow_reader_keeps_its_slot_and_its_response() {
+    const LEN: usize = 16 << 20; // more than the socket buffers hold
+    let server = start_with(|settings| settings.max_connections = 1).await;
+    let record = Record::live(version(1), vec![b'x'; LEN]);
+    server.backend.says(ClientReply::Read(Ok(get_receipt(Some(record)))));
+    let mut slow = server.connect().await;
+    slow.send("GET /kv/a HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
+    server.backend.asked_for(1).await;
+    assert_eq!(server.call("GET /kv/b", "", "").await.status, 503);
+    assert_eq!(server.call("GET /health", "", "").await.status, 200);
+    assert_eq!(slow.reply().await.body.len(), LEN);
+}
+
+#[tokio::test]
+async fn a_waiting_long_poll_holds_no_value_and_leaves_a_connection_to_others() {
+    let server = start_with(|settings| settings.max_connections = 2).await;
+    server.backend.polls.send_replace(Some(Vec::new()));
+    server.backend.says_nothing();
+    let mut poll = server.connect().await;
+    poll.send("GET /kv/a?wait_ms=60000 HTTP/1.1\r\nHost: localhost\r\nIf-None-Match: *\r\n\r\n")
+        .await;
+    server.backend.asked_for(1).await;
+    let value = Bytes::from(vec![b'x'; 100]);
+    let found = Record::live(version(1), value.clone());
+    server.backend.answer_all(&ClientReply::Read(Ok(get_receipt(Some(found)))));
+    let mut polls = server.backend.polls.subscribe();
+    drop(polls.wait_for(|polls| polls.as_ref().unwrap().len() == 1).await.unwrap());
+    assert!(value.is_unique());
+
+    server.backend.says(ClientReply::Written(Ok(put_receipt())));
+    server.call("GET /kv/b?wait_ms=60000", "", "").await.assert_problem(503, &[]);
+    assert_eq!(server.call("DELETE /kv/b", "", "").await.status, 204);
 }
 
 #[tokio::test]

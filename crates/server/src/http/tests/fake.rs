@@ -8,6 +8,7 @@ use http_body_util::Full;
 use hyper::{Request, Response, body::Incoming, header::UPGRADE};
 use quorate_node::{
     ClientReply, ClientRequest, Condition, ConditionalReply, Operation, PutOutcome, Refusal,
+    WaitRequest,
 };
 use quorate_quorum::{GetReceipt, PutReceipt, Round};
 use quorate_record::{Key, NodeId, Record, Timestamp, Version, Writer};
@@ -39,6 +40,8 @@ pub(in crate::http) struct Fake {
     pub(super) asked_locally: Mutex<Vec<quorate_node::Request>>,
     waiting: Mutex<Vec<oneshot::Sender<ClientReply>>>,
     count: watch::Sender<usize>,
+    /// The long polls that wait for a change; `None` if the cluster does not support them.
+    pub(super) polls: watch::Sender<Option<Vec<oneshot::Sender<()>>>>,
 }
 
 pub(super) fn version(timestamp: u64) -> Version {
@@ -86,6 +89,7 @@ impl Fake {
             asked_locally: Mutex::default(),
             waiting: Mutex::default(),
             count: watch::Sender::new(0),
+            polls: watch::Sender::new(None),
         }
     }
 
@@ -154,6 +158,16 @@ impl Backend for Fake {
         sender.send(self.conditional_reply.lock().unwrap().clone().unwrap()).unwrap();
         self.asked.lock().unwrap().push(request);
         self.conditions.lock().unwrap().push(condition);
+        receiver
+    }
+
+    fn has_expiry(&self) -> bool {
+        self.polls.borrow().is_some()
+    }
+
+    fn wait_for_change(&self, _: WaitRequest) -> oneshot::Receiver<()> {
+        let (sender, receiver) = oneshot::channel();
+        self.polls.send_modify(|polls| polls.as_mut().unwrap().push(sender));
         receiver
     }
 
