@@ -114,7 +114,7 @@ pub use message::{
     MAX_BATCH_BYTES, MAX_BUCKETS, MAX_CELLS, MAX_GROUPS, MAX_ITEMS, MAX_SPANS, Message, PutOutcome,
     Refusal, Request, Response, Standing,
 };
-pub use node::{Node, PeerStatus};
+pub use node::{Node, PeerStatus, Reader};
 pub use notes::{Notes, NotesError};
 pub use options::NodeOptions;
 pub use promises::{OpenPromise, PromiseTable};

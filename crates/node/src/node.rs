@@ -12,7 +12,7 @@ use quorate_quorum::Failure;
 use quorate_record::{HintSummary, Key, NodeId, Timestamp, Writer};
 use quorate_ring::Ring;
 
-pub use self::status::PeerStatus;
+pub use self::{reader::Reader, status::PeerStatus};
 use crate::{
     Action, Counters, Event, Level, Message, NodeOptions, Notes, Now, PutOutcome, Refusal, Request,
     Response,
@@ -54,6 +54,7 @@ mod fast;
 mod layouts;
 mod processes;
 mod promises;
+mod reader;
 mod status;
 
 /// One replica and coordinator: everything of a Quorate node that decides.

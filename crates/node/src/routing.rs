@@ -528,6 +528,10 @@ impl Routing {
         if self.changing.is_empty() { None } else { self.changing.remove(&id) }
     }
 
+    pub(crate) fn store_waiter(&self, id: u64) -> Option<&StoreWaiter> {
+        self.store_waiters.get(&id)
+    }
+
     pub(crate) fn end_store(&mut self, id: u64) -> Option<StoreWaiter> {
         self.store_waiters.remove(&id)
     }

@@ -4,8 +4,10 @@ mod answers;
 mod batch;
 mod connections;
 mod extensions;
+mod large_reads;
 mod links;
 mod members;
+mod memory;
 
 use std::{
     collections::BTreeMap,
@@ -14,6 +16,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use bytes::Bytes;
 use quorate_layout::Placement;
 use quorate_node::{
     Action, ClientReply, ConditionalReply, Event, ExtensionEvent, ExtensionStoreRequest, Facts,
@@ -30,7 +33,12 @@ use tokio::{
 };
 
 pub(crate) use self::connections::identify;
-use self::{batch::Batch, connections::Connections};
+use self::{
+    batch::Batch,
+    connections::Connections,
+    large_reads::LargeReads,
+    memory::{ValueMemory, large_value},
+};
 use crate::{
     backups::BACKUPS_DIR,
     clock::now,
@@ -48,6 +56,9 @@ pub(crate) struct Driver {
     stored: Arc<Notify>,
     batch_opened: Notify,
     earlier_wake: Notify,
+    value_memory: ValueMemory,
+    /// A read has begun to wait for `value_memory`.
+    read_deferred: Notify,
     /// Starts a measurement of how long tasks that are ready wait for their turn.
     busy: Notify,
     renewal: OnceLock<Renewal>,
@@ -76,6 +87,7 @@ pub(crate) struct Renewal {
 struct State {
     node: Node,
     clients: IdMap<oneshot::Sender<ClientReply>>,
+    embedded_clients: IdMap<oneshot::Sender<ClientReply>>,
     /// The traces of open requests that have one.
     traces: IdMap<TraceId>,
     direct: IdMap<oneshot::Sender<Response>>,
@@ -91,6 +103,7 @@ struct State {
     next_number: u64,
     wake_at: Option<Instant>,
     batch: Batch,
+    large_reads: LargeReads,
 }
 
 struct Inbound {
@@ -115,6 +128,7 @@ impl Driver {
         let state = State {
             node,
             clients: IdMap::default(),
+            embedded_clients: IdMap::default(),
             traces: IdMap::default(),
             direct: IdMap::default(),
             upgrades: IdMap::default(),
@@ -127,6 +141,7 @@ impl Driver {
             next_number: 0,
             wake_at: None,
             batch: Batch::default(),
+            large_reads: LargeReads::default(),
         };
         let (file_requests, requested) = mpsc::unbounded_channel();
         let (searches, searched) = mpsc::unbounded_channel();
@@ -144,6 +159,8 @@ impl Driver {
             stored,
             batch_opened: Notify::new(),
             earlier_wake: Notify::new(),
+            value_memory: ValueMemory::default(),
+            read_deferred: Notify::new(),
             renewal: OnceLock::new(),
             renewed: Notify::new(),
             new_cluster_id: Notify::new(),
@@ -152,6 +169,7 @@ impl Driver {
         });
         tasks.spawn(Arc::clone(&driver).report_stored());
         tasks.spawn(Arc::clone(&driver).close_batches());
+        tasks.spawn(Arc::clone(&driver).resume_large_reads());
         tasks.spawn(Arc::clone(&driver).report_time());
         tasks.spawn(Arc::clone(&driver).report_lag());
         tasks.spawn(Arc::clone(&driver).keep_cluster_id());
@@ -392,7 +410,13 @@ impl Driver {
                     if let StoreRequest::Apply { .. } = request {
                         self.cork(state);
                     }
-                    if let Some(reply) = self.local.submit(id, request) {
+                    let reply = match request {
+                        StoreRequest::Get { .. } | StoreRequest::FindHint { .. } => {
+                            self.read_record(state, id, request)
+                        }
+                        _ => self.local.submit(id, request),
+                    };
+                    if let Some(reply) = reply {
                         state.node.handle(Event::Store { id, reply }, now);
                     }
                 }
@@ -403,17 +427,10 @@ impl Driver {
                     let _ = self.renewal.set(Renewal { above, why }); // once is enough
                     self.renewed.notify_one();
                 }
-                Action::Reply { request, reply } => {
-                    state.traces.remove(&request);
-                    if let Some(client) = state.clients.remove(&request) {
-                        let _ = client.send(*reply); // the client may have gone
-                    } else if let Some(client) = state.conditional.remove(&request) {
-                        let _ = client.send(ConditionalReply::Plain(reply)); // the same
-                    }
-                }
+                Action::Reply { request, reply } => state.reply(request, reply),
                 Action::Answer { request, response } => {
                     if let Some(asker) = state.direct.remove(&request) {
-                        let _ = asker.send(response); // the same
+                        let _ = asker.send(response); // the asker may have gone
                     }
                 }
             }
@@ -541,6 +558,25 @@ fn describe(error: &dyn std::error::Error) -> String {
 }
 
 impl State {
+    /// Passes a reply to the client of a request, which may have gone.
+    fn reply(&mut self, request: u64, mut reply: Box<ClientReply>) {
+        self.traces.remove(&request);
+        self.large_reads.end(request);
+        if let Some(client) = self.clients.remove(&request) {
+            let _ = client.send(*reply);
+        } else if let Some(client) = self.conditional.remove(&request) {
+            let _ = client.send(ConditionalReply::Plain(reply));
+        } else if let Some(client) = self.embedded_clients.remove(&request) {
+            // The application may keep the value for ever, so it gets a copy that is not counted.
+            if let ClientReply::Read(Ok(receipt)) = &mut *reply
+                && let Some(value) = receipt.found.as_mut().and_then(large_value)
+            {
+                *value = Bytes::copy_from_slice(value);
+            }
+            let _ = client.send(*reply);
+        }
+    }
+
     /// The trace of the client's request that a message is part of.
     fn trace_of(&self, message: &Message) -> Option<TraceId> {
         let Message::Request { id, .. } = message else { return None };

@@ -88,7 +88,7 @@ impl EmbeddedNode {
     /// answered, the receiver fails, and a write may have happened.
     #[must_use]
     pub fn request(&self, request: ClientRequest) -> Option<oneshot::Receiver<ClientReply>> {
-        self.with_driver(|driver| driver.client(request, None))
+        self.with_driver(|driver| driver.embedded_client(request))
     }
 
     /// `None` if the node does not run.

@@ -363,6 +363,13 @@ impl Store {
         self.core.version(key)
     }
 
+    /// The size of the durable record of a key in the log, which is the memory that [`get`](Self::get) needs for it.
+    /// Reads nothing.
+    #[must_use]
+    pub fn record_bytes(&self, key: &Key) -> Option<u64> {
+        self.core.record_bytes(key)
+    }
+
     /// Whether the durable record of a key has this version and content, and is not known to be damaged. Reads nothing.
     #[must_use]
     pub fn holds(&self, key: &Key, stamp: &Stamp) -> bool {

@@ -245,6 +245,8 @@ impl Outbox {
         // Its length is known only now. A message above the limit may still have the queue alone.
         if queued_bytes > 0 && queued_bytes + frame_bytes > limit_bytes {
             batch.bytes.truncate(end);
+            // The memory of the rejected message is not counted, so the batch must not keep it.
+            batch.bytes.shrink_to(2 * BATCH_BYTES);
             return full;
         }
         if is_writing || !is_first {
@@ -257,6 +259,13 @@ impl Outbox {
             self.0.wake.notify_one();
         }
         Ok(())
+    }
+
+    /// Whether a message of this size would be queued now. A caller can ask before it reads a large value.
+    #[must_use]
+    pub fn has_room(&self, len_bytes: usize) -> bool {
+        let queued_bytes = self.queued_bytes();
+        queued_bytes == 0 || queued_bytes.saturating_add(len_bytes) <= self.0.limit_bytes
     }
 
     /// How many bytes wait to be written.

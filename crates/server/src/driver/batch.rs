@@ -8,7 +8,7 @@
 use std::{mem, sync::Arc};
 
 use quorate_node::{
-    ClientReply, ClientRequest, ConditionalReply, Event, IdMap, TraceId, WriteDetails,
+    ClientReply, ClientRequest, ConditionalReply, Event, IdMap, Now, TraceId, WriteDetails,
 };
 use tokio::sync::oneshot;
 
@@ -32,13 +32,13 @@ pub(super) struct Batch {
 }
 
 /// A client's request that the node has yet to learn of.
-struct Arrived {
-    request: u64,
-    body: ClientRequest,
-    kind: Kind,
+pub(super) struct Arrived {
+    pub(super) request: u64,
+    pub(super) body: ClientRequest,
+    pub(super) kind: Kind,
 }
 
-enum Kind {
+pub(super) enum Kind {
     Plain,
     ReadWhole,
     WriteWith(Box<WriteDetails>),
@@ -52,6 +52,11 @@ impl Driver {
         trace: Option<TraceId>,
     ) -> oneshot::Receiver<ClientReply> {
         self.enqueue(body, Kind::Plain, trace, |state| &mut state.clients)
+    }
+
+    /// Has the node coordinate a request of the application in which it is embedded.
+    pub(crate) fn embedded_client(&self, body: ClientRequest) -> oneshot::Receiver<ClientReply> {
+        self.enqueue(body, Kind::Plain, None, |state| &mut state.embedded_clients)
     }
 
     /// Has the node coordinate a client's read. The record that is found has its attributes.
@@ -136,19 +141,23 @@ impl Driver {
             let next = rest.as_slice().iter().take(MAX_IN_A_ROW);
             self.local.store.prefetch(next.map(|it| &it.body.key));
             self.update(|state, now| {
-                for Arrived { request, body, kind } in rest.by_ref().take(MAX_IN_A_ROW) {
-                    match kind {
-                        Kind::Plain => state.node.handle(Event::Client { request, body }, now),
-                        Kind::ReadWhole => state.node.read_whole(request, body, now),
-                        Kind::WriteWith(details) => {
-                            state.node.write_with(request, body, *details, now)
-                        }
-                    }
-                    self.carry_out(state, now);
+                for arrived in rest.by_ref().take(MAX_IN_A_ROW) {
+                    self.begin_or_defer(state, arrived, now);
                 }
                 self.measure_lag_if_busy(state);
             });
         }
+    }
+
+    /// Passes a client's request to the node.
+    pub(super) fn begin(&self, state: &mut State, arrived: Arrived, now: Now) {
+        let Arrived { request, body, kind } = arrived;
+        match kind {
+            Kind::Plain => state.node.handle(Event::Client { request, body }, now),
+            Kind::ReadWhole => state.node.read_whole(request, body, now),
+            Kind::WriteWith(details) => state.node.write_with(request, body, *details, now),
+        }
+        self.carry_out(state, now);
     }
 }
 

@@ -42,7 +42,10 @@ impl LinkHandler for Driver {
         self.receive_facts(peer, facts);
     }
 
-    fn extension(&self, peer: NodeId, message: ExtensionMessage) {
+    fn extension(&self, peer: NodeId, mut message: ExtensionMessage) {
+        if let ExtensionMessage::Response { body, .. } = &mut message {
+            self.value_memory.count_extension(body);
+        }
         let epoch = self.lock().stated_epochs.get(&peer).copied().unwrap_or(0);
         self.receive_extension(epoch, (peer, 0), message);
     }
@@ -53,7 +56,11 @@ impl LinkHandler for Driver {
 
     /// On a connection that this node has opened, peers send only answers.
     fn messages(&self, peer: NodeId, mut messages: Vec<Message>) {
-        messages.retain(|message| matches!(message, Message::Response { .. }));
+        messages.retain_mut(|message| {
+            let Message::Response { body, .. } = message else { return false };
+            self.value_memory.count(body);
+            true
+        });
         let mut state = self.lock();
         let epoch = state.stated_epochs.get(&peer).copied().unwrap_or(0);
         self.receive(&mut state, epoch, (peer, 0), messages);

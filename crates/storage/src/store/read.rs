@@ -88,6 +88,10 @@ impl Core {
         Some(entry.version(&self.shards.writers))
     }
 
+    pub(super) fn record_bytes(&self, key: &Key) -> Option<u64> {
+        self.shards.get(self.position(key.as_bytes())).map(|entry| entry.bytes())
+    }
+
     pub(super) fn holds(&self, key: &Key, stamp: &Stamp) -> bool {
         let entry = self.shards.get(self.position(key.as_bytes()));
         entry
