@@ -58,7 +58,7 @@ pub(crate) fn start(cluster: &mut Cluster) {
     ids.iter().for_each(|id| wait_until_ready(cluster, id));
 }
 
-fn wait_until_ready(cluster: &Cluster, id: &str) {
+pub(crate) fn wait_until_ready(cluster: &Cluster, id: &str) {
     let addr = cluster.node(id).addr().to_string();
     let client = client(cluster, &[]);
     eventually_some(&format!("{id} is ready"), PATIENCE, || {

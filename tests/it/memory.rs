@@ -1,0 +1,140 @@
+//! The peak memory of nodes that serve many large values at once.
+
+#![cfg(target_os = "linux")]
+
+use std::{
+    fs,
+    io::{Read, Write},
+    net::TcpStream,
+    thread,
+};
+
+use quorate_kv::Config;
+use quorate_tests::{Builder, Cluster, PATIENCE, eventually};
+use serde_json::json;
+
+const VALUE_BYTES: usize = 8 << 20;
+/// The bounds of P8 that reads can reach, and what the allocator keeps. The tests read twice as much.
+const MAX_PEAK_MIB: usize = 512;
+
+/// A cluster whose owners all have the keys `0` to `keys - 1`, with large values.
+fn with_large_values(builder: Builder, keys: usize) -> Cluster {
+    let cluster = builder.field("sync", "os").field("timeout_ms", 20_000).start();
+    for key in 0..keys {
+        let path = format!("/kv/{key}?wait=owners");
+        cluster.node("n1").request("PUT", &path, vec![7; VALUE_BYTES]).expect_status(204);
+    }
+    cluster
+}
+
+#[track_caller]
+fn assert_bounded(cluster: &Cluster) {
+    for node in cluster.running() {
+        let status = fs::read_to_string(format!("/proc/{}/status", node.pid())).unwrap();
+        let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
+        let peak_mib = peak.trim_end_matches("kB").trim().parse::<usize>().unwrap() >> 10;
+        println!("{}: {peak_mib} MiB", node.id());
+        assert!(peak_mib <= MAX_PEAK_MIB, "{} has used {peak_mib} MiB", node.id());
+    }
+}
+
+/// Sends the requests while n1 is paused, so that they arrive together.
+fn send_at_once(cluster: &Cluster, lines: impl Iterator<Item = String>) -> Vec<TcpStream> {
+    let send = |line| {
+        let mut stream = TcpStream::connect(cluster.node("n1").addr()).unwrap();
+        stream.set_read_timeout(Some(2 * PATIENCE)).unwrap();
+        let head = format!("{line} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
+        stream.write_all(head.as_bytes()).unwrap();
+        stream
+    };
+    cluster.pause("n1");
+    let streams = lines.map(send).collect();
+    cluster.resume("n1");
+    streams
+}
+
+/// Reads the status of a response and leaves the rest unread.
+fn status(mut stream: &TcpStream) -> u16 {
+    let mut line = [0; 12];
+    stream.read_exact(&mut line).unwrap();
+    str::from_utf8(&line[9..]).unwrap().parse().unwrap()
+}
+
+#[test]
+fn p8_concurrent_reads_of_large_values_take_turns() {
+    let cluster = with_large_values(Cluster::of(3), 2);
+    let streams =
+        send_at_once(&cluster, (0..130).map(|i| format!("GET /kv/{}?timeout_ms=60000", i % 2)));
+    let served = thread::scope(|scope| {
+        // Each connection is closed after its status, which frees the value.
+        let clients: Vec<_> =
+            streams.into_iter().map(|it| scope.spawn(move || status(&it))).collect();
+        clients.into_iter().filter_map(|it| it.join().ok()).filter(|it| *it == 200).count()
+    });
+    assert!(served > 20, "only 20 values fit at once, and {served} were served");
+    assert_bounded(&cluster);
+}
+
+#[test]
+fn p8_large_values_from_peers_are_bounded_on_both_sides() {
+    let cluster = with_large_values(Cluster::of(3).field("n", 2), 8);
+    let key = (0..8).find(|key| cluster.node("n1").held(key.to_string()).is_none()).unwrap();
+    let streams = send_at_once(&cluster, (0..200).map(|_| format!("GET /kv/{key}")));
+    let statuses: Vec<_> = streams.iter().map(status).collect();
+    assert!(statuses.iter().all(|status| matches!(status, 200 | 503 | 504)), "{statuses:?}");
+    drop(streams);
+    let is_served = || cluster.node("n1").get(key.to_string()).status == 200;
+    eventually("the value is served after the burst", PATIENCE, is_served);
+    assert_bounded(&cluster);
+}
+
+#[test]
+fn p8_slow_readers_of_large_values_starve_neither_small_reads_nor_peers() {
+    let cluster = with_large_values(Cluster::of(3).field("n", 1), 8);
+    let (n1, n2) = (cluster.node("n1"), cluster.node("n2"));
+    let key = (0..8).find(|key| n1.held(key.to_string()).is_some()).unwrap();
+    n1.put("small", "meow").expect_status(204);
+    let (mut slow, get) = (Vec::new(), || format!("GET /kv/{key}?timeout_ms=2000"));
+    while slow.last().is_none_or(|stream| status(stream) == 200) {
+        assert!(slow.len() * VALUE_BYTES < MAX_PEAK_MIB << 20);
+        slow.extend(send_at_once(&cluster, [get()].into_iter()));
+    }
+    n1.get("small").expect_status(200);
+    assert_eq!(n2.get(key.to_string()).expect_status(200).body.len(), VALUE_BYTES);
+    drop(slow);
+    eventually("the memory is free again", PATIENCE, || n1.get(key.to_string()).status == 200);
+}
+
+#[test]
+fn p8_batches_do_not_hold_all_values_that_they_read() {
+    let cluster = with_large_values(Cluster::of(1), 32);
+    let items: Vec<_> = (0..32).map(|key| json!({"op": "get", "key": key.to_string()})).collect();
+    let body = json!({ "items": items }).to_string();
+    // Atomic reads on a single node do not hash the value, which is slow without optimization.
+    let path = "/batch?consistency=atomic&timeout_ms=60000";
+    thread::scope(|scope| {
+        for _ in 0..5 {
+            scope.spawn(|| {
+                let reply = cluster.node("n1").request("POST", path, &body).expect_status(200);
+                let results = reply.json()["results"].take();
+                assert_eq!([&results[0]["status"], &results[1]["status"]], [200, 413]);
+            });
+        }
+    });
+    assert_bounded(&cluster);
+}
+
+#[test]
+fn an_application_may_keep_more_values_than_its_embedded_node_has_memory_for() {
+    let dir = tempfile::tempdir().unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(async {
+        let node = quorate_kv::Node::start(dir.path(), Config::single()).await.unwrap();
+        node.put(b"cat", &vec![7; 1 << 20]).await.unwrap();
+        let mut kept = Vec::new();
+        for _ in 0..200 {
+            kept.push(node.get(b"cat").await.unwrap().unwrap());
+        }
+        assert!(kept.iter().all(|value| value.len() == 1 << 20));
+    });
+}
