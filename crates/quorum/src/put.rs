@@ -63,7 +63,7 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
     ///
     /// The next fallback that is up replaces a replica that is `down`. Without one the replica gets no request, and
     /// the coordinator stores its hint. Nodes that are down still get a request before the write fails for lack of
-    /// replicas.
+    /// replicas, except by an atomic write that [lost a race](Self::is_contended).
     ///
     /// After `patience` a fallback replaces a node that has not answered, but its answer still counts. After `timeout`
     /// the client gets its answer. After twice that time the coordinator stores a hint for each replica that has not
@@ -193,7 +193,8 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
             return;
         }
         for at in 0..self.replicas.len() {
-            if !down(&self.replicas[at].id) {
+            self.replicas[at].is_down = down(&self.replicas[at].id);
+            if !self.replicas[at].is_down {
                 self.send(self.replicas[at].id.clone(), at, now);
             } else if self.round != Round::Asking
                 && let Some(fallback) = self.fallbacks.pop_front()
@@ -326,6 +327,17 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
             && (self.is_certainly_not_stored() || self.replicas.iter().all(Replica::is_covered))
     }
 
+    /// Whether enough replicas are reachable, but some rejected the version of this phase as too old, usually because of a
+    /// concurrent conditional write. This explains [`PutError::TooFewReplicas`].
+    #[must_use]
+    pub fn is_contended(&self) -> bool {
+        let is_reachable = |(layout, quorum): (InLayout, Quorum)| {
+            self.answered(layout) + self.pending(layout) >= quorum.w()
+        };
+        self.replicas.iter().any(Replica::has_rejected_version)
+            && self.quorums.iter().all(is_reachable)
+    }
+
     /// The replicas that have not confirmed that they have the record or a newer one.
     fn lacking(&self) -> impl Iterator<Item = &I> {
         self.replicas.iter().filter(|replica| !replica.is_held()).map(|replica| &replica.id)
@@ -398,7 +410,10 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
         self.waiting.clear();
         for replica in 0..self.replicas.len() {
             let members = self.replicas[replica].restart();
-            if members.is_empty() {
+            // A pending request to a replica that is down would keep an atomic write from its next phase.
+            let is_skipped =
+                self.atomic && self.replicas[replica].is_down && self.fallbacks.is_empty();
+            if members.is_empty() && !is_skipped {
                 self.send_to_fallback(replica, now);
             }
             for node in members {
@@ -486,7 +501,10 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
     fn send_to_skipped(&mut self, layout: InLayout, missing: usize, now: Instant) {
         let skipped = self.skipped(layout);
         let fallbacks = self.without_vote(layout);
-        if skipped.len() + fallbacks.len() < missing {
+        // Replicas that are down are a last resort against failures. A write that lost a race does not wait for them.
+        let is_lost_race = self.atomic && self.is_contended();
+        let is_usable = |at: &&usize| !(is_lost_race && self.replicas[**at].is_down);
+        if skipped.iter().filter(is_usable).count() + fallbacks.len() < missing {
             let (needed, acked, outcome) = self.shortfall(layout);
             return self.reply(Err(if self.clock_stuck {
                 PutError::ClockTooFar { needed, acked, outcome }

@@ -57,6 +57,10 @@ pub struct Swap<I, V, P> {
     /// The same of attempts that all owners have refused. Should one turn up all the same, it is recognised.
     refused: Vec<(V, V)>,
     waiting: Vec<I>,
+    /// Owners that get no requests because they are down. The others are a majority.
+    skipped: Vec<I>,
+    /// Whether the latest attempt failed because of concurrent writes.
+    is_contended: bool,
     answers: Vec<(I, bool, Answer<V, P>)>,
     /// Whether an owner may have stored the record of this round.
     may_be_stored: bool,
@@ -148,6 +152,8 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
             perhaps: Vec::new(),
             refused: Vec::new(),
             waiting: Vec::new(),
+            skipped: Vec::new(),
+            is_contended: false,
             answers: Vec::new(),
             may_be_stored: false,
             must_write: false,
@@ -184,6 +190,7 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
         (self.owners, self.quorums) = (owners, quorums);
         self.floor = self.floor.take().max(Some(floor));
         self.waiting.clear();
+        self.skipped.clear();
         if self.replied {
             self.closed = true; // exchanges bring the record to those that lack it
             return;
@@ -248,6 +255,30 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
         self.settle(now);
     }
 
+    /// Sets which owners are down. If the others are a majority, these owners get no further requests, and their pending
+    /// responses are not awaited. Otherwise they are treated like all owners, because the failure detector may be wrong.
+    ///
+    /// Without this, a round in which the other owners disagree waits for an unresponsive owner until the deadline.
+    pub fn set_down(&mut self, is_down: impl Fn(&I) -> bool, now: Instant) {
+        let owners = self.owners.iter().map(|(owner, _)| owner);
+        let down: Vec<I> = owners.clone().filter(|owner| is_down(owner)).cloned().collect();
+        let can_skip =
+            !down.is_empty() && self.is_majority(owners.filter(|owner| !down.contains(owner)));
+        self.skipped = if can_skip { down } else { Vec::new() };
+        if self.waiting.iter().any(|owner| self.skipped.contains(owner)) {
+            self.waiting.retain(|owner| !self.skipped.contains(owner));
+            self.may_be_stored = true; // the request was sent
+            self.settle(now);
+        }
+    }
+
+    /// Whether concurrent writes of the key, and not unreachable owners, defeated the last attempt. This explains a
+    /// [`SwapError`].
+    #[must_use]
+    pub const fn is_contended(&self) -> bool {
+        self.is_contended
+    }
+
     /// Says that what is there differs from what it was when it was written, for instance because it has expired. So it is
     /// written again, as the events tell it, before the client is told of it. Otherwise others might see it differently.
     pub fn write_in_any_case(&mut self) {
@@ -301,12 +332,13 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
         self.actions.push_back(SwapAction::Issue { above: self.above.clone() });
     }
 
-    /// Asks all owners the same question.
+    /// Begins a round of requests to all owners that are not skipped.
     fn begin_round(&mut self) -> u32 {
         self.round += 1;
         self.may_be_stored = false;
         self.answers.clear();
-        self.waiting = self.owners.iter().map(|(owner, _)| owner.clone()).collect();
+        let owners = self.owners.iter().map(|(owner, _)| owner);
+        self.waiting = owners.filter(|owner| !self.skipped.contains(owner)).cloned().collect();
         self.round
     }
 
@@ -315,6 +347,7 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
     fn ask(&mut self) {
         let Some(version) = self.version.clone() else { return };
         self.tries += 1;
+        self.is_contended = false;
         self.step = Step::Promising;
         let round = self.begin_round();
         let is_first =
@@ -487,6 +520,7 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
         if first
             .is_some_and(|first| at > Some(first) && over.iter().all(|version| version >= first))
         {
+            self.is_contended = true;
             return self.fail(false);
         }
         let is_older = |than: &V| at.is_none_or(|at| at < than);
@@ -518,6 +552,9 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
 
     /// Asks for a greater promise after a while.
     fn try_again(&mut self, now: Instant) {
+        // If a majority is reachable and still cannot agree, other writes are the reason.
+        let voters = self.answers.iter().filter(|(_, votes, _)| *votes).map(|(node, ..)| node);
+        self.is_contended = self.may_reach(voters);
         if self.tries >= MOST_TRIES {
             return self.fail(false);
         }
@@ -543,17 +580,17 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
         self.reply(Ok(receipt));
     }
 
-    /// The size of a majority and the number of its answers, in the layout that lacks most of them.
+    /// The size of a majority and the number of owners that accepted the last request, in the layout that lacks most of them.
     fn shortfall(&self) -> (usize, usize) {
-        let has_answered = |owner: &I| {
+        let has_accepted = |owner: &I| {
             let mut answers = self.answers.iter();
             answers.any(|(node, votes, answer)| {
-                node == owner && *votes && !matches!(answer, Answer::Below)
+                node == owner && *votes && matches!(answer, Answer::Promised(_) | Answer::Stored)
             })
         };
         let counts = self.quorums.iter().map(|(layout, quorum)| {
             let acks =
-                self.owners.iter().filter(|(owner, of)| of.has(layout) && has_answered(owner));
+                self.owners.iter().filter(|(owner, of)| of.has(layout) && has_accepted(owner));
             let needed = Quorum::majority(quorum.n());
             (needed, acks.count().min(needed))
         });

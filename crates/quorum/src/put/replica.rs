@@ -32,6 +32,8 @@ pub(super) struct Replica<I> {
     pub(super) layouts: Layouts,
     /// Whether the replica itself got a request in this phase.
     pub(super) is_asked: bool,
+    /// Whether the replica was down when the write began.
+    pub(super) is_down: bool,
     /// The replica and its fallbacks that got a request and have not failed, in the order of the requests.
     members: Vec<I>,
     own: Option<Answer>,
@@ -45,6 +47,7 @@ impl<I: Clone + Ord> Replica<I> {
             id,
             layouts,
             is_asked: false,
+            is_down: false,
             members: Vec::new(),
             own: None,
             fallback: None,
@@ -58,7 +61,9 @@ impl<I: Clone + Ord> Replica<I> {
     /// fallback gets the request, or else the replica a second one.
     pub(super) fn restart(&mut self) -> Vec<I> {
         let members = std::mem::take(&mut self.members);
-        *self = Self::new(self.id.clone(), self.layouts);
+        // A replica that has responded is not down.
+        let is_down = self.is_down && self.own.is_none();
+        *self = Self { is_down, ..Self::new(self.id.clone(), self.layouts) };
         members
     }
 
@@ -110,10 +115,15 @@ impl<I: Clone + Ord> Replica<I> {
             || matches!(self.keeping, Keeping::Kept | Keeping::Refused)
     }
 
+    /// Whether the replica rejected the version of this phase as too old.
+    pub(super) fn has_rejected_version(&self) -> bool {
+        self.own == Some(Answer::Below)
+    }
+
     /// Whether the coordinator must store a hint. A replica that refused the version as too old gets one only when the
     /// client has its answer, because the next phase may bring a greater version before.
     pub(super) fn needs_keeping(&self, decided: bool) -> bool {
-        let may_get_next_version = self.own == Some(Answer::Below) && !decided;
+        let may_get_next_version = self.has_rejected_version() && !decided;
         !self.is_covered() && self.keeping == Keeping::No && !may_get_next_version
     }
 

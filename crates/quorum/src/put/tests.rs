@@ -794,3 +794,39 @@ fn answers_of_a_replica_before_its_loss_of_data_do_not_count() {
     let [Reply(Ok(receipt))] = &case.on(stored("c"))[..] else { panic!("b and c have it") };
     assert_eq!(receipt.acks, ["b", "c"]);
 }
+
+/// An atomic write that has sent its record to a and b while c is down.
+fn atomic_without_c() -> Case {
+    let mut case = Case::atomic(&REPLICAS, &["c"]);
+    case.on(told("a", None));
+    case.on(told("b", None));
+    let sends = [send("a", Second), send("b", Second)];
+    assert_eq!(case.on(PutEvent::Restamped { version: 31 }), sends);
+    case
+}
+
+#[test]
+fn an_atomic_write_that_all_reachable_replicas_reject_retries_without_one_that_is_down() {
+    let mut case = atomic_without_c();
+    case.on(PutEvent::Below { from: "a", round: Second, by: 40 });
+    let below = PutEvent::Below { from: "b", round: Second, by: 40 };
+    assert_eq!(case.on(below), [Restamp { above: 40 }]);
+}
+
+#[test]
+fn an_atomic_write_that_lost_a_race_fails_without_waiting_for_a_replica_that_is_down() {
+    let mut case = atomic_without_c();
+    case.on(stored_second("a"));
+    let actions = case.on(PutEvent::Below { from: "b", round: Second, by: 40 });
+    let error = PutError::TooFewReplicas { needed: 2, acked: 1, outcome: Outcome::Indeterminate };
+    assert_eq!(actions[0], Reply(Err(error)));
+    assert!(case.put.is_contended());
+}
+
+#[test]
+fn an_atomic_write_tries_a_replica_that_is_down_when_another_one_fails() {
+    let mut case = atomic_without_c();
+    let failed = PutEvent::Failed { from: "b", round: Second, failure: Failure::Refused };
+    assert_eq!(case.on(failed), [send("c", Second)]);
+    assert!(!case.put.is_contended());
+}

@@ -251,3 +251,75 @@ fn recovering_owners_do_not_settle_a_key_without_the_record_of_the_voting_one() 
     swap.handle(SwapEvent::TimerFired, now + 2 * FIRST_WAIT);
     assert_eq!(actions(&mut swap), [SwapAction::Issue { above: Some(11) }]);
 }
+
+#[test]
+fn an_owner_that_is_down_gets_no_request_and_a_lost_race_is_retried_without_it() {
+    let now = origin();
+    let mut swap: Machine = Swap::start(&[1, 2, 3], Goal::Read, None, 7, TIMEOUT, now);
+    actions(&mut swap);
+    swap.set_down(|owner| *owner == 3, now);
+    swap.handle(SwapEvent::Issued { version: 10 }, now);
+    let asks = [1, 2].map(|to| SwapAction::Ask { to, round: 1, version: 10, is_first: true });
+    assert_eq!(actions(&mut swap), asks);
+    handle(&mut swap, [promised(1, 1, None), SwapEvent::Below { from: 2, round: 1, by: 11 }], now);
+    swap.handle(SwapEvent::TimerFired, now + 2 * FIRST_WAIT);
+    assert_eq!(actions(&mut swap), [SwapAction::Issue { above: Some(11) }]);
+}
+
+#[test]
+fn owners_that_are_down_get_requests_if_the_others_are_no_majority() {
+    let now = origin();
+    let mut swap: Machine = Swap::start(&[1, 2, 3], Goal::Read, None, 7, TIMEOUT, now);
+    actions(&mut swap);
+    swap.set_down(|owner| *owner != 1, now);
+    swap.handle(SwapEvent::Issued { version: 10 }, now);
+    assert_eq!(actions(&mut swap).len(), 3);
+}
+
+#[test]
+fn an_owner_that_goes_down_during_a_write_may_have_stored_it() {
+    let now = origin();
+    let mut swap = start(Condition::Absent, now);
+    handle(&mut swap, [promised(1, 1, None), promised(2, 1, None)], now);
+    swap.handle(SwapEvent::Below { from: 1, round: 2, by: 20 }, now);
+    actions(&mut swap);
+    swap.set_down(|owner| *owner == 3, now);
+    swap.handle(SwapEvent::TimerFired, now + TIMEOUT / 2);
+    assert_eq!(actions(&mut swap), [SwapAction::Issue { above: Some(20) }]);
+    swap.handle(SwapEvent::TimerFired, now + TIMEOUT);
+    let error = PutError::TimedOut { needed: 2, acked: 0, outcome: Outcome::Indeterminate };
+    assert_eq!(actions(&mut swap), [SwapAction::Reply(Err(SwapError { error, name: Some(10) }))]);
+}
+
+#[test]
+fn a_skipped_owner_is_reported_as_lacking_the_record_at_once() {
+    let now = origin();
+    let mut swap = start(Condition::Absent, now);
+    swap.set_down(|owner| *owner == 3, now);
+    handle(&mut swap, [promised(1, 1, None), promised(2, 1, None)], now);
+    handle(&mut swap, [stored(1, 2), stored(2, 2)], now);
+    assert_eq!(actions(&mut swap).last(), Some(&SwapAction::Lacking { node: 3 }));
+    assert!(swap.is_done());
+}
+
+#[test]
+fn an_owner_where_the_condition_fails_has_not_acknowledged() {
+    let now = origin();
+    let mut swap = start(Condition::Absent, now);
+    handle(&mut swap, [promised(1, 1, None), holds(2, held(4, "here"))], now);
+    swap.handle(SwapEvent::TimerFired, now + TIMEOUT);
+    let error = PutError::TimedOut { needed: 2, acked: 1, outcome: Outcome::Rejected };
+    assert_eq!(actions(&mut swap), [SwapAction::Reply(Err(SwapError { error, name: None }))]);
+}
+
+#[test]
+fn lost_races_are_contention_and_unreachable_owners_are_not() {
+    let now = origin();
+    let below = |from| SwapEvent::Below { from, round: 1, by: 11 };
+    let failed = |from| SwapEvent::Failed { from, round: 1, is_certain: true };
+    for (events, is_contended) in [([below(1), below(2)], true), ([failed(2), failed(3)], false)] {
+        let mut swap = start(Condition::Absent, now);
+        handle(&mut swap, events, now);
+        assert_eq!(swap.is_contended(), is_contended);
+    }
+}
