@@ -1,3 +1,5 @@
+use std::thread;
+
 use quorate_tests::{Cluster, Finished, PATIENCE, eventually, request_with, run};
 use serde_json::{Value, json};
 
@@ -74,6 +76,23 @@ fn a_list_says_when_keys_may_be_missing() {
     assert_eq!((listed.code, listed.stdout.as_str()), (Some(1), "cat\n"), "{listed:?}");
     let deleted = quorate(&cluster, &["delete", "--prefix", "cat", "--yes"]);
     assert!(deleted.code == Some(1) && deleted.stderr.contains("nothing was deleted"));
+}
+
+#[test]
+fn concurrent_lists_all_get_their_keys() {
+    let cluster = cluster(3);
+    for number in 0..50 {
+        let path = format!("/kv/{number}?w=all");
+        cluster.node("n1").request("PUT", &path, b"x").expect_status(204);
+    }
+    thread::scope(|scope| {
+        for id in ["n1", "n2", "n3"].into_iter().cycle().take(32) {
+            let cluster = &cluster;
+            scope.spawn(move || {
+                (0..3).for_each(|_| assert_eq!(names(&list(cluster, id, "")).len(), 50))
+            });
+        }
+    });
 }
 
 #[test]

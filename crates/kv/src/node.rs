@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_node::{ClientReply, ClientRequest, Operation, Refusal};
+use quorate_node::{ClientReply, ClientRequest, Operation};
 use quorate_quorum::{Outcome, Quorum};
 use quorate_record::{Key, KeyError, Version};
 use quorate_server::{EmbeddedNode, ServeError};
@@ -191,14 +191,14 @@ impl Node {
         };
         match reply.await {
             Ok(ClientReply::Written(Err(failure))) => {
-                let why = with_reason(failure.error, failure.reason);
+                let why = failure.to_string().into();
                 match failure.error.outcome() {
                     Outcome::Rejected => Err(AttemptError::Retriable(why)),
                     Outcome::Indeterminate => Err(AttemptError::Indeterminate(why)),
                 }
             }
             Ok(ClientReply::Read(Err(failure))) => {
-                Err(AttemptError::Retriable(with_reason(failure.error, failure.reason)))
+                Err(AttemptError::Retriable(failure.to_string().into()))
             }
             Ok(ClientReply::Refused(refusal)) => Err(AttemptError::Retriable(refusal.into())),
             Ok(reply) => Ok(reply),
@@ -217,12 +217,4 @@ fn quorum(cluster: &quorate_server::config::ClusterConfig, is_atomic: bool) -> Q
         Quorum::new(cluster.n, cluster.r, cluster.w, cluster.sloppy)
     };
     quorum.expect("the configuration is valid")
-}
-
-/// An error with the last refusal of a replica.
-fn with_reason(error: impl Error, reason: Option<Refusal>) -> Box<dyn Error + Send + Sync> {
-    match reason {
-        Some(reason) => format!("{error}; a replica refused: {reason}").into(),
-        None => error.to_string().into(),
-    }
 }

@@ -1,6 +1,6 @@
 //! Requests of clients, and the answers to them.
 
-use std::time::Duration;
+use std::{fmt, time::Duration};
 
 use bytes::Bytes;
 use quorate_quorum::{GetError, GetReceipt, PutError, PutReceipt, Quorum};
@@ -55,8 +55,36 @@ pub enum ClientReply {
 pub struct RequestFailure<E> {
     /// What the coordinator saw.
     pub error: E,
-    /// The last reason that a replica gave for refusing its part, if one did.
+    /// The last reason that a replica gave for refusing its part, if one did. [`Refusal::TooLate`] means that concurrent
+    /// writes of the key came first; see [`is_contended`](Self::is_contended).
     pub reason: Option<Refusal>,
+}
+
+impl<E> RequestFailure<E> {
+    /// The failure of a request. `refusal` is the last one from a replica.
+    pub(crate) fn new(error: E, refusal: Option<Refusal>, is_contended: bool) -> Self {
+        // A replica that reports a passed deadline adds nothing to the error.
+        let refusal = refusal.filter(|refusal| *refusal != Refusal::TooLate);
+        Self { error, reason: if is_contended { Some(Refusal::TooLate) } else { refusal } }
+    }
+
+    /// Whether the request failed because of concurrent writes of its key, although enough replicas were reachable.
+    #[must_use]
+    pub fn is_contended(&self) -> bool {
+        self.reason == Some(Refusal::TooLate)
+    }
+}
+
+impl<E: fmt::Display> fmt::Display for RequestFailure<E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.reason {
+            _ if self.is_contended() => {
+                f.write_str("concurrent writes of the key kept this request from being decided")
+            }
+            Some(reason) => write!(f, "{}; a replica refused: {reason}", self.error),
+            None => self.error.fmt(f),
+        }
+    }
 }
 
 /// The former name of [`RequestFailure`].

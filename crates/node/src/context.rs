@@ -122,7 +122,13 @@ impl Context<'_> {
     }
 
     pub(crate) fn is_down(&self, node: NodeId) -> bool {
-        self.peers.state(node) == Some(PeerState::Down) || buggify!(LooksDown)
+        self.is_marked_down(node) || buggify!(LooksDown)
+    }
+
+    /// Whether the failure detector reports `node` as down. Unlike [`is_down`](Self::is_down), the simulator does not falsify
+    /// the result, so it is stable between the events of a request.
+    pub(crate) fn is_marked_down(&self, node: NodeId) -> bool {
+        self.peers.state(node) == Some(PeerState::Down)
     }
 
     pub(crate) fn owns(&self, node: NodeId, key: &Key) -> bool {
@@ -265,6 +271,11 @@ impl Context<'_> {
         waiter: Waiter,
     ) {
         let id = self.call_extension(within, to, body, waiter);
+        self.limit_call(id, within);
+    }
+
+    /// Fails a call unless it is answered `within` that time.
+    pub(crate) fn limit_call(&mut self, id: u64, within: Duration) {
         self.routing.limit_call(id, self.now.instant + within);
     }
 
@@ -304,15 +315,6 @@ impl Context<'_> {
     /// Reports what became of a hint, after the present step.
     pub(crate) fn report_hint(&mut self, waiter: HintWaiter, outcome: PutOutcome) {
         self.routing.report(Internal::Hint { waiter, outcome });
-    }
-
-    /// Has [`Node`](crate::Node) say when the store may have something new for this key.
-    pub(crate) fn watch(&mut self, key: &Key) {
-        self.routing.watch(key);
-    }
-
-    pub(crate) fn unwatch(&mut self, key: &Key) {
-        self.routing.unwatch(key);
     }
 
     pub(crate) fn set_timer(&mut self, at: Instant, timer: Timer) {

@@ -14,7 +14,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorate_membership::PeerState;
 use quorate_planted::{buggify, planted};
 use quorate_quorum::{GetEvent, Owners, PutEvent, Quorum, SwapEvent};
 use quorate_record::{Hint, Key, NodeId};
@@ -95,10 +94,6 @@ impl Coordinator {
 
     /// Starts a request that was admitted.
     pub(crate) fn start(&mut self, request: u64, asked: impl Into<Asked>, cx: &mut Context<'_>) {
-        // Requests that began while this node was a member go on.
-        if !cx.epoch.is_member {
-            return self.reply(request, ClientReply::Refused(Refusal::NotOwner), cx);
-        }
         let Asked { body, mut details, is_whole } = asked.into();
         let strict = !body.quorum.sloppy() && body.quorum.orders_writes();
         if body.atomic && !(strict && body.quorum.is_strict()) {
@@ -179,6 +174,16 @@ impl Coordinator {
         }
     }
 
+    /// A peer was marked down. Contended requests continue without it.
+    pub(crate) fn peer_down(&mut self, cx: &mut Context<'_>) {
+        for id in sorted(self.swaps.keys()) {
+            self.skip_down_owners(id, cx);
+        }
+        for id in sorted(self.reads.keys()) {
+            self.resume_read(id, cx);
+        }
+    }
+
     /// Answers a request that was admitted.
     fn reply(&mut self, request: u64, reply: ClientReply, cx: &mut Context<'_>) {
         self.reports.push_back(Report::Left);
@@ -232,8 +237,7 @@ fn preference(key: &Key, cx: &Context<'_>) -> Vec<NodeId> {
         if usable == 3 * owners {
             break;
         }
-        let is_down = cx.peers.state(node) == Some(PeerState::Down);
-        usable += usize::from(nodes.len() < owners || !is_down);
+        usable += usize::from(nodes.len() < owners || !cx.is_marked_down(node));
         nodes.push(node);
     }
     nodes

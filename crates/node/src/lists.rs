@@ -18,14 +18,20 @@ use crate::{
     context::Context,
     ids::IdMap,
     quorums::Resize,
-    routing::{Origin, StoreWaiter, Waiter},
+    routing::{Origin, StoreWaiter, Timer, Waiter},
 };
 
 /// The most keys of a page.
 pub const MAX_LISTED: usize = 1_000;
 
-/// So many pages are looked for at once for all coordinators. Each may read the heads of many records.
-const MAX_SERVED: usize = 8;
+/// How many lists a node coordinates at once. Each holds a page from every node in memory.
+const MAX_RUNNING: usize = 4;
+
+/// How many further lists wait for their turn.
+const MAX_QUEUED: usize = 256;
+
+/// How many page requests, from all coordinators, may be pending in the store. The store serves them one at a time.
+const MAX_SERVED: usize = 64 * MAX_RUNNING;
 
 /// Which keys a client wants listed.
 #[non_exhaustive]
@@ -55,6 +61,9 @@ pub struct KeyList {
     pub is_complete: bool,
     /// Nodes that have not answered.
     pub unreached: Vec<NodeId>,
+    /// Whether the list is incomplete because nodes that are up were too busy or too slow. The client should retry it
+    /// instead of using the page.
+    pub is_overloaded: bool,
 }
 
 /// What a node holds of a key, without the value.
@@ -96,7 +105,17 @@ impl KeyListEntry {
 #[derive(Debug, Default)]
 pub(crate) struct Lists {
     open: IdMap<List>,
+    /// Lists that wait for their turn, in the order of arrival.
+    queue: BTreeMap<u64, PendingList>,
     served: usize,
+}
+
+/// A list for which no page has been requested yet.
+#[derive(Debug)]
+struct PendingList {
+    request: u64,
+    asked: ListRequest,
+    deadline: Instant,
 }
 
 #[derive(Debug)]
@@ -106,6 +125,8 @@ struct List {
     deadline: Instant,
     waiting: BTreeSet<NodeId>,
     pages: BTreeMap<NodeId, Page>,
+    /// Whether a healthy node rejected the request or missed the deadline.
+    has_busy_node: bool,
 }
 
 /// What one node holds.
@@ -117,50 +138,99 @@ struct Page {
 }
 
 impl Lists {
-    /// Asks all nodes that may be up.
+    /// Starts a list, queues it if [`MAX_RUNNING`] are running, or rejects it if the queue is full.
     pub(crate) fn start(&mut self, request: u64, asked: ListRequest, cx: &mut Context<'_>) {
+        let deadline = cx.now.instant + asked.timeout;
+        let pending = PendingList { request, asked, deadline };
+        if self.open.len() < MAX_RUNNING {
+            self.run(pending, cx);
+        } else if self.queue.len() < MAX_QUEUED {
+            let id = cx.fresh_id();
+            cx.set_timer(deadline, Timer::QueuedList(id));
+            self.queue.insert(id, pending);
+        } else {
+            reject(request, cx);
+        }
+    }
+
+    /// Requests a page from each node that is not down.
+    fn run(&mut self, pending: PendingList, cx: &mut Context<'_>) {
+        let PendingList { request, asked, deadline } = pending;
         let id = cx.fresh_id();
         let members = cx.peers.iter().map(|(peer, _)| peer).chain([cx.id]);
         let waiting: BTreeSet<NodeId> = members.filter(|node| !cx.is_down(*node)).collect();
-        let nodes = waiting.clone();
-        let ListRequest { prefix, after, limit, timeout, .. } = asked.clone();
-        let deadline = cx.now.instant + timeout;
-        self.open.insert(id, List { request, asked, deadline, waiting, pages: BTreeMap::new() });
-        for node in nodes {
-            let (prefix, after) = (prefix.clone(), after.clone());
-            let body = ExtensionRequest::ListKeys { prefix, after, limit };
-            cx.call_extension_within(timeout, node, body, Waiter::List { id });
+        let time_left = deadline.saturating_duration_since(cx.now.instant);
+        for &node in &waiting {
+            let (prefix, after) = (asked.prefix.clone(), asked.after.clone());
+            let body = ExtensionRequest::ListKeys { prefix, after, limit: asked.limit };
+            cx.call_extension_within(time_left, node, body, Waiter::List { id });
+        }
+        let (pages, has_busy_node) = (BTreeMap::new(), false);
+        let list = List { request, asked, deadline, waiting, pages, has_busy_node };
+        match list.waiting.is_empty() {
+            true => list.finish(cx),
+            false => _ = self.open.insert(id, list),
+        }
+    }
+
+    /// Starts queued lists, oldest first, while there is room.
+    fn run_queued(&mut self, cx: &mut Context<'_>) {
+        while self.open.len() < MAX_RUNNING
+            && let Some((id, pending)) = self.queue.pop_first()
+        {
+            cx.clear_timer(pending.deadline, Timer::QueuedList(id));
+            match pending.deadline > cx.now.instant {
+                true => self.run(pending, cx),
+                false => reject(pending.request, cx),
+            }
+        }
+    }
+
+    /// Rejects a list that is still queued at its deadline.
+    pub(crate) fn waited_too_long(&mut self, id: u64, cx: &mut Context<'_>) {
+        if let Some(pending) = self.queue.remove(&id) {
+            reject(pending.request, cx);
         }
     }
 
     /// The layout has changed. Open lists begin again, within their deadlines.
     pub(crate) fn relocate(&mut self, resize: Resize, cx: &mut Context<'_>) {
+        for PendingList { asked, .. } in self.queue.values_mut() {
+            asked.replicas = resize.r(asked.replicas);
+        }
         let open: BTreeMap<u64, List> = self.open.drain().collect();
         for List { request, mut asked, deadline, .. } in open.into_values() {
             asked.replicas = resize.r(asked.replicas);
-            asked.timeout = deadline.saturating_duration_since(cx.now.instant);
-            self.start(request, asked, cx);
+            self.run(PendingList { request, asked, deadline }, cx);
         }
+        self.run_queued(cx);
     }
 
-    /// A node has answered, or will not.
+    /// The call to `from` has ended. `is_voting` is false if that node is being rebuilt.
     pub(crate) fn answered(
         &mut self,
         id: u64,
         from: NodeId,
+        is_voting: bool,
         outcome: Result<ExtensionResponse, Failure>,
         cx: &mut Context<'_>,
     ) {
         let Some(list) = self.open.get_mut(&id) else { return };
         list.waiting.remove(&from);
-        if let Ok(ExtensionResponse::Keys { keys, has_more, horizon }) = outcome {
-            list.pages.insert(from, Page { keys, has_more, horizon });
+        match outcome {
+            Ok(ExtensionResponse::Keys { keys, has_more, horizon }) => {
+                list.pages.insert(from, Page { keys, has_more, horizon });
+            }
+            Ok(ExtensionResponse::Refused(Refusal::Overloaded | Refusal::TooLate)) | Err(_) => {
+                list.has_busy_node |= is_voting && !cx.is_marked_down(from);
+            }
+            Ok(_) => {}
         }
         if list.waiting.is_empty()
             && let Some(list) = self.open.remove(&id)
         {
-            let (request, list) = (list.request, list.merge(cx));
-            cx.act_extension(ExtensionAction::Listed { request, list });
+            list.finish(cx);
+            self.run_queued(cx);
         }
     }
 
@@ -199,9 +269,20 @@ impl Lists {
     }
 }
 
+/// Rejects a list that has not started, because too many others are running.
+fn reject(request: u64, cx: &mut Context<'_>) {
+    let list = KeyList { is_overloaded: true, ..KeyList::default() };
+    cx.act_extension(ExtensionAction::Listed { request, list });
+}
+
 impl List {
+    fn finish(self, cx: &mut Context<'_>) {
+        let (request, list) = (self.request, self.merge(cx));
+        cx.act_extension(ExtensionAction::Listed { request, list });
+    }
+
     fn merge(self, cx: &Context<'_>) -> KeyList {
-        let Self { asked, pages, .. } = self;
+        let Self { asked, pages, has_busy_node, .. } = self;
         // Behind the last key of a page, its node may hold others.
         let ends = pages.values().filter(|page| page.has_more && !planted!(PageEndIgnored));
         let end = ends.filter_map(|page| page.keys.last()).map(|last| &last.key).min().cloned();
@@ -225,7 +306,7 @@ impl List {
         let mut unreached: Vec<NodeId> = members.filter(|it| !pages.contains_key(it)).collect();
         unreached.sort_unstable();
         let is_complete = unreached.is_empty() || covers(&pages, asked.replicas, cx);
-        KeyList { keys, next, is_complete, unreached }
+        KeyList { keys, next, is_complete, unreached, is_overloaded: has_busy_node && !is_complete }
     }
 }
 
@@ -260,84 +341,4 @@ fn covers(pages: &BTreeMap<NodeId, Page>, replicas: usize, cx: &Context<'_>) -> 
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::testing::{START_MS, Surroundings, id, key, version};
-
-    fn listed(name: &str, at: u64) -> KeyListEntry {
-        KeyListEntry::new(key(name), version(at), Some(version(at)), None)
-    }
-
-    fn page(keys: Vec<KeyListEntry>, has_more: bool) -> Result<ExtensionResponse, Failure> {
-        Ok(ExtensionResponse::Keys { keys, has_more, horizon: Timestamp::ZERO })
-    }
-
-    /// What comes of a list of up to two keys when n1, n2 and n3 answer like this.
-    fn list(answers: [Result<ExtensionResponse, Failure>; 3]) -> KeyList {
-        let mut surroundings = Surroundings::new(3);
-        let mut lists = Lists::default();
-        let mut asked = ListRequest::new(Bytes::new(), 2, Duration::from_secs(1));
-        asked.limit = 2;
-        lists.start(7, asked, &mut surroundings.context());
-        let list = *lists.open.keys().next().unwrap();
-        for (node, answer) in ["n1", "n2", "n3"].into_iter().zip(answers) {
-            lists.answered(list, id(node), answer, &mut surroundings.context());
-        }
-        match surroundings.extensions().pop() {
-            Some(ExtensionAction::Listed { request: 7, list }) => list,
-            other => panic!("{other:?}"),
-        }
-    }
-
-    fn names(list: &KeyList) -> Vec<String> {
-        list.keys.iter().map(|(key, _)| key.to_string()).collect()
-    }
-
-    #[test]
-    fn the_greatest_record_of_each_key_decides() {
-        let mut deleted = listed("a", 5);
-        deleted.name = None;
-        let mut expired = listed("c", 5);
-        expired.expiry_ms = Some(START_MS);
-        let found = list([
-            page(vec![listed("a", 1), listed("b", 1)], false),
-            page(vec![deleted, listed("b", 3)], false),
-            page(vec![listed("a", 1), expired], false),
-        ]);
-        assert_eq!(found.keys, [(key("b"), version(3))]);
-        assert!(found.is_complete && found.next.is_none());
-    }
-
-    #[test]
-    fn what_an_owner_has_purged_is_not_listed() {
-        let horizon = version(5).timestamp;
-        let purged = Ok(ExtensionResponse::Keys { keys: vec![], has_more: false, horizon });
-        let old = || page(vec![listed("a", 1), listed("b", 9)], false);
-        assert_eq!(names(&list([old(), purged, old()])), ["b"]);
-    }
-
-    #[test]
-    fn a_page_ends_where_a_node_may_have_more() {
-        let found = list([
-            page(vec![listed("a", 1), listed("b", 1)], true),
-            page(vec![listed("c", 1), listed("d", 1)], true),
-            page(vec![listed("c", 1)], false),
-        ]);
-        assert_eq!((names(&found), found.next), (vec!["a".into(), "b".into()], Some(key("b"))));
-        let found = list([
-            page(vec![listed("a", 1), listed("d", 1)], false),
-            page(vec![listed("b", 1)], false),
-            page(vec![], false),
-        ]);
-        assert_eq!((names(&found), found.next), (vec!["a".into(), "b".into()], Some(key("b"))));
-    }
-
-    #[test]
-    fn a_list_says_what_it_may_lack() {
-        let silent = || Err(Failure::Unknown);
-        let found = list([page(vec![], false), page(vec![], false), silent()]);
-        assert_eq!((found.is_complete, found.unreached), (true, vec![id("n3")]));
-        let found = list([page(vec![], false), silent(), silent()]);
-        assert_eq!((found.is_complete, found.unreached.len()), (false, 2));
-    }
-}
+mod tests;

@@ -14,8 +14,8 @@ use quorate_ring::Ring;
 
 pub use self::{reader::Reader, status::PeerStatus};
 use crate::{
-    Action, Counters, Event, Level, Message, NodeOptions, Notes, Now, PutOutcome, Refusal, Request,
-    Response,
+    Action, ClientReply, Counters, Event, Level, Message, NodeOptions, Notes, Now, PutOutcome,
+    Refusal, Request, Response,
     admission::Admission,
     anti_entropy::{AntiEntropy, Ended, Wanted},
     clock::NodeClock,
@@ -56,6 +56,8 @@ mod processes;
 mod promises;
 mod reader;
 mod status;
+#[cfg(test)]
+mod tests;
 
 /// One replica and coordinator: everything of a Quorate node that decides.
 ///
@@ -207,7 +209,7 @@ impl Node {
             Event::Store { id, reply } => {
                 let changed = self.environment.routing.end_change(id);
                 let is_of_request = self.stored(id, reply, now);
-                match changed {
+                match changed.filter(|key| self.waits.is_watched(key)) {
                     Some(key) => self.waits.stored(&key, context!(self, now)),
                     None if is_of_request => return self.settle_request(now),
                     None => {}
@@ -322,6 +324,7 @@ impl Node {
                     self.coordinate(now, |it, cx| it.swap_waited_too_long(id, cx));
                 }
                 Timer::Watch(id) => self.waits.end(id, context!(self, now)),
+                Timer::QueuedList(id) => self.lists.waited_too_long(id, context!(self, now)),
                 Timer::Clocks => self.coordinate(now, Coordinator::resume_writes),
                 Timer::Queued(id) => self.admission.waited_too_long(id, context!(self, now)),
                 Timer::Call(id) => self.end_call(id, Err(Failure::Unknown), now),
@@ -337,6 +340,12 @@ impl Node {
 impl Node {
     /// Returns whether the request is on the fast path.
     fn client_asked(&mut self, request: u64, body: impl Into<Asked>, now: Now) -> bool {
+        // Requests that arrived while this node was a member, including queued ones, continue with the new owners.
+        if !self.environment.epoch.is_member {
+            let reply = Box::new(ClientReply::Refused(Refusal::NotOwner));
+            self.environment.routing.act(Action::Reply { request, reply });
+            return false;
+        }
         let open = self.open_requests();
         let admitted = self.admission.admit(request, body, open, context!(self, now));
         admitted.is_some_and(|asked| self.begin(request, asked, now))
@@ -527,6 +536,18 @@ impl Node {
         }
     }
 
+    /// A peer was marked down. It may still be connected, so no other event ends the calls to it.
+    fn peer_down(&mut self, peer: NodeId, now: Now) {
+        self.handoff.target_down(peer);
+        for id in self.environment.routing.calls_to(peer) {
+            let call = self.environment.routing.call_with(id);
+            if call.is_some_and(|call| call.waiter.fails_when_peer_is_down()) {
+                self.end_call(id, Err(Failure::Unknown), now);
+            }
+        }
+        self.coordinate(now, Coordinator::peer_down);
+    }
+
     fn learn(&mut self, node: NodeId, incarnation: u64, now: Now) {
         let news = self.incarnations.learn(node, incarnation, context!(self, now));
         self.incarnation_told(node, news, now);
@@ -551,7 +572,7 @@ impl Node {
                 MembershipAction::Changed { peer, to, .. } => {
                     match to {
                         PeerState::Up => self.handoff.target_up(peer, now.instant),
-                        PeerState::Down => self.handoff.target_down(peer),
+                        PeerState::Down => self.peer_down(peer, now),
                         PeerState::Suspect => {}
                     }
                     let Environment { peers, clock, .. } = &mut self.environment;

@@ -58,6 +58,14 @@ pub(crate) enum Waiter {
     Nothing,
 }
 
+impl Waiter {
+    /// Whether the call fails as soon as its peer is marked down, because the client's request can finish without that peer.
+    /// Calls that may be needed for a quorum keep waiting: the peer may only be slow.
+    pub(crate) fn fails_when_peer_is_down(self) -> bool {
+        matches!(self, Self::List { .. } | Self::Wait { .. } | Self::ReadRepair { .. })
+    }
+}
+
 /// An answer of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Answer {
@@ -171,6 +179,7 @@ pub(crate) enum Timer {
     Swap(u64),
     SwapWait(u64),
     Watch(u64),
+    QueuedList(u64),
     Clocks,
     Queued(u64),
     Call(u64),
@@ -217,8 +226,8 @@ pub(crate) struct Routing {
     calls: IdMap<Call>,
     peers: ByNode<PeerCalls>,
     store_waiters: IdMap<StoreWaiter>,
-    /// Keys that are waited for, and requests to the store that may change them.
-    watched: BTreeSet<Key>,
+    /// The keys of all pending writes to the store. A long poll may begin while one is being synced, when reads do not see
+    /// it yet, so keys that nobody watches are tracked too.
     changing: IdMap<Key>,
     timers: BTreeSet<(Instant, Timer)>,
     internal: VecDeque<Internal>,
@@ -270,7 +279,6 @@ impl Routing {
             calls: IdMap::default(),
             peers: ByNode::default(),
             store_waiters: IdMap::default(),
-            watched: BTreeSet::new(),
             changing: IdMap::default(),
             timers: BTreeSet::new(),
             internal: VecDeque::new(),
@@ -509,18 +517,7 @@ impl Routing {
 
     /// Notes that a request to the store may change a key.
     pub(crate) fn note_change(&mut self, id: u64, key: &Key) {
-        if !self.watched.is_empty() && self.watched.contains(key) {
-            self.changing.insert(id, key.clone());
-        }
-    }
-
-    /// From now on it is noted when the store may have something new for this key.
-    pub(crate) fn watch(&mut self, key: &Key) {
-        self.watched.insert(key.clone());
-    }
-
-    pub(crate) fn unwatch(&mut self, key: &Key) {
-        self.watched.remove(key);
+        self.changing.insert(id, key.clone());
     }
 
     /// The key for which the store may have something new with its answer to this request.

@@ -94,6 +94,17 @@ impl Surroundings {
         self.now.wall_ms += u64::try_from(time.as_millis()).unwrap();
     }
 
+    /// Marks a peer down without ending the calls to it, like one that has stopped responding.
+    pub(crate) fn mark_down(&mut self, peer: NodeId) {
+        self.environment.peers.lost(peer, self.now.instant);
+    }
+
+    /// Enables extension requests and conditional writes.
+    pub(crate) fn enable_conditions(&mut self) {
+        self.environment.routing.extend();
+        self.environment.has_promises = true;
+    }
+
     pub(crate) fn options(&mut self) -> &mut NodeOptions {
         &mut self.environment.options
     }

@@ -71,7 +71,7 @@ impl Waits {
             let (key, above, timeout) = (key.clone(), *above, *timeout);
             let body = ExtensionRequest::Watch { key, above, timeout };
             let call = cx.call_extension(timeout, owner, body, Waiter::Wait { id });
-            cx.set_timer(cx.now.instant + timeout, Timer::Call(call));
+            cx.limit_call(call, timeout);
             call
         };
         let calls = owners.into_iter().map(ask).collect();
@@ -98,9 +98,8 @@ impl Waits {
         }
         let (id, until) = (cx.fresh_id(), cx.now.instant + timeout);
         cx.set_timer(until, Timer::Watch(id));
-        cx.watch(&key);
         self.by_key.entry(key.clone()).or_default().push(id);
-        // It may have come already.
+        // A write that is durable is found by this read. One that is still being synced ends the watch when it completes.
         let look = StoreRequest::Get { key: key.clone(), known: None };
         self.watches.insert(id, Watch { origin, key, above, until });
         cx.store(look, StoreWaiter::Watch { id });
@@ -118,6 +117,11 @@ impl Waits {
         }
     }
 
+    /// Whether a coordinator waits for a change of this key.
+    pub(crate) fn is_watched(&self, key: &Key) -> bool {
+        self.by_key.contains_key(key)
+    }
+
     /// The store has something new for a key.
     pub(crate) fn stored(&mut self, key: &Key, cx: &mut Context<'_>) {
         for id in self.by_key.get(key).cloned().unwrap_or_default() {
@@ -133,7 +137,6 @@ impl Waits {
             ids.retain(|other| *other != id);
             if ids.is_empty() {
                 self.by_key.remove(&key);
-                cx.unwatch(&key);
             }
         }
         cx.respond_extension(origin, ExtensionResponse::Stored);

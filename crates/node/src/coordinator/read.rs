@@ -316,10 +316,23 @@ impl Coordinator {
         }
     }
 
+    /// Lets a read react to a peer that was marked down.
+    pub(super) fn resume_read(&mut self, id: u64, cx: &mut Context<'_>) {
+        if let Some(read) = self.reads.remove(&id) {
+            self.run_read(id, read, cx);
+        }
+    }
+
     fn run_read(&mut self, id: u64, mut read: Box<Read>, cx: &mut Context<'_>) {
         let now = cx.now.instant;
+        if read.is_passed_over {
+            read.skip_down_replicas(cx);
+        }
         while let Some(action) = read.get.poll_action() {
             match action {
+                GetAction::Send { to, .. } if read.is_passed_over && cx.is_marked_down(to) => {
+                    read.get.handle(GetEvent::Failed { from: to }, now);
+                }
                 GetAction::Send { to, hedge: true, .. } if !self.hedge.spend() => {
                     self.report_overdue(&read.calls, cx);
                     read.get.handle(GetEvent::Declined { from: to }, now);
@@ -411,7 +424,7 @@ impl Coordinator {
                             }
                             Ok(receipt)
                         }
-                        Err(error) => Err(RequestFailure { error, reason }),
+                        Err(error) => Err(RequestFailure::new(error, reason, false)),
                     };
                     self.reply(read.request, ClientReply::Read(result), cx);
                 }
@@ -481,6 +494,15 @@ impl Read {
             is_passed_over: false,
             asked_before: Vec::new(),
             kept: Vec::new(),
+        }
+    }
+
+    /// Gives up on pending requests to replicas that are marked down. A read that has met a promise does not need them: it
+    /// continues as a conditional write among the others.
+    fn skip_down_replicas(&mut self, cx: &Context<'_>) {
+        let pending = self.calls.iter().filter_map(|call| cx.unanswered(*call));
+        for (from, _) in pending.filter(|(replica, _)| cx.is_marked_down(*replica)) {
+            self.get.handle(GetEvent::Failed { from }, cx.now.instant);
         }
     }
 

@@ -310,7 +310,16 @@ impl Coordinator {
         cx: &mut Context<'_>,
     ) {
         if let Some(mut swapping) = self.swaps.remove(&id) {
+            swapping.swap.set_down(|owner| cx.is_marked_down(*owner), cx.now.instant);
             swapping.swap.handle(event, cx.now.instant);
+            self.run_swap(id, swapping, cx);
+        }
+    }
+
+    /// Stops waiting for owners that are marked down.
+    pub(super) fn skip_down_owners(&mut self, id: u64, cx: &mut Context<'_>) {
+        if let Some(mut swapping) = self.swaps.remove(&id) {
+            swapping.swap.set_down(|owner| cx.is_marked_down(*owner), cx.now.instant);
             self.run_swap(id, swapping, cx);
         }
     }
@@ -409,12 +418,11 @@ impl Coordinator {
                 self.reports.push_back(Report::Settled { key, is_success });
             }
             Asker::Read(request, is_whole) => {
-                let reply = read(result, swapping.reason.clone(), is_whole);
+                let reply = read(result, swapping, is_whole);
                 self.reply(request, ClientReply::Read(reply), cx);
             }
             Asker::Write(request) => {
-                let reason = swapping.reason.clone();
-                match written(result, reason) {
+                match written(result, swapping) {
                     ConditionalReply::Plain(reply) => self.reply(request, *reply, cx),
                     reply => {
                         self.reports.push_back(Report::Left);
@@ -441,6 +449,12 @@ impl Coordinator {
 }
 
 impl Swapping {
+    fn failure<E>(&self, error: E) -> RequestFailure<E> {
+        // An explicit refusal, such as a full disk, is the better explanation.
+        let is_contended = self.swap.is_contended() && self.reason.is_none();
+        RequestFailure::new(error, self.reason.clone(), is_contended)
+    }
+
     fn record(&self, record: SwapRecord<Version, Record>) -> Record {
         match record {
             SwapRecord::New { version, over } => match self.value.clone() {
@@ -487,7 +501,7 @@ fn replaced(version: Version, by: impl IntoIterator<Item = Version>) -> Vec<Vers
 
 fn written(
     result: Result<SwapReceipt<NodeId, Version, Record>, SwapError<Version>>,
-    reason: Option<Refusal>,
+    swapping: &Swapping,
 ) -> ConditionalReply {
     match result {
         Ok(SwapReceipt { outcome: SwapOutcome::Written { name }, acks, needed, n }) => {
@@ -507,15 +521,14 @@ fn written(
             outcome: SwapOutcome::Refused(found) | SwapOutcome::Read(found), ..
         }) => ConditionalReply::Failed { current: found.and_then(|found| found.name) },
         Err(SwapError { error, name }) => {
-            let failure = RequestFailure { error, reason };
-            ConditionalReply::Unfinished { failure, version: name }
+            ConditionalReply::Unfinished { failure: swapping.failure(error), version: name }
         }
     }
 }
 
 fn read(
     result: Result<SwapReceipt<NodeId, Version, Record>, SwapError<Version>>,
-    reason: Option<Refusal>,
+    swapping: &Swapping,
     is_whole: bool,
 ) -> Result<GetReceipt<NodeId, Record>, RequestFailure<GetError>> {
     match result {
@@ -541,7 +554,7 @@ fn read(
                     GetError::TooFewReplicas { needed, answered }
                 }
             };
-            Err(RequestFailure { error, reason })
+            Err(swapping.failure(error))
         }
     }
 }

@@ -1,10 +1,10 @@
-use quorate_quorum::{Failure, Quorum, Round};
+use quorate_quorum::{Condition, Failure, Quorum, Round};
 use quorate_record::Record;
 
 use super::*;
 use crate::{
-    ClientRequest, PutOutcome, Request, Response,
-    routing::Internal,
+    ClientRequest, ExtensionAction, ExtensionResponse, PutOutcome, Request, Response, WriteDetails,
+    routing::{Answer, Internal},
     testing::{MS, Surroundings, id, key, record},
 };
 
@@ -147,4 +147,90 @@ fn answers_that_no_longer_count_are_replaced() {
     let cx = &mut surroundings.context();
     coordinator.write_answered(write, id("n3"), Round::First, stored(), cx);
     assert!(matches!(reply(&mut surroundings), Some(ClientReply::Written(Ok(_)))));
+}
+
+fn atomic(operation: Operation) -> ClientRequest {
+    let quorum = Quorum::new(3, 2, 2, false).unwrap();
+    ClientRequest { quorum, atomic: true, ..request(operation) }
+}
+
+/// The peers that got extension requests since the last call, sorted.
+fn extension_targets(surroundings: &mut Surroundings) -> Vec<NodeId> {
+    let target = |action| match action {
+        ExtensionAction::Send { to, .. } => Some(to),
+        _ => None,
+    };
+    let mut peers: Vec<NodeId> = surroundings.extensions().into_iter().filter_map(target).collect();
+    peers.sort_unstable();
+    peers
+}
+
+#[test]
+fn a_conditional_write_that_lost_a_race_retries_once_the_silent_owner_is_marked_down() {
+    let mut surroundings = Surroundings::new(3);
+    surroundings.enable_conditions();
+    let details = WriteDetails { condition: Some(Condition::Absent), ..WriteDetails::default() };
+    let asked =
+        Asked { body: atomic(Operation::Delete), details: Some(details.into()), is_whole: false };
+    let mut coordinator = Coordinator::default();
+    coordinator.start(7, asked, &mut surroundings.context());
+    assert_eq!(extension_targets(&mut surroundings), [id("n2"), id("n3")]);
+
+    let swap = only(coordinator.swaps.keys().copied().collect());
+    let below = ExtensionResponse::Below(record(5).version.timestamp);
+    for (from, response) in [("n1", ExtensionResponse::Promised(None)), ("n2", below)] {
+        let outcome = Ok(Answer::Extension(response));
+        coordinator.swap_answered(swap, id(from), 1, outcome, &mut surroundings.context());
+    }
+    surroundings.mark_down(id("n3"));
+    coordinator.peer_down(&mut surroundings.context());
+    surroundings.pass(MS * 10);
+    coordinator.swap_timer_fired(swap, &mut surroundings.context());
+    assert_eq!(extension_targets(&mut surroundings), [id("n2")]);
+}
+
+#[test]
+fn an_atomic_read_that_meets_a_promise_does_not_wait_for_a_replica_that_is_down() {
+    for is_down_before in [true, false] {
+        let mut surroundings = Surroundings::new(3);
+        surroundings.enable_conditions();
+        let mut coordinator = start(&mut surroundings, atomic(Operation::Get));
+        let (read, sent) = (only(coordinator.reads.keys().copied().collect()), surroundings.now);
+        let own = Ok(Response::Found(Some(record(0))));
+        coordinator.read_answered(read, id("n1"), sent.instant, own, &mut surroundings.context());
+        let (stale, _) = surroundings.requests().pop().expect("a peer gets a request");
+        let other = if stale == id("n2") { id("n3") } else { id("n2") };
+        let none = Ok(Response::Found(None));
+        coordinator.read_answered(read, stale, sent.instant, none, &mut surroundings.context());
+        if is_down_before {
+            surroundings.mark_down(other);
+        }
+        let below = Ok(ExtensionResponse::Put(PutOutcome::Below(record(5).version.timestamp)));
+        coordinator.write_back_answered(read, stale, below, &mut surroundings.context());
+        if !is_down_before {
+            assert!(coordinator.swaps.is_empty(), "the third replica may have the record");
+            surroundings.mark_down(other);
+            coordinator.peer_down(&mut surroundings.context());
+        }
+        assert_eq!(coordinator.swaps.len(), 1, "the read continues as a conditional write");
+    }
+}
+
+#[test]
+fn an_atomic_write_that_meets_promises_reports_contention() {
+    let mut surroundings = Surroundings::new(3);
+    let mut coordinator = start(&mut surroundings, atomic(Operation::Delete));
+    let write = only(coordinator.writes.keys().copied().collect());
+    let cx = &mut surroundings.context();
+    for from in ["n1", "n2"] {
+        coordinator.write_answered(write, id(from), Round::Asking, Ok(Response::Version(None)), cx);
+    }
+    let below = || Ok(Response::Put(PutOutcome::Below(record(5).version.timestamp)));
+    for (from, outcome) in [("n1", stored()), ("n2", below()), ("n3", below())] {
+        coordinator.write_answered(write, id(from), Round::Second, outcome, cx);
+    }
+    let Some(ClientReply::Written(Err(failure))) = reply(&mut surroundings) else {
+        panic!("only one replica has the record")
+    };
+    assert!(failure.is_contended(), "{failure:?}");
 }

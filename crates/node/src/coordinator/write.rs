@@ -327,8 +327,11 @@ impl Coordinator {
                         self.wait_for_owners(id, write.request, key, receipt, deadline, cx);
                         continue;
                     }
-                    let reason = write.reason.clone();
-                    let result = result.map_err(|error| RequestFailure { error, reason });
+                    let result = result.map_err(|error| {
+                        let is_contended = matches!(error, PutError::TooFewReplicas { .. })
+                            && write.put.is_contended();
+                        RequestFailure::new(error, write.reason.clone(), is_contended)
+                    });
                     self.reply(write.request, ClientReply::Written(result), cx);
                 }
             }

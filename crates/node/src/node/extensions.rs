@@ -266,7 +266,12 @@ impl Node {
             Waiter::Usage { id } => {
                 self.layout.usages.answered(id, to, outcome.ok(), context!(self, now));
             }
-            Waiter::List { id } => self.lists.answered(id, to, outcome, context!(self, now)),
+            Waiter::List { id } => {
+                let cx = context!(self, now);
+                let is_voting =
+                    if to == cx.id { cx.is_voting } else { !self.incarnations.is_recovering(to) };
+                self.lists.answered(id, to, is_voting, outcome, cx);
+            }
             Waiter::Layout => match outcome {
                 Ok(ExtensionResponse::Layout(letter)) => {
                     self.layout.answered(to, *letter, now.instant);

@@ -1,0 +1,150 @@
+use super::*;
+use crate::testing::{START_MS, Surroundings, id, key, version};
+
+fn listed(name: &str, at: u64) -> KeyListEntry {
+    KeyListEntry::new(key(name), version(at), Some(version(at)), None)
+}
+
+fn page(keys: Vec<KeyListEntry>, has_more: bool) -> Result<ExtensionResponse, Failure> {
+    Ok(ExtensionResponse::Keys { keys, has_more, horizon: Timestamp::ZERO })
+}
+
+/// What comes of a list of up to two keys when n1, n2 and n3 answer like this.
+fn list(answers: [Result<ExtensionResponse, Failure>; 3]) -> KeyList {
+    let mut surroundings = Surroundings::new(3);
+    let mut lists = Lists::default();
+    let mut asked = ListRequest::new(Bytes::new(), 2, Duration::from_secs(1));
+    asked.limit = 2;
+    lists.start(7, asked, &mut surroundings.context());
+    let list = *lists.open.keys().next().unwrap();
+    for (node, answer) in ["n1", "n2", "n3"].into_iter().zip(answers) {
+        lists.answered(list, id(node), true, answer, &mut surroundings.context());
+    }
+    match surroundings.extensions().pop() {
+        Some(ExtensionAction::Listed { request: 7, list }) => list,
+        other => panic!("{other:?}"),
+    }
+}
+
+fn names(list: &KeyList) -> Vec<String> {
+    list.keys.iter().map(|(key, _)| key.to_string()).collect()
+}
+
+#[test]
+fn the_greatest_record_of_each_key_decides() {
+    let mut deleted = listed("a", 5);
+    deleted.name = None;
+    let mut expired = listed("c", 5);
+    expired.expiry_ms = Some(START_MS);
+    let found = list([
+        page(vec![listed("a", 1), listed("b", 1)], false),
+        page(vec![deleted, listed("b", 3)], false),
+        page(vec![listed("a", 1), expired], false),
+    ]);
+    assert_eq!(found.keys, [(key("b"), version(3))]);
+    assert!(found.is_complete && found.next.is_none());
+}
+
+#[test]
+fn what_an_owner_has_purged_is_not_listed() {
+    let horizon = version(5).timestamp;
+    let purged = Ok(ExtensionResponse::Keys { keys: vec![], has_more: false, horizon });
+    let old = || page(vec![listed("a", 1), listed("b", 9)], false);
+    assert_eq!(names(&list([old(), purged, old()])), ["b"]);
+}
+
+#[test]
+fn a_page_ends_where_a_node_may_have_more() {
+    let found = list([
+        page(vec![listed("a", 1), listed("b", 1)], true),
+        page(vec![listed("c", 1), listed("d", 1)], true),
+        page(vec![listed("c", 1)], false),
+    ]);
+    assert_eq!((names(&found), found.next), (vec!["a".into(), "b".into()], Some(key("b"))));
+    let found = list([
+        page(vec![listed("a", 1), listed("d", 1)], false),
+        page(vec![listed("b", 1)], false),
+        page(vec![], false),
+    ]);
+    assert_eq!((names(&found), found.next), (vec!["a".into(), "b".into()], Some(key("b"))));
+}
+
+#[test]
+fn a_list_says_what_it_may_lack() {
+    let silent = || Err(Failure::Unknown);
+    let found = list([page(vec![], false), page(vec![], false), silent()]);
+    assert_eq!((found.is_complete, found.unreached), (true, vec![id("n3")]));
+    let found = list([page(vec![], false), silent(), silent()]);
+    assert_eq!((found.is_complete, found.unreached.len()), (false, 2));
+}
+
+fn request() -> ListRequest {
+    ListRequest::new(Bytes::new(), 2, Duration::from_secs(1))
+}
+
+/// The lists that have ended since the last call, with their request numbers.
+fn ended(surroundings: &mut Surroundings) -> Vec<(u64, KeyList)> {
+    let ended = |action| match action {
+        ExtensionAction::Listed { request, list } => Some((request, list)),
+        _ => None,
+    };
+    surroundings.extensions().into_iter().filter_map(ended).collect()
+}
+
+#[test]
+fn a_list_that_lacks_the_pages_of_busy_nodes_is_overloaded() {
+    let busy = || Ok(ExtensionResponse::Refused(Refusal::Overloaded));
+    let empty = || page(vec![], false);
+    assert!(list([empty(), busy(), busy()]).is_overloaded);
+    assert!(list([empty(), Err(Failure::Unknown), Err(Failure::Unknown)]).is_overloaded);
+    let found = list([empty(), empty(), busy()]);
+    assert!(found.is_complete && !found.is_overloaded);
+}
+
+#[test]
+fn nodes_that_are_being_rebuilt_make_a_list_incomplete_but_not_overloaded() {
+    let (mut surroundings, mut lists) = (Surroundings::new(3), Lists::default());
+    let cx = &mut surroundings.context();
+    lists.start(7, request(), cx);
+    let list = *lists.open.keys().next().unwrap();
+    lists.answered(list, id("n1"), true, page(vec![], false), cx);
+    for node in ["n2", "n3"] {
+        let refused = Ok(ExtensionResponse::Refused(Refusal::Overloaded));
+        lists.answered(list, id(node), false, refused, cx);
+    }
+    let [(7, found)] = &ended(&mut surroundings)[..] else { panic!("the list has ended") };
+    assert!(!found.is_complete && !found.is_overloaded);
+}
+
+#[test]
+fn lists_beyond_the_limit_run_in_order_and_those_beyond_the_queue_are_rejected() {
+    let (mut surroundings, mut lists) = (Surroundings::new(3), Lists::default());
+    let accepted = (MAX_RUNNING + MAX_QUEUED) as u64;
+    (0..=accepted).for_each(|number| lists.start(number, request(), &mut surroundings.context()));
+    let rejected = KeyList { is_overloaded: true, ..KeyList::default() };
+    assert_eq!(ended(&mut surroundings), [(accepted, rejected)]);
+    for number in 0..accepted {
+        assert!(lists.open.len() <= MAX_RUNNING);
+        let (list, cx) = (*lists.open.keys().min().unwrap(), &mut surroundings.context());
+        for node in ["n1", "n2", "n3"] {
+            lists.answered(list, id(node), true, page(vec![], false), cx);
+        }
+        let complete = KeyList { is_complete: true, ..KeyList::default() };
+        assert_eq!(ended(&mut surroundings), [(number, complete)]);
+    }
+    assert!(lists.open.is_empty() && lists.queue.is_empty());
+}
+
+#[test]
+fn a_node_serves_the_running_lists_of_many_coordinators_up_to_a_limit() {
+    let (mut surroundings, mut lists) = (Surroundings::new(3), Lists::default());
+    let origin = Origin::Peer { node: id("n2"), via: 1, id: 2 };
+    for _ in 0..=MAX_SERVED {
+        lists.serve(origin, (Bytes::new(), None, 1), &mut surroundings.context());
+    }
+    let (stores, responses): (Vec<_>, Vec<_>) = surroundings
+        .extensions()
+        .into_iter()
+        .partition(|action| matches!(action, ExtensionAction::Store { .. }));
+    assert_eq!((stores.len(), responses.len()), (MAX_SERVED, 1));
+}
