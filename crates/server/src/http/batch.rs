@@ -274,9 +274,6 @@ impl ItemForm {
             if op == Op::Get {
                 return Err(Problem::bad(name.as_str(), "only a write has a condition here"));
             }
-            // A version may stand as it is in the results, too.
-            let is_bare = text != "*" && !text.contains('"');
-            let text = if is_bare { format!("\"{text}\"") } else { text };
             let value = HeaderValue::try_from(text);
             let value = value.map_err(|_| Problem::bad(name.as_str(), "not plain text"))?;
             headers.insert(name, value);
@@ -337,7 +334,7 @@ async fn end(
     };
     Some(match result {
         Ok((status, record)) => ItemResult::Done { status: status.as_u16(), record },
-        Err(problem) => ItemResult::Failed(problem.shown()),
+        Err(problem) => ItemResult::Failed(service.with_members(problem).shown()),
     })
 }
 

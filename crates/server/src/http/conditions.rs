@@ -43,72 +43,111 @@ pub(super) fn of_write(headers: &HeaderMap) -> Result<Option<WriteCondition<Vers
     Ok(Some(expected.map_or(WriteCondition::Absent, |_| neither())))
 }
 
-/// The versions in `If-Match`.
+/// The versions in `If-Match` of a write.
 fn versions(headers: &HeaderMap) -> Result<WriteCondition<Version>, Problem> {
     let bad = |detail| Problem::bad("if-match", detail);
-    let fields = headers.get_all(IF_MATCH).iter().flat_map(|value| tags(value.as_bytes()));
-    let tags: Vec<&[u8]> = fields.filter(|tag| !tag.is_empty()).collect();
-    if tags == [b"*"] {
+    validate(headers, &IF_MATCH)?;
+    let tags: Vec<Tag<'_>> = tags(headers, &IF_MATCH).collect();
+    if tags == [Tag::Any] {
         return Ok(WriteCondition::Present);
     }
-    if tags.is_empty() || tags.len() > MOST_VERSIONS {
-        return Err(bad("not *, or 1 to 16 versions in quotes with commas between"));
+    if tags.is_empty() || tags.len() > MOST_VERSIONS || tags.contains(&Tag::Any) {
+        return Err(bad("expected *, or 1 to 16 versions separated by commas"));
     }
+    let parse = |text| str::from_utf8(text).ok()?.parse::<Version>().ok();
     let mut versions = Vec::new();
     for tag in tags {
-        let (is_weak, quoted) = match tag.strip_prefix(b"W/") {
-            Some(quoted) => (true, quoted),
-            None => (false, tag),
-        };
-        let inner = quoted.strip_prefix(b"\"").and_then(|rest| rest.strip_suffix(b"\""));
-        let inner = inner.ok_or_else(|| bad("a version stands in quotes, as in ETag"))?;
-        // What is no version equals none. So does a weak tag: the value may have been changed on the way.
-        let version = str::from_utf8(inner).ok().and_then(|text| text.parse::<Version>().ok());
-        versions.extend(version.filter(|_| !is_weak));
+        match tag {
+            // A well-formed tag that is not a version matches no value.
+            Tag::Strong(text) => versions.extend(parse(text)),
+            Tag::Unquoted(text) => {
+                versions.push(parse(text).ok_or_else(|| bad("not a version or a quoted ETag"))?);
+            }
+            Tag::Any | Tag::Weak(_) | Tag::Malformed => {}
+        }
     }
     Ok(WriteCondition::AnyOf(versions))
 }
 
-/// Cuts a list at the commas that are outside quotes.
-fn tags(list: &[u8]) -> impl Iterator<Item = &[u8]> {
-    let mut is_quoted = false;
-    let tags = list.split(move |&byte| {
-        is_quoted ^= byte == b'"';
-        byte == b',' && !is_quoted
+/// Validates `If-Match` and `If-None-Match` of a read.
+///
+/// # Errors
+/// `400` if a tag is malformed, or if `If-Match` has only weak tags.
+pub(super) fn validate_read(headers: &HeaderMap) -> Result<(), Problem> {
+    validate(headers, &IF_MATCH)?;
+    validate(headers, &IF_NONE_MATCH)
+}
+
+/// Rejects a header that would make every value look changed.
+fn validate(headers: &HeaderMap, name: &HeaderName) -> Result<(), Problem> {
+    if tags(headers, name).any(|tag| tag == Tag::Malformed) {
+        let detail = "malformed ETag: expected \"VERSION\", with both quotes or none";
+        return Err(Problem::bad(name.as_str(), detail));
+    }
+    // `If-Match` uses the strong comparison (RFC 9110 §13.1.1). A client that retries on 412 would never succeed.
+    let mut tags = tags(headers, name).peekable();
+    if name == IF_MATCH && tags.peek().is_some() && tags.all(|tag| matches!(tag, Tag::Weak(_))) {
+        let detail =
+            "a weak ETag (W/) never matches in If-Match; send the value of Quorate-Version";
+        return Err(Problem::bad(name.as_str(), detail));
+    }
+    Ok(())
+}
+
+/// One element of `If-Match` or `If-None-Match` (RFC 9110 §8.8.3). The bytes exclude the quotes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Tag<'a> {
+    /// `*`
+    Any,
+    /// `"x"`
+    Strong(&'a [u8]),
+    /// `W/"x"`. Proxies that compress responses make tags weak.
+    Weak(&'a [u8]),
+    /// `x`, as in `Quorate-Version` and JSON bodies. Compared like a strong tag.
+    Unquoted(&'a [u8]),
+    Malformed,
+}
+
+impl<'a> Tag<'a> {
+    fn parse(text: &'a [u8]) -> Self {
+        let (tag, opaque) = match text {
+            b"*" => return Self::Any,
+            [b'"', opaque @ .., b'"'] => (Self::Strong(opaque), opaque),
+            // A shell strips the quotes from weak tags too.
+            [b'W', b'/', b'"', opaque @ .., b'"'] | [b'W', b'/', opaque @ ..] => {
+                (Self::Weak(opaque), opaque)
+            }
+            opaque => (Self::Unquoted(opaque), opaque),
+        };
+        if opaque.contains(&b'"') { Self::Malformed } else { tag }
+    }
+}
+
+/// The tags in all lines of a header. Commas inside quotes do not separate tags, and empty elements are skipped.
+fn tags<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl Iterator<Item = Tag<'a>> + use<'a> {
+    let elements = headers.get_all(name).into_iter().flat_map(|line| {
+        let mut is_quoted = false;
+        line.as_bytes().split(move |&byte| {
+            is_quoted ^= byte == b'"';
+            byte == b',' && !is_quoted
+        })
     });
-    tags.map(<[u8]>::trim_ascii)
+    elements.map(<[u8]>::trim_ascii).filter(|text| !text.is_empty()).map(Tag::parse)
 }
 
 /// Compares the `ETag` of the answer, quotes included, with what the client knows.
 pub(super) fn check(headers: &HeaderMap, etag: &[u8]) -> Condition {
-    if headers.contains_key(IF_MATCH) && !lists(headers, IF_MATCH, etag, Comparison::Strong) {
+    let current =
+        etag.strip_prefix(b"\"").and_then(|rest| rest.strip_suffix(b"\"")).unwrap_or(etag);
+    let strong = [Tag::Any, Tag::Strong(current), Tag::Unquoted(current)];
+    let matches_strongly = |tag| strong.contains(&tag);
+    if headers.contains_key(IF_MATCH) && !tags(headers, &IF_MATCH).any(matches_strongly) {
         return Condition::Failed;
     }
-    if lists(headers, IF_NONE_MATCH, etag, Comparison::Weak) {
+    if tags(headers, &IF_NONE_MATCH).any(|tag| matches_strongly(tag) || tag == Tag::Weak(current)) {
         return Condition::NotModified;
     }
     Condition::Holds
-}
-
-/// Whether a tag `W/"x"` equals `"x"`. Proxies that compress make tags weak.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Comparison {
-    Strong,
-    Weak,
-}
-
-fn lists(headers: &HeaderMap, name: HeaderName, etag: &[u8], comparison: Comparison) -> bool {
-    // No tag of a version has a comma in it, so a tag that is cut at one equals none.
-    let mut tags =
-        headers.get_all(name).iter().flat_map(|value| value.as_bytes().split(|&b| b == b','));
-    tags.any(|tag| {
-        let tag = tag.trim_ascii();
-        let tag = match comparison {
-            Comparison::Strong => tag,
-            Comparison::Weak => tag.strip_prefix(b"W/").unwrap_or(tag),
-        };
-        tag == b"*" || tag == etag
-    })
 }
 
 #[cfg(test)]
@@ -128,7 +167,10 @@ mod tests {
             ("W/\"1-n1.5f\"", Condition::NotModified),
             ("*", Condition::NotModified),
             ("\"0-n1.5f\"", Condition::Holds),
-            ("1-n1.5f", Condition::Holds),
+            ("1-n1.5f", Condition::NotModified),
+            ("W/1-n1.5f", Condition::NotModified),
+            ("0-n1.5f, 1-n1.5f", Condition::NotModified),
+            ("0-n1.5f", Condition::Holds),
             ("", Condition::Holds),
         ] {
             assert_eq!(verdict(&[(IF_NONE_MATCH, known)]), expected, "{known}");
@@ -139,11 +181,28 @@ mod tests {
     fn an_unexpected_version_fails_first() {
         assert_eq!(verdict(&[(IF_MATCH, "\"1-n1.5f\"")]), Condition::Holds);
         assert_eq!(verdict(&[(IF_MATCH, "*")]), Condition::Holds);
+        assert_eq!(verdict(&[(IF_MATCH, "1-n1.5f")]), Condition::Holds);
         assert_eq!(verdict(&[(IF_MATCH, "W/\"1-n1.5f\"")]), Condition::Failed);
         let both = [(IF_MATCH, "\"0-n1.5f\""), (IF_NONE_MATCH, "\"1-n1.5f\"")];
         assert_eq!(verdict(&both), Condition::Failed);
         let both = [(IF_MATCH, "\"1-n1.5f\""), (IF_NONE_MATCH, "\"1-n1.5f\"")];
         assert_eq!(verdict(&both), Condition::NotModified);
+    }
+
+    #[test]
+    fn a_read_is_rejected_if_its_tags_can_match_no_value() {
+        for (name, value, is_valid) in [
+            (IF_MATCH, "W/\"1-n1.5f\"", false),
+            (IF_MATCH, "W/\"0-n1.5f\", \"1-n1.5f\"", true),
+            (IF_NONE_MATCH, "W/\"1-n1.5f\"", true),
+            (IF_NONE_MATCH, "1-n1.5f", true),
+            (IF_NONE_MATCH, "", true),
+            (IF_NONE_MATCH, "\"1-n1.5f", false),
+            (IF_NONE_MATCH, "\"\"1-n1.5f\"\"", false),
+        ] {
+            let headers = HeaderMap::from_iter([(name, value.parse().unwrap())]);
+            assert_eq!(validate_read(&headers).is_ok(), is_valid, "{value}");
+        }
     }
 
     fn of(
@@ -161,7 +220,8 @@ mod tests {
             (IF_MATCH, " * ", WriteCondition::Present),
             (IF_MATCH, "\"0000000000000001-n1.5f\"", WriteCondition::AnyOf(vec![one])),
             (IF_MATCH, "\"a,b\" ,, \"0000000000000001-n1.5f\"", WriteCondition::AnyOf(vec![one])),
-            (IF_MATCH, "W/\"0000000000000001-n1.5f\"", WriteCondition::AnyOf(Vec::new())),
+            (IF_MATCH, "0000000000000001-n1.5f", WriteCondition::AnyOf(vec![one])),
+            (IF_MATCH, "W/\"0000000000000001-n1.5f\", \"a\"", WriteCondition::AnyOf(Vec::new())),
         ] {
             assert_eq!(of(&[(name, value)]).unwrap(), Some(expected), "{value}");
         }
@@ -176,7 +236,9 @@ mod tests {
             (IF_NONE_MATCH, "\"0000000000000001-n1.5f\""),
             (IF_NONE_MATCH, ""),
             (IF_MATCH, ""),
-            (IF_MATCH, "0000000000000001-n1.5f"),
+            (IF_MATCH, "W/\"0000000000000001-n1.5f\""),
+            (IF_MATCH, "W/0000000000000001-n1.5f"),
+            (IF_MATCH, "a"),
             (IF_MATCH, "\"a"),
             (IF_MATCH, "\""),
             (IF_MATCH, "*, \"a\""),

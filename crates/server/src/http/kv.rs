@@ -44,6 +44,9 @@ pub(super) fn asked(
 ) -> Result<(Key, params::Ask), Problem> {
     let is_write = matches!(parts.method, Method::PUT | Method::DELETE);
     let has_condition = is_write && conditions::is_conditional(&parts.headers);
+    if !is_write {
+        conditions::validate_read(&parts.headers)?;
+    }
     let ask = params::ask(parts.uri.query(), settings, default, has_condition)?;
     Ok((key_path::key(raw_key)?, ask))
 }
@@ -375,12 +378,12 @@ fn unwritten(failure: &RequestFailure<PutError>) -> Problem {
         PutError::TooFewReplicas { needed, acked, .. }
         | PutError::ClockTooFar { needed, acked, .. } => (false, needed, acked),
     };
-    let detail = match failure.error {
-        // A conditional write can have its majority and still no outcome.
-        PutError::TooFewReplicas { .. } if acked >= needed => {
-            "concurrent writes of the key kept this one from being decided".to_owned()
+    let detail = match acked >= needed && !failure.is_contended() {
+        // A conditional write can have the promises of a majority and still no outcome.
+        true => {
+            "the replicas responded, but the outcome of the write could not be determined".into()
         }
-        error => detail(error, failure.reason.as_ref()),
+        false => failure.to_string(),
     };
     let problem = match failure.error.outcome() {
         _ if is_late => Problem::new(StatusCode::GATEWAY_TIMEOUT, detail),
@@ -391,7 +394,7 @@ fn unwritten(failure: &RequestFailure<PutError>) -> Problem {
 }
 
 fn unread(failure: &RequestFailure<GetError>) -> Problem {
-    let detail = detail(failure.error, failure.reason.as_ref());
+    let detail = failure.to_string();
     match failure.error {
         GetError::TimedOut { needed, answered } => {
             with_acks(Problem::new(StatusCode::GATEWAY_TIMEOUT, detail), needed, answered)
@@ -399,13 +402,6 @@ fn unread(failure: &RequestFailure<GetError>) -> Problem {
         GetError::TooFewReplicas { needed, answered } => {
             with_acks(Problem::unavailable(detail), needed, answered)
         }
-    }
-}
-
-fn detail(error: impl std::error::Error, reason: Option<&Refusal>) -> String {
-    match reason {
-        Some(reason) => format!("{error}; one of them said: {reason}"),
-        None => error.to_string(),
     }
 }
 
@@ -424,8 +420,9 @@ pub(super) fn not_begun(problem: Problem, is_write: bool, quorum: Quorum) -> Pro
 /// The node has not begun the request.
 pub(super) fn refused(refusal: &Refusal, is_write: bool, quorum: Quorum) -> Problem {
     let problem = match refusal {
-        // This node is not in the cluster, and the answer says which ones are.
-        Refusal::NotOwner => Problem::unavailable(refusal.to_string()),
+        // A coordinator needs to own no key, so this means that the node has left the cluster or not joined it yet.
+        Refusal::NotOwner => Problem::unavailable("this node is not a member of the cluster")
+            .field("reason", "not_a_member"),
         _ => refusal::problem(refusal),
     };
     nothing_of(problem, is_write, quorum)

@@ -33,6 +33,10 @@ pub(super) async fn call(
     let needed = request.replicas;
     let stopping = |_| Problem::unavailable("the node is stopping");
     let list = service.backend().list_keys(request).await.map_err(stopping)?;
+    if list.is_overloaded {
+        let detail = "nodes are too busy to list their keys within the deadline";
+        return Err(Problem::overloaded(detail).field("unreached", names(&list.unreached)));
+    }
     if is_strict && !list.is_complete {
         let detail = format!("fewer than {needed} replicas of some keys have answered");
         return Err(Problem::unavailable(detail).field("unreached", names(&list.unreached)));

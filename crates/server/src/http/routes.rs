@@ -230,7 +230,8 @@ impl Service {
         let is_withheld = upload.is_withheld();
         upload.linger(&self.settings().limits);
         let mut answer = result.unwrap_or_else(|problem| {
-            let problem = self.with_members(problem, parts);
+            let is_for_key = parts.uri.path().starts_with("/kv/");
+            let problem = if is_for_key { self.with_members(problem) } else { problem };
             self.log(&problem, parts);
             problem.into_answer()
         });
@@ -262,9 +263,8 @@ impl Service {
     }
 
     /// A client whose request fails because this node is not in the cluster is told where to go on.
-    fn with_members(&self, problem: Problem, parts: &Parts) -> Problem {
-        let is_failure = problem.status() == StatusCode::SERVICE_UNAVAILABLE;
-        if !is_failure || !parts.uri.path().starts_with("/kv/") {
+    pub(super) fn with_members(&self, problem: Problem) -> Problem {
+        if problem.status() != StatusCode::SERVICE_UNAVAILABLE {
             return problem;
         }
         match self.backend.elsewhere() {

@@ -64,6 +64,7 @@ async fn a_batch_with_an_item_that_makes_no_sense_does_nothing() {
         (json!([put("a"), {"op": "put", "key": "b"}]), "value"),
         (json!([put("a"), {"op": "get", "key": "b", "value": ""}]), "value"),
         (json!([put("a"), {"op": "get", "key": "b", "if_match": "*"}]), "if-match"),
+        (json!([put("a"), {"op": "delete", "key": "b", "if_match": "W/\"x\""}]), "if-match"),
         (json!([put("a"), {"op": "get"}]), "key"),
         (json!([put("")]), "key"),
     ] {
@@ -119,6 +120,15 @@ async fn a_batch_response_is_counted_until_it_is_read() {
     server.backend.asked_for(1).await;
     assert_eq!(results(&server, "", item).await[0]["status"], 503);
     assert_eq!(slow.reply().await.json()["results"][0]["status"], 200);
+}
+
+#[tokio::test]
+async fn an_item_says_that_the_node_has_left_the_cluster_during_the_batch() {
+    let server = start().await;
+    server.backend.says(ClientReply::Refused(quorate_node::Refusal::NotOwner));
+    let item = &results(&server, "", json!([{"op": "delete", "key": "cat"}])).await[0];
+    let found = [&item["status"], &item["reason"], &item["outcome"]];
+    assert_eq!(found, [&json!(503), &json!("not_a_member"), &json!("rejected")]);
 }
 
 #[tokio::test]

@@ -128,6 +128,8 @@ async fn a_read_is_conditional_on_the_version_that_a_client_knows() {
         ("If-None-Match", other, 200),
         ("If-Match", same, 200),
         ("If-Match", other, 412),
+        ("If-None-Match", same.trim_matches('"'), 304),
+        ("If-Match", same.trim_matches('"'), 200),
     ] {
         for method in ["GET", "HEAD"] {
             let line = format!("{method} /kv/cat");
@@ -137,6 +139,8 @@ async fn a_read_is_conditional_on_the_version_that_a_client_knows() {
             assert_eq!(reply.header("cache-control"), "no-store");
         }
     }
+    let reply = server.call("GET /kv/cat", &format!("If-Match: W/{same}\r\n"), "").await;
+    reply.assert_problem(400, &[("parameter", json!("if-match"))]);
     server.backend.says(ClientReply::Read(Ok(get_receipt(None))));
     let reply = wire.call("GET /kv/cat", "If-Match: *\r\n", "").await;
     assert_eq!(reply.status, 404, "conditions are for what there is");
@@ -224,6 +228,17 @@ async fn a_failed_write_says_how_far_it_got_and_whether_it_may_appear() {
         // A client that obeys it would repeat the write, perhaps over a newer one.
         assert_eq!(reply.headers.contains_key("retry-after"), outcome == "rejected", "{error}");
     }
+}
+
+#[tokio::test]
+async fn a_write_that_lost_a_race_does_not_blame_unreachable_replicas() {
+    let server = start().await;
+    let error = PutError::TooFewReplicas { needed: 2, acked: 1, outcome: Outcome::Indeterminate };
+    let failure = RequestFailure { error, reason: Some(Refusal::TooLate) };
+    server.backend.says(ClientReply::Written(Err(failure)));
+    let reply = server.call("PUT /kv/cat?consistency=atomic", "", "meow").await;
+    let detail = "concurrent writes of the key kept this request from being decided";
+    assert_eq!((reply.status, &reply.json()["detail"]), (503, &json!(detail)));
 }
 
 #[tokio::test]
