@@ -206,7 +206,7 @@ paths:
                       properties: {key: {type: string}, key_base64: {type: string, contentEncoding: base64}, version: {type: string}}
                   next: {type: string}
                   next_base64: {type: string, contentEncoding: base64}
-                  complete: {type: boolean}
+                  complete: {type: boolean, description: 'False if keys may be missing because nodes are down, being rebuilt or damaged. Overload gives 503 instead.'}
                   unreached: {type: array, items: {$ref: "#/components/schemas/NodeId"}}
         "400": {$ref: "#/components/responses/BadRequest"}
         "401": {$ref: "#/components/responses/Unauthorized"}
@@ -778,9 +778,9 @@ components:
     wait_ms: {name: wait_ms, in: query, description: 'Answer when the value has another version than in `If-None-Match`, or at the latest after so many milliseconds.', schema: {type: integer, minimum: 1, maximum: 60000}}
     expires_ms: {name: expires_ms, in: query, description: "Instead of `ttl_ms`: when the value expires, in milliseconds since the Unix epoch; up to ten years ahead.", schema: {type: integer, minimum: 1}}
     ttl_ms: {name: ttl_ms, in: query, description: The value expires after so many milliseconds., schema: {type: integer, minimum: 1, maximum: 315360000000}}
-    ifNoneMatch: {name: If-None-Match, in: header, description: 304 if the value has one of these ETags., schema: {type: string}}
-    ifMatch: {name: If-Match, in: header, description: 412 if the value has none of these ETags., schema: {type: string}}
-    writeIfMatch: {name: If-Match, in: header, description: 'Write only if the value has one of these ETags, or with `*` if there is one.', schema: {type: string}}
+    ifNoneMatch: {name: If-None-Match, in: header, description: '304 if the value has one of these ETags, which may be weak or unquoted.', schema: {type: string}}
+    ifMatch: {name: If-Match, in: header, description: '412 if the value has none of these ETags. Quotes are optional; 400 if all are weak.', schema: {type: string}}
+    writeIfMatch: {name: If-Match, in: header, description: 'Write only if the value has one of these ETags, or with `*` if there is one. Quotes are optional; 400 if all are weak.', schema: {type: string}}
     writeIfNoneMatch: {name: If-None-Match, in: header, description: 'Write only if there is no value.', schema: {enum: ["*"]}}
 
   headers:
@@ -829,7 +829,7 @@ components:
       description: The value has none of the versions in `If-Match`.
       content: {application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}}
     ConditionFailed:
-      description: The condition does not hold, and nothing was written. `current` is the version that is there, or null.
+      description: The condition does not hold, and the write has not taken effect, although non-atomic reads may have seen its value. `current` is the version that is there, or null.
       headers:
         ETag: {description: 'The version that is there, with quotes.', schema: {type: string}}
         Quorate-Version: {$ref: "#/components/headers/Version"}
