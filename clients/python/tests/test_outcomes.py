@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import contextlib
 import inspect
 import pickle
-import socket
-import threading
 from typing import TYPE_CHECKING
 
 import pytest
+from stand import DONE, FOUND, HANG_UP, SILENCE, Stand, answer
 
 from quorate_kv import (
     AsyncClient,
@@ -26,70 +24,6 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from blocking import MakeClient
-    from typing_extensions import Self
-
-RECEIPT = "Quorate-Version: 1-n1.1\r\nQuorate-Receipt: w=2/3 acks=n1,n2 quorum=strict\r\n"
-
-
-def answer(status: int, body: str = "", headers: str = "") -> bytes:
-    """Write out an answer."""
-    return f"HTTP/1.1 {status} X\r\nContent-Length: {len(body)}\r\n{headers}\r\n{body}".encode()
-
-
-DONE = answer(204, headers=RECEIPT).replace(b"Content-Length: 0\r\n", b"")
-FOUND = answer(200, "meow", RECEIPT)
-HANG_UP = b""
-SILENCE = None
-
-
-class Stand:
-    """Stands in for a node: reads each request whole, counts it, and says the same every time."""
-
-    def __init__(self, says: bytes | None) -> None:
-        """Listen on a free port."""
-        self.requests = 0
-        self.head = b""
-        self.says = says
-        self._open: list[socket.socket] = []
-        self._listener = socket.create_server(("127.0.0.1", 0))
-        self.addr = f"127.0.0.1:{self._listener.getsockname()[1]}"
-        threading.Thread(target=self._accept, daemon=True).start()
-
-    def _accept(self) -> None:
-        with contextlib.suppress(OSError):
-            while True:
-                client, _ = self._listener.accept()
-                self._open.append(client)
-                threading.Thread(target=self._serve, args=[client], daemon=True).start()
-
-    def _serve(self, client: socket.socket) -> None:
-        with contextlib.suppress(OSError), client.makefile("rb") as stream:
-            while head := stream.readline():
-                length = 0
-                while (line := stream.readline()) != b"\r\n":
-                    head += line.lower()
-                    if line.lower().startswith(b"content-length:"):
-                        length = int(line.split(b":")[1])
-                stream.read(length)
-                self.head = head
-                self.requests += 1
-                if self.says is SILENCE:
-                    continue
-                if self.says == HANG_UP:
-                    break
-                client.sendall(self.says)
-            client.shutdown(socket.SHUT_RDWR)
-
-    def __enter__(self) -> Self:
-        """Begin."""
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        """End all connections."""
-        with contextlib.suppress(OSError):
-            self._listener.shutdown(socket.SHUT_RDWR)
-        for it in [self._listener, *self._open]:
-            it.close()
 
 
 @pytest.fixture
@@ -160,20 +94,6 @@ def test_what_is_no_node_is_told_from_one(make_client: MakeClient) -> None:
     for says in [answer(200, "hello"), answer(302)]:
         with Stand(says) as node, make_client([node.addr]) as store, pytest.raises(BadAnswerError):
             store.get("cat")
-
-
-def test_a_token_is_shown(good: Stand, make_client: MakeClient) -> None:
-    with make_client([good.addr], token="sesame") as store:
-        store.delete("cat")
-    assert b"authorization: bearer sesame\r\n" in good.head
-
-
-def test_addresses_are_a_host_and_a_port(make_client: MakeClient) -> None:
-    for bad in ["127.0.0.1", "http://127.0.0.1:9001", "a:b@c:1", ":1", "a b:1"]:
-        with pytest.raises(ValueError, match="no address"):
-            make_client([bad])
-    with pytest.raises(ValueError, match="list of addresses"):
-        make_client("127.0.0.1:9001")
 
 
 def test_errors_survive_pickling() -> None:

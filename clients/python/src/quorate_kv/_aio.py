@@ -5,12 +5,15 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING
 
-import httpx
+import httpcore
 
 from quorate_kv._answer import Answer, Value, Written
-from quorate_kv._attempts import Attempts, Nodes
-from quorate_kv._errors import ConditionError
+from quorate_kv._arguments import check_seconds, to_bytes
+from quorate_kv._attempts import TRANSPORT_ERRORS, Attempts, Nodes
+from quorate_kv._errors import ConditionError, UnavailableError
 from quorate_kv._keys import ListedKey, Pages
+from quorate_kv._network import AsyncBackend, deadline
+from quorate_kv._process import PerProcess
 from quorate_kv._request import Call, Consistency, Options, Replicas, headers_of_write, target
 from quorate_kv._update import Conflicts, replacing
 from quorate_kv._wait import Wait
@@ -27,7 +30,7 @@ class AsyncClient:
     """A client of one cluster, for any number of tasks.
 
     Calls go to the node that answered last, and to the next one if it fails. A write goes to another node only if it is
-    certain that it has not happened.
+    certain that it has not happened. After a fork, the child process opens its own connections.
     """
 
     def __init__(
@@ -39,15 +42,18 @@ class AsyncClient:
         timeout: float = 2.0,
         retries: int = 3,
     ) -> None:
-        """Name some or all nodes, like `["10.0.0.1:9001", "10.0.0.2:9001"]`; nothing is connected to yet.
+        """Name some or all nodes, like `["10.0.0.1:9001", "http://10.0.0.2:9001"]`; nothing is connected to yet.
 
-        `token` is shown to nodes that ask clients for one. `tls` is for clusters with certificates:
+        `token` is sent to nodes that require one. `tls` is for clusters with certificates:
         `ssl.create_default_context(cafile="ca.crt")`. `timeout` is how many seconds a call may take, all attempts
         together, and `retries` how often another node is tried.
         """
+        check_seconds("timeout", timeout)
         self._nodes = Nodes(nodes, tls, token, retries)
         self._timeout = timeout
-        self._http = httpx.AsyncClient(**self._nodes.http_options())
+        options = self._nodes.pool_options()
+        self._pool = PerProcess(lambda: httpcore.AsyncConnectionPool(**options, network_backend=AsyncBackend()))
+        self._is_closed = False
 
     async def get(
         self,
@@ -88,7 +94,7 @@ class AsyncClient:
             w=w, sloppy=sloppy, consistency=consistency, wait_for_owners=wait_for_owners, timeout=timeout, ttl=ttl
         )
         headers = headers_of_write(if_absent=if_absent, if_match=if_match, content_type=content_type)
-        body = value.encode() if isinstance(value, str) else bytes(value)
+        body = to_bytes("value", value)
         return (await self._call(Call("PUT", target(key, options), timeout or self._timeout, body, headers))).written()
 
     async def delete(
@@ -125,15 +131,17 @@ class AsyncClient:
     ) -> Written:
         """Replace a value by what `function` makes of it, or of `None`. The type stays; the value expires after `ttl`.
 
-        If another client writes the key in between, `function` is called again with its value. After `timeout` seconds
-        of that the call raises `ConditionError`. A write with an unknown outcome raises `IndeterminateError`.
+        If another client writes the key in between, `function` is called again with its value. If `timeout` leaves no
+        time for that, the call raises `ConditionError`. A write with an unknown outcome raises `IndeterminateError`.
+        The call ends within `timeout` seconds, plus the time of the last call of `function`.
         """
-        conflicts = Conflicts(timeout)
+        conflicts = Conflicts(timeout, self._timeout)
         while True:
-            value = await self.get(key, consistency="atomic")
+            value = await self.get(key, consistency="atomic", timeout=conflicts.timeout())
+            remaining = conflicts.timeout()
             new = function(value)
             try:
-                return await self.put(key, new, ttl=ttl, **replacing(value))
+                return await self.put(key, new, ttl=ttl, timeout=remaining, **replacing(value))
             except ConditionError as error:
                 await asyncio.sleep(conflicts.pause(error))
 
@@ -143,9 +151,9 @@ class AsyncClient:
         """List the keys that begin with a prefix, in the order of their bytes.
 
         Raises `UnavailableError` where too few replicas of some keys answer. Without `strict` the list goes on, and may
-        lack keys, or have deleted ones. `timeout` is for each page of 1,000 keys, and no shorter than 20 seconds.
+        lack keys, or have deleted ones. `timeout` is for each page of 1,000 keys; the default is at least 20 seconds.
         """
-        pages = Pages(prefix, strict=strict, timeout=timeout or self._timeout)
+        pages = Pages(prefix, strict=strict, timeout=timeout, client_timeout=self._timeout)
         while not pages.is_over:
             for key in pages.read(await self._call(pages.call())):
                 yield key
@@ -157,16 +165,22 @@ class AsyncClient:
 
         Without `known`, wait until there is a value. Raises `TimeoutError` if nothing has changed after `timeout`
         seconds. Only the latest value is given: to follow a key, call this again with its version.
+
+        Even if nodes fail, the call ends a quarter of a second after `timeout`, or after one second if that is later.
         """
         wait = Wait(key, known, timeout)
         while True:
-            answer = await self._call(wait.call())
+            try:
+                answer = await self._call(wait.call())
+            except UnavailableError as error:
+                raise wait.error(error) from None
             if wait.is_over(answer):
                 return answer.value()
 
     async def aclose(self) -> None:
         """Close all connections."""
-        await self._http.aclose()
+        self._is_closed = True
+        await self._pool.get().aclose()
 
     async def __aenter__(self) -> Self:
         """Keep connections until the end of the block."""
@@ -179,18 +193,17 @@ class AsyncClient:
         await self.aclose()
 
     async def _call(self, call: Call) -> Answer:
+        if self._is_closed:
+            raise RuntimeError("the client is closed")
         attempts = Attempts(self._nodes, call)
         while True:
+            request, until = attempts.request()
             try:
-                async with self._http.stream(**attempts.request()) as response:
-                    body = bytearray()
-                    async for chunk in response.aiter_raw():
-                        attempts.check_time()
-                        body += chunk
-            except httpx.TransportError as error:
+                with deadline(until):
+                    answer = Answer.of(await self._pool.get().request(**request))
+            except TRANSPORT_ERRORS as error:
                 pause: float | None = attempts.broken(error)
             else:
-                answer = Answer(response.status_code, response.headers, bytes(body))
                 pause = attempts.answered(answer)
                 if pause is None:
                     return answer

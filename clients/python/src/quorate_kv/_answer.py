@@ -21,6 +21,7 @@ from quorate_kv._errors import (
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
+    import httpcore
     from typing_extensions import Self
 
     from quorate_kv._request import Call
@@ -86,7 +87,14 @@ class Answer:
 
     status: int
     headers: Mapping[str, str]
+    """With names in lower case."""
     body: bytes
+
+    @staticmethod
+    def of(response: httpcore.Response) -> Answer:
+        """Convert a response that has been read completely."""
+        headers = {name.decode("latin-1").lower(): value.decode("latin-1") for name, value in response.headers}
+        return Answer(response.status, headers, response.content)
 
     def header(self, name: str) -> str:
         """Give a header that each success has."""

@@ -2,52 +2,67 @@
 
 from __future__ import annotations
 
+import math
 import random
+import ssl
 from time import monotonic
 from typing import TYPE_CHECKING, Any
 
-import httpx
+import httpcore
 
 from quorate_kv._answer import Answer, Failure
+from quorate_kv._arguments import Address, check_type, header_value
 from quorate_kv._errors import IndeterminateError, UnavailableError
-from quorate_kv._request import Call, authority
 
 if TYPE_CHECKING:
-    import ssl
     from collections.abc import Sequence
 
-_CONNECT_TIMEOUT_S = 1.0
+    from quorate_kv._request import Call
+
 _FIRST_PAUSE_S = 0.01
 _LONGEST_PAUSE_S = 0.5
 
-# Of these the node has heard nothing.
-_NOT_SENT = (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout)
+_LONGEST_POLL_S = 20.0
+_LAST_POLL_S = 1.0
+"""A wait with no more time left than this is a single poll."""
+_POLL_MARGIN_S = 5.0
+"""How late the response to a poll may be before the next node is tried."""
+
+TRANSPORT_ERRORS = (httpcore.TimeoutException, httpcore.NetworkError, httpcore.ProtocolError, ssl.SSLError)
+"""The errors of a request that got no response."""
+_NOT_SENT = (httpcore.ConnectError, httpcore.ConnectTimeout, httpcore.PoolTimeout)
 
 
 class Nodes:
     """The nodes of a client, and which of them is asked first: the one that answered last."""
 
     def __init__(self, nodes: Sequence[str], tls: ssl.SSLContext | None, token: str | None, retries: int) -> None:
-        """Check the addresses; nothing is connected to yet."""
+        """Check the arguments; nothing is connected to yet."""
         if isinstance(nodes, str) or not nodes:
             raise ValueError("a client needs a list of addresses like ['127.0.0.1:9001']")
-        scheme = "http" if tls is None else "https"
-        self.urls = [f"{scheme}://{authority(node)}/" for node in nodes]
+        check_type("tls", tls, ssl.SSLContext)
+        check_type("retries", retries, int)
+        self.scheme = "http" if tls is None else "https"
+        self.addresses = [Address.parse(node, self.scheme) for node in nodes]
         self.first = 0
         self.retries = retries
         # Values are served without an encoding; a proxy must not add one.
-        self.headers = {"Accept-Encoding": "identity"}
+        self.headers = {"Accept-Encoding": "identity", "User-Agent": "quorate-kv"}
         if token is not None:
+            token = header_value("token", token)
+            if not token:
+                raise ValueError("token must not be empty")
             self.headers["Authorization"] = f"Bearer {token}"
         self._tls = tls
 
-    def http_options(self) -> dict[str, Any]:
-        """Give the options for a client of httpx.
-
-        Proxies of the environment are left out: many repeat writes.
-        """
-        limits = httpx.Limits(max_connections=None, max_keepalive_connections=32, keepalive_expiry=5)
-        return {"trust_env": False, "verify": self._tls or False, "limits": limits}
+    def pool_options(self) -> dict[str, Any]:
+        """Return the options for a connection pool of httpcore."""
+        return {
+            "ssl_context": self._tls,
+            "max_connections": None,
+            "max_keepalive_connections": 32,
+            "keepalive_expiry": 5,
+        }
 
 
 class Attempts:
@@ -60,31 +75,30 @@ class Attempts:
         self._deadline = monotonic() + call.timeout
         self._at = nodes.first
         self._failed = 0
-        self._until = self._deadline
 
-    def request(self) -> dict[str, Any]:
-        """Give the next request, as options for httpx."""
-        left = self._deadline - monotonic()
-        others = min(len(self._nodes.urls) - 1, self._nodes.retries) - self._failed
-        # A read leaves a silent node while there is time to ask another one. A write that was sent is waited for.
-        if others > 0 and not self._call.is_write:
-            left /= 2
-        self._until = monotonic() + left
-        left = max(left, 0.001)
-        return {
-            "method": self._call.method,
-            "url": self._nodes.urls[self._at],
-            "content": self._call.body if self._call.method == "PUT" else None,
-            "headers": {**self._nodes.headers, **self._call.headers},
-            "timeout": httpx.Timeout(left, connect=min(left, _CONNECT_TIMEOUT_S)),
-            # httpx would resolve the segments `.` and `..` of a path.
-            "extensions": {"target": self._call.target},
+    def request(self) -> tuple[dict[str, Any], float]:
+        """Return the next request as arguments for httpcore, and its deadline."""
+        now, call = monotonic(), self._call
+        has_others = min(len(self._nodes.addresses) - 1, self._nodes.retries) > self._failed
+        target, deadline = call.target, self._deadline
+        if call.poll_until is not None:
+            remaining = max(call.poll_until - now, 0)
+            # An unresponsive node is noticed only when its poll should have ended, so that must leave time for another.
+            wait = remaining if remaining <= _LAST_POLL_S else min(remaining / 2, _LONGEST_POLL_S)
+            target += b"?wait_ms=%d" % max(1, math.ceil(wait * 1000))
+            margin = (deadline - now - wait) / (2 if has_others and remaining > _LAST_POLL_S else 1)
+            deadline = now + wait + min(margin, _POLL_MARGIN_S)
+        elif has_others and not call.is_write:
+            # A read leaves an unresponsive node while there is time for another. A write that was sent is waited for.
+            deadline = now + (deadline - now) / 2
+        address = self._nodes.addresses[self._at]
+        request = {
+            "method": call.method,
+            "url": httpcore.URL(scheme=self._nodes.scheme, host=address.host, port=address.port, target=target),
+            "content": call.body if call.method == "PUT" else None,
+            "headers": {"Host": str(address), **self._nodes.headers, **call.headers},
         }
-
-    def check_time(self) -> None:
-        """Give up on an answer that comes too slowly."""
-        if monotonic() > self._until:
-            raise httpx.ReadTimeout("the answer came too slowly")
+        return request, deadline
 
     def answered(self, answer: Answer) -> float | None:
         """Take in an answer: `None` if it is the result, else how long to wait before the next request.
@@ -97,21 +111,20 @@ class Attempts:
             return None
         return self._after(failure)
 
-    def broken(self, error: httpx.TransportError) -> float:
+    def broken(self, error: Exception) -> float:
         """Take in that there was no answer: how long to wait before the next request."""
-        node = self._nodes.urls[self._at].split("/")[2]
-        detail = f"{node}: {error or type(error).__name__}"
+        detail = f"{self._nodes.addresses[self._at]}: {str(error) or type(error).__name__}"
         if self._call.is_write and not isinstance(error, _NOT_SENT):
             return self._after(Failure(IndeterminateError(detail), may_repeat=False))
         return self._after(Failure(UnavailableError(detail), may_repeat=True))
 
     def _after(self, failure: Failure) -> float:
-        count = len(self._nodes.urls)
+        count = len(self._nodes.addresses)
         if failure.is_nodes and self._nodes.first == self._at:
             self._nodes.first = (self._at + 1) % count
         self._at = (self._at + 1) % count
         self._failed += 1
-        if not failure.may_repeat or self._failed > self._nodes.retries:
+        if not failure.may_repeat or self._failed > self._nodes.retries or monotonic() >= self._deadline:
             raise failure.error
         if self._failed < count:
             return 0.0

@@ -7,6 +7,7 @@ import json
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
+from quorate_kv._arguments import check_flag, check_seconds, to_bytes
 from quorate_kv._errors import BadAnswerError
 from quorate_kv._request import Call
 
@@ -16,7 +17,7 @@ if TYPE_CHECKING:
     from quorate_kv._answer import Answer
 
 _PAGE_TIMEOUT_S = 20.0
-"""A page may take long where nodes have many keys."""
+"""The default, since a page may take long where nodes have many keys."""
 
 
 class ListedKey(bytes):
@@ -34,11 +35,13 @@ class ListedKey(bytes):
 class Pages:
     """One list, from the first page to the last."""
 
-    def __init__(self, prefix: str | bytes, *, strict: bool, timeout: float) -> None:
+    def __init__(self, prefix: str | bytes, *, strict: bool, timeout: float | None, client_timeout: float) -> None:
         """Begin with the first key."""
-        raw = prefix.encode() if isinstance(prefix, str) else bytes(prefix)
-        self._target = f"/keys?prefix={quote(raw, safe='')}&strict={str(strict).lower()}"
-        self._timeout = max(timeout, _PAGE_TIMEOUT_S)
+        check_flag("strict", strict)
+        check_seconds("timeout", timeout)
+        raw = to_bytes("prefix", prefix)
+        self._target = f"/keys?prefix={quote(raw, safe='')}&strict={str(bool(strict)).lower()}"
+        self._timeout = timeout or max(client_timeout, _PAGE_TIMEOUT_S)
         self._after: bytes | None = None
         self.is_over = False
 

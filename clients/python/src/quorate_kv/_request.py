@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from numbers import Integral
 from typing import Literal, TypeAlias
 from urllib.parse import quote, urlencode
+
+from quorate_kv._arguments import check_flag, check_seconds, check_type, header_value, to_bytes
 
 Replicas: TypeAlias = int | Literal["one", "quorum", "all"]
 """How many replicas must take part."""
@@ -27,6 +30,8 @@ class Call:
     timeout: float
     body: bytes = b""
     headers: dict[str, str] = field(default_factory=dict)
+    poll_until: float | None = None
+    """For a long poll: the `time.monotonic()` at which the wait ends. Each attempt asks for the time that remains."""
 
     @property
     def is_write(self) -> bool:
@@ -46,6 +51,16 @@ class Options:
     timeout: float | None = None
     ttl: float | None = None
 
+    def __post_init__(self) -> None:
+        """Check the types."""
+        check_type("r", self.r, Integral, str)
+        check_type("w", self.w, Integral, str)
+        check_flag("sloppy", self.sloppy)
+        check_type("consistency", self.consistency, str)
+        check_flag("wait_for_owners", self.wait_for_owners)
+        check_seconds("timeout", self.timeout)
+        check_seconds("ttl", self.ttl)
+
     def query(self) -> str:
         """Write out what was given."""
         timeout_ms = None
@@ -56,7 +71,7 @@ class Options:
         given = {
             "r": self.r,
             "w": self.w,
-            "sloppy": None if self.sloppy is None else str(self.sloppy).lower(),
+            "sloppy": None if self.sloppy is None else str(bool(self.sloppy)).lower(),
             "consistency": self.consistency,
             "timeout_ms": timeout_ms,
             "wait": "owners" if self.wait_for_owners else None,
@@ -70,7 +85,7 @@ def target(key: str | bytes, options: Options) -> bytes:
 
     Proxies resolve the segments `.` and `..` of a path. In a key that has such segments slashes are encoded, too.
     """
-    raw = key.encode() if isinstance(key, str) else bytes(key)
+    raw = to_bytes("key", key)
     if not 1 <= len(raw) <= MAX_KEY_BYTES:
         raise ValueError(f"a key has 1 to {MAX_KEY_BYTES} bytes, not {len(raw)}")
     has_dot_segment = any(segment in (b".", b"..") for segment in raw.split(b"/"))
@@ -83,24 +98,18 @@ def headers_of_write(
     *, if_absent: bool = False, if_match: str | None = None, content_type: str | None = None
 ) -> dict[str, str]:
     """Give the headers for the condition of a write, and for the type of its value."""
+    check_flag("if_absent", if_absent)
     headers = {}
     if if_absent:
         headers["If-None-Match"] = "*"
     if if_match is not None:
-        headers["If-Match"] = tag(if_match)
+        headers["If-Match"] = tag("if_match", if_match)
     if content_type is not None:
-        headers["Content-Type"] = content_type
+        headers["Content-Type"] = header_value("content_type", content_type)
     return headers
 
 
-def tag(version: str) -> str:
-    """Write a version as an entity tag."""
+def tag(name: str, version: str) -> str:
+    """Write the version in the argument `name` as an entity tag."""
+    version = header_value(name, version)
     return version if version == "*" else f'"{version}"'
-
-
-def authority(node: str) -> str:
-    """Check the address of a node."""
-    host, _, port = node.rpartition(":")
-    if not host or not port.isdecimal() or not set(host).isdisjoint("/@?# "):
-        raise ValueError(f"{node!r} is no address like 127.0.0.1:9001")
-    return node

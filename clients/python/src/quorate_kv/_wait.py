@@ -6,15 +6,18 @@ from http import HTTPStatus
 from time import monotonic
 from typing import TYPE_CHECKING
 
+from quorate_kv._arguments import check_seconds
 from quorate_kv._request import Call, Options, tag, target
 
 if TYPE_CHECKING:
     from quorate_kv._answer import Answer
+    from quorate_kv._errors import UnavailableError
 
-_LONGEST_S = 20.0
-"""One request waits for so long at most; then the next one does."""
-_MARGIN_S = 5.0
-"""What a request may take besides."""
+_GRACE_S = 0.25
+"""The time for the last response, which a node sends at the end of the wait."""
+_MIN_TIMEOUT_S = 1.0
+"""Even the shortest wait needs the time to read the key once."""
+_UNCHANGED = "the key has not changed in time"
 
 
 class Wait:
@@ -22,20 +25,17 @@ class Wait:
 
     def __init__(self, key: str | bytes, known: str | None, timeout: float) -> None:
         """Begin; the time runs from now."""
-        self._target = target(key, Options()).decode()
+        check_seconds("timeout", timeout)
+        self._target = target(key, Options())
         self._known = known
-        self._deadline = monotonic() + timeout
-        self._is_last = False
+        self._headers = {} if known is None else {"If-None-Match": tag("known", known)}
+        self._end = monotonic() + timeout
+        self._deadline = monotonic() + max(timeout + _GRACE_S, _MIN_TIMEOUT_S)
+        self._has_response = False
 
     def call(self) -> Call:
-        """Ask for a change in the time that is left."""
-        left = self._deadline - monotonic()
-        self._is_last = left <= _LONGEST_S
-        wait = min(max(left, 0.001), _LONGEST_S)
-        headers = {} if self._known is None else {"If-None-Match": tag(self._known)}
-        # A read leaves a silent node after half of its time.
-        path = f"{self._target}?wait_ms={max(1, round(wait * 1000))}"
-        return Call("GET", path.encode(), 2 * (wait + _MARGIN_S), headers=headers)
+        """Return the next long poll."""
+        return Call("GET", self._target, self._deadline - monotonic(), headers=self._headers, poll_until=self._end)
 
     def is_over(self, answer: Answer) -> bool:
         """Say whether an answer has a change; raises `TimeoutError` if none came in time."""
@@ -43,6 +43,11 @@ class Wait:
         is_same = answer.status == HTTPStatus.NOT_FOUND and self._known in (None, answer.headers.get("quorate-version"))
         if answer.status != HTTPStatus.NOT_MODIFIED and not is_same:
             return True
-        if self._is_last:
-            raise TimeoutError("the key has not changed in time")
+        if monotonic() >= self._end:
+            raise TimeoutError(_UNCHANGED)
+        self._has_response = True
         return False
+
+    def error(self, error: UnavailableError) -> Exception:
+        """Return the error for a failed poll. If only the last response is late, the wait has simply timed out."""
+        return TimeoutError(_UNCHANGED) if self._has_response and monotonic() >= self._deadline else error
