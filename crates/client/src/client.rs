@@ -20,7 +20,7 @@ use crate::{
     members::Members,
     node::Endpoint,
     pool::{HttpAnswer, HttpCall, Pool, SendState},
-    target,
+    target, wait,
 };
 
 /// The nodes have five seconds to confirm the new level.
@@ -79,8 +79,8 @@ pub struct Found {
 }
 
 impl Client {
-    /// Creates a client for the cluster of the nodes at `addrs`, each a host and a port. It connects with
-    /// the first call.
+    /// Creates a client for the cluster of the nodes at `addrs`, each a host and a port, optionally after `http://`
+    /// (`https://` with TLS). It connects with the first call.
     ///
     /// # Errors
     /// [`AddressError`] if `addrs` is empty or an address is malformed.
@@ -438,9 +438,11 @@ impl Client {
         let mut attempts = 0;
         loop {
             let has_others = attempts + 1 < known.len() && attempts < self.options.retries as usize;
-            let until = match kind {
-                CallKind::Read if has_others => halfway(deadline),
-                CallKind::Read | CallKind::Write => deadline,
+            let poll = call.poll_until.map(|end| wait::poll(call, end, deadline, has_others));
+            let (call, until) = match (&poll, kind) {
+                (Some((poll, until)), _) => (poll, *until),
+                (None, CallKind::Read) if has_others => (call, halfway(deadline)),
+                (None, CallKind::Read | CallKind::Write) => (call, deadline),
             };
             let node = &known.member(at).pool;
             let failure = match Self::attempt(node, call, kind, until, after).await {

@@ -83,8 +83,10 @@ pub enum AddressError {
     /// The list of addresses is empty.
     #[error("a client needs the address of a node")]
     None,
-    /// The text is not a host and a port.
-    #[error("{text:?} is not an address like 127.0.0.1:9001")]
+    /// The text is not a host and a port, or its scheme does not agree with the TLS option.
+    #[error(
+        "{text:?} is not an address like 127.0.0.1:9001 or http://127.0.0.1:9001 (https:// with TLS)"
+    )]
     Malformed {
         /// The text.
         text: String,

@@ -41,6 +41,12 @@ pub(crate) struct Endpoint {
 impl Endpoint {
     pub(crate) fn new(address: &str, options: &ClientOptions) -> Result<Self, AddressError> {
         let malformed = || AddressError::Malformed { text: address.to_owned() };
+        #[cfg(feature = "tls")]
+        let scheme = if options.tls.is_some() { "https://" } else { "http://" };
+        #[cfg(not(feature = "tls"))]
+        let scheme = "http://";
+        // The other scheme is rejected: `https://` must never mean an unencrypted connection.
+        let address = address.strip_prefix(scheme).map_or(address, |it| it.trim_end_matches('/'));
         let authority: hyper::http::uri::Authority = address.parse().map_err(|_| malformed())?;
         if authority.port_u16().is_none() || address.contains('@') {
             return Err(malformed());
@@ -191,7 +197,10 @@ mod tests {
         for good in ["127.0.0.1:9001", "[::1]:9001", "localhost:1"] {
             assert!(Endpoint::new(good, &ClientOptions::default()).is_ok(), "{good}");
         }
-        for bad in ["", "127.0.0.1", "http://127.0.0.1:9001", "a:b@c:1", "a:99999", "a b:1"] {
+        let url = Endpoint::new("http://127.0.0.1:9001/", &ClientOptions::default()).unwrap();
+        assert_eq!(url.authority(), "127.0.0.1:9001");
+        for bad in ["", "127.0.0.1", "https://a:1", "http://a:1/kv", "a:b@c:1", "a:99999", "a b:1"]
+        {
             assert!(Endpoint::new(bad, &ClientOptions::default()).is_err(), "{bad}");
         }
     }

@@ -47,11 +47,22 @@ pub(crate) struct HttpCall {
     pub(crate) media_type: Option<HeaderValue>,
     /// The token of its key on the ring, if it has one.
     pub(crate) place: Option<u64>,
+    /// For a long poll: the end of the wait. Each attempt asks for the time that remains.
+    pub(crate) poll_until: Option<Instant>,
 }
 
 impl HttpCall {
     pub(crate) const fn new(method: Method, target: String, body: Bytes) -> Self {
-        Self { method, target, body, token: None, condition: None, media_type: None, place: None }
+        Self {
+            method,
+            target,
+            body,
+            token: None,
+            condition: None,
+            media_type: None,
+            place: None,
+            poll_until: None,
+        }
     }
 
     /// The same for this key, so that an owner of it can be asked.

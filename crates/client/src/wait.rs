@@ -14,13 +14,20 @@ use crate::{
     Client, ClientError, Found, GetOptions,
     answer::CallKind,
     client::{check, found, instant_after},
+    pool::HttpCall,
     target,
 };
 
-/// One request waits for so long at most; then the next one does.
-const LONGEST: Duration = Duration::from_secs(20);
-/// What a request may take besides.
+/// The longest wait of one request.
+const LONGEST_POLL: Duration = Duration::from_secs(20);
+/// A wait with no more time left than this is a single request.
+const LAST_POLL: Duration = Duration::from_secs(1);
+/// How late the response to a poll may be before the next node is tried.
 const MARGIN: Duration = Duration::from_secs(5);
+/// The time for the last response, which a node sends at the end of the wait.
+const GRACE: Duration = Duration::from_millis(250);
+/// Even the shortest wait needs the time to read the key once.
+const MIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What has become of a key.
 #[non_exhaustive]
@@ -39,6 +46,8 @@ impl Client {
     ///
     /// Values that were replaced meanwhile are skipped. To follow a key, call this again with its version.
     ///
+    /// Even if nodes fail, the call ends 250 ms after `timeout`, or after one second if that is later.
+    ///
     /// # Errors
     /// As [`get`](Self::get).
     pub async fn wait_for_change(
@@ -48,19 +57,24 @@ impl Client {
         timeout: Duration,
     ) -> Result<Change, ClientError> {
         check(key)?;
-        let deadline = instant_after(timeout);
+        let end = instant_after(timeout);
+        let deadline = (end + GRACE).max(instant_after(MIN_TIMEOUT));
+        let target = target::of_read(key, &GetOptions::default());
+        let mut call = self.client_call(Method::GET, target, Bytes::new());
+        call.poll_until = Some(end);
+        call.condition = known.map(|version| {
+            let tag = HeaderValue::try_from(format!("\"{version}\""));
+            (IF_NONE_MATCH, tag.expect("a version is plain ASCII"))
+        });
+        let mut has_response = false;
         loop {
-            let left = deadline.saturating_duration_since(Instant::now());
-            let wait = left.clamp(Duration::from_millis(1), LONGEST);
-            let target = target::of_read(key, &GetOptions::default());
-            let target = format!("{target}?wait_ms={}", wait.as_millis());
-            let mut call = self.client_call(Method::GET, target, Bytes::new());
-            call.condition = known.map(|version| {
-                let tag = HeaderValue::try_from(format!("\"{version}\""));
-                (IF_NONE_MATCH, tag.expect("a version is plain ASCII"))
-            });
-            // A read leaves a node after half of its time.
-            let answer = self.call(&call, CallKind::Read, Some(2 * (wait + MARGIN))).await?;
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            let answer = match self.call(&call, CallKind::Read, Some(remaining)).await {
+                // Only the last response is late, so the wait has simply timed out.
+                Err(_) if has_response && Instant::now() >= deadline => return Ok(Change::None),
+                outcome => outcome?,
+            };
+            has_response = true;
             // A deleted key has a version, too, as long as that is remembered.
             let version = answer.version().ok();
             let change = match answer.status {
@@ -70,9 +84,27 @@ impl Client {
                 }
                 _ => found(&answer)?.map_or(Change::Absent, Change::Found),
             };
-            if change != Change::None || wait == left || left.is_zero() {
+            if change != Change::None || Instant::now() >= end {
                 return Ok(change);
             }
         }
     }
+}
+
+/// The next request of a wait that lasts until `end`, and its deadline, which is at most the call's `deadline`.
+pub(crate) fn poll(
+    call: &HttpCall,
+    end: Instant,
+    deadline: Instant,
+    has_other_nodes: bool,
+) -> (HttpCall, Instant) {
+    let now = Instant::now();
+    let remaining = end.saturating_duration_since(now);
+    let is_last = remaining <= LAST_POLL;
+    // An unresponsive node is noticed only when its poll should have ended, so that must leave time for another.
+    let wait = if is_last { remaining } else { (remaining / 2).min(LONGEST_POLL) };
+    let margin = deadline.saturating_duration_since(now + wait);
+    let margin = if has_other_nodes && !is_last { margin / 2 } else { margin };
+    let target = format!("{}?wait_ms={}", call.target, wait.as_micros().div_ceil(1_000).max(1));
+    (HttpCall { target, ..call.clone() }, now + wait + margin.min(MARGIN))
 }

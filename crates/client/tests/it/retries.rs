@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use quorate_client::{Acks, Client, ClientError, ClientOptions, GetOptions, PutOptions};
+use quorate_client::{Acks, Change, Client, ClientError, ClientOptions, GetOptions, PutOptions};
 
 use crate::server::{Reply, Server, unused_addr};
 
@@ -180,4 +180,25 @@ async fn a_connection_that_the_node_closed_is_replaced() {
     client.put(b"k", "v", &PUT).await.unwrap();
     client.put(b"k", "v", &PUT).await.unwrap();
     assert_eq!((server.asked().len(), server.connections()), (2, 2));
+}
+
+#[tokio::test]
+async fn a_wait_leaves_an_unresponsive_node_and_continues_for_the_remaining_time() {
+    let first = Server::start([Reply::Hang]).await;
+    let second = Server::start([Reply::Decided(200, "meow")]).await;
+    let client = Client::fixed([first.addr, second.addr], long_timeout()).unwrap();
+    let change = client.wait_for_change(b"k", None, Duration::from_secs(4)).await.unwrap();
+    assert!(matches!(change, Change::Found(_)), "{change:?}");
+    let wait_ms = |server: &Server| -> u64 {
+        server.asked()[0].0.strip_prefix("GET /kv/k?wait_ms=").unwrap().parse().unwrap()
+    };
+    assert!(wait_ms(&first) + wait_ms(&second) < 4_000);
+}
+
+#[tokio::test]
+async fn a_wait_is_not_retried_after_its_timeout() {
+    let server = Server::start([Reply::Hang, Reply::Decided(200, "meow")]).await;
+    let client = Client::fixed([server.addr; 2], long_timeout()).unwrap();
+    let outcome = client.wait_for_change(b"k", None, Duration::from_millis(100)).await;
+    assert!(matches!(outcome, Err(ClientError::TimedOut { .. })), "{outcome:?}");
 }
