@@ -511,3 +511,40 @@ impl Outcomes {
         (self.syncs.refused >= wanted).then_some(Err(LogError::NoSpace))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A corked queue whose writer is asleep. It wakes the writer at 1 KiB.
+    fn corked() -> Shared {
+        let shared = Shared::new(0, 4 << 10, CORKED_PART << 10);
+        shared.lock_queue().writer_waits = true;
+        shared.cork();
+        shared
+    }
+
+    /// Submits a frame and returns whether the writer has been woken.
+    fn submit(shared: &Shared, payload_bytes: usize) -> bool {
+        shared.submit(1, 0, |bytes| bytes.resize(bytes.len() + payload_bytes, 0)).unwrap();
+        !shared.lock_queue().writer_waits
+    }
+
+    #[test]
+    fn a_corked_queue_wakes_the_writer_only_when_it_is_uncorked() {
+        let shared = corked();
+        assert!(!submit(&shared, 10) && !submit(&shared, 10));
+        shared.uncork();
+        assert!(!shared.lock_queue().writer_waits);
+
+        shared.lock_queue().writer_waits = true;
+        assert!(submit(&shared, 10), "the cork is gone");
+    }
+
+    #[test]
+    fn a_corked_queue_wakes_the_writer_when_it_fills_up() {
+        let shared = corked();
+        assert!(!submit(&shared, 600));
+        assert!(submit(&shared, 600));
+    }
+}
