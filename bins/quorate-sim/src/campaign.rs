@@ -24,6 +24,8 @@ pub(crate) struct Ended {
     pub(crate) failed: u64,
     /// How much of what they should have reached they did not.
     pub(crate) missed: usize,
+    /// Whether the checkers reached a verdict often enough.
+    pub(crate) is_conclusive: bool,
 }
 
 /// Runs all seeds and prints what was reached and what was not.
@@ -87,7 +89,12 @@ pub(crate) fn run(seeds: Range<u64>, jobs: usize, what: &What, terminal: bool) -
         virtual_time.as_secs(),
     );
     let missed = if what.liveness { 0 } else { show_missed(&coverage, count, what) };
-    Ended { failed, missed }
+    Ended { failed, missed, is_conclusive: is_conclusive(&coverage) }
+}
+
+/// Whether the checkers reached a verdict often enough; prints why if not.
+pub(crate) fn is_conclusive(coverage: &Coverage) -> bool {
+    coverage.check_searches().inspect_err(|what| println!("INCONCLUSIVE: {what}")).is_ok()
 }
 
 /// Says what the profile should have reached and did not, and how much that is.

@@ -8,7 +8,9 @@ use std::{
     thread,
 };
 
-use quorate_simulator::{ElasticMix, ElasticReport, run_elastic};
+use quorate_simulator::{Coverage, ElasticMix, ElasticReport, run_elastic};
+
+use crate::campaign;
 
 /// Runs clusters whose layout changes, prints what was broken, and says whether nothing was.
 pub(crate) fn run(
@@ -18,7 +20,7 @@ pub(crate) fn run(
     is_logged: bool,
 ) -> bool {
     let next = AtomicU64::new(seeds.start);
-    let sum = Mutex::new(ElasticReport::default());
+    let sum = Mutex::new((ElasticReport::default(), Coverage::default()));
     thread::scope(|scope| {
         for _ in 0..jobs {
             scope.spawn(|| {
@@ -29,8 +31,8 @@ pub(crate) fn run(
                     }
                     let seed = mix.map_or(seed, |mix| mix.seed(seed));
                     let ran = catch_unwind(|| run_elastic(seed, is_logged));
-                    let mut sum = sum.lock().unwrap_or_else(PoisonError::into_inner);
-                    let Ok((report, world)) = ran else {
+                    let (sum, coverage) = &mut *sum.lock().unwrap_or_else(PoisonError::into_inner);
+                    let Ok((report, mut world)) = ran else {
                         println!("seed {seed}: BROKEN: a panic");
                         sum.violations.push("a panic".to_owned());
                         continue;
@@ -40,6 +42,7 @@ pub(crate) fn run(
                         println!("seed {seed}: BROKEN: {violation}");
                         sum.violations.push(violation);
                     }
+                    coverage.merge(world.coverage());
                     sum.epochs += report.epochs;
                     sum.requests.0 += report.requests.0;
                     sum.requests.1 += report.requests.1;
@@ -48,7 +51,7 @@ pub(crate) fn run(
             });
         }
     });
-    let sum = sum.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let (sum, coverage) = sum.into_inner().unwrap_or_else(PoisonError::into_inner);
     let (succeeded, failed) = sum.requests;
     println!(
         "{} seeds, {} epochs, {succeeded} requests succeeded, {failed} failed, {} disks lost, {} promises broken",
@@ -57,5 +60,5 @@ pub(crate) fn run(
         sum.lost_disks,
         sum.violations.len()
     );
-    sum.violations.is_empty()
+    campaign::is_conclusive(&coverage) && sum.violations.is_empty()
 }

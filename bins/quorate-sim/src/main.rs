@@ -35,7 +35,7 @@ fn dispatch(command: Command) -> Result<bool> {
         Command::Run { seeds, jobs, what, covering } => {
             let terminal = std::io::stderr().is_terminal();
             let ended = campaign::run(seeds, jobs.get().into(), &what, terminal);
-            Ok(ended.failed == 0 && (ended.missed == 0 || !covering))
+            Ok(ended.failed == 0 && ended.is_conclusive && (ended.missed == 0 || !covering))
         }
         Command::Replay { seed, what, changes, brief } => {
             let scenario = changes.apply(Scenario::draw(seed, &what.profile));
@@ -113,6 +113,7 @@ fn show(report: &RunReport) {
     for violation in &report.violations {
         println!("BROKEN: {violation}");
     }
+    campaign::is_conclusive(&report.coverage);
 }
 
 impl What {

@@ -41,6 +41,11 @@ pub(crate) const RARE: &[&str] = &[
     "state: corrupt frame caught",
 ];
 
+/// Keys whose history the `cas` checker has searched for an order.
+pub(crate) const SEARCHES: &str = "cas: histories searched";
+/// Searches that ended at their limit, without a verdict.
+pub(crate) const SEARCHES_ABANDONED: &str = "cas: searches abandoned";
+
 /// How often each kind of fault happened and each rare state was reached.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Coverage(BTreeMap<&'static str, u64>);
@@ -71,8 +76,38 @@ impl Coverage {
         self.0.get(what).copied().unwrap_or(0)
     }
 
+    /// Checks that the `cas` checker has reached a verdict on at least 99 % of its histories. Meant for the sum of many runs.
+    ///
+    /// # Errors
+    /// A message with the numbers.
+    pub fn check_searches(&self) -> Result<(), String> {
+        let (abandoned, all) = (self.of(SEARCHES_ABANDONED), self.of(SEARCHES));
+        if abandoned * 100 > all {
+            return Err(format!(
+                "[cas] {abandoned} of {all} searches were abandoned, more than 1 %"
+            ));
+        }
+        Ok(())
+    }
+
     /// All that happened, by name.
     pub fn iter(&self) -> impl Iterator<Item = (&'static str, u64)> + '_ {
         self.0.iter().map(|(what, times)| (*what, *times))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn at_most_one_search_in_a_hundred_may_be_abandoned() {
+        let mut coverage = Coverage::default();
+        assert_eq!(coverage.check_searches(), Ok(()));
+        coverage.add(SEARCHES, 100);
+        coverage.count(SEARCHES_ABANDONED);
+        assert_eq!(coverage.check_searches(), Ok(()));
+        coverage.count(SEARCHES_ABANDONED);
+        assert!(coverage.check_searches().is_err());
     }
 }

@@ -68,6 +68,7 @@ mod scenario;
 mod shrink;
 mod swaps;
 mod trace;
+mod undelivered;
 mod value;
 mod workload;
 mod world;

@@ -9,7 +9,7 @@ use quorate_storage::{
     fault::{Crash, FaultFs},
 };
 
-use crate::{FileOptions, clock::WallClock, process::Process};
+use crate::{FileOptions, clock::WallClock, process::Process, undelivered::Undelivered};
 
 /// How a process ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,6 +54,7 @@ pub(crate) struct Machine {
     pub(crate) owes: BTreeMap<(NodeId, Key), Version>,
     /// The same from before its files were damaged, as for `at_risk`.
     pub(crate) owes_at_risk: BTreeMap<(NodeId, Key), Version>,
+    pub(crate) undelivered: Undelivered,
     /// What it was found to have lost by damage and has not been given again.
     pub(crate) lost: BTreeMap<Key, Version>,
     /// The records on their way to the store, by the id of the request, with what was promised before each.
@@ -91,6 +92,7 @@ impl Machine {
             asked_to_keep: BTreeMap::new(),
             owes: BTreeMap::new(),
             owes_at_risk: BTreeMap::new(),
+            undelivered: Undelivered::default(),
             lost: BTreeMap::new(),
             applying: BTreeMap::new(),
             promised: BTreeMap::new(),

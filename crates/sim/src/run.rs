@@ -59,6 +59,9 @@ const FORGOTTEN_WITHIN: Duration = Duration::from_secs(120);
 /// A hint whose target refused it is tried again after half a minute at the latest.
 const HINTS_WITHIN: Duration = Duration::from_secs(40);
 
+/// For how many rounds of anti-entropy equal replicas are watched.
+const QUIET_ROUNDS: usize = 3;
+
 /// From this seed on, clusters are at the newest level, as new ones are. Below it they are at the oldest one that their
 /// requests allow, as in an upgrade that is not finished.
 const NEWEST_LEVEL_FROM_SEED: u64 = 1_000_000;
@@ -180,14 +183,14 @@ impl Run {
         // Nodes find each other first.
         self.world.run_for(self.workload.patience());
         self.world.declare_time_if_needed();
-        let mut may_have_lost_hints = self.scenario.node.anti_entropy_interval.is_none()
-            && self.scenario.of(Fault::Wipe) > 0.0;
         while !self.is_settled() {
             if self.world.now() - healed > limit
+                && self.scenario.node.anti_entropy_interval.is_none()
                 && self.world.all_count()
                 && self.hints_left() == 0
-                && std::mem::take(&mut may_have_lost_hints)
+                && self.differs_only_by_lost_disks()
             {
+                self.world.coverage().count("state: write lost with the disk that had its hint");
                 self.switch_on_anti_entropy();
                 healed = self.world.now();
             }
@@ -209,22 +212,49 @@ impl Run {
         self.hear();
         self.settled_us = Some(micros(self.world.now()));
         self.world.count_healed();
-        // Exchanges that were under way may yet count what they moved.
-        self.world.run_for(round);
-        // A key that is written again to end a promise may move once more.
-        if (0..4).all(|_| self.moves_records_within(round)) {
-            self.world.breaks(
-                "[settled] anti-entropy goes on moving records between equal replicas".to_owned(),
-            );
+        self.check_quiet(round);
+    }
+
+    /// Checks that anti-entropy moves no records between equal replicas, in any of several rounds.
+    fn check_quiet(&mut self, round: Duration) {
+        let (mut versions, mut rewritten) = (self.versions(), 0);
+        let mut moved_before = None;
+        for _ in 0..=QUIET_ROUNDS {
+            self.world.run_for(round);
+            // A key that is written again to end a promise may have to reach some of its owners by anti-entropy.
+            let known = versions.len();
+            versions.append(&mut self.versions());
+            rewritten += versions.len() - known;
+            // The first round does not count: exchanges that were under way may yet report what they moved.
+            moved_before.get_or_insert_with(|| self.moved());
+        }
+        let moved = self.moved() - moved_before.unwrap_or_default();
+        // Where a replica has lost a record for good, each comparison tries in vain to give it a lesser one, both ways.
+        let in_vain = self.lost_for_good(&self.dumps()).len() * 8 * QUIET_ROUNDS;
+        if moved > ((in_vain + 2 * rewritten) * self.world.nodes()) as u64 {
+            let what = format!("anti-entropy moves {moved} records between equal replicas");
+            self.world.breaks(format!("[settled] {what}"));
         }
     }
 
-    fn moves_records_within(&mut self, round: Duration) -> bool {
-        let moved = self.moved();
-        self.world.run_for(round);
-        // Where a replica has lost a record for good, each comparison tries in vain to give it a lesser one, both ways.
-        let in_vain = self.lost_for_good(&self.dumps()).len() * self.world.nodes() * 8;
-        self.moved() - moved > in_vain as u64
+    /// The version of every record on any node.
+    fn versions(&self) -> BTreeSet<(Key, Version)> {
+        let records = (0..self.world.nodes()).flat_map(|node| self.world.records(node));
+        records.map(|(key, record)| (key, record.version)).collect()
+    }
+
+    /// Whether a lost disk explains every owner that lacks the newest record of a key.
+    fn differs_only_by_lost_disks(&self) -> bool {
+        // A write may reach a replica, or become a hint, as late as twice its timeout.
+        let (dumps, write_us) = (self.dumps(), 2 * micros(self.scenario.timeout));
+        self.diverged(&dumps).iter().all(|Violation { key, .. }| {
+            let held = |owner: &NodeId| dumps[owner].get(key).map(|record| record.version);
+            let owners = self.owners(key);
+            let Some(newest) = owners.iter().filter_map(held).max() else { return false };
+            let mut behind = owners.iter().filter(|it| held(it) != Some(newest)).peekable();
+            behind.peek().is_some()
+                && behind.all(|it| self.world.was_lost_with_a_disk(*it, key, newest, write_us))
+        })
     }
 
     /// Nothing else brings an owner the write whose hint was lost with a disk.
@@ -342,7 +372,7 @@ impl Run {
         self.world.ring().owners_of_key(key.as_bytes()).copied().collect()
     }
 
-    fn judge(self) -> RunReport {
+    fn judge(mut self) -> RunReport {
         let dumps = self.dumps();
         let mut last: BTreeMap<Key, Last> = BTreeMap::new();
         for (key, record) in dumps.values().flatten() {
@@ -391,7 +421,8 @@ impl Run {
         let violations = violations
             .iter()
             .map(|violation| format!("[{}] {violation}", violation.fault.checker()));
-        let (swapped, swap_tables) = self.workload.swaps.judge(self.clocks_ahead_us);
+        let (swapped, swap_tables) =
+            self.workload.swaps.judge(self.clocks_ahead_us, self.world.coverage());
         let violations = violations.chain(swapped).collect();
         self.report(violations, tables.into_values().chain(swap_tables).collect())
     }

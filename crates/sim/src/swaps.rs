@@ -12,7 +12,8 @@ use quorate_quorum::{Outcome, Quorum};
 use quorate_record::{Key, Version};
 
 use crate::{
-    Answer, Answered, Fault, Random, Scenario, World,
+    Answer, Answered, Coverage, Fault, Random, Scenario, World,
+    coverage::{SEARCHES, SEARCHES_ABANDONED},
     expiries::Expiries,
     lists::{self, Listing},
     name,
@@ -20,7 +21,7 @@ use crate::{
     value::Values,
 };
 
-/// After so many steps a search is given up: then nothing is claimed of the key.
+/// After this many steps a search is abandoned. [`Coverage::check_searches`] limits how often that may happen.
 const MOST_STEPS: u32 = 300_000;
 
 /// No value.
@@ -298,7 +299,11 @@ impl Swaps {
     }
 
     /// Judges all keys. Returns what is broken, and the operations of those keys.
-    pub(crate) fn judge(&self, clocks_ahead_us: (i64, i64)) -> (Vec<String>, Vec<String>) {
+    pub(crate) fn judge(
+        &self,
+        clocks_ahead_us: (i64, i64),
+        coverage: &mut Coverage,
+    ) -> (Vec<String>, Vec<String>) {
         let (mut violations, mut tables) = (Vec::new(), Vec::new());
         let expires = |key: &Key, value| self.expiries.has(key, value);
         for (key, what) in lists::judge(&self.lists, &self.ops, expires) {
@@ -328,8 +333,11 @@ impl Swaps {
                 let (start_us, end_us) = (span.from_us, u64::MAX);
                 ops.push(Op { coordinator, start_us, end_us, call, outcome });
             }
-            if let Some(what) = Search::new(&ops).broken() {
-                broken.push(format!("[cas] key {key}: {what}"));
+            coverage.count(SEARCHES);
+            match Search::new(&ops).run(MOST_STEPS) {
+                Verdict::Linearizable => {}
+                Verdict::Broken(what) => broken.push(format!("[cas] key {key}: {what}")),
+                Verdict::Abandoned => coverage.count(SEARCHES_ABANDONED),
             }
             if !broken.is_empty() {
                 violations.append(&mut broken);
@@ -356,6 +364,16 @@ struct Search<'a> {
     unknown: Vec<&'a Op>,
     seen: HashSet<State>,
     steps: u32,
+}
+
+/// The result of a [`Search`].
+#[derive(Debug, PartialEq, Eq)]
+enum Verdict {
+    Linearizable,
+    /// No order exists; the text names the operation at which the longest one ends.
+    Broken(String),
+    /// The search reached its limit, so nothing is known.
+    Abandoned,
 }
 
 /// Which operations are in the order already, and the value after them.
@@ -403,25 +421,24 @@ impl<'a> Search<'a> {
         Self { known, unknown, seen: HashSet::new(), steps: 0 }
     }
 
-    /// What contradicts every order; `None` if there is one, or the search takes too long.
-    fn broken(mut self) -> Option<String> {
+    fn run(mut self, max_steps: u32) -> Verdict {
         let start = State { next: 0, ahead: BTreeSet::new(), used: BTreeSet::new(), value: ABSENT };
         let (mut open, mut furthest) = (vec![start], 0);
         while let Some(state) = open.pop() {
             if state.next == self.known.len() {
-                return None;
+                return Verdict::Linearizable;
             }
             furthest = furthest.max(state.next);
             self.steps += 1;
-            if self.steps > MOST_STEPS {
-                return None;
+            if self.steps > max_steps {
+                return Verdict::Abandoned;
             }
             if self.seen.insert(state.clone()) {
                 self.expand(&state, &mut open);
             }
         }
         let Op { start_us, call, outcome, .. } = self.known[furthest];
-        Some(format!(
+        Verdict::Broken(format!(
             "no order of the operations explains what clients were told up to {start_us}: {call:?} {outcome:?}"
         ))
     }
@@ -491,6 +508,19 @@ mod tests {
         Op { coordinator: "n1".into(), start_us, end_us, call, outcome }
     }
 
+    fn verdict(ops: &[Op]) -> Verdict {
+        Search::new(ops).run(MOST_STEPS)
+    }
+
+    #[test]
+    fn a_search_that_reaches_its_limit_does_not_pass() {
+        let write = |value| op(0, 9, Call::Write { value }, Told::Done { value });
+        let mut ops: Vec<Op> = (1..=6).map(write).collect();
+        ops.push(op(10, 11, Call::Read, Told::Done { value: 7 }));
+        assert_eq!(Search::new(&ops).run(20), Verdict::Abandoned);
+        assert!(matches!(verdict(&ops), Verdict::Broken(_)));
+    }
+
     const fn swap(expects: u64, value: u64) -> Call {
         Call::Swap { expects, value }
     }
@@ -500,13 +530,13 @@ mod tests {
         let done = |value| Told::Done { value };
         let first = op(0, 5, swap(ABSENT, 1), done(1));
         let second = op(3, 9, swap(ABSENT, 2), done(2));
-        assert!(Search::new(&[first.clone(), second.clone()]).broken().is_some());
+        assert!(matches!(verdict(&[first.clone(), second.clone()]), Verdict::Broken(_)));
         let delete = op(2, 7, Call::Write { value: ABSENT }, Told::Unknown);
-        assert_eq!(Search::new(&[first.clone(), second, delete]).broken(), None);
+        assert_eq!(verdict(&[first.clone(), second, delete]), Verdict::Linearizable);
         let refused = op(6, 9, swap(ABSENT, 2), Told::Refused { found: Found::Value(1) });
-        assert_eq!(Search::new(&[first.clone(), refused]).broken(), None);
+        assert_eq!(verdict(&[first.clone(), refused]), Verdict::Linearizable);
         let wrong = op(6, 9, swap(ABSENT, 2), Told::Refused { found: Found::Value(ABSENT) });
-        assert!(Search::new(&[first, wrong]).broken().is_some());
+        assert!(matches!(verdict(&[first, wrong]), Verdict::Broken(_)));
     }
 
     #[test]
@@ -514,8 +544,8 @@ mod tests {
         let read = |start_us, value| op(start_us, start_us + 1, Call::Read, Told::Done { value });
         let write = op(0, u64::MAX, Call::Write { value: 1 }, Told::Unknown);
         let mut ops = vec![write, read(5, ABSENT), read(7, 1)];
-        assert_eq!(Search::new(&ops).broken(), None);
+        assert_eq!(verdict(&ops), Verdict::Linearizable);
         ops.push(read(9, ABSENT));
-        assert!(Search::new(&ops).broken().is_some());
+        assert!(matches!(verdict(&ops), Verdict::Broken(_)));
     }
 }

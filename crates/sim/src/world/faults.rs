@@ -288,6 +288,8 @@ impl World {
     pub fn lose_disk(&mut self, node: usize) {
         self.end(node, Loss::Process);
         self.remark(|| format!("{} has lost its disk", name(node)));
+        let now_us = self.now_us();
+        self.machines[node].undelivered.disk_lost(now_us);
         self.machines[node].have(FaultFs::new());
         self.forget_epoch(node);
     }
@@ -302,6 +304,8 @@ impl World {
     pub fn restore_disk(&mut self, node: usize, copy: FaultFs) {
         self.end(node, Loss::Process);
         self.remark(|| format!("{} is given an old copy of its disk", name(node)));
+        let now_us = self.now_us();
+        self.machines[node].undelivered.disk_lost(now_us);
         self.machines[node].have(copy);
         self.forget_epoch(node);
         let now = self.now_at(node);

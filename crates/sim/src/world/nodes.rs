@@ -82,6 +82,7 @@ impl World {
                 self.carry_out_extension(node, &mut process, extension, now);
             }
             let Some(action) = action else { continue };
+            self.note_undelivered(node, &action);
             match action {
                 Action::Send { to, message } => {
                     let facts = facts_before(&mut process.node, &message, now);

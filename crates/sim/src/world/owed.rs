@@ -1,6 +1,6 @@
 //! What nodes have answered for and so owe: hints until they are delivered, records in spite of damage.
 
-use quorate_node::{Event, Message, PutOutcome, Request, Response};
+use quorate_node::{Action, Event, Message, PutOutcome, Request, Response, StoreRequest};
 use quorate_record::{Key, NodeId, Version};
 use quorate_storage::ReadError;
 
@@ -68,6 +68,39 @@ impl World {
             let what = format!("[hints] {node} gives up {key} {owed}, which it owes to {target}");
             self.breaks_about(key, what);
         }
+    }
+
+    /// Tracks the writes that depend on this node because there is no anti-entropy.
+    pub(super) fn note_undelivered(&mut self, node: usize, action: &Action) {
+        let now_us = self.now_us();
+        let Machine { id, options, undelivered, .. } = &mut self.machines[node];
+        match action {
+            _ if options.anti_entropy_interval.is_some() => {}
+            Action::Store { request: StoreRequest::PersistHint { hint }, .. } => {
+                undelivered.hint_stored(hint.target, &hint.key, hint.record.version);
+            }
+            Action::ForgetHint { target, key, version } => {
+                undelivered.hint_forgotten(*target, key, *version);
+            }
+            Action::Send {
+                message: Message::Request { body: Request::Put { record, .. }, .. },
+                ..
+            } if record.version.writer.node == *id => {
+                undelivered.write_sent(record.version, now_us)
+            }
+            _ => {}
+        }
+    }
+
+    /// See [`Undelivered::was_lost`](crate::undelivered::Undelivered::was_lost).
+    pub(crate) fn was_lost_with_a_disk(
+        &self,
+        owner: NodeId,
+        key: &Key,
+        version: Version,
+        write_us: u64,
+    ) -> bool {
+        self.machines.iter().any(|it| it.undelivered.was_lost(owner, key, version, write_us))
     }
 
     /// A node that has just started still has every hint that it owes.
