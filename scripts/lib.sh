@@ -13,6 +13,16 @@ fail() {
     exit 1
 }
 
+# Reports that a check is skipped because a tool is not installed. With CI=true that is a failure.
+skip() {
+    [[ ${CI:-} != true ]] || fail "cannot skip with CI=true: $*"
+    say "skipped: $*"
+}
+
+# The released commits, oldest first.
+# shellcheck disable=SC2034
+releases=(4f40c55 567621f)
+
 # The profile that the program is built with; scripts that measure set `dist`.
 profile=release
 

@@ -26,6 +26,7 @@ impl SmallDisk {
             .args(["-t", "tmpfs", "-o", &size, "tmpfs"])
             .arg(&folder)
             .output()
+            .inspect_err(|_| quorate_tests::skip("mount is not installed"))
             .map_err(|error| error.to_string())?;
         let stderr = String::from_utf8_lossy(&output.stderr).trim().to_owned();
         output.status.success().then_some(Self { folder, _parent: parent }).ok_or(stderr)

@@ -128,7 +128,10 @@ fn installed() -> Vec<Kind> {
     kinds.retain(|kind| {
         let found = Command::new(kind.program()).arg("-v").output().is_ok();
         if !found {
-            eprintln!("skipped: {0} is not installed (apt-get install {0})", kind.program());
+            quorate_tests::skip(&format!(
+                "{0} is not installed (apt-get install {0})",
+                kind.program()
+            ));
         }
         found
     });

@@ -7,7 +7,7 @@ use std::{
 };
 
 use quorate_client::{Client, ClientError, ClientOptions, GetOptions, PutOptions};
-use quorate_tests::{Cluster, PATIENCE, eventually};
+use quorate_tests::{Cluster, PATIENCE, eventually, skip};
 
 const CLIENTS: usize = 8;
 const KEYS_OF_A_CLIENT: usize = 50;
@@ -69,8 +69,7 @@ fn set_program(cluster: &mut Cluster, id: &str, path: Option<&str>) {
 #[test]
 fn no_request_fails_during_a_rolling_upgrade_and_downgrade() {
     let Ok(earlier) = env::var("QUORATE_EARLIER_BIN") else {
-        println!("skipped: QUORATE_EARLIER_BIN is not set; see scripts/upgrade");
-        return;
+        return skip("QUORATE_EARLIER_BIN is not set; see scripts/upgrade");
     };
     let mut cluster = Cluster::of(3).lay_out();
     for id in ["n1", "n2", "n3"] {
@@ -84,7 +83,8 @@ fn no_request_fails_during_a_rolling_upgrade_and_downgrade() {
     thread::scope(|scope| {
         let clients: Vec<_> = (0..CLIENTS)
             .map(|name| {
-                let client = Client::new(&addrs, ClientOptions::default()).unwrap();
+                let options = ClientOptions { timeout: PATIENCE, ..ClientOptions::default() };
+                let client = Client::new(&addrs, options).unwrap();
                 let (stop, earlier_stops, requests) = (&stop, &earlier_stops, &requests);
                 scope.spawn(move || {
                     let runtime =

@@ -21,6 +21,7 @@ mod node;
 mod ports;
 mod program;
 mod relay;
+mod skip;
 mod wait;
 
 pub use browser::Browser;
@@ -32,6 +33,7 @@ pub use node::Node;
 pub use ports::free_ports;
 pub use program::{Finished, can_mount, program, root, run, run_in};
 pub use relay::Relay;
+pub use skip::skip;
 pub use wait::{PATIENCE, eventually, eventually_some, now, signal};
 
 /// The examples of the README, run as tests.

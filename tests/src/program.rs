@@ -118,11 +118,18 @@ pub fn run_in(folder: &Path, args: &[&str], env: &[(&str, &str)]) -> Finished {
 }
 
 /// Whether a test may mount file systems that only its own processes see.
+///
+/// # Panics
+/// As [`skip`](crate::skip), if `unshare` is not installed.
 #[must_use]
 pub fn can_mount() -> bool {
     let mut command = Command::new("unshare");
     command.args(["--mount", "true"]).stdin(Stdio::null()).stderr(Stdio::null());
-    command.status().is_ok_and(|status| status.success())
+    let status = command.status();
+    if status.is_err() && cfg!(target_os = "linux") {
+        crate::skip("unshare is not installed");
+    }
+    status.is_ok_and(|status| status.success())
 }
 
 impl From<Output> for Finished {
