@@ -2,7 +2,7 @@
 
 use std::{env, fs, path::PathBuf};
 
-use quorate_tests::{Browser, Cluster, PATIENCE, eventually_some};
+use quorate_tests::{Browser, Cluster, PATIENCE, eventually_some, request_with, skip};
 use serde_json::json;
 
 use crate::tls;
@@ -10,7 +10,7 @@ use crate::tls;
 fn browser() -> Option<Browser> {
     let browser = Browser::start();
     if browser.is_none() {
-        println!("skipped: chromium is not installed; QUORATE_CHROMIUM may have its path");
+        skip("chromium is not installed; QUORATE_CHROMIUM may have its path");
     }
     browser
 }
@@ -119,6 +119,64 @@ fn keys_are_listed_a_page_at_a_time_read_by_a_click_and_replaced_on_a_condition(
     assert_ne!(node.get("a <b>/60").header("quorate-expires"), "");
     click(&mut browser, "PUT");
     wait_for_text(&mut browser, "answer", "(412");
+}
+
+fn value_field(browser: &mut Browser) -> serde_json::Value {
+    browser.evaluate("document.getElementById('value').value")
+}
+
+#[test]
+fn enter_reads_a_key_into_the_value_field_and_delete_asks_first() {
+    let Some(mut browser) = browser() else { return };
+    let cluster = crate::expiry::cluster(1);
+    let node = cluster.node("n1");
+    let media_type = ["Content-Type: application/json"];
+    request_with(node.addr(), "PUT", "/kv/dog", &media_type, b"[1]").unwrap().expect_status(204);
+    browser.open(&format!("http://{}/ui", node.addr()));
+    wait_for_text(&mut browser, "sentence", "The only node is up");
+    fill(&mut browser, "key", "dog");
+    browser.evaluate("document.getElementById('key').focus()");
+    browser.press_enter();
+    wait_for_text(&mut browser, "answer", "Done (");
+    assert_eq!(node.get("dog").text(), "[1]");
+    assert_eq!(value_field(&mut browser), "[1]");
+
+    click(&mut browser, "DELETE");
+    assert_eq!(browser.dialogs(), ["Delete “dog”?"]);
+    fill(&mut browser, "condition", "match");
+    fill(&mut browser, "value", "[2]");
+    click(&mut browser, "PUT");
+    wait_for_text(&mut browser, "answer", "[2]");
+    let edited = node.get("dog");
+    assert_eq!((&*edited.text(), edited.header("content-type")), ("[2]", "application/json"));
+
+    browser.accept_dialogs(true);
+    fill(&mut browser, "condition", "");
+    click(&mut browser, "DELETE");
+    wait_for_text(&mut browser, "answer", "-X DELETE");
+    node.get("dog").expect_status(404);
+}
+
+#[test]
+fn a_value_that_the_field_cannot_hold_is_overwritten_only_after_a_confirmation() {
+    let Some(mut browser) = browser() else { return };
+    let cluster = Cluster::of(1).start();
+    let node = cluster.node("n1");
+    browser.open(&format!("http://{}/ui", node.addr()));
+    wait_for_text(&mut browser, "sentence", "The only node is up");
+    let values: [(&str, &[u8]); 2] = [("binary", b"\xff\x00"), ("crlf", b"a\r\nb")];
+    for (count, (key, value)) in (1..).zip(values) {
+        node.put(key, value).expect_status(204);
+        fill(&mut browser, "key", key);
+        click(&mut browser, "GET");
+        wait_for_text(&mut browser, "answer", &format!("/kv/{key}"));
+        assert_eq!(value_field(&mut browser), "");
+        click(&mut browser, "PUT");
+        assert_eq!(browser.dialogs().len(), count);
+    }
+    for (key, value) in values {
+        assert_eq!(node.get(key).body, value);
+    }
 }
 
 /// Gives the page the token that it asks for.

@@ -26,6 +26,7 @@ pub struct Browser {
     last_id: u64,
     /// The CDP events since the start.
     events: Vec<Value>,
+    accepts_dialogs: bool,
     _folder: TempDir,
 }
 
@@ -67,7 +68,16 @@ impl Browser {
         let to = File::options().write(true).open(to).expect("Chromium opens the other end");
         let from = BufReader::new(File::open(from).expect("Chromium opens the other end"));
         let (session, events) = (Value::Null, Vec::new());
-        let mut browser = Self { child, to, from, session, last_id: 0, events, _folder: folder };
+        let mut browser = Self {
+            child,
+            to,
+            from,
+            session,
+            last_id: 0,
+            events,
+            accepts_dialogs: false,
+            _folder: folder,
+        };
         let target = browser.call("Target.createTarget", json!({ "url": "about:blank" }));
         let attach = json!({ "targetId": target["targetId"], "flatten": true });
         browser.session = browser.call("Target.attachToTarget", attach)["sessionId"].take();
@@ -98,7 +108,38 @@ impl Browser {
                 assert!(message["error"].is_null(), "{method}: {}", message["error"]);
                 return message["result"].take();
             }
+            // A dialog blocks the page, and with it the call in progress.
+            if message["method"] == "Page.javascriptDialogOpening" {
+                let mut answer = json!({
+                    "id": 0,
+                    "method": "Page.handleJavaScriptDialog",
+                    "params": { "accept": self.accepts_dialogs },
+                });
+                answer["sessionId"] = self.session.clone();
+                self.to.write_all(format!("{answer}\0").as_bytes()).expect("Chromium runs");
+            }
             self.events.push(message);
+        }
+    }
+
+    /// Sets whether dialogs such as `confirm` are accepted from now on. Initially they are dismissed.
+    pub fn accept_dialogs(&mut self, accepts: bool) {
+        self.accepts_dialogs = accepts;
+    }
+
+    /// The messages of all dialogs so far.
+    #[must_use]
+    pub fn dialogs(&self) -> Vec<&str> {
+        let opened = self.events.iter().filter(|it| it["method"] == "Page.javascriptDialogOpening");
+        opened.filter_map(|event| event["params"]["message"].as_str()).collect()
+    }
+
+    /// Presses Enter in the element that has the focus.
+    pub fn press_enter(&mut self) {
+        for (kind, text) in [("keyDown", "\r"), ("keyUp", "")] {
+            let key =
+                json!({ "type": kind, "key": "Enter", "windowsVirtualKeyCode": 13, "text": text });
+            self.call("Input.dispatchKeyEvent", key);
         }
     }
 

@@ -262,6 +262,28 @@ function shown(type, data) {
   return make('div', {}, block(hex.join(' '), 256), make('a', { href: download, download: 'value' }, `Download ${bytes(data.byteLength)}`));
 }
 
+// The last value that was read: its key, its type, and whether the value field holds it exactly.
+let loaded = null;
+
+function loadValue(key, type, data) {
+  let text = null;
+  try {
+    if (data.byteLength <= 64 * 1024) text = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true }).decode(data);
+  } catch { /* not text */ }
+  const field = byId('value');
+  field.value = text ?? '';
+  // A textarea turns CR and CRLF into LF.
+  loaded = { key, type, isExact: field.value === text };
+  if (!loaded.isExact) field.value = '';
+  field.placeholder = loaded.isExact ? '' : 'This value cannot be edited here.';
+}
+
+function isConfirmed(method, key) {
+  if (method === 'DELETE') return confirm(`Delete “${key}”?`);
+  const replacesHiddenValue = method === 'PUT' && loaded?.key === key && !loaded.isExact;
+  return !replacesHiddenValue || confirm(`The value field does not hold the value of “${key}”. Overwrite it?`);
+}
+
 function conditionOf(method) {
   const condition = method === 'GET' ? '' : byId('condition').value;
   if (condition === 'absent') return { 'If-None-Match': '*' };
@@ -277,11 +299,14 @@ byId('try').addEventListener('submit', async (event) => {
     answer.replaceChildren(make('p', { class: 'degraded' }, key === '' ? 'A key has at least one byte.' : 'No browser can send this key; curl --path-as-is can.'));
     return;
   }
+  if (!isConfirmed(method, key)) return;
   const query = new URLSearchParams();
   if (byId('consistency').value) query.set('consistency', byId('consistency').value);
   if (byId('timeout').value) query.set('timeout_ms', byId('timeout').value);
   if (method === 'PUT' && byId('ttl').value) query.set('ttl_ms', byId('ttl').value * 1000);
   const headers = conditionOf(method);
+  const keepsType = loaded?.key === key && loaded.isExact && loaded.type !== 'application/octet-stream';
+  if (method === 'PUT' && keepsType) headers['Content-Type'] = loaded.type;
   const target = pathOf(key) + (query.size ? `?${query}` : '');
   const body = method === 'PUT' ? byId('value').value : undefined;
   const began = performance.now();
@@ -296,8 +321,16 @@ byId('try').addEventListener('submit', async (event) => {
   const ms = performance.now() - began;
   const good = response.ok || response.status === 404;
   const lines = receiptLines(response.headers.get('Quorate-Receipt') || '');
-  if (method === 'GET' && response.ok) {
+  if (response.status === 404 || (method !== 'GET' && response.ok && !keepsType)) {
+    loaded = null;
+    byId('value').placeholder = '';
+  }
+  // A late response must not fill the fields of another key.
+  if (method === 'GET' && response.ok && byId('key').value === key) {
+    loadValue(key, response.headers.get('Content-Type'), data);
     byId('version').value = response.headers.get('Quorate-Version');
+  }
+  if (method === 'GET' && response.ok) {
     const expires = response.headers.get('Quorate-Expires');
     lines.push(`its type is ${response.headers.get('Content-Type')}`);
     if (expires) lines.push(`it expires on ${new Date(Number(expires)).toLocaleString()}`);
