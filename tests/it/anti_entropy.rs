@@ -26,8 +26,10 @@ fn p2_a_replica_that_was_down_gets_all_writes_by_anti_entropy() {
     }
     let pulled = |id: &str| cluster.node(id).json("/debug/ae")["total_pulled"].as_u64().unwrap();
     let pushed = |id: &str| cluster.node(id).json("/debug/ae")["total_pushed"].as_u64().unwrap();
-    let moved: u64 = ["n1", "n2", "n3"].iter().map(|id| pulled(id) + pushed(id)).sum();
-    assert!(moved >= 500, "anti-entropy transferred {moved} records");
+    // An exchange is counted when it ends, after its records have arrived.
+    eventually("anti-entropy has counted the records", PATIENCE, || {
+        ["n1", "n2", "n3"].iter().map(|id| pulled(id) + pushed(id)).sum::<u64>() >= 500
+    });
 }
 
 #[test]

@@ -3,13 +3,14 @@ use std::{
     os::unix::fs::FileExt,
 };
 
-use quorate_tests::{Cluster, Node, PATIENCE, eventually};
+use quorate_tests::{Cluster, Node, PATIENCE, eventually, eventually_some};
 
 /// Flips a bit of a value in a node's log. Returns whether the log has the value.
 fn damage(node: &Node, value: &str) -> bool {
     let files = fs::read_dir(node.data_dir().join("log")).unwrap();
     for path in files.map(|file| file.unwrap().path()) {
-        let bytes = fs::read(&path).unwrap();
+        // A running node renames the segments that it prepares.
+        let Ok(bytes) = fs::read(&path) else { continue };
         let Some(at) = bytes.windows(value.len()).position(|it| it == value.as_bytes()) else {
             continue;
         };
@@ -92,11 +93,13 @@ fn p7_a_scrub_finds_damaged_records_which_are_repaired_without_a_read() {
     }
     eventually("all records are repaired", PATIENCE, || count(node, "healed_records") == 10);
     assert_eq!(count(node, "damaged"), 0);
-    let scrub = node.json("/debug/persist")["scrub"].clone();
-    assert!(
-        scrub["damaged"].as_u64() >= Some(10) && scrub["records"].as_u64() > Some(100),
-        "{scrub}"
-    );
+    // A record can be repaired before the step of the scrub that found it has ended and is counted.
+    eventually_some("the scrub has counted them", PATIENCE, || {
+        let scrub = node.json("/debug/persist")["scrub"].take();
+        let is_counted =
+            scrub["damaged"].as_u64() >= Some(10) && scrub["records"].as_u64() > Some(100);
+        if is_counted { Ok(()) } else { Err(scrub) }
+    });
     for i in 0..100 {
         assert_eq!(node.held_value(format!("key-{i}")), Some(value(i).into_bytes()));
     }

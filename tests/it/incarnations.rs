@@ -89,10 +89,11 @@ fn p1_a_node_with_an_old_copy_of_its_data_starts_a_new_incarnation_and_recovers(
     let mut cluster = three_nodes();
     cluster.node("n1").put("before", "x").expect_status(204);
     eventually("n2 has it", PATIENCE, || cluster.node("n2").held_value("before").is_some());
-    cluster.stop("n2");
     // The progress of n2's log, which n2 reports to its peers every half a second.
     let known_progress =
         |cluster: &Cluster| cluster.node("n1").json("/debug/peers")["n2"]["progress"].as_u64();
+    eventually("n2 has reported its progress", PATIENCE, || known_progress(&cluster).is_some());
+    cluster.stop("n2");
     let at_the_copy = known_progress(&cluster).unwrap();
     let data_dir = cluster.node("n2").data_dir().to_path_buf();
     let old = cluster.folder().join("old");
@@ -116,10 +117,7 @@ fn p1_a_node_with_an_old_copy_of_its_data_starts_a_new_incarnation_and_recovers(
         let page = cluster.node("n2").try_request("GET", "/admin/status", b"");
         page.is_ok_and(|page| page.json()["incarnation"].as_u64() > Some(incarnation))
     });
-    assert!(
-        cluster.node("n2").log().contains("starts a new incarnation"),
-        "the log has the reason"
-    );
+    cluster.node("n2").wait_for_log("starts a new incarnation");
     eventually("n3 votes", PATIENCE, || votes(cluster.node("n2")));
     assert!(has_last_write(&cluster), "a voting node has all writes");
 }

@@ -281,7 +281,7 @@ fn a_node_that_lost_its_vote_is_filled_again_before_it_counts() {
     std::fs::write(&path, vec![1; usize::try_from(size).unwrap()]).unwrap();
     cluster.start("n3");
     let node = cluster.node("n3");
-    assert!(node.log().contains("the vote of this node"), "{}", node.log());
+    node.wait_for_log("the vote of this node");
     assert!(node.json("/admin/status")["incarnation"].as_u64() > before.as_u64());
     assert_eq!(node.get("cat").text(), "meow");
 }

@@ -19,8 +19,10 @@ fn a_client_learns_the_nodes_asks_owners_and_survives_the_loss_of_those_it_began
     let all: BTreeSet<String> =
         cluster.nodes().iter().map(|node| node.addr().to_string()).collect();
     let first = cluster.node("n1").addr();
-    let client = Client::new([first], ClientOptions::default()).expect("an address");
-    let fixed = Client::fixed([first], ClientOptions::default()).expect("an address");
+    // A read that times out is retried at another node, and would be counted twice.
+    let options = ClientOptions { timeout: PATIENCE, ..ClientOptions::default() };
+    let client = Client::new([first], options.clone()).expect("an address");
+    let fixed = Client::fixed([first], options).expect("an address");
     let get = |client: &Client, key: &str| {
         let found = runtime.block_on(client.get(key.as_bytes(), &GetOptions::default()));
         found.expect("the cluster serves")

@@ -31,7 +31,7 @@ fn a_node_with_data_ignores_the_option_for_new_clusters_and_says_so() {
     eventually("two nodes serve", PATIENCE, || serves(&cluster, "n1"));
     cluster.stop("n1");
     cluster.start("n1");
-    assert!(cluster.node("n1").log().contains("--new-cluster is ignored"));
+    cluster.node("n1").wait_for_log("--new-cluster is ignored");
 }
 
 #[test]

@@ -55,11 +55,12 @@ fn clients_do_not_notice_a_second_process_on_a_copy_of_a_nodes_data() {
     eventually("the second is refused", PATIENCE, || refused_as_second(&second));
     serves(&cluster, "beside");
     assert!(unready(&second).contains(&cluster.node("n1").addr().to_string()));
-    let peers = cluster.node("n2").log() + &cluster.node("n3").log();
-    for log in [second.log(), cluster.node("n1").log(), peers] {
-        for addr in [second.addr(), cluster.node("n1").addr()] {
-            assert!(log.contains(&addr.to_string()), "{addr} is missing in {log}");
-        }
+    for addr in [second.addr(), cluster.node("n1").addr()].map(|addr| addr.to_string()) {
+        second.wait_for_log(&addr);
+        cluster.node("n1").wait_for_log(&addr);
+        eventually(&format!("a peer logs {addr}"), PATIENCE, || {
+            ["n2", "n3"].iter().any(|id| cluster.node(id).log().contains(&addr))
+        });
     }
     assert_eq!(second.get("cat").status, 503, "it counts in no quorum");
 

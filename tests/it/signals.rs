@@ -108,6 +108,7 @@ fn a_sigterm_ends_a_node_that_restarts_for_a_new_incarnation() {
     cluster.start("n2");
     let known_progress =
         |cluster: &Cluster| cluster.node("n1").json("/debug/peers")["n2"]["progress"].as_u64();
+    eventually("n2 has reported its progress", PATIENCE, || known_progress(&cluster).is_some());
     let before = known_progress(&cluster).unwrap();
     for i in 0..50 {
         cluster.node("n1").put(format!("cat{i}"), "meow").expect_status(204);

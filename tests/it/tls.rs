@@ -105,8 +105,8 @@ fn a_cluster_with_certificates_refuses_connections_without_tls() {
     start(&mut cluster);
     for id in ["n1", "n2", "n3"] {
         wait_for_write(&cluster, id, 3);
-        let log = cluster.node(id).log();
-        assert!(log.contains("listening on https://") && log.contains("connected to a peer"));
+        cluster.node(id).wait_for_log("listening on https://");
+        cluster.node(id).wait_for_log("connected to a peer");
     }
     let found = block_on(client(&cluster, &[]).get(b"cat", &GetOptions::default())).unwrap();
     assert_eq!(&found.unwrap().value[..], b"meow of n3");
@@ -126,6 +126,8 @@ fn a_node_that_stops_waits_for_the_first_bytes_of_a_new_connection() {
     let addr = cluster.node("n1").addr();
     let slow = TcpStream::connect(addr).unwrap();
     slow.set_read_timeout(Some(PATIENCE)).unwrap();
+    // Connections are accepted in order, so after this response the node has accepted the first one.
+    request(addr, "GET", "/health", b"").unwrap();
     assert!(signal(cluster.node("n1").pid(), Signal::TERM));
     eventually("connections are refused", PATIENCE, || TcpStream::connect(addr).is_err());
     // The client is slower than one on an idle connection may be.

@@ -13,8 +13,9 @@ pub fn copy_folder(from: &Path, to: &Path) {
         let (path, copied) = (entry.path(), to.join(entry.file_name()));
         if entry.file_type().expect("a file has a type").is_dir() {
             copy_folder(&path, &copied);
-        } else {
-            fs::copy(&path, &copied).expect("a file can be copied");
+        } else if let Err(error) = fs::copy(&path, &copied) {
+            // A running node renames its temporary files.
+            assert_eq!(error.kind(), ErrorKind::NotFound, "{}: {error}", path.display());
         }
     }
 }

@@ -12,8 +12,8 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use crate::{
-    PATIENCE, Reply, eventually_some, free_ports, log::show_last_lines, program, request_with,
-    signal,
+    PATIENCE, Reply, eventually, eventually_some, free_ports, log::show_last_lines, program,
+    request_with, signal,
 };
 
 /// A node of a [`Cluster`](crate::Cluster), running or not.
@@ -69,6 +69,15 @@ impl Node {
     #[must_use]
     pub fn log(&self) -> String {
         String::from_utf8_lossy(&fs::read(&self.log).unwrap_or_default()).into_owned()
+    }
+
+    /// Waits until the log contains `text`. A thread of the node writes the log, so a line may appear after the event's effects.
+    ///
+    /// # Panics
+    /// If it does not appear.
+    #[track_caller]
+    pub fn wait_for_log(&self, text: &str) {
+        eventually(&format!("{} logs {text:?}", self.id), PATIENCE, || self.log().contains(text));
     }
 
     /// Sends a request, with the cluster secret if there is one. The path is sent without changes.
