@@ -941,6 +941,10 @@ components:
       properties:
         node: {$ref: "#/components/schemas/NodeId"}
         keys: {type: integer}
+        required_auth:
+          description: Whether the node requires credentials from clients, and from operators and monitoring.
+          type: object
+          properties: {clients: {type: boolean}, operators: {type: boolean}}
         peers: {type: object}
     Copy:
       type: object

@@ -19,6 +19,7 @@ mod full_disk;
 mod healing;
 mod hints;
 mod incarnations;
+mod join_auth;
 mod keys_and_values;
 mod layout;
 mod limits;

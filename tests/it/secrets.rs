@@ -38,8 +38,8 @@ fn a_cluster_with_a_secret_works_and_does_not_log_it() {
     let status = cluster.node("n1").request("GET", "/admin/status", "").json();
     assert_eq!((&status["authenticated"], &status["insecure"]), (&true.into(), &false.into()));
     for node in cluster.nodes() {
+        node.wait_for_log("connected to a peer");
         assert!(!node.log().contains(A), "{}", node.log());
-        assert!(node.log().contains("connected to a peer"));
     }
 }
 
@@ -55,7 +55,7 @@ fn commands_send_the_client_token() {
     assert_eq!(run(put, &[]).code, Some(1), "without a token");
     assert_eq!(run(put, &[("QUORATE_TOKEN", OTHER)]).code, Some(1), "with a wrong token");
     assert_eq!(run(put, &[("QUORATE_TOKEN", A)]).code, Some(0));
-    let got = run(&["get", "cat", "--token", A], &[]);
+    let got = run(&["get", "cat", "--token", &format!("{A}\n")], &[]);
     assert_eq!((got.code, got.stdout.as_str()), (Some(0), "meow"));
     let exported = run(&["export", "--token", A], &[]);
     assert_eq!((exported.code, exported.stdout.lines().count()), (Some(0), 1), "{exported:?}");
@@ -107,11 +107,7 @@ fn a_node_with_a_wrong_secret_is_refused_and_both_nodes_log_the_reason() {
     cluster.stop("n3");
     cluster.give_secret("n3", OTHER);
     cluster.spawn("n3");
-    let wait_for_log = |id: &str, text: &str| {
-        eventually(&format!("{id} logs {text:?}"), PATIENCE, || {
-            cluster.node(id).log().contains(text)
-        });
-    };
+    let wait_for_log = |id: &str, text: &str| cluster.node(id).wait_for_log(text);
     wait_for_log("n3", "node n1 proves none of the cluster secrets of node n3");
     wait_for_log("n3", "node n2 proves none of the cluster secrets of node n3");
     wait_for_log("n1", "node n3 proves none of the cluster secrets of node n1");
@@ -167,7 +163,7 @@ fn the_option_insecure_is_shown_in_the_log_and_the_status() {
     let cluster = Cluster::of(1).flag("--insecure").start();
     let status = cluster.node("n1").request("GET", "/admin/status", "").json();
     assert_eq!((&status["authenticated"], &status["insecure"]), (&false.into(), &true.into()));
-    assert!(cluster.node("n1").log().contains("--insecure: every program that reaches this node"));
+    cluster.node("n1").wait_for_log("--insecure: every program that reaches this node");
 }
 
 #[test]

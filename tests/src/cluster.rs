@@ -129,6 +129,18 @@ impl Cluster {
         self.add(node);
     }
 
+    /// Adds a node with its own configuration, in the file `ID.json`, without starting it.
+    ///
+    /// # Panics
+    /// If the file cannot be written.
+    pub fn lay_out_node(&mut self, id: &str, addr: SocketAddr, config: &Value) {
+        let mut node = Node::new(id, addr, self.folder.path(), &[]);
+        let path = self.folder().join(format!("{id}.json"));
+        fs::write(&path, config.to_string()).expect("a configuration can be written");
+        node.configure(path);
+        self.nodes.push(node);
+    }
+
     fn add(&mut self, mut node: Node) {
         node.spawn();
         eventually(&format!("{} answers", node.id()), PATIENCE, || node.answers());

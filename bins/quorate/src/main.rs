@@ -4,6 +4,7 @@
 #![deny(clippy::print_stderr, clippy::print_stdout)]
 
 mod args;
+mod auth_probe;
 mod backup;
 mod bench;
 mod cluster;

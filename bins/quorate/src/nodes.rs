@@ -5,7 +5,10 @@ use std::{path::PathBuf, time::Duration};
 use anyhow::{Context, Result, bail};
 use quorate_client::{Client, ClientError, ClientOptions, Token};
 use quorate_record::NodeId;
-use quorate_server::config::{ClusterConfig, Overrides, Secret};
+use quorate_server::{
+    config::{ClusterConfig, Overrides, Secret},
+    http::Access,
+};
 use tokio::{runtime, time::timeout};
 
 use crate::{
@@ -74,12 +77,23 @@ impl Nodes {
         Ok((nodes, config.filter(|_| named.is_none())))
     }
 
-    /// The member at which the node `id` joins. The node shows its secret or its certificate.
+    /// The member at which the node `id` joins. The node sends its secret, an operator token or its certificate.
     pub(crate) fn for_joining(member: &str, id: NodeId, config: &ClusterConfig) -> Result<Self> {
+        let Access { cluster_secrets, operators, .. } = &config.access;
+        let token = cluster_secrets.first().or(operators.first()).and_then(|it| Token::new(it));
+        Self::as_node(member, id, config, token)
+    }
+
+    /// A client for `member` and the configured nodes that has the certificate of node `id`, and no token but this one.
+    pub(crate) fn as_node(
+        member: &str,
+        id: NodeId,
+        config: &ClusterConfig,
+        operator_token: Option<Token>,
+    ) -> Result<Self> {
         let files = config.tls.as_ref().map(|files| files.of(id));
         let own = files.as_ref().map(|files| (files.cert.as_path(), files.key.as_path()));
         let options = Speaking { node: member, ca: None, own: Some(own) }.options(Some(config))?;
-        let operator_token = config.access.cluster_secrets.first().and_then(|it| Token::new(it));
         let addrs = vec![authority_of(member).to_owned()];
         let client = Client::new(&addrs, ClientOptions { operator_token, ..options });
         Ok(Self { addrs, client: client.map_err(|error| Usage(format!("--join: {error}")))? })
@@ -129,7 +143,9 @@ impl Nodes {
 /// What to show to nodes that ask clients for a token.
 pub(crate) fn token(args: &TokenArgs) -> Result<Option<Token>> {
     let token = args.token.as_ref().map(|token| {
-        Token::new(token.reveal()).ok_or_else(|| Usage("the token is not visible ASCII".into()))
+        // A token that was read from a file often ends with a newline.
+        Token::new(token.reveal().trim())
+            .ok_or_else(|| Usage("the token is not visible ASCII".into()))
     });
     Ok(token.transpose()?)
 }

@@ -7,9 +7,9 @@ use std::{
     thread,
 };
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use quorate_server::{
-    Address, Ended, JoinInfo, LiveAccess, ServeConfig, Tls,
+    Address, Ended, JoinInfo, LiveAccess, RequiredAuth, ServeConfig, Tls,
     config::{ClusterConfig, ClusterNode, Overrides},
     http::Access,
     local::Local,
@@ -20,6 +20,7 @@ use tokio::sync::oneshot;
 use crate::{
     Usage,
     args::ServeArgs,
+    auth_probe::{self, Candidate},
     files, layout,
     nodes::{self, Nodes},
     signals::Signals,
@@ -109,12 +110,21 @@ fn serve(args: &ServeArgs, source: &ConfigSource, signals: &Signals) -> Result<E
     let scheme = if tls.is_some() { "https" } else { "http" };
     let data_dir = data_dir(args);
     let access = LiveAccess::new(config.access.clone());
-    let reload = Reload { source: source.clone(), tls: tls.clone(), access: access.clone() };
+    let required_auth = required_auth(args, &config, join.as_ref())?;
+    let reload = Reload {
+        source: source.clone(),
+        tls: tls.clone(),
+        access: access.clone(),
+        required_auth: required_auth
+            .or_else(|| RequiredAuth::stored(&data_dir))
+            .unwrap_or_default(),
+    };
     let (stop, serving) = (stop_asked(signals.clone(), reload), signals.clone());
     let mut options = ServeConfig::new(config, id, data_dir);
     options.listen = Some(addr);
     options.join_as = join_as;
     options.join = join;
+    options.required_auth = required_auth;
     options.tls = tls;
     options.access = Some(access);
     options.threads = args.threads;
@@ -148,6 +158,43 @@ fn join_info(member: &str, args: &ServeArgs, config: &ClusterConfig) -> Result<J
     )?;
     JoinInfo::from_json(&page["join"])
         .with_context(|| format!("--join: {member} runs a version that cannot be joined"))
+}
+
+/// The callers that the cluster authenticates now, if this node joins it or has joined it. `None` if no member responds.
+fn required_auth(
+    args: &ServeArgs,
+    config: &ClusterConfig,
+    join: Option<&JoinInfo>,
+) -> Result<Option<RequiredAuth>> {
+    if let Some(reported) = join.and_then(JoinInfo::required_auth) {
+        return Ok(Some(reported));
+    }
+    let is_stored = RequiredAuth::stored(&data_dir(args)).is_some();
+    if join.is_none() && config.node(args.id).is_some() && !is_stored {
+        return Ok(None);
+    }
+    let member =
+        args.join.as_deref().map(nodes::authority_of).map(|addr| (addr.into(), addr.into()));
+    let founders = config.nodes.iter().filter(|node| node.id != args.id);
+    let founders = founders.map(|node| (node.addr.to_string(), node.operated_at().to_string()));
+    let candidates = member.into_iter().chain(founders);
+    let candidates: Vec<_> =
+        candidates.map(|(client_addr, admin_addr)| Candidate { client_addr, admin_addr }).collect();
+    let Some(first) = candidates.first() else { return Ok(None) };
+    let first = args.join.as_ref().unwrap_or(&first.client_addr);
+    let anonymous = Nodes::as_node(first, args.id, config, None)?.client;
+    let found = nodes::block_on(async { Ok(auth_probe::first_of(anonymous, candidates).await) })?;
+    if found.is_none() && !is_stored && config.access.clients.is_none() {
+        ensure!(
+            join.is_none() || JoinInfo::kept(&data_dir(args)).is_some(),
+            "--join: cannot find out whether the cluster requires client tokens; upgrade the member, or make its \
+             client address reachable from this node"
+        );
+        tracing::warn!(
+            "no member responds, so it is unknown whether the cluster requires client tokens; this node requires none"
+        );
+    }
+    Ok(found)
 }
 
 fn listen_addr(
@@ -223,6 +270,8 @@ struct Reload {
     source: ConfigSource,
     tls: Option<Tls>,
     access: LiveAccess,
+    /// A node that has joined a cluster must not drop below this.
+    required_auth: RequiredAuth,
 }
 
 impl Reload {
@@ -249,6 +298,7 @@ impl Reload {
     /// Returns whether there are any.
     fn replace_access(&self) -> Result<bool> {
         let access = self.source.load()?.access;
+        self.required_auth.check(&access, self.tls.is_some())?;
         let none = Access::default();
         let has_any = access != none || *self.access.current() != none;
         self.access.replace(access)?;

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::{
     args::StatusArgs,
-    log,
+    auth_probe, log,
     nodes::{Nodes, block_on},
     terminal::print,
 };
@@ -60,6 +60,14 @@ async fn ask_all(client: &Client, addr: &str) -> Result<Value, ClientError> {
     }
     nodes.insert(id, asked);
     for (id, node) in &mut nodes {
+        // Older nodes do not report it.
+        if node.get("peers").is_some()
+            && node.get("required_auth").is_none()
+            && let Some(addr) = node["addr"].as_str()
+            && let Some(clients) = auth_probe::requires_client_token(client, addr).await
+        {
+            node["required_auth"] = json!({ "clients": clients });
+        }
         let holders = hints.iter().filter_map(|(holder, page)| {
             let held = &page["per_target"][id];
             Some((holder, held, held["count"].as_u64().filter(|&count| count > 0)?))
@@ -161,6 +169,7 @@ fn reasons(status: &Value) -> Vec<String> {
     if nodes(status).any(|(_, node)| node["open_to_clients"] == true) {
         reasons.push(OPEN_TO_CLIENTS.to_owned());
     }
+    reasons.extend(auth_differences(status));
     for node @ (id, page) in nodes(status) {
         if !answers(&node) {
             reasons.push(absence(status, id));
@@ -184,6 +193,22 @@ fn reasons(status: &Value) -> Vec<String> {
         }
     }
     reasons
+}
+
+/// A warning for each kind of caller that only some nodes authenticate. Nodes of which that is unknown are left out.
+fn auth_differences(status: &Value) -> impl Iterator<Item = String> {
+    let kinds = [("clients", "client_auth"), ("operators", "operator_tokens")];
+    kinds.into_iter().filter_map(|(callers, setting)| {
+        let [closed, open] = [true, false].map(|is_required| {
+            let such = nodes(status).filter(|(_, it)| it["required_auth"][callers] == is_required);
+            such.map(|(id, _)| id.as_str()).collect::<Vec<_>>().join(", ")
+        });
+        (!closed.is_empty() && !open.is_empty()).then(|| {
+            format!(
+                "warning: {callers} need a token at {closed}, but none at {open}; set {setting} on all nodes"
+            )
+        })
+    })
 }
 
 /// What the other nodes say of one that does not answer.
@@ -281,6 +306,17 @@ mod tests {
             n2 is down: connection refused; last heard of 12 s ago\n\
             n2 lacks 7 writes that n1 keeps for it (waiting)\n";
         assert_eq!(text(&one_down(12_345)), expected);
+    }
+
+    #[test]
+    fn nodes_that_differ_in_the_tokens_that_they_require_are_named() {
+        let both = json!({ "required_auth": { "clients": true, "operators": true } });
+        let mut status = json!({ "nodes": { "n1": both, "n2": both, "unknown": {} } });
+        assert_eq!(auth_differences(&status).count(), 0);
+        status["nodes"]["n4"] = json!({ "required_auth": { "clients": false } });
+        let warning =
+            "warning: clients need a token at n1, n2, but none at n4; set client_auth on all nodes";
+        assert_eq!(auth_differences(&status).collect::<Vec<_>>(), [warning]);
     }
 
     #[test]

@@ -7,7 +7,10 @@ use quorate_layout::{Epoch, EpochState};
 use quorate_storage::{RealFs, fs::write_anew};
 use serde_json::{Value, json};
 
-use crate::config::{ClusterConfig, ClusterNode};
+use crate::{
+    RequiredAuth,
+    config::{ClusterConfig, ClusterNode},
+};
 
 /// The name of its file in a data folder.
 const FILE: &str = "join";
@@ -18,6 +21,7 @@ pub struct JoinInfo {
     /// The nodes with which the cluster began. Peers and data folders recognise it by them.
     founding: ClusterConfig,
     pub(crate) epoch: Epoch,
+    required_auth: Option<RequiredAuth>,
 }
 
 impl JoinInfo {
@@ -26,7 +30,14 @@ impl JoinInfo {
     pub fn from_json(json: &Value) -> Option<Self> {
         let founding = ClusterConfig::parse_told(&json["founding"].to_string()).ok()?;
         let state = EpochState::decode(&STANDARD.decode(json["epoch"].as_str()?).ok()?).ok()?;
-        Some(Self { founding, epoch: Epoch::clone(&state.epoch) })
+        let required_auth = RequiredAuth::from_json(&json["required_auth"]);
+        Some(Self { founding, epoch: Epoch::clone(&state.epoch), required_auth })
+    }
+
+    /// The callers that the member authenticates. `None` if it is too old to report that, or if this was [kept](Self::kept).
+    #[must_use]
+    pub const fn required_auth(&self) -> Option<RequiredAuth> {
+        self.required_auth
     }
 
     /// What a node has kept in this data folder, so that it starts without a member; `None` if it has to ask one.
@@ -53,11 +64,17 @@ impl JoinInfo {
         if Self::kept(data_dir).is_some() {
             return Ok(());
         }
-        write_anew(&RealFs, &data_dir.join(FILE), &to_json(&self.founding, &self.epoch).to_string())
+        // The requirements can change, so they have their own file.
+        let json = to_json(&self.founding, &self.epoch, None);
+        write_anew(&RealFs, &data_dir.join(FILE), &json.to_string())
     }
 }
 
-pub(crate) fn to_json(founding: &ClusterConfig, epoch: &Epoch) -> Value {
+pub(crate) fn to_json(
+    founding: &ClusterConfig,
+    epoch: &Epoch,
+    required_auth: Option<RequiredAuth>,
+) -> Value {
     let node = |node: &ClusterNode| {
         let [peer_addr, admin_addr, client_addr] =
             [&node.peer_addr, &node.admin_addr, &node.client_addr]
@@ -73,7 +90,10 @@ pub(crate) fn to_json(founding: &ClusterConfig, epoch: &Epoch) -> Value {
     let founding =
         json!({ "nodes": nodes, "vnodes": vnodes, "n": n, "r": r, "w": w, "cluster": cluster });
     let epoch = STANDARD.encode(EpochState::new(epoch.clone()).encode());
-    json!({ "founding": without_nulls(founding), "epoch": epoch })
+    let required_auth = required_auth.map(RequiredAuth::to_json);
+    without_nulls(
+        json!({ "founding": without_nulls(founding), "epoch": epoch, "required_auth": required_auth }),
+    )
 }
 
 fn without_nulls(mut object: Value) -> Value {
@@ -97,7 +117,9 @@ mod tests {
         ] }"#;
         let founding = ClusterConfig::parse(text).unwrap();
         let epoch = Epoch::founding(layouts::founding(&founding).unwrap()).repeated();
-        let told = to_json(&founding, &epoch);
+        let required = Some(RequiredAuth::of(&founding.access, false));
+        let told = to_json(&founding, &epoch, required);
+        assert_eq!(JoinInfo::from_json(&told).unwrap().required_auth(), required);
         assert!(!told.to_string().contains("0123456789abcdef"));
 
         let folder = tempfile::tempdir().unwrap();
@@ -107,7 +129,7 @@ mod tests {
         kept.complete(&mut config);
         assert_eq!((&config.nodes, &config.cluster), (&founding.nodes, &founding.cluster));
         assert_eq!(layouts::founding(&config).unwrap(), kept.epoch.before);
-        assert_eq!(kept.epoch, epoch);
+        assert_eq!((&kept.epoch, kept.required_auth()), (&epoch, None));
 
         config.nodes[0].addr = "moved:1".parse().unwrap();
         kept.complete(&mut config);

@@ -274,7 +274,7 @@ impl View<'_> {
             "waits_for": names(&status.waits_for),
             "progress": progress.collect::<Vec<_>>(),
             "joining": names(&self.joining(&status)),
-            "join": join::to_json(&self.facts.founding, epoch),
+            "join": join::to_json(&self.facts.founding, epoch, Some(self.required_auth())),
             "summary": self.layout_summary(&status),
         })
     }

@@ -18,6 +18,7 @@ mod moves;
 mod open_files;
 mod overview;
 mod pages;
+mod required_auth;
 mod run;
 mod scrub;
 mod serve_config;
@@ -32,6 +33,7 @@ pub use embed::EmbeddedNode;
 pub use join::JoinInfo;
 pub use live_access::{LiveAccess, NeedsRestart};
 pub use quorate_transport::{Address, Tls, TlsFiles};
+pub use required_auth::RequiredAuth;
 #[expect(deprecated, reason = "programs that were written for it keep working")]
 pub use run::ServeOptions;
 pub use run::{Ended, ServeError, fingerprint, run};

@@ -13,6 +13,7 @@ use quorate_transport::PeerLinks;
 use serde_json::{Map, Value, json};
 
 use crate::{
+    RequiredAuth,
     config::ClusterConfig,
     http::{DebugPage, ShownKey},
     local::Local,
@@ -243,6 +244,7 @@ impl View<'_> {
             "tls": self.config.tls.is_some(),
             "insecure": self.config.insecure,
             "open_to_clients": self.config.is_open_to_clients(&self.facts.access.current()),
+            "required_auth": self.required_auth().to_json(),
             "keys": store.keys,
             "bytes": store.live_bytes,
             "hints": hints.count,
@@ -259,6 +261,10 @@ impl View<'_> {
             "standing": self.standing(),
             "peers": self.peers(),
         })
+    }
+
+    pub(crate) fn required_auth(&self) -> RequiredAuth {
+        RequiredAuth::of(&self.facts.access.current(), self.config.tls.is_some())
     }
 
     /// Whether the node votes in quorums, and up to when tombstones have been purged.

@@ -32,7 +32,7 @@ use tokio::{
 #[expect(deprecated, reason = "a field of `ServeOptions`")]
 use crate::config::Config;
 use crate::{
-    LiveAccess, ServeConfig,
+    LiveAccess, RequiredAuth, ServeConfig,
     backend::NodeBackend,
     backups,
     clock::now,
@@ -71,7 +71,7 @@ pub enum ServeError {
     /// The configuration has no such node.
     #[error("the configuration has no node {0}")]
     UnknownNode(NodeId),
-    /// Other machines could reach the node, and it would believe all of them.
+    /// The node would be too open: to other machines without a secret, or to callers that its cluster authenticates.
     #[error(transparent)]
     Exposed(#[from] ValueError),
     /// The certificates cannot be used.
@@ -186,6 +186,10 @@ async fn serve(
         None => config.load_tls(id, Path::new("nodes.json"))?,
         loaded => loaded,
     };
+    let reported_auth = options.required_auth.or_else(|| options.join.as_ref()?.required_auth());
+    if let Some(required) = reported_auth.or_else(|| RequiredAuth::stored(&data_dir)) {
+        required.check(&access.current(), tls.is_some())?;
+    }
     let ring = ring(&founding)?;
     let fingerprint = ring.fingerprint();
 
@@ -208,6 +212,10 @@ async fn serve(
     let (lock, levels, opened) =
         open_files(&config, id, &ring, &data_dir, files, &stored).map_err(failed)?;
     let layout = layouts::founding(&founding).map_err(|error| failed(error.into()))?;
+    // Before `join`, with which the node can restart while no member is up.
+    if let Some(required) = reported_auth {
+        required.store(&data_dir).map_err(|error| failed(error.into()))?;
+    }
     if let Some(join) = &options.join {
         join.keep(&data_dir).map_err(|error| failed(error.into()))?;
     }

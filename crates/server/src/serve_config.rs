@@ -5,7 +5,7 @@ use quorate_transport::{Address, Resolver, SystemResolver, Tls};
 
 #[expect(deprecated, reason = "what it is made from")]
 use crate::ServeOptions;
-use crate::{JoinInfo, LiveAccess, config::ClusterConfig};
+use crate::{JoinInfo, LiveAccess, RequiredAuth, config::ClusterConfig};
 
 /// What to run: one node of a cluster.
 #[non_exhaustive]
@@ -22,6 +22,9 @@ pub struct ServeConfig {
     pub join_as: Option<Address>,
     /// What a member has told of the cluster, if the configuration was [completed](JoinInfo::complete) with that.
     pub join: Option<JoinInfo>,
+    /// The callers that the cluster authenticates now. The node does not start if it would require less, and stores this for later
+    /// starts. Defaults to [`JoinInfo::required_auth`], and then to what is stored.
+    pub required_auth: Option<RequiredAuth>,
     /// What [`ClusterConfig::load_tls`] has read; if not given, it is read once at the start.
     pub tls: Option<Tls>,
     /// The tokens and secrets, to be replaced while the node runs; those of the configuration if not
@@ -47,6 +50,7 @@ impl ServeConfig {
             listen: None,
             join_as: None,
             join: None,
+            required_auth: None,
             tls: None,
             access: None,
             resolver: Arc::new(SystemResolver),

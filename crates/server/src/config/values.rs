@@ -14,6 +14,12 @@ use super::{ReadRepair, SyncPolicy};
 #[error("{0}")]
 pub struct ValueError(String);
 
+impl ValueError {
+    pub(crate) const fn new(message: String) -> Self {
+        Self(message)
+    }
+}
+
 /// Reads an IP address and a port: `127.0.0.1:9001`, `[::1]:9001` or `localhost:9001`.
 ///
 /// [`Address`] also reads host names.

@@ -1,0 +1,111 @@
+//! Which callers a cluster authenticates, so that a node that joins it is never more open than its members.
+
+use std::{fs, io, path::Path};
+
+use quorate_storage::{RealFs, fs::write_anew};
+use serde_json::{Value, json};
+
+use crate::{config::ValueError, http::Access};
+
+/// The name of its file in a data directory.
+const FILE: &str = "required-auth";
+
+/// The callers of which a node requires credentials. It contains no tokens.
+#[non_exhaustive]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RequiredAuth {
+    /// Whether reads and writes require a client token.
+    pub clients: bool,
+    /// Whether the paths for operators and monitoring require a token, the cluster secret or a certificate.
+    pub operators: bool,
+}
+
+impl RequiredAuth {
+    /// The requirements of a node with these tokens.
+    pub(crate) fn of(access: &Access, has_tls: bool) -> Self {
+        let operators =
+            has_tls || !access.cluster_secrets.is_empty() || !access.operators.is_empty();
+        Self { clients: access.clients.is_some(), operators }
+    }
+
+    /// The requirements of its cluster that a node has stored in this data directory; `None` if it never joined one.
+    ///
+    /// A file that cannot be read requires everything.
+    #[must_use]
+    pub fn stored(data_dir: &Path) -> Option<Self> {
+        let path = data_dir.join(FILE);
+        // If the directory itself is unusable, opening it fails with an error that names the cause.
+        fs::symlink_metadata(&path).ok()?;
+        let json = fs::read(path).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        let stored = json.as_ref().and_then(Self::from_json);
+        Some(stored.unwrap_or(Self { clients: true, operators: true }))
+    }
+
+    /// Checks that a node with these tokens requires at least as much.
+    ///
+    /// # Errors
+    /// [`ValueError`] names the missing setting.
+    pub fn check(self, access: &Access, has_tls: bool) -> Result<(), ValueError> {
+        let own = Self::of(access, has_tls);
+        let (callers, settings) = if self.clients && !own.clients {
+            ("clients", "client_auth and client_tokens")
+        } else if self.operators && !own.operators {
+            ("operators and monitoring", "operator_tokens, the cluster secret or tls")
+        } else {
+            return Ok(());
+        };
+        Err(ValueError::new(format!(
+            "the cluster requires a token from {callers}, but this node would serve them without one; configure \
+             {settings} as on the other nodes. If the cluster no longer requires it, restart this node while a \
+             member is up, or delete the file `{FILE}` in its data directory"
+        )))
+    }
+
+    pub(crate) fn store(self, data_dir: &Path) -> io::Result<()> {
+        if Self::stored(data_dir) == Some(self) {
+            return Ok(());
+        }
+        write_anew(&RealFs, &data_dir.join(FILE), &self.to_json().to_string())
+    }
+
+    pub(crate) fn from_json(json: &Value) -> Option<Self> {
+        Some(Self { clients: json["clients"].as_bool()?, operators: json["operators"].as_bool()? })
+    }
+
+    pub(crate) fn to_json(self) -> Value {
+        json!({ "clients": self.clients, "operators": self.operators })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::http::ClientToken;
+
+    const ALL: RequiredAuth = RequiredAuth { clients: true, operators: true };
+
+    #[test]
+    fn a_node_may_require_more_than_its_cluster_but_not_less() {
+        let error = |access: &Access| ALL.check(access, false).unwrap_err().to_string();
+        let mut access = Access::default();
+        assert!(error(&access).contains("client_tokens"));
+        access.clients = Some(vec![ClientToken::new("a")]);
+        // Monitoring tokens alone do not make a node ask for any.
+        access.monitors = vec!["b".to_owned()];
+        assert!(error(&access).contains("operator_tokens"));
+        assert_eq!(ALL.check(&access, true), Ok(()));
+        access.operators = vec!["c".to_owned()];
+        assert_eq!(ALL.check(&access, false), Ok(()));
+        assert_eq!(RequiredAuth::default().check(&access, false), Ok(()));
+    }
+
+    #[test]
+    fn requirements_are_stored_and_a_damaged_file_requires_everything() {
+        let dir = tempfile::tempdir().unwrap();
+        assert_eq!(RequiredAuth::stored(dir.path()), None);
+        RequiredAuth::default().store(dir.path()).unwrap();
+        assert_eq!(RequiredAuth::stored(dir.path()), Some(RequiredAuth::default()));
+        fs::write(dir.path().join(FILE), "{").unwrap();
+        assert_eq!(RequiredAuth::stored(dir.path()), Some(ALL));
+    }
+}
