@@ -3,7 +3,7 @@
 //! Each key has to be a register that is read, written, deleted, and written on conditions, one operation after the other.
 //! That is judged by a search for such an order (Wing and Gong, "Testing and Verifying Concurrent Objects", 1993).
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use quorate_node::{
     ClientReply, ClientRequest, Condition, ConditionalReply, ListRequest, Operation, WriteDetails,
@@ -362,7 +362,10 @@ struct Search<'a> {
     known: Vec<&'a Op>,
     /// Those that may have.
     unknown: Vec<&'a Op>,
-    seen: HashSet<State>,
+    /// For each value that only one operation writes, the known operations that require it. Once replaced, it never returns.
+    required_by: BTreeMap<u64, Vec<usize>>,
+    /// The sets of unknown operations with which each state was reached.
+    seen: HashMap<State, Vec<BTreeSet<usize>>>,
     steps: u32,
 }
 
@@ -376,15 +379,16 @@ enum Verdict {
     Abandoned,
 }
 
-/// Which operations are in the order already, and the value after them.
+/// Which known operations are in the order already, and the value after them.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct State {
     /// All known ones before this are.
     next: usize,
     /// Further ones that are.
     ahead: BTreeSet<usize>,
-    used: BTreeSet<usize>,
     value: u64,
+    /// Whether the last operation is an unknown one.
+    is_after_unknown: bool,
 }
 
 impl<'a> Search<'a> {
@@ -418,13 +422,28 @@ impl<'a> Search<'a> {
             op.outcome == Told::Unknown && op.call != Call::Read && is_observed
         };
         let unknown = ops.iter().filter(may_matter).collect();
-        Self { known, unknown, seen: HashSet::new(), steps: 0 }
+        let mut writers: BTreeMap<u64, usize> = BTreeMap::new();
+        ops.iter().for_each(|op| *writers.entry(value_of(op)).or_default() += 1);
+        let unique = writers.into_iter().filter(|&(value, count)| value != ABSENT && count == 1);
+        let mut required_by: BTreeMap<_, _> =
+            unique.map(|(value, _)| (value, Vec::new())).collect();
+        for (at, op) in known.iter().enumerate() {
+            let value = match (&op.call, op.outcome) {
+                (Call::Read, Told::Done { value })
+                | (_, Told::Refused { found: Found::Value(value) }) => value,
+                (Call::Swap { expects, .. }, Told::Done { .. }) => *expects,
+                _ => continue,
+            };
+            required_by.entry(value).and_modify(|ops| ops.push(at));
+        }
+        Self { known, unknown, required_by, seen: HashMap::new(), steps: 0 }
     }
 
     fn run(mut self, max_steps: u32) -> Verdict {
-        let start = State { next: 0, ahead: BTreeSet::new(), used: BTreeSet::new(), value: ABSENT };
-        let (mut open, mut furthest) = (vec![start], 0);
-        while let Some(state) = open.pop() {
+        let start =
+            State { next: 0, ahead: BTreeSet::new(), value: ABSENT, is_after_unknown: false };
+        let (mut open, mut furthest) = (vec![(start, BTreeSet::new())], 0);
+        while let Some((state, used)) = open.pop() {
             if state.next == self.known.len() {
                 return Verdict::Linearizable;
             }
@@ -433,8 +452,12 @@ impl<'a> Search<'a> {
             if self.steps > max_steps {
                 return Verdict::Abandoned;
             }
-            if self.seen.insert(state.clone()) {
-                self.expand(&state, &mut open);
+            // Unknown operations are optional, so having used more of them never helps.
+            let seen = self.seen.entry(state.clone()).or_default();
+            if !seen.iter().any(|fewer| fewer.is_subset(&used)) {
+                seen.retain(|more| !used.is_subset(more));
+                seen.push(used.clone());
+                self.expand(&state, &used, &mut open);
             }
         }
         let Op { start_us, call, outcome, .. } = self.known[furthest];
@@ -443,7 +466,13 @@ impl<'a> Search<'a> {
         ))
     }
 
-    fn expand(&self, state: &State, open: &mut Vec<State>) {
+    /// Pushes the states that may follow, each with the unknown operations that it has used. The last one is tried first.
+    fn expand(
+        &self,
+        state: &State,
+        used: &BTreeSet<usize>,
+        open: &mut Vec<(State, BTreeSet<usize>)>,
+    ) {
         let undone = || (state.next..self.known.len()).filter(|at| !state.ahead.contains(at));
         let bound = undone().map(|at| self.known[at].end_us).min().unwrap_or(u64::MAX);
         let ready = || undone().take_while(|at| self.known[*at].start_us <= bound);
@@ -461,29 +490,45 @@ impl<'a> Search<'a> {
             }
         });
         if let Some(at) = same {
-            return open.push(state.after(at, state.value));
+            return open.push((state.after(at, state.value), used.clone()));
         }
-        for (at, op) in self.unknown.iter().enumerate() {
-            if op.start_us <= bound && !state.used.contains(&at) {
-                let next = match op.call {
-                    Call::Write { value } => value,
-                    Call::Swap { expects, value } if expects == state.value => value,
-                    _ => continue,
-                };
-                let mut state = State { value: next, ..state.clone() };
-                state.used.insert(at);
-                open.push(state);
-            }
-        }
-        for at in ready() {
-            let op = self.known[at];
-            match (&op.call, op.outcome) {
-                (Call::Write { .. }, Told::Done { value }) => open.push(state.after(at, value)),
-                (Call::Swap { expects, .. }, Told::Done { value }) if *expects == state.value => {
-                    open.push(state.after(at, value));
+        // Every other step replaces the value.
+        let required_by = self.required_by.get(&state.value);
+        let is_required_after = |step: Option<usize>| {
+            let is_undone = |at: &usize| *at >= state.next && !state.ahead.contains(at);
+            required_by.is_some_and(|ops| ops.iter().any(|at| is_undone(at) && Some(*at) != step))
+        };
+        // An unknown operation that is overwritten at once could have been left out.
+        let may_overwrite = !state.is_after_unknown;
+        let mut tried: Vec<&Call> = Vec::new();
+        let unknown = if is_required_after(None) { &[] } else { &self.unknown[..] };
+        for (at, op) in unknown.iter().enumerate() {
+            let (value, is_repeatable) = match op.call {
+                Call::Write { value } if may_overwrite => (value, true),
+                Call::Swap { expects, value } if expects == state.value => {
+                    (value, required_by.is_none())
                 }
-                _ => {}
+                _ => continue,
+            };
+            // Equal calls that have begun are interchangeable.
+            if op.start_us > bound || used.contains(&at) || tried.contains(&&op.call) {
+                continue;
             }
+            tried.push(&op.call);
+            let mut used = used.clone();
+            used.extend(is_repeatable.then_some(at));
+            open.push((State { value, is_after_unknown: true, ..state.clone() }, used));
+        }
+        for at in ready().filter(|at| !is_required_after(Some(*at))) {
+            let op = self.known[at];
+            let value = match (&op.call, op.outcome) {
+                (Call::Write { .. }, Told::Done { value }) if may_overwrite => value,
+                (Call::Swap { expects, .. }, Told::Done { value }) if *expects == state.value => {
+                    value
+                }
+                _ => continue,
+            };
+            open.push((state.after(at, value), used.clone()));
         }
     }
 }
@@ -491,7 +536,7 @@ impl<'a> Search<'a> {
 impl State {
     /// The state after a known operation, and the value that it leaves.
     fn after(&self, at: usize, value: u64) -> Self {
-        let mut after = Self { value, ..self.clone() };
+        let mut after = Self { value, is_after_unknown: false, ..self.clone() };
         after.ahead.insert(at);
         while after.ahead.remove(&after.next) {
             after.next += 1;
@@ -519,6 +564,57 @@ mod tests {
         ops.push(op(10, 11, Call::Read, Told::Done { value: 7 }));
         assert_eq!(Search::new(&ops).run(20), Verdict::Abandoned);
         assert!(matches!(verdict(&ops), Verdict::Broken(_)));
+    }
+
+    /// Tries every order, without the shortcuts of [`Search`].
+    fn has_order(ops: &[&Op], current: u64) -> bool {
+        let known = || ops.iter().filter(|op| op.outcome != Told::Unknown);
+        let Some(bound) = known().map(|op| op.end_us).min() else { return true };
+        ops.iter().enumerate().filter(|(_, op)| op.start_us <= bound).any(|(at, op)| {
+            let next = match (&op.call, op.outcome) {
+                (Call::Read, outcome) => {
+                    (outcome == Told::Done { value: current }).then_some(current)
+                }
+                (Call::Write { value }, _) => Some(*value),
+                (Call::Swap { expects, .. }, Told::Refused { found }) => {
+                    let fits = found == Found::Value(current) || matches!(found, Found::Version(_));
+                    (*expects != current && fits).then_some(current)
+                }
+                (Call::Swap { expects, value }, _) => (*expects == current).then_some(*value),
+            };
+            next.is_some_and(|next| has_order(&[&ops[..at], &ops[at + 1..]].concat(), next))
+        })
+    }
+
+    #[test]
+    fn the_search_agrees_with_trying_every_order() {
+        let mut random = Random::stream(1, "histories");
+        let version = Found::Version("0191f3c2a4b70003-n1.5f0c21aa".parse().unwrap());
+        let mut verdicts = [0; 2];
+        for _ in 0..20_000 {
+            let mut draw = |number: u64| {
+                let earlier = random.below(number);
+                let value = *random.pick(&[number, number, number, ABSENT, earlier]);
+                let seen = *random.pick(&[number - 1, earlier]);
+                let (call, outcome) = match random.below(9) {
+                    0 | 1 => (Call::Read, Told::Done { value: seen }),
+                    2 => (Call::Write { value }, Told::Done { value }),
+                    3 | 4 => (Call::Write { value }, Told::Unknown),
+                    5 => (swap(seen, value), Told::Done { value }),
+                    6 | 7 => (swap(seen, value), Told::Unknown),
+                    _ => {
+                        let found = *random.pick(&[Found::Value(seen), version]);
+                        (swap(earlier, value), Told::Refused { found })
+                    }
+                };
+                op(2 * number, 2 * number + random.below(6), call, outcome)
+            };
+            let ops: Vec<Op> = (1..=7).map(&mut draw).collect();
+            let expected = has_order(&ops.iter().collect::<Vec<_>>(), ABSENT);
+            assert_eq!(verdict(&ops) == Verdict::Linearizable, expected, "{ops:#?}");
+            verdicts[usize::from(expected)] += 1;
+        }
+        assert!(verdicts.iter().all(|count| *count > 2_000), "{verdicts:?}");
     }
 
     const fn swap(expects: u64, value: u64) -> Call {
