@@ -73,6 +73,7 @@ impl CallFailure {
         let detail = detail(answer, &problem);
         let status = answer.status;
         let lacking = problem.get("lacking").and_then(Value::as_array).map(|ids| names(ids));
+        let lacking: Vec<_> = lacking.unwrap_or_default();
         let members = problem.get("members").and_then(Value::as_array).map(|addrs| names(addrs));
         let rejected = problem.get("outcome").and_then(Value::as_str) == Some("rejected");
         let (error, retriable) = match (status, kind) {
@@ -82,9 +83,7 @@ impl CallFailure {
             (_, CallKind::Write) if status.is_server_error() && rejected => {
                 (ClientError::Rejected { detail, acks }, true)
             }
-            (StatusCode::GATEWAY_TIMEOUT, CallKind::Write)
-                if let Some(lacking) = lacking.filter(|it| !it.is_empty()) =>
-            {
+            (StatusCode::GATEWAY_TIMEOUT, CallKind::Write) if !lacking.is_empty() => {
                 (ClientError::Lacking { lacking }, false)
             }
             // An earlier version does not know this kind of write, so nothing has happened.
