@@ -70,7 +70,8 @@ impl Local {
                 return Some(StoreReply::Persisted(Err(refusal(&error))));
             }
             StoreRequest::DropTombstones { from } => {
-                let (_, next) = self.store.drop_tombstones(from, DROPPED_AT_ONCE);
+                // The request has no time, so values stay.
+                let (_, next) = self.store.purge(from, DROPPED_AT_ONCE, 0);
                 return Some(StoreReply::Dropped { next });
             }
             StoreRequest::CountTombstones => {
@@ -174,6 +175,10 @@ impl Local {
                 let waiting = store.tombstones() + store.promises() as u64;
                 let expired = u64::from(store.has_expired(at_ms));
                 return Some(ExtensionStoreReply::Counted(waiting + expired));
+            }
+            ExtensionStoreRequest::Purge { from, at_ms } => {
+                let (_, next) = store.purge(from, DROPPED_AT_ONCE, at_ms);
+                return Some(ExtensionStoreReply::Purged { next });
             }
             ExtensionStoreRequest::TendPromises { floor } => {
                 store.forget_promises(floor);

@@ -1,6 +1,7 @@
-//! The clock of a node: which versions it issues, and which versions of others it accepts.
+//! The clock of a node: which versions it issues, which versions of others it accepts, and when values expire.
 
 mod time;
+mod unix;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,7 +12,8 @@ use quorate_membership::{Membership, PeerState};
 use quorate_planted::buggify;
 use quorate_record::{ClockError, HybridClock, NodeId, Timestamp, Version, Writer};
 
-use self::time::NodeTime;
+pub(crate) use self::unix::UnixTime;
+use self::{time::NodeTime, unix::UnixClock};
 use crate::{
     Now, StoreRequest,
     routing::{Routing, StoreWaiter, Timer},
@@ -33,12 +35,16 @@ pub struct ClockStatus {
     pub wall_ms: u64,
     /// What its versions and its write floor have reached.
     pub version_ms: u64,
+    /// The Unix time by which it expires values: its wall clock, or that of a majority that contradicts it. `None` while it
+    /// cannot tell which clocks are right.
+    pub expiry_ms: Option<u64>,
 }
 
 #[derive(Debug)]
 pub(crate) struct NodeClock {
     versions: HybridClock,
     time: NodeTime,
+    unix: UnixClock,
     max_skew_ms: u64,
     /// How far the clock of each peer is ahead of the time that this node goes by.
     offsets_ms: BTreeMap<NodeId, i64>,
@@ -64,6 +70,7 @@ impl NodeClock {
         Self {
             versions: HybridClock::new(writer, ceiling, max_skew_ms),
             time: NodeTime::new(nodes, max_skew_ms, ceiling, floor, now),
+            unix: UnixClock::new(nodes, max_skew_ms, now),
             max_skew_ms,
             offsets_ms: BTreeMap::new(),
             behind: BTreeSet::new(),
@@ -82,9 +89,30 @@ impl NodeClock {
         self.time.now_ms(now)
     }
 
+    /// The Unix time by which values expire, for a request in which at least `replicas` nodes take part.
+    pub(crate) fn unix_time(&self, replicas: usize, now: Now) -> UnixTime {
+        self.unix.time(replicas, now)
+    }
+
+    /// The latest expiry that has passed for every node; 0 if that is not known.
+    pub(crate) fn expired_everywhere_ms(&self, now: Now) -> u64 {
+        self.unix.expired_everywhere_ms(now)
+    }
+
+    /// Whether `peer` is known to report its wall clock. Earlier releases do not.
+    pub(crate) fn reports_wall_clock(&self, peer: NodeId) -> bool {
+        self.unix.reports_wall_clock(peer)
+    }
+
+    /// `peer` has sent its wall clock, ahead of the response that [`peer_told`](Self::peer_told) gets.
+    pub(crate) fn wall_clock_announced(&mut self, peer: NodeId, wall_ms: u64) {
+        self.unix.announce(peer, wall_ms);
+    }
+
     /// The cluster has so many nodes from now on.
     pub(crate) fn set_nodes(&mut self, nodes: usize, peers: &Membership<NodeId>, now: Now) {
         self.time.set_nodes(nodes);
+        self.unix.set_nodes(nodes);
         self.compare(peers, now);
     }
 
@@ -101,7 +129,8 @@ impl NodeClock {
     /// The clock as operators see it, with the write floor of the node.
     pub(crate) fn status(&self, floor_ms: u64, now: Now) -> ClockStatus {
         let version_ms = self.next_version_ms(now).max(floor_ms);
-        ClockStatus { time_ms: self.now_ms(now), wall_ms: now.wall_ms, version_ms }
+        let expiry_ms = self.unix_time(1, now).agreed_ms();
+        ClockStatus { time_ms: self.now_ms(now), wall_ms: now.wall_ms, version_ms, expiry_ms }
     }
 
     /// The greatest version that this node can have issued or seen.
@@ -217,7 +246,8 @@ impl NodeClock {
         peers: &Membership<NodeId>,
         now: Now,
     ) {
-        let is_news = self.time.hear(peer, told_ms, sent, now.instant);
+        let is_news = self.time.hear(peer, told_ms, sent, now.instant)
+            | self.unix.hear(peer, told_ms, sent, now.instant);
         let is_recent = self.compared.is_some_and(|at| now.instant < at + COMPARE_EVERY);
         if is_news || !is_recent || self.offsets_ms.len() <= FEW_PEERS {
             self.compare(peers, now);
@@ -235,6 +265,7 @@ impl NodeClock {
         let up = peers.iter().filter(|(_, state)| *state == PeerState::Up);
         let up: Vec<NodeId> = up.map(|(id, _)| id).collect();
         self.time.follow(up.iter().copied(), now);
+        self.unix.compare(peers.iter(), now);
         self.behind = up.into_iter().filter(|peer| self.is_refused_by(*peer, now)).collect();
     }
 

@@ -2,8 +2,8 @@
 
 use std::ops::{Deref, DerefMut};
 
-use quorate_quorum::{Condition, PutError};
-use quorate_record::{Attributes, MediaType, Record, Version};
+use quorate_quorum::{Condition, PutError, PutReceipt};
+use quorate_record::{Attributes, MediaType, NodeId, Record, Version};
 
 use crate::{ClientReply, ClientRequest, Operation, RequestFailure};
 
@@ -15,6 +15,9 @@ pub struct WriteDetails {
     pub condition: Option<Condition<Version>>,
     /// When the value expires, in milliseconds since the Unix epoch.
     pub expires_ms: Option<u64>,
+    /// After how many milliseconds the value expires; takes precedence over `expires_ms`. The node counts from the Unix time
+    /// that a majority of clocks agrees on, and reports success as [`ConditionalReply::Expiring`].
+    pub ttl_ms: Option<u64>,
     /// What the value is. It is left out before the cluster has reached the [level](crate::Level::EXPIRY) for it.
     pub media_type: Option<MediaType>,
 }
@@ -25,6 +28,13 @@ pub struct WriteDetails {
 pub enum ConditionalReply {
     /// The write has succeeded, or nothing was begun. The driver makes this of an [`Action::Reply`](crate::Action::Reply).
     Plain(Box<ClientReply>),
+    /// A write with a [TTL](WriteDetails::ttl_ms) has succeeded.
+    Expiring {
+        /// The replicas that acknowledged it, and its version.
+        receipt: Box<PutReceipt<NodeId, Version>>,
+        /// When the value expires, in milliseconds since the Unix epoch.
+        expires_ms: u64,
+    },
     /// The condition did not hold, and nothing was written.
     Failed {
         /// The version of the value that is there; `None` if there is none.
@@ -51,7 +61,10 @@ pub(crate) struct Asked {
 impl WriteDetails {
     /// Whether they name a type and nothing else.
     pub(crate) fn is_type_only(&self) -> bool {
-        matches!(self, Self { condition: None, expires_ms: None, media_type: Some(_) })
+        matches!(
+            self,
+            Self { condition: None, expires_ms: None, ttl_ms: None, media_type: Some(_) }
+        )
     }
 
     /// The record of a value with these details.

@@ -19,7 +19,7 @@ use crate::{
     Action, Counters, ExtensionAction, ExtensionRequest, ExtensionResponse, ExtensionStoreRequest,
     Level, NodeOptions, Now, PutOutcome, Request, Response, StoreRequest,
     admission::Load,
-    clock::NodeClock,
+    clock::{NodeClock, UnixTime},
     handoff::HintWaiter,
     quorums::Resize,
     routing::{Internal, Origin, Routing, StoreWaiter, Timer, Waiter},
@@ -119,6 +119,11 @@ impl Environment {
 impl Context<'_> {
     pub(crate) fn clock(&self) -> &NodeClock {
         self.clock
+    }
+
+    /// The Unix time by which values expire, for a request in which at least `replicas` nodes take part.
+    pub(crate) fn unix_time(&self, replicas: usize) -> UnixTime {
+        self.clock.unix_time(replicas, self.now)
     }
 
     pub(crate) fn is_down(&self, node: NodeId) -> bool {

@@ -1,6 +1,7 @@
 //! Runs the requests of clients: asks replicas, decides with [`Put`](quorate_quorum::Put) and [`Get`](quorate_quorum::Get),
 //! and answers.
 
+mod expiry;
 mod hedge;
 mod planted;
 mod read;
@@ -29,7 +30,7 @@ use self::{
 };
 pub(crate) use self::{read::TakenRead, write::TakenWrite};
 use crate::{
-    Action, ClientReply, Level, Operation, Refusal,
+    ClientReply, Level, Operation, Refusal,
     conditional::Asked,
     context::Context,
     handoff::HintWaiter,
@@ -51,6 +52,8 @@ pub(crate) struct Coordinator {
     /// Those that wait for another one of their key, by id, and their order for each key that has one running.
     swap_waits: IdMap<Waiting>,
     swap_queues: BTreeMap<Key, VecDeque<u64>>,
+    /// The expiries of open writes with a TTL, by client request.
+    expiries_ms: IdMap<u64>,
     hedge: HedgePolicy,
     reports: VecDeque<Report>,
 }
@@ -100,10 +103,16 @@ impl Coordinator {
             return self.reply(request, ClientReply::Refused(Refusal::Malformed), cx);
         }
         if let Some(details) = details.as_mut().filter(|_| cx.level < Level::EXPIRY) {
-            if details.expires_ms.is_some() {
+            if details.expires_ms.is_some() || details.ttl_ms.is_some() {
                 return self.reply(request, ClientReply::Refused(Refusal::Malformed), cx);
             }
             details.media_type = None;
+        }
+        if let Some(details) = &mut details
+            && let Err(why) = self.resolve_ttl(request, details, body.quorum.w(), cx)
+        {
+            cx.counters.refused_clock_ahead += 1;
+            return self.reply(request, ClientReply::Refused(why), cx);
         }
         match body.operation {
             Operation::Get => self.start_read(request, body, is_whole, cx),
@@ -187,7 +196,7 @@ impl Coordinator {
     /// Answers a request that was admitted.
     fn reply(&mut self, request: u64, reply: ClientReply, cx: &mut Context<'_>) {
         self.reports.push_back(Report::Left);
-        cx.act(Action::Reply { request, reply: Box::new(reply) });
+        self.send_reply(request, reply, cx);
     }
 
     /// Peers that have not answered these calls are late, and are asked last until they answer.

@@ -25,7 +25,7 @@ pub struct Counters {
     pub hints_superseded: u64,
     /// Records refused because their version lay too far ahead of this node's clock.
     pub refused_too_far_ahead: u64,
-    /// Client writes not begun because this node's clock is too far ahead of its peers'.
+    /// Client requests rejected because this node's versions are too far ahead, or because it cannot tell the Unix time.
     pub refused_clock_ahead: u64,
     /// Client requests refused because too many were at work and waited.
     pub refused_overloaded: u64,

@@ -313,6 +313,14 @@ pub enum ExtensionStoreRequest {
         /// The time to judge expiry by, in milliseconds since the Unix epoch.
         at_ms: u64,
     },
+    /// Drop a batch of tombstones and expired values whose versions are below the durable purge horizon. Ends in
+    /// [`ExtensionStoreReply::Purged`].
+    Purge {
+        /// The token to continue at; `None` for the first batch.
+        from: Option<u64>,
+        /// The time to judge expiry by, in milliseconds since the Unix epoch.
+        at_ms: u64,
+    },
     /// List the keys that are held. Ends in [`ExtensionStoreReply::Keys`], which may take long.
     ListKeys {
         /// What they begin with.
@@ -346,6 +354,11 @@ pub enum ExtensionStoreReply {
     Keys(Result<(Vec<KeyListEntry>, bool), Refusal>),
     /// To [`ExtensionStoreRequest::CountPurgeable`].
     Counted(u64),
+    /// To [`ExtensionStoreRequest::Purge`].
+    Purged {
+        /// The token at which the next batch begins; `None` if this was the last.
+        next: Option<u64>,
+    },
     /// To [`ExtensionStoreRequest::Forget`]: whether these were all. Then they do not come back after a crash.
     Forgotten(Result<bool, Refusal>),
     /// To [`ExtensionStoreRequest::TendPromises`].

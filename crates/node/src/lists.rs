@@ -325,7 +325,7 @@ fn present(
     let held = owners.iter().filter_map(|owner| by_node.get(owner).copied());
     let greatest = held.max_by_key(|it| it.version)?;
     let is_gone = deleted > Some(greatest.version)
-        || greatest.expiry_ms.is_some_and(|expiry_ms| expiry_ms <= cx.now.wall_ms);
+        || cx.unix_time(1).has_expired(greatest.expiry_ms) == Some(true);
     greatest.name.filter(|_| !is_gone)
 }
 

@@ -290,9 +290,11 @@ pub enum Refusal {
     #[error("the version is too far ahead of this node's clock")]
     TooFarAhead,
     /// The node's versions are further ahead of its peers' clocks than clocks may differ. Too few of them would
-    /// accept what it writes, and it alone would hold it.
+    /// accept what it writes, and it alone would hold it. Or the request depends on when a value expires, and no majority of
+    /// clocks agrees on the time.
     #[error(
-        "versions of this node are too far ahead of its peers' clocks; GET /ready tells what to do"
+        "versions of this node are too far ahead of its peers' clocks, or too few clocks agree to tell when a value \
+         expires; see GET /ready and `clock` in GET /admin/status"
     )]
     ClockAhead,
     /// The asker's time was over before the work began.

@@ -453,7 +453,7 @@ impl Node {
             Request::Report => {
                 let floor = purge::promised_floor(cx);
                 if self.incarnations.promise_floor(floor, origin, cx) {
-                    self.answer_report(origin);
+                    self.answer_report(origin, now);
                 }
             }
             Request::Put { key, record, hint_for: None } => {
@@ -504,10 +504,11 @@ impl Node {
     }
 
     /// The write floor that this node has promised is durable. The report also covers the hints that it may still deliver.
-    fn answer_report(&mut self, origin: Origin) {
+    fn answer_report(&mut self, origin: Origin, now: Now) {
         let floor = self.incarnations.durable_floor();
         let least = self.handoff.oldest_hint().map_or(floor, |oldest| oldest.min(floor));
-        self.environment.routing.respond(origin, Response::Reported(least));
+        let cx = context!(self, now);
+        cx.respond(origin, Response::Reported(purge::limit_report(least, origin, cx)));
     }
 }
 

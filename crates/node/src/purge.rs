@@ -6,7 +6,8 @@
 //! tombstone there hides nothing any more. No clock is trusted: a report is a promise about versions.
 //!
 //! A value that has expired is kept like a tombstone, since it hides older ones, too. It goes when the horizon is above its
-//! version and above its expiry.
+//! version and its expiry has passed for every node. The horizon alone does not show the latter: it follows version time, which
+//! stays ahead of Unix time after clocks were corrected.
 
 use std::{
     collections::BTreeSet,
@@ -20,7 +21,7 @@ use quorate_record::{NodeId, Timestamp};
 use crate::{
     ExtensionStoreRequest, Level, NodeOptions, Request, Response, StoreRequest,
     context::Context,
-    routing::{StoreWaiter, Waiter},
+    routing::{Origin, StoreWaiter, Waiter},
 };
 
 /// Without anti-entropy, a round begins as often as this.
@@ -132,7 +133,7 @@ impl Purge {
         if cx.is_voting && !cx.load.is_overloaded && all_report && is_settled {
             self.step = Step::Counting;
             if cx.level >= Level::EXPIRY {
-                let at_ms = promised_floor(cx).wall_ms();
+                let at_ms = promised_floor(cx).wall_ms().min(expired_ms(cx));
                 let request = ExtensionStoreRequest::CountPurgeable { at_ms };
                 cx.store_extension(request, StoreWaiter::TombstoneCount);
             } else {
@@ -148,8 +149,7 @@ impl Purge {
         match self.step {
             Step::Comparing { until, .. } if cx.now.instant >= until => self.rest(cx.now.instant),
             Step::Pausing { next: from, until } if cx.now.instant >= until => {
-                self.step = Step::Dropping;
-                cx.store(StoreRequest::DropTombstones { from }, StoreWaiter::TombstonesDropped);
+                self.drop_batch(from, cx);
             }
             _ => {}
         }
@@ -243,8 +243,17 @@ impl Purge {
             return self.rest(cx.now.instant);
         }
         self.rounds += 1;
+        self.drop_batch(None, cx);
+    }
+
+    fn drop_batch(&mut self, from: Option<u64>, cx: &mut Context<'_>) {
         self.step = Step::Dropping;
-        cx.store(StoreRequest::DropTombstones { from: None }, StoreWaiter::TombstonesDropped);
+        if cx.level >= Level::EXPIRY {
+            let request = ExtensionStoreRequest::Purge { from, at_ms: expired_ms(cx) };
+            cx.store_extension(request, StoreWaiter::TombstonesDropped);
+        } else {
+            cx.store(StoreRequest::DropTombstones { from }, StoreWaiter::TombstonesDropped);
+        }
     }
 
     /// The store has dropped a batch of tombstones, and says where the next begins.
@@ -253,6 +262,25 @@ impl Purge {
             Some(_) => self.step = Step::Pausing { next, until: now + PAUSE },
             None => self.rest(now),
         }
+    }
+}
+
+/// The latest expiry of the values that may be purged, in milliseconds since the Unix epoch.
+fn expired_ms(cx: &Context<'_>) -> u64 {
+    if planted!(PurgedByVersionTime) { u64::MAX } else { cx.clock().expired_everywhere_ms(cx.now) }
+}
+
+/// The report for `asker`, given the least version that this node may still accept or hand over.
+///
+/// A node of an earlier release purges every value whose expiry is below its horizon, so its horizon must not pass Unix time.
+pub(crate) fn limit_report(least: Timestamp, asker: Origin, cx: &Context<'_>) -> Timestamp {
+    match asker {
+        Origin::Peer { node, .. }
+            if cx.level >= Level::EXPIRY && !cx.clock().reports_wall_clock(node) =>
+        {
+            least.min(Timestamp::from_wall_ms(cx.unix_time(1).earliest_ms()))
+        }
+        _ => least,
     }
 }
 
@@ -341,6 +369,20 @@ mod tests {
         purge.give_up(surroundings.now.instant);
         assert_eq!(report(&mut purge, round, "n2", 5, &mut surroundings), None);
         assert!(matches!(purge.step, Step::Idle));
+    }
+
+    #[test]
+    fn the_horizon_of_an_earlier_release_is_kept_below_unix_time() {
+        let mut surroundings = Surroundings::new(3);
+        surroundings.hear_wall_clock("n2");
+        let [now, ahead] = [START_MS, START_MS + 300_000].map(Timestamp::from_wall_ms);
+        let cx = &mut surroundings.context();
+        let peer = |name| Origin::Peer { node: id(name), via: 1, id: 2 };
+        assert_eq!(limit_report(ahead, peer("n3"), cx), ahead, "no value expires at this level");
+        cx.level = Level::EXPIRY;
+        assert_eq!(limit_report(ahead, peer("n3"), cx), now);
+        assert_eq!(limit_report(ahead, peer("n2"), cx), ahead);
+        assert_eq!(limit_report(ahead, Origin::Own { call: 1 }, cx), ahead);
     }
 
     #[test]

@@ -105,6 +105,13 @@ impl Surroundings {
         self.environment.has_promises = true;
     }
 
+    /// A peer reports the same wall clock as this node has.
+    pub(crate) fn hear_wall_clock(&mut self, peer: &str) {
+        let (Environment { clock, peers, .. }, now) = (&mut self.environment, self.now);
+        clock.wall_clock_announced(id(peer), now.wall_ms);
+        clock.peer_told(id(peer), now.wall_ms, now.instant, peers, now);
+    }
+
     pub(crate) fn options(&mut self) -> &mut NodeOptions {
         &mut self.environment.options
     }

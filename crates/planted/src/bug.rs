@@ -170,6 +170,10 @@ bugs! {
         "A replica drops a value that has expired although older ones may still arrive.";
     ExpiredLeftAsItIs, "expired-left-as-it-is",
         "An atomic read that finds an expired value writes no tombstone.";
+    ExpiryByOwnClock, "expiry-by-own-clock",
+        "A coordinator counts TTLs and expires values by its wall clock, although a majority contradicts it.";
+    PurgedByVersionTime, "purged-by-version-time",
+        "A value is purged when the purge horizon passes its expiry, although versions are ahead of Unix time.";
     PageEndIgnored, "page-end-ignored",
         "A list of keys goes on behind the last key that a node has told, although it has more.";
     OtherClusterAccepted, "other-cluster-accepted",

@@ -133,6 +133,7 @@ fn setting(bug: Bug) -> Setting {
         Bug::ExpiryFromArrival => Setting::Profile("expiry", 0),
         Bug::DroppedAtExpiry => Setting::Profile("expiry", 0),
         Bug::ExpiredLeftAsItIs => Setting::Profile("expiry", 0),
+        Bug::ExpiryByOwnClock | Bug::PurgedByVersionTime => Setting::Profile("lifetimes", 0),
         Bug::PageEndIgnored => Setting::Profile("conditions", 1),
         Bug::SecondInstanceAccepted => Setting::Profile("processes", 386),
         Bug::OtherClusterAccepted => Setting::Profile("processes", 0),

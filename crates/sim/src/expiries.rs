@@ -1,17 +1,45 @@
 //! Values of clients that expire.
 //!
-//! A value that expires is judged like one that is deleted by nobody in particular: at some time after the first clock has
-//! reached its expiry, and before the last one has.
+//! A value that expires is judged like one that is deleted by nobody in particular, within a span of true time:
+//!
+//! - While clocks are only a little off, after the first clock has reached its expiry and before the last one has.
+//! - In runs with clocks that are far off, when its TTL is over, give or take `max_clock_skew_ms`. This holds whatever a
+//!   minority of clocks shows, and however far versions are ahead.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, ops::Range};
 
+use quorate_node::WriteDetails;
 use quorate_record::Key;
 
-use crate::{Fault, Random, Scenario, clock::START_MS};
+use crate::{Fault, Random, Scenario, World, clock::START_MS, network::micros};
 
-/// When each value expires by the clocks of nodes, in milliseconds since the Unix epoch.
+/// TTLs in runs with clocks that are far off. Most are longer than the purge grace, and some than `max_clock_skew_ms`.
+const LONG_TTLS_MS: [u64; 4] = [400, 4_000, 15_000, LONGEST_TTL_MS];
+pub(crate) const LONGEST_TTL_MS: u64 = 45_000;
+
+/// When each value expires.
 #[derive(Debug, Default)]
-pub(crate) struct Expiries(BTreeMap<(Key, u64), u64>);
+pub(crate) struct Expiries(BTreeMap<(Key, u64), Expiry>);
+
+#[derive(Debug)]
+enum Expiry {
+    /// When the clocks of nodes show this, in milliseconds since the Unix epoch.
+    ByClocks(u64),
+    /// `ttl_us` after some moment in `start_us`, in true time.
+    ByTrueTime { start_us: Range<u64>, ttl_us: u64 },
+}
+
+/// What the clocks of a world have shown.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ClockHistory {
+    /// How far clocks were ahead of true time when nodes read them, at least and at most.
+    pub(crate) ahead_us: (i64, i64),
+    /// When a majority of clocks was wrong, or nodes could still believe so. Nothing is claimed about expiry then.
+    pub(crate) outages_us: Vec<Range<u64>>,
+    /// When nodes were started.
+    pub(crate) starts_us: Vec<u64>,
+    pub(crate) max_skew_us: u64,
+}
 
 /// When the first and the last node took a value for expired, in true time.
 #[derive(Clone, Copy, Debug)]
@@ -20,16 +48,60 @@ pub(crate) struct Span {
     pub(crate) to_us: u64,
 }
 
+impl ClockHistory {
+    /// The first moment of `during_us` that lies in an outage.
+    pub(crate) fn first_outage_us(&self, during_us: Range<u64>) -> Option<u64> {
+        let overlaps = |it: &&Range<u64>| it.start <= during_us.end && during_us.start <= it.end;
+        self.outages_us.iter().find(overlaps).map(|outage| outage.start.max(during_us.start))
+    }
+}
+
 impl Expiries {
-    /// When the next value expires; `None` for never. Draws nothing in runs without such values.
-    pub(crate) fn draw(scenario: &Scenario, random: &mut Random, wall_ms: u64) -> Option<u64> {
+    /// The details of the next value for `node`, which may expire. Draws nothing in runs without such values.
+    pub(crate) fn draw(
+        scenario: &Scenario,
+        random: &mut Random,
+        world: &World,
+        node: usize,
+    ) -> WriteDetails {
+        let mut details = WriteDetails::default();
         let share = scenario.of(Fault::Expiry);
-        let expires = share > 0.0 && random.chance(share);
-        expires.then(|| wall_ms + *random.pick(&[30, 100, 400, 2_000]))
+        if share == 0.0 || !random.chance(share) {
+            return details;
+        }
+        if !scenario.corrects_clocks() {
+            details.expires_ms = Some(world.wall_ms(node) + *random.pick(&[30, 100, 400, 2_000]));
+        } else if random.chance(0.75) {
+            details.ttl_ms = Some(*random.pick(&LONG_TTLS_MS));
+        } else {
+            // The clock of the client is right.
+            details.expires_ms = Some(world.true_ms() + *random.pick(&LONG_TTLS_MS));
+        }
+        details
     }
 
-    pub(crate) fn add(&mut self, key: Key, value: u64, expires_ms: u64) {
-        self.0.insert((key, value), expires_ms);
+    /// Notes a value that a client sends at `now_us`. Returns whether it expires.
+    pub(crate) fn add(
+        &mut self,
+        (key, value): (&Key, u64),
+        details: &WriteDetails,
+        scenario: &Scenario,
+        now_us: u64,
+    ) -> bool {
+        let expiry = match (details.ttl_ms, details.expires_ms) {
+            (None, None) => return false,
+            (Some(ttl_ms), _) => {
+                let start_us = now_us..now_us + micros(scenario.timeout);
+                Expiry::ByTrueTime { start_us, ttl_us: ttl_ms * 1_000 }
+            }
+            (None, Some(expires_ms)) if scenario.corrects_clocks() => {
+                let ttl_us = (expires_ms - START_MS) * 1_000 - now_us;
+                Expiry::ByTrueTime { start_us: now_us..now_us, ttl_us }
+            }
+            (None, Some(expires_ms)) => Expiry::ByClocks(expires_ms),
+        };
+        self.0.insert((key.clone(), value), expiry);
+        true
     }
 
     /// Whether a value expires.
@@ -37,18 +109,71 @@ impl Expiries {
         self.0.contains_key(&(key.clone(), value))
     }
 
-    /// The values of a key that expire. Clocks were ahead of true time by no less and no more than this.
+    /// From when on a value may be found again after it has expired; `None` for never.
+    ///
+    /// That takes an outage within its life, in which it is purged early, and then a restart, which loads it from the log.
+    pub(crate) fn returns_from_us(
+        &self,
+        key: &Key,
+        value: u64,
+        clocks: &ClockHistory,
+    ) -> Option<u64> {
+        let Expiry::ByTrueTime { start_us, ttl_us } = self.0.get(&(key.clone(), value))? else {
+            return None;
+        };
+        let outage_us = clocks.first_outage_us(start_us.start..start_us.end + ttl_us)?;
+        clocks.starts_us.iter().copied().find(|at_us| *at_us > outage_us)
+    }
+
+    /// The values of a key that expire.
     pub(crate) fn of<'a>(
         &'a self,
         key: &'a Key,
-        (least_ahead_us, most_ahead_us): (i64, i64),
+        clocks: &'a ClockHistory,
     ) -> impl Iterator<Item = (u64, Span)> + 'a {
         let own = self.0.range((key.clone(), 0)..=(key.clone(), u64::MAX));
-        own.map(move |((_, value), expires_ms)| {
-            let shown_us = (expires_ms.cast_signed() - START_MS.cast_signed()) * 1_000;
-            let at_us = |ahead_us| u64::try_from(shown_us - ahead_us).unwrap_or(0);
-            let from_us = at_us(most_ahead_us).saturating_sub(1_000);
-            (*value, Span { from_us, to_us: at_us(least_ahead_us) + 1_000 })
-        })
+        own.map(|((_, value), expiry)| (*value, expiry.span(clocks)))
+    }
+}
+
+impl Expiry {
+    fn span(&self, clocks: &ClockHistory) -> Span {
+        match self {
+            Self::ByClocks(expires_ms) => {
+                let (least_ahead_us, most_ahead_us) = clocks.ahead_us;
+                let shown_us = (expires_ms.cast_signed() - START_MS.cast_signed()) * 1_000;
+                let at_us = |ahead_us| u64::try_from(shown_us - ahead_us).unwrap_or(0);
+                let from_us = at_us(most_ahead_us).saturating_sub(1_000);
+                Span { from_us, to_us: at_us(least_ahead_us) + 1_000 }
+            }
+            Self::ByTrueTime { start_us, .. }
+                if clocks.first_outage_us(start_us.clone()).is_some() =>
+            {
+                Span { from_us: start_us.start, to_us: u64::MAX }
+            }
+            Self::ByTrueTime { start_us, ttl_us } => {
+                let due_us = start_us.start + ttl_us.saturating_sub(clocks.max_skew_us);
+                let from_us = clocks.first_outage_us(start_us.start..due_us).unwrap_or(due_us);
+                Span { from_us, to_us: start_us.end + ttl_us + clocks.max_skew_us }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_outage_during_the_life_of_a_value_widens_its_span() {
+        let span = |outage_us: Range<u64>| {
+            let outages_us = vec![outage_us];
+            let clocks = ClockHistory { outages_us, max_skew_us: 10, ..ClockHistory::default() };
+            let span = Expiry::ByTrueTime { start_us: 100..102, ttl_us: 50 }.span(&clocks);
+            (span.from_us, span.to_us)
+        };
+        assert_eq!([span(0..99), span(141..200)], [(140, 162); 2]);
+        assert_eq!(span(120..130), (120, 162));
+        assert_eq!(span(0..101), (100, u64::MAX));
     }
 }

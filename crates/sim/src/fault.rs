@@ -172,7 +172,7 @@ faults! {
     Condition, Client, "request with a condition";
     /// The share of requests that list keys, in runs with conditions.
     List, Client, "keys listed";
-    /// The share of values that expire within two seconds, in runs with conditions.
+    /// The share of values that expire, in runs with conditions: within 2 s, or within 45 s if clocks are far off.
     Expiry, Client, "value that expires";
     /// The chance that a client goes away without waiting for the answer.
     Cancel, Client, "client gone";

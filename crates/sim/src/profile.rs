@@ -185,6 +185,23 @@ const EXPIRY: &[(Fault, f64, f64)] = &[
     (Fault::Isolate, 0.0, 8.0),
     (Fault::OneWay, 0.0, 8.0),
 ];
+const LIFETIMES: &[(Fault, f64, f64)] = &[
+    (Fault::Condition, 0.1, 0.4),
+    (Fault::Expiry, 0.6, 0.9),
+    (Fault::List, 0.0, 0.05),
+    (Fault::Offset, 0.0, 1_000.0),
+    (Fault::Drift, 0.0, 500.0),
+    (Fault::FarOff, 1.0, 5.0),
+    (Fault::MostFarOff, 0.0, 0.5),
+    (Fault::AllFarOff, 0.3, 1.2),
+    (Fault::Wipe, 0.0, 2.0),
+    (Fault::Kill, 0.0, 6.0),
+    (Fault::PowerLoss, 0.0, 3.0),
+    (Fault::Delay, 1.0, 40.0),
+    (Fault::Loss, 0.0, 0.05),
+    (Fault::Isolate, 0.0, 4.0),
+    (Fault::OneWay, 0.0, 4.0),
+];
 const CLIENT: &[(Fault, f64, f64)] = &[(Fault::Cancel, 0.0, 0.1), (Fault::Retry, 0.0, 0.5)];
 
 /// What may leave a replica without a hint that nothing but a comparison makes up for, and what only comparisons do.
@@ -313,6 +330,18 @@ impl Profile {
                     "expiry",
                     "values expire while clocks differ, disks are lost, and what is older still arrives",
                     EXPIRY,
+                )
+            },
+            Self {
+                nodes: &[3, 3, 4, 5],
+                keys: 20..=60,
+                operations: 700..=1_100,
+                atomic: 1.0,
+                timeout: Duration::from_secs(2),
+                ..Self::of_few_keys(
+                    "lifetimes",
+                    "values live for their TTLs, up to 45 s, while one, most and all clocks are far off and corrected",
+                    LIFETIMES,
                 )
             },
             Self {

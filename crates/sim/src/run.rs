@@ -13,6 +13,7 @@ use crate::{
     Coverage, Fault, Loss, Random, Scenario, Told, World,
     check::{self, Last, Violation},
     describe::{describe_key, describe_record},
+    expiries::{ClockHistory, LONGEST_TTL_MS},
     name,
     nemesis::Nemesis,
     network::micros,
@@ -86,8 +87,8 @@ pub(crate) struct Run {
     workload: Workload,
     /// When all replicas were found equal.
     settled_us: Option<u64>,
-    /// How far clocks were ahead of true time while clients asked.
-    clocks_ahead_us: (i64, i64),
+    /// What clocks showed while clients asked.
+    clocks: ClockHistory,
     /// Rare behaviour, as long as there are faults.
     armed: Option<Armed>,
 }
@@ -121,7 +122,7 @@ impl Run {
             nemesis,
             workload,
             settled_us: None,
-            clocks_ahead_us: (0, 0),
+            clocks: ClockHistory::default(),
             armed,
         }
     }
@@ -159,7 +160,7 @@ impl Run {
 
     /// Ends all faults, and waits until replicas are equal and no work is left.
     fn peace(&mut self) {
-        self.clocks_ahead_us = self.world.clocks_ahead_us();
+        self.clocks = self.world.clock_history();
         if self.scenario.node.anti_entropy_interval.is_none() {
             // Writes end and leave their hints, which nothing else makes up for.
             self.world.run_for(self.workload.patience());
@@ -272,9 +273,14 @@ impl Run {
     /// Waits until all nodes have purged every tombstone.
     fn forget(&mut self) {
         let until = self.world.now() + FORGOTTEN_WITHIN;
+        // A value that was written while most clocks were a year ahead expires in a year.
+        let due_ms = match self.scenario.corrects_clocks() {
+            true => self.world.true_ms() + LONGEST_TTL_MS + self.scenario.node.max_clock_skew_ms,
+            false => u64::MAX,
+        };
         while self.world.now() < until && self.world.broken().is_empty() {
             let nodes = 0..self.world.nodes();
-            let left: u64 = nodes.map(|node| self.world.tombstones(node)).sum();
+            let left: u64 = nodes.map(|node| self.world.purgeable(node, due_ms)).sum();
             if left == 0 {
                 return self.world.coverage().count("state: all tombstones forgotten");
             }
@@ -282,7 +288,7 @@ impl Run {
         }
         if self.world.broken().is_empty() {
             let left: Vec<u64> =
-                (0..self.world.nodes()).map(|node| self.world.tombstones(node)).collect();
+                (0..self.world.nodes()).map(|node| self.world.purgeable(node, due_ms)).collect();
             self.world.breaks(format!("[forgotten] tombstones are left on the nodes: {left:?}"));
         }
     }
@@ -359,8 +365,10 @@ impl Run {
     fn dumps(&self) -> Dumps {
         let horizons = (0..self.world.nodes()).map(|node| self.world.horizon(node));
         let horizon = horizons.max().unwrap_or_default();
+        let wall_ms = (0..self.world.nodes()).map(|node| self.world.wall_ms(node)).max();
+        let expired_ms = horizon.wall_ms().min(wall_ms.unwrap_or(0));
         let counts = |(_, record): &(Key, Record)| {
-            let may_be_purged = record.is_tombstone() || record.has_expired(horizon.wall_ms());
+            let may_be_purged = record.is_tombstone() || record.has_expired(expired_ms);
             !may_be_purged || record.version.timestamp >= horizon
         };
         let dump =
@@ -421,8 +429,7 @@ impl Run {
         let violations = violations
             .iter()
             .map(|violation| format!("[{}] {violation}", violation.fault.checker()));
-        let (swapped, swap_tables) =
-            self.workload.swaps.judge(self.clocks_ahead_us, self.world.coverage());
+        let (swapped, swap_tables) = self.workload.swaps.judge(&self.clocks, self.world.coverage());
         let violations = violations.chain(swapped).collect();
         self.report(violations, tables.into_values().chain(swap_tables).collect())
     }

@@ -168,6 +168,12 @@ impl Scenario {
                 scenario.faults.insert(fault, number);
             }
         }
+        if scenario.of(Fault::Expiry) > 0.0 && scenario.corrects_clocks() {
+            // Values must often outlive their TTLs and a purge round before they are replaced, and runs their clock faults.
+            scenario.think =
+                Duration::from_millis(90) * u32::try_from(scenario.clients).unwrap_or(1);
+            scenario.hot = 0.0;
+        }
         if scenario.loses_disks() {
             // An acknowledgement must outlive one of those that gave it.
             scenario.owners = scenario.owners.max(2);

@@ -14,7 +14,7 @@ use quorate_record::{Key, Version};
 use crate::{
     Answer, Answered, Coverage, Fault, Random, Scenario, World,
     coverage::{SEARCHES, SEARCHES_ABANDONED},
-    expiries::Expiries,
+    expiries::{ClockHistory, Expiries},
     lists::{self, Listing},
     name,
     network::micros,
@@ -168,7 +168,7 @@ impl Swaps {
         };
         let mut details = WriteDetails::default();
         if value != ABSENT {
-            details.expires_ms = Expiries::draw(scenario, random, world.wall_ms(node));
+            details = Expiries::draw(scenario, random, world, node);
         }
         if is_conditional {
             details.condition = Some(self.condition(&key));
@@ -212,11 +212,10 @@ impl Swaps {
             Call::Read => world.ask(node, body),
             _ => world.ask_with(node, body, details.clone()),
         };
-        if let Some(expires_ms) = details.expires_ms
-            && call != Call::Read
+        if call != Call::Read
+            && self.expiries.add((&key, value), &details, &self.scenario, world.now_us())
         {
             world.coverage().count(Fault::Expiry.name());
-            self.expiries.add(key.clone(), value, expires_ms);
         }
         let (coordinator, start_us) = (name(node).to_string(), world.now_us());
         let ops = self.ops.entry(key.clone()).or_default();
@@ -301,7 +300,7 @@ impl Swaps {
     /// Judges all keys. Returns what is broken, and the operations of those keys.
     pub(crate) fn judge(
         &self,
-        clocks_ahead_us: (i64, i64),
+        clocks: &ClockHistory,
         coverage: &mut Coverage,
     ) -> (Vec<String>, Vec<String>) {
         let (mut violations, mut tables) = (Vec::new(), Vec::new());
@@ -320,10 +319,12 @@ impl Swaps {
                 }
             }
             let mut broken = Vec::new();
-            for (value, span) in self.expiries.of(key, clocks_ahead_us) {
+            for (value, span) in self.expiries.of(key, clocks) {
                 let is_late = |op: &Op| {
                     let is_read = op.call == Call::Read && op.outcome == Told::Done { value };
-                    is_read && op.start_us > span.to_us
+                    is_read
+                        && op.start_us > span.to_us
+                        && clocks.first_outage_us(op.start_us..op.end_us).is_none()
                 };
                 if ops.iter().any(is_late) {
                     broken.push(format!("[ends] key {key}: {value} is read after its expiry"));
@@ -331,7 +332,18 @@ impl Swaps {
                 let call = Call::Swap { expects: value, value: ABSENT };
                 let (coordinator, outcome) = ("its expiry".to_owned(), Told::Unknown);
                 let (start_us, end_us) = (span.from_us, u64::MAX);
-                ops.push(Op { coordinator, start_us, end_us, call, outcome });
+                let expiry = Op { coordinator, start_us, end_us, call, outcome };
+                if let Some(start_us) = self.expiries.returns_from_us(key, value, clocks)
+                    && !is_found_after_replacement(&ops, value)
+                {
+                    let (coordinator, call) =
+                        ("a restart".to_owned(), Call::Swap { expects: ABSENT, value });
+                    ops.extend([
+                        Op { coordinator, start_us, end_us, call, outcome },
+                        expiry.clone(),
+                    ]);
+                }
+                ops.push(expiry);
             }
             coverage.count(SEARCHES);
             match Search::new(&ops).run(MOST_STEPS) {
@@ -346,6 +358,21 @@ impl Swaps {
         }
         (violations, tables)
     }
+}
+
+/// Whether a client has found `value` after another write had certainly replaced it. No expiry explains that.
+fn is_found_after_replacement(ops: &[Op], value: u64) -> bool {
+    let writes = || ops.iter().filter(|op| op.is_done() && op.call != Call::Read);
+    let finds = |op: &&Op| match (&op.call, op.outcome) {
+        (Call::Read, Told::Done { value: found })
+        | (_, Told::Refused { found: Found::Value(found) })
+        | (&Call::Swap { expects: found, .. }, Told::Done { .. }) => found == value,
+        _ => false,
+    };
+    let shows = |op: &&Op| op.outcome == Told::Done { value } || finds(op);
+    let Some(written_us) = ops.iter().filter(shows).map(|op| op.end_us).min() else { return false };
+    let replaced_us = writes().filter(|op| op.start_us > written_us).map(|op| op.end_us).min();
+    replaced_us.is_some_and(|at_us| ops.iter().filter(finds).any(|op| op.start_us > at_us))
 }
 
 fn table(key: &Key, ops: &[Op]) -> String {
@@ -619,6 +646,16 @@ mod tests {
 
     const fn swap(expects: u64, value: u64) -> Call {
         Call::Swap { expects, value }
+    }
+
+    #[test]
+    fn a_value_that_was_deleted_may_not_return_like_one_that_has_expired() {
+        let write = |start_us, value| {
+            op(start_us, start_us + 1, Call::Write { value }, Told::Done { value })
+        };
+        let read = |start_us, value| op(start_us, start_us + 1, Call::Read, Told::Done { value });
+        assert!(!is_found_after_replacement(&[write(0, 1), read(3, ABSENT), read(6, 1)], 1));
+        assert!(is_found_after_replacement(&[write(0, 1), write(3, ABSENT), read(6, 1)], 1));
     }
 
     #[test]

@@ -3,6 +3,8 @@
 mod agenda;
 mod clocks;
 mod counts;
+#[cfg(test)]
+mod expiry_tests;
 mod extensions;
 mod extra;
 mod faults;
@@ -122,6 +124,10 @@ pub struct World {
     layouts: Option<Layouts>,
     /// How far ahead of true time an operator has declared versions to be.
     declared_ahead_us: i64,
+    /// When a majority of clocks was wrong. The last range ends at `u64::MAX` until all clocks are right again.
+    clock_outages_us: Vec<std::ops::Range<u64>>,
+    /// When nodes were started.
+    starts_us: Vec<u64>,
     network: Network,
     disk: Random,
     agenda: BinaryHeap<Reverse<Planned>>,
@@ -198,6 +204,8 @@ impl World {
             // One more for an extra process.
             network: Network::new(options.network.clone(), options.nodes + 1, wires),
             declared_ahead_us: i64::MIN,
+            clock_outages_us: Vec::new(),
+            starts_us: Vec::new(),
             disk: Random::stream(options.seed, "disk"),
             agenda: BinaryHeap::new(),
             planned: 0,
@@ -278,20 +286,18 @@ impl World {
     /// How many tombstones a running node holds, and one if there are values that expire.
     #[must_use]
     pub fn tombstones(&self, node: usize) -> u64 {
+        self.purgeable(node, u64::MAX)
+    }
+
+    /// How many tombstones a running node holds, and one if there are values that expire by `due_ms`.
+    pub(crate) fn purgeable(&self, node: usize, due_ms: u64) -> u64 {
         let store = self.machines[node].process.as_ref().map(|process| &process.local.store);
-        store.map_or(0, |store| store.tombstones() + u64::from(store.has_expired(u64::MAX)))
+        store.map_or(0, |store| store.tombstones() + u64::from(store.has_expired(due_ms)))
     }
 
     /// The wall clock of a node, in milliseconds since the Unix epoch.
     pub(crate) fn wall_ms(&self, node: usize) -> u64 {
         self.now_at(node).wall_ms
-    }
-
-    /// How far the clocks of nodes were ahead of true time when these looked at them, at least and at most, in microseconds.
-    pub(crate) fn clocks_ahead_us(&self) -> (i64, i64) {
-        let least = self.machines.iter().map(|machine| machine.least_ahead_us).min();
-        let most = self.machines.iter().map(|machine| machine.most_ahead_us).max();
-        (least.unwrap_or(0), most.unwrap_or(0))
     }
 
     /// Below which a running node has forgotten tombstones.

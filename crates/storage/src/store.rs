@@ -251,6 +251,7 @@ impl Store {
     /// back. Completes like [`Self::apply`], with [`Applied::Stored`].
     ///
     /// From then on [`Self::drop_tombstones`] purges the tombstones below the horizon, and so does every opening.
+    /// An opening keeps values that have expired, since it does not know the time.
     ///
     /// # Errors
     /// As for [`Self::apply`]. [`LogError::TooLarge`] beyond [`MAX_NOTES_BYTES`].
@@ -263,18 +264,27 @@ impl Store {
         self.core.shards.keep_notes(id, horizon, text, submit)
     }
 
-    /// Purges tombstones below the durable purge horizon, and values whose version and [expiry](Record::expiry_ms) are both
-    /// below it, from the token `from` on and about `limit`. Returns how many, and the token to go on at; `None` when that
-    /// were all.
+    /// Calls [`Self::purge`] with the purge horizon as the time. Use it only if no value expires, or if versions are never
+    /// ahead of Unix time.
+    #[must_use]
+    pub fn drop_tombstones(&self, from: Option<u64>, limit: usize) -> (usize, Option<u64>) {
+        self.purge(from, limit, u64::MAX)
+    }
+
+    /// Purges about `limit` records below the durable purge horizon, from the token `from` on: tombstones, and values whose
+    /// [expiry](Record::expiry_ms) is neither after the horizon nor after `at_ms`, in milliseconds since the Unix epoch.
+    /// Returns how many, and the token to continue at; `None` if these were all.
+    ///
+    /// Until the next snapshot, a purged value is loaded again when the store is opened, with its expiry.
     ///
     /// It costs as much as it purges, not as much as the store holds. Memory is given back at once, and space on the
     /// disk by compaction.
     #[must_use]
-    pub fn drop_tombstones(&self, from: Option<u64>, limit: usize) -> (usize, Option<u64>) {
+    pub fn purge(&self, from: Option<u64>, limit: usize, at_ms: u64) -> (usize, Option<u64>) {
         let first = from.map_or(0, shard_of);
         let mut dropped = 0;
         for number in first..SHARDS {
-            dropped += self.core.shards.drop_tombstones(number, limit - dropped);
+            dropped += self.core.shards.purge(number, limit - dropped, at_ms);
             if dropped >= limit {
                 return (dropped, Some(Shard::first_token_of(number)));
             }
@@ -325,7 +335,7 @@ impl Store {
     }
 
     /// Whether any value may have expired at this time, in milliseconds since the Unix epoch. Until it is
-    /// [purged](Self::drop_tombstones), the store treats it like others.
+    /// [purged](Self::purge), the store treats it like others.
     #[must_use]
     pub fn has_expired(&self, at_ms: u64) -> bool {
         self.core.shards.has_expired(at_ms)

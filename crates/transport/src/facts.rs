@@ -24,6 +24,7 @@ mod tag {
     pub(super) const TRACE: u8 = 7;
     pub(super) const EPOCH: u8 = 8;
     pub(super) const KNOWN: u8 = 9;
+    pub(super) const WALL_CLOCK: u8 = 10;
 }
 
 /// Appends the body of the frame to `out`.
@@ -68,6 +69,9 @@ pub(crate) fn encode_facts(facts: &Facts, out: &mut Vec<u8>) {
     }
     if let Some(known) = facts.known {
         entry(tag::KNOWN, &known.to_le_bytes());
+    }
+    if let Some(wall_ms) = facts.wall_ms {
+        entry(tag::WALL_CLOCK, &wall_ms.to_le_bytes());
     }
     if let Some(Levels { reached, founded, newest, .. }) = facts.levels {
         let numbers = [reached, founded, newest].map(|level| level.number().to_le_bytes());
@@ -115,6 +119,7 @@ fn parse(entries: &[u8]) -> Option<Facts> {
             }
             [tag::TRACE] => facts.trace = TraceId::new(u128::from_le_bytes(content.take()?)),
             [tag::KNOWN] => facts.known = Some(content.long()?),
+            [tag::WALL_CLOCK] => facts.wall_ms = Some(content.long()?),
             [tag::EPOCH] => facts.epoch = Some(content.long()?),
             [tag::RIVAL] => facts.rival = Some(content.process()?),
             [tag::LEVELS] => {
@@ -188,6 +193,7 @@ mod tests {
         facts.rival = Some(process(6, "127.0.0.1:9001"));
         facts.levels = Some(Levels::new(Level::new(2), Level::OLDEST));
         facts.known = Some(5);
+        facts.wall_ms = Some(1_700_000_000_000);
         facts
     }
 
@@ -225,6 +231,9 @@ mod tests {
         let known = "09080000000600000000000000";
         let levels = format!("060c0000000100000003000000{:02x}000000", Level::NEWEST.number());
         assert_eq!(hex, format!("fe{number}{cluster}0500000000{claim}{known}{levels}"));
+        let mut facts = Facts::default();
+        facts.wall_ms = Some(0x0102);
+        assert!(encoded(&facts).ends_with(&[10, 8, 0, 0, 0, 2, 1, 0, 0, 0, 0, 0, 0]));
     }
 
     #[test]

@@ -31,7 +31,7 @@ const MAX_RESTART_MS: Epoch = 600_000;
 const END_MS: u64 = 1 << 47;
 
 /// A time that advances with the monotonic clock: milliseconds since the Unix epoch, at the start of the process.
-type Epoch = i64;
+pub(super) type Epoch = i64;
 
 /// Before every time.
 const UNKNOWN: Epoch = i64::MIN;
@@ -62,9 +62,26 @@ pub(crate) struct NodeTime {
 
 /// The clock of a peer. It was read while its answer was on the way, so it is known within limits.
 #[derive(Clone, Copy, Debug)]
-struct PeerClock {
-    least: Epoch,
-    most: Epoch,
+pub(super) struct PeerClock {
+    pub(super) least: Epoch,
+    pub(super) most: Epoch,
+}
+
+impl PeerClock {
+    /// A clock that showed `time_ms` at some moment between `sent` and `now`, in a process that began at `started`.
+    pub(super) fn new(time_ms: u64, started: Instant, sent: Instant, now: Instant) -> Self {
+        let read_at = |instant| epoch(time_ms, elapsed_ms(started, instant));
+        Self { least: read_at(now), most: read_at(sent) }
+    }
+
+    /// Takes in a later reading. Returns whether the clock was set in between.
+    pub(super) fn update(&mut self, new: Self) -> bool {
+        // A clock that was not set meanwhile is within both limits, which are wide after a slow answer.
+        let both = Self { least: self.least.max(new.least), most: self.most.min(new.most) };
+        let was_set = both.least > both.most;
+        *self = if was_set { new } else { both };
+        was_set
+    }
 }
 
 /// What the peers that are up tell together.
@@ -174,17 +191,12 @@ impl NodeTime {
     /// A peer has told its time in the answer to a request that was sent at `sent`. Returns whether its clock was not known, or was
     /// set since.
     pub(crate) fn hear(&mut self, peer: NodeId, told_ms: u64, sent: Instant, now: Instant) -> bool {
-        let told = |at| epoch(told_ms, self.elapsed_ms(at));
-        let new = PeerClock { least: told(now), most: told(sent) };
+        let new = PeerClock::new(told_ms, self.started, sent, now);
         let Some(clock) = self.clocks.get_mut(&peer) else {
             self.clocks.insert(peer, new);
             return true;
         };
-        // A clock that was not set meanwhile is within both limits, which are wide after a slow answer.
-        let both = PeerClock { least: clock.least.max(new.least), most: clock.most.min(new.most) };
-        let was_set = both.least > both.most;
-        *clock = if was_set { new } else { both };
-        was_set
+        clock.update(new)
     }
 
     /// Goes by the clocks of these peers from now on, as far as they have told them.
@@ -288,19 +300,22 @@ impl NodeTime {
     }
 
     fn elapsed_ms(&self, now: Instant) -> i64 {
-        let elapsed = now.saturating_duration_since(self.started);
-        i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX)
+        elapsed_ms(self.started, now)
     }
 }
 
-fn epoch(time_ms: u64, elapsed_ms: i64) -> Epoch {
+pub(super) fn elapsed_ms(started: Instant, now: Instant) -> i64 {
+    i64::try_from(now.saturating_duration_since(started).as_millis()).unwrap_or(i64::MAX)
+}
+
+pub(super) fn epoch(time_ms: u64, elapsed_ms: i64) -> Epoch {
     match i64::try_from(time_ms) {
         Ok(time_ms) if time_ms < END_MS.cast_signed() => time_ms - elapsed_ms,
         _ => UNKNOWN,
     }
 }
 
-fn at(time: Epoch, elapsed_ms: i64) -> u64 {
+pub(super) fn at(time: Epoch, elapsed_ms: i64) -> u64 {
     time.saturating_add(elapsed_ms).max(0).cast_unsigned()
 }
 

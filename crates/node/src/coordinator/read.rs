@@ -6,7 +6,9 @@ use std::{
 };
 
 use quorate_planted::planted;
-use quorate_quorum::{Failure, Get, GetAction, GetError, GetEvent, Quorum, ReadOptions, Repair};
+use quorate_quorum::{
+    Failure, Get, GetAction, GetError, GetEvent, GetReceipt, Quorum, ReadOptions, Repair,
+};
 use quorate_record::{Key, NodeId, Record, Version};
 
 use super::{Coordinator, Report, participants, patience, replace_timer, was_asked};
@@ -391,12 +393,17 @@ impl Coordinator {
                 GetAction::Reply(Ok(receipt))
                     if read.atomic
                         && cx.has_promises
-                        && has_expired(receipt.found.as_ref(), cx)
+                        && has_expired(&receipt, cx) == Some(true)
                         && !planted!(ExpiredLeftAsItIs) =>
                 {
                     let time_left = read.deadline.saturating_duration_since(now);
                     read.is_answered = true;
                     self.read_by_swap(&read, time_left, cx);
+                }
+                GetAction::Reply(Ok(receipt)) if has_expired(&receipt, cx).is_none() => {
+                    read.is_answered = true;
+                    cx.counters.refused_clock_ahead += 1;
+                    self.reply(read.request, ClientReply::Refused(Refusal::ClockAhead), cx);
                 }
                 GetAction::Reply(result) => {
                     read.is_answered = true;
@@ -416,7 +423,7 @@ impl Coordinator {
                             if receipt.found.take_if(is_buried).is_some() {
                                 receipt.repaired.retain(|node| !read.absent.contains(node));
                             }
-                            if has_expired(receipt.found.as_ref(), cx) {
+                            if has_expired(&receipt, cx) == Some(true) {
                                 receipt.found = None;
                             }
                             if !read.is_whole {
@@ -441,8 +448,12 @@ impl Coordinator {
     }
 }
 
-fn has_expired(found: Option<&Record>, cx: &Context<'_>) -> bool {
-    found.is_some_and(|record| record.has_expired(cx.now.wall_ms))
+/// Whether the value that a read has found has expired; `None` if that depends on which clock is right.
+fn has_expired(receipt: &GetReceipt<NodeId, Record>, cx: &Context<'_>) -> Option<bool> {
+    match receipt.found.as_ref().and_then(Record::expiry_ms) {
+        None => Some(false),
+        expiry_ms => cx.unix_time(receipt.r).has_expired(expiry_ms),
+    }
 }
 
 impl Read {

@@ -24,6 +24,7 @@ use crate::{
     ClientReply, ClientRequest, ConditionalReply, ExtensionAction, ExtensionRequest,
     ExtensionResponse, Operation, PutOutcome, Refusal, Request, RequestFailure, Response,
     WriteDetails,
+    clock::UnixTime,
     context::Context,
     handoff::HintWaiter,
     promises::found,
@@ -60,8 +61,8 @@ pub(super) struct Swapping {
     /// The next version has to exceed this.
     exceed: Timestamp,
     began: Instant,
-    /// The wall clock then. What has expired by then counts as deleted.
-    began_ms: u64,
+    /// The Unix time then. What has expired by then counts as deleted.
+    began_at: UnixTime,
     end: Instant,
     timer: Option<Instant>,
     calls: Vec<u64>,
@@ -158,7 +159,7 @@ impl Coordinator {
             sent: None,
             exceed: Timestamp::ZERO,
             began: now,
-            began_ms: cx.now.wall_ms,
+            began_at: cx.unix_time(Quorum::majority(cx.ring.owners())),
             end: now + 2 * timeout,
             timer: None,
             calls: Vec::new(),
@@ -213,6 +214,12 @@ impl Coordinator {
             response => (true, response),
         };
         match response {
+            ExtensionResponse::Promised(Some(record)) | ExtensionResponse::Holds(Some(record))
+                if self.is_expiry_disputed(id, &record) =>
+            {
+                self.note_swap_refusal(id, Refusal::ClockAhead);
+                SwapEvent::Failed { from, round, is_certain: true }
+            }
             ExtensionResponse::Promised(held) => {
                 let found = held.map(|record| self.seen(id, record));
                 SwapEvent::Promised { from, round, votes, found }
@@ -237,7 +244,15 @@ impl Coordinator {
 
     /// Whether a value had expired when the request began.
     fn has_expired(&self, id: u64, record: &Record) -> bool {
-        self.swaps.get(&id).is_some_and(|swapping| record.has_expired(swapping.began_ms))
+        let swapping = self.swaps.get(&id);
+        swapping.and_then(|it| it.began_at.has_expired(record.expiry_ms())) == Some(true)
+    }
+
+    /// Whether the outcome of a client's request would depend on which clock is right. A replica that settles a key has no
+    /// outcome to report, and keeps such a value.
+    fn is_expiry_disputed(&self, id: u64, record: &Record) -> bool {
+        let swapping = self.swaps.get(&id).filter(|it| it.asker != Asker::Replica);
+        swapping.is_some_and(|it| it.began_at.has_expired(record.expiry_ms()).is_none())
     }
 
     /// What a record means to a request. A value that has expired is written again as a tombstone: otherwise another
@@ -425,6 +440,7 @@ impl Coordinator {
                 match written(result, swapping) {
                     ConditionalReply::Plain(reply) => self.reply(request, *reply, cx),
                     reply => {
+                        self.expiries_ms.remove(&request);
                         self.reports.push_back(Report::Left);
                         cx.act_extension(ExtensionAction::Reply { request, reply });
                     }

@@ -3,9 +3,10 @@ use quorate_record::Record;
 
 use super::*;
 use crate::{
-    ClientRequest, ExtensionAction, ExtensionResponse, PutOutcome, Request, Response, WriteDetails,
+    Action, ClientRequest, ConditionalReply, ExtensionAction, ExtensionResponse, PutOutcome,
+    Request, Response, WriteDetails,
     routing::{Answer, Internal},
-    testing::{MS, Surroundings, id, key, record},
+    testing::{MS, START_MS, Surroundings, id, key, record},
 };
 
 const TIMEOUT: Duration = Duration::from_millis(800);
@@ -85,6 +86,38 @@ fn a_client_that_waits_for_owners_is_answered_once_all_hold_the_record() {
         panic!("all owners hold it")
     };
     assert_eq!((receipt.lacking, coordinator.open_requests()), (vec![], 0));
+}
+
+#[test]
+fn a_ttl_counts_from_the_start_of_the_write_and_the_client_gets_the_expiry() {
+    let mut surroundings = Surroundings::new(3);
+    surroundings.hear_wall_clock("n2");
+    let mut coordinator = Coordinator::default();
+    let details = Some(Box::new(WriteDetails { ttl_ms: Some(500), ..WriteDetails::default() }));
+    let asked = Asked { body: request(Operation::Put("meow".into())), details, is_whole: false };
+    let cx = &mut surroundings.context();
+    cx.level = Level::EXPIRY;
+    coordinator.start(7, asked, cx);
+    let write = only(coordinator.writes.keys().copied().collect());
+    let expiry = |(_, body)| match body {
+        Request::Put { record, .. } => record.expiry_ms(),
+        other => panic!("{other:?}"),
+    };
+    let expiries: Vec<_> = surroundings.requests().into_iter().map(expiry).collect();
+    assert_eq!(expiries, [Some(START_MS + 500); 3]);
+
+    surroundings.pass(MS * 3);
+    for from in ["n1", "n2"] {
+        let cx = &mut surroundings.context();
+        coordinator.write_answered(write, id(from), Round::First, stored(), cx);
+    }
+    let [ExtensionAction::Reply { request: 7, reply }] = &surroundings.extensions()[..] else {
+        panic!("the client gets one reply");
+    };
+    assert!(
+        matches!(reply, ConditionalReply::Expiring { expires_ms, .. } if *expires_ms == START_MS + 500)
+    );
+    assert!(coordinator.expiries_ms.is_empty());
 }
 
 #[test]

@@ -37,6 +37,9 @@ pub struct Facts {
     /// The digest of the incarnations that the receiver has told in its latest status, 0 if there is none. The receiver need not tell
     /// them again in the next one.
     pub known: Option<u64>,
+    /// Before the response to a status request: the sender's wall clock, in milliseconds since the Unix epoch. The response
+    /// itself has the version time, which may be ahead. `None` from older versions.
+    pub wall_ms: Option<u64>,
     /// The next message is part of a request of this trace. Such facts say nothing else, and are not for the node.
     pub trace: Option<TraceId>,
 }

@@ -259,7 +259,7 @@ impl Node {
             (SavedFor::Status { origin, frames }, Ok(())) => {
                 self.incarnations.answer_status(origin, frames, 0, cx);
             }
-            (SavedFor::Report { origin }, Ok(())) => self.answer_report(origin),
+            (SavedFor::Report { origin }, Ok(())) => self.answer_report(origin, now),
             (SavedFor::Status { origin, .. } | SavedFor::Report { origin }, Err(why)) => {
                 cx.respond(origin, Response::Refused(why));
             }

@@ -86,7 +86,7 @@ impl Node {
         self.write_with(request, body, details, now);
     }
 
-    /// Has the node coordinate a write with these details. Without a condition it ends in
+    /// Has the node coordinate a write with these details. Without a condition or a TTL it ends in
     /// [`Action::Reply`](crate::Action::Reply), otherwise like [`write_if`](Self::write_if).
     ///
     /// The write fails if the cluster has not reached the [level](Self::level) for them. A media type is left out instead.
@@ -317,6 +317,9 @@ impl Node {
             }
             (StoreWaiter::TombstoneCount, ExtensionStoreReply::Counted(count)) => {
                 self.purge.counted(count, self.incarnations.durable_horizon(), cx);
+            }
+            (StoreWaiter::TombstonesDropped, ExtensionStoreReply::Purged { next }) => {
+                self.purge.dropped(next, now.instant);
             }
             (StoreWaiter::Layout, ExtensionStoreReply::Persisted(outcome)) => {
                 self.layout.persisted(outcome.is_ok(), now.instant);

@@ -3,7 +3,7 @@
 use quorate_record::NodeId;
 
 use super::Node;
-use crate::{ClusterId, Facts, Message, Now, Process, Verdict};
+use crate::{ClusterId, Facts, Level, Message, Now, Process, Response, Verdict};
 
 impl Node {
     /// Says which process this is, and which cluster its files belong to. A driver that calls this tells instances apart:
@@ -73,7 +73,15 @@ impl Node {
 
     /// What is to be told to a peer just before this message, over the same connection.
     pub fn facts_before(&mut self, message: &Message, now: Now) -> Option<Facts> {
-        let facts = self.instances.facts_before(message, &self.environment.peers, now.instant)?;
+        let is_status = matches!(message, Message::Response { body: Response::Met { .. }, .. });
+        let wall_ms = is_status.then_some(now.wall_ms);
+        let Some(facts) =
+            self.instances.facts_before(message, &self.environment.peers, now.instant)
+        else {
+            // Expiry needs the wall clocks of peers even if the driver does not tell processes apart.
+            let is_needed = is_status && self.environment.level >= Level::EXPIRY;
+            return is_needed.then(|| Facts { wall_ms, ..Facts::default() });
+        };
         self.parts_wake.take();
         let known = match message {
             Message::Request { id, .. } => {
@@ -82,7 +90,7 @@ impl Node {
             }
             Message::Response { .. } => None,
         };
-        Some(Facts { levels: self.level.levels(), known, ..facts })
+        Some(Facts { levels: self.level.levels(), known, wall_ms, ..facts })
     }
 
     /// What a peer is told when a connection begins.
@@ -94,6 +102,9 @@ impl Node {
 
     /// `from` has told this over a connection that was accepted, or refuses one that this node has dialled.
     pub fn facts_received(&mut self, from: NodeId, facts: Facts, now: Now) {
+        if let Some(wall_ms) = facts.wall_ms {
+            self.environment.clock.wall_clock_announced(from, wall_ms);
+        }
         if self.instances.process().is_none() {
             return;
         }

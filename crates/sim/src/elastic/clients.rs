@@ -207,7 +207,7 @@ impl Clients {
 
     /// Judges the histories of atomic and conditional requests, and the lists.
     pub(super) fn judge(&self, world: &mut World) {
-        let (violations, tables) = self.swaps.judge(world.clocks_ahead_us(), world.coverage());
+        let (violations, tables) = self.swaps.judge(&world.clock_history(), world.coverage());
         tables.into_iter().for_each(|table| world.remark(|| table));
         violations.into_iter().for_each(|what| world.breaks(what));
     }

@@ -32,6 +32,10 @@ impl Nemesis {
         let by_us = if self.clocks.chance(0.7) { by_us } else { -by_us };
         let (wait, at_once) = (self.clocks.between(ms(500), ms(15_000)), self.clocks.chance(0.5));
         for &node in nodes {
+            // A clock that is set again while it is far off ends up 10 s off for good, which is not right enough for TTLs.
+            if self.of(Fault::Expiry) > 0.0 && world.clock_ahead_us(node).abs() > MAX_OFFSET_US {
+                continue;
+            }
             let ahead_us = world.clock_ahead_us(node).clamp(-MAX_OFFSET_US, MAX_OFFSET_US);
             world.set_clock_ahead(node, ahead_us + by_us);
             let later = if at_once { ms(0) } else { self.clocks.between(ms(0), ms(10_000)) };

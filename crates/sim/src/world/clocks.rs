@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_record::{Record, Timestamp};
 
 use super::{World, name};
-use crate::{clock::START_MS, machine::Machine};
+use crate::{clock::START_MS, expiries::ClockHistory, machine::Machine};
 
 /// A restart may take the clock's ceiling for what versions have reached, which is so far ahead of them at most.
 const MAX_CEILING_LEAD_US: i64 = 3_000_000;
@@ -18,7 +18,40 @@ const MAX_LEAD_MS: u64 = 20_000;
 /// How long that takes.
 pub(crate) const CATCH_UP: Duration = Duration::from_millis(MAX_LEAD_MS);
 
+/// A clock that is further off than this is wrong.
+const RIGHT_WITHIN_US: u64 = 30_000_000;
+/// How long nodes may take to notice that the clock of a peer was set, or that the peer is down.
+const NOTICED_WITHIN_US: u64 = 4_000_000;
+
 impl World {
+    /// The true time, in milliseconds since the Unix epoch.
+    pub(crate) fn true_ms(&self) -> u64 {
+        START_MS + self.now_us / 1_000
+    }
+
+    pub(crate) fn clock_history(&self) -> ClockHistory {
+        let least = self.machines.iter().map(|machine| machine.least_ahead_us).min();
+        let most = self.machines.iter().map(|machine| machine.most_ahead_us).max();
+        ClockHistory {
+            ahead_us: (least.unwrap_or(0), most.unwrap_or(0)),
+            outages_us: self.clock_outages_us.clone(),
+            starts_us: self.starts_us.clone(),
+            max_skew_us: self.options.node.max_clock_skew_ms * 1_000,
+        }
+    }
+
+    /// Begins or ends an outage after a clock was set. It lasts until all clocks are right: a node whose clock is still
+    /// wrong may remember that peers agreed with it, and be cut off from them.
+    pub(super) fn note_clock_outage(&mut self) {
+        let is_right = |node: &usize| self.clock_ahead_us(*node).unsigned_abs() <= RIGHT_WITHIN_US;
+        let (nodes, right) = (self.nodes(), (0..self.nodes()).filter(is_right).count());
+        match self.clock_outages_us.last_mut().filter(|outage| outage.end == u64::MAX) {
+            Some(outage) if right == nodes => outage.end = self.now_us + NOTICED_WITHIN_US,
+            None if right <= nodes / 2 => self.clock_outages_us.push(self.now_us..u64::MAX),
+            _ => {}
+        }
+    }
+
     /// A node looks at its clock.
     pub(super) fn note_clock(&mut self, node: usize) {
         let ahead_us = self.clock_ahead_us(node);

@@ -105,6 +105,7 @@ impl World {
     pub fn set_clock_ahead(&mut self, node: usize, ahead_us: i64) {
         self.remark(|| format!("the clock of {} is set {} ms ahead", name(node), ahead_us / 1_000));
         self.machines[node].clock.set_ahead(ahead_us, self.now_us);
+        self.note_clock_outage();
     }
 
     /// Tells the checks within that a machine's file was damaged at a byte, so that it may have lost anything.
@@ -204,6 +205,7 @@ impl World {
         }
         let now = self.now_at(node);
         self.note_clock(node);
+        self.starts_us.push(self.now_us);
         let machine = &mut self.machines[node];
         if machine.has_new_cluster_flag {
             process::declare_new_cluster(&machine.fs);

@@ -90,7 +90,8 @@ impl Core {
             durable_replace(&*fs, path, &aside).map_err(OpenError::io("set aside", path))?;
         }
         for number in 0..SHARDS {
-            shards.drop_tombstones(number, usize::MAX);
+            // The horizon may be ahead of Unix time, so it does not show which values have expired.
+            shards.purge(number, usize::MAX, 0);
         }
         let snapshots = Snapshots { newest: recovered.snapshot.clone(), next_number, made: 0 };
         Ok(Self {

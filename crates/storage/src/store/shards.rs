@@ -632,12 +632,13 @@ impl Shards {
         in_use.any(|number| !self.part(number).expiries.is_empty())
     }
 
-    /// Purges tombstones of one part that are below the durable purge horizon, and values that have expired there, at most
+    /// Purges tombstones of one part that are below the durable purge horizon, and values there that have expired at `at_ms`, at most
     /// `limit`; returns how many. The segments of their frames must not be removed before the next snapshot, and are noted.
-    pub(crate) fn drop_tombstones(&self, number: usize, limit: usize) -> usize {
+    pub(crate) fn purge(&self, number: usize, limit: usize, at_ms: u64) -> usize {
         let horizon = self.horizon();
         let has_some = |part: &Part| {
-            part.index.counts().tombstones > 0 || part.expiries.has_due(horizon.wall_ms())
+            part.index.counts().tombstones > 0
+                || part.expiries.has_due(at_ms.min(horizon.wall_ms()))
         };
         if !self.is_in_use(number) || !has_some(&self.part(number)) {
             return 0;
@@ -646,11 +647,11 @@ impl Shards {
         let mut part = self.part(number);
         let mut purged = part.index.purge(horizon, limit, &self.writers);
         let Part { index, expiries, .. } = &mut *part;
-        let due = match planted!(DroppedAtExpiry) {
-            true => self.durable_ceiling().map_or(horizon, |(ceiling, _)| ceiling),
-            false => horizon,
+        let (due, at_ms) = match planted!(DroppedAtExpiry) {
+            true => (self.durable_ceiling().map_or(horizon, |(ceiling, _)| ceiling), u64::MAX),
+            false => (horizon, at_ms),
         };
-        for position in expiries.take_due(due, limit - purged.len(), index) {
+        for position in expiries.take_due(due, at_ms, limit - purged.len(), index) {
             purged.extend(index.remove(position, &self.writers));
         }
         for tombstone in &purged {

@@ -55,16 +55,18 @@ impl Expiries {
         }
     }
 
-    /// The positions of about `limit` records that are below the horizon, and that have expired there. They are to be removed from
-    /// the index.
+    /// The positions of about `limit` records that are below the horizon, and that have expired both there and at `at_ms`. They
+    /// are to be removed from the index.
     pub(crate) fn take_due(
         &mut self,
         horizon: Timestamp,
+        at_ms: u64,
         limit: usize,
         index: &Shard,
     ) -> Vec<Position> {
         let (mut due, mut done) = (Vec::new(), Vec::new());
-        for expiry in self.all.iter().take_while(|expiry| expiry.at_ms <= horizon.wall_ms()) {
+        let at_ms = at_ms.min(horizon.wall_ms());
+        for expiry in self.all.iter().take_while(|expiry| expiry.at_ms <= at_ms) {
             if due.len() >= limit {
                 break;
             }

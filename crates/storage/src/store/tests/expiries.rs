@@ -41,6 +41,36 @@ fn a_value_is_purged_when_its_version_and_its_expiry_are_below_the_horizon() {
 }
 
 #[test]
+fn a_horizon_that_is_ahead_of_unix_time_purges_no_value_early_even_after_a_restart() {
+    let (fs, store) = store();
+    write(&store, 1, expiring(1_000, 20));
+    write(&store, 2, expiring(1_000, 30));
+    keep(&store, ms(2_000), b"");
+    assert_eq!(store.purge(None, 100, 19), (0, None));
+    assert_eq!(store.purge(None, 100, 20), (1, None));
+    for has_snapshot in [false, true] {
+        if has_snapshot {
+            store.snapshot().unwrap();
+        }
+        let (again, _) = open(&fs.crash(Crash::Everything));
+        assert_eq!(get(&again, 2), Some(expiring(1_000, 30)));
+    }
+}
+
+#[test]
+fn a_restart_does_not_uncover_the_value_that_a_purged_one_had_replaced() {
+    let (fs, store) = store();
+    write(&store, 1, Record::live(version(ms(1)), "older"));
+    (2..100).for_each(|number| write(&store, number, expiring(10, 1_000)));
+    write(&store, 1, expiring(10, 20));
+    assert_eq!(purge(&store, 20), 1);
+    assert_eq!(get(&open(&fs.crash(Crash::Everything)).0, 1), Some(expiring(10, 20)));
+    while purge(&store, 1_000) > 0 {}
+    compact(&store);
+    assert_eq!(get(&open(&fs.crash(Crash::Everything)).0, 1), None);
+}
+
+#[test]
 fn a_value_that_was_written_again_stays_as_long_as_the_later_one_says() {
     let (_, store) = store();
     for at_ms in 10..500 {
@@ -67,7 +97,9 @@ fn restarts_know_what_expires_by_the_log_and_by_snapshots() {
         for crash in [Crash::Nothing, Crash::Everything] {
             let (again, found) = open(&fs.crash(crash));
             assert_eq!(found.snapshot.is_some(), has_snapshot);
-            assert_eq!(contents(&again).len(), 15, "what was purged does not come back");
+            let replayed = if has_snapshot { 0 } else { 5 };
+            assert_eq!(again.purge(None, 100, 24).0, replayed, "the log still has them");
+            assert_eq!(contents(&again).len(), 15);
             assert_eq!(purge(&again, 29), 5);
             assert_eq!(contents(&again).len(), 10);
         }

@@ -1,0 +1,240 @@
+//! The Unix time by which values expire.
+//!
+//! It differs from the [version time](super::time), which never goes back and so stays ahead after clocks were corrected.
+//! Unix time follows the wall clocks of a majority of the nodes, in both directions.
+//!
+//! If a majority of clocks is right, then any majority includes a right one. So the true time lies between the latest time
+//! that a majority has reached and the earliest time that a majority has not passed. With all clocks of an odd number of
+//! nodes known, both are the median.
+
+use std::{collections::BTreeMap, time::Instant};
+
+use quorate_membership::PeerState;
+use quorate_planted::planted;
+use quorate_record::NodeId;
+
+use super::time::{Epoch, PeerClock, at, elapsed_ms, epoch};
+use crate::Now;
+
+/// The range in which the present Unix time lies, in milliseconds. It is a single point unless clocks are in dispute.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct UnixTime {
+    earliest_ms: u64,
+    latest_ms: u64,
+}
+
+impl UnixTime {
+    const UNKNOWN: Self = Self { earliest_ms: 0, latest_ms: u64::MAX };
+
+    const fn exactly(ms: u64) -> Self {
+        Self { earliest_ms: ms, latest_ms: ms }
+    }
+
+    /// The time; `None` while clocks are in dispute.
+    pub(crate) fn agreed_ms(self) -> Option<u64> {
+        (self.earliest_ms == self.latest_ms).then_some(self.earliest_ms)
+    }
+
+    /// The time that has been reached whichever clock is right.
+    pub(crate) const fn earliest_ms(self) -> u64 {
+        self.earliest_ms
+    }
+
+    /// Whether a value with this expiry has expired; `None` if that depends on which clock is right.
+    pub(crate) fn has_expired(self, expiry_ms: Option<u64>) -> Option<bool> {
+        match expiry_ms {
+            Some(ms) if ms <= self.earliest_ms => Some(true),
+            Some(ms) if ms <= self.latest_ms => None,
+            _ => Some(false),
+        }
+    }
+}
+
+/// The wall clocks of a node's peers, and the Unix time that follows from them and its own.
+#[derive(Debug)]
+pub(super) struct UnixClock {
+    started: Instant,
+    /// How many nodes are more than half of the cluster.
+    majority: usize,
+    /// Half of `max_clock_skew_ms`. The writer and the reader of a value may each be off by this much.
+    tolerance_ms: i64,
+    /// Wall clocks that peers have sent ahead of a status response.
+    announced_ms: BTreeMap<NodeId, u64>,
+    readings: BTreeMap<NodeId, Reading>,
+    /// The clocks of the peers that are reachable.
+    reachable: Clocks,
+    /// Those clocks, and the last readings of the peers that are down.
+    remembered: Clocks,
+    /// Whether a peer that is not down has yet to report its clock.
+    is_waiting: bool,
+}
+
+/// The clock that a peer has reported.
+#[derive(Clone, Copy, Debug)]
+struct Reading {
+    clock: PeerClock,
+    /// False for a peer of an earlier release. It reports only its version time, which may be ahead of its wall clock.
+    is_wall: bool,
+    /// False if the peer has been down since.
+    is_current: bool,
+}
+
+/// The clocks of some peers, earliest first.
+#[derive(Debug, Default)]
+struct Clocks(Vec<Epoch>);
+
+impl UnixClock {
+    /// The clock of a node in a cluster of `nodes` that has not heard from any peer.
+    pub(super) fn new(nodes: usize, max_skew_ms: u64, now: Instant) -> Self {
+        Self {
+            started: now,
+            majority: nodes / 2 + 1,
+            tolerance_ms: (max_skew_ms / 2).cast_signed(),
+            announced_ms: BTreeMap::new(),
+            readings: BTreeMap::new(),
+            reachable: Clocks::default(),
+            remembered: Clocks::default(),
+            is_waiting: nodes > 1,
+        }
+    }
+
+    pub(super) fn set_nodes(&mut self, nodes: usize) {
+        self.majority = nodes / 2 + 1;
+    }
+
+    /// The Unix time for a request in which at least `replicas` nodes take part.
+    pub(super) fn time(&self, replicas: usize, now: Now) -> UnixTime {
+        if planted!(ExpiryByOwnClock) {
+            return UnixTime::exactly(now.wall_ms);
+        }
+        let elapsed_ms = elapsed_ms(self.started, now.instant);
+        let own = epoch(now.wall_ms, elapsed_ms);
+        let (earliest, latest) = self.reachable.range(own, self.majority);
+        // Without a majority, the node makes do with the clocks that it can reach: if it is isolated, with its own. But a
+        // request that needs more replicas succeeds only if a peer has just come back, whose clock may prove this one wrong.
+        let has_all_clocks = !self.is_waiting && (replicas <= 1 || !self.reachable.0.is_empty());
+        let has_enough_clocks = self.is_majority(&self.reachable) || has_all_clocks;
+        // The last reading of a peer that is down may be outdated, so it can confirm this node's clock but not overrule it.
+        let is_confirmed = || {
+            self.is_majority(&self.remembered)
+                && self.is_near(own, self.remembered.range(own, self.majority))
+        };
+        if has_enough_clocks {
+            let middle = earliest.midpoint(latest);
+            let mut choices = [own, middle].into_iter();
+            if let Some(time) = choices.find(|time| self.is_near(*time, (earliest, latest))) {
+                return UnixTime::exactly(at(time, elapsed_ms));
+            }
+        }
+        if is_confirmed() {
+            UnixTime::exactly(at(own, elapsed_ms))
+        } else if has_enough_clocks {
+            UnixTime { earliest_ms: at(earliest, elapsed_ms), latest_ms: at(latest, elapsed_ms) }
+        } else {
+            UnixTime::UNKNOWN
+        }
+    }
+
+    /// The latest expiry that has passed for every node; 0 without a majority. Values up to it may be purged.
+    pub(super) fn expired_everywhere_ms(&self, now: Now) -> u64 {
+        if !self.is_majority(&self.reachable) {
+            return 0;
+        }
+        let elapsed_ms = elapsed_ms(self.started, now.instant);
+        let (earliest, _) = self.reachable.range(epoch(now.wall_ms, elapsed_ms), self.majority);
+        at(earliest.saturating_sub(self.tolerance_ms), elapsed_ms)
+    }
+
+    /// Whether `peer` is known to report its wall clock.
+    pub(super) fn reports_wall_clock(&self, peer: NodeId) -> bool {
+        self.readings.get(&peer).is_some_and(|reading| reading.is_wall)
+    }
+
+    /// Keeps the wall clock of `peer` until its status response arrives, which bounds when it was read.
+    pub(super) fn announce(&mut self, peer: NodeId, wall_ms: u64) {
+        self.announced_ms.insert(peer, wall_ms);
+    }
+
+    /// Takes in the response to a status request that was sent at `sent`. Returns whether the clock of `peer` was not known,
+    /// or was set since.
+    pub(super) fn hear(
+        &mut self,
+        peer: NodeId,
+        version_ms: u64,
+        sent: Instant,
+        now: Instant,
+    ) -> bool {
+        let wall_ms = self.announced_ms.remove(&peer);
+        let clock = PeerClock::new(wall_ms.unwrap_or(version_ms), self.started, sent, now);
+        let is_wall = wall_ms.is_some();
+        match self.readings.get_mut(&peer) {
+            Some(last) if last.is_current && last.is_wall == is_wall => last.clock.update(clock),
+            _ => {
+                self.readings.insert(peer, Reading { clock, is_wall, is_current: true });
+                true
+            }
+        }
+    }
+
+    /// Compares the clocks again. `peers` are all other members of the cluster.
+    pub(super) fn compare(&mut self, peers: impl Iterator<Item = (NodeId, PeerState)>, now: Now) {
+        let own = epoch(now.wall_ms, elapsed_ms(self.started, now.instant));
+        let (Clocks(reachable), Clocks(remembered)) = (&mut self.reachable, &mut self.remembered);
+        reachable.clear();
+        remembered.clear();
+        self.is_waiting = false;
+        for (peer, state) in peers {
+            match (self.readings.get_mut(&peer), state) {
+                (Some(reading), PeerState::Down) => {
+                    reading.is_current = false;
+                    remembered.push(reading.nearest_to(own));
+                }
+                (None, PeerState::Down) => {}
+                (Some(reading), _) if reading.is_current => {
+                    reachable.push(reading.nearest_to(own));
+                }
+                _ => self.is_waiting = true,
+            }
+        }
+        remembered.extend_from_slice(reachable);
+        reachable.sort_unstable();
+        remembered.sort_unstable();
+    }
+
+    /// Whether these peers and this node are a majority.
+    fn is_majority(&self, peers: &Clocks) -> bool {
+        peers.0.len() + 1 >= self.majority
+    }
+
+    /// Whether `time` is within the tolerance of every time in the range.
+    fn is_near(&self, time: Epoch, (earliest, latest): (Epoch, Epoch)) -> bool {
+        time.saturating_sub(earliest).max(latest.saturating_sub(time)) <= self.tolerance_ms
+    }
+}
+
+impl Reading {
+    /// The time nearest to `own` that the peer's wall clock may show, so that a slow response does not look like skew.
+    fn nearest_to(&self, own: Epoch) -> Epoch {
+        let PeerClock { least, most } = self.clock;
+        if self.is_wall { own.max(least).min(most) } else { own.min(most) }
+    }
+}
+
+impl Clocks {
+    /// The latest time that `count` clocks have reached and the earliest that `count` have not passed, among these and `own`.
+    /// If there are fewer, all of them count.
+    fn range(&self, own: Epoch, count: usize) -> (Epoch, Epoch) {
+        let all = self.0.len() + 1;
+        let count = count.min(all);
+        (self.nth(all - count, own), self.nth(count - 1, own))
+    }
+
+    /// The clock at `index` if `own` is sorted in among these.
+    fn nth(&self, index: usize, own: Epoch) -> Epoch {
+        let before = index.checked_sub(1).map_or(Epoch::MIN, |before| self.0[before]);
+        own.clamp(before, self.0.get(index).copied().unwrap_or(Epoch::MAX))
+    }
+}
+
+#[cfg(test)]
+mod tests;

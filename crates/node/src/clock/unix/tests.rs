@@ -1,0 +1,161 @@
+use PeerState::{Down, Suspect, Up};
+
+use super::*;
+use crate::testing::{MS, START_MS, id, origin};
+
+const HOUR_MS: u64 = 3_600_000;
+const AHEAD_MS: u64 = START_MS + HOUR_MS;
+const BEHIND_MS: u64 = START_MS - HOUR_MS;
+const RIGHT: UnixTime = UnixTime::exactly(START_MS);
+
+/// The node n1, whose peers are n2, n3 and so on. `max_clock_skew_ms` is 10 s.
+struct Observer {
+    clock: UnixClock,
+    now: Now,
+}
+
+fn peer(index: usize) -> NodeId {
+    id(&format!("n{}", index + 2))
+}
+
+impl Observer {
+    fn new(nodes: usize, wall_ms: u64) -> Self {
+        let now = Now { instant: origin(), wall_ms };
+        Self { clock: UnixClock::new(nodes, 10_000, now.instant), now }
+    }
+
+    /// A node whose peers are all up and have reported these wall clocks.
+    fn among(wall_ms: u64, peers_ms: &[u64]) -> Self {
+        let mut observer = Self::new(peers_ms.len() + 1, wall_ms);
+        peers_ms.iter().enumerate().for_each(|(index, ms)| observer.hear(index, *ms));
+        observer.compare(&vec![Up; peers_ms.len()]);
+        observer
+    }
+
+    /// A peer reports its wall clock, and a version time that is far ahead.
+    fn hear(&mut self, index: usize, wall_ms: u64) {
+        self.clock.announce(peer(index), wall_ms);
+        self.clock.hear(peer(index), AHEAD_MS + HOUR_MS, self.now.instant, self.now.instant);
+    }
+
+    fn compare(&mut self, states: &[PeerState]) {
+        let peers = states.iter().enumerate().map(|(index, state)| (peer(index), *state));
+        self.clock.compare(peers, self.now);
+    }
+
+    fn time(&self) -> UnixTime {
+        self.clock.time(2, self.now)
+    }
+}
+
+#[test]
+fn a_node_uses_its_own_clock_while_a_majority_is_near() {
+    for peers_ms in [[START_MS + 4_000; 2], [BEHIND_MS, START_MS - 5_000], [BEHIND_MS, AHEAD_MS]] {
+        assert_eq!(Observer::among(START_MS, &peers_ms).time(), RIGHT, "{peers_ms:?}");
+    }
+    assert_eq!(Observer::new(1, START_MS).time(), RIGHT);
+}
+
+#[test]
+fn a_node_that_a_majority_contradicts_uses_their_time() {
+    for wall_ms in [0, BEHIND_MS, START_MS + 5_001, AHEAD_MS, u64::MAX] {
+        assert_eq!(Observer::among(wall_ms, &[START_MS; 2]).time(), RIGHT, "{wall_ms}");
+        assert_eq!(Observer::among(wall_ms, &[START_MS; 3]).time(), RIGHT, "{wall_ms}");
+        let two_are_wrong = [START_MS, wall_ms, START_MS, START_MS];
+        assert_eq!(Observer::among(wall_ms, &two_are_wrong).time(), RIGHT, "{wall_ms}");
+    }
+}
+
+#[test]
+fn a_jump_of_the_own_clock_is_ignored_before_any_peer_responds_again() {
+    let mut observer = Observer::among(START_MS, &[START_MS; 2]);
+    observer.now = Now { instant: observer.now.instant + 100 * MS, wall_ms: AHEAD_MS };
+    assert_eq!(observer.time().agreed_ms(), Some(START_MS + 100));
+}
+
+#[test]
+fn the_time_goes_back_when_a_majority_of_clocks_is_corrected() {
+    let mut observer = Observer::among(AHEAD_MS, &[AHEAD_MS; 2]);
+    assert_eq!(observer.time().agreed_ms(), Some(AHEAD_MS));
+    (0..2).for_each(|index| observer.hear(index, START_MS));
+    observer.compare(&[Up, Up]);
+    assert_eq!(observer.time(), RIGHT);
+}
+
+#[test]
+fn a_node_that_has_just_started_needs_the_clock_of_a_peer() {
+    let mut observer = Observer::new(3, START_MS);
+    assert_eq!(observer.clock.time(1, observer.now), UnixTime::UNKNOWN);
+    observer.compare(&[Up, Suspect]);
+    assert_eq!(observer.time(), UnixTime::UNKNOWN);
+    observer.hear(0, START_MS);
+    observer.compare(&[Up, Suspect]);
+    assert_eq!(observer.time(), RIGHT);
+}
+
+#[test]
+fn an_isolated_node_keeps_its_own_clock_for_requests_that_it_can_serve_alone() {
+    let mut observer = Observer::among(AHEAD_MS, &[START_MS; 2]);
+    observer.compare(&[Down, Down]);
+    assert_eq!(observer.clock.time(1, observer.now).agreed_ms(), Some(AHEAD_MS));
+    assert_eq!(observer.time(), UnixTime::UNKNOWN);
+    assert_eq!(observer.clock.expired_everywhere_ms(observer.now), 0);
+}
+
+#[test]
+fn a_peer_that_is_down_confirms_a_clock_but_overrules_none() {
+    let mut right = Observer::among(START_MS, &[AHEAD_MS, START_MS]);
+    right.compare(&[Up, Down]);
+    assert_eq!(right.time(), RIGHT);
+
+    let mut wrong = Observer::among(AHEAD_MS, &[START_MS; 2]);
+    wrong.compare(&[Up, Down]);
+    let time = wrong.time();
+    assert_eq!(time.agreed_ms(), None);
+    let expiries = [Some(START_MS), Some(START_MS + 1), Some(AHEAD_MS + 1), None];
+    assert_eq!(
+        expiries.map(|ms| time.has_expired(ms)),
+        [Some(true), None, Some(false), Some(false)]
+    );
+}
+
+#[test]
+fn the_clock_of_a_peer_that_comes_back_does_not_count_until_it_is_read_again() {
+    let mut observer = Observer::among(AHEAD_MS, &[AHEAD_MS; 2]);
+    observer.compare(&[Down, Down]);
+    observer.compare(&[Up, Up]);
+    assert_eq!(observer.time(), UnixTime::UNKNOWN);
+}
+
+#[test]
+fn the_version_time_of_an_earlier_release_is_only_an_upper_bound() {
+    let time = |wall_ms, version_ms| {
+        let mut observer = Observer::new(3, wall_ms);
+        let now = observer.now.instant;
+        (0..2).for_each(|index| _ = observer.clock.hear(peer(index), version_ms, now, now));
+        observer.compare(&[Up, Up]);
+        assert!(!observer.clock.reports_wall_clock(peer(0)));
+        observer.time()
+    };
+    assert_eq!(time(START_MS, AHEAD_MS), RIGHT);
+    assert_eq!(time(AHEAD_MS, START_MS), RIGHT);
+}
+
+#[test]
+fn a_slow_response_does_not_look_like_skew() {
+    let mut observer = Observer::new(2, START_MS + 30_000);
+    let sent = observer.now.instant;
+    observer.now.instant += 30_000 * MS;
+    observer.clock.announce(peer(0), START_MS);
+    observer.clock.hear(peer(0), START_MS, sent, observer.now.instant);
+    observer.compare(&[Up]);
+    assert_eq!(observer.time().agreed_ms(), Some(START_MS + 30_000));
+}
+
+#[test]
+fn a_value_may_be_purged_only_when_it_has_expired_for_the_slowest_coordinator() {
+    let fast = Observer::among(AHEAD_MS, &[START_MS, START_MS - 5_000]);
+    let slow = Observer::among(START_MS - 5_000, &[AHEAD_MS, START_MS]);
+    assert_eq!(fast.clock.expired_everywhere_ms(fast.now), START_MS - 5_000);
+    assert_eq!(slow.time().agreed_ms(), Some(START_MS - 5_000));
+}
