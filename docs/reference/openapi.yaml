@@ -776,7 +776,7 @@ components:
     timeout_ms: {name: timeout_ms, in: query, description: The deadline., schema: {type: integer, minimum: 1, maximum: 60000}}
     wait: {name: wait, in: query, description: Answer when all owners of the key hold the write., schema: {enum: [owners]}}
     wait_ms: {name: wait_ms, in: query, description: 'Answer when the value has another version than in `If-None-Match`, or at the latest after so many milliseconds.', schema: {type: integer, minimum: 1, maximum: 60000}}
-    expires_ms: {name: expires_ms, in: query, description: "Instead of `ttl_ms`: when the value expires, in milliseconds since the Unix epoch; up to ten years ahead.", schema: {type: integer, minimum: 1}}
+    expires_ms: {name: expires_ms, in: query, description: "Instead of `ttl_ms`: when the value expires, in milliseconds since the Unix epoch; up to ten years ahead. A time in seconds is rejected.", schema: {type: integer, minimum: 100000000000}}
     ttl_ms: {name: ttl_ms, in: query, description: The value expires after so many milliseconds., schema: {type: integer, minimum: 1, maximum: 315360000000}}
     ifNoneMatch: {name: If-None-Match, in: header, description: '304 if the value has one of these ETags, which may be weak or unquoted.', schema: {type: string}}
     ifMatch: {name: If-Match, in: header, description: '412 if the value has none of these ETags. Quotes are optional; 400 if all are weak.', schema: {type: string}}
@@ -898,7 +898,7 @@ components:
         value: {type: string, contentEncoding: base64}
         if_match: {type: string}
         if_none_match: {enum: ["*"]}
-        expires_ms: {type: integer, minimum: 1}
+        expires_ms: {type: integer, minimum: 100000000000}
         ttl_ms: {type: integer, minimum: 1, maximum: 315360000000}
         content_type: {type: string, maxLength: 255}
     Result:

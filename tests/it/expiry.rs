@@ -45,6 +45,45 @@ fn expired_values_leave_the_index_of_every_node() {
 }
 
 #[test]
+fn a_purge_keeps_values_that_have_not_expired_while_versions_are_ahead_of_the_clocks() {
+    let mut cluster = cluster(3);
+    let now_ms =
+        cluster.node("n1").json("/admin/status")["clock"]["wall_unix_ms"].as_u64().unwrap();
+    let path = format!("/admin/clock?unix_ms={}", now_ms + 24 * 3_600_000);
+    for node in cluster.nodes() {
+        node.request("POST", &path, "").expect_status(200);
+    }
+    let put = |path| {
+        let is_written = || cluster.node("n1").request("PUT", path, b"x").status == 204;
+        eventually("the peers accept the new time", PATIENCE, is_written);
+    };
+    put("/kv/lock?ttl_ms=3600000");
+    put("/kv/short?ttl_ms=1");
+    for node in cluster.nodes() {
+        eventually("only the lock is left", PATIENCE, || node.json("/debug/persist")["keys"] == 1);
+    }
+    cluster.kill_all();
+    cluster.start_all();
+    let got = cluster.node("n2").get("lock").expect_status(200);
+    assert!(expires_ms(&got) < now_ms + 2 * 3_600_000, "the expiry is in Unix time");
+}
+
+#[test]
+fn an_expiry_in_the_wrong_unit_is_rejected_and_the_value_stays() {
+    let cluster = cluster(1);
+    let node = cluster.node("n1");
+    let at_ms = expires_ms(&node.request("PUT", "/kv/cat?ttl_ms=3600000", b"meow"));
+    for wrong in [at_ms / 1_000, at_ms * 2, at_ms * 1_000] {
+        node.request("PUT", &format!("/kv/cat?expires_ms={wrong}"), b"x").expect_status(400);
+        let item = json!({"op": "put", "key": "cat", "value": "", "expires_ms": wrong});
+        node.request("POST", "/batch", json!({"items": [item]}).to_string()).expect_status(400);
+    }
+    assert_eq!(node.get("cat").expect_status(200).text(), "meow");
+    let put = node.request("PUT", &format!("/kv/cat?expires_ms={at_ms}"), b"x").expect_status(204);
+    assert_eq!(expires_ms(&put), at_ms);
+}
+
+#[test]
 fn a_value_comes_back_with_its_type() {
     let cluster = cluster(1);
     let node = cluster.node("n1");

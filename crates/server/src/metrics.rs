@@ -53,7 +53,7 @@ fn counters(view: &View<'_>, registry: &mut Registry) {
     add("hedges", "Reads that asked one replica more", done.hedges);
     add("read_repairs", "Stale replicas sent a newer record by a read", done.read_repairs);
     add("skew_refusals", "Records refused as too far ahead", done.refused_too_far_ahead);
-    add("clock_refusals", "Client writes refused for this clock", done.refused_clock_ahead);
+    add("clock_refusals", "Client requests rejected for this clock", done.refused_clock_ahead);
     add("overload_refusals", "Client requests refused for load", done.refused_overloaded);
     add("peer_overloads", "Requests not sent to a peer with too many", done.peer_overloads);
     add("log_dropped_lines", "Log lines that could not be written in time", log::dropped_lines());

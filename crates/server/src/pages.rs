@@ -295,6 +295,7 @@ impl View<'_> {
             "time_unix_ms": clock.time_ms,
             "wall_unix_ms": clock.wall_ms,
             "version_unix_ms": clock.version_ms,
+            "expiry_unix_ms": clock.expiry_ms,
             "ahead_of_wall_ms": clock.time_ms.wrapping_sub(clock.wall_ms).cast_signed(),
         })
     }

@@ -25,7 +25,7 @@ pub(crate) struct Startup {
 }
 
 impl Startup {
-    /// Begins now; ends when `needed` replicas of every key vote, or after [`LONGEST`].
+    /// Begins now; ends when `needed` replicas of every key vote and the node knows the time, or after [`LONGEST`].
     pub(crate) fn new(needed: usize) -> Self {
         Self { until: now().instant + LONGEST, needed, is_over: AtomicBool::new(false) }
     }
@@ -35,7 +35,10 @@ impl Startup {
             return true;
         }
         let is_over = now().instant >= self.until
-            || driver.look(|node| node.recovery().is_none() && node.can_read(self.needed));
+            || driver.look(|node| {
+                let knows_time = node.clock(now()).expiry_ms.is_some();
+                node.recovery().is_none() && node.can_read(self.needed) && knows_time
+            });
         self.is_over.store(is_over, Ordering::Relaxed);
         is_over
     }

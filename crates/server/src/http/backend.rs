@@ -61,6 +61,14 @@ pub trait Backend: Send + Sync + 'static {
         false
     }
 
+    /// The time by which the node expires values, in milliseconds since the Unix epoch.
+    ///
+    /// A backend that returns `Some` gets a TTL as [`WriteDetails::ttl_ms`]. For others the service uses its wall clock, and
+    /// turns a TTL into [`WriteDetails::expires_ms`].
+    fn unix_ms(&self) -> Option<u64> {
+        None
+    }
+
     /// Coordinates a client's write with details.
     fn write_with(
         &self,

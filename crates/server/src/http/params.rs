@@ -371,6 +371,7 @@ mod tests {
             ("ttl_ms=315360000001", "ttl_ms"),
             ("ttl_ms=60s", "ttl_ms"),
             ("expires_ms=0", "expires_ms"),
+            ("expires_ms=1800000000", "expires_ms"),
             ("expires_ms=99999999999999", "expires_ms"),
             ("expires_ms=5&ttl_ms=5", "expires_ms"),
             ("wait", "wait"),

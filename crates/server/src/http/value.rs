@@ -9,6 +9,10 @@ use crate::clock::now;
 
 /// Ten years.
 pub(super) const MAX_TTL_MS: u64 = 315_360_000_000;
+/// The least `expires_ms`. It is 1973 in milliseconds and 5138 in seconds, so a smaller number is in the wrong unit.
+const MIN_EXPIRES_MS: u64 = 100_000_000_000;
+/// No `expires_ms` from this one on, the year 2286, is valid whatever the time is.
+const END_EXPIRES_MS: u64 = 10_000_000_000_000;
 
 const QUORATE_EXPIRES: HeaderName = HeaderName::from_static("quorate-expires");
 /// What a value without a type is served as.
@@ -29,22 +33,25 @@ impl Expiry {
     /// What the parameters or fields `ttl_ms` and `expires_ms` say.
     ///
     /// # Errors
-    /// `400` for both at once, for 0, and for more than ten years.
+    /// `400` for both at once, for a TTL of 0 or more than ten years, and for a time that is not in milliseconds.
     pub(super) fn read(
         ttl_ms: Option<u64>,
         expires_ms: Option<u64>,
     ) -> Result<Option<Self>, Problem> {
-        let (expiry, ms, max) = match (ttl_ms, expires_ms) {
-            (None, None) => return Ok(None),
-            (Some(_), Some(_)) => return Err(Problem::bad("expires_ms", "given beside ttl_ms")),
-            (Some(ms), None) => (Self::After(ms), ms, MAX_TTL_MS),
-            (None, Some(ms)) => (Self::At(ms), ms, now().wall_ms.saturating_add(MAX_TTL_MS)),
-        };
-        match (1..=max).contains(&ms) {
-            true => Ok(Some(expiry)),
-            false => {
-                Err(Problem::bad(expiry.name(), format!("{} is not 1 to {max}", expiry.name())))
+        match (ttl_ms, expires_ms) {
+            (None, None) => Ok(None),
+            (Some(_), Some(_)) => Err(Problem::bad("expires_ms", "given beside ttl_ms")),
+            (Some(ms @ 1..=MAX_TTL_MS), None) => Ok(Some(Self::After(ms))),
+            (Some(_), None) => {
+                Err(Problem::bad("ttl_ms", format!("ttl_ms is not 1 to {MAX_TTL_MS}")))
             }
+            (None, Some(..MIN_EXPIRES_MS)) => Err(Problem::bad(
+                "expires_ms",
+                "expires_ms must be in milliseconds since the Unix epoch: multiply a time in seconds by 1000, or use \
+                 ttl_ms for a duration",
+            )),
+            (None, Some(END_EXPIRES_MS..)) => Err(too_far_ahead()),
+            (None, Some(ms)) => Ok(Some(Self::At(ms))),
         }
     }
 
@@ -55,19 +62,22 @@ impl Expiry {
             Self::At(_) => "expires_ms",
         }
     }
+}
 
-    fn unix_ms(self) -> u64 {
-        match self {
-            Self::After(ms) => now().wall_ms.saturating_add(ms),
-            Self::At(ms) => ms,
-        }
-    }
+fn too_far_ahead() -> Problem {
+    let detail = "expires_ms must be in milliseconds since the Unix epoch, at most ten years ahead";
+    Problem::bad("expires_ms", detail)
+}
+
+/// The time by which values expire, in milliseconds since the Unix epoch.
+pub(super) fn unix_ms(service: &Service) -> u64 {
+    service.backend().unix_ms().unwrap_or_else(|| now().wall_ms)
 }
 
 /// The details of a value that is written now; `None` if there are none.
 ///
 /// # Errors
-/// `400` for a bad type, `503` for a time to live while the cluster knows none.
+/// `400` for a bad type or an expiry more than ten years ahead, `503` for a time to live while the cluster knows none.
 pub(super) fn details(
     expiry: Option<Expiry>,
     media_type: Option<&str>,
@@ -88,7 +98,17 @@ pub(super) fn details(
         MediaType::new(text).ok_or_else(|| Problem::bad(CONTENT_TYPE.as_str(), bad()))
     };
     let mut details = WriteDetails::default();
-    details.expires_ms = expiry.map(Expiry::unix_ms);
+    match expiry {
+        Some(Expiry::After(ms)) if service.backend().unix_ms().is_some() => {
+            details.ttl_ms = Some(ms);
+        }
+        Some(Expiry::After(ms)) => details.expires_ms = Some(now().wall_ms.saturating_add(ms)),
+        Some(Expiry::At(ms)) if ms.saturating_sub(unix_ms(service)) > MAX_TTL_MS => {
+            return Err(too_far_ahead());
+        }
+        Some(Expiry::At(ms)) => details.expires_ms = Some(ms),
+        None => {}
+    }
     details.media_type = media_type.map(read).transpose()?;
     Ok(Some(details))
 }

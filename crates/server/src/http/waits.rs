@@ -19,8 +19,8 @@ use super::{
     problem::Problem,
     receipt,
     routes::{Service, too_many},
+    value,
 };
-use crate::clock::now;
 
 /// A replica may have stored what readers do not see yet. It is read again after this pause, which doubles up to the second.
 const FIRST_PAUSE: Duration = Duration::from_millis(5);
@@ -71,7 +71,8 @@ pub(super) async fn read(
         }
         let (above, expires_ms) = seen(&done);
         drop(done); // its value must not stay in memory during the wait
-        let expires = expires_ms.map(|ms| Duration::from_millis(ms.saturating_sub(now().wall_ms)));
+        let expires =
+            expires_ms.map(|ms| Duration::from_millis(ms.saturating_sub(value::unix_ms(service))));
         let timeout =
             expires.map_or(left, |expires| left.min(expires + FIRST_PAUSE)).min(LONGEST_WAIT);
         let began = Instant::now();

@@ -67,6 +67,10 @@ async fn a_batch_with_an_item_that_makes_no_sense_does_nothing() {
         (json!([put("a"), {"op": "delete", "key": "b", "if_match": "W/\"x\""}]), "if-match"),
         (json!([put("a"), {"op": "get"}]), "key"),
         (json!([put("")]), "key"),
+        (
+            json!([put("a"), {"op": "put", "key": "b", "value": "", "expires_ms": 1_800_000_000}]),
+            "expires_ms",
+        ),
     ] {
         let body = json!({ "items": items }).to_string();
         let reply = server.call("POST /batch", "", body).await;
