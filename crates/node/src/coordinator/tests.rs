@@ -89,6 +89,26 @@ fn a_client_that_waits_for_owners_is_answered_once_all_hold_the_record() {
 }
 
 #[test]
+fn a_write_that_waits_for_all_owners_reports_its_expiry() {
+    let mut surroundings = Surroundings::new(3);
+    surroundings.hear_wall_clock("n2");
+    let mut coordinator = Coordinator::default();
+    let details = Some(Box::new(WriteDetails { ttl_ms: Some(500), ..WriteDetails::default() }));
+    let body = ClientRequest { wait_for_owners: true, ..request(Operation::Put("meow".into())) };
+    let cx = &mut surroundings.context();
+    cx.level = Level::EXPIRY;
+    coordinator.start(7, Asked { body, details, is_whole: false }, cx);
+    let write = only(coordinator.writes.keys().copied().collect());
+    for from in ["n1", "n2", "n3"] {
+        coordinator.write_answered(write, id(from), Round::First, stored(), cx);
+    }
+    let replies = surroundings.extensions();
+    let is_expiring = |reply: &_| matches!(reply, ConditionalReply::Expiring { .. });
+    assert!(matches!(&replies[..], [ExtensionAction::Reply { reply, .. }] if is_expiring(reply)));
+    assert!(coordinator.expiries_ms.is_empty());
+}
+
+#[test]
 fn a_ttl_counts_from_the_start_of_the_write_and_the_client_gets_the_expiry() {
     let mut surroundings = Surroundings::new(3);
     surroundings.hear_wall_clock("n2");

@@ -10,7 +10,7 @@ use quorate_record::{Key, NodeId, Version};
 
 use super::{Coordinator, Report};
 use crate::{
-    Action, ClientReply, PutOutcome, Request, Response,
+    ClientReply, PutOutcome, Request, Response,
     context::Context,
     routing::{Timer, Waiter},
 };
@@ -131,8 +131,7 @@ impl Coordinator {
     /// A timer that is still set finds nothing to do.
     fn end_wait(&mut self, id: u64, cx: &mut Context<'_>) {
         if let Some(OwnersWait { request, receipt, .. }) = self.owners_waits.remove(&id) {
-            let reply = Box::new(ClientReply::Written(Ok(receipt)));
-            cx.act(Action::Reply { request, reply });
+            self.send_reply(request, ClientReply::Written(Ok(receipt)), cx);
         }
     }
 }
