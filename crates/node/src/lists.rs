@@ -179,7 +179,9 @@ impl Lists {
             && let Some((id, pending)) = self.queue.pop_first()
         {
             cx.clear_timer(pending.deadline, Timer::QueuedList(id));
-            match pending.deadline > cx.now.instant {
+            // A list that times out frees its place while the stores still work on its pages. If every list started that
+            // late, none would finish.
+            match pending.deadline > cx.now.instant + pending.asked.timeout / 2 {
                 true => self.run(pending, cx),
                 false => reject(pending.request, cx),
             }

@@ -136,6 +136,20 @@ fn lists_beyond_the_limit_run_in_order_and_those_beyond_the_queue_are_rejected()
 }
 
 #[test]
+fn a_list_that_was_queued_for_half_of_its_timeout_is_rejected() {
+    let (mut surroundings, mut lists) = (Surroundings::new(3), Lists::default());
+    let queued = MAX_RUNNING as u64;
+    (0..=queued).for_each(|number| lists.start(number, request(), &mut surroundings.context()));
+    surroundings.pass(request().timeout / 2);
+    let (list, cx) = (*lists.open.keys().min().unwrap(), &mut surroundings.context());
+    for node in ["n1", "n2", "n3"] {
+        lists.answered(list, id(node), true, page(vec![], false), cx);
+    }
+    let rejected = KeyList { is_overloaded: true, ..KeyList::default() };
+    assert!(ended(&mut surroundings).contains(&(queued, rejected)));
+}
+
+#[test]
 fn a_node_serves_the_running_lists_of_many_coordinators_up_to_a_limit() {
     let (mut surroundings, mut lists) = (Surroundings::new(3), Lists::default());
     let origin = Origin::Peer { node: id("n2"), via: 1, id: 2 };
