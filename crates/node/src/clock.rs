@@ -247,7 +247,7 @@ impl NodeClock {
         now: Now,
     ) {
         let is_news = self.time.hear(peer, told_ms, sent, now.instant)
-            | self.unix.hear(peer, told_ms, sent, now.instant);
+            | self.unix.hear(peer, told_ms, sent, now);
         let is_recent = self.compared.is_some_and(|at| now.instant < at + COMPARE_EVERY);
         if is_news || !is_recent || self.offsets_ms.len() <= FEW_PEERS {
             self.compare(peers, now);

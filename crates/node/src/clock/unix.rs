@@ -65,6 +65,8 @@ pub(super) struct UnixClock {
     reachable: Clocks,
     /// Those clocks, and the last readings of the peers that are down.
     remembered: Clocks,
+    /// The earliest and the latest setting that this node's clock had when the reachable peers last reported theirs.
+    own_at_readings: (Epoch, Epoch),
     /// Whether a peer that is not down has yet to report its clock.
     is_waiting: bool,
 }
@@ -73,6 +75,8 @@ pub(super) struct UnixClock {
 #[derive(Clone, Copy, Debug)]
 struct Reading {
     clock: PeerClock,
+    /// This node's clock at that time.
+    own: Epoch,
     /// False for a peer of an earlier release. It reports only its version time, which may be ahead of its wall clock.
     is_wall: bool,
     /// False if the peer has been down since.
@@ -94,6 +98,7 @@ impl UnixClock {
             readings: BTreeMap::new(),
             reachable: Clocks::default(),
             remembered: Clocks::default(),
+            own_at_readings: (Epoch::MAX, Epoch::MIN),
             is_waiting: nodes > 1,
         }
     }
@@ -119,9 +124,11 @@ impl UnixClock {
             self.is_majority(&self.remembered)
                 && self.is_near(own, self.remembered.range(own, self.majority))
         };
+        // If this node's clock was set since the peers reported theirs, theirs may have been set too.
+        let may_be_overruled = self.is_near(own, self.own_at_readings);
         if has_enough_clocks {
-            let middle = earliest.midpoint(latest);
-            let mut choices = [own, middle].into_iter();
+            let middle = may_be_overruled.then(|| earliest.midpoint(latest));
+            let mut choices = [own].into_iter().chain(middle);
             if let Some(time) = choices.find(|time| self.is_near(*time, (earliest, latest))) {
                 return UnixTime::exactly(at(time, elapsed_ms));
             }
@@ -129,6 +136,10 @@ impl UnixClock {
         if is_confirmed() {
             UnixTime::exactly(at(own, elapsed_ms))
         } else if has_enough_clocks {
+            let (earliest, latest) = match may_be_overruled {
+                true => (earliest, latest),
+                false => (earliest.min(own), latest.max(own)),
+            };
             UnixTime { earliest_ms: at(earliest, elapsed_ms), latest_ms: at(latest, elapsed_ms) }
         } else {
             UnixTime::UNKNOWN
@@ -157,20 +168,18 @@ impl UnixClock {
 
     /// Takes in the response to a status request that was sent at `sent`. Returns whether the clock of `peer` was not known,
     /// or was set since.
-    pub(super) fn hear(
-        &mut self,
-        peer: NodeId,
-        version_ms: u64,
-        sent: Instant,
-        now: Instant,
-    ) -> bool {
+    pub(super) fn hear(&mut self, peer: NodeId, version_ms: u64, sent: Instant, now: Now) -> bool {
+        let own = epoch(now.wall_ms, elapsed_ms(self.started, now.instant));
         let wall_ms = self.announced_ms.remove(&peer);
-        let clock = PeerClock::new(wall_ms.unwrap_or(version_ms), self.started, sent, now);
+        let clock = PeerClock::new(wall_ms.unwrap_or(version_ms), self.started, sent, now.instant);
         let is_wall = wall_ms.is_some();
         match self.readings.get_mut(&peer) {
-            Some(last) if last.is_current && last.is_wall == is_wall => last.clock.update(clock),
+            Some(last) if last.is_current && last.is_wall == is_wall => {
+                last.own = own;
+                last.clock.update(clock)
+            }
             _ => {
-                self.readings.insert(peer, Reading { clock, is_wall, is_current: true });
+                self.readings.insert(peer, Reading { clock, own, is_wall, is_current: true });
                 true
             }
         }
@@ -183,6 +192,7 @@ impl UnixClock {
         reachable.clear();
         remembered.clear();
         self.is_waiting = false;
+        self.own_at_readings = (Epoch::MAX, Epoch::MIN);
         for (peer, state) in peers {
             match (self.readings.get_mut(&peer), state) {
                 (Some(reading), PeerState::Down) => {
@@ -192,6 +202,8 @@ impl UnixClock {
                 (None, PeerState::Down) => {}
                 (Some(reading), _) if reading.is_current => {
                     reachable.push(reading.nearest_to(own));
+                    let (earliest, latest) = self.own_at_readings;
+                    self.own_at_readings = (earliest.min(reading.own), latest.max(reading.own));
                 }
                 _ => self.is_waiting = true,
             }

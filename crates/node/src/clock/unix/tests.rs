@@ -35,7 +35,7 @@ impl Observer {
     /// A peer reports its wall clock, and a version time that is far ahead.
     fn hear(&mut self, index: usize, wall_ms: u64) {
         self.clock.announce(peer(index), wall_ms);
-        self.clock.hear(peer(index), AHEAD_MS + HOUR_MS, self.now.instant, self.now.instant);
+        self.clock.hear(peer(index), AHEAD_MS + HOUR_MS, self.now.instant, self.now);
     }
 
     fn compare(&mut self, states: &[PeerState]) {
@@ -67,10 +67,16 @@ fn a_node_that_a_majority_contradicts_uses_their_time() {
 }
 
 #[test]
-fn a_jump_of_the_own_clock_is_ignored_before_any_peer_responds_again() {
-    let mut observer = Observer::among(START_MS, &[START_MS; 2]);
-    observer.now = Now { instant: observer.now.instant + 100 * MS, wall_ms: AHEAD_MS };
-    assert_eq!(observer.time().agreed_ms(), Some(START_MS + 100));
+fn after_a_jump_of_the_own_clock_the_time_is_in_doubt_until_the_peers_report_again() {
+    // Either this clock is wrong now, or all clocks were set.
+    for peers_ms in [START_MS, AHEAD_MS] {
+        let mut observer = Observer::among(START_MS, &[START_MS; 2]);
+        observer.now.wall_ms = AHEAD_MS;
+        assert_eq!(observer.time(), UnixTime { earliest_ms: START_MS, latest_ms: AHEAD_MS });
+        (0..2).for_each(|index| observer.hear(index, peers_ms));
+        observer.compare(&[Up, Up]);
+        assert_eq!(observer.time().agreed_ms(), Some(peers_ms));
+    }
 }
 
 #[test]
@@ -131,8 +137,8 @@ fn the_clock_of_a_peer_that_comes_back_does_not_count_until_it_is_read_again() {
 fn the_version_time_of_an_earlier_release_is_only_an_upper_bound() {
     let time = |wall_ms, version_ms| {
         let mut observer = Observer::new(3, wall_ms);
-        let now = observer.now.instant;
-        (0..2).for_each(|index| _ = observer.clock.hear(peer(index), version_ms, now, now));
+        let now = observer.now;
+        (0..2).for_each(|index| _ = observer.clock.hear(peer(index), version_ms, now.instant, now));
         observer.compare(&[Up, Up]);
         assert!(!observer.clock.reports_wall_clock(peer(0)));
         observer.time()
@@ -147,7 +153,7 @@ fn a_slow_response_does_not_look_like_skew() {
     let sent = observer.now.instant;
     observer.now.instant += 30_000 * MS;
     observer.clock.announce(peer(0), START_MS);
-    observer.clock.hear(peer(0), START_MS, sent, observer.now.instant);
+    observer.clock.hear(peer(0), START_MS, sent, observer.now);
     observer.compare(&[Up]);
     assert_eq!(observer.time().agreed_ms(), Some(START_MS + 30_000));
 }
