@@ -295,8 +295,8 @@ pub enum ExtensionStoreRequest {
         limit: usize,
     },
     /// Forget the promises that this write floor makes needless, and describe the rest. Ends in
-    /// [`ExtensionStoreReply::PromiseTable`]. A store without a limit on promises may instead list only the
-    /// [blocking](PromiseTable::blocking) ones, in [`ExtensionStoreReply::Promises`].
+    /// [`ExtensionStoreReply::PromiseTable`]. A store may instead list only the [blocking](PromiseTable::blocking)
+    /// ones, in [`ExtensionStoreReply::Promises`]. The node then assumes no limit on promises, and never sends [`Self::Purge`].
     TendPromises {
         /// The durable write floor.
         floor: Timestamp,

@@ -52,6 +52,8 @@ pub(crate) struct Purge {
     next_at: Instant,
     step: Step,
     rounds: u64,
+    /// Whether the store supports [`ExtensionStoreRequest::Purge`].
+    has_purge_request: bool,
 }
 
 #[derive(Debug)]
@@ -86,7 +88,18 @@ enum Step {
 impl Purge {
     pub(crate) fn new(options: &NodeOptions, now: Instant) -> Self {
         let interval = options.anti_entropy_interval.unwrap_or(DEFAULT_INTERVAL);
-        Self { interval, next_at: now + interval, step: Step::Idle, rounds: 0 }
+        Self {
+            interval,
+            next_at: now + interval,
+            step: Step::Idle,
+            rounds: 0,
+            has_purge_request: true,
+        }
+    }
+
+    /// Purges with [`StoreRequest::DropTombstones`] from now on, for a store that was written against an earlier release.
+    pub(crate) fn use_drop_tombstones(&mut self) {
+        self.has_purge_request = false;
     }
 
     /// How many times the horizon has risen since the start.
@@ -248,7 +261,7 @@ impl Purge {
 
     fn drop_batch(&mut self, from: Option<u64>, cx: &mut Context<'_>) {
         self.step = Step::Dropping;
-        if cx.level >= Level::EXPIRY {
+        if cx.level >= Level::EXPIRY && self.has_purge_request {
             let request = ExtensionStoreRequest::Purge { from, at_ms: expired_ms(cx) };
             cx.store_extension(request, StoreWaiter::TombstonesDropped);
         } else {
@@ -369,6 +382,17 @@ mod tests {
         purge.give_up(surroundings.now.instant);
         assert_eq!(report(&mut purge, round, "n2", 5, &mut surroundings), None);
         assert!(matches!(purge.step, Step::Idle));
+    }
+
+    #[test]
+    fn a_store_of_an_earlier_release_gets_the_request_that_it_knows() {
+        let mut surroundings = Surroundings::new(3);
+        let (mut purge, _) = reporting(&mut surroundings);
+        purge.use_drop_tombstones();
+        let cx = &mut surroundings.context();
+        cx.level = Level::EXPIRY;
+        purge.horizon_saved(true, cx);
+        assert_eq!(surroundings.store_requests(), [StoreRequest::DropTombstones { from: None }]);
     }
 
     #[test]

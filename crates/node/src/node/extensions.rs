@@ -304,7 +304,9 @@ impl Node {
             (StoreWaiter::PromisesTended, ExtensionStoreReply::PromiseTable(table)) => {
                 self.promises_reviewed(*table, now);
             }
+            // Only a store that was written against an earlier release completes the request like this.
             (StoreWaiter::PromisesTended, ExtensionStoreReply::Promises(found)) => {
+                self.purge.use_drop_tombstones();
                 let blocking = found.into_iter().map(|(_, key, version)| (key, version)).collect();
                 self.promises_reviewed(PromiseTable { blocking, ..PromiseTable::default() }, now);
             }
