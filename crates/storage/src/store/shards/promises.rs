@@ -82,6 +82,8 @@ impl Promises {
 
     pub(crate) fn retain(&mut self, keep: impl Fn(&Promise) -> bool) {
         self.0.retain(|_, promise| keep(promise));
+        // After a crash, the table has had all promises since the last snapshot.
+        self.0.shrink_to(4 * self.0.len());
     }
 }
 
