@@ -66,15 +66,15 @@ impl Client {
             let tag = HeaderValue::try_from(format!("\"{version}\""));
             (IF_NONE_MATCH, tag.expect("a version is plain ASCII"))
         });
-        let mut has_response = false;
+        let mut is_nearly_over = false;
         loop {
             let remaining = deadline.saturating_duration_since(Instant::now());
             let answer = match self.call(&call, CallKind::Read, Some(remaining)).await {
                 // Only the last response is late, so the wait has simply timed out.
-                Err(_) if has_response && Instant::now() >= deadline => return Ok(Change::None),
+                Err(_) if is_nearly_over && Instant::now() >= deadline => return Ok(Change::None),
                 outcome => outcome?,
             };
-            has_response = true;
+            is_nearly_over = Instant::now() + LAST_POLL >= end;
             // A deleted key has a version, too, as long as that is remembered.
             let version = answer.version().ok();
             let change = match answer.status {

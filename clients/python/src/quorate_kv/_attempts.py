@@ -23,7 +23,7 @@ _FIRST_PAUSE_S = 0.01
 _LONGEST_PAUSE_S = 0.5
 
 _LONGEST_POLL_S = 20.0
-_LAST_POLL_S = 1.0
+LAST_POLL_S = 1.0
 """A wait with no more time left than this is a single poll."""
 _POLL_MARGIN_S = 5.0
 """How late the response to a poll may be before the next node is tried."""
@@ -84,9 +84,9 @@ class Attempts:
         if call.poll_until is not None:
             remaining = max(call.poll_until - now, 0)
             # An unresponsive node is noticed only when its poll should have ended, so that must leave time for another.
-            wait = remaining if remaining <= _LAST_POLL_S else min(remaining / 2, _LONGEST_POLL_S)
+            wait = remaining if remaining <= LAST_POLL_S else min(remaining / 2, _LONGEST_POLL_S)
             target += b"?wait_ms=%d" % max(1, math.ceil(wait * 1000))
-            margin = (deadline - now - wait) / (2 if has_others and remaining > _LAST_POLL_S else 1)
+            margin = (deadline - now - wait) / (2 if has_others and remaining > LAST_POLL_S else 1)
             deadline = now + wait + min(margin, _POLL_MARGIN_S)
         elif has_others and not call.is_write:
             # A read leaves an unresponsive node while there is time for another. A write that was sent is waited for.

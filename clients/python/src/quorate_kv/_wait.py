@@ -7,6 +7,7 @@ from time import monotonic
 from typing import TYPE_CHECKING
 
 from quorate_kv._arguments import check_seconds
+from quorate_kv._attempts import LAST_POLL_S
 from quorate_kv._request import Call, Options, tag, target
 
 if TYPE_CHECKING:
@@ -31,7 +32,7 @@ class Wait:
         self._headers = {} if known is None else {"If-None-Match": tag("known", known)}
         self._end = monotonic() + timeout
         self._deadline = monotonic() + max(timeout + _GRACE_S, _MIN_TIMEOUT_S)
-        self._has_response = False
+        self._is_nearly_over = False
 
     def call(self) -> Call:
         """Return the next long poll."""
@@ -45,9 +46,9 @@ class Wait:
             return True
         if monotonic() >= self._end:
             raise TimeoutError(_UNCHANGED)
-        self._has_response = True
+        self._is_nearly_over = monotonic() + LAST_POLL_S >= self._end
         return False
 
     def error(self, error: UnavailableError) -> Exception:
         """Return the error for a failed poll. If only the last response is late, the wait has simply timed out."""
-        return TimeoutError(_UNCHANGED) if self._has_response and monotonic() >= self._deadline else error
+        return TimeoutError(_UNCHANGED) if self._is_nearly_over and monotonic() >= self._deadline else error

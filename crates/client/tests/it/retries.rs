@@ -196,6 +196,14 @@ async fn a_wait_leaves_an_unresponsive_node_and_continues_for_the_remaining_time
 }
 
 #[tokio::test]
+async fn a_wait_during_which_the_node_became_unresponsive_fails() {
+    let server = Server::start([Reply::Decided(404, ""), Reply::Hang, Reply::Hang]).await;
+    let client = Client::fixed([server.addr], long_timeout()).unwrap();
+    let outcome = client.wait_for_change(b"k", None, Duration::from_secs(4)).await;
+    assert!(matches!(outcome, Err(ClientError::TimedOut { .. })), "{outcome:?}");
+}
+
+#[tokio::test]
 async fn a_wait_is_not_retried_after_its_timeout() {
     let server = Server::start([Reply::Hang, Reply::Decided(200, "meow")]).await;
     let client = Client::fixed([server.addr; 2], long_timeout()).unwrap();
