@@ -84,6 +84,18 @@ fn a_node_cannot_join_by_a_list_of_nodes_that_lacks_the_tokens() {
 }
 
 #[test]
+fn a_node_that_started_while_no_member_was_up_stops_when_it_learns_that_tokens_are_required() {
+    let mut cluster = with_client_tokens();
+    let nodes = json!([{ "id": "n1", "addr": cluster.node("n1").addr().to_string() }]);
+    lay_out_n4(&mut cluster, &json!({ "nodes": nodes }), false);
+    cluster.kill("n1");
+    start_n4(&mut cluster);
+    cluster.start("n1");
+    eventually("n4 exits", PATIENCE, || cluster.ended("n4").is_some_and(|it| !it.success()));
+    assert!(cluster.node("n4").log().contains("client_tokens"), "{}", cluster.node("n4").log());
+}
+
+#[test]
 fn a_node_joins_with_an_operator_token_and_cannot_restart_without_one() {
     let mut cluster = Cluster::of(1).field("operator_tokens", json!([OPERATOR])).start();
     lay_out_n4(&mut cluster, &json!({ "operator_tokens": [OPERATOR] }), true);

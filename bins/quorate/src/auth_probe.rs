@@ -1,40 +1,65 @@
 //! Finds out which callers a node authenticates, by sending requests without credentials. This works with every release.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use quorate_client::{Client, ClientError};
 use quorate_server::RequiredAuth;
+use tokio::task::JoinSet;
+
+/// A node that takes longer to respond counts as unreachable.
+const TIMEOUT: Duration = Duration::from_secs(2);
+const RETRY_AFTER: Duration = Duration::from_millis(250);
 
 /// A node's addresses for clients and for operators.
+#[derive(Clone)]
 pub(crate) struct Candidate {
     pub(crate) client_addr: String,
     pub(crate) admin_addr: String,
 }
 
-/// The requirements of the first candidate that responds. `anonymous` has no tokens.
-pub(crate) async fn first_of(
-    anonymous: Client,
-    candidates: Vec<Candidate>,
-) -> Option<RequiredAuth> {
-    let anonymous = Arc::new(anonymous);
-    // All at once, so that unreachable nodes delay a start by one timeout only.
-    let probes: Vec<_> =
-        candidates.into_iter().map(|it| tokio::spawn(probe(Arc::clone(&anonymous), it))).collect();
-    for probe in probes {
-        if let Ok(Some(required)) = probe.await {
-            return Some(required);
-        }
-    }
-    None
+/// Probes the members of a cluster.
+pub(crate) struct Probe {
+    /// A client without tokens.
+    pub(crate) anonymous: Arc<Client>,
+    pub(crate) candidates: Vec<Candidate>,
+    /// What to assume about a member whose `admin_addr` is reachable from its own machine only.
+    pub(crate) operators_if_unknown: bool,
 }
 
-async fn probe(anonymous: Arc<Client>, node: Candidate) -> Option<RequiredAuth> {
-    let mut required = RequiredAuth::default();
-    required.clients = requires_client_token(&anonymous, &node.client_addr).await?;
-    // An `admin_addr` may be reachable from the node's own machine only.
-    let operators = is_rejected(&anonymous, &node.admin_addr, "/admin/layout").await;
-    required.operators = operators.unwrap_or(false);
-    Some(required)
+impl Probe {
+    /// Everything that any member requires. `None` if no member responds.
+    pub(crate) async fn run(&self) -> Option<RequiredAuth> {
+        // All at once, so that unreachable nodes delay a start by one timeout only.
+        let mut probes = JoinSet::new();
+        for node in self.candidates.iter().cloned() {
+            let (client, fallback) = (Arc::clone(&self.anonymous), self.operators_if_unknown);
+            probes.spawn(async move {
+                let mut required = RequiredAuth::default();
+                required.clients = requires_client_token(&client, &node.client_addr).await?;
+                let operators = is_rejected(&client, &node.admin_addr, "/admin/layout").await;
+                required.operators = operators.unwrap_or(fallback);
+                Some(required)
+            });
+        }
+        probes.join_all().await.into_iter().flatten().reduce(stricter)
+    }
+
+    /// Repeats [`Self::run`] until a member responds.
+    pub(crate) async fn until_response(&self) -> RequiredAuth {
+        loop {
+            if let Some(required) = self.run().await {
+                return required;
+            }
+            tokio::time::sleep(RETRY_AFTER).await;
+        }
+    }
+}
+
+/// Requires everything that either of the two requires.
+pub(crate) fn stricter(mut one: RequiredAuth, other: RequiredAuth) -> RequiredAuth {
+    one.clients |= other.clients;
+    one.operators |= other.operators;
+    one
 }
 
 /// Whether the node at `addr` requires a client token, which `client` lacks; `None` if its response does not show that.
@@ -43,7 +68,7 @@ pub(crate) async fn requires_client_token(client: &Client, addr: &str) -> Option
 }
 
 async fn is_rejected(client: &Client, addr: &str, path: &str) -> Option<bool> {
-    match client.get_text(addr, path).await {
+    match tokio::time::timeout(TIMEOUT, client.get_text(addr, path)).await.ok()? {
         Ok(_) => Some(false),
         Err(ClientError::BadRequest { status: 401 | 403, .. }) => Some(true),
         Err(_) => None,

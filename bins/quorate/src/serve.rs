@@ -10,7 +10,7 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use quorate_server::{
     Address, Ended, JoinInfo, LiveAccess, RequiredAuth, ServeConfig, Tls,
-    config::{ClusterConfig, ClusterNode, Overrides},
+    config::{ClusterConfig, ClusterNode, Overrides, ValueError},
     http::Access,
     local::Local,
 };
@@ -20,7 +20,7 @@ use tokio::sync::oneshot;
 use crate::{
     Usage,
     args::ServeArgs,
-    auth_probe::{self, Candidate},
+    auth_probe::{self, Candidate, Probe},
     files, layout,
     nodes::{self, Nodes},
     signals::Signals,
@@ -110,7 +110,12 @@ fn serve(args: &ServeArgs, source: &ConfigSource, signals: &Signals) -> Result<E
     let scheme = if tls.is_some() { "https" } else { "http" };
     let data_dir = data_dir(args);
     let access = LiveAccess::new(config.access.clone());
-    let required_auth = required_auth(args, &config, join.as_ref())?;
+    let (required_auth, probe) = match cluster_auth(args, &config, join.as_ref())? {
+        ClusterAuth::Reported(required) => (Some(required), None),
+        ClusterAuth::NotNeeded => (None, None),
+        ClusterAuth::Unknown(probe) => (None, Some(probe)),
+    };
+    let too_open = until_too_open(probe, access.clone(), tls.is_some());
     let reload = Reload {
         source: source.clone(),
         tls: tls.clone(),
@@ -134,7 +139,18 @@ fn serve(args: &ServeArgs, source: &ConfigSource, signals: &Signals) -> Result<E
         serving.serving();
         announce(format!("{id} listening on {scheme}://{addr}\n"));
     });
-    quorate_server::run(options, stop).with_context(|| format!("node {id}"))
+    let (fail, mut failure) = oneshot::channel();
+    let stop = async {
+        tokio::select! {
+            () = stop => {}
+            error = too_open => drop(fail.send(error)),
+        }
+    };
+    let ended = quorate_server::run(options, stop);
+    failure
+        .try_recv()
+        .map_or(ended, |error| Err(error.into()))
+        .with_context(|| format!("node {id}"))
 }
 
 /// Where the other nodes reach this one, if it joins their cluster.
@@ -160,18 +176,25 @@ fn join_info(member: &str, args: &ServeArgs, config: &ClusterConfig) -> Result<J
         .with_context(|| format!("--join: {member} runs a version that cannot be joined"))
 }
 
-/// The callers that the cluster authenticates now, if this node joins it or has joined it. `None` if no member responds.
-fn required_auth(
+/// What a node knows at its start about the callers that its cluster authenticates.
+enum ClusterAuth {
+    /// A member has responded.
+    Reported(RequiredAuth),
+    /// The node is a founder, or uses what it has stored.
+    NotNeeded,
+    /// No member responds, and nothing is stored.
+    Unknown(Probe),
+}
+
+/// Finds out which callers the cluster authenticates, if this node joins it or has joined it.
+fn cluster_auth(
     args: &ServeArgs,
     config: &ClusterConfig,
     join: Option<&JoinInfo>,
-) -> Result<Option<RequiredAuth>> {
-    if let Some(reported) = join.and_then(JoinInfo::required_auth) {
-        return Ok(Some(reported));
-    }
-    let is_stored = RequiredAuth::stored(&data_dir(args)).is_some();
-    if join.is_none() && config.node(args.id).is_some() && !is_stored {
-        return Ok(None);
+) -> Result<ClusterAuth> {
+    let stored = RequiredAuth::stored(&data_dir(args));
+    if join.is_none() && config.node(args.id).is_some() && stored.is_none() {
+        return Ok(ClusterAuth::NotNeeded);
     }
     let member =
         args.join.as_deref().map(nodes::authority_of).map(|addr| (addr.into(), addr.into()));
@@ -180,21 +203,44 @@ fn required_auth(
     let candidates = member.into_iter().chain(founders);
     let candidates: Vec<_> =
         candidates.map(|(client_addr, admin_addr)| Candidate { client_addr, admin_addr }).collect();
-    let Some(first) = candidates.first() else { return Ok(None) };
+    let Some(first) = candidates.first() else { return Ok(ClusterAuth::NotNeeded) };
     let first = args.join.as_ref().unwrap_or(&first.client_addr);
-    let anonymous = Nodes::as_node(first, args.id, config, None)?.client;
-    let found = nodes::block_on(async { Ok(auth_probe::first_of(anonymous, candidates).await) })?;
-    if found.is_none() && !is_stored && config.access.clients.is_none() {
-        ensure!(
-            join.is_none() || JoinInfo::kept(&data_dir(args)).is_some(),
-            "--join: cannot find out whether the cluster requires client tokens; upgrade the member, or make its \
-             client address reachable from this node"
-        );
-        tracing::warn!(
-            "no member responds, so it is unknown whether the cluster requires client tokens; this node requires none"
-        );
+    let anonymous = Arc::new(Nodes::as_node(first, args.id, config, None)?.client);
+    let operators_if_unknown = stored.is_some_and(|stored| stored.operators);
+    let probe = Probe { anonymous, candidates, operators_if_unknown };
+    let found = nodes::block_on(async { Ok(probe.run().await) })?;
+    let reported = join.and_then(JoinInfo::required_auth);
+    if let Some(required) = found.into_iter().chain(reported).reduce(auth_probe::stricter) {
+        return Ok(ClusterAuth::Reported(required));
     }
-    Ok(found)
+    if stored.is_some() {
+        return Ok(ClusterAuth::NotNeeded);
+    }
+    ensure!(
+        config.access.clients.is_some()
+            || join.is_none()
+            || JoinInfo::kept(&data_dir(args)).is_some(),
+        "--join: cannot find out whether the cluster requires client tokens; upgrade the member, or make its \
+         client address reachable from this node"
+    );
+    Ok(ClusterAuth::Unknown(probe))
+}
+
+/// Waits for the first response of a member. Completes only if the cluster requires more than this node, which must then stop.
+async fn until_too_open(probe: Option<Probe>, access: LiveAccess, has_tls: bool) -> ValueError {
+    if let Some(probe) = probe {
+        tracing::warn!(
+            "no member responds; this node checks the cluster's token settings as soon as one does"
+        );
+        if let Err(error) = probe.until_response().await.check(&access.current(), has_tls) {
+            // Stopping may take `shutdown_delay_s`, so reject all clients now.
+            let mut closed = Access::clone(&access.current());
+            closed.clients = Some(Vec::new());
+            let _ = access.replace(closed); // it fails only if the secrets differ
+            return error;
+        }
+    }
+    std::future::pending().await
 }
 
 fn listen_addr(

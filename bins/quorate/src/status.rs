@@ -60,8 +60,8 @@ async fn ask_all(client: &Client, addr: &str) -> Result<Value, ClientError> {
     }
     nodes.insert(id, asked);
     for (id, node) in &mut nodes {
-        // Older nodes do not report it.
-        if node.get("peers").is_some()
+        // Older nodes do not report it, and the `admin_addr` of others may be unreachable from here.
+        if (node.get("peers").is_some() || node["state"] == "up")
             && node.get("required_auth").is_none()
             && let Some(addr) = node["addr"].as_str()
             && let Some(clients) = auth_probe::requires_client_token(client, addr).await
