@@ -141,14 +141,18 @@ fn a_condition_that_fails_on_a_live_value_costs_no_sync() {
     let cluster = Cluster::of(3).flag("--new-cluster").start();
     let write = || cluster.node("n1").request("PUT", "/kv/lock?wait=owners", b"held").status;
     eventually("all owners have the value", PATIENCE, || write() == 204);
-    eventually_some("20 refused writes without a sync", PATIENCE, || {
+    // Nodes also sync their clock ceilings about once per second, so an attempt must be short.
+    eventually_some("6 refused writes without a sync", PATIENCE, || {
         let before = syncs(&cluster);
-        for (number, node) in cluster.nodes().iter().cycle().take(20).enumerate() {
+        for (number, node) in cluster.nodes().iter().cycle().take(6).enumerate() {
             let condition = ["If-None-Match: *", "If-Match: \"0000000000000001-n1.1\""][number % 2];
             let refused = request_with(node.addr(), "PUT", "/kv/lock", &[condition], b"mine");
-            refused.unwrap().expect_status(412);
+            match refused.unwrap() {
+                late if late.status == 504 => return Err("a timeout".to_owned()),
+                refused => _ = refused.expect_status(412),
+            }
         }
         let more = syncs(&cluster) - before;
-        if more == 0 { Ok(()) } else { Err(more) }
+        if more == 0 { Ok(()) } else { Err(format!("{more} syncs")) }
     });
 }

@@ -19,12 +19,15 @@ fn expires_ms(reply: &Reply) -> u64 {
 fn a_value_expires_at_the_same_time_on_all_nodes_and_its_key_is_free_again() {
     let cluster = cluster(3);
     let (one, other) = (cluster.node("n1"), cluster.node("n2"));
-    let put = one.request("PUT", "/kv/lease?ttl_ms=1500", b"mine").expect_status(204);
-    let got = other.get("lease").expect_status(200);
-    assert_eq!(expires_ms(&put), expires_ms(&got));
     let create = || request_with(other.addr(), "PUT", "/kv/lease", &["If-None-Match: *"], b"yours");
+    let put = one.request("PUT", "/kv/lease?ttl_ms=3600000", b"mine").expect_status(204);
+    assert_eq!(expires_ms(&put), expires_ms(&other.get("lease").expect_status(200)));
     assert_eq!(create().unwrap().status, 412);
+
+    let put = one.request("PUT", "/kv/lease?ttl_ms=1500", b"mine").expect_status(204);
     eventually("the key is free", PATIENCE, || create().unwrap().status == 204);
+    let now_ms = other.json("/admin/status")["clock"]["wall_unix_ms"].as_u64().unwrap();
+    assert!(now_ms >= expires_ms(&put), "the lease has ended early");
     let got = one.get("lease").expect_status(200);
     assert_eq!((got.text().as_str(), got.header("quorate-expires")), ("yours", ""));
 }
@@ -122,9 +125,11 @@ fn an_export_has_types_and_expiries_and_an_import_brings_what_is_left() {
         assert_eq!(finished.code, Some(0), "{args:?}: {finished:?}");
     };
     quorate(&from, &["put", "--ttl", "1h", "--type", "text/plain", "cat", "meow"]);
-    quorate(&from, &["put", "--ttl", "2s", "fly", "buzz"]);
-    quorate(&from, &["export", "--output", file]);
-    assert_eq!(fs::read_to_string(file).unwrap().lines().count(), 2);
+    eventually("the export has a value that is about to expire", PATIENCE, || {
+        quorate(&from, &["put", "--ttl", "2s", "fly", "buzz"]);
+        quorate(&from, &["export", "--output", file]);
+        fs::read_to_string(file).unwrap().lines().count() == 2
+    });
     let is_gone = || from.node("n1").get("fly").status == 404;
     eventually("it has expired", PATIENCE, is_gone);
     quorate(&to, &["import", file]);
