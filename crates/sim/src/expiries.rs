@@ -111,7 +111,8 @@ impl Expiries {
 
     /// From when on a value may be found again after it has expired; `None` for never.
     ///
-    /// That takes an outage within its life, in which it is purged early, and then a restart, which loads it from the log.
+    /// That takes a restart, which loads a purged value from the log, and an outage. Either the outage is within the value's
+    /// life and lets it be purged early, or a majority of clocks is wrong after the restart and takes it for unexpired.
     pub(crate) fn returns_from_us(
         &self,
         key: &Key,
@@ -121,8 +122,11 @@ impl Expiries {
         let Expiry::ByTrueTime { start_us, ttl_us } = self.0.get(&(key.clone(), value))? else {
             return None;
         };
-        let outage_us = clocks.first_outage_us(start_us.start..start_us.end + ttl_us)?;
-        clocks.starts_us.iter().copied().find(|at_us| *at_us > outage_us)
+        let restart_after = |us| clocks.starts_us.iter().copied().find(|at_us| *at_us > us);
+        match clocks.first_outage_us(start_us.start..start_us.end + ttl_us) {
+            Some(outage_us) => restart_after(outage_us),
+            None => clocks.first_outage_us(restart_after(start_us.start + ttl_us)?..u64::MAX),
+        }
     }
 
     /// The values of a key that expire.

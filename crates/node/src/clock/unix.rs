@@ -124,11 +124,17 @@ impl UnixClock {
             self.is_majority(&self.remembered)
                 && self.is_near(own, self.remembered.range(own, self.majority))
         };
-        // If this node's clock was set since the peers reported theirs, theirs may have been set too.
-        let may_be_overruled = self.is_near(own, self.own_at_readings);
+        if has_enough_clocks && self.was_set(own) {
+            let (least, most) = self.own_at_readings;
+            let (earliest, latest) = (earliest.min(own).min(least), latest.max(own).max(most));
+            return UnixTime {
+                earliest_ms: at(earliest, elapsed_ms),
+                latest_ms: at(latest, elapsed_ms),
+            };
+        }
         if has_enough_clocks {
-            let middle = may_be_overruled.then(|| earliest.midpoint(latest));
-            let mut choices = [own].into_iter().chain(middle);
+            let middle = earliest.midpoint(latest);
+            let mut choices = [own, middle].into_iter();
             if let Some(time) = choices.find(|time| self.is_near(*time, (earliest, latest))) {
                 return UnixTime::exactly(at(time, elapsed_ms));
             }
@@ -136,10 +142,6 @@ impl UnixClock {
         if is_confirmed() {
             UnixTime::exactly(at(own, elapsed_ms))
         } else if has_enough_clocks {
-            let (earliest, latest) = match may_be_overruled {
-                true => (earliest, latest),
-                false => (earliest.min(own), latest.max(own)),
-            };
             UnixTime { earliest_ms: at(earliest, elapsed_ms), latest_ms: at(latest, elapsed_ms) }
         } else {
             UnixTime::UNKNOWN
@@ -148,11 +150,12 @@ impl UnixClock {
 
     /// The latest expiry that has passed for every node; 0 without a majority. Values up to it may be purged.
     pub(super) fn expired_everywhere_ms(&self, now: Now) -> u64 {
-        if !self.is_majority(&self.reachable) {
+        let elapsed_ms = elapsed_ms(self.started, now.instant);
+        let own = epoch(now.wall_ms, elapsed_ms);
+        if !self.is_majority(&self.reachable) || self.was_set(own) {
             return 0;
         }
-        let elapsed_ms = elapsed_ms(self.started, now.instant);
-        let (earliest, _) = self.reachable.range(epoch(now.wall_ms, elapsed_ms), self.majority);
+        let (earliest, _) = self.reachable.range(own, self.majority);
         at(earliest.saturating_sub(self.tolerance_ms), elapsed_ms)
     }
 
@@ -211,6 +214,12 @@ impl UnixClock {
         remembered.extend_from_slice(reachable);
         reachable.sort_unstable();
         remembered.sort_unstable();
+    }
+
+    /// Whether this node's clock was set since a reachable peer reported its own. That one may have been set too, so the two
+    /// cannot be compared.
+    fn was_set(&self, own: Epoch) -> bool {
+        !self.reachable.0.is_empty() && !self.is_near(own, self.own_at_readings)
     }
 
     /// Whether these peers and this node are a majority.

@@ -80,6 +80,15 @@ fn after_a_jump_of_the_own_clock_the_time_is_in_doubt_until_the_peers_report_aga
 }
 
 #[test]
+fn a_clock_that_jumps_forms_no_majority_with_an_older_reading() {
+    // The first peer may have been corrected since, so that no two clocks were ever wrong together.
+    let mut observer = Observer::among(START_MS, &[AHEAD_MS, START_MS]);
+    observer.now.wall_ms = AHEAD_MS;
+    assert_eq!(observer.time().agreed_ms(), None);
+    assert_eq!(observer.clock.expired_everywhere_ms(observer.now), 0);
+}
+
+#[test]
 fn the_time_goes_back_when_a_majority_of_clocks_is_corrected() {
     let mut observer = Observer::among(AHEAD_MS, &[AHEAD_MS; 2]);
     assert_eq!(observer.time().agreed_ms(), Some(AHEAD_MS));
