@@ -1,0 +1,89 @@
+#!/usr/bin/env python3
+"""Measure conditional creates of distinct keys while one of three nodes is down.
+
+Six clients send batches with If-None-Match: *. The script prints the rate and the largest promise table for each
+tenth of the keys. Then the third node returns with an empty disk, and must become ready. Fails if any create does.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import shutil
+import sys
+import tempfile
+import time
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from http import HTTPStatus
+from http.client import HTTPConnection
+from pathlib import Path
+
+from local_nodes import configure, free_ports, running, wait_until_ready
+
+CLIENTS = 6
+BATCH_ITEMS = 250
+
+
+def request(port: int, method: str, path: str, body: str | None = None) -> str:
+    """Send a request and return the body of the response."""
+    connection = HTTPConnection("127.0.0.1", port, timeout=60)
+    try:
+        connection.request(method, path, body, {"Content-Type": "application/json"})
+        return connection.getresponse().read().decode()
+    finally:
+        connection.close()
+
+
+def promises(port: int) -> int:
+    """Return the number of promises that a node holds."""
+    lines = request(port, "GET", "/metrics").splitlines()
+    return next(int(line.split()[1]) for line in lines if line.startswith("quorate_promises "))
+
+
+def create(ports: list[int], numbers: range) -> tuple[Counter[int], int]:
+    """Create these keys. Return how often each status came, and the largest promise table seen."""
+
+    def batch(first: int) -> tuple[list[int], int]:
+        port = ports[first // BATCH_ITEMS % len(ports)]
+        keys = range(first, min(first + BATCH_ITEMS, numbers.stop))
+        items = [{"op": "put", "key": f"request/{key}", "value": "eA==", "if_none_match": "*"} for key in keys]
+        response = json.loads(request(port, "POST", "/batch", json.dumps({"items": items})))
+        return [result["status"] for result in response.get("results", [response] * len(keys))], promises(port)
+
+    with ThreadPoolExecutor(CLIENTS) as clients:
+        batches = list(clients.map(batch, numbers[::BATCH_ITEMS]))
+    return Counter(status for statuses, _ in batches for status in statuses), max(held for _, held in batches)
+
+
+def main() -> None:
+    """Run the measurement."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("binary", type=Path, metavar="BINARY")
+    parser.add_argument("--keys", type=int, default=1_000_000, help="default: 1,000,000")
+    options = parser.parse_args()
+    tenth, failed, ports = max(options.keys // 10, 1), 0, free_ports(3)
+    with tempfile.TemporaryDirectory() as directory:
+        commands = configure(options.binary, Path(directory), ports, {})
+        with running(commands[:2]):
+            with running(commands[2:]):
+                for port in ports:
+                    wait_until_ready(port)
+                request(ports[0], "POST", "/admin/upgrade/finish")  # a new cluster would do this a moment later
+            shutil.rmtree(Path(directory) / "n3")
+            for first in range(0, options.keys, tenth):
+                began = time.monotonic()
+                statuses, held = create(ports[:2], range(first, first + tenth))
+                rate = tenth / (time.monotonic() - began)
+                sys.stdout.write(f"{rate:8.0f} per second, at most {held} promises, statuses {dict(statuses)}\n")
+                failed += tenth - statuses[HTTPStatus.NO_CONTENT]
+            began = time.monotonic()
+            with running(commands[2:]):
+                wait_until_ready(ports[2])
+                sys.stdout.write(f"the empty node was ready after {time.monotonic() - began:.0f} s\n")
+    if failed:
+        sys.exit(f"{failed} creates failed")
+
+
+if __name__ == "__main__":
+    main()
