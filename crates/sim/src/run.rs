@@ -218,13 +218,13 @@ impl Run {
 
     /// Checks that anti-entropy moves no records between equal replicas, in any of several rounds.
     fn check_quiet(&mut self, round: Duration) {
-        let (mut versions, mut rewritten) = (self.versions(), 0);
+        let (mut versions, mut rewritten) = (self.records(), 0);
         let mut moved_before = None;
         for _ in 0..=QUIET_ROUNDS {
             self.world.run_for(round);
             // A key that is written again to end a promise may have to reach some of its owners by anti-entropy.
             let known = versions.len();
-            versions.append(&mut self.versions());
+            versions.append(&mut self.records());
             rewritten += versions.len() - known;
             // The first round does not count: exchanges that were under way may yet report what they moved.
             moved_before.get_or_insert_with(|| self.moved());
@@ -232,16 +232,31 @@ impl Run {
         let moved = self.moved() - moved_before.unwrap_or_default();
         // Where a replica has lost a record for good, each comparison tries in vain to give it a lesser one, both ways.
         let in_vain = self.lost_for_good(&self.dumps()).len() * 8 * QUIET_ROUNDS;
-        if moved > ((in_vain + 2 * rewritten) * self.world.nodes()) as u64 {
+        // Owners purge a record one after the other, and meanwhile offer it to those that have purged it.
+        let may_be_purged = self.may_be_purged();
+        let purged = versions.values().filter(|record| may_be_purged(record)).count();
+        if moved > ((in_vain + 2 * rewritten + purged) * self.world.nodes()) as u64 {
             let what = format!("anti-entropy moves {moved} records between equal replicas");
             self.world.breaks(format!("[settled] {what}"));
         }
     }
 
-    /// The version of every record on any node.
-    fn versions(&self) -> BTreeSet<(Key, Version)> {
+    /// Returns a test of whether some node may have purged a record by now.
+    fn may_be_purged(&self) -> impl Fn(&Record) -> bool + use<> {
+        let horizons = (0..self.world.nodes()).map(|node| self.world.horizon(node));
+        let horizon = horizons.max().unwrap_or_default();
+        let wall_ms = (0..self.world.nodes()).map(|node| self.world.wall_ms(node)).max();
+        let expired_ms = horizon.wall_ms().min(wall_ms.unwrap_or(0));
+        move |record| {
+            let is_gone = record.is_tombstone() || record.has_expired(expired_ms);
+            is_gone && record.version.timestamp < horizon
+        }
+    }
+
+    /// Every record on any node.
+    fn records(&self) -> BTreeMap<(Key, Version), Record> {
         let records = (0..self.world.nodes()).flat_map(|node| self.world.records(node));
-        records.map(|(key, record)| (key, record.version)).collect()
+        records.map(|(key, record)| ((key, record.version), record)).collect()
     }
 
     /// Whether a lost disk explains every owner that lacks the newest record of a key.
@@ -363,14 +378,8 @@ impl Run {
 
     /// What each node holds, but for tombstones that some of them may have forgotten.
     fn dumps(&self) -> Dumps {
-        let horizons = (0..self.world.nodes()).map(|node| self.world.horizon(node));
-        let horizon = horizons.max().unwrap_or_default();
-        let wall_ms = (0..self.world.nodes()).map(|node| self.world.wall_ms(node)).max();
-        let expired_ms = horizon.wall_ms().min(wall_ms.unwrap_or(0));
-        let counts = |(_, record): &(Key, Record)| {
-            let may_be_purged = record.is_tombstone() || record.has_expired(expired_ms);
-            !may_be_purged || record.version.timestamp >= horizon
-        };
+        let may_be_purged = self.may_be_purged();
+        let counts = |(_, record): &(Key, Record)| !may_be_purged(record);
         let dump =
             |node| (name(node), self.world.records(node).into_iter().filter(counts).collect());
         (0..self.world.nodes()).map(dump).collect()
