@@ -22,7 +22,7 @@ pub(crate) struct Probe {
     /// A client without tokens.
     pub(crate) anonymous: Arc<Client>,
     pub(crate) candidates: Vec<Candidate>,
-    /// What to assume about a member whose `admin_addr` is reachable from its own machine only.
+    /// The value of `operators` for a member whose `admin_addr` is unreachable from here.
     pub(crate) operators_if_unknown: bool,
 }
 

@@ -176,7 +176,7 @@ fn join_info(member: &str, args: &ServeArgs, config: &ClusterConfig) -> Result<J
         .with_context(|| format!("--join: {member} runs a version that cannot be joined"))
 }
 
-/// What a node knows at its start about the callers that its cluster authenticates.
+/// The result of checking the cluster's authentication requirements at startup.
 enum ClusterAuth {
     /// A member has responded.
     Reported(RequiredAuth),

@@ -29,12 +29,12 @@ enum Expiry {
     ByTrueTime { start_us: Range<u64>, ttl_us: u64 },
 }
 
-/// What the clocks of a world have shown.
+/// The history of the clocks in a simulation.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ClockHistory {
     /// How far clocks were ahead of true time when nodes read them, at least and at most.
     pub(crate) ahead_us: (i64, i64),
-    /// When a majority of clocks was wrong, or nodes could still believe so. Nothing is claimed about expiry then.
+    /// The periods in which a majority of clocks was wrong, until nodes could notice the correction. Expiry times are not checked in them.
     pub(crate) outages_us: Vec<Range<u64>>,
     /// When nodes were started.
     pub(crate) starts_us: Vec<u64>,

@@ -87,7 +87,7 @@ pub(crate) struct Run {
     workload: Workload,
     /// When all replicas were found equal.
     settled_us: Option<u64>,
-    /// What clocks showed while clients asked.
+    /// The history of the clocks while clients were sending requests.
     clocks: ClockHistory,
     /// Rare behaviour, as long as there are faults.
     armed: Option<Armed>,

@@ -124,7 +124,7 @@ pub struct World {
     layouts: Option<Layouts>,
     /// How far ahead of true time an operator has declared versions to be.
     declared_ahead_us: i64,
-    /// When a majority of clocks was wrong. The last range ends at `u64::MAX` until all clocks are right again.
+    /// The periods in which a majority of clocks was wrong. The last range ends at `u64::MAX` until all clocks are right again.
     clock_outages_us: Vec<std::ops::Range<u64>>,
     /// When nodes were started.
     starts_us: Vec<u64>,

@@ -74,7 +74,7 @@ impl PeerClock {
         Self { least: read_at(now), most: read_at(sent) }
     }
 
-    /// Takes in a later reading. Returns whether the clock was set in between.
+    /// Updates the bounds with a later reading. Returns whether the clock was set in between.
     pub(super) fn update(&mut self, new: Self) -> bool {
         // A clock that was not set meanwhile is within both limits, which are wide after a slow answer.
         let both = Self { least: self.least.max(new.least), most: self.most.min(new.most) };

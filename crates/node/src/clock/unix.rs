@@ -169,7 +169,7 @@ impl UnixClock {
         self.announced_ms.insert(peer, wall_ms);
     }
 
-    /// Takes in the response to a status request that was sent at `sent`. Returns whether the clock of `peer` was not known,
+    /// Records the response to a status request that was sent at `sent`. Returns whether the clock of `peer` was not known,
     /// or was set since.
     pub(super) fn hear(&mut self, peer: NodeId, version_ms: u64, sent: Instant, now: Now) -> bool {
         let own = epoch(now.wall_ms, elapsed_ms(self.started, now.instant));

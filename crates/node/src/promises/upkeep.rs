@@ -23,7 +23,7 @@ const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
 const SETTLE_AFTER_MS: u64 = 1_000;
 /// The floor stays at least this far behind the present, so that it does not reject every write in flight.
 const MIN_FLOOR_LAG_MS: u64 = 20;
-/// The most keys that are settled at once to make room, and the most bytes of their records.
+/// The limits on the number and total record size of the keys that are settled at once to make room.
 const MAX_SETTLING: usize = 1_024;
 const MAX_SETTLING_BYTES: u64 = 8 << 20;
 
@@ -61,7 +61,7 @@ impl OpenPromise {
     }
 }
 
-/// What the node must do after a review of the table.
+/// The actions that follow from a review of the table.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Cleanup {
     /// Raise the write floor to this.

@@ -54,7 +54,7 @@ impl Driver {
         self.enqueue(body, Kind::Plain, trace, |state| &mut state.clients)
     }
 
-    /// Has the node coordinate a request of the application in which it is embedded.
+    /// Submits a request from the application that embeds this node.
     pub(crate) fn embedded_client(&self, body: ClientRequest) -> oneshot::Receiver<ClientReply> {
         self.enqueue(body, Kind::Plain, None, |state| &mut state.embedded_clients)
     }

@@ -56,7 +56,7 @@ enum Turn {
 }
 
 impl LargeReads {
-    /// Takes in a read of a record of this size. `None` if it waits for [`next`](Self::next).
+    /// Starts, rejects or queues a read of a record of this size. `None` if it waits for [`next`](Self::next).
     fn admit(
         &mut self,
         read: Arrived,

@@ -32,7 +32,7 @@ const MAX_LONG_POLLS: usize = 4_096;
 /// Long polls leave a quarter of the connections to other requests, and at most this many.
 const MAX_RESERVED_CONNECTIONS: usize = 256;
 
-/// The most long polls at once. Each occupies a connection for up to a minute.
+/// The maximum number of concurrent long polls. Each occupies a connection for up to a minute.
 pub(super) fn limit(max_connections: usize) -> usize {
     let reserved = max_connections.div_ceil(4).min(MAX_RESERVED_CONNECTIONS);
     (max_connections - reserved).min(MAX_LONG_POLLS)

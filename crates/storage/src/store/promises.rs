@@ -115,7 +115,7 @@ impl Store {
         promises
     }
 
-    /// Promises that have kept this store from taking a record of another replica since the last call.
+    /// Returns the promises that have made this store reject a record from another replica since the last call.
     #[must_use]
     pub fn promises_in_the_way(&self) -> Vec<(Key, Version)> {
         self.core.shards.take_in_the_way()
