@@ -1,0 +1,68 @@
+//! The options of the commands that check nodes and their files.
+
+use std::{path::PathBuf, time::Duration};
+
+use clap::{Args, ValueEnum};
+use quorate_server::config::parse_duration;
+
+use super::{AuthorityArgs, OperatorArgs};
+
+#[derive(Debug, Args)]
+pub(crate) struct ProbeArgs {
+    /// The check to run.
+    #[arg(value_enum, default_value_t = Probe::Ready)]
+    pub(crate) probe: Probe,
+    /// The node to check.
+    #[arg(long, env = "QUORATE_NODE", default_value = "127.0.0.1:9001", value_name = "ADDR")]
+    pub(crate) node: String,
+    /// The nodes.json with the cluster's certificates.
+    #[arg(long, env = "QUORATE_CONFIG", value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) authority: AuthorityArgs,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub(crate) enum Probe {
+    /// Check that the node is ready to serve requests.
+    Ready,
+    /// Check that the node's process responds.
+    Health,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct StatusArgs {
+    /// Print the full status as JSON.
+    #[arg(long, env = "QUORATE_JSON", value_parser = clap::builder::FalseyValueParser::new())]
+    pub(crate) json: bool,
+    /// Exit with 1 if some keys cannot be read or written, or if a node has been down for more than a minute.
+    #[arg(long, env = "QUORATE_CHECK", value_parser = clap::builder::FalseyValueParser::new())]
+    pub(crate) check: bool,
+    #[command(flatten)]
+    pub(crate) operator: OperatorArgs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ConvergeArgs {
+    /// Wait until all nodes respond, all hints are delivered, and a comparison that started after this command finds
+    /// no differences.
+    #[arg(long, env = "QUORATE_WAIT", value_parser = clap::builder::FalseyValueParser::new())]
+    pub(crate) wait: bool,
+    /// How long to wait, such as 60s.
+    #[arg(long, env = "QUORATE_TIMEOUT", default_value = "60s", value_parser = parse_duration, value_name = "TIME")]
+    pub(crate) timeout: Duration,
+    #[command(flatten)]
+    pub(crate) operator: OperatorArgs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct DoctorArgs {
+    /// The data directory of a stopped node. It is not modified.
+    pub(crate) data_dir: PathBuf,
+    /// Copy all readable data to this new directory. Default: DATA_DIR.repaired.
+    #[arg(long, env = "QUORATE_REPAIR", value_name = "NEW_DIR")]
+    pub(crate) repair: Option<Option<PathBuf>>,
+    /// Print the findings as JSON.
+    #[arg(long, env = "QUORATE_JSON", value_parser = clap::builder::FalseyValueParser::new())]
+    pub(crate) json: bool,
+}

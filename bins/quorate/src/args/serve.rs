@@ -1,0 +1,117 @@
+//! The options of `quorate serve`.
+
+use std::{net::SocketAddr, path::PathBuf, time::Duration};
+
+use clap::{ArgAction, Args};
+use quorate_record::NodeId;
+use quorate_server::{
+    Address,
+    config::{Overrides, SyncPolicy, parse_duration, parse_listen_addr},
+};
+
+use super::SecretArgs;
+
+#[derive(Debug, Args)]
+pub(crate) struct ServeArgs {
+    /// This node's id.
+    #[arg(long, env = "QUORATE_ID")]
+    pub(crate) id: NodeId,
+    /// The cluster's nodes.json. Default: ./nodes.json, then data/nodes.json.
+    #[arg(long, env = "QUORATE_CONFIG", value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
+    /// The node's data directory. Default: data/ID.
+    #[arg(long, env = "QUORATE_DATA_DIR", value_name = "DIR")]
+    pub(crate) data_dir: Option<PathBuf>,
+    /// Start a new cluster as soon as a quorum of nodes is up, without waiting for all of them. Takes effect only if
+    /// the data directory is empty. Remove this option after the first start.
+    #[arg(long, env = "QUORATE_NEW_CLUSTER", value_parser = clap::builder::FalseyValueParser::new())]
+    pub(crate) new_cluster: bool,
+    /// Listen on this address instead of the configured one. Port 0 picks a free port.
+    #[arg(long, env = "QUORATE_LISTEN", value_parser = parse_listen_addr, value_name = "ADDR")]
+    pub(crate) listen: Option<SocketAddr>,
+    /// Join a cluster through the member at this address. The configuration then needs no `nodes`.
+    #[arg(long, env = "QUORATE_JOIN", value_name = "ADDR", conflicts_with = "new_cluster")]
+    pub(crate) join: Option<String>,
+    /// The address that this node advertises to the cluster that it joins. Default with --join: the value of
+    /// --listen.
+    #[arg(long, env = "QUORATE_JOIN_AS", value_name = "ADDR")]
+    pub(crate) join_as: Option<Address>,
+    /// The number of threads that serve requests.
+    #[arg(long, env = "QUORATE_THREADS", default_value_t = 1, value_parser = threads)]
+    pub(crate) threads: usize,
+    #[command(flatten)]
+    pub(crate) overrides: OverrideArgs,
+    /// Stop when stdin is closed, so that the node does not outlive its parent process.
+    #[arg(long, hide = true)]
+    pub(crate) exit_with_stdin: bool,
+    /// Shift the wall clock by this many milliseconds. A positive value moves it forward.
+    #[cfg(feature = "test-clock")]
+    #[arg(long, hide = true, default_value_t = 0, allow_negative_numbers = true)]
+    pub(crate) test_clock_offset_ms: i64,
+}
+
+/// Options that override fields of `nodes.json`. Durations are written as 1500ms, 3s, 5m or 2h. A number without a
+/// unit means seconds.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct OverrideArgs {
+    /// The interval between snapshots, such as 30s. 0 disables periodic snapshots.
+    #[arg(long, env = "QUORATE_SNAPSHOT_INTERVAL", value_parser = parse_duration, value_name = "TIME")]
+    snapshot_interval: Option<Duration>,
+    /// Enable anti-entropy, which compares and repairs replicas in the background.
+    #[arg(long, env = "QUORATE_ANTI_ENTROPY", action = ArgAction::Set, num_args = 0..=1,
+          default_missing_value = "true", value_name = "BOOL")]
+    anti_entropy: Option<bool>,
+    /// The interval between anti-entropy exchanges, such as 1500ms.
+    #[arg(long, env = "QUORATE_ANTI_ENTROPY_INTERVAL", value_parser = parse_duration, value_name = "TIME")]
+    anti_entropy_interval: Option<Duration>,
+    /// The maximum number of records that an anti-entropy exchange transfers at a time.
+    #[arg(long, env = "QUORATE_ANTI_ENTROPY_MAX", value_name = "COUNT")]
+    anti_entropy_max: Option<usize>,
+    /// When to sync writes to disk: always (before acknowledging them), os (when the operating system decides), or at
+    /// an interval such as 50ms.
+    #[arg(long, env = "QUORATE_SYNC")]
+    sync: Option<SyncPolicy>,
+    /// How long to keep best-effort hints (those that did not count toward a quorum), such as 3h. 0 disables them.
+    #[arg(long, env = "QUORATE_HINT_TTL", value_parser = parse_duration, value_name = "TIME")]
+    hint_ttl: Option<Duration>,
+    /// The default request deadline, such as 800ms.
+    #[arg(long, env = "QUORATE_TIMEOUT", value_parser = parse_duration, value_name = "TIME")]
+    timeout: Option<Duration>,
+    /// Additional host names to accept in the Host header, separated by commas.
+    #[arg(long, env = "QUORATE_ALLOWED_HOSTS", value_delimiter = ',', value_name = "HOSTS")]
+    allowed_hosts: Vec<String>,
+    #[command(flatten)]
+    trust: TrustArgs,
+}
+
+/// Options that control who can connect to a node.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct TrustArgs {
+    #[command(flatten)]
+    pub(crate) secret: SecretArgs,
+    /// Allow addresses that other machines can reach, even without a cluster secret or TLS.
+    #[arg(long, env = "QUORATE_INSECURE", value_parser = clap::builder::FalseyValueParser::new())]
+    pub(crate) insecure: bool,
+}
+
+impl From<OverrideArgs> for Overrides {
+    fn from(args: OverrideArgs) -> Self {
+        Self {
+            snapshot_interval: args.snapshot_interval,
+            anti_entropy: args.anti_entropy,
+            anti_entropy_interval: args.anti_entropy_interval,
+            anti_entropy_max_per_tick: args.anti_entropy_max,
+            sync: args.sync,
+            hint_ttl: args.hint_ttl,
+            timeout: args.timeout,
+            allowed_hosts: args.allowed_hosts,
+            cluster_secret: args.trust.secret.cluster_secret,
+            insecure: args.trust.insecure,
+        }
+    }
+}
+
+fn threads(text: &str) -> Result<usize, String> {
+    let threads = text.parse().ok().filter(|threads| (1..=1024).contains(threads));
+    threads.ok_or_else(|| "expected a number from 1 to 1024".to_owned())
+}

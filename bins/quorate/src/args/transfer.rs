@@ -1,0 +1,56 @@
+//! The options of `quorate backup`, `export` and `import`.
+
+use std::{ffi::OsString, path::PathBuf};
+
+use clap::Args;
+
+use super::{ClientArgs, OperatorArgs, TokenArgs};
+
+#[derive(Debug, Args)]
+pub(crate) struct BackupArgs {
+    /// The name of the backup, which is written to backups/NAME in the node's data directory. With --all, the file to
+    /// write.
+    pub(crate) name: PathBuf,
+    /// Back up the whole cluster to a local file, which `quorate import` can load into a cluster of any size.
+    #[arg(long, env = "QUORATE_ALL", value_parser = clap::builder::FalseyValueParser::new())]
+    pub(crate) all: bool,
+    #[command(flatten)]
+    pub(crate) operator: OperatorArgs,
+    #[command(flatten)]
+    pub(crate) token: TokenArgs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ExportArgs {
+    /// Export only keys with this prefix.
+    #[arg(
+        long,
+        env = "QUORATE_PREFIX",
+        default_value = "",
+        hide_default_value = true,
+        value_name = "TEXT"
+    )]
+    pub(crate) prefix: OsString,
+    /// The output file, or - for stdout.
+    #[arg(long, env = "QUORATE_OUTPUT", default_value = "-", value_name = "FILE")]
+    pub(crate) output: PathBuf,
+    /// Compress the output with gzip.
+    #[arg(long, env = "QUORATE_COMPACT", value_parser = clap::builder::FalseyValueParser::new())]
+    pub(crate) compact: bool,
+    #[command(flatten)]
+    pub(crate) operator: OperatorArgs,
+    #[command(flatten)]
+    pub(crate) token: TokenArgs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ImportArgs {
+    /// The files to import. If omitted or -, the input is read from stdin.
+    #[arg(value_name = "FILE")]
+    pub(crate) sources: Vec<PathBuf>,
+    /// Read mini-dynamo data directories (kv_ID.wal, kv_ID.snap.json and hints_ID.wal) instead of JSON lines.
+    #[arg(long, env = "QUORATE_FROM_REFERENCE", value_parser = clap::builder::FalseyValueParser::new())]
+    pub(crate) from_reference: bool,
+    #[command(flatten)]
+    pub(crate) client: ClientArgs,
+}
