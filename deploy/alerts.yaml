@@ -94,3 +94,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} could not write {{ $value | humanize }} log lines"
           description: Check the destination of its stderr. The disk may be full.
+
+      - alert: QuorateExpiredValuesRemain
+        # Purging pauses during a layout change, and on a node that is not ready, which has its own alert.
+        expr: quorate_expired_values_age_seconds > 3600 and quorate_layout_changing == 0 and quorate_ready == 1
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot purge expired values"
+          description: They keep using memory and disk space. Start the node in `held_back_by` of /admin/status, or fix the clocks.

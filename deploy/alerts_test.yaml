@@ -59,3 +59,27 @@ tests:
         exp_samples:
           - labels: 'ALERTS{alertname="QuorateTombstonesGrow", alertstate="firing", instance="n2", severity="warning"}'
             value: 1
+
+  - name: the alert for expired values fires only if purging is blocked
+    interval: 1m
+    input_series:
+      # n1 cannot purge, and n2 purges continuously.
+      - {series: 'quorate_expired_values_age_seconds{instance="n1"}', values: '0+60x180'}
+      - {series: 'quorate_expired_values_age_seconds{instance="n2"}', values: '12x180'}
+      # n3 reloads values that it had purged when it restarts, and n4 is in a long layout change.
+      - {series: 'quorate_expired_values_age_seconds{instance="n3"}', values: '0x170 86400+60x10'}
+      - {series: 'quorate_expired_values_age_seconds{instance="n4"}', values: '0+60x180'}
+      - {series: 'quorate_layout_changing{instance="n1"}', values: '0x180'}
+      - {series: 'quorate_layout_changing{instance="n2"}', values: '0x180'}
+      - {series: 'quorate_layout_changing{instance="n3"}', values: '0x180'}
+      - {series: 'quorate_layout_changing{instance="n4"}', values: '1x180'}
+      - {series: 'quorate_ready{instance="n1"}', values: '1x180'}
+      - {series: 'quorate_ready{instance="n2"}', values: '1x180'}
+      - {series: 'quorate_ready{instance="n3"}', values: '1x180'}
+      - {series: 'quorate_ready{instance="n4"}', values: '1x180'}
+    promql_expr_test:
+      - expr: ALERTS{alertname="QuorateExpiredValuesRemain", alertstate="firing"}
+        eval_time: 3h
+        exp_samples:
+          - labels: 'ALERTS{alertname="QuorateExpiredValuesRemain", alertstate="firing", instance="n1", severity="warning"}'
+            value: 1

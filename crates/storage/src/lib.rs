@@ -65,8 +65,8 @@ pub use recovery::{Damage, Frame, OpenError, Recovery};
 pub use segments::SegmentInfo;
 pub use store::{
     Applied, BUCKETS, BackupError, BackupInfo, Bounds, CompactError, DEFAULT_MAX_PROMISES,
-    MAX_NOTES_BYTES, PromiseSurvey, Recovered, Restored, Scanned, ScrubPosition, Scrubbed,
-    SnapshotError, SnapshotInfo, Step, Store, StoreOptions, StoreStats, StoredKey,
+    ExpiredValues, MAX_NOTES_BYTES, PromiseSurvey, Recovered, Restored, Scanned, ScrubPosition,
+    Scrubbed, SnapshotError, SnapshotInfo, Step, Store, StoreOptions, StoreStats, StoredKey,
     UnfulfilledPromise, remove_unfinished_backups, restore,
 };
 

@@ -54,7 +54,7 @@ pub(crate) use self::partial::PartialCopy;
 pub use self::partial::remove_unfinished_backups;
 pub use self::promises::{DEFAULT_MAX_PROMISES, PromiseSurvey, UnfulfilledPromise};
 pub use self::read::{Scanned, ScrubPosition, Scrubbed};
-pub use self::reports::{Applied, Recovered, SnapshotError, StoreStats};
+pub use self::reports::{Applied, ExpiredValues, Recovered, SnapshotError, StoreStats};
 pub use self::snapshot::SnapshotInfo;
 
 /// The kind of a frame that holds a record.
@@ -381,6 +381,13 @@ impl Store {
     #[must_use]
     pub fn has_expired(&self, at_ms: u64) -> bool {
         self.core.shards.has_expired(at_ms)
+    }
+
+    /// Counts the values that have expired by `at_ms` (milliseconds since the Unix epoch) and have not been
+    /// [purged](Self::purge). It examines about `limit` expiry times, so the count is a lower bound if there are more.
+    #[must_use]
+    pub fn expired(&self, at_ms: u64, limit: usize) -> ExpiredValues {
+        self.core.shards.expired(at_ms, limit)
     }
 
     /// Returns the sequence number of the last frame applied to the index, which is as durable as the sync policy

@@ -20,6 +20,9 @@ use crate::{
     log,
 };
 
+/// The limit on expiry times examined per scrape. Each takes an index lookup, during which requests wait.
+const MAX_EXPIRIES: usize = 20_000;
+
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 struct Peer {
     peer: String,
@@ -121,6 +124,15 @@ fn gauges(view: &View<'_>, registry: &mut Registry) {
     let store = view.data_dir.store().stats();
     add("keys", "Keys stored, including tombstones", store.keys);
     add("tombstones", "Tombstones stored", store.tombstones);
+    let clock = view.node.clock(view.now);
+    let unix_ms = clock.expiry_ms.unwrap_or(clock.wall_ms);
+    let expired = view.data_dir.store().expired(unix_ms, MAX_EXPIRIES);
+    add("expired_values", "Expired values that have not been purged", expired.count);
+    add(
+        "expired_values_age_seconds",
+        "Time since the oldest expired value that has not been purged expired",
+        expired.earliest_ms.map_or(0, |earliest_ms| (unix_ms - earliest_ms) / 1_000),
+    );
     add(
         "promises",
         "Promises held for conditional writes",

@@ -161,3 +161,13 @@ impl Core {
         }
     }
 }
+
+/// The values that have expired but are still stored; see [`Store::expired`](super::Store::expired).
+#[non_exhaustive]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ExpiredValues {
+    /// The number of such values.
+    pub count: u64,
+    /// The earliest of their expiry times, in milliseconds since the Unix epoch.
+    pub earliest_ms: Option<u64>,
+}

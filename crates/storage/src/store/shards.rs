@@ -28,6 +28,7 @@ pub(crate) use self::notes::Notes;
 use self::part::{Cause, Part, Settled, Verdict};
 use self::promises::Promise;
 pub(crate) use self::promises::{decode_promise, encode_promise};
+use super::ExpiredValues;
 use super::promises::{PromiseSurvey, UnfulfilledPromise};
 use super::usage::Usage;
 use super::{Applied, Bounds};
@@ -646,6 +647,22 @@ impl Shards {
     pub(crate) fn has_expired(&self, at_ms: u64) -> bool {
         let mut in_use = (0..SHARDS).filter(|number| self.is_in_use(*number));
         in_use.any(|number| self.part(number).expiries.has_due(at_ms))
+    }
+
+    /// See [`Store::expired`](super::Store::expired).
+    pub(crate) fn expired(&self, at_ms: u64, mut limit: usize) -> ExpiredValues {
+        let mut expired = ExpiredValues::default();
+        for number in (0..SHARDS).filter(|number| self.is_in_use(*number)) {
+            let mut part = self.part(number);
+            let Part { index, expiries, .. } = &mut *part;
+            // The earliest expiry of a shard is examined even beyond the limit.
+            for expiry_ms in expiries.due(at_ms, index).take(limit.max(1)) {
+                limit = limit.saturating_sub(1);
+                expired.count += u64::from(expiry_ms.is_some());
+                expired.earliest_ms = expired.earliest_ms.into_iter().chain(expiry_ms).min();
+            }
+        }
+        expired
     }
 
     /// Iterates over the expiry times of each shard. Some may belong to values that have been replaced or removed.

@@ -57,6 +57,18 @@ impl Expiries {
         }
     }
 
+    /// Iterates over the expiry times of the values in the index that have expired by `at_ms`, earliest first. An item
+    /// is `None` for a value that has been replaced, so that the caller can bound its work.
+    pub(crate) fn due(&mut self, at_ms: u64, index: &Shard) -> impl Iterator<Item = Option<u64>> {
+        let is_stored = |expiry: &Expiry| entries(index, expiry).next().is_some();
+        // Drop leading entries of replaced values, so that the first item is the earliest expiry.
+        while self.all.first().is_some_and(|first| first.at_ms <= at_ms && !is_stored(first)) {
+            self.all.pop_first();
+        }
+        let due = self.all.iter().take_while(move |expiry| expiry.at_ms <= at_ms);
+        due.map(move |expiry| is_stored(expiry).then_some(expiry.at_ms))
+    }
+
     /// Returns the positions of about `limit` records that are older than `horizon` and expired by both `horizon` and
     /// `at_ms`. The caller must remove them from the index.
     pub(crate) fn take_due(

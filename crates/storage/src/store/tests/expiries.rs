@@ -41,6 +41,24 @@ fn a_value_is_purged_when_its_version_and_its_expiry_are_below_the_horizon() {
 }
 
 #[test]
+fn expired_values_are_counted_until_they_are_replaced_or_purged() {
+    let (_, store) = store();
+    let expired = |at_ms| {
+        let ExpiredValues { count, earliest_ms } = store.expired(at_ms, 100);
+        (count, earliest_ms)
+    };
+    for number in 1..=3 {
+        write(&store, number, expiring(10, 20 + number));
+    }
+    assert_eq!([expired(20), expired(22)], [(0, None), (2, Some(21))]);
+    write(&store, 1, expiring(11, 90));
+    assert_eq!(expired(30), (2, Some(22)));
+    assert_eq!(store.expired(30, 0).earliest_ms, Some(22), "the limit applies only to the count");
+    assert_eq!(purge(&store, 30), 2);
+    assert_eq!([expired(30), expired(90)], [(0, None), (1, Some(90))]);
+}
+
+#[test]
 fn a_horizon_that_is_ahead_of_unix_time_purges_no_value_early_even_after_a_restart() {
     let (fs, store) = store();
     write(&store, 1, expiring(1_000, 20));
