@@ -227,11 +227,16 @@ impl Epochs {
     /// the remaining nodes has recorded the new epoch.
     #[must_use]
     pub fn may_stop(&self) -> bool {
-        let number = self.state.epoch.number;
-        let has_noted = |node: &NodeId| self.noted.get(node).is_some_and(|noted| *noted >= number);
         let has_left = self.is_removed() && !self.state.epoch.is_changing();
         planted!(StopsAtOnce, return has_left);
-        has_left && self.is_majority(self.state.epoch.voters().filter(has_noted).count())
+        has_left && self.is_majority(self.state.epoch.voters().count() - self.unconfirmed().count())
+    }
+
+    /// The voters that this node has not seen in the current epoch. A removed node [may
+    /// stop](Self::may_stop) once they are a minority.
+    pub fn unconfirmed(&self) -> impl Iterator<Item = NodeId> {
+        let epoch = &self.state.epoch;
+        epoch.voters().filter(|node| self.noted.get(node).is_none_or(|noted| *noted < epoch.number))
     }
 
     /// Whether this node is missing data that it owns in this epoch. If so, it does not count

@@ -43,6 +43,8 @@ pub struct LayoutStatus {
     pub is_removed: bool,
     /// Whether the node was removed and may be stopped for good.
     pub may_stop: bool,
+    /// For a removed node, the voters that have not confirmed the epoch to it. Empty for other nodes.
+    pub unconfirmed: Vec<NodeId>,
     /// The nodes that the change in progress waits for.
     pub waits_for: Vec<NodeId>,
     /// The progress that each node has reported for the current change.
@@ -118,6 +120,7 @@ impl ClusterLayout {
             is_member: epochs.is_member(),
             is_removed: epochs.is_removed(),
             may_stop: epochs.may_stop(),
+            unconfirmed: epochs.unconfirmed().filter(|_| epochs.is_removed()).collect(),
             waits_for: epochs.waits_for().collect(),
             progress: progress.collect(),
             joining: epochs.joining().map(|(node, joining)| (node, joining.clone())).collect(),

@@ -137,7 +137,7 @@ fn ids(layout: &Layout) -> Vec<String> {
     layout.ids().map(|id| id.to_string()).collect()
 }
 
-fn listed(nodes: impl IntoIterator<Item = NodeId>) -> String {
+pub(super) fn listed(nodes: impl IntoIterator<Item = NodeId>) -> String {
     nodes.into_iter().map(|id| id.to_string()).collect::<Vec<_>>().join(", ")
 }
 
@@ -199,6 +199,7 @@ impl View<'_> {
             "state": if epoch.is_changing() { "changing" } else { "settled" },
             "member": status.is_member,
             "may_stop": status.may_stop,
+            "unconfirmed": names(&status.unconfirmed),
             "n": epoch.before.n(), "r": epoch.before.r(), "w": epoch.before.w(),
             "vnodes": epoch.before.vnodes(),
             "nodes": nodes(&epoch.before),
@@ -210,6 +211,20 @@ impl View<'_> {
             "joining": names(&self.joining(&status)),
             "join": join::to_json(&self.environment.founding, epoch, Some(self.required_auth())),
             "summary": self.layout_summary(&status),
+        })
+    }
+
+    /// The nodes that the current layout change adds and removes, for the status page. Null if
+    /// no change is in progress.
+    pub(crate) fn change(&self) -> Value {
+        let Some(LayoutStatus { epoch, .. }) = self.node.layout() else { return Value::Null };
+        let Some(after) = &epoch.after else { return Value::Null };
+        let joining = after.ids().filter(|node| !epoch.before.has(*node));
+        let leaving = epoch.voters().filter(|node| !after.has(*node));
+        json!({
+            "joining": joining.map(|node| node.to_string()).collect::<Vec<_>>(),
+            "leaving": leaving.map(|node| node.to_string()).collect::<Vec<_>>(),
+            "lost": epoch.lost.iter().map(NodeId::as_str).collect::<Vec<_>>(),
         })
     }
 
@@ -254,7 +269,7 @@ impl View<'_> {
             return format!("{id} has left the cluster, and may be stopped permanently");
         }
         if status.is_removed {
-            return format!("{id} has left the cluster; keep it running until it may be stopped");
+            return format!("{id} has left the cluster; {}", self.why_still_needed(status));
         }
         if !status.is_member {
             return format!(
@@ -274,9 +289,13 @@ impl View<'_> {
             );
         }
         if status.epoch.is_changing() {
-            return match status.waits_for.first() {
-                Some(node) => self.why_waiting(status, *node),
-                None => "the change is about to end".to_owned(),
+            // Only voters collect progress reports, so a joining node knows only its own progress.
+            let is_voter = status.epoch.is_voter(id);
+            let known = || status.waits_for.iter().copied().filter(|node| is_voter || *node == id);
+            return match known().find(|node| self.is_down(*node)).or(known().next()) {
+                Some(node) => self.why_waiting(status, node),
+                None if is_voter => "the change is about to end".to_owned(),
+                None => format!("{id} has its data, and waits for the change to end"),
             };
         }
         match self.joining(status) {
@@ -289,6 +308,28 @@ impl View<'_> {
                 )
             }
         }
+    }
+
+    /// Explains what a removed node is waiting for before it can be stopped.
+    fn why_still_needed(&self, status: &LayoutStatus) -> String {
+        let epoch = &status.epoch;
+        if epoch.is_changing() {
+            let number = epoch.number;
+            return format!(
+                "it waits for the change in progress (epoch {number}) to end, so keep it running"
+            );
+        }
+        let voters = epoch.voters().count();
+        let missing = Quorum::majority(voters).saturating_sub(voters - status.unconfirmed.len());
+        let names = status.unconfirmed.iter().map(|node| match self.is_down(*node) {
+            true => format!("{node} (down)"),
+            false => node.to_string(),
+        });
+        format!(
+            "it waits for {missing} of {} to confirm epoch {}, so keep it running",
+            names.collect::<Vec<_>>().join(", "),
+            epoch.number
+        )
     }
 
     fn is_down(&self, node: NodeId) -> bool {

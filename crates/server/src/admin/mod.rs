@@ -7,5 +7,6 @@ mod moves;
 mod overview;
 mod pages;
 mod served_node;
+mod warnings;
 
 pub(crate) use served_node::{Environment, ServedNode};

@@ -267,6 +267,8 @@ impl View<'_> {
             "hints": hints.count,
             "hint_bytes": hints.bytes,
             "differs": self.differs(),
+            "compared_ms": self.compared().map(|(_, ago)| millis(ago)),
+            "change": self.change(),
             "clock": self.clock(),
             "peers_behind": self.node.peers_behind().map(|id| id.to_string()).collect::<Vec<_>>(),
             "open_requests": self.node.open_requests(),

@@ -25,6 +25,7 @@ use super::{
     layouts, metrics,
     overview::{Observed, SAMPLE_EVERY},
     pages::View,
+    warnings,
 };
 use crate::{
     LiveAccess,
@@ -118,7 +119,9 @@ impl ServedNode {
         let (status, usages) = self.handle.inspect(|node| (node.layout(), node.usages(now())));
         let status = status.ok_or("the node does not know its cluster yet")?;
         let after = layouts::changed(changes, &status)?;
-        let (plan, moves) = layouts::plan(&status.epoch, &after, &changes.lost, &usages);
+        let (mut plan, moves) = layouts::plan(&status.epoch, &after, &changes.lost, &usages);
+        let peers = self.handle.inspect(|node| node.peers().map(|it| (it.id, it.state)).collect());
+        plan["warnings"] = warnings::of_change(&status.epoch, &after, &changes.lost, &peers).into();
         if !changes.is_forced {
             moves.check_room(&usages)?;
         }

@@ -19,7 +19,7 @@ use quorate_ring::Ring;
 use serde_json::{Value, json};
 
 use crate::admin::pages::{View, millis};
-use summary::{Condition, NodeState};
+use summary::{Condition, Level, NodeState};
 
 pub(crate) use history::SAMPLE_EVERY;
 pub(crate) use summary::{Summary, rounded};
@@ -60,8 +60,14 @@ impl View<'_> {
 
     fn summary_of(&self, condition: &Condition) -> Summary {
         let mut summary = condition.summary();
-        if let Some(status) = self.node.layout().filter(|it| it.is_member && it.epoch.is_changing())
-        {
+        let (id, status) = (self.node.writer().node, self.node.layout());
+        if status.as_ref().is_some_and(|status| !status.is_member) {
+            summary.text += &format!(" This node, {id}, is not a member.");
+        } else if summary.level == Level::Ok && self.ready().is_err() {
+            summary.level = Level::Degraded;
+            summary.text += &format!(" This node, {id}, is not ready; see /ready for the reason.");
+        }
+        if let Some(status) = status.filter(|it| it.is_member && it.epoch.is_changing()) {
             summary.text += &format!(" The layout is changing: {}.", self.layout_summary(&status));
         }
         summary
@@ -84,11 +90,22 @@ impl View<'_> {
         let (_, r, w) = self.sizes();
         // A strict quorum needs W of the key's owners. A sloppy quorum can use any W nodes.
         let voting = nodes.iter().filter(|(id, _)| votes(id)).count();
-        let unwritable = match self.config.sloppy {
-            true => f64::from(u8::from(voting < w)),
-            false => share_with_fewer(self.node.ring(), w, votes),
+        let lacking = |ring: &Ring<NodeId>, r, w| {
+            let unwritable = match self.config.sloppy {
+                true => f64::from(u8::from(voting < w)),
+                false => share_with_fewer(ring, w, votes),
+            };
+            (share_with_fewer(ring, r, votes), unwritable)
         };
-        let unreadable = share_with_fewer(self.node.ring(), r, votes);
+        let (mut unreadable, mut unwritable) = lacking(self.node.ring(), r, w);
+        // During a change, a request also needs a quorum of the new owners.
+        if voting < nodes.len()
+            && let Some(status) = self.node.layout()
+            && let Some(after) = &status.epoch.after
+        {
+            let (reads, writes) = lacking(&after.ring(), after.r(), after.w());
+            (unreadable, unwritable) = (unreadable.max(reads), unwritable.max(writes));
+        }
         let hints = self.node.hints().stats(self.now.wall_ms).count;
         Condition { unreadable, unwritable, hints, compared: self.compared(), nodes }
     }
@@ -111,7 +128,7 @@ impl View<'_> {
 
     /// Returns the total number of keys that differed in the last comparison with each peer, and the age of the
     /// oldest of those comparisons. `None` if a peer has not been compared yet.
-    fn compared(&self) -> Option<(u64, Duration)> {
+    pub(super) fn compared(&self) -> Option<(u64, Duration)> {
         let all: Option<Vec<_>> =
             self.node.comparisons().map(|(_, comparison)| comparison).collect();
         let all = all?;
