@@ -241,6 +241,6 @@ mod tests {
         let cli = Cli::try_parse_from(["quorate", "put", "k", "-5", "--node", "x:1"]).unwrap();
         let Command::Put(put) = cli.command else { panic!("{cli:?}") };
         assert_eq!(put.value.unwrap(), "-5");
-        assert_eq!(put.client.node.node.unwrap(), "x:1");
+        assert_eq!(put.client.node.node.unwrap(), ["x:1"]);
     }
 }

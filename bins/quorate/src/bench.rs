@@ -3,16 +3,16 @@ use std::{fs, io, path::Path, process::ExitCode};
 use anyhow::{Context, Result};
 use quorate_client::ClientOptions;
 use quorate_load::{LoadError, LoadProgress, LoadReport, Pace, Plan, Requests, Workload};
-use quorate_server::config::{ClusterConfig, ConfigErrors};
+use quorate_server::config::ConfigErrors;
 use tokio::{runtime, signal::ctrl_c};
 
 use crate::{
     Usage,
     args::BenchArgs,
     files,
-    nodes::{authority_of, token, usual_addrs, usual_config},
+    nodes::{ConfigFile, authority_of, client_addrs, token, usual_config},
     terminal::{can_rewrite_lines, is_dumb, note, print},
-    tls::Speaking,
+    tls::{self, Speaking},
 };
 
 /// Runs `quorate bench`.
@@ -63,9 +63,10 @@ fn plan(args: &BenchArgs) -> Result<Plan> {
     };
     let token = token(&args.token)?;
     let config = config(args)?;
-    let node = args.nodes.first().map_or("", String::as_str);
+    let node = tls::deciding(args.nodes.iter().map(String::as_str))?;
     let speaking = Speaking { node, ca: args.authority.ca.as_deref(), own: None };
-    let client = ClientOptions { token, ..speaking.options(config.as_ref())? };
+    let client =
+        ClientOptions { token, ..speaking.options(config.as_ref().map(|file| &file.config))? };
     let plan = Plan {
         nodes: nodes(args, config.as_ref()),
         workload: Workload {
@@ -95,18 +96,18 @@ fn plan(args: &BenchArgs) -> Result<Plan> {
 
 /// Loads the file given with `--config`. Without that option, loads the default configuration unless `--nodes` is
 /// given.
-fn config(args: &BenchArgs) -> Result<Option<ClusterConfig>, ConfigErrors> {
+fn config(args: &BenchArgs) -> Result<Option<ConfigFile>, ConfigErrors> {
     let path = match &args.config {
         None if args.nodes.is_empty() => usual_config(),
         path => path.clone(),
     };
-    path.map(ClusterConfig::load_for_client).transpose()
+    path.map(|path| ConfigFile::load(&path, !args.nodes.is_empty())).transpose()
 }
 
 /// Returns the addresses from `--nodes`, or else from the configuration, or else those of the default local cluster.
-fn nodes(args: &BenchArgs, config: Option<&ClusterConfig>) -> Vec<String> {
+fn nodes(args: &BenchArgs, config: Option<&ConfigFile>) -> Vec<String> {
     if args.nodes.is_empty() {
-        return usual_addrs(config);
+        return client_addrs(config);
     }
     args.nodes.iter().map(|node| authority_of(node).to_owned()).collect()
 }

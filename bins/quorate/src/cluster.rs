@@ -20,6 +20,7 @@ use tokio::{
 };
 use tracing_subscriber::filter::LevelFilter;
 
+pub(crate) use self::members::resized;
 use self::{
     layout::Layout,
     members::{Member, Members},

@@ -4,13 +4,16 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use serde_json::Value;
-use tokio::time::{Instant, sleep};
+use tokio::{
+    task::JoinSet,
+    time::{Instant, sleep},
+};
 
 use crate::{
     args::ConvergeArgs,
-    nodes::{Nodes, block_on},
+    nodes::{Finder, Nodes, block_on, is_loopback, peers_of},
     terminal::print,
 };
 
@@ -29,9 +32,10 @@ async fn converge(nodes: &Nodes, args: &ConvergeArgs) -> Result<ExitCode> {
     let end = Instant::now() + args.timeout;
     // Without --wait, accept the latest comparison, however old it is.
     let mut watch = Watch { needed: if args.wait { 2 } else { 0 }, ..Watch::default() };
+    let mut finder = Finder::new(nodes);
     for number in 0_u32.. {
         let compares = args.wait && number.is_multiple_of(LOOKS_BETWEEN_COMPARISONS);
-        let missing = match look(nodes, compares).await {
+        let missing = match look(nodes, &mut finder, compares).await {
             Ok(pages) => {
                 watch.see(&pages);
                 watch.missing(&pages)
@@ -55,26 +59,48 @@ async fn converge(nodes: &Nodes, args: &ConvergeArgs) -> Result<ExitCode> {
     unreachable!("the loop returns at the timeout")
 }
 
-/// Each node's `/admin/convergence` response, by node id; `None` if the node did not respond.
-type Pages = BTreeMap<String, Option<Value>>;
+/// Each member's `/admin/convergence` response by node id, or the reason why there is none.
+type Pages = BTreeMap<String, Result<Value, &'static str>>;
 
-async fn look(nodes: &Nodes, compares: bool) -> Result<Pages> {
-    let (client, addr) = (&nodes.client, nodes.first_alive().await?);
-    let asked = client.status(addr).await;
-    let asked = asked.with_context(|| format!("cannot get the list of nodes from {addr}"))?;
-    let mut addrs = vec![(asked["node"].as_str().unwrap_or(addr).to_owned(), addr.to_owned())];
-    for (id, peer) in asked["peers"].as_object().into_iter().flatten() {
-        addrs.push((id.clone(), peer["addr"].as_str().unwrap_or_default().to_owned()));
+const NO_RESPONSE: &str = "does not answer";
+
+/// Requests the pages of all members concurrently. With `compares`, also starts an exchange on each.
+async fn look(nodes: &Nodes, finder: &mut Finder<'_>, compares: bool) -> Result<Pages> {
+    let first = finder.member().await?;
+    let (id, is_member) = (first.id().to_owned(), first.is_member());
+    let own = is_member.then_some((id, first.addr, Ok(first.client)));
+    let peers = peers_of(&first.status).map(|(id, peer)| {
+        let client = nodes.client_for(&peer);
+        (id, peer.addr, client)
+    });
+    let mut requests = JoinSet::new();
+    for (id, addr, client) in own.into_iter().chain(peers) {
+        let failure = why_unreachable(&first.status["peers"][&id]);
+        requests.spawn(async move {
+            let page = async {
+                let client = client.ok()?;
+                if compares {
+                    let _ = client.compare_replicas(&addr).await; // if this fails, we only wait longer
+                }
+                let page = client.get_text(&addr, "/admin/convergence").await.ok()?;
+                // A loopback address reaches the node on this machine, which may be a different one.
+                serde_json::from_str(&page).ok().filter(|page: &Value| page["node"] == id)
+            };
+            let page = page.await.ok_or(failure);
+            (id, page)
+        });
     }
-    let mut pages = Pages::new();
-    for (id, addr) in addrs {
-        if compares {
-            let _ = client.compare_replicas(&addr).await; // if this fails, we only wait longer
-        }
-        let page = client.get_text(&addr, "/admin/convergence").await;
-        pages.insert(id, page.ok().and_then(|page| serde_json::from_str(&page).ok()));
+    Ok(requests.join_all().await.into_iter().collect())
+}
+
+/// Describes a node whose request failed, given another node's view of it.
+fn why_unreachable(peer: &Value) -> &'static str {
+    let is_local = |name: &str| peer[name].as_str().is_some_and(is_loopback);
+    if peer["state"] == "up" && is_local("admin_addr") && !is_local("addr") {
+        "is up, but accepts operator requests only from its own machine (see admin_addr)"
+    } else {
+        NO_RESPONSE
     }
-    Ok(pages)
 }
 
 /// Counts the anti-entropy comparisons that have completed since the command started.
@@ -104,11 +130,10 @@ impl Watch {
 
     /// Lists the reasons why the replicas cannot be reported as equal. An empty list means that they are equal.
     fn missing(&self, pages: &Pages) -> Vec<String> {
-        let silent = pages.iter().filter(|(_, page)| page.is_none());
-        let mut missing: Vec<_> =
-            silent.map(|(node, _)| format!("{node} does not answer")).collect();
+        let failed = pages.iter().filter_map(|(node, page)| Some((node, page.as_ref().err()?)));
+        let mut missing: Vec<_> = failed.map(|(node, why)| format!("{node} {why}")).collect();
         for (node, page) in pages {
-            if let Some(1..) = page.as_ref().and_then(|page| page["hints"].as_u64()) {
+            if let Some(1..) = page.as_ref().ok().and_then(|page| page["hints"].as_u64()) {
                 missing.push(format!("{node} holds hints that are not delivered"));
             }
         }
@@ -156,7 +181,7 @@ enum Judged {
 
 /// Iterates over (node, peer, comparison status) for each peer that shares ranges with a node that responded.
 fn standings(pages: &Pages) -> impl Iterator<Item = (&str, &str, &Value)> {
-    let answers = pages.iter().filter_map(|(node, page)| Some((node, page.as_ref()?)));
+    let answers = pages.iter().filter_map(|(node, page)| Some((node, page.as_ref().ok()?)));
     answers.flat_map(|(node, page)| {
         let peers = page["peers"].as_object().into_iter().flatten();
         peers.map(move |(peer, standing)| (node.as_str(), peer.as_str(), standing))
@@ -177,7 +202,7 @@ mod tests {
     }
 
     fn pages(n1: Value, n2: Value) -> Pages {
-        let page = |peer: &str, standing| Some(json!({ "hints": 0, "peers": { peer: standing } }));
+        let page = |peer: &str, standing| Ok(json!({ "hints": 0, "peers": { peer: standing } }));
         [("n1".to_owned(), page("n2", n1)), ("n2".to_owned(), page("n1", n2))].into()
     }
 
@@ -208,8 +233,8 @@ mod tests {
     #[test]
     fn hints_and_nodes_that_do_not_answer_are_in_the_way() {
         let mut seen = pages(standing(1, 0), standing(1, 0));
-        seen.insert("n3".to_owned(), None);
-        seen.insert("n4".to_owned(), Some(json!({ "hints": 7, "peers": {} })));
+        seen.insert("n3".to_owned(), Err(NO_RESPONSE));
+        seen.insert("n4".to_owned(), Ok(json!({ "hints": 7, "peers": {} })));
         let missing = Watch::default().missing(&seen);
         assert_eq!(missing, ["n3 does not answer", "n4 holds hints that are not delivered"]);
     }

@@ -56,7 +56,7 @@ pub(crate) fn get(args: &KeyArgs) -> Result<ExitCode> {
             return nodes.explain(nodes.client.get(key.as_bytes(), &options).await).await;
         };
         let known = args.if_none_match.as_ref();
-        let change = nodes.client.wait_for_change(key.as_bytes(), known, wait).await;
+        let change = nodes.wait_for_change(key.as_bytes(), known, wait).await;
         Ok(match nodes.explain(change).await? {
             Change::Found(found) => Some(found),
             _ => None,

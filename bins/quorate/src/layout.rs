@@ -1,5 +1,9 @@
 //! `quorate layout`: shows and changes the cluster's membership.
 
+mod plan;
+mod print_config;
+mod wait;
+
 use std::{
     fmt::Write as _,
     io::{self, IsTerminal},
@@ -8,30 +12,25 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
-use quorate_client::ClientError;
+use quorate_client::{Client, ClientError};
 use quorate_record::NodeId;
-use quorate_server::size;
 use serde_json::Value;
-use tokio::time::{Instant, sleep};
 
+use self::plan::{describe, shown};
 use crate::{
     Usage,
-    args::{AbortArgs, ChangeArgs, LayoutArgs, LayoutCommand, OperatorArgs, WaitArgs},
-    nodes::{Nodes, block_on},
+    args::{AbortArgs, ChangeArgs, LayoutArgs, LayoutCommand, OperatorArgs},
+    nodes::{Contact, Finder, Nodes, block_on},
     terminal::{print, reads_yes},
 };
 
-/// How long to wait for the nodes to agree on a change.
-const DECIDED_WITHIN: Duration = Duration::from_secs(20);
-const ASK_EVERY: Duration = Duration::from_millis(250);
-const PROGRESS_EVERY: Duration = Duration::from_secs(5);
-
 pub(crate) fn run(args: &LayoutArgs) -> Result<ExitCode> {
     match &args.command {
+        None if args.print_config => print_config::run(&args.operator),
         None => show(&args.operator),
         Some(LayoutCommand::Change(args)) => change(args, false),
         Some(LayoutCommand::Force(args)) => change(args, true),
-        Some(LayoutCommand::Wait(args)) => wait(args),
+        Some(LayoutCommand::Wait(args)) => wait::run(args),
         Some(LayoutCommand::Abort(args)) => abort(args),
     }
 }
@@ -39,8 +38,13 @@ pub(crate) fn run(args: &LayoutArgs) -> Result<ExitCode> {
 fn show(operator: &OperatorArgs) -> Result<ExitCode> {
     let nodes = Nodes::for_operators(operator)?;
     block_on(async {
-        let addr = nodes.first_alive().await?;
-        let page = look(&nodes, addr).await?;
+        let mut finder = Finder::new(&nodes);
+        // A removed node that was given with --node reports whether it can be stopped.
+        let contact = match operator.node.node {
+            Some(_) => finder.listed().await?,
+            None => finder.member().await?,
+        };
+        let page = look_at(&contact).await?;
         let mut text = format!("epoch {}: {}", page["epoch"], shown(&page["nodes"], &page));
         if page["after"].is_array() {
             write!(text, "; changing to {}", shown(&page["after"], &page["after_sizes"]))?;
@@ -65,8 +69,10 @@ fn change(args: &ChangeArgs, is_forced: bool) -> Result<ExitCode> {
         changes += "&force=true";
     }
     block_on(async {
-        let addr = nodes.first_alive().await?;
-        let present = look(&nodes, addr).await?;
+        let mut finder = Finder::new(&nodes);
+        let contact = finder.member().await?;
+        let present = look_at(&contact).await?;
+        let Contact { addr, client, .. } = &contact;
         if is_repeated(args, &present) {
             let state = if present["after"].is_null() { "done" } else { "in progress" };
             let (nodes, sizes) = target(&present);
@@ -74,7 +80,7 @@ fn change(args: &ChangeArgs, is_forced: bool) -> Result<ExitCode> {
             return Ok(ExitCode::SUCCESS);
         }
         let refused = || "the layout was not changed";
-        let plan = nodes.client.change_layout(addr, &format!("plan=true&{changes}")).await;
+        let plan = client.change_layout(addr, &format!("plan=true&{changes}")).await;
         let plan = plan.with_context(refused)?;
         ensure!(
             plan["after_nodes"].is_array(),
@@ -91,9 +97,9 @@ fn change(args: &ChangeArgs, is_forced: bool) -> Result<ExitCode> {
             return Ok(ExitCode::FAILURE);
         }
         let epoch = args.on_epoch.or(plan["epoch"].as_u64()).context("the plan has no epoch")?;
-        let begun = nodes.client.change_layout(addr, &format!("epoch={epoch}&{changes}")).await;
+        let begun = client.change_layout(addr, &format!("epoch={epoch}&{changes}")).await;
         begun.with_context(refused)?;
-        let page = later(&nodes, addr, epoch).await?;
+        let page = wait::until_decided(&mut finder, epoch).await?;
         let (decided, sizes) = target(&page);
         if shown(decided, sizes) != shown(&plan["after_nodes"], &plan) {
             bail!("the nodes agreed on another change; see `quorate layout`");
@@ -147,91 +153,52 @@ fn is_as_asked(args: &ChangeArgs, page: &Value) -> bool {
         && [("n", args.n), ("r", args.r), ("w", args.w)].into_iter().all(is_size)
 }
 
-fn wait(args: &WaitArgs) -> Result<ExitCode> {
-    let nodes = Nodes::for_operators(&args.operator)?;
-    let has_ended = block_on(wait_until_settled(&nodes, args.timeout))?;
-    if !has_ended {
-        print("The change has not finished yet.\n")?;
-    }
-    Ok(if has_ended { ExitCode::SUCCESS } else { ExitCode::FAILURE })
-}
-
-/// Prints progress until no change is in progress. Returns `false` on timeout.
-async fn wait_until_settled(nodes: &Nodes, timeout: Duration) -> Result<bool> {
-    let until = Instant::now() + timeout;
-    let (mut told, mut again_at) = (String::new(), Instant::now());
-    loop {
-        let addr = nodes.first_alive().await?;
-        let page = look(nodes, addr).await?;
-        if page["state"] == "settled" {
-            print(format!("epoch {}: {}\n", page["epoch"], names(&page["nodes"], "id")))?;
-            return Ok(true);
-        }
-        // Ignore the remaining amount when comparing summaries, because it changes constantly.
-        let what = summary(&page).split(": about ").next().unwrap_or_default();
-        if what != told || (summary(&page) != what && Instant::now() >= again_at) {
-            what.clone_into(&mut told);
-            again_at = Instant::now() + PROGRESS_EVERY;
-            print(format!("{}\n", summary(&page)))?;
-        }
-        if Instant::now() >= until {
-            return Ok(false);
-        }
-        sleep(ASK_EVERY).await;
-    }
-}
-
 /// Starts a layout change without asking for confirmation, and waits until it has finished.
 pub(crate) async fn change_and_wait(nodes: &Nodes, changes: &str) -> Result<()> {
-    let addr = nodes.first_alive().await?;
-    let refused = || "the layout was not changed";
-    let plan = nodes.client.change_layout(addr, changes).await.with_context(refused)?;
+    let mut finder = Finder::new(nodes);
+    let Contact { addr, client, .. } = finder.member().await?;
+    let plan = client.change_layout(&addr, changes).await.context("the layout was not changed")?;
+    print(plan::warnings(&plan))?;
     let epoch = plan["epoch"].as_u64().context("the plan has no epoch")?;
-    later(nodes, addr, epoch).await?;
-    wait_until_settled(nodes, Duration::from_secs(365 * 86_400)).await.map(drop)
+    wait::until_decided(&mut finder, epoch).await?;
+    wait::until_settled(&mut finder, Duration::MAX).await.map(drop)
 }
 
 fn abort(args: &AbortArgs) -> Result<ExitCode> {
     let nodes = Nodes::for_operators(&args.operator)?;
     block_on(async {
-        let addr = nodes.first_alive().await?;
-        let page = look(&nodes, addr).await?;
+        let mut finder = Finder::new(&nodes);
+        let contact = finder.member().await?;
+        let page = look_at(&contact).await?;
         let epoch = page["epoch"].as_u64().context("the node's response has no epoch")?;
-        let aborted = nodes.client.abort_layout_change(addr, epoch).await;
+        let aborted = contact.client.abort_layout_change(&contact.addr, epoch).await;
         aborted.context("nothing was aborted")?;
-        let page = later(&nodes, addr, epoch).await?;
+        let page = wait::until_decided(&mut finder, epoch).await?;
         print(format!("epoch {}: {}\n", page["epoch"], names(&page["nodes"], "id")))
     })?;
     Ok(ExitCode::SUCCESS)
 }
 
+/// Returns the `/admin/layout` response of the node at `addr`.
 pub(crate) async fn look(nodes: &Nodes, addr: &str) -> Result<Value> {
-    let page = nodes.client.get_text(addr, "/admin/layout").await;
-    if let Err(ClientError::BadRequest { status: 404, .. }) = page {
-        bail!(
-            "{addr} has no /admin/layout: it runs an earlier version, or serves operator requests at another address (admin_addr)"
-        );
-    }
-    let page = page.with_context(|| format!("cannot get the layout from {addr}"))?;
-    Ok(serde_json::from_str(&page)?)
+    get_layout(&nodes.client, addr).await
 }
 
-/// Waits until the node has moved past `epoch`, and returns its layout.
-async fn later(nodes: &Nodes, addr: &str, epoch: u64) -> Result<Value> {
-    let until = Instant::now() + DECIDED_WITHIN;
-    loop {
-        let page = look(nodes, addr).await?;
-        if page["epoch"].as_u64() > Some(epoch) {
-            return Ok(page);
-        }
-        if Instant::now() >= until {
-            bail!(
-                "the nodes did not agree on the change within {DECIDED_WITHIN:?}, but may still do so; {}",
-                summary(&page)
-            );
-        }
-        sleep(ASK_EVERY).await;
-    }
+async fn look_at(contact: &Contact) -> Result<Value> {
+    get_layout(&contact.client, &contact.addr).await
+}
+
+async fn get_layout(client: &Client, addr: &str) -> Result<Value> {
+    let page = client.get_text(addr, "/admin/layout").await.map_err(|error| {
+        let what = match error {
+            ClientError::BadRequest { status: 404, .. } => format!(
+                "{addr} has no /admin/layout: it runs an earlier version, or serves operator requests at another address (admin_addr)"
+            ),
+            _ => format!("cannot get the layout from {addr}"),
+        };
+        anyhow::Error::from(error).context(what)
+    })?;
+    Ok(serde_json::from_str(&page)?)
 }
 
 /// Encodes the requested changes as a query string.
@@ -258,52 +225,6 @@ fn escaped(text: &str) -> String {
         byte => format!("%{byte:02X}"),
     };
     text.bytes().map(escape).collect()
-}
-
-/// Formats a plan for the operator: the old and new layouts, any risks, and the data that will move.
-fn describe(present: &Value, plan: &Value) -> String {
-    let (from, to) = (shown(&present["nodes"], present), shown(&plan["after_nodes"], plan));
-    let mut text = format!("from: {from}\nto:   {to}\n");
-    let [n, r, w] = ["n", "r", "w"].map(|name| plan[name].as_u64().unwrap_or_default());
-    if r + w <= n {
-        text += "r + w is not greater than n, so a read may miss an acknowledged write\n";
-    }
-    if let Some(share) = plan["share_at_risk"].as_f64().filter(|share| *share > 0.0) {
-        let percent = (share * 100.0).ceil();
-        let _ = writeln!(
-            text,
-            "{percent} % of the keys may lose acknowledged writes: a write quorum of their owners is lost"
-        );
-    }
-    for part in plan["moves"].as_array().into_iter().flatten() {
-        let percent = part["share_of_copies"].as_f64().unwrap_or_default() * 100.0;
-        let node = part["to"].as_str().unwrap_or_default();
-        let _ = write!(text, "{node} receives {percent:.1} % of all copies");
-        if let Some(bytes) = part["bytes"].as_u64() {
-            let from = part["from"].as_array().into_iter().flatten().map(|from| {
-                let bytes = from["bytes"].as_u64().unwrap_or_default();
-                format!("{} from {}", size(bytes), from["node"].as_str().unwrap_or_default())
-            });
-            let from = from.collect::<Vec<_>>().join(", ");
-            let _ = write!(text, ", about {}: {from}", size(bytes));
-        }
-        text.push('\n');
-    }
-    text
-}
-
-/// Formats a layout on one line: `n1, n2 (weight 2, zone "b"), n3 with n=3 r=2 w=2`.
-fn shown(nodes: &Value, sizes: &Value) -> String {
-    let nodes = nodes.as_array().into_iter().flatten().map(|node| {
-        let id = node["id"].as_str().unwrap_or_default();
-        let weight =
-            node["weight"].as_f64().filter(|it| *it != 1.0).map(|it| format!("weight {it}"));
-        let zone = node["zone"].as_str().map(|zone| format!("zone {zone:?}"));
-        let details: Vec<_> = weight.into_iter().chain(zone).collect();
-        if details.is_empty() { id.to_owned() } else { format!("{id} ({})", details.join(", ")) }
-    });
-    let nodes = nodes.collect::<Vec<_>>().join(", ");
-    format!("{nodes} with n={} r={} w={}", sizes["n"], sizes["r"], sizes["w"])
 }
 
 fn is_confirmed() -> Result<bool> {

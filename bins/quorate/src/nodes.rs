@@ -1,26 +1,28 @@
-//! Selects the nodes that a command connects to, and the credentials that it uses.
+//! Selects the nodes that a command connects to.
 
-use std::{path::PathBuf, time::Duration};
+mod config_file;
+mod credentials;
+mod discovery;
+mod long_poll;
 
-use anyhow::{Context, Result, bail};
-use quorate_client::{Client, ClientError, ClientOptions, Token};
+use std::time::Duration;
+
+use anyhow::{Context, Error, Result, anyhow};
+use quorate_client::{AddressError, Client, ClientError, ClientOptions, Token};
 use quorate_record::NodeId;
-use quorate_server::{
-    config::{ClusterConfig, Overrides, Secret},
-    http::Access,
-};
+use quorate_server::{config::ClusterConfig, http::Access};
 use tokio::{runtime, time::timeout};
 
+pub(crate) use self::{
+    config_file::{ConfigFile, client_addrs, is_loopback, known_config, usual_config},
+    credentials::token,
+    discovery::{Contact, Finder, Target, explained, is_wrong_listener, peers_of},
+};
 use crate::{
     Usage,
     args::{ClientArgs, NodeArgs, OperatorArgs, TokenArgs},
     tls::{self, Speaking},
 };
-
-/// The default configuration files, in search order. `quorate cluster` uses the same paths.
-const USUAL_CONFIGS: [&str; 2] = ["nodes.json", "data/nodes.json"];
-/// The default node addresses when there is no configuration.
-const USUAL_NODES: [&str; 3] = ["127.0.0.1:9001", "127.0.0.1:9002", "127.0.0.1:9003"];
 
 /// How long to wait for a node's health check before trying the next node.
 const ALIVE_WITHIN: Duration = Duration::from_millis(700);
@@ -31,36 +33,40 @@ const LAST_ALIVE_WITHIN: Duration = Duration::from_secs(5);
 pub(crate) struct Nodes {
     pub(crate) addrs: Vec<String>,
     pub(crate) client: Client,
+    options: ClientOptions,
+    /// Whether the command sends operator requests, which a node may serve at a separate address.
+    is_for_operators: bool,
 }
 
 impl Nodes {
     /// Creates a client for reading and writing values.
     pub(crate) fn for_clients(args: &ClientArgs) -> Result<Self> {
-        let named = args.node.node.as_deref();
-        // A node given as an `http://` URL needs nothing from the configuration.
-        let config = match named {
-            Some(node) if !tls::is_wanted(node) => None,
-            _ => config(&args.node)?,
-        };
-        let ca = args.node.authority.ca.as_deref();
-        let speaking = Speaking { node: named.unwrap_or_default(), ca, own: None };
-        let options = speaking.options(config.as_ref())?;
+        let node = tls::deciding(args.node.addresses())?;
+        // Nodes given as `http://` URLs need nothing from the configuration.
+        let file = if tls::is_wanted(node) { ConfigFile::find(&args.node)? } else { None };
+        let speaking = Speaking { node, ca: args.node.authority.ca.as_deref(), own: None };
+        let options = speaking.options(file.as_ref().map(|file| &file.config))?;
         let options = ClientOptions { token: token(&args.token)?, ..options };
-        Self::new(named, usual_addrs(config.as_ref()), options)
+        Self::new(named(&args.node).unwrap_or_else(|| client_addrs(file.as_ref())), options)
     }
 
     /// Creates a client for operator requests. It sends an operator token or the cluster secret, taken from the
     /// command line, the environment or the configuration.
     pub(crate) fn for_operators(args: &OperatorArgs) -> Result<Self> {
-        let config = config(&args.node)?;
-        let options = operator_options(args, config.as_ref(), shown_to_operators)?;
-        let addrs = match &config {
-            Some(config) => {
-                config.nodes.iter().map(|node| node.operated_at().to_string()).collect()
-            }
-            None => usual_addrs(None),
+        let file = ConfigFile::find(&args.node)?;
+        let config = file.as_ref().map(|file| &file.config);
+        let credential = credentials::for_operators(args, config);
+        let options = credentials::operator_options(args, config, credential)?;
+        // With the operator address after each client address, one `QUORATE_NODE` suits all commands.
+        let with_admin_addr = |addr: String| {
+            let admin_addr = file.as_ref().and_then(|file| file.admin_addr_of(&addr));
+            [addr].into_iter().chain(admin_addr)
         };
-        Self::new(args.node.node.as_deref(), addrs, options)
+        let addrs = match named(&args.node) {
+            Some(addrs) => addrs.into_iter().flat_map(with_admin_addr).collect(),
+            None => config_file::admin_addrs(file.as_ref()),
+        };
+        Ok(Self { is_for_operators: true, ..Self::new(addrs, options)? })
     }
 
     /// Creates a client for reading each node's local keys, which sends the cluster secret if there is one. Also
@@ -69,12 +75,14 @@ impl Nodes {
         args: &OperatorArgs,
         client_token: &TokenArgs,
     ) -> Result<(Self, Option<ClusterConfig>)> {
-        let config = config(&args.node)?;
-        let options = operator_options(args, config.as_ref(), shown_to_peers)?;
+        let file = ConfigFile::find(&args.node)?;
+        let config = file.as_ref().map(|file| &file.config);
+        let credential = credentials::for_peers(args, config);
+        let options = credentials::operator_options(args, config, credential)?;
         let options = ClientOptions { token: token(client_token)?, ..options };
-        let named = args.node.node.as_deref();
-        let nodes = Self::new(named, usual_addrs(config.as_ref()), options)?;
-        Ok((nodes, config.filter(|_| named.is_none())))
+        let addrs = named(&args.node).unwrap_or_else(|| client_addrs(file.as_ref()));
+        let config = file.filter(|_| args.node.node.is_none()).map(|file| file.config);
+        Ok((Self::new(addrs, options)?, config))
     }
 
     /// Creates a client for the member through which node `id` joins. It authenticates with the node's secret,
@@ -96,39 +104,47 @@ impl Nodes {
         let files = config.tls.as_ref().map(|files| files.of(id));
         let own = files.as_ref().map(|files| (files.cert.as_path(), files.key.as_path()));
         let options = Speaking { node: member, ca: None, own: Some(own) }.options(Some(config))?;
+        let options = ClientOptions { operator_token, ..options };
         let addrs = vec![authority_of(member).to_owned()];
-        let client = Client::new(&addrs, ClientOptions { operator_token, ..options });
-        Ok(Self { addrs, client: client.map_err(|error| Usage(format!("--join: {error}")))? })
+        let client = new_client(&addrs, options.clone());
+        let client = client.map_err(|error| Usage(format!("--join: {error}")))?;
+        Ok(Self { addrs, client, options, is_for_operators: false })
     }
 
-    fn new(named: Option<&str>, usual: Vec<String>, options: ClientOptions) -> Result<Self> {
-        let addrs = named.map_or(usual, |node| vec![authority_of(node).to_owned()]);
-        let client = Client::new(&addrs, options);
+    fn new(listed: Vec<String>, options: ClientOptions) -> Result<Self> {
+        let mut addrs = Vec::new();
+        for addr in listed {
+            if !addrs.contains(&addr) {
+                addrs.push(addr);
+            }
+        }
+        let client = new_client(&addrs, options.clone());
         let client = client.map_err(|error| Usage(format!("--node: {error}")))?;
-        Ok(Self { addrs, client })
+        Ok(Self { addrs, client, options, is_for_operators: false })
     }
 
-    /// Returns the address of the first node that responds to a health check.
+    /// Returns the address of the first node that responds to a health check. For operator requests, members take
+    /// precedence over nodes that have left or not yet joined.
     ///
     /// # Errors
     /// If no node responds. The message explains how to start or select a cluster.
     pub(crate) async fn first_alive(&self) -> Result<&str> {
-        let mut reasons = Vec::new();
+        if self.is_for_operators {
+            let found = Finder::new(self).listed().await?.addr;
+            let addr = self.addrs.iter().find(|addr| **addr == found);
+            return addr.map(String::as_str).context("the node that responded is not listed");
+        }
+        let mut failures = Vec::new();
         for addr in &self.addrs {
-            let within =
-                if Some(addr) == self.addrs.last() { LAST_ALIVE_WITHIN } else { ALIVE_WITHIN };
-            match timeout(within, self.client.get_text(addr, "/health")).await {
+            let after = health_timeout(Some(addr) == self.addrs.last());
+            let outcome = timeout(after, self.client.get_text(addr, "/health")).await;
+            match outcome.unwrap_or(Err(ClientError::TimedOut { after })) {
                 // A node that rejects the check is up, and the real request will get a more useful error.
-                Ok(Ok(_) | Err(ClientError::BadRequest { .. })) => return Ok(addr),
-                Ok(Err(error)) => reasons.push(format!("{addr}: {error}")),
-                Err(_) => reasons.push(format!("{addr}: no response within {within:?}")),
+                Ok(_) | Err(ClientError::BadRequest { .. }) => return Ok(addr),
+                Err(error) => failures.push((addr.clone(), error)),
             }
         }
-        bail!(
-            "no node answers ({}). Start a cluster with `quorate cluster`, or connect to one with --node ADDR or \
-             --config FILE",
-            reasons.join("; ")
-        )
+        Err(no_node_responds(&failures))
     }
 
     /// Passes on the result of a request. If the request failed because no node is reachable, returns the more
@@ -143,27 +159,29 @@ impl Nodes {
     }
 }
 
-/// Returns the client token from `--token`, if any.
-pub(crate) fn token(args: &TokenArgs) -> Result<Option<Token>> {
-    let token = args.token.as_ref().map(|token| {
-        // A token that was read from a file often ends with a newline.
-        Token::new(token.reveal().trim())
-            .ok_or_else(|| Usage("the token must consist of visible ASCII characters".into()))
-    });
-    Ok(token.transpose()?)
+/// Returns the `host:port` of each address given with `--node`, or `None` without that option.
+fn named(args: &NodeArgs) -> Option<Vec<String>> {
+    let addrs = args.addresses().map(|node| authority_of(node).to_owned());
+    args.node.is_some().then(|| addrs.collect())
 }
 
-/// Returns the configured node addresses, or the default ones if there is no configuration.
-pub(crate) fn usual_addrs(config: Option<&ClusterConfig>) -> Vec<String> {
-    match config {
-        Some(config) => config.nodes.iter().map(|node| node.addr.to_string()).collect(),
-        None => USUAL_NODES.map(str::to_owned).into(),
-    }
+/// Creates a client with enough retries to try every address.
+fn new_client(addrs: &[String], options: ClientOptions) -> Result<Client, AddressError> {
+    let retries = options.retries.max(u32::try_from(addrs.len()).unwrap_or(u32::MAX));
+    Client::new(addrs, ClientOptions { retries, ..options })
 }
 
-/// Returns the first default configuration file that exists.
-pub(crate) fn usual_config() -> Option<PathBuf> {
-    USUAL_CONFIGS.into_iter().map(PathBuf::from).find(|path| path.exists())
+const fn health_timeout(is_last: bool) -> Duration {
+    if is_last { LAST_ALIVE_WITHIN } else { ALIVE_WITHIN }
+}
+
+fn no_node_responds(failures: &[(String, ClientError)]) -> Error {
+    let reasons: Vec<_> = failures.iter().map(|(addr, error)| format!("{addr}: {error}")).collect();
+    anyhow!(
+        "no node answers ({}). Start a cluster with `quorate cluster`, or connect to one with --node ADDR or \
+         --config FILE. If the members have changed, update nodes.json with `quorate layout --print-config --node ADDR`",
+        reasons.join("; ")
+    )
 }
 
 /// Returns the `host:port` of a node address that may be a URL.
@@ -175,73 +193,4 @@ pub(crate) fn authority_of(node: &str) -> &str {
 /// Runs a command's future to completion on a single-threaded runtime.
 pub(crate) fn block_on<T>(call: impl Future<Output = Result<T>>) -> Result<T> {
     runtime::Builder::new_current_thread().enable_all().build()?.block_on(call)
-}
-
-/// Builds the client options for privileged requests. `shown` selects the token or secret to send.
-fn operator_options(
-    args: &OperatorArgs,
-    config: Option<&ClusterConfig>,
-    shown: fn(&OperatorArgs, Option<&ClusterConfig>) -> Option<String>,
-) -> Result<ClientOptions> {
-    let token = shown(args, config).map(|text| {
-        Token::new(&text)
-            .ok_or_else(|| Usage("the secret must consist of visible ASCII characters".into()))
-    });
-    if token.is_none() {
-        // The nodes probably require one, so explain why none could be loaded.
-        let unread = config.into_iter().flat_map(|config| &config.warnings);
-        unread.for_each(|reason| tracing::warn!("no secret or token is available: {reason}"));
-    }
-    let own = args.client_cert.as_deref().zip(args.client_key.as_deref());
-    let ca = args.node.authority.ca.as_deref();
-    let node = args.node.node.as_deref().unwrap_or_default();
-    let options = Speaking { node, ca, own: Some(own) }.options(config)?;
-    Ok(ClientOptions { operator_token: token.transpose()?, ..options })
-}
-
-/// Selects the credential for operator endpoints: an operator token, or else the cluster secret. Options take
-/// precedence over the configuration.
-fn shown_to_operators(args: &OperatorArgs, config: Option<&ClusterConfig>) -> Option<String> {
-    let named = args.operator_token.as_ref().map(first_of);
-    let known = || config?.access.operators.first().cloned();
-    named
-        .or_else(|| args.secret.cluster_secret.as_ref().map(first_of))
-        .or_else(known)
-        .or_else(|| shown_to_peers(args, config))
-}
-
-/// Selects the credential for peer endpoints: the first cluster secret.
-fn shown_to_peers(args: &OperatorArgs, config: Option<&ClusterConfig>) -> Option<String> {
-    let named = args.secret.cluster_secret.as_ref().map(first_of);
-    named.or_else(|| config?.access.cluster_secrets.first().cloned())
-}
-
-fn first_of(secrets: &Secret) -> String {
-    secrets.reveal().split_whitespace().next().unwrap_or_default().to_owned()
-}
-
-/// Loads the configuration for a command that cannot run without one.
-pub(crate) fn known_config(args: &NodeArgs) -> Result<ClusterConfig> {
-    config(args)?.context("cannot find the cluster's nodes.json; specify it with --config")
-}
-
-/// Loads the file given with `--config`, or else the default one. An invalid default file is ignored with a warning.
-fn config(args: &NodeArgs) -> Result<Option<ClusterConfig>> {
-    if let Some(path) = &args.config {
-        // The configuration of a node that joined later lists no nodes, but still has the secret.
-        let of_joined = |error| {
-            args.node
-                .as_ref()
-                .and_then(|_| ClusterConfig::load_to_join(Some(path), &Overrides::default()).ok())
-                .ok_or(error)
-        };
-        return Ok(Some(ClusterConfig::load_for_client(path).or_else(of_joined)?));
-    }
-    let found = usual_config().map(ClusterConfig::load_for_client).transpose();
-    Ok(found.unwrap_or_else(|error| {
-        tracing::warn!(
-            "ignoring the configuration, including its addresses, secret and certificates: {error}"
-        );
-        None
-    }))
 }

@@ -1,23 +1,31 @@
 use std::process::ExitCode;
 
-use anyhow::{Context, Result};
+use anyhow::{Result, bail};
 
 use crate::{
     args::{ClientArgs, NodeArgs, Probe, ProbeArgs, TokenArgs},
-    nodes::{Nodes, authority_of, block_on},
+    nodes::{Nodes, block_on},
     terminal::print,
 };
 
-/// Runs `quorate probe`: checks the readiness or health of exactly one node.
+/// Runs `quorate probe`: checks the readiness or health of the given nodes, until one passes.
 pub(crate) fn run(args: ProbeArgs) -> Result<ExitCode> {
-    let ProbeArgs { probe, node: addr, config, authority } = args;
-    let node = NodeArgs { node: Some(addr.clone()), config, authority };
+    let ProbeArgs { probe, node, config, authority } = args;
+    let node = NodeArgs { node: Some(node), config, authority };
     let nodes = Nodes::for_clients(&ClientArgs { node, token: TokenArgs { token: None } })?;
     let (path, failure) = match probe {
         Probe::Ready => ("/ready", "is not ready"),
         Probe::Health => ("/health", "does not respond"),
     };
-    let answer = block_on(async { Ok(nodes.client.get_text(authority_of(&addr), path).await) })?;
-    print(answer.with_context(|| format!("{addr} {failure}"))?)?;
+    block_on(async {
+        let mut failures = Vec::new();
+        for addr in &nodes.addrs {
+            match nodes.client.get_text(addr, path).await {
+                Ok(response) => return print(response),
+                Err(error) => failures.push(format!("{addr} {failure}: {error}")),
+            }
+        }
+        bail!("{}", failures.join("; "))
+    })?;
     Ok(ExitCode::SUCCESS)
 }

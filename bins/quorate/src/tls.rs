@@ -29,6 +29,33 @@ pub(crate) fn is_wanted(node: &str) -> bool {
     !node.starts_with("http://")
 }
 
+/// Returns the one of `nodes` whose scheme applies to all: the first URL, or an empty string if there is none.
+///
+/// # Errors
+/// If `http://` and `https://` are mixed, because one client cannot use both.
+pub(crate) fn deciding<'a>(nodes: impl Iterator<Item = &'a str> + Clone) -> Result<&'a str> {
+    match ["http://", "https://"].map(|scheme| nodes.clone().find(|it| it.starts_with(scheme))) {
+        [Some(plain), Some(secure)] => {
+            Err(Usage(format!("{plain} and {secure}: all nodes must use the same scheme")).into())
+        }
+        [plain, secure] => Ok(plain.or(secure).unwrap_or_default()),
+    }
+}
+
+/// Returns `options` unchanged, because this binary has no TLS.
+#[cfg(not(feature = "tls"))]
+pub(crate) const fn expecting(options: ClientOptions, _addr: &str, _id: &str) -> ClientOptions {
+    options
+}
+
+/// Makes a client expect the certificate of node `id` at `addr`, if it uses TLS.
+#[cfg(feature = "tls")]
+pub(crate) fn expecting(mut options: ClientOptions, addr: &str, id: &str) -> ClientOptions {
+    // An id that is not a valid name cannot be in a certificate, so the address is verified instead.
+    options.tls = options.tls.map(|tls| tls.clone().name(addr, id).unwrap_or(tls));
+    options
+}
+
 #[cfg(not(feature = "tls"))]
 impl Speaking<'_> {
     /// Returns the default client options, or an error if TLS was requested.
@@ -71,8 +98,11 @@ impl Speaking<'_> {
             };
             Usage(format!("{file}: {error}"))
         })?;
-        for node in config.into_iter().flat_map(|config| &config.nodes) {
-            for addr in [&node.addr, node.operated_at()] {
+        let mut nodes: Vec<_> = config.into_iter().flat_map(|config| &config.nodes).collect();
+        // Nodes may share a loopback `admin_addr`. The last name applies, so put the node of this machine last.
+        nodes.sort_by_cached_key(|node| files.is_some_and(|it| it.of(node.id).key.exists()));
+        for node in nodes {
+            for addr in [&node.addr, node.dialled(), node.operated_at()] {
                 tls = tls.name(&addr.to_string(), node.id.as_str())?;
             }
         }

@@ -4,7 +4,7 @@ use anyhow::{Context, Result};
 
 use crate::{
     args::FinishArgs,
-    nodes::{Nodes, block_on},
+    nodes::{Contact, Finder, Nodes, block_on},
     terminal::print,
 };
 
@@ -12,8 +12,8 @@ use crate::{
 pub(crate) fn finish(args: &FinishArgs) -> Result<ExitCode> {
     let nodes = Nodes::for_operators(&args.operator)?;
     block_on(async {
-        let addr = nodes.first_alive().await?;
-        let finished = nodes.client.finish_upgrade(addr).await;
+        let Contact { addr, client, .. } = Finder::new(&nodes).member().await?;
+        let finished = client.finish_upgrade(&addr).await;
         finished.with_context(|| format!("{addr} did not finish the upgrade"))?;
         print("The upgrade is finished: all features of this version are enabled.\n")
     })?;

@@ -217,6 +217,17 @@ impl ClusterConfig {
         load::load(path.as_ref(), Purpose::Client)
     }
 
+    /// Returns the fields of a `nodes.json` file as they are written, for tools that rewrite the file. The fields
+    /// are not validated, and no file that they refer to is read.
+    ///
+    /// # Errors
+    /// [`ConfigErrors`] if the file cannot be read, or is not a JSON object.
+    pub fn fields_of(
+        path: impl AsRef<Path>,
+    ) -> Result<serde_json::Map<String, serde_json::Value>, ConfigErrors> {
+        load::fields(path.as_ref())
+    }
+
     /// Parses the text of a `nodes.json`. Paths in it are relative to the working directory.
     ///
     /// # Errors

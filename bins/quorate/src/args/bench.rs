@@ -59,7 +59,13 @@ pub(crate) struct BenchArgs {
     #[arg(long, env = "QUORATE_WARM_UP", default_value = "2", value_parser = parse_duration, value_name = "TIME")]
     pub(crate) warm_up: Duration,
     /// Node addresses, separated by commas. Default: the nodes in the configuration.
-    #[arg(long, env = "QUORATE_NODES", value_delimiter = ',', value_name = "ADDRS")]
+    #[arg(
+        long,
+        visible_alias = "node",
+        env = "QUORATE_NODES",
+        value_delimiter = ',',
+        value_name = "ADDRS"
+    )]
     pub(crate) nodes: Vec<String>,
     /// The cluster's nodes.json. Default: ./nodes.json, then data/nodes.json. Without either, the nodes are
     /// 127.0.0.1:9001 to 9003.

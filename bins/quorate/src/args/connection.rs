@@ -15,16 +15,23 @@ pub(crate) struct SecretArgs {
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct NodeArgs {
-    /// Connect to this node only. By default, the configured nodes are tried in order until one responds, or
-    /// 127.0.0.1:9001 to 9003 if there is no configuration.
-    #[arg(long, env = "QUORATE_NODE", value_name = "ADDR")]
-    pub(crate) node: Option<String>,
+    /// The nodes to try, in order, until one responds. Repeat the option, or separate addresses with commas. Default:
+    /// the configured nodes, or 127.0.0.1:9001 to 9003 if there is no configuration.
+    #[arg(long, env = "QUORATE_NODE", value_delimiter = ',', value_name = "ADDRS")]
+    pub(crate) node: Option<Vec<String>>,
     /// The nodes.json with the cluster's addresses, secret and certificates. Default: ./nodes.json, then
     /// data/nodes.json.
     #[arg(long, env = "QUORATE_CONFIG", value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) authority: AuthorityArgs,
+}
+
+impl NodeArgs {
+    /// The addresses or URLs given with `--node`, without spaces around them.
+    pub(crate) fn addresses(&self) -> impl Iterator<Item = &str> + Clone {
+        self.node.iter().flatten().map(|node| node.trim()).filter(|node| !node.is_empty())
+    }
 }
 
 /// The option for authenticating as a client.

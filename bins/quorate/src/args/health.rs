@@ -12,9 +12,15 @@ pub(crate) struct ProbeArgs {
     /// The check to run.
     #[arg(value_enum, default_value_t = Probe::Ready)]
     pub(crate) probe: Probe,
-    /// The node to check.
-    #[arg(long, env = "QUORATE_NODE", default_value = "127.0.0.1:9001", value_name = "ADDR")]
-    pub(crate) node: String,
+    /// The node to check. With several addresses, separated by commas, the check passes if one node passes it.
+    #[arg(
+        long,
+        env = "QUORATE_NODE",
+        default_value = "127.0.0.1:9001",
+        value_delimiter = ',',
+        value_name = "ADDRS"
+    )]
+    pub(crate) node: Vec<String>,
     /// The nodes.json with the cluster's certificates.
     #[arg(long, env = "QUORATE_CONFIG", value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,

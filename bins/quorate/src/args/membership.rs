@@ -34,6 +34,9 @@ pub(crate) struct FinishArgs {
 pub(crate) struct LayoutArgs {
     #[command(subcommand)]
     pub(crate) command: Option<LayoutCommand>,
+    /// Print a nodes.json with the current members and the other settings of your configuration file.
+    #[arg(long, env = "QUORATE_LAYOUT_PRINT_CONFIG", value_parser = clap::builder::FalseyValueParser::new())]
+    pub(crate) print_config: bool,
     #[command(flatten)]
     pub(crate) operator: OperatorArgs,
 }

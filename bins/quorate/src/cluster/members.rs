@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 use quorate_record::NodeId;
-use quorate_server::config::ClusterConfig;
+use quorate_server::config::{ClusterConfig, ClusterNode};
 use serde_json::{Value, json};
 
 /// A current member of the local cluster.
@@ -113,6 +113,23 @@ impl Members {
         self.joined.retain(|(joined, _)| *joined != id);
         self.left.push(id); // so that its id is never reused
     }
+}
+
+/// Returns the current members of the local cluster in `data_dir`, or `None` unless it was created from `config` and
+/// nodes have been added to it.
+pub(crate) fn resized(data_dir: &Path, config: &ClusterConfig) -> Option<Vec<ClusterNode>> {
+    let members = Members::read(data_dir).ok().filter(|members| !members.joined.is_empty())?;
+    let first = &config.nodes.first()?.addr;
+    let node = |member: Member| {
+        if let Some(configured) = config.node(member.id) {
+            return Some(configured.clone());
+        }
+        let mut added = ClusterNode::new(member.id, first.clone());
+        added.addr = member.addr.parse().ok()?;
+        // Added nodes use the host of the first node, so a file with another host describes another cluster.
+        (added.addr.with_port(first.port()) == *first).then_some(added)
+    };
+    members.of(config).into_iter().map(node).collect()
 }
 
 #[cfg(test)]

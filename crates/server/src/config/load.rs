@@ -1,5 +1,7 @@
 use std::{fs::File, path::Path};
 
+use serde_json::{Map, Value};
+
 use super::{
     ClusterConfig, ConfigErrors, MAX_CONFIG_BYTES, Place, Problem,
     build::build,
@@ -23,9 +25,21 @@ pub(super) enum Purpose {
 
 pub(super) fn load(path: &Path, purpose: Purpose) -> Result<ClusterConfig, ConfigErrors> {
     let source = path.display().to_string();
-    let text = text::read(File::open(path), MAX_CONFIG_BYTES)
-        .map_err(|Unreadable { place, what }| whole_file(&source, place, what))?;
-    read(&text, &source, path.parent().unwrap_or(Path::new("")), purpose)
+    read(&text_of(path, &source)?, &source, path.parent().unwrap_or(Path::new("")), purpose)
+}
+
+pub(super) fn fields(path: &Path) -> Result<Map<String, Value>, ConfigErrors> {
+    let source = path.display().to_string();
+    match syntax::parse(&text_of(path, &source)?) {
+        Ok((Value::Object(fields), _)) => Ok(fields),
+        Ok(_) => Err(whole_file(&source, None, "is not a JSON object".to_owned())),
+        Err((place, what)) => Err(whole_file(&source, place, what)),
+    }
+}
+
+fn text_of(path: &Path, source: &str) -> Result<String, ConfigErrors> {
+    text::read(File::open(path), MAX_CONFIG_BYTES)
+        .map_err(|Unreadable { place, what }| whole_file(source, place, what))
 }
 
 /// Parses `text`. Relative paths in it are resolved against `folder`.

@@ -1,0 +1,102 @@
+//! Waits for a layout change to be decided and to finish, at whichever member responds.
+
+use std::{process::ExitCode, time::Duration};
+
+use anyhow::{Result, bail, ensure};
+use quorate_client::ClientError;
+use serde_json::Value;
+use tokio::time::{Instant, sleep};
+
+use super::{look_at, names, summary};
+use crate::{
+    args::WaitArgs,
+    nodes::{Finder, Nodes, block_on},
+    terminal::{note, print},
+};
+
+/// How long to wait for the nodes to agree on a change.
+const DECIDED_WITHIN: Duration = Duration::from_secs(20);
+const POLL_EVERY: Duration = Duration::from_millis(250);
+const PROGRESS_EVERY: Duration = Duration::from_secs(5);
+
+/// Runs `quorate layout wait`.
+pub(super) fn run(args: &WaitArgs) -> Result<ExitCode> {
+    let nodes = Nodes::for_operators(&args.operator)?;
+    let has_ended = block_on(until_settled(&mut Finder::new(&nodes), args.timeout))?;
+    if !has_ended {
+        print("The change has not finished yet.\n")?;
+    }
+    Ok(if has_ended { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Prints progress until no change is in progress. Returns `false` on timeout.
+pub(super) async fn until_settled(finder: &mut Finder<'_>, timeout: Duration) -> Result<bool> {
+    let started = Instant::now();
+    let (mut printed, mut again_at, mut is_failing) = (String::new(), started, false);
+    loop {
+        let outcome = latest(finder).await;
+        let was_failing = std::mem::replace(&mut is_failing, outcome.is_err());
+        let is_over = started.elapsed() >= timeout;
+        match outcome {
+            Ok(page) if page["state"] == "settled" => {
+                print(format!("epoch {}: {}\n", page["epoch"], names(&page["nodes"], "id")))?;
+                return Ok(true);
+            }
+            Ok(page) => {
+                // Ignore the remaining amount when comparing summaries, because it changes constantly.
+                let what = summary(&page).split(": about ").next().unwrap_or_default();
+                if what != printed || (summary(&page) != what && Instant::now() >= again_at) {
+                    what.clone_into(&mut printed);
+                    again_at = Instant::now() + PROGRESS_EVERY;
+                    print(format!("{}\n", summary(&page)))?;
+                }
+            }
+            // Retrying does not help with a wrong address or credential.
+            Err(error) if is_over || finder.epoch().is_none() || is_rejection(&error) => {
+                return Err(error);
+            }
+            Err(_) if was_failing => {}
+            Err(_) => note("lost contact with the node; trying all members\n"),
+        }
+        if is_over {
+            return Ok(false);
+        }
+        sleep(POLL_EVERY).await;
+    }
+}
+
+/// Waits until the cluster has moved past `epoch`, and returns its layout.
+pub(super) async fn until_decided(finder: &mut Finder<'_>, epoch: u64) -> Result<Value> {
+    let until = Instant::now() + DECIDED_WITHIN;
+    loop {
+        let state = match latest(finder).await {
+            Ok(page) if page["epoch"].as_u64() > Some(epoch) => return Ok(page),
+            Ok(page) => summary(&page).to_owned(),
+            Err(error) => format!("{error:#}"),
+        };
+        if Instant::now() >= until {
+            bail!(
+                "the nodes did not agree on the change within {DECIDED_WITHIN:?}, but may still do so; {state}"
+            );
+        }
+        sleep(POLL_EVERY).await;
+    }
+}
+
+/// Returns the layout of a responding node. Fails if that node is behind one that responded earlier, because its
+/// settled layout would then be mistaken for the end of the change.
+async fn latest(finder: &mut Finder<'_>) -> Result<Value> {
+    let contact = finder.member().await?;
+    let page = look_at(&contact).await?;
+    ensure!(
+        page["epoch"].as_u64() >= finder.epoch(),
+        "{} has not learned of the latest epoch, and no other member responds",
+        contact.addr
+    );
+    Ok(page)
+}
+
+/// Whether a node has responded, but rejected the request.
+fn is_rejection(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref(), Some(ClientError::BadRequest { .. }))
+}

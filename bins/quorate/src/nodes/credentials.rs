@@ -1,0 +1,64 @@
+//! Selects the tokens, secrets and certificates that a command sends.
+
+use anyhow::Result;
+use quorate_client::{ClientOptions, Token};
+use quorate_server::config::{ClusterConfig, Secret};
+
+use crate::{
+    Usage,
+    args::{OperatorArgs, TokenArgs},
+    tls::{self, Speaking},
+};
+
+/// Returns the client token from `--token`, if any.
+pub(crate) fn token(args: &TokenArgs) -> Result<Option<Token>> {
+    let token = args.token.as_ref().map(|token| {
+        // A token that was read from a file often ends with a newline.
+        Token::new(token.reveal().trim())
+            .ok_or_else(|| Usage("the token must consist of visible ASCII characters".into()))
+    });
+    Ok(token.transpose()?)
+}
+
+/// Builds the client options for privileged requests, which send `credential`.
+pub(super) fn operator_options(
+    args: &OperatorArgs,
+    config: Option<&ClusterConfig>,
+    credential: Option<String>,
+) -> Result<ClientOptions> {
+    let token = credential.map(|text| {
+        Token::new(&text)
+            .ok_or_else(|| Usage("the secret must consist of visible ASCII characters".into()))
+    });
+    if token.is_none() {
+        // The nodes probably require one, so explain why none could be loaded.
+        let unread = config.into_iter().flat_map(|config| &config.warnings);
+        unread.for_each(|reason| tracing::warn!("no secret or token is available: {reason}"));
+    }
+    let own = args.client_cert.as_deref().zip(args.client_key.as_deref());
+    let ca = args.node.authority.ca.as_deref();
+    let node = tls::deciding(args.node.addresses())?;
+    let options = Speaking { node, ca, own: Some(own) }.options(config)?;
+    Ok(ClientOptions { operator_token: token.transpose()?, ..options })
+}
+
+/// Selects the credential for operator endpoints: an operator token, or else the cluster secret. Options take
+/// precedence over the configuration.
+pub(super) fn for_operators(args: &OperatorArgs, config: Option<&ClusterConfig>) -> Option<String> {
+    let named = args.operator_token.as_ref().map(first_of);
+    let known = || config?.access.operators.first().cloned();
+    named
+        .or_else(|| args.secret.cluster_secret.as_ref().map(first_of))
+        .or_else(known)
+        .or_else(|| for_peers(args, config))
+}
+
+/// Selects the credential for peer endpoints: the first cluster secret.
+pub(super) fn for_peers(args: &OperatorArgs, config: Option<&ClusterConfig>) -> Option<String> {
+    let named = args.secret.cluster_secret.as_ref().map(first_of);
+    named.or_else(|| config?.access.cluster_secrets.first().cloned())
+}
+
+fn first_of(secrets: &Secret) -> String {
+    secrets.reveal().split_whitespace().next().unwrap_or_default().to_owned()
+}

@@ -1,0 +1,172 @@
+//! Finds a running member for operator requests, starting from the addresses that a command was given.
+
+use anyhow::{Error, Result, anyhow};
+use quorate_client::{Client, ClientError};
+use serde_json::Value;
+use tokio::time::timeout;
+
+use super::{Nodes, health_timeout, no_node_responds};
+use crate::tls;
+
+/// An address for operator requests.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Target {
+    /// The node expected there, if another node reported the address.
+    pub(crate) id: Option<String>,
+    pub(crate) addr: String,
+}
+
+/// A node that has just responded, and a client for further requests to it.
+pub(crate) struct Contact {
+    pub(crate) addr: String,
+    pub(crate) client: Client,
+    /// The node's `/admin/status`.
+    pub(crate) status: Value,
+}
+
+/// Tracks the members of a cluster, so that a command can continue at another node when one stops.
+pub(crate) struct Finder<'a> {
+    nodes: &'a Nodes,
+    /// The addresses to try, starting with the member that responded last.
+    targets: Vec<Target>,
+    /// The highest epoch that a node has reported, or `None` if no node has responded yet.
+    epoch: Option<u64>,
+}
+
+impl Contact {
+    pub(crate) fn id(&self) -> &str {
+        self.status["node"].as_str().unwrap_or(&self.addr)
+    }
+
+    /// Whether the node is a member. Releases without layout changes do not report this.
+    pub(crate) fn is_member(&self) -> bool {
+        self.status["member"] != false
+    }
+
+    fn epoch(&self) -> u64 {
+        self.status["epoch"].as_u64().unwrap_or(0)
+    }
+}
+
+/// Returns the id and the operator address of each peer in a node's status.
+pub(crate) fn peers_of(status: &Value) -> impl Iterator<Item = (String, Target)> {
+    status["peers"].as_object().into_iter().flatten().map(|(id, peer)| {
+        let addr = peer["admin_addr"].as_str().or(peer["addr"].as_str()).unwrap_or_default();
+        (id.clone(), Target { id: Some(id.clone()), addr: addr.to_owned() })
+    })
+}
+
+impl Nodes {
+    /// Creates a client for one address. With TLS, the certificate there must have the expected node id.
+    pub(crate) fn client_for(&self, target: &Target) -> Result<Client, ClientError> {
+        let options = match &target.id {
+            Some(id) => tls::expecting(self.options.clone(), &target.addr, id),
+            None => self.options.clone(),
+        };
+        let client = Client::fixed([&target.addr], options);
+        client.map_err(|error| ClientError::Unavailable { detail: error.to_string(), acks: None })
+    }
+
+    /// Requests the status of one node. The future does not borrow `self`, so it can be spawned.
+    pub(crate) fn contact(
+        &self,
+        target: &Target,
+    ) -> impl Future<Output = Result<Contact, ClientError>> + use<> {
+        let (client, Target { id, addr }) = (self.client_for(target), target.clone());
+        async move {
+            let client = client?;
+            let status = client.status(&addr).await?;
+            if !status.is_object() {
+                let detail = "the response is not the status of a node".to_owned();
+                return Err(ClientError::BadAnswer { detail });
+            }
+            // A loopback address reaches the node on this machine, which may be a different one.
+            if id.is_some_and(|id| status["node"] != id) {
+                let detail = format!("{addr} is the address of node {}", status["node"]);
+                return Err(ClientError::Unavailable { detail, acks: None });
+            }
+            Ok(Contact { addr, client, status })
+        }
+    }
+}
+
+impl<'a> Finder<'a> {
+    pub(crate) fn new(nodes: &'a Nodes) -> Self {
+        let targets = nodes.addrs.iter().map(|addr| Target { id: None, addr: addr.clone() });
+        Self { nodes, targets: targets.collect(), epoch: None }
+    }
+
+    /// The highest epoch that a node has reported, or `None` if no node has responded yet.
+    pub(crate) const fn epoch(&self) -> Option<u64> {
+        self.epoch
+    }
+
+    /// Returns a member in the latest known epoch, which may be one that another node has reported. If no such
+    /// member responds, returns the responding node with the highest epoch.
+    pub(crate) async fn member(&mut self) -> Result<Contact> {
+        self.search(true).await
+    }
+
+    /// Like [`Self::member`], but tries only the addresses that the command was given.
+    pub(crate) async fn listed(mut self) -> Result<Contact> {
+        self.search(false).await
+    }
+
+    async fn search(&mut self, follows_peers: bool) -> Result<Contact> {
+        let (mut fallback, mut failures) = (None::<Contact>, Vec::new());
+        let mut tried = 0;
+        while let Some(target) = self.targets.get(tried).cloned() {
+            tried += 1;
+            let after = health_timeout(tried == self.targets.len());
+            let outcome = timeout(after, self.nodes.contact(&target)).await;
+            let contact = match outcome.unwrap_or(Err(ClientError::TimedOut { after })) {
+                Ok(contact) => contact,
+                Err(error) => {
+                    failures.push((target.addr, error));
+                    continue;
+                }
+            };
+            if follows_peers {
+                peers_of(&contact.status).for_each(|(_, peer)| self.learn(peer));
+            }
+            self.epoch = self.epoch.max(Some(contact.epoch()));
+            if contact.is_member() && Some(contact.epoch()) == self.epoch {
+                self.targets[..tried].rotate_right(1);
+                return Ok(contact);
+            }
+            if fallback.as_ref().is_none_or(|other| other.epoch() < contact.epoch()) {
+                fallback = Some(contact);
+            }
+        }
+        fallback.ok_or_else(|| explained(&failures))
+    }
+
+    fn learn(&mut self, peer: Target) {
+        match self.targets.iter_mut().find(|known| known.id == peer.id) {
+            Some(known) => *known = peer,
+            None => self.targets.push(peer),
+        }
+    }
+}
+
+/// Builds the error for a search in which no node returned its status. A rejection is more useful than the failures
+/// of nodes that are down.
+pub(crate) fn explained(failures: &[(String, ClientError)]) -> Error {
+    let rejections = failures.iter().filter(|(_, error)| {
+        matches!(error, ClientError::BadRequest { .. } | ClientError::BadAnswer { .. })
+    });
+    match rejections.min_by_key(|(_, error)| is_wrong_listener(error)) {
+        Some((addr, error)) if is_wrong_listener(error) => anyhow!(
+            "{addr} does not serve operator requests; pass the node's admin_addr to --node, or its nodes.json to --config"
+        ),
+        Some((addr, error)) => {
+            Error::from(error.clone()).context(format!("cannot get the status of {addr}"))
+        }
+        None => no_node_responds(failures),
+    }
+}
+
+/// Whether an operator request failed because it was sent to a node's client or peer address.
+pub(crate) const fn is_wrong_listener(error: &ClientError) -> bool {
+    matches!(error, ClientError::BadRequest { status: 404, .. })
+}

@@ -1,0 +1,250 @@
+//! Formats a [`Report`] for humans.
+
+#[cfg(test)]
+mod tests;
+
+use quorate_server::size;
+use serde_json::Value;
+
+use super::report::{Member, Report, State, epoch_of, ids, responds, span};
+use crate::nodes::is_loopback;
+
+const COLUMNS: [&str; 8] = ["node", "address", "state", "keys", "size", "hints", "lag", "differs"];
+
+const OPEN_TO_CLIENTS: &str = "clients need no token: anyone who can reach a node can read and write all data (see client_auth)";
+
+/// Formats a summary, N, R and W, one line per member, and notes about any problems.
+pub(super) fn render(report: &Report<'_>) -> String {
+    let count = counted(report.members.len() as u64, "node");
+    let [n, r, w] = ["n", "r", "w"].map(|name| &report.best[name]);
+    let mut text = format!("{}\n{count}, N={n} R={r} W={w}\n\n{}", summary(report), table(report));
+    let notes = notes(report);
+    if !notes.is_empty() {
+        text += &format!("\n{}\n", notes.join("\n"));
+    }
+    text
+}
+
+/// Summarizes the cluster on one line.
+pub(super) fn summary(report: &Report<'_>) -> String {
+    let outage = report.outage();
+    let clause = |state, what: &str| {
+        let nodes = report.those(state);
+        let verb = if nodes.len() == 1 { "is" } else { "are" };
+        (!nodes.is_empty()).then(|| format!("{} {verb} {what}", listed(&nodes, "and")))
+    };
+    let down: Vec<_> = report.members.iter().filter(|it| it.state == State::Down).collect();
+    let down = match (&outage, &down[..]) {
+        (Some(_), [_, ..]) => Some(format!("Start {}", listed(&report.those(State::Down), "or"))),
+        (None, [one]) => one.last_seen["last_seen_ms"]
+            .as_u64()
+            .map(|ms| format!("{} has been down for {}", one.id, span(ms))),
+        _ => None,
+    };
+    let clauses = [
+        down.or_else(|| clause(State::Down, "down")),
+        clause(State::Rebuilding, "being rebuilt from the other replicas"),
+        clause(State::Disputed, "run by two processes"),
+        clause(State::Isolated, "running, but unreachable for the other nodes"),
+        // During an outage, this is usually its effect and not its cause.
+        clause(State::NotReady, "not ready").filter(|_| outage.is_none()),
+    ];
+    let clauses: Vec<_> = clauses.into_iter().flatten().collect();
+    let mut sentences = match outage {
+        Some(outage) => {
+            [outage].into_iter().chain(clauses.iter().map(|it| format!("{it}."))).collect()
+        }
+        None if clauses.is_empty() => vec![all_up(report)],
+        None => {
+            let hints = hints(report).map(|hints| format!(", {hints}")).unwrap_or_default();
+            vec![format!("{}: reads and writes continue{hints}.", clauses.join("; "))]
+        }
+    };
+    sentences.extend(report.change().map(str::to_owned));
+    sentences.join(" ")
+}
+
+/// Summarizes a cluster in which every member is up.
+fn all_up(report: &Report<'_>) -> String {
+    let members = &report.members;
+    if members.len() == 1 {
+        return "The only node is up.".to_owned();
+    }
+    let ages = members.iter().map(|it| it.page["compared_ms"].as_u64());
+    let oldest_ms = ages.collect::<Option<Vec<_>>>().and_then(|ages| ages.into_iter().max());
+    let detail = if members.iter().any(|it| !report.unreachable_from(it).is_empty()) {
+        ", but some cannot reach each other".to_owned()
+    } else if let Some(hints) = hints(report) {
+        format!("; {hints}")
+    } else if report.change().is_some() {
+        String::new()
+    } else if members.iter().any(|it| it.page["differs"].as_u64() > Some(0)) {
+        "; some keys differ between replicas and are being repaired".to_owned()
+    } else {
+        let equal = oldest_ms.map(|ms| format!("; all replicas were equal {} ago", span(ms)));
+        equal.unwrap_or_default()
+    };
+    format!("All {} nodes are up{detail}.", members.len())
+}
+
+/// A clause about the hints on all members, if they hold any.
+fn hints(report: &Report<'_>) -> Option<String> {
+    match report.members.iter().filter_map(|it| it.page["hints"].as_u64()).sum::<u64>() {
+        0 => None,
+        1 => Some("1 hint is waiting for delivery".to_owned()),
+        count => Some(format!("{count} hints are waiting for delivery")),
+    }
+}
+
+/// Formats one row per member, with `-` for unknown values. `lag` is the number of hints that other nodes hold for the
+/// node. `differs` is the total number of keys that differed in its last comparison with each peer.
+fn table(report: &Report<'_>) -> String {
+    let rows = report.members.iter().map(|Member { id, page, state, .. }| {
+        let cell = |name: &str| match &page[name] {
+            Value::Null => "-".to_owned(),
+            Value::String(text) => text.clone(),
+            other => other.to_string(),
+        };
+        let state = match state {
+            State::Ready => "ready",
+            State::Up => "up",
+            State::Isolated => "isolated",
+            State::Disputed => "disputed",
+            State::Rebuilding | State::NotReady => "not ready",
+            State::Down => "down",
+        };
+        COLUMNS.map(|name| match name {
+            "node" => (*id).to_owned(),
+            "address" => cell("addr"),
+            "state" => state.to_owned(),
+            "size" => page["bytes"].as_u64().map_or("-".to_owned(), size),
+            name => cell(name),
+        })
+    });
+    let rows: Vec<_> = [COLUMNS.map(str::to_owned)].into_iter().chain(rows).collect();
+    let width =
+        |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
+    let widths: [usize; COLUMNS.len()] = std::array::from_fn(width);
+    let line = |row: &[String; COLUMNS.len()]| {
+        let cells =
+            row.iter().zip(widths).enumerate().map(|(column, (cell, width))| match column {
+                0..=2 => format!("{cell:<width$}"),
+                _ => format!("{cell:>width$}"),
+            });
+        format!("{}\n", cells.collect::<Vec<_>>().join("  ").trim_end())
+    };
+    rows.iter().map(line).collect()
+}
+
+/// Lists what needs attention: missing authentication, and why any node is down, not ready or behind.
+fn notes(report: &Report<'_>) -> Vec<String> {
+    let mut notes = Vec::new();
+    if report.members.iter().any(|it| it.page["open_to_clients"] == true) {
+        notes.push(OPEN_TO_CLIENTS.to_owned());
+    }
+    notes.extend(auth_differences(report));
+    for (role, what) in [("joining", "joining"), ("leaving", "leaving"), ("lost", "declared lost")]
+    {
+        notes.extend(ids(&report.best["change"][role]).iter().map(|id| format!("{id} is {what}")));
+    }
+    let epoch = epoch_of(report.best);
+    for member in &report.members {
+        notes.extend(condition(member, epoch));
+        let unreachable = report.unreachable_from(member);
+        if let Some(first) = unreachable.first() {
+            let (id, peer) = (member.id, &member.page["peers"][first]);
+            let why = peer["last_error"].as_str().or(peer["reason"].as_str()).unwrap_or("unknown");
+            notes.push(format!("{id} cannot reach {}: {why}", listed(&unreachable, "or")));
+        }
+        notes.extend(missing_data(member));
+    }
+    for (id, page) in &report.outsiders {
+        notes.push(match page["reason"].as_str().filter(|_| epoch_of(page) == epoch) {
+            Some(reason) => reason.to_owned(),
+            None => format!("{id} is not a member, and has not learned of epoch {epoch} yet"),
+        });
+    }
+    notes
+}
+
+/// Explains why a member is down, does not respond to this command, or is not ready.
+fn condition(Member { id, page, state, last_seen }: &Member<'_>, epoch: u64) -> Option<String> {
+    let is_local = |name: &str| last_seen[name].as_str().is_some_and(is_loopback);
+    if *state == State::Down {
+        let ago = last_seen["last_seen_ms"].as_u64().map(span);
+        let ago = ago.map(|ago| format!("; last seen {ago} ago")).unwrap_or_default();
+        let error = last_seen["last_error"].as_str().unwrap_or("it does not respond");
+        Some(format!("{id} is down: {error}{ago}"))
+    } else if !responds(page) && is_local("admin_addr") && !is_local("addr") {
+        Some(format!("{id} accepts operator requests only from its own machine (see admin_addr)"))
+    } else if !responds(page) {
+        let error = page["error"].as_str().unwrap_or("unknown");
+        Some(format!(
+            "{id} is up according to its peers, but the request from here failed: {error}"
+        ))
+    } else if epoch_of(page) < epoch {
+        // Its own reason may be about a layout that no longer applies.
+        Some(format!("{id} has not learned of epoch {epoch} yet"))
+    } else if *state == State::Disputed && page["reason"].is_null() {
+        Some(format!("two processes run as {id}; stop the wrong one"))
+    } else {
+        page["reason"].as_str().map(|reason| format!("{id} is not ready: {reason}"))
+    }
+}
+
+/// Describes the writes that a member has missed, and the keys in which it differs from its peers.
+fn missing_data(Member { id, page, .. }: &Member<'_>) -> Vec<String> {
+    let holders = page["held_by"].as_object().into_iter().flatten();
+    let hints = holders.map(|(holder, held)| {
+        let error = held["last_error"].as_str().map(|error| format!(", {error}"));
+        format!(
+            "{id} is missing {} that {holder} holds as hints ({}{})",
+            counted(held["count"].as_u64().unwrap_or(0), "write"),
+            held["state"].as_str().unwrap_or("waiting"),
+            error.unwrap_or_default()
+        )
+    });
+    // The count is a sum over peers, so it can exceed the number of keys.
+    let differs = page["differs"].as_u64().filter(|count| *count > 0).map(|count| {
+        format!(
+            "{id} found {} when it last compared its keys with its peers; repair runs in the background",
+            counted(count, "difference")
+        )
+    });
+    hints.chain(differs).collect()
+}
+
+/// Returns a warning for each kind of caller that only some nodes authenticate. Nodes whose settings are unknown are
+/// ignored.
+fn auth_differences(report: &Report<'_>) -> Vec<String> {
+    let kinds = [("clients", "client_auth"), ("operators", "operator_tokens")];
+    let warnings = kinds.into_iter().filter_map(|(callers, setting)| {
+        let [closed, open] = [true, false].map(|is_required| {
+            let members = report.members.iter().map(|it| (it.id, it.page));
+            let nodes = members.chain(report.outsiders.iter().copied());
+            let such = nodes.filter(|(_, page)| page["required_auth"][callers] == is_required);
+            such.map(|(id, _)| id).collect::<Vec<_>>().join(", ")
+        });
+        (!closed.is_empty() && !open.is_empty()).then(|| {
+            format!(
+                "warning: {callers} need a token at {closed}, but none at {open}; set {setting} on all nodes"
+            )
+        })
+    });
+    warnings.collect()
+}
+
+/// Formats `1 key` or `2 keys`.
+fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+/// Formats `n1`, `n1 and n2` or `n1, n2 and n3`.
+fn listed(ids: &[&str], conjunction: &str) -> String {
+    match ids {
+        [others @ .., last] if !others.is_empty() => {
+            format!("{} {conjunction} {last}", others.join(", "))
+        }
+        _ => ids.concat(),
+    }
+}

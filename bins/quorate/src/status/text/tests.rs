@@ -1,0 +1,134 @@
+use serde_json::json;
+
+use super::*;
+
+/// The status of three healthy nodes, each of which claims in its own summary that all is well.
+fn healthy() -> Value {
+    let node = |id: &str| {
+        let others = ["n1", "n2", "n3"].into_iter().filter(|other| *other != id);
+        let peers: serde_json::Map<_, _> =
+            others.map(|id| (id.to_owned(), json!({ "state": "up", "last_seen_ms": 5 }))).collect();
+        json!({
+            "addr": format!("{id}:9001"), "state": "ready", "keys": 1200, "bytes": 34_000, "hints": 0,
+            "lag": 0, "differs": 0, "compared_ms": 2_000, "n": 3, "r": 2, "w": 2, "epoch": 2,
+            "summary": { "level": "ok", "text": "All 3 nodes are up; all replicas were equal 2 s ago." },
+            "peers": peers,
+        })
+    };
+    json!({ "nodes": { "n1": node("n1"), "n2": node("n2"), "n3": node("n3") } })
+}
+
+/// Makes n1 and n3 consider n2 down, for at least `last_seen_ms`.
+fn lose_contact(status: &mut Value, last_seen_ms: u64) {
+    for (id, ms) in [("n1", last_seen_ms + 9_000), ("n3", last_seen_ms)] {
+        status["nodes"][id]["peers"]["n2"] =
+            json!({ "state": "down", "last_seen_ms": ms, "last_error": "connection refused" });
+    }
+}
+
+/// A status in which n2 is down, and n1 holds 7 hints for it.
+fn one_down(last_seen_ms: u64) -> Value {
+    let mut status = healthy();
+    lose_contact(&mut status, last_seen_ms);
+    status["nodes"]["n1"]["hints"] = 7.into();
+    status["nodes"]["n2"] = json!({
+        "addr": "n2:9001", "state": "down", "lag": 7,
+        "held_by": { "n1": { "count": 7, "state": "waiting", "last_error": null } },
+    });
+    status
+}
+
+fn text(status: &Value) -> String {
+    render(&Report::new(status))
+}
+
+fn first_line(status: &Value) -> String {
+    summary(&Report::new(status))
+}
+
+#[test]
+fn the_summary_the_table_and_the_notes_agree_about_a_node_that_is_down() {
+    let mut status = one_down(75_345);
+    status["nodes"]["n1"]["differs"] = 3.into();
+    let expected = "n2 has been down for 75 s: reads and writes continue, 7 hints are waiting for delivery.\n\
+        3 nodes, N=3 R=2 W=2\n\n\
+        node  address  state  keys    size  hints  lag  differs\n\
+        n1    n1:9001  ready  1200  33 KiB      7    0        3\n\
+        n2    n2:9001  down      -       -      -    7        -\n\
+        n3    n3:9001  ready  1200  33 KiB      0    0        0\n\n\
+        n1 found 3 differences when it last compared its keys with its peers; repair runs in the background\n\
+        n2 is down: connection refused; last seen 75 s ago\n\
+        n2 is missing 7 writes that n1 holds as hints (waiting)\n";
+    assert_eq!(text(&status), expected);
+}
+
+#[test]
+fn replicas_are_equal_only_if_no_node_reports_a_difference_or_holds_hints() {
+    let mut status = healthy();
+    assert_eq!(first_line(&status), "All 3 nodes are up; all replicas were equal 2 s ago.");
+    status["nodes"]["n3"]["differs"] = 1.into();
+    assert!(first_line(&status).contains("some keys differ"));
+    status["nodes"]["n2"]["hints"] = 1.into();
+    assert_eq!(first_line(&status), "All 3 nodes are up; 1 hint is waiting for delivery.");
+}
+
+#[test]
+fn the_summary_names_every_node_that_is_not_ready() {
+    let mut status = one_down(1_000);
+    status["nodes"]["n3"]["state"] = "not ready".into();
+    assert!(first_line(&status).starts_with("n2 has been down for 1 s; n3 is not ready: "));
+    status["nodes"]["n3"]["standing"] = json!({ "state": "recovering" });
+    assert!(first_line(&status).contains("; n3 is being rebuilt"));
+    status["nodes"]["n1"]["state"] = "not ready".into();
+    assert!(first_line(&status).starts_with("No node is ready. Start n2."));
+    assert_eq!(Report::new(&status).failures(), [first_line(&status)]);
+}
+
+#[test]
+fn a_node_that_its_peers_cannot_reach_is_neither_down_nor_ready() {
+    let mut status = healthy();
+    lose_contact(&mut status, 300_000);
+    let shown = text(&status);
+    assert!(shown.starts_with("n2 is running, but unreachable for the other nodes"), "{shown}");
+    assert!(shown.contains("n2:9001  isolated") && !shown.contains("down"), "{shown}");
+    assert!(shown.contains("n1 cannot reach n2: connection refused"), "{shown}");
+    status["nodes"]["n3"] = healthy()["nodes"]["n3"].take();
+    assert_eq!(first_line(&status), "All 3 nodes are up, but some cannot reach each other.");
+}
+
+#[test]
+fn a_removed_node_is_neither_counted_nor_believed() {
+    let mut status = one_down(1_000);
+    let mut removed = healthy()["nodes"]["n1"].take();
+    (removed["member"], removed["n"]) = (false.into(), 5.into());
+    removed["reason"] = "n0 has left the cluster".into();
+    status["nodes"]["n0"] = removed;
+    assert_eq!(text(&status), text(&one_down(1_000)) + "n0 has left the cluster\n");
+}
+
+#[test]
+fn nodes_that_differ_in_the_tokens_that_they_require_are_named() {
+    let both = json!({ "required_auth": { "clients": true, "operators": true } });
+    let mut status = json!({ "nodes": { "n1": both, "n2": both, "unknown": {} } });
+    assert!(auth_differences(&Report::new(&status)).is_empty());
+    status["nodes"]["n4"] = json!({ "required_auth": { "clients": false } });
+    let warning =
+        "warning: clients need a token at n1, n2, but none at n4; set client_auth on all nodes";
+    assert_eq!(auth_differences(&Report::new(&status)), [warning]);
+}
+
+#[test]
+fn only_a_node_that_is_down_for_long_is_a_failure() {
+    assert!(Report::new(&one_down(60_000)).failures().is_empty());
+    assert_eq!(Report::new(&one_down(180_000)).failures(), ["n2 has been down for 3 min"]);
+}
+
+#[test]
+fn keys_that_cannot_be_served_are_a_failure_unless_another_node_can_serve_them() {
+    let mut status = one_down(1_000);
+    let summary = json!({ "level": "failing", "text": "Too few replicas. Start n2 or n3." });
+    status["nodes"]["n1"]["summary"] = summary.clone();
+    assert!(Report::new(&status).failures().is_empty());
+    status["nodes"]["n3"]["summary"] = summary;
+    assert_eq!(Report::new(&status).failures(), ["Too few replicas. Start n2."]);
+}
