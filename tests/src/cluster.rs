@@ -9,7 +9,7 @@ use rustix::process::Signal;
 use serde_json::{Map, Value, json};
 use tempfile::TempDir;
 
-use crate::{Node, PATIENCE, eventually, eventually_some, free_ports};
+use crate::{Node, PATIENCE, eventually, eventually_some, free_ports, separate};
 
 /// How many times to try starting a cluster if other processes take its ports first.
 const PORT_CONFLICTS: usize = 5;
@@ -30,6 +30,7 @@ pub struct Builder {
     secret: Option<String>,
     addrs: Option<Vec<SocketAddr>>,
     folder: Option<PathBuf>,
+    has_separate_addrs: bool,
 }
 
 impl Cluster {
@@ -38,7 +39,15 @@ impl Cluster {
     #[must_use]
     pub fn of(nodes: usize) -> Builder {
         let (fields, options) = (Map::new(), Vec::new());
-        let builder = Builder { nodes, fields, options, secret: None, addrs: None, folder: None };
+        let builder = Builder {
+            nodes,
+            fields,
+            options,
+            secret: None,
+            addrs: None,
+            folder: None,
+            has_separate_addrs: separate::is_default(),
+        };
         // Avoid spurious timeouts on a busy machine. Tests of timeouts override this.
         builder.field("timeout_ms", 10_000)
     }
@@ -126,7 +135,7 @@ impl Cluster {
         let config = self.folder().join(format!("{id}.json"));
         fs::write(&config, "{}").expect("a configuration can be written");
         node.configure(config);
-        let member = self.node(member).addr();
+        let member = self.node(member).admin_addr();
         node.give_options(&[format!("--join={member}"), format!("--listen={addr}")]);
         self.add(node);
     }
@@ -290,6 +299,13 @@ impl Builder {
         self
     }
 
+    /// Gives each node a `peer_addr` and an `admin_addr` on free ports.
+    #[must_use]
+    pub fn separate_addrs(mut self) -> Self {
+        self.has_separate_addrs = true;
+        self
+    }
+
     /// Creates the cluster's directory inside `folder` instead of the system's temporary directory.
     #[must_use]
     pub fn folder(mut self, folder: &Path) -> Self {
@@ -334,10 +350,21 @@ impl Builder {
             if let Some(secret) = &self.secret {
                 node.give_secret(secret);
             }
+            if self.has_separate_addrs {
+                let ports = free_ports(2);
+                node.set_separate_addrs([0, 1].map(|at| SocketAddr::new(addr.ip(), ports[at])));
+                separate::register(addr, folder.path().join("nodes.json"));
+            }
             nodes.push(node);
         }
-        let listed =
-            nodes.iter().map(|node| json!({ "id": node.id(), "addr": node.addr().to_string() }));
+        let listed = nodes.iter().map(|node| {
+            let mut listed = json!({ "id": node.id(), "addr": node.addr().to_string() });
+            if self.has_separate_addrs {
+                listed["peer_addr"] = node.peer_addr().to_string().into();
+                listed["admin_addr"] = node.admin_addr().to_string().into();
+            }
+            listed
+        });
         let mut config = self.fields.clone();
         config.insert("nodes".to_owned(), listed.collect());
         let text = format!("{:#}\n", Value::Object(config));

@@ -22,6 +22,7 @@ mod node;
 mod ports;
 mod program;
 mod relay;
+mod separate;
 mod skip;
 mod wait;
 
@@ -34,6 +35,7 @@ pub use node::Node;
 pub use ports::free_ports;
 pub use program::{Finished, can_mount, program, root, run, run_in};
 pub use relay::Relay;
+pub use separate::rerun_with_separate_addrs;
 pub use skip::skip;
 pub use wait::{PATIENCE, eventually, eventually_some, now, signal};
 

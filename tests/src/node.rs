@@ -21,6 +21,8 @@ use crate::{
 pub struct Node {
     id: String,
     addr: SocketAddr,
+    /// The addresses for peers and for operators, if they differ from `addr`.
+    separate: Option<[SocketAddr; 2]>,
     config: PathBuf,
     data_dir: PathBuf,
     log: PathBuf,
@@ -36,6 +38,7 @@ impl Node {
         Self {
             id: id.to_owned(),
             addr,
+            separate: None,
             config: folder.join("nodes.json"),
             data_dir: folder.join(id),
             log: folder.join(format!("{id}.log")),
@@ -57,6 +60,23 @@ impl Node {
     #[must_use]
     pub fn addr(&self) -> SocketAddr {
         self.addr
+    }
+
+    /// The address at which the node serves peers.
+    #[must_use]
+    pub fn peer_addr(&self) -> SocketAddr {
+        self.separate.map_or(self.addr, |[peer_addr, _]| peer_addr)
+    }
+
+    /// The address at which the node serves operators.
+    #[must_use]
+    pub fn admin_addr(&self) -> SocketAddr {
+        self.separate.map_or(self.addr, |[_, admin_addr]| admin_addr)
+    }
+
+    /// Records the addresses for peers and for operators that the node's configuration has.
+    pub(crate) fn set_separate_addrs(&mut self, addrs: [SocketAddr; 2]) {
+        self.separate = Some(addrs);
     }
 
     /// The node's data directory.
@@ -81,14 +101,20 @@ impl Node {
         eventually(&format!("{} logs {text:?}", self.id), PATIENCE, || self.log().contains(text));
     }
 
-    /// Sends a request, with the cluster secret if there is one. The path is sent verbatim.
+    /// Sends a request, with the cluster secret if there is one. The path is sent verbatim, to the
+    /// address that serves it.
     ///
     /// # Errors
     /// If the node does not respond.
     pub fn try_request(&self, method: &str, path: &str, body: &[u8]) -> io::Result<Reply> {
         let first = self.secret.as_ref().and_then(|secret| secret.split_whitespace().next());
         let header = first.map(|secret| format!("Authorization: Bearer {secret}"));
-        request_with(self.addr, method, path, header.as_deref().as_slice(), body)
+        let addr = match path.split(['/', '?']).nth(1) {
+            Some("admin" | "debug" | "metrics") => self.admin_addr(),
+            Some("internal") => self.peer_addr(),
+            _ => self.addr,
+        };
+        request_with(addr, method, path, header.as_deref().as_slice(), body)
     }
 
     /// Sets the cluster secret, or two separated by a space, in the node's environment.
@@ -261,6 +287,7 @@ impl Node {
         let mut second = Self {
             id: self.id.clone(),
             addr,
+            separate: None,
             config: self.config.clone(),
             data_dir: data_dir.to_owned(),
             log: data_dir.with_extension("second.log"),

@@ -114,6 +114,8 @@ pub fn run(args: &[&str]) -> Finished {
 #[must_use]
 pub fn run_in(folder: &Path, args: &[&str], env: &[(&str, &str)]) -> Finished {
     let mut command = Command::new(program());
+    let words = args.iter().copied().chain(env.iter().map(|(_, value)| *value));
+    command.envs(crate::separate::config_for(words).map(|path| ("QUORATE_CONFIG", path)));
     command.args(args).current_dir(folder).envs(env.iter().copied()).stdin(Stdio::null());
     command.output().expect("quorate starts").into()
 }
