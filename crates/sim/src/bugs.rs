@@ -19,9 +19,9 @@ use crate::{
 /// A planted bug that was found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FoundBug {
-    /// The seed that showed it.
+    /// The seed that exposed the bug.
     pub seed: u64,
-    /// How many seeds it took, that one included.
+    /// The number of seeds that were tried, including this one.
     pub tried: u64,
     /// The checks that failed: names of [checkers](crate::check), or of invariants of the world such as `answers`, `held`,
     /// `hints`, `polls` and `settled`. `panic` is an assertion in the code under test.
@@ -34,7 +34,7 @@ pub struct FoundBug {
 #[deprecated(note = "use `FoundBug`")]
 pub type Found = FoundBug;
 
-/// Where a bug is easiest to find.
+/// The configuration and seed in which a bug is easiest to find.
 #[derive(Clone, Copy)]
 enum Setting {
     /// In this profile, with this seed.
@@ -43,7 +43,7 @@ enum Setting {
     Path(FastPath, &'static str, u64),
     /// While the layout changes, with this seed of the mix.
     Layouts(ElasticMix, u64),
-    /// In a schedule that seeds draw too seldom.
+    /// In a scripted schedule, because random seeds produce it too rarely.
     Script(Script),
 }
 
@@ -188,7 +188,7 @@ fn setting(bug: Bug) -> Setting {
     }
 }
 
-/// Runs `seeds` of a profile until one fails with the bug planted, and passes without it.
+/// Runs `seeds` of a profile until it finds one that fails with the bug planted and passes without it.
 ///
 /// A panic counts as a failure. Replace the panic hook to hide its message.
 pub fn hunt(bug: Bug, profile: &Profile, seeds: impl IntoIterator<Item = u64>) -> Option<FoundBug> {

@@ -1,20 +1,20 @@
-//! Wall clocks that are wrong.
+//! Simulated wall clocks, which can be offset, drift and jump.
 
 /// The true time at the start of a world, in milliseconds since the Unix epoch.
 pub(crate) const START_MS: u64 = 1_700_000_000_000;
 
-/// One node's wall clock: a line that is bent now and then.
+/// One node's wall clock: a piecewise linear function of true time.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct WallClock {
     bent_at_us: u64,
-    /// What it showed then, since the start of the world.
+    /// The clock's reading at `bent_at_us`, its last adjustment, in microseconds since the start of the world.
     shown_us: i64,
-    /// How much faster than true time it runs, in parts per million; -1,000,000 stands still.
+    /// How much faster than true time the clock runs, in parts per million; -1,000,000 freezes it.
     drift_ppm: i64,
 }
 
 impl WallClock {
-    /// Milliseconds since the Unix epoch, as this clock has it.
+    /// The clock's reading, in milliseconds since the Unix epoch.
     pub(crate) fn wall_ms(&self, now_us: u64) -> u64 {
         START_MS.saturating_add_signed(self.shown(now_us) / 1000)
     }
@@ -24,19 +24,19 @@ impl WallClock {
         self.shown(now_us) - now_us.cast_signed()
     }
 
-    /// Moves it by so much.
+    /// Moves the clock forward by `by_us`, or back if that is negative.
     pub(crate) fn step(&mut self, by_us: i64, now_us: u64) {
         self.bend(now_us);
         self.shown_us += by_us;
     }
 
-    /// Lets it run so much faster from now on.
+    /// Makes the clock run `ppm` parts per million faster than true time from now on.
     pub(crate) fn set_drift(&mut self, ppm: i64, now_us: u64) {
         self.bend(now_us);
         self.drift_ppm = ppm;
     }
 
-    /// Lets it be so far ahead of true time, and stay so.
+    /// Sets the clock `ahead_us` ahead of true time, and removes any drift.
     pub(crate) fn set_ahead(&mut self, ahead_us: i64, now_us: u64) {
         *self =
             Self { bent_at_us: now_us, shown_us: now_us.cast_signed() + ahead_us, drift_ppm: 0 };

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-/// The rare states that some thousand seeds of the default profile must have reached.
+/// The rare states that a few thousand seeds of the default profile must reach.
 pub(crate) const RARE: &[&str] = &[
     "state: restart",
     "state: crash between two actions",
@@ -41,9 +41,9 @@ pub(crate) const RARE: &[&str] = &[
     "state: corrupt frame caught",
 ];
 
-/// Keys whose history the `cas` checker has searched for an order.
+/// The coverage name for key histories that the `cas` checker has searched for a linearization.
 pub(crate) const SEARCHES: &str = "cas: histories searched";
-/// Searches that ended at their limit, without a verdict.
+/// The coverage name for searches that reached their step limit without a verdict.
 pub(crate) const SEARCHES_ABANDONED: &str = "cas: searches abandoned";
 
 /// How often each kind of fault happened and each rare state was reached.
@@ -51,26 +51,26 @@ pub(crate) const SEARCHES_ABANDONED: &str = "cas: searches abandoned";
 pub struct Coverage(BTreeMap<&'static str, u64>);
 
 impl Coverage {
-    /// Counts one.
+    /// Increments the counter `what`.
     pub fn count(&mut self, what: &'static str) {
         self.add(what, 1);
     }
 
-    /// Counts so many.
+    /// Adds `times` to the counter `what`.
     pub fn add(&mut self, what: &'static str, times: u64) {
         if times > 0 {
             *self.0.entry(what).or_default() += times;
         }
     }
 
-    /// Adds what another run reached.
+    /// Adds the counters of another run.
     pub fn merge(&mut self, other: &Coverage) {
         for (what, times) in &other.0 {
             self.add(what, *times);
         }
     }
 
-    /// How often it happened.
+    /// The value of the counter `what`; 0 if it was never counted.
     #[must_use]
     pub fn of(&self, what: &str) -> u64 {
         self.0.get(what).copied().unwrap_or(0)
@@ -90,7 +90,7 @@ impl Coverage {
         Ok(())
     }
 
-    /// All that happened, by name.
+    /// All nonzero counters, ordered by name.
     pub fn iter(&self) -> impl Iterator<Item = (&'static str, u64)> + '_ {
         self.0.iter().map(|(what, times)| (*what, *times))
     }

@@ -14,12 +14,12 @@ pub use self::mix::ElasticMix;
 use self::{clients::Clients, faults::Faults, operator::Operator};
 use crate::{Random, World, limits, name};
 
-/// How many machines there are, in the cluster or not.
+/// The number of machines, including those that are not members of the cluster.
 const MACHINES: usize = 6;
-/// Faults, the operator and clients act once a step, and the states of the nodes are judged after it.
+/// Faults, the operator and clients act once per step, and the nodes' states are checked after each step.
 const STEP: Duration = Duration::from_millis(25);
 const STEPS: u32 = 320;
-/// How long a cluster may take to begin, and to settle after the last fault.
+/// How long a cluster may take to converge, both at its start and after the last fault.
 const MAX_SETTLING: Duration = Duration::from_secs(120);
 /// By this time after the last change, nodes have begun to remove the records that they no longer own.
 const UNTIL_CLEANUP: Duration = Duration::from_secs(7);
@@ -32,9 +32,9 @@ pub struct ElasticReport {
     pub violations: Vec<String>,
     /// The number of the last epoch.
     pub epochs: u64,
-    /// Requests that succeeded, and those that failed.
+    /// The numbers of requests that succeeded and that failed.
     pub requests: (u64, u64),
-    /// Disks that were lost for good.
+    /// The number of disks that were permanently lost.
     pub lost_disks: u64,
 }
 
@@ -84,7 +84,7 @@ pub fn run_elastic(seed: u64, is_logged: bool) -> (ElasticReport, World) {
     (ElasticReport { lost_disks, ..report(&mut world, &clients) }, world)
 }
 
-/// Lets time pass, and judges the answers and the states of the nodes after it.
+/// Advances time by `span`, then checks the replies and the nodes' states.
 fn run_for(world: &mut World, clients: &mut Clients, span: Duration) {
     world.run_for(span);
     clients.take_results(world);
@@ -105,19 +105,20 @@ fn settle(world: &mut World, clients: &mut Clients) {
     }
 }
 
-/// After the last fault, no promise keeps a key from being read or written.
+/// Checks that after the last fault no leftover promise (the first phase of a conditional write) blocks reads or
+/// writes.
 fn check_unblocked(world: &mut World, clients: &mut Clients, over_at: Duration) {
-    // Pauses and delays that began before the end of the faults run out.
+    // Wait for the pauses and delays that were still in effect when the faults ended.
     run_for(world, clients, over_at.saturating_sub(world.now()));
     for is_write in [false, true] {
-        // The first attempt may contend with an owner that writes the key again to end an earlier promise.
+        // The first attempt may conflict with an owner that writes the key back to resolve an earlier promise.
         if world.broken().is_empty() && !(0..2).any(|_| are_served(world, clients, is_write)) {
             world.breaks("[unblocked] atomic requests fail after the last fault".to_owned());
         }
     }
 }
 
-/// Whether a read or a write of each key of atomic requests succeeds.
+/// Sends an atomic read, or a conditional write, for each key that such requests use. Returns whether all succeed.
 fn are_served(world: &mut World, clients: &mut Clients, is_write: bool) -> bool {
     let ((_, failed), until) = (clients.counts(), world.now() + MAX_SETTLING);
     clients.use_atomic_keys(world, is_write);
@@ -139,7 +140,7 @@ fn start(world: &mut World, node: usize) {
     }
 }
 
-/// Whether something that happens so many times a second happens in this step.
+/// Draws whether an event with an average rate of `per_second` occurs in this step.
 fn happens(random: &mut Random, per_second: f64) -> bool {
     random.chance(per_second * STEP.as_secs_f64())
 }

@@ -1,10 +1,11 @@
-//! Values of clients that expire.
+//! Client values that expire, and the times at which they may do so.
 //!
-//! A value that expires is judged like one that is deleted by nobody in particular, within a span of true time:
+//! The checker treats an expiry as a delete that takes effect at some moment within an interval of true time:
 //!
-//! - While clocks are only a little off, after the first clock has reached its expiry and before the last one has.
-//! - In runs with clocks that are far off, when its TTL is over, give or take `max_clock_skew_ms`. This holds whatever a
-//!   minority of clocks shows, and however far versions are ahead.
+//! - If clocks are only slightly off, the interval lasts from when the first clock reaches the expiry time until the
+//!   last one does.
+//! - In runs with clocks that are far off, it is the end of the TTL, plus or minus `max_clock_skew_ms`. This holds
+//!   regardless of what a minority of clocks shows, and of how far versions are ahead of true time.
 
 use std::{collections::BTreeMap, ops::Range};
 
@@ -13,7 +14,8 @@ use quorate_record::Key;
 
 use crate::{Fault, Random, Scenario, World, clock::START_MS, network::micros};
 
-/// TTLs in runs with clocks that are far off. Most are longer than the purge grace, and some than `max_clock_skew_ms`.
+/// TTLs for runs with clocks that are far off. Most are longer than the grace period of purges, and some are longer
+/// than `max_clock_skew_ms`.
 const LONG_TTLS_MS: [u64; 4] = [400, 4_000, 15_000, LONGEST_TTL_MS];
 pub(crate) const LONGEST_TTL_MS: u64 = 45_000;
 
@@ -23,7 +25,7 @@ pub(crate) struct Expiries(BTreeMap<(Key, u64), Expiry>);
 
 #[derive(Debug)]
 enum Expiry {
-    /// When the clocks of nodes show this, in milliseconds since the Unix epoch.
+    /// When the nodes' wall clocks reach this time, in milliseconds since the Unix epoch.
     ByClocks(u64),
     /// `ttl_us` after some moment in `start_us`, in true time.
     ByTrueTime { start_us: Range<u64>, ttl_us: u64 },
@@ -32,16 +34,17 @@ enum Expiry {
 /// The history of the clocks in a simulation.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ClockHistory {
-    /// How far clocks were ahead of true time when nodes read them, at least and at most.
+    /// The minimum and maximum offset from true time that any clock had when its node read it.
     pub(crate) ahead_us: (i64, i64),
-    /// The periods in which a majority of clocks was wrong, until nodes could notice the correction. Expiry times are not checked in them.
+    /// Clock outages: the periods from when a majority of clocks was wrong until nodes could notice the correction.
+    /// Expiry times are not checked during an outage.
     pub(crate) outages_us: Vec<Range<u64>>,
     /// When nodes were started.
     pub(crate) starts_us: Vec<u64>,
     pub(crate) max_skew_us: u64,
 }
 
-/// When the first and the last node took a value for expired, in true time.
+/// The interval of true time within which nodes may begin to treat a value as expired.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Span {
     pub(crate) from_us: u64,
@@ -49,7 +52,7 @@ pub(crate) struct Span {
 }
 
 impl ClockHistory {
-    /// The first moment of `during_us` that lies in an outage.
+    /// The first moment of `during_us` at which a majority of clocks was wrong.
     pub(crate) fn first_outage_us(&self, during_us: Range<u64>) -> Option<u64> {
         let overlaps = |it: &&Range<u64>| it.start <= during_us.end && during_us.start <= it.end;
         self.outages_us.iter().find(overlaps).map(|outage| outage.start.max(during_us.start))
@@ -57,7 +60,8 @@ impl ClockHistory {
 }
 
 impl Expiries {
-    /// The expiry of the next value that is sent to `node`. Draws nothing in runs without such values.
+    /// Draws the expiry of the next value that is sent to `node`. Consumes no random numbers if the scenario has no
+    /// expiring values.
     pub(crate) fn draw(
         scenario: &Scenario,
         random: &mut Random,
@@ -106,10 +110,11 @@ impl Expiries {
         self.0.contains_key(&(key.clone(), value))
     }
 
-    /// From when on a value may be found again after it has expired; `None` for never.
+    /// The earliest time at which an expired value may legally reappear; `None` if it never may.
     ///
-    /// That takes a restart, which loads a purged value from the log, and an outage. Either the outage is within the value's
-    /// life and lets it be purged early, or a majority of clocks is wrong after the restart and takes it for unexpired.
+    /// A value can reappear only through both a restart, which reloads a purged value from the log, and a clock outage
+    /// (a majority of clocks is wrong). Either the outage occurs before the value expires and causes an early purge, or
+    /// it occurs after the restart and makes the value look unexpired.
     pub(crate) fn returns_from_us(
         &self,
         key: &Key,

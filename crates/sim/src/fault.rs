@@ -2,52 +2,53 @@
 
 use std::fmt;
 
-/// A part of the world that can fail. A run switches each of them on or off as a whole.
+/// A group of related faults. A run enables or disables each group as a whole.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Family {
-    /// Messages.
+    /// Lost, delayed, duplicated and corrupted messages.
     Network,
-    /// Who can reach whom.
+    /// Network partitions.
     Partition,
-    /// Processes and machines.
+    /// Crashes, power failures, pauses and restarts.
     Process,
-    /// Wall clocks.
+    /// Wrong wall clocks.
     Clock,
-    /// Files.
+    /// Failing, full and slow disks.
     Disk,
-    /// What is on a disk already.
+    /// Corruption of data that is already on disk.
     Rot,
-    /// Clients.
+    /// Client behavior, such as retries and disconnects.
     Client,
-    /// Whole disks, and processes that run on copies of them.
+    /// Lost or restored disks, and processes that run on copies of disks.
     Loss,
 }
 
 macro_rules! faults {
     ($($(#[doc = $doc:literal])+ $variant:ident, $family:ident, $name:literal;)+) => {
-        /// A kind of fault. Its doc says what its number means.
+        /// A kind of fault. A scenario gives each fault a number, such as a probability or a rate; each variant
+        /// documents its meaning.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Fault {
             $($(#[doc = $doc])+ $variant,)+
         }
 
         impl Fault {
-            /// All of them.
+            /// All faults.
             pub const ALL: &'static [Self] = &[$(Self::$variant,)+];
 
-            /// The part of the world that fails.
+            /// The group that this fault belongs to.
             #[must_use]
             pub const fn family(self) -> Family {
                 match self { $(Self::$variant => Family::$family,)+ }
             }
 
-            /// A short name; the one that coverage is counted by.
+            /// A short name, under which [`Coverage`](crate::Coverage) counts this fault.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self { $(Self::$variant => concat!("fault: ", $name),)+ }
             }
 
-            /// What its number means.
+            /// A description of what the fault's number means.
             #[must_use]
             pub const fn about(self) -> &'static str {
                 match self { $(Self::$variant => concat!($($doc),+).trim_ascii(),)+ }
@@ -61,10 +62,10 @@ faults! {
     Delay, Network, "messages slow";
     /// The chance that a message is lost.
     Loss, Network, "message lost";
-    /// The chance that a message comes twice.
+    /// The chance that a message is delivered twice.
     Duplication, Network, "message doubled";
-    /// The chance that a message comes again 60 to 90 seconds later, if its connection is still there. Clients of a run
-    /// with this rest for so long once.
+    /// The chance that a message is delivered again 60 to 90 seconds later, if its connection is still open. In a run
+    /// with this fault, clients pause once for about a minute.
     Replay, Network, "message replayed after a minute";
     /// The chance that a bit of a message is flipped.
     Corruption, Network, "message corrupted";
@@ -72,126 +73,134 @@ faults! {
     Reordering, Network, "messages reordered";
     /// The chance that a message takes up to 10 seconds.
     Spike, Network, "message very late";
-    /// The chance that a connection is reset between a request and its answer.
+    /// The chance that a connection is reset between a request and its response.
     Reset, Network, "connection reset";
 
-    /// Times a minute that one node is cut off from all others.
+    /// How often per minute one node is cut off from all others.
     Isolate, Partition, "one node isolated";
-    /// Times a minute that the cluster falls in two.
+    /// How often per minute the cluster is split in two.
     Halves, Partition, "cluster in two halves";
-    /// Times a minute that two halves only have one node in common.
+    /// How often per minute the cluster is split in two, except for one node that reaches both sides.
     Bridge, Partition, "bridge partition";
-    /// Times a minute that some node cannot reach some other, which can reach it.
+    /// How often per minute a link between two nodes is cut in one direction only.
     OneWay, Partition, "one-way partition";
-    /// Times a minute that some link comes and goes, ten times within seconds.
+    /// How often per minute a link starts to flap: it goes down and up ten times within seconds.
     Flapping, Partition, "flapping link";
     /// The chance that a partition lasts until all faults end.
     Lasting, Partition, "partition to the end";
-    /// Times a minute that all messages of one node are held up for up to 10 seconds, and then come at once.
+    /// How often per minute all messages of one node are delayed for up to 10 seconds, and then delivered at once.
     Clog, Partition, "node clogged";
-    /// Times a minute that some nodes are clogged one after the other and set free in another order.
+    /// How often per minute the messages of several nodes are blocked, one node after the other, and then released in a
+    /// different order.
     Swizzle, Partition, "nodes clogged one by one";
-    /// Times a minute that what one node sends is lost on its way to some, held up for up to 10 seconds on its way to
-    /// others, and comes to the rest.
+    /// How often per minute one node's messages are lost to some peers, delayed for up to 10 seconds to others, and
+    /// delivered normally to the rest.
     Ragged, Partition, "some messages lost, some held up";
 
-    /// Times a minute that a process is killed.
+    /// How often per minute a process is killed.
     Kill, Process, "process killed";
-    /// Times a minute that a machine loses power, and with it any part of what was not synced.
+    /// How often per minute a machine loses power, and with it an arbitrary part of its unsynced writes.
     PowerLoss, Process, "power lost";
-    /// Times a minute that a process ends between two actions of its node.
+    /// How often per minute a process crashes between executing two outputs of its node.
     CrashInActions, Process, "process killed between two actions";
-    /// Times a minute that power fails between two operations of a log's turn.
+    /// How often per minute power fails between two file operations while a log writes and syncs a batch.
     CrashInTurn, Process, "power lost within a turn";
-    /// The chance that power fails while a node starts; it may again when it is tried again.
+    /// The chance that power fails while a node starts. It applies to every attempt to start.
     CrashInRecovery, Process, "power lost during recovery";
-    /// Times a minute that power fails everywhere at once.
+    /// How often per minute all machines lose power at once.
     AllDown, Process, "all nodes down at once";
-    /// Times a minute that a process ends five times within seconds, as soon as it has started or before.
+    /// How often per minute a process enters a crash loop: it crashes five times within seconds.
     CrashLoop, Process, "crash loop";
-    /// The chance that a node starts with other options than before: sizes of segments and snapshots, how long and how
-    /// much it keeps as hints, how much it compares at once.
+    /// The chance that a node restarts with different options: segment size, snapshot threshold, hint TTL and size
+    /// limit, and anti-entropy batch size.
     OtherOptions, Process, "restart with other options";
-    /// The chance that a node of a new cluster is started only 1 to 30 seconds after the first.
+    /// The chance that a node of a new cluster starts 1 to 30 seconds late.
     Absent, Process, "node absent from a new cluster";
     /// The chance that a node of a new cluster is killed, or loses power, within its first second.
     EarlyEnd, Process, "node ended in its first second";
-    /// The chance that all nodes are started with the flag that says that the cluster is new, each time.
+    /// The chance that all nodes of a run are started, and always restarted, with `--new-cluster`.
     NewClusterFlag, Process, "cluster declared new";
-    /// Times a minute that a process stands still, mostly for less than 10 seconds, sometimes for up to 60.
+    /// How often per minute a process is paused, usually for less than 10 seconds and sometimes for up to 60.
     Pause, Process, "process paused";
-    /// Times a minute that a machine becomes 2 to 100 times slower.
+    /// How often per minute a machine becomes 2 to 100 times slower.
     Slow, Process, "machine slow";
 
-    /// How far clocks are off at the start, at most, in milliseconds either way.
+    /// The maximum initial clock offset in either direction, in milliseconds.
     Offset, Clock, "clock offset";
-    /// How much too fast or slow clocks run, at most, in parts per million.
+    /// The maximum clock drift in either direction, in parts per million.
     Drift, Clock, "clock drift";
-    /// Times a minute that a clock steps by up to 5 seconds either way, but never out of ±10 seconds.
+    /// How often per minute a clock jumps by up to 5 seconds in either direction. It stays within 10 seconds of true
+    /// time.
     Step, Clock, "clock step";
-    /// Times a minute that a clock stands still for some seconds.
+    /// How often per minute a clock freezes for a few seconds.
     Freeze, Clock, "clock frozen";
-    /// Times a minute that a clock steps by up to an hour either way, and is set right after some seconds.
+    /// How often per minute a clock jumps by up to an hour in either direction. It is corrected a few seconds later.
     Leap, Clock, "clock an hour off";
-    /// Times a minute that a clock gains or loses a second within ten, as a smeared leap second makes it, but faster.
+    /// How often per minute a clock gains or loses one second over ten seconds, like a leap smear but faster.
     Smear, Clock, "clock smeared";
     /// The chance that the clock of one node is in the year 2100.
     FarFuture, Clock, "clock in the year 2100";
-    /// Times a minute that the clock of one node is off by a minute to a year, either way, for some seconds.
+    /// How often per minute one clock is set off by between a minute and a year, in either direction, for a few
+    /// seconds.
     FarOff, Clock, "one clock far off";
-    /// The same of more than half of the clocks, which are set right at once or one by one, some over a restart.
+    /// How often per minute a majority of clocks is set off by between a minute and a year. They are corrected together
+    /// or one by one, some during a restart.
     MostFarOff, Clock, "most clocks far off";
-    /// The same of all clocks.
+    /// How often per minute all clocks are set off by between a minute and a year, and later corrected.
     AllFarOff, Clock, "all clocks far off";
     /// The chance that a clock goes back by seconds while its node is down.
     BackOverRestart, Clock, "clock back over a restart";
 
-    /// Times a minute that one of the next operations of a machine's files fails.
+    /// How often per minute one of a machine's next file operations fails.
     IoError, Disk, "disk error";
-    /// Times a minute that all operations of a machine's files fail from some point on, until its process ends.
+    /// How often per minute a disk breaks: all file operations fail until the process ends.
     BrokenDisk, Disk, "disk broken";
-    /// The chance that one of the operations of a node's start fails.
+    /// The chance that a file operation fails while a node starts.
     StartError, Disk, "disk error at start";
-    /// Times a minute that a disk is full, for some seconds.
+    /// How often per minute a disk becomes full for a few seconds.
     DiskFull, Disk, "disk full";
     /// The chance that a write and sync takes up to 5 seconds.
     SlowDisk, Disk, "slow disk";
 
-    /// Times a minute that a byte of a victim's log or snapshot changes on disk, while it is down. What it had
-    /// acknowledged may be lost with it: a run with this claims less.
+    /// How often per minute a byte of a node's log or snapshot is corrupted while the node is down. This can destroy
+    /// acknowledged writes, so a run with this fault checks fewer guarantees.
     BitRot, Rot, "bit rot";
-    /// The same of a victim's hints.
+    /// How often per minute a byte of a node's hint log is corrupted while the node is down.
     HintRot, Rot, "bit rot among hints";
-    /// Times a minute that a sector of a victim's logs becomes zeroes, but not the last one: it could not be told from an unfinished write.
+    /// How often per minute a sector of a node's logs is zeroed. The last sector is spared, because that damage would
+    /// look like an unfinished write.
     ZeroedSector, Rot, "sector zeroed";
-    /// Times a minute that a sector of a victim's logs is found in another's place too, as after a write that went
-    /// astray.
+    /// How often per minute a sector of a node's logs is overwritten with a copy of another sector, as by a misdirected
+    /// write.
     StraySector, Rot, "sector astray";
 
-    /// The share of requests that are writes with a condition. All others are atomic, and nodes are at the newest level.
+    /// The share of requests that are conditional writes. All other requests are atomic, and nodes are at the newest
+    /// level.
     Condition, Client, "request with a condition";
-    /// The share of requests that list keys, in runs with conditions.
+    /// The share of requests that list keys, in runs with conditional writes.
     List, Client, "keys listed";
-    /// The share of values that expire, in runs with conditions: within 2 s, or within 45 s if clocks are far off.
+    /// The share of values that expire, in runs with conditional writes. They expire within 2 s, or within 45 s if
+    /// clocks are far off.
     Expiry, Client, "value that expires";
-    /// The chance that a client goes away without waiting for the answer.
+    /// The chance that a client disconnects without waiting for the response.
     Cancel, Client, "client gone";
-    /// The chance that a client writes the very same value again, by another node, when it does not know what came of
-    /// the write.
+    /// The chance that a client retries a write with the same value through another node, if the outcome of the write
+    /// is unknown.
     Retry, Client, "same value written again";
 
-    /// Times a minute that a node's disk is replaced by an empty one, while all others count.
+    /// How often per minute a node's disk is replaced by an empty one. This happens only while all nodes count toward
+    /// quorums.
     Wipe, Loss, "disk lost";
-    /// The chance that a node that lost its disk is cut off from one of the others, or from all, for 1 to 10 seconds, while
-    /// clients reach it.
+    /// The chance that a node that lost its disk is cut off from one peer, or from all, for 1 to 10 seconds. Clients
+    /// can still reach it.
     LongRecovery, Loss, "recovery held up";
-    /// Times a minute that a node's disk is copied, or an earlier copy restored with the command for it, while all others
-    /// count.
+    /// How often per minute a node's disk is copied, or an earlier copy is put back with the restore procedure. This
+    /// happens only while all nodes count toward quorums.
     OldCopy, Loss, "old copy restored";
-    /// Times a minute that a second process is started as a node that runs: on a copy of its disk, as it is or was once, or
-    /// on an empty one. Some clients of the node reach it.
+    /// How often per minute a second process is started with the id of a running node, on a current copy of its disk,
+    /// an older copy or an empty disk. Some of the node's clients reach the second process.
     SecondProcess, Loss, "second process of a node";
-    /// Times a minute that a node is down and a node of another cluster that has the same id reaches its peers.
+    /// How often per minute a node goes down, and a node of another cluster with the same id connects to its peers.
     OtherCluster, Loss, "node of another cluster";
 }
 

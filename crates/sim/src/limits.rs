@@ -7,7 +7,7 @@ use quorate_storage::StoreCapacity;
 
 use crate::{Coverage, Random, World, process::Process};
 
-/// The chance that a capacity is shrunk. If all were, the first full queue would keep the load from the others.
+/// The chance that a capacity is shrunk. If all were, the first queue to fill would shield the others from the load.
 const SHRUNK: f64 = 0.5;
 
 /// The coverage names of the node's capacities, followed by those of the store.
@@ -59,7 +59,7 @@ fn draw(name: &str, minimum: usize, random: &mut Random) -> Option<usize> {
     random.chance(SHRUNK).then(|| minimum + item * *random.pick(&[0, 0, 1, 2]))
 }
 
-/// Adds how often a process has reached each capacity.
+/// Adds to `coverage` how often a process has reached each capacity.
 pub(crate) fn count_full(process: &Process, coverage: &mut Coverage) {
     let of_node = Capacity::ALL.iter().map(|capacity| process.node.times_full(*capacity));
     let of_store = StoreCapacity::ALL.iter().map(|capacity| process.data_dir.times_full(*capacity));

@@ -1,7 +1,7 @@
 //! Clients that list keys, and the check that each list agrees with the writes.
 //!
-//! A key that exists throughout is in a complete list, and one that was deleted before is not. Of a key that is written
-//! meanwhile, or may be, nothing is claimed.
+//! A complete list must contain every key that exists throughout the request, and no key that was deleted before it.
+//! Keys that are or may be written during the request are not checked.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ pub(crate) struct Listing {
 }
 
 impl Listing {
-    /// Whether the list claims to have this key if it exists.
+    /// Whether `key` is in the range that this list covers completely, so that the list must contain it if it exists.
     fn covers(&self, key: &Key) -> bool {
         let is_behind = self.command.after.as_ref().is_none_or(|after| key > after);
         let is_before_end = self.list.next.as_ref().is_none_or(|next| key <= next);
@@ -51,7 +51,7 @@ pub(crate) fn judge(
     wrong
 }
 
-/// Why a key must, or must not, be in a list.
+/// Describes how the key's presence in a list, or absence from it, contradicts its writes; `None` if it does not.
 fn contradiction(
     listing: &Listing,
     is_listed: bool,
@@ -61,7 +61,8 @@ fn contradiction(
     let writes =
         || ops.iter().filter_map(|op| op.may_write(listing.start_us).map(|value| (op, value)));
     let before = || writes().filter(|(op, _)| op.is_done() && op.end_us < listing.start_us);
-    // Whether a write of this kind can have come after `earlier` and before the end of the list.
+    // Whether a write whose value satisfies `is_kind` may have taken effect after `earlier` and before the list
+    // returned.
     let is_followed = |earlier: &Op, is_kind: &dyn Fn(u64) -> bool| {
         let mut others = writes().filter(|(op, _)| !std::ptr::eq(*op, earlier));
         others.any(|(op, value)| {

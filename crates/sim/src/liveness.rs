@@ -11,10 +11,10 @@ use crate::{
     describe::describe_command, name, options, run::Run, world::CATCH_UP,
 };
 
-/// How long a core may take to notice dead links and ended pauses.
+/// How long the core (the healthy subset of nodes) may take to notice dead links and the end of pauses.
 const TO_SETTLE: Duration = Duration::from_secs(15);
 
-/// Requests that are made of the core.
+/// The number of requests that are sent to the core (the healthy subset of nodes).
 const REQUESTS: usize = 60;
 
 /// Calls [`run_liveness_with`] with the default [`Settings`].
@@ -23,11 +23,15 @@ pub fn run_liveness(scenario: &Scenario, with_log: bool) -> RunReport {
     run_liveness_with(scenario, Settings::default(), with_log)
 }
 
-/// Runs a scenario, ends all faults of a random core that has a quorum of some keys, makes all other faults
-/// permanent, and checks that every request to the core succeeds within twice its timeout. If one of the core has lost
-/// data, or the nodes of a new cluster have not all met, all nodes are well until the core counts.
+/// Checks that a healthy subset of nodes, the core, serves requests while the rest of the cluster stays faulty.
 ///
-/// Where the nodes of a new cluster begin one by one, the core has to serve without the others ever having been there.
+/// Runs the scenario, picks a random core that has a quorum for some keys, repairs it, and gives every other node a
+/// permanent fault. Each request to the core must then succeed within twice its timeout. If a core node has lost data,
+/// or the nodes of a new cluster have not all met, all nodes are first kept healthy until the core counts toward
+/// quorums.
+///
+/// If the scenario starts the nodes of a new cluster one by one, the core must serve requests even if some of the other
+/// nodes have never run.
 #[must_use]
 pub fn run_liveness_with(scenario: &Scenario, settings: Settings, with_log: bool) -> RunReport {
     let mut run = Run::new(scenario, settings, with_log);
@@ -42,7 +46,7 @@ pub fn run_liveness_with(scenario: &Scenario, settings: Settings, with_log: bool
     let members: Vec<String> = core.members.iter().map(|&node| name(node).to_string()).collect();
     run.nemesis.heal_core(&mut run.world, &core.members);
     if scenario.corrects_clocks() {
-        // What versions have reached is known to a majority only once all nodes have met.
+        // A majority learns how far versions have advanced only after all nodes have been in contact.
         run.world.remark(|| "all are well until they know the time".to_owned());
         let all: Vec<usize> = (0..run.world.nodes()).collect();
         run.nemesis.heal_core(&mut run.world, &all);
@@ -52,7 +56,7 @@ pub fn run_liveness_with(scenario: &Scenario, settings: Settings, with_log: bool
     }
     let counts = |world: &World| core.members.iter().all(|&node| world.counts(node));
     if !counts(&run.world) {
-        // They wait for nodes outside the core that have data which no other node has.
+        // Recovering core nodes wait for nodes outside the core that may have data that no other node has.
         run.world.remark(|| "all are well until those count that stay so".to_owned());
         let all: Vec<usize> = (0..run.world.nodes()).collect();
         run.nemesis.heal_core(&mut run.world, &all);
@@ -82,7 +86,8 @@ fn demand_all(mut run: Run, scenario: &Scenario, core: &Core, mut random: Random
     run.report(Vec::new(), Vec::new())
 }
 
-/// Starts a new cluster of which only the core is there: of the others some never are, and some for less than a second.
+/// Starts a new cluster in which only the core nodes keep running. The others never start, or run for less than a
+/// second.
 fn run_beginning(mut run: Run, scenario: &Scenario) -> RunReport {
     let mut random = Random::stream(scenario.seed, "core");
     let (n, r) = (scenario.quorum.n(), scenario.quorum.r());
@@ -119,7 +124,7 @@ fn run_beginning(mut run: Run, scenario: &Scenario) -> RunReport {
     demand_all(run, scenario, &core, random)
 }
 
-/// Nodes that hold a quorum of some keys among them.
+/// A subset of nodes, and the keys for which it has a quorum.
 struct Core {
     members: Vec<usize>,
     keys: Vec<Key>,

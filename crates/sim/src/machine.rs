@@ -1,4 +1,4 @@
-//! One machine of the cluster: files, clock, and the process that runs on it or does not.
+//! One simulated machine: its files, its clock, and its process if one is running.
 
 use std::{collections::BTreeMap, ops::RangeInclusive};
 
@@ -14,9 +14,9 @@ use crate::{FileOptions, clock::WallClock, process::Process, undelivered::Undeli
 /// How a process ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Loss {
-    /// It is killed. All that it has written stays, synced or not.
+    /// The process is killed. Everything that it has written survives, synced or not.
     Process,
-    /// The power fails. The argument decides which unsynced writes stay.
+    /// The power fails. The argument decides which unsynced writes survive.
     Power(Crash),
 }
 
@@ -24,31 +24,33 @@ pub(crate) struct Machine {
     pub(crate) id: NodeId,
     pub(crate) fs: FaultFs,
     pub(crate) clock: WallClock,
-    /// How far its clock was ahead of true time at most when its node looked at it, in microseconds.
+    /// The greatest offset from true time that the clock had when the node read it, in microseconds.
     pub(crate) most_ahead_us: i64,
-    /// How far behind it was at most, as a negative number.
+    /// The smallest such offset from true time, in microseconds; negative if the clock was behind.
     pub(crate) least_ahead_us: i64,
-    /// How its files and its node behave from its next start on.
+    /// The file options for the next start. `options` likewise applies from the next start.
     pub(crate) files: FileOptions,
     pub(crate) options: NodeOptions,
     pub(crate) process: Option<Box<Process>>,
-    /// Whether its node is started with the flag that says that the cluster is new.
+    /// Whether the node is started with `--new-cluster`.
     pub(crate) has_new_cluster_flag: bool,
-    /// Counts the processes that ran here.
+    /// The generation of the process. It increases whenever a process ends, so that events for earlier ones can be
+    /// ignored.
     pub(crate) life: u64,
-    /// Until when it does nothing at all.
+    /// The time until which the machine is paused.
     pub(crate) paused_until_us: u64,
     /// How many times longer than usual everything takes.
     pub(crate) slowness: u32,
-    /// Ends the process when so many more of its node's actions have been carried out.
+    /// If set, the process ends after executing this many more outputs of its node.
     pub(crate) ends_after_actions: Option<(u32, Loss)>,
-    /// Cuts the power when so many more operations of its files have been done in turns of its logs.
+    /// If set, power fails after this many more file operations by the logs.
     pub(crate) power_fails_after_operations: Option<(u64, Crash)>,
     /// The versions that this replica has acknowledged. It must never hold an older one.
     pub(crate) answered_for: BTreeMap<Key, Version>,
-    /// The versions that it acknowledged before its files were damaged. It may lose them if it reports that.
+    /// The versions that the replica acknowledged before its files were corrupted. It may lose them, but must report
+    /// the damage.
     pub(crate) at_risk: BTreeMap<Key, Version>,
-    /// The hints that it is asked to keep, by connection and request.
+    /// The requests to store a hint that have no response yet, by connection and request id.
     pub(crate) asked_to_keep: BTreeMap<(u64, u64), (NodeId, Key, Version)>,
     /// The hints that it has acknowledged, by target and key. It must keep each until it is delivered.
     pub(crate) owes: BTreeMap<(NodeId, Key), Version>,
@@ -57,14 +59,16 @@ pub(crate) struct Machine {
     pub(crate) undelivered: Undelivered,
     /// The records that it has lost to corruption, until they are repaired.
     pub(crate) lost: BTreeMap<Key, Version>,
-    /// The records on their way to the store, by the id of the request, with what was promised before each.
+    /// The writes that the store has not completed, by operation id: key, version, and the version that was promised
+    /// for the key when the write began.
     pub(crate) applying: BTreeMap<u64, (Key, Version, Option<Version>)>,
-    /// What it has promised in this incarnation, and what it is asked to promise, by the id of the request.
+    /// The greatest version of each key that the node has promised to a conditional write in this incarnation.
+    /// `promising` holds the promises that the store has not completed, by operation id.
     pub(crate) promised: BTreeMap<Key, Version>,
     pub(crate) promising: BTreeMap<u64, (Key, Version)>,
-    /// How far scrubbing has come.
+    /// The position at which scrubbing continues.
     pub(crate) scrubbed: Option<ScrubPosition>,
-    /// The level that its node has last had on the current disk.
+    /// The most recent level (the cluster's feature version) that the node had on the current disk.
     pub(crate) level: Level,
     /// Whether a fault has corrupted its files, so that it may have lost any data.
     pub(crate) damaged: bool,
@@ -115,7 +119,7 @@ impl Machine {
         self.promised.retain(|key, _| is_kept(key));
     }
 
-    /// Replaces the disk while no process runs. The new one need not have what the node has acknowledged.
+    /// Replaces the disk while no process runs. The new disk is not expected to hold what the node has acknowledged.
     pub(crate) fn replace_disk(&mut self, fs: FaultFs) {
         self.level = Level::OLDEST;
         self.fs = fs;
@@ -136,7 +140,8 @@ impl Machine {
             Loss::Power(crash) => self.fs.crash(crash),
         };
         fs.set_fault(None);
-        // Only now: a log that is dropped writes what it has queued, to the files that are given up here.
+        // Drop the process only after copying the files: a dropped log flushes its queue, and those writes must go to
+        // the discarded files.
         self.process = None;
         self.fs = fs;
         self.life += 1;

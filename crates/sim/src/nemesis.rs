@@ -20,14 +20,14 @@ use crate::{
     Fault, FileOptions, Loss, NetworkOptions, Random, Scenario, World, name, network::micros,
 };
 
-/// A planned action of the nemesis.
+/// A scheduled action of the nemesis (the fault injector).
 #[derive(Clone, Debug)]
 pub(crate) enum Plan {
-    /// A fault happens, and again after a while.
+    /// Injects a fault, and schedules its next occurrence.
     Strike(Fault),
     /// A partition ends.
     Join(Vec<(usize, usize)>),
-    /// A link goes or comes, and so many more times.
+    /// Cuts or restores a link, and then toggles it `times` more times.
     Flap { from: usize, to: usize, cut: bool, times: u32 },
     /// A node that went down is started.
     Start { node: usize },
@@ -39,41 +39,43 @@ pub(crate) enum Plan {
     Hurry { node: usize },
     /// A clock returns to normal speed.
     Thaw { node: usize },
-    /// A clock is set.
+    /// A wrong clock is corrected to the offset `ahead_us`.
     SetRight { node: usize, ahead_us: i64 },
-    /// All messages of a node are held up for a while.
+    /// All messages to and from a node are delayed for `span`.
     Clog { node: usize, span: Duration },
-    /// A process ends, and so many more times.
+    /// A process crashes and restarts, and then does so `times` more times.
     CrashAgain { node: usize, times: u32 },
     /// A full disk has space again.
     Empty { node: usize },
-    /// The process that runs beside those of the cluster ends.
+    /// The extra process (a duplicate of a node, or a node of another cluster) ends.
     EndExtra,
     /// Maintenance of a node: a snapshot is written, or the node is restarted if its log has failed.
     KeepHouse { node: usize },
 }
 
-/// The nemesis: its plan, and the state of its faults.
+/// The fault injector: its schedule, and the state of the active faults.
 pub(crate) struct Nemesis {
     faults: BTreeMap<Fault, f64>,
     random: Random,
     clocks: Random,
     agenda: BTreeMap<(u64, u64), Plan>,
     planned: u64,
-    /// Whether what was acknowledged may not be synced yet: then power does not fail, processes end instead.
+    /// Whether writes are acknowledged before they are synced. If so, power failures are replaced by process kills.
     lax: bool,
-    /// The only nodes whose files rot: what others acknowledged is then still somewhere.
+    /// The only nodes whose files may be corrupted, so that writes that other nodes acknowledged survive.
     victims: Vec<usize>,
-    /// What nodes that start with other options choose from; see [`Self::other_options`].
+    /// The base options, which [`Self::other_options`] varies for a restart.
     files: FileOptions,
     options: NodeOptions,
-    /// Whose disk is full, and whose next operations may fail: these need not be able to start.
+    /// The nodes whose disks are full. Like those in `failing`, whose next file operations may fail, they are allowed
+    /// to fail to start.
     full: BTreeSet<usize>,
     failing: BTreeSet<usize>,
     /// Earlier copies of disks.
     copies: BTreeMap<usize, FaultFs>,
     pub(crate) max_ahead_us: i64,
-    /// Whether clocks are right in the end, though versions may be ahead of them. Otherwise they are ahead of all versions.
+    /// Whether clocks are set to true time when the faults end, even if versions are ahead of that. Otherwise they are
+    /// set ahead of all versions.
     corrects_clocks: bool,
 }
 
@@ -146,7 +148,7 @@ impl Nemesis {
         }
     }
 
-    /// When it acts next.
+    /// The time of the next scheduled action.
     pub(crate) fn next_us(&self) -> Option<u64> {
         self.agenda.first_key_value().map(|(&(at_us, _), _)| at_us)
     }
@@ -160,8 +162,8 @@ impl Nemesis {
         }
     }
 
-    /// Ends all faults: every node is started anew, reaches all others, and has a disk that works; the clocks agree
-    /// again, on a time that is behind no version ever issued, or on the true time if the scenario corrects them.
+    /// Ends all faults: restarts every node, and repairs the network and the disks. All clocks are set to one time,
+    /// which is ahead of every issued version, or is the true time if the scenario corrects clocks.
     pub(crate) fn heal(&mut self, world: &mut World) {
         let all: Vec<usize> = (0..world.nodes()).collect();
         for &node in &all {
@@ -170,7 +172,7 @@ impl Nemesis {
         self.heal_core(world, &all);
     }
 
-    /// Damages the log of a running node, and sends no more reads, so that only a scrub can find the damage.
+    /// Corrupts the log of a running node after clients have stopped reading, so that only a scrub can find the damage.
     pub(crate) fn rot_late(&mut self, world: &mut World) {
         const TIMES: usize = 3;
         let Some(&victim) = self.victims.first() else { return };
@@ -182,7 +184,7 @@ impl Nemesis {
         }
     }
 
-    /// Ends all faults of some nodes and of the ways between any. Those that do not run are started.
+    /// Ends the network, disk and clock faults of all nodes, and starts the nodes in `core` that are down.
     pub(crate) fn heal_core(&mut self, world: &mut World, core: &[usize]) {
         self.agenda.clear();
         self.faults.clear();
@@ -190,10 +192,10 @@ impl Nemesis {
         *world.network() = NetworkOptions::default();
         world.join_all();
         world.mend_machines();
-        // A restart may issue versions some seconds ahead of its clock, and then another.
+        // After a restart a node may issue versions a few seconds ahead of its clock, and repeated restarts add up.
         const MARGIN_US: i64 = 60_000_000;
         let ahead_us = if self.corrects_clocks { 0 } else { self.max_ahead_us + MARGIN_US };
-        // All of them: nodes outside of the core that still answer could make up a majority.
+        // Set all clocks, because responsive nodes outside the core could form a majority.
         (0..world.nodes()).for_each(|node| world.set_clock_ahead(node, ahead_us));
         for &node in core {
             if world.is_poisoned(node) {
@@ -292,7 +294,7 @@ impl Nemesis {
         let nodes = world.nodes();
         let node = self.random.index(nodes);
         if world.has_unnoticed_copy(node) {
-            return; // if it failed now, its copy would be an old disk that was put in its place
+            return; // if the node failed now, its duplicate would look like a restart on an old disk
         }
         match fault {
             Fault::Isolate => {
@@ -397,7 +399,7 @@ impl Nemesis {
             Fault::IoError | Fault::BrokenDisk => {
                 let files = world.files(node);
                 let at = files.operations() + self.random.below(10);
-                // A process goes on with a full disk, so a broken disk fails in the other ways.
+                // A process survives a full disk, so a broken disk uses only the other kinds of error.
                 let kinds =
                     [FaultKind::Io, FaultKind::Io, FaultKind::ShortWrite, FaultKind::NoSpace];
                 let drawn = if fault == Fault::BrokenDisk { &kinds[..3] } else { &kinds[..] };
@@ -423,7 +425,7 @@ impl Nemesis {
             }
             Fault::BitRot | Fault::HintRot | Fault::ZeroedSector | Fault::StraySector => {
                 let victim = *self.random.pick(&self.victims);
-                // Running or not: what it has read, it does not read again before it is restarted.
+                // Stop the victim first, because a running node does not reread data that it has already loaded.
                 self.down(victim, Loss::Process, world);
                 let files = world.files(victim).clone();
                 let Some((file, at)) = crate::rot::damage(&files, fault, &mut self.random) else {
@@ -437,7 +439,7 @@ impl Nemesis {
             {
                 return;
             }
-            // A copy would pass for a restart, and a node that does not answer has a second to do so.
+            // A node that does not respond within a second is presumed dead, so its duplicate would pass for a restart.
             Fault::SecondProcess if !world.paused_for(node).is_zero() => return,
             Fault::SecondProcess => {
                 let present = world.copy_disk(node);
@@ -480,7 +482,7 @@ impl Nemesis {
     }
 }
 
-/// Whether it happens at a moment of its own, so many times a minute.
+/// Whether a fault is a scheduled event with a rate per minute, as opposed to a probability or a constant setting.
 fn strikes(fault: Fault) -> bool {
     use Fault::*;
     !matches!(

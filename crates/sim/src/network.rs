@@ -1,4 +1,4 @@
-//! The wires between the nodes: who can reach whom, over which connection, and how long that takes.
+//! The simulated network: reachability, connections and message delays.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -7,28 +7,28 @@ use crate::Random;
 /// How the network treats messages. Chances are from 0 to 1 and per message.
 #[derive(Clone, Debug)]
 pub struct NetworkOptions {
-    /// The mean of the time that a message takes, above a fixed 50 µs.
+    /// The mean delay of a message, in addition to a fixed 50 µs.
     pub delay: Duration,
-    /// The chance that a message is lost while its connection goes on.
+    /// The chance that a message is lost while its connection stays open.
     pub loss: f64,
-    /// The chance that a message comes twice.
+    /// The chance that a message is delivered twice.
     pub duplication: f64,
-    /// The chance that a message comes again 60 to 90 seconds later.
+    /// The chance that a message is delivered again 60 to 90 seconds later.
     pub replay: f64,
     /// The chance that a byte of a message is changed.
     pub corruption: f64,
     /// The chance that a message may overtake those before it.
     pub reordering: f64,
-    /// The chance that a message takes very long.
+    /// The chance that a message suffers a latency spike.
     pub spike: f64,
-    /// The most that such a message takes.
+    /// The maximum extra delay of a latency spike.
     pub longest_spike: Duration,
-    /// The chance that the connection is reset just after a request was worked on, before the answer can leave.
+    /// The chance that the connection is reset after a request was processed, but before its response is delivered.
     pub reset: f64,
 }
 
 impl Default for NetworkOptions {
-    /// Loses nothing, keeps the order, takes a millisecond.
+    /// A reliable network that preserves order, with a mean delay of one millisecond.
     fn default() -> Self {
         Self {
             delay: Duration::from_millis(1),
@@ -44,22 +44,23 @@ impl Default for NetworkOptions {
     }
 }
 
-/// One connection: requests go from the dialer to the acceptor, answers come back.
+/// One connection. Requests go from the dialer to the acceptor, and responses go back.
 #[derive(Clone, Debug)]
 pub(crate) struct Connection {
     pub(crate) dialer: usize,
     pub(crate) acceptor: usize,
-    /// Which of the acceptor's processes took it: a later one knows nothing of it.
+    /// The generation of the acceptor's process that accepted the connection. A later process does not know the
+    /// connection.
     pub(crate) acceptor_life: u64,
     /// When the last message of each direction arrives.
     last_arrival_us: [u64; 2],
 }
 
-/// What becomes of a message.
+/// One delivery of a message: its arrival time and any corruption.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Passage {
     pub(crate) arrives_us: u64,
-    /// Which of its bits is flipped, counted modulo their number.
+    /// The index of the bit to flip, modulo the message's length in bits.
     pub(crate) flipped_bit: Option<u64>,
 }
 
@@ -67,14 +68,14 @@ pub(crate) struct Network {
     pub(crate) options: NetworkOptions,
     random: Random,
     nodes: usize,
-    /// How many partitions stand in the way from one node to another.
+    /// The number of active partitions that block each directed pair of nodes.
     walls: Vec<u32>,
-    /// Until when messages from one node to another are held up.
+    /// The time until which messages are delayed, for each directed pair of nodes.
     clogs_us: Vec<u64>,
     connections: BTreeMap<u64, Connection>,
     /// The connection that a node has dialled to another.
     dialled: BTreeMap<(usize, usize), u64>,
-    /// Attempts in a row that failed.
+    /// The number of consecutive failed connection attempts, by dialer and acceptor.
     failures: BTreeMap<(usize, usize), u32>,
     next_number: u64,
 }
@@ -110,13 +111,13 @@ impl Network {
         *walls = walls.saturating_sub(1);
     }
 
-    /// Opens every way, for all that is sent from now on.
+    /// Removes all partitions and delays for messages that are sent from now on.
     pub(crate) fn all_walls_down(&mut self) {
         self.walls.fill(0);
         self.clogs_us.fill(0);
     }
 
-    /// Holds up what is sent until then; it comes all the same.
+    /// Delays the messages from `from` to `to` until `until_us`. None are lost.
     pub(crate) fn clog(&mut self, from: usize, to: usize, until_us: u64) {
         let clog = &mut self.clogs_us[from * self.nodes + to];
         *clog = until_us.max(*clog);
@@ -141,7 +142,7 @@ impl Network {
         number
     }
 
-    /// A number for a connection that is not there yet.
+    /// Allocates the number of a new connection.
     pub(crate) fn next_number(&mut self) -> u64 {
         self.next_number += 1;
         self.next_number
@@ -166,13 +167,13 @@ impl Network {
         Some(connection)
     }
 
-    /// The connections that `node` has a part in, by number.
+    /// The numbers of the connections from and to `node`.
     pub(crate) fn connections_of(&self, node: usize) -> Vec<u64> {
         let of = |connection: &Connection| connection.dialer == node || connection.acceptor == node;
         self.connections.iter().filter(|(_, it)| of(it)).map(|(&number, _)| number).collect()
     }
 
-    /// How long to wait before the next attempt to connect: as a real link does, from 50 ms up to 2 s.
+    /// The delay before the next connection attempt. As on a real link, it backs off from 50 ms to 2 s.
     pub(crate) fn wait_before_dialling(&mut self, from: usize, to: usize) -> Duration {
         let failures = self.failures.entry((from, to)).or_default();
         let full = Duration::from_millis(50 << (*failures).min(6)).min(Duration::from_secs(2));
@@ -180,12 +181,13 @@ impl Network {
         self.random.between(full / 2, full)
     }
 
-    /// A short time, as one message takes.
+    /// Draws the delay of one message.
     pub(crate) fn delay(&mut self) -> Duration {
         Duration::from_micros(50) + self.random.span(self.options.delay)
     }
 
-    /// When a message that leaves now arrives: never, once or twice; and when it is replayed, if it is.
+    /// Decides the fate of a message that is sent now. Returns its delivery, a duplicate and a late replay; each is
+    /// `None` if it does not happen.
     pub(crate) fn send(&mut self, number: u64, way: Way, now_us: u64) -> [Option<Passage>; 3] {
         let Some((from, to)) = self.ends(number, way) else { return [None; 3] };
         if !self.is_open(from, to) || self.random.chance(self.options.loss) {
@@ -222,7 +224,7 @@ impl Network {
         Passage { arrives_us, flipped_bit: flipped.then(|| self.random.number()) }
     }
 
-    /// Whether this connection is to be reset now that a request of it was worked on.
+    /// Draws whether a connection is reset after one of its requests was processed.
     pub(crate) fn resets(&mut self) -> bool {
         self.random.chance(self.options.reset)
     }

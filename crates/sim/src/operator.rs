@@ -8,7 +8,7 @@ use crate::{
     CommandResult, Deadline, Random, Scenario, Settings, World, name, network::micros, swaps::Swaps,
 };
 
-/// No command of an operator takes longer.
+/// The deadline for every command of the operator.
 const DEADLINE: Deadline = Deadline::after(Duration::from_secs(6));
 
 /// How long after the last fault the nodes may take to agree on their level.
@@ -31,7 +31,8 @@ impl Operator {
     pub(crate) fn new(scenario: &Scenario, settings: Settings) -> Self {
         let mut random = Random::stream(scenario.seed, "operator");
         Self {
-            // Only in some runs, since extra exchanges would hide what hints and read repair miss.
+            // Inspect only in some runs, because the extra anti-entropy exchanges would hide bugs in hints and read
+            // repair.
             next_inspection_us: random.chance(0.2).then_some(500_000),
             next_upgrade_us: settings.finishes_upgrade.then(|| random.within(100_000..=3_000_000)),
             has_requested_upgrade: false,
@@ -92,8 +93,8 @@ impl Operator {
         true
     }
 
-    /// Checks that all nodes have the level that they should, once all faults have ended. Finishes the upgrade if that is
-    /// still open.
+    /// Checks that all nodes are at the expected level once all faults have ended. Finishes the upgrade first if it is
+    /// still pending.
     pub(crate) fn check_level(&mut self, world: &mut World) {
         if self.settings.level < Level::NEWEST && !self.settings.finishes_upgrade {
             return self.check_not_upgraded(world);
@@ -115,9 +116,11 @@ impl Operator {
         }
     }
 
-    /// Until an operator finishes the upgrade, it must be possible to roll it back.
+    /// Checks that no node has raised its level by itself: until an operator finishes the upgrade, a rollback must be
+    /// possible.
     fn check_not_upgraded(&self, world: &mut World) {
-        // A cluster in which all directories were replaced is new.
+        // Skip runs that lose disks: a cluster whose data directories were all replaced is new, and starts at the
+        // newest level.
         let is_raised = |(_, level): &(usize, Level)| *level > self.settings.level;
         let raised = levels(world).find(is_raised).filter(|_| !self.loses_disks);
         if let Some((node, level)) = raised {

@@ -1,7 +1,8 @@
 //! The options with which a client requests a quorum.
 //!
-//! A workload first decides which guarantee it wants, and checks the reply against that. This module expresses the wish in one
-//! of the ways that the API documents. It does not use the node's own rules, so a mistake in those breaks a guarantee.
+//! A workload first decides which guarantee it wants, and checks the reply against that guarantee. This module encodes
+//! the guarantee in one of the ways that the API documents. It deliberately does not use the node's code for resolving
+//! options, so a bug in that code shows up as a violation.
 
 use std::time::Duration;
 
@@ -10,13 +11,13 @@ use quorate_quorum::Quorum;
 
 use crate::{Random, Scenario};
 
-/// The quorum of requests that name none.
+/// The quorum of requests that do not specify one.
 pub(crate) fn default_quorum(scenario: &Scenario) -> Quorum {
     let quorum = scenario.quorum;
     Quorum::new(quorum.n(), quorum.r(), quorum.w(), scenario.sloppy > 0.0).expect("it is valid")
 }
 
-/// Options that mean `wanted` on a node whose defaults are `default` and `timeout`.
+/// Draws options that request the quorum `wanted` from a node whose defaults are `default` and `timeout`.
 pub(crate) fn for_quorum(
     wanted: Quorum,
     (default, timeout): (Quorum, Duration),

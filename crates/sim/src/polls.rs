@@ -2,7 +2,7 @@
 //!
 //! The result of a poll goes into the history as a read, so the usual checkers cover what it returns. In addition:
 //!
-//! - A poll returns an unchanged key only after its wait.
+//! - A poll returns an unchanged key only after its wait time has elapsed.
 //! - If no fault can lose or delay a message, a poll returns promptly after an acknowledged change, and after an expiry. It
 //!   must not depend on its periodic read, which comes every 10 s.
 
@@ -16,10 +16,11 @@ use crate::{
     scenario::truncated,
 };
 
-/// The longer waits exceed the interval of the periodic read.
+/// The wait times of polls. The longer ones exceed the 10 s interval at which a poll rereads its key.
 const WAITS_MS: [u64; 5] = [40, 600, 5_000, 12_000, 25_000];
 
-/// What a prompt poll may take besides two reads: a watch, the pause before a read, and the messages between.
+/// The time that a prompt poll may take in addition to two reads: for the watch, the pause before a read, and their
+/// messages.
 const SLACK_US: u64 = 700_000;
 
 /// Promptness is checked up to this mean delay of messages.
@@ -71,7 +72,7 @@ pub(crate) struct KeyWrite {
     pub(crate) start_us: u64,
     /// When it was acknowledged; `u64::MAX` if it was not.
     pub(crate) acked_us: u64,
-    /// Its version, unless the history is linearizable, so that the order in time decides.
+    /// The version of the write; `None` if the history is linearizable, in which case real time orders the writes.
     pub(crate) version: Option<Version>,
     /// Whether it stores a value that does not expire.
     pub(crate) is_lasting: bool,
@@ -93,7 +94,7 @@ impl State {
         }
     }
 
-    /// Whether a client that knows this state learns nothing from `found`.
+    /// Whether `found` is no change for a client that knows this state.
     fn covers(self, found: Self) -> bool {
         self == found || (self == Self::Absent && matches!(found, Self::Deleted(_)))
     }
@@ -116,7 +117,7 @@ impl Polls {
         let condition = known.state.version().map(|version| Condition::AnyOf(vec![version]));
         let wait = Duration::from_millis(*random.pick(&WAITS_MS));
         let poll = PollCommand::new(read, condition.unwrap_or(Condition::Absent), wait);
-        // Its last read may have to wait for the end of another poll's read of the same key.
+        // The poll's last read may have to wait until another poll's read of the same key has finished.
         let deadline = Deadline::after(timeout).with_wait(wait + timeout);
         let request = world.submit_with_deadline(node, Command::Poll(poll), deadline);
         let (start_us, end_us) = (world.now_us(), u64::MAX);
@@ -129,7 +130,7 @@ impl Polls {
         self.open.keys().copied()
     }
 
-    /// Takes the result of a command if it is a poll, and checks that the poll did not return early.
+    /// Processes the result of a command if it is a poll, and checks that the poll did not return early.
     pub(crate) fn take_result(&mut self, result: &CommandResult, world: &mut World) {
         let Some(mut poll) = self.open.remove(&result.request) else { return };
         poll.end_us = micros(result.at);
@@ -152,7 +153,8 @@ impl Polls {
         self.ended.push(poll);
     }
 
-    /// Checks that polls have returned promptly, if the scenario promises that. `writes_of` returns the writes of a key.
+    /// Checks that polls returned promptly, if the scenario's faults allow that guarantee. `writes_of` returns the
+    /// writes of a key.
     pub(crate) fn check_promptness(
         &self,
         scenario: &Scenario,
@@ -188,14 +190,15 @@ impl Polls {
 }
 
 impl Poll {
-    /// The time from which every read, for at least `bound_us`, must differ from what the client knows.
+    /// The earliest time from which every read must differ from the state that the client knows, and keep differing for
+    /// at least `bound_us`. `None` if the writes guarantee no such time.
     fn changed_us(&self, writes: &[KeyWrite], bound_us: u64) -> Option<u64> {
         let Seen { state, at_us } = self.known;
         let is_newer = |write: &&KeyWrite| {
             let is_greater = write.version.is_none() || write.version > state.version();
             write.acked_us < u64::MAX && write.start_us >= at_us && is_greater
         };
-        // A replaced value never returns, but a key can be absent again before the poll reads it.
+        // An overwritten value never reappears, but a key that was absent can be absent again before the poll reads it.
         let stays_present = |write: &&KeyWrite| {
             let until_us = write.acked_us.max(self.start_us) + bound_us;
             let may_remove = |other: &KeyWrite| {

@@ -1,4 +1,4 @@
-//! A running node over the files of its machine.
+//! A simulated process: a running node and its open files.
 
 use std::collections::VecDeque;
 
@@ -15,13 +15,13 @@ pub(crate) const DATA_DIR: &str = "/data";
 /// The options of a node's files. Sizes are small, so that rare events such as compaction happen in every run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FileOptions {
-    /// When a write counts as done.
+    /// When writes are synced, relative to their acknowledgement.
     pub sync: SyncPolicy,
-    /// Size of a segment; a record of the largest size must fit into it.
+    /// The size of a log segment. The largest record must fit into one.
     pub segment_bytes: u64,
     /// Size of the largest record, at most 160 KiB.
     pub max_payload_bytes: u64,
-    /// A snapshot is made when so much was logged since the last one.
+    /// A snapshot is taken after this many bytes have been logged since the previous one.
     pub snapshot_after_bytes: u64,
 }
 
@@ -42,7 +42,7 @@ impl FileOptions {
         store.log = self.log();
         store.snapshot_after_bytes = self.snapshot_after_bytes;
         store.compact_at_percent = 50;
-        // A few records in each part of the store.
+        // Small enough that each shard of the store caches only a few records.
         store.cache_bytes = 512 << 10;
         store.sketch_cells = MAX_CELLS;
         store.secret = Some(*b"the same one ago");
@@ -70,19 +70,20 @@ impl FileOptions {
 pub(crate) struct Process {
     pub(crate) node: Node,
     pub(crate) data_dir: DataDir,
-    /// Verdicts on connections that were not executed yet.
+    /// The node's decisions to accept, reject or replace connections that have not been executed yet.
     pub(crate) verdicts: VecDeque<Verdict>,
-    /// Set once the node has requested a new incarnation above this one.
+    /// Set once the node has requested a new incarnation, whose number must be greater than this value.
     pub(crate) renewal: Option<u64>,
-    /// When the node is to be woken, if that is planned.
+    /// The time of the node's next scheduled wake-up, if any.
     pub(crate) wake_us: Option<u64>,
-    /// Whether the store's log and the hints' log have a turn planned.
+    /// Whether a write-and-sync is scheduled for the store's log and for the hint log.
     pub(crate) turns: [bool; 2],
-    /// The limit on the size of hints: the configured one, or what is left of a larger queue that it started with.
+    /// The limit on the total size of hints. It is the configured limit, unless the node started with a larger queue;
+    /// then it follows that queue down as it drains.
     pub(crate) max_hint_bytes: u64,
 }
 
-/// Which log a turn is for.
+/// One of a node's two logs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Which {
     Store,

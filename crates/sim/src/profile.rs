@@ -14,9 +14,9 @@ use crate::{Settings, coverage::RARE, fault::Fault};
 /// The ranges from which [scenarios](crate::Scenario) are drawn.
 #[derive(Clone, Debug)]
 pub struct Profile {
-    /// Its name on the command line.
+    /// The profile's name on the command line.
     pub name: &'static str,
-    /// What it is for.
+    /// A one-line description of the profile.
     pub about: &'static str,
     /// The cluster sizes to draw from. Repeat a size to make it more likely.
     pub nodes: &'static [usize],
@@ -24,27 +24,28 @@ pub struct Profile {
     pub operations: RangeInclusive<u64>,
     /// How many keys they use.
     pub keys: RangeInclusive<u64>,
-    /// How long a client waits for an answer.
+    /// The timeout of client requests.
     pub timeout: Duration,
-    /// The chance that a run may count fallbacks at all.
+    /// The chance that a run uses sloppy quorums for any of its requests.
     pub sloppy: f64,
     /// The chance that all requests of a run are atomic.
     pub atomic: f64,
     /// Whether a run waits until all tombstones are purged, and fails if they are not.
     pub forgets: bool,
-    /// Whether hints alone must bring replicas together: there is no anti-entropy, and hints have room and time.
+    /// Whether replicas must converge through hints alone. Anti-entropy is then disabled, and hints get a long TTL and
+    /// a large size limit.
     pub hints_alone: bool,
-    /// The chance of each family of faults to be on in a run.
+    /// The chance that each family of faults is enabled in a run.
     pub swarm: f64,
     /// The chance that files are corrupted in a run. It is separate from `swarm`, because such a run checks fewer guarantees.
     pub rot: f64,
     /// The chance that corruption affects W or more nodes, so that acknowledged writes may be lost. Otherwise it affects fewer.
     pub beyond: f64,
-    /// The chance of each [site](Site) of rare behaviour to be armed in a run. FoundationDB takes a quarter.
+    /// The chance that each [injection site](Site) for rare behavior is enabled in a run. FoundationDB uses 0.25.
     pub sites: f64,
-    /// Sites that are never armed.
+    /// Injection sites that are never enabled.
     pub without_sites: &'static [Site],
-    /// The range of each fault's number. Faults that are not listed do not happen.
+    /// The range from which each fault's probability, rate or size is drawn. Faults that are not listed do not happen.
     pub faults: BTreeMap<Fault, (f64, f64)>,
 }
 
@@ -202,7 +203,7 @@ const LIFETIMES: &[(Fault, f64, f64)] = &[
     (Fault::Isolate, 0.0, 4.0),
     (Fault::OneWay, 0.0, 4.0),
 ];
-/// Only faults that leave long polls prompt.
+/// Faults under which long polls must still return promptly.
 const POLLS: &[(Fault, f64, f64)] = &[
     (Fault::Delay, 1.0, 20.0),
     (Fault::Reordering, 0.0, 1.0),
@@ -215,7 +216,8 @@ const FEATURES: &[(Fault, f64, f64)] =
     &[(Fault::Condition, 0.2, 0.6), (Fault::Expiry, 0.2, 0.6), (Fault::List, 0.05, 0.3)];
 const CLIENT: &[(Fault, f64, f64)] = &[(Fault::Cancel, 0.0, 0.1), (Fault::Retry, 0.0, 0.5)];
 
-/// Sites that lose a hint, which only anti-entropy makes up for, and sites in anti-entropy itself.
+/// Injection sites to disable in runs without anti-entropy: those that lose a hint, which only anti-entropy could
+/// repair, and those in anti-entropy itself.
 const NOT_WITH_HINTS_ALONE: &[Site] = &[
     Site::RefuseHint,
     Site::LogBusy,
@@ -398,7 +400,7 @@ impl Profile {
             },
             Self {
                 nodes: &[4, 5, 5, 6],
-                // More than elsewhere: a write that is missed is not replaced at once.
+                // More keys than usual, so that a missed write is not overwritten before it is noticed.
                 keys: 10..=60,
                 atomic: 0.5,
                 timeout: Duration::from_secs(4),

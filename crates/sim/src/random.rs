@@ -1,15 +1,15 @@
-//! Numbers that look random and are the same in every run, on every machine.
+//! A deterministic pseudorandom generator that produces the same numbers on every machine.
 
 use std::{ops::RangeInclusive, time::Duration};
 
 /// A generator of random numbers: xoshiro256++ of Blackman and Vigna (2019), seeded by SplitMix64 as they advise.
 ///
-/// It is short enough to be here, so that no upgrade of a dependency can change what a seed means.
+/// It is implemented here so that upgrading a dependency cannot change the run that a seed produces.
 #[derive(Clone, Debug)]
 pub struct Random([u64; 4]);
 
 impl Random {
-    /// The numbers of a seed.
+    /// Creates a generator from a seed.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         let mut state = seed;
@@ -23,7 +23,8 @@ impl Random {
         Self([split_mix(), split_mix(), split_mix(), split_mix()])
     }
 
-    /// The numbers of one subsystem: one draw more in one of them does not shift the others.
+    /// Creates an independent generator for the subsystem `name`, so that an extra draw in one subsystem does not
+    /// affect the others.
     #[must_use]
     pub fn stream(seed: u64, name: &str) -> Self {
         let fnv = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
@@ -31,7 +32,7 @@ impl Random {
         Self::new(seed ^ hash)
     }
 
-    /// Any number.
+    /// A uniformly random `u64`.
     pub fn number(&mut self) -> u64 {
         let [a, b, c, d] = &mut self.0;
         let drawn = a.wrapping_add(*d).rotate_left(23).wrapping_add(*a);
@@ -45,52 +46,52 @@ impl Random {
         drawn
     }
 
-    /// A number below `end`, which is above zero. The bias is negligible for small ends.
+    /// A number in `0..end`; `end` must not be zero. The modulo bias is negligible if `end` is small.
     pub fn below(&mut self, end: u64) -> u64 {
         self.number() % end
     }
 
-    /// A place in something that has `len` places, which is above zero.
+    /// An index in `0..len`; `len` must not be zero.
     pub fn index(&mut self, len: usize) -> usize {
         usize::try_from(self.below(len as u64)).expect("below a usize")
     }
 
-    /// A number of the range.
+    /// A number in `range`.
     pub fn within(&mut self, range: RangeInclusive<u64>) -> u64 {
         range.start() + self.below(range.end() - range.start() + 1)
     }
 
-    /// A number from 0 on and below 1.
+    /// A number that is at least 0 and less than 1.
     pub fn fraction(&mut self) -> f64 {
         const BITS: u32 = 53;
         (self.number() >> (64 - BITS)) as f64 / (1u64 << BITS) as f64
     }
 
-    /// Whether something happens that has this chance, from 0 to 1. Nothing is drawn for what cannot happen.
+    /// Returns `true` with the probability `chance`, from 0 to 1. A probability of 0 consumes no random number.
     pub fn chance(&mut self, chance: f64) -> bool {
         chance > 0.0 && self.fraction() < chance
     }
 
-    /// A span of time, most of them short: exponential with this mean, very nearly.
+    /// A duration from an approximately exponential distribution with this mean.
     ///
-    /// The logarithm is drawn as a straight line between powers of two: that of the standard library may differ in
-    /// the last bit from one machine to the next.
+    /// The logarithm is approximated linearly between powers of two, because the standard library's result may differ
+    /// in the last bit between machines.
     pub fn span(&mut self, mean: Duration) -> Duration {
         let halvings = f64::from(self.number().leading_zeros());
         mean.mul_f64((halvings + self.fraction()) * std::f64::consts::LN_2)
     }
 
-    /// A span between the two.
+    /// A uniformly random duration between `least` and `most`.
     pub fn between(&mut self, least: Duration, most: Duration) -> Duration {
         least + (most.saturating_sub(least)).mul_f64(self.fraction())
     }
 
-    /// One of them.
+    /// A random element of `from`, which must not be empty.
     pub fn pick<'a, T>(&mut self, from: &'a [T]) -> &'a T {
         &from[self.index(from.len())]
     }
 
-    /// Puts them in any order.
+    /// Shuffles `items` into a random order.
     pub fn shuffle<T>(&mut self, items: &mut [T]) {
         for last in (1..items.len()).rev() {
             items.swap(last, self.index(last + 1));

@@ -1,4 +1,4 @@
-//! What happens to bytes that lie on a disk.
+//! Corrupts data that is already on a simulated disk.
 
 use std::{
     ops::Range,
@@ -12,11 +12,11 @@ use quorate_storage::{
 
 use crate::{Fault, Random};
 
-/// How the names of segments end.
+/// The file name suffix of log segments.
 const SEGMENT: &str = ".qlog";
 
-/// Damages a file of a machine in the way of this fault and says which one and where, if there was anything to
-/// damage.
+/// Corrupts one of a machine's files as `fault` describes. Returns the file and the offset of the damage; `None` if
+/// there was nothing to corrupt.
 pub(crate) fn damage(
     files: &FaultFs,
     fault: Fault,
@@ -30,7 +30,7 @@ pub(crate) fn damage(
         _ => log,
     };
     let (path, last) = pick_file(files, Path::new(dir), suffix, random)?;
-    // A last frame that is gone whole leaves nothing that could tell that there was one.
+    // Sector faults spare the last frame: if it vanished completely, recovery could not detect that it ever existed.
     let (used, sectors) = (last.end, last.start / sector_bytes());
     let at = match fault {
         Fault::BitRot | Fault::HintRot => {
@@ -54,7 +54,8 @@ pub(crate) fn damage(
     Some((path, at))
 }
 
-/// One of the files of this kind, and where the last thing in it is; none if they are empty.
+/// Picks a random file in `dir` with this suffix. Returns its path and the range of its last frame or, for a snapshot,
+/// its last nonzero byte; `None` if there is no file or it is empty.
 fn pick_file(
     files: &FaultFs,
     dir: &Path,
@@ -68,7 +69,7 @@ fn pick_file(
     }
     let path = dir.join(random.pick(&named));
     let bytes = files.contents(&path).ok()?;
-    // Frames that are left over from an earlier use of a file hold no data.
+    // Ignore stale frames that a recycled file still contains from its previous use.
     let number = path.file_stem().and_then(|stem| u64::from_str_radix(stem.to_str()?, 16).ok());
     let last = match number {
         Some(number) if suffix == SEGMENT => last_frame(&bytes, number)?,

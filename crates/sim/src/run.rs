@@ -59,10 +59,10 @@ const LONGEST: Duration = Duration::from_secs(180);
 /// How long tombstones may remain after the last fault. Versions can be seconds ahead of the clocks.
 const FORGOTTEN_WITHIN: Duration = Duration::from_secs(120);
 
-/// A hint whose target refused it is tried again after half a minute at the latest.
+/// How long hints may take to be delivered after the last fault. A rejected hint is retried within 30 s.
 const HINTS_WITHIN: Duration = Duration::from_secs(40);
 
-/// For how many rounds of anti-entropy equal replicas are watched.
+/// The number of anti-entropy rounds during which converged replicas are checked for needless transfers.
 const QUIET_ROUNDS: usize = 3;
 
 /// Runs a scenario with the default [`Settings`]; see [`run_with`].
@@ -91,11 +91,11 @@ pub(crate) struct Run {
     workload: Workload,
     operator: Operator,
     has_small_limits: bool,
-    /// When all replicas were found equal.
+    /// The time at which all replicas were found to have converged.
     settled_us: Option<u64>,
     /// The history of the clocks while clients were sending requests.
     clocks: ClockHistory,
-    /// The sites of rare behavior, which are armed until the faults end.
+    /// The injection sites for rare behavior, which stay enabled until the faults end.
     armed: Option<Armed>,
 }
 
@@ -108,7 +108,7 @@ impl Run {
             limits::shrink_options(scenario.seed, &mut options.node);
         }
         if settings.stresses_polls && Random::stream(scenario.seed, "sync time").chance(0.5) {
-            // A watch then often begins while all owners are syncing a write.
+            // With slow syncs, a watch often begins while all owners are still syncing a write.
             options.sync_time = Duration::from_millis(30);
         }
         let mut world = World::before_start(options);
@@ -169,7 +169,7 @@ impl Run {
         }
     }
 
-    /// Disables all sites of rare behaviour.
+    /// Disables all injection sites for rare behavior, and adds their hit counts to the coverage.
     pub(crate) fn disarm(&mut self) {
         for (site, times) in self.armed.take().map(|armed| armed.fired()).unwrap_or_default() {
             self.world.coverage().add(site.name(), times);
@@ -188,7 +188,8 @@ impl Run {
     fn recover(&mut self) {
         self.clocks = self.world.clock_history();
         if self.scenario.node.anti_entropy_interval.is_none() {
-            // Writes end and leave their hints, which nothing else makes up for.
+            // Let open writes finish and store their hints, because without anti-entropy nothing else would deliver
+            // them.
             self.world.run_for(self.workload.patience());
         }
         self.world.remark(|| "all faults end".to_owned());
@@ -202,14 +203,14 @@ impl Run {
         self.deliver_results();
         let round = self.round();
         let mut healed = self.world.now();
-        // Two rounds would do if each exchange could move everything.
+        // Two rounds would be enough if one exchange could transfer all keys.
         let keys = usize::try_from(self.scenario.keys).unwrap_or(usize::MAX);
         let parts = keys.div_ceil(self.scenario.node.anti_entropy_max_per_tick);
         let rounds = u32::try_from(2 * parts + 4).unwrap_or(u32::MAX);
         let limit = HINTS_WITHIN + rounds * round;
-        // Nodes find each other first.
+        // Give the nodes time to reconnect.
         self.world.run_for(self.workload.patience());
-        // A poll that was still on its way to a paused node has missed the end of the workload.
+        // A poll that was still in flight to a paused node was not cancelled at the end of the workload.
         self.deliver_results();
         if self.workload.cancel_polls(&mut self.world) {
             self.world.run_for(self.workload.patience());
@@ -254,17 +255,18 @@ impl Run {
         let mut moved_before = None;
         for _ in 0..=QUIET_ROUNDS {
             self.world.run_for(round);
-            // A key that is written again to end a promise may have to reach some of its owners by anti-entropy.
+            // A key that is written back to resolve a promise may need anti-entropy to reach some of its owners.
             let known = versions.len();
             versions.append(&mut self.records());
             rewritten += versions.len() - known;
-            // The first round does not count: exchanges that were under way may yet report what they moved.
+            // Ignore the first round, because exchanges that were already running may still report transfers.
             moved_before.get_or_insert_with(|| self.moved());
         }
         let moved = self.moved() - moved_before.unwrap_or_default();
-        // Where a replica has lost a record for good, each comparison tries in vain to give it a lesser one, both ways.
+        // If a replica has permanently lost its newest record, every exchange in either direction offers it an older
+        // one, which it rejects.
         let in_vain = self.lost_for_good(&self.dumps()).len() * 8 * QUIET_ROUNDS;
-        // Owners purge a record one after the other, and meanwhile offer it to those that have purged it.
+        // Owners purge a record at different times. Until the last one has, it offers the record to the others.
         let may_be_purged = self.may_be_purged();
         let purged = versions.values().filter(|record| may_be_purged(record)).count();
         if moved > ((in_vain + 2 * rewritten + purged) * self.world.nodes()) as u64 {
@@ -273,7 +275,7 @@ impl Run {
         }
     }
 
-    /// Returns a test of whether some node may have purged a record by now.
+    /// Returns a predicate for whether some node may have purged a record by now.
     fn may_be_purged(&self) -> impl Fn(&Record) -> bool + use<> {
         let horizons = (0..self.world.nodes()).map(|node| self.world.horizon(node));
         let horizon = horizons.max().unwrap_or_default();
@@ -305,7 +307,7 @@ impl Run {
         })
     }
 
-    /// Nothing else brings an owner the write whose hint was lost with a disk.
+    /// Restarts all nodes with anti-entropy enabled. Nothing else can deliver a write whose hint was lost with a disk.
     fn switch_on_anti_entropy(&mut self) {
         self.scenario.node.anti_entropy_interval = Some(Duration::from_millis(200));
         for node in 0..self.world.nodes() {
@@ -340,7 +342,7 @@ impl Run {
         }
     }
 
-    /// How long every node takes to compare itself with every other.
+    /// The duration of one anti-entropy round, in which every node has an exchange with every other.
     fn round(&self) -> Duration {
         let interval = self.scenario.node.anti_entropy_interval.unwrap_or_default();
         let peers = u32::try_from(self.scenario.nodes).unwrap_or(u32::MAX);
@@ -388,8 +390,9 @@ impl Run {
         check::converged(dumps, able)
     }
 
-    /// Owners whose record of a key is damaged and greater than any that is left. They go on answering by its version,
-    /// which an acknowledgement may rest on, so they take no lesser one.
+    /// The pairs of owner and key for which the owner's record is damaged and newer than every surviving copy. Such an
+    /// owner keeps reporting the damaged version, because an acknowledgement may depend on it, and so rejects older
+    /// records.
     fn lost_for_good<'a>(&self, dumps: &'a Dumps) -> BTreeSet<(NodeId, &'a Key)> {
         let mut greatest: BTreeMap<&Key, Version> = BTreeMap::new();
         for (key, record) in dumps.values().flatten() {
@@ -437,7 +440,7 @@ impl Run {
             }
         }
         let history = &self.workload.history;
-        // A replica that lost what it had acknowledged is known to break these for a while.
+        // A replica that lost acknowledged data to corruption violates these guarantees until it is repaired.
         let rotten = self.scenario.rots();
         let sound = |_| !rotten;
         let atomic = self.scenario.atomic;
@@ -450,7 +453,7 @@ impl Run {
         if atomic && !rotten {
             violations.extend(check::atomic(history, false, |_| true));
         }
-        // Requests with conditions have a history of their own.
+        // Runs with conditional writes keep a separate history, which `Swaps` checks.
         if !self.scenario.has_conditions() {
             violations.extend(check::durable(history, &last, |op| {
                 history.op(op).request.needed > self.scenario.rotten
@@ -517,8 +520,9 @@ impl Run {
         table
     }
 
-    /// By how much an unacked write may win over one that began later: its version is given within its timeout, by a
-    /// clock that may be off. If nodes pause or restart, the time of issue is unknown.
+    /// How much earlier than an acknowledged write an unacknowledged write may begin and still win. Its version is
+    /// issued within its timeout, by a clock that may be off. `None` if nodes can stall or restart, which makes the
+    /// time of issue unknown.
     fn ghosts_within_us(&self) -> Option<u64> {
         let stalls = [
             Fault::Pause,
@@ -534,7 +538,7 @@ impl Run {
             Fault::Clog,
             Fault::Swizzle,
             Fault::Ragged,
-            // No bound holds where clocks are wrong without one.
+            // There is also no bound if clocks can be arbitrarily wrong.
             Fault::Leap,
             Fault::FarFuture,
             Fault::FarOff,

@@ -1,4 +1,4 @@
-//! What one seed stands for: a cluster, a load, and the faults that come over it.
+//! The scenario that a seed produces: a cluster, a workload and faults.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,20 +13,20 @@ use quorate_storage::SyncPolicy;
 
 use crate::{Family, Fault, FileOptions, NetworkOptions, Profile, Random, WorldOptions};
 
-/// One run, fully described: the same scenario does the same on every machine.
+/// The full description of one run. A scenario produces the same events on every machine.
 #[derive(Clone, Debug)]
 pub struct Scenario {
-    /// What everything random in the run hangs on.
+    /// The seed of all random choices in the run.
     pub seed: u64,
     /// How many nodes there are.
     pub nodes: usize,
     /// How many of them own each key.
     pub owners: usize,
-    /// What most reads and writes ask for. If these meet each other, the run is judged as a register.
+    /// The quorum of most reads and writes. If read and write quorums intersect, each key is checked as a register.
     pub quorum: Quorum,
-    /// The share of requests that may count fallbacks.
+    /// The share of requests that allow a sloppy quorum.
     pub sloppy: f64,
-    /// The share of requests that ask for some other quorum.
+    /// The share of requests that use a random R and W instead of `quorum`.
     pub odd_quorums: f64,
     /// Whether all requests are atomic.
     pub atomic: bool,
@@ -38,32 +38,32 @@ pub struct Scenario {
     pub keys: u64,
     /// The share of requests that go to one hot key.
     pub hot: f64,
-    /// The shares of reads and of deletes.
+    /// The share of requests that are reads.
     pub reads: f64,
-    /// See `reads`.
+    /// The share of writes that are deletes.
     pub deletes: f64,
-    /// The share of values of 100 KiB.
+    /// The share of values that are 100 KiB large.
     pub huge: f64,
     /// The mean time that a client waits between two requests.
     pub think: Duration,
-    /// How long requests may take.
+    /// The timeout of requests.
     pub timeout: Duration,
-    /// How nodes behave.
+    /// The options of every node.
     pub node: NodeOptions,
-    /// How files behave.
+    /// The options of every node's files.
     pub files: FileOptions,
-    /// Whether all tombstones are to be forgotten in the end.
+    /// Whether all tombstones must be purged by the end of the run.
     pub forgets: bool,
-    /// The number of each fault that happens; see [`Fault`].
+    /// The enabled faults, each with its probability, rate or size; see [`Fault`].
     pub faults: BTreeMap<Fault, f64>,
-    /// The files of how many nodes may rot. Writes that fewer or as many nodes acknowledged may then be lost.
+    /// The number of nodes whose files may be corrupted. A write with at most this many acks may be lost.
     pub rotten: usize,
-    /// Where rare behaviour is made to happen now and then.
+    /// The enabled injection sites, which occasionally force rare but legal behavior.
     pub sites: BTreeSet<Site>,
 }
 
 impl Scenario {
-    /// What `seed` stands for under `profile`.
+    /// Derives a scenario from `seed`, within the ranges of `profile`.
     #[must_use]
     pub fn draw(seed: u64, profile: &Profile) -> Self {
         let mut random = Random::stream(seed, "scenario");
@@ -122,14 +122,15 @@ impl Scenario {
             rotten: 0,
             sites: BTreeSet::new(),
         };
-        // From a stream of its own, so that it leaves the rest of the draw as it is.
+        // Use a separate random stream, so that this choice does not shift the other draws.
         if scenario.huge == 0.0 && Random::stream(seed, "segments").chance(0.5) {
-            // Whole lives of segments in one run: filled, left behind, cut off and used again.
+            // With small segments, one run covers a segment's whole life cycle: filled, sealed, released and recycled.
             scenario.files.segment_bytes = 16 << 10;
             scenario.files.max_payload_bytes = 8 << 10;
         }
         scenario.node.write_quorum = scenario.quorum.w();
-        // Mostly none, which is hard: every version that is late by a moment meets a floor.
+        // Usually no grace period. That is the hardest case, because even a slightly late version falls below a write
+        // floor.
         let grace_ms = *Random::stream(seed, "grace").pick(&[0, 0, 0, 200, 2_600]);
         scenario.node.write_grace = Duration::from_millis(grace_ms);
         if profile.forgets {
@@ -157,10 +158,11 @@ impl Scenario {
                 Family::Rot => random.chance(profile.rot),
                 _ => random.chance(profile.swarm),
             });
-            // Within a family some more are left out: a fault that is always there hides what others do.
+            // Also omit some faults of an enabled family, because a fault that is always present masks the effects of
+            // others.
             let chosen = random.chance(match fault {
                 _ if least > 0.0 => 1.0,
-                Fault::Replay => 0.2, // for it clients rest a minute, which costs as much as they do
+                Fault::Replay => 0.2, // rare, because its one-minute pause costs as much as the workload
                 _ => 0.7,
             });
             let number = least + (most - least) * random.fraction();
@@ -169,13 +171,14 @@ impl Scenario {
             }
         }
         if scenario.of(Fault::Expiry) > 0.0 && scenario.corrects_clocks() {
-            // Values must often outlive their TTLs and a purge round before they are replaced, and runs their clock faults.
+            // Slow the clients down, so that values often survive their TTL and a purge round before they are
+            // overwritten, and so that runs outlast their clock faults.
             scenario.think =
                 Duration::from_millis(90) * u32::try_from(scenario.clients).unwrap_or(1);
             scenario.hot = 0.0;
         }
         if scenario.loses_disks() {
-            // An acknowledgement must outlive one of those that gave it.
+            // An acknowledged write must survive the loss of one of the disks that acknowledged it.
             scenario.owners = scenario.owners.max(2);
             scenario.quorum = majorities(scenario.owners);
             scenario.node.write_quorum = scenario.quorum.w();
@@ -184,7 +187,7 @@ impl Scenario {
         }
         if scenario.rots() {
             let mut random = Random::stream(seed, "rot");
-            // Never all copies that an ack stood for, unless that is wanted.
+            // Corrupt fewer nodes than a write quorum, unless the profile asks for more.
             let most = scenario.quorum.w() - 1;
             scenario.rotten = match random.chance(profile.beyond) {
                 true => most + 1 + random.index(nodes - most),
@@ -198,13 +201,13 @@ impl Scenario {
         scenario
     }
 
-    /// Whether files rot: then what a node has answered for it may have lost.
+    /// Whether files are corrupted, so that a node may lose data that it has acknowledged.
     #[must_use]
     pub fn rots(&self) -> bool {
         self.faults.keys().any(|fault| fault.family() == Family::Rot)
     }
 
-    /// Whether nodes lose all that they have.
+    /// Whether the scenario has faults of [`Family::Loss`], such as a wiped or restored disk.
     #[must_use]
     pub fn loses_disks(&self) -> bool {
         self.faults.keys().any(|fault| fault.family() == Family::Loss)
@@ -222,26 +225,26 @@ impl Scenario {
         [Fault::Absent, Fault::EarlyEnd, Fault::NewClusterFlag].iter().any(|it| self.of(*it) > 0.0)
     }
 
-    /// Whether there are processes beside those of the cluster's nodes.
+    /// Whether the scenario starts extra processes: a duplicate of a node, or a node of another cluster.
     #[must_use]
     pub fn has_extra_processes(&self) -> bool {
         self.of(Fault::SecondProcess) + self.of(Fault::OtherCluster) > 0.0
     }
 
-    /// Whether the clocks are right in the end, however far ahead they were.
+    /// Whether the scenario sets clocks far off, and resets them to true time when the faults end.
     #[must_use]
     pub fn corrects_clocks(&self) -> bool {
         let far_off = [Fault::FarOff, Fault::MostFarOff, Fault::AllFarOff];
         far_off.iter().any(|&fault| self.of(fault) > 0.0)
     }
 
-    /// The number of a fault; 0 if it does not happen.
+    /// The probability, rate or size of a fault; 0 if it is disabled.
     #[must_use]
     pub fn of(&self, fault: Fault) -> f64 {
         self.faults.get(&fault).copied().unwrap_or(0.0)
     }
 
-    /// The world that it takes place in.
+    /// The options of the [`World`](crate::World) that this scenario runs in.
     #[must_use]
     pub fn world(&self) -> WorldOptions {
         let delay_ms = self.of(Fault::Delay);
@@ -273,7 +276,7 @@ fn majorities(n: usize) -> Quorum {
     Quorum::new(n, majority, majority, false).expect("between 1 and n")
 }
 
-/// Mostly one whose reads and writes meet.
+/// Draws a quorum, usually one whose reads and writes intersect.
 fn draw_quorum(random: &mut Random, n: usize) -> Quorum {
     let majority = Quorum::majority(n);
     let (r, w) = match random.below(10) {
@@ -288,7 +291,7 @@ fn draw_quorum(random: &mut Random, n: usize) -> Quorum {
     Quorum::new(n, r, w, false).expect("between 1 and n")
 }
 
-/// A number without its fraction, for numbers of faults, which are small.
+/// Truncates a fault's parameter to an integer. Parameters are small, so this cannot overflow.
 #[expect(clippy::cast_possible_truncation, reason = "that is what it is for")]
 pub(crate) fn truncated(number: f64) -> i64 {
     number as i64

@@ -2,10 +2,11 @@
 
 use crate::Scenario;
 
-/// Takes away faults, then operations, clients and nodes, as long as `fails` says that what is left still fails.
+/// Shrinks a failing scenario. Removes faults, then operations, clients and nodes, as long as `fails` returns `true`
+/// for the result.
 ///
-/// Each step is tried on its own and kept if it helps, over again until none does; so the result is small, but not
-/// the smallest. `fails` is not asked about `scenario` itself.
+/// The search is greedy: it keeps any single step that still fails, and repeats until none does. The result is small,
+/// but not necessarily minimal. `fails` is never called with `scenario` itself.
 #[must_use]
 pub fn shrink(scenario: &Scenario, mut fails: impl FnMut(&Scenario) -> bool) -> Scenario {
     let mut smallest = scenario.clone();
@@ -17,7 +18,7 @@ pub fn shrink(scenario: &Scenario, mut fails: impl FnMut(&Scenario) -> bool) -> 
     }
 }
 
-/// What is one step smaller, the greatest steps first.
+/// The scenarios that are one step smaller, with the largest reductions first.
 fn smaller(scenario: &Scenario) -> Vec<Scenario> {
     let with = |change: &dyn Fn(&mut Scenario)| {
         let mut changed = scenario.clone();

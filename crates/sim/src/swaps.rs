@@ -1,7 +1,7 @@
 //! Clients of conditional writes, and the check that their history is linearizable.
 //!
-//! Each key has to be a register that is read, written, deleted, and written on conditions, one operation after the other.
-//! That is judged by a search for such an order (Wing and Gong, "Testing and Verifying Concurrent Objects", 1993).
+//! Each key must behave as a register on which reads, writes, deletes and conditional writes take effect one at a time.
+//! The checker searches for such an order (Wing and Gong, "Testing and Verifying Concurrent Objects", 1993).
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -26,7 +26,7 @@ use crate::{
 /// After this many steps a search is abandoned. [`Coverage::check_searches`] limits how often that may happen.
 const MAX_STEPS: u32 = 300_000;
 
-/// No value.
+/// The value id that stands for an absent key.
 pub(crate) const ABSENT: u64 = 0;
 
 /// The clients of atomic and conditional requests, and their history.
@@ -35,7 +35,7 @@ pub(crate) struct Swaps {
     random: Random,
     waiting: BTreeMap<u64, (usize, Key, usize)>,
     ops: BTreeMap<Key, Vec<Op>>,
-    /// Which value has which version, as far as a client knows.
+    /// The value id of each version that a client has learned.
     known: BTreeMap<Version, u64>,
     /// The version of each key that a client has seen last.
     last: BTreeMap<Key, Option<Version>>,
@@ -54,13 +54,13 @@ pub(crate) struct Op {
 }
 
 impl Op {
-    /// Whether it has taken effect.
+    /// Whether the operation is known to have taken effect.
     pub(crate) fn is_done(&self) -> bool {
         matches!(self.outcome, Told::Done { .. })
     }
 
-    /// The value that an ordinary read from this time on may find because of it. Until a conditional write is refused, some
-    /// replica may hold an attempt of it.
+    /// The value that a non-atomic read starting at `from_us` or later may see because of this operation. A conditional
+    /// write that fails still counts until it returns, because a replica may hold one of its attempts until then.
     pub(crate) fn may_write(&self, from_us: u64) -> Option<u64> {
         match (&self.call, self.outcome) {
             (_, Told::Refused { .. }) if self.end_us < from_us => None,
@@ -76,7 +76,7 @@ enum Call {
     Write {
         value: u64,
     },
-    /// Writes if the key has this value.
+    /// Writes `value` if the key currently holds `expects`.
     Swap {
         expects: u64,
         value: u64,
@@ -86,15 +86,15 @@ enum Call {
 /// The outcome of an operation, as its client knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Told {
-    /// It has taken effect, and this was read or written.
+    /// The operation took effect, and read or wrote `value`.
     Done {
         value: u64,
     },
-    /// The condition did not hold, since there was this.
+    /// The condition failed, because the key was in the state `found`.
     Refused {
         found: Found,
     },
-    /// Nothing has happened, and nothing will.
+    /// The operation had no effect, and never will.
     Rejected,
     Unknown,
 }
@@ -103,7 +103,7 @@ enum Told {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Found {
     Value(u64),
-    /// No client has been told its value so far.
+    /// A version whose value no client has learned yet.
     Version(Version),
 }
 
@@ -122,7 +122,7 @@ impl Swaps {
         }
     }
 
-    /// The key of a request that has no answer yet.
+    /// The key of a request that has no reply yet.
     pub(crate) fn key_of(&self, request: u64) -> Option<&Key> {
         self.waiting.get(&request).map(|(_, key, _)| key)
     }
@@ -176,7 +176,7 @@ impl Swaps {
         self.submit_write((client, node), value, write, world);
     }
 
-    /// The condition that a key is still as a client has last seen it.
+    /// The condition that a key is unchanged since a client last saw it.
     pub(crate) fn condition(&self, key: &Key) -> Condition<Version> {
         let last = self.last.get(key).copied().flatten().filter(|it| self.known.contains_key(it));
         last.map_or(Condition::Absent, |version| Condition::AnyOf(vec![version]))
@@ -207,7 +207,7 @@ impl Swaps {
         self.add(request, sender, (key, Call::Read), world);
     }
 
-    /// Sends an atomic write of a client to a node. `value` is the number of its value.
+    /// Sends a client's atomic write to a node. `value` is the id of the value that it writes.
     pub(crate) fn submit_write(
         &mut self,
         (client, node): (usize, usize),
@@ -262,7 +262,8 @@ impl Swaps {
         })
     }
 
-    /// Takes the result of a command. Returns its client and whether it has succeeded; `None` if it is not from these clients.
+    /// Processes the result of a command. Returns its client and whether it succeeded; `None` if these clients did not
+    /// send it.
     pub(crate) fn take_result(
         &mut self,
         result: &CommandResult,
@@ -422,11 +423,12 @@ fn table(key: &Key, ops: &[Op]) -> String {
 
 /// A search for an order of the operations of one key.
 struct Search<'a> {
-    /// Those that have taken effect, by their start.
+    /// The operations with a known outcome, sorted by start time.
     known: Vec<&'a Op>,
-    /// Those that may have.
+    /// The writes that may or may not have taken effect.
     unknown: Vec<&'a Op>,
-    /// For each value that only one operation writes, the known operations that require it. Once replaced, it never returns.
+    /// For each value that only one operation writes, the known operations that require the key to hold it. Such a
+    /// value cannot reappear once it is overwritten.
     required_by: BTreeMap<u64, Vec<usize>>,
     /// The sets of unknown operations with which each state was reached.
     seen: HashMap<State, Vec<BTreeSet<usize>>>,
@@ -437,21 +439,21 @@ struct Search<'a> {
 #[derive(Debug, PartialEq, Eq)]
 enum Verdict {
     Linearizable,
-    /// No order exists; the text names the operation at which the longest one ends.
+    /// No valid order exists. The text names the operation at which the longest valid prefix ends.
     Broken(String),
     /// The search reached its limit, so nothing is known.
     Abandoned,
 }
 
-/// Which known operations are in the order already, and the value after them.
+/// A search state: which known operations have been placed in the order, and the key's value after them.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct State {
-    /// All known ones before this are.
+    /// All known operations before this index have been placed.
     next: usize,
-    /// Further ones that are.
+    /// The indexes above `next` that have also been placed.
     ahead: BTreeSet<usize>,
     value: u64,
-    /// Whether the last operation is an unknown one.
+    /// Whether the last placed operation is one with an unknown outcome.
     is_after_unknown: bool,
 }
 
@@ -464,7 +466,7 @@ impl<'a> Search<'a> {
                 (Call::Read, Told::Done { value }) => drop(observed.insert(value)),
                 (_, Told::Refused { found: Found::Value(value) }) => drop(observed.insert(value)),
                 (_, Told::Refused { found: Found::Version(_) }) => is_any_observed = true,
-                // Also of a value that no client has seen it matters that it may have expired.
+                // A value that may have expired matters even if no client has seen it.
                 (Call::Swap { expects, .. }, Told::Done { .. } | Told::Unknown) => {
                     observed.insert(*expects);
                 }
@@ -480,7 +482,7 @@ impl<'a> Search<'a> {
             .filter(|op| matches!(op.outcome, Told::Done { .. } | Told::Refused { .. }))
             .collect();
         known.sort_by_key(|op| op.start_us);
-        // What no client has seen need not have happened.
+        // An unknown write whose value no client observed can be assumed not to have happened.
         let may_matter = |op: &&Op| {
             let is_observed = is_any_observed || observed.contains(&value_of(op));
             op.outcome == Told::Unknown && op.call != Call::Read && is_observed
@@ -540,7 +542,7 @@ impl<'a> Search<'a> {
         let undone = || (state.next..self.known.len()).filter(|at| !state.ahead.contains(at));
         let bound = undone().map(|at| self.known[at].end_us).min().unwrap_or(u64::MAX);
         let ready = || undone().take_while(|at| self.known[*at].start_us <= bound);
-        // What changes nothing may come first.
+        // An operation that matches the current value and does not change it can always be placed next.
         let same = ready().find(|&at| {
             let op = self.known[at];
             match (&op.call, op.outcome) {
@@ -598,7 +600,7 @@ impl<'a> Search<'a> {
 }
 
 impl State {
-    /// The state after a known operation, and the value that it leaves.
+    /// The state after placing the known operation at index `at`, which leaves the key at `value`.
     fn after(&self, at: usize, value: u64) -> Self {
         let mut after = Self { value, is_after_unknown: false, ..self.clone() };
         after.ahead.insert(at);

@@ -11,18 +11,18 @@ pub struct Trace {
 }
 
 impl Trace {
-    /// Begins to keep lines.
+    /// Starts recording the text log.
     pub fn keep_lines(&mut self) {
         self.lines.get_or_insert_default();
     }
 
-    /// The hash of all that was noted so far.
+    /// The hash of all events so far.
     #[must_use]
     pub fn hash(&self) -> u64 {
         self.hash
     }
 
-    /// How many events were noted so far.
+    /// The number of events so far.
     #[must_use]
     pub fn events(&self) -> u64 {
         self.events
@@ -34,7 +34,7 @@ impl Trace {
         self.lines.as_deref().unwrap_or_default()
     }
 
-    /// Takes an event into the hash.
+    /// Mixes an event into the hash.
     pub fn note(&mut self, words: &[u64]) {
         self.events += 1;
         for word in words {
@@ -43,7 +43,7 @@ impl Trace {
         }
     }
 
-    /// Adds a line, if lines are kept; it is only made then.
+    /// Adds a line to the text log. `line` is called only if the log is being recorded.
     pub fn line(&mut self, at_us: u64, line: impl FnOnce() -> String) {
         if let Some(lines) = &mut self.lines {
             let (seconds, rest) = (at_us / 1_000_000, at_us % 1_000_000);

@@ -1,4 +1,5 @@
-//! Writes that a node has yet to bring to their owners. Without anti-entropy, nothing replaces those that it loses with its disk.
+//! Tracks the writes that a node still has to deliver to their owners. Without anti-entropy, the owners never get them
+//! if the node loses its disk.
 
 use std::collections::BTreeMap;
 

@@ -1,32 +1,33 @@
-//! Values that say which write they are of.
+//! Generates values that identify the write that produced them.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_record::{Key, NodeId};
 
-/// The values that were written, by number.
+/// The values that were written, by write id.
 #[derive(Debug, Default)]
 pub(crate) struct Values {
     lengths: BTreeMap<u64, usize>,
-    /// The numbers of writes of a value that was written before, by that value and who coordinates.
+    /// The ids of retries, by the id of the original write and the coordinator of the retry.
     again: BTreeMap<(u64, NodeId), u64>,
-    /// The one empty value that each key may have.
+    /// The id of the write that stored an empty value, for each key that has one.
     empty: BTreeMap<Key, u64>,
     last: u64,
 }
 
-/// The shortest value that names its write.
+/// The length of the write id with which every nonempty value begins.
 const NUMBER_BYTES: usize = 8;
 
 impl Values {
-    /// A number for a write without a value.
+    /// Allocates a write id, without creating a value.
     pub(crate) fn number(&mut self) -> u64 {
         self.last += 1;
         self.last
     }
 
-    /// A new value for this key with about so many bytes. Only one of a key can be empty, as nothing tells two apart.
+    /// Creates a value of about `len` bytes for this key, and returns it with its write id. Each key gets at most one
+    /// empty value, because two could not be distinguished.
     pub(crate) fn make(&mut self, key: &Key, len: usize) -> (u64, Bytes) {
         let number = self.number();
         let len = match len {
@@ -40,7 +41,7 @@ impl Values {
         (number, content(number, len))
     }
 
-    /// A number for one more write of the value with this number, coordinated by a node that has not written it before.
+    /// Allocates the id for a retry of the write `number`, through a coordinator that has not sent that value before.
     pub(crate) fn again(&mut self, number: u64, coordinator: NodeId) -> u64 {
         let again = self.number();
         let earlier = self.again.insert((number, coordinator), again);
@@ -48,12 +49,12 @@ impl Values {
         again
     }
 
-    /// Which of the writes of a value it was whose record has a version of this node.
+    /// The id of the attempt in which `coordinator` wrote the value `number`: a retry, or else the original write.
     pub(crate) fn try_of(&self, number: u64, coordinator: NodeId) -> u64 {
         self.again.get(&(number, coordinator)).copied().unwrap_or(number)
     }
 
-    /// Which write this is the value of, if it is just that.
+    /// The id of the write that produced `value`; `None` if no write produced exactly these bytes.
     pub(crate) fn number_of(&self, key: &Key, value: &Bytes) -> Option<u64> {
         if value.is_empty() {
             return self.empty.get(key).copied();

@@ -28,7 +28,8 @@ const START_US: u64 = 300_000;
 
 /// The clients of a run. Each has one request open at a time.
 ///
-/// The first `scenario.clients` share the scenario's operations. Any further ones send long polls for as long as that takes.
+/// The first `scenario.clients` clients share the scenario's operations. Any further clients send long polls until
+/// those operations are done.
 pub(crate) struct Workload {
     random: Random,
     scenario: Scenario,
@@ -37,7 +38,7 @@ pub(crate) struct Workload {
     left: u64,
     /// The idle clients by the time of their next request, each with the write that it will retry.
     due: BTreeMap<(u64, usize), Option<Attempt>>,
-    /// Until when all clients rest, once that has begun.
+    /// The end of the one-time pause in which clients wait for replayed messages; `None` until it begins.
     rest_until_us: Option<u64>,
     /// Until when only polls are sent.
     quiet_until_us: u64,
@@ -49,7 +50,7 @@ pub(crate) struct Workload {
     pub(crate) told: Told,
 }
 
-/// How many requests have succeeded and failed, without long polls.
+/// The numbers of requests that succeeded and failed, not counting long polls.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Told {
     /// Reads and writes that succeeded.
@@ -241,7 +242,7 @@ impl Workload {
     }
 
     fn schedule(&mut self, client: usize, now_us: u64, retry: Option<Attempt>) {
-        // Messages are replayed after a minute, and must then find the clients still at work.
+        // Messages are replayed after a minute. Pause the clients once, so that the workload is still running by then.
         const REST: Duration = Duration::from_secs(65);
         if self.scenario.of(Fault::Replay) > 0.0 && self.left < self.scenario.operations / 2 {
             self.rest_until_us.get_or_insert(now_us + micros(REST));
@@ -257,7 +258,7 @@ impl Workload {
         self.due.insert((at_us, client), retry);
     }
 
-    /// The same write for a node that has not been tried; `None` if all have.
+    /// Redirects a write to a node that has not been tried yet; `None` if all have been.
     fn retry(&mut self, mut attempt: Attempt, world: &mut World) -> Option<Attempt> {
         let untried: Vec<usize> =
             (0..world.nodes()).filter(|node| !attempt.tried.contains(node)).collect();
@@ -338,7 +339,7 @@ impl Workload {
         !world.writes_arrive_once && repeats.iter().any(|chance| *chance > 0.0)
     }
 
-    /// What a client learns from a reply; `None` if nothing.
+    /// Converts a reply to an outcome for the history; `None` if the client learns nothing from it.
     fn outcome(
         &self,
         op: OpId,
@@ -372,7 +373,8 @@ impl Workload {
                         OpOutcome::Found { id, version: *version, strict, from }
                     }
                     Some(Record { value: None, version, .. }) => {
-                        // An atomic read may write a tombstone again, under a promised version that no delete has.
+                        // An atomic read may write a tombstone back under a new, promised version, which matches no
+                        // client's delete.
                         let version = Some(*version).filter(|it| !world.promised.contains(it));
                         OpOutcome::Absent { version, strict, from }
                     }
@@ -414,7 +416,7 @@ impl Workload {
         Some(self.values.try_of(number, record.version.writer.node))
     }
 
-    /// How long the slowest client may still need.
+    /// An upper bound on the time that open requests need to finish.
     pub(crate) fn patience(&self) -> Duration {
         self.scenario.timeout * 4
     }

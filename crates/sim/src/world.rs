@@ -56,20 +56,20 @@ pub struct WorldOptions {
     pub nodes: usize,
     /// How many of them own each key.
     pub owners: usize,
-    /// How the nodes behave.
+    /// The options of every node.
     pub node: NodeOptions,
-    /// How their files behave.
+    /// The options of every node's files.
     pub files: FileOptions,
-    /// How their network behaves.
+    /// The delays and fault rates of the network.
     pub network: NetworkOptions,
-    /// The mean time that a turn of a log takes: a write and a sync.
+    /// The mean time that a log takes to write and sync one batch.
     pub sync_time: Duration,
-    /// The chance that a turn takes up to five seconds instead.
+    /// The chance that writing and syncing a batch takes up to five seconds longer.
     pub slow_turn: f64,
 }
 
 impl Default for WorldOptions {
-    /// Three nodes that own everything, and nothing goes wrong.
+    /// Three nodes that each own every key, and no faults.
     fn default() -> Self {
         Self {
             seed: 0,
@@ -91,12 +91,12 @@ pub struct World {
     options: WorldOptions,
     pub(crate) config: ClusterConfig,
     machines: Vec<Machine>,
-    /// By connection number.
+    /// The handshakes in progress, by connection number.
     handshakes: BTreeMap<u64, Handshake>,
-    /// All versions that some node has promised.
+    /// All versions that some node has promised in the first phase of a conditional write.
     pub(crate) promised: BTreeSet<Version>,
     layouts: Layouts,
-    /// How far ahead of true time an operator has declared versions to be.
+    /// How far ahead of true time the time was that an operator last declared with `Command::DeclareTime`.
     declared_ahead_us: i64,
     /// The periods in which a majority of clocks was wrong. The last range ends at `u64::MAX` until all clocks are right again.
     clock_outages_us: Vec<std::ops::Range<u64>>,
@@ -120,12 +120,13 @@ pub struct World {
     broken: Vec<String>,
     pub(crate) broken_keys: BTreeSet<Key>,
     purges: Purges,
-    /// Which requests between nodes stay in the network until this changes.
+    /// Requests between nodes that match this filter stay in the network until the filter changes.
     pub(crate) holds_back: Option<HoldsBack>,
-    /// Whether the network repeats no request to store a client's write. Atomic requests rely on that (decision 38).
+    /// Whether the network never duplicates a request to store a client's write. Atomic requests rely on that (decision
+    /// 38).
     pub(crate) writes_arrive_once: bool,
     at_this_time: u32,
-    /// The frame that was encoded last; its memory is used again.
+    /// The buffer for encoding frames, kept to reuse its allocation.
     encoded: Vec<u8>,
 }
 
@@ -136,7 +137,7 @@ impl World {
     /// A world whose nodes have just been started.
     ///
     /// # Panics
-    /// If the numbers of nodes and owners make no ring.
+    /// If `options.nodes` and `options.owners` do not form a valid ring.
     #[must_use]
     pub fn new(options: WorldOptions) -> Self {
         let mut world = Self::before_start(options);
@@ -147,7 +148,7 @@ impl World {
     /// A world with empty disks, in which no node has been started yet.
     ///
     /// # Panics
-    /// If the numbers of nodes and owners make no ring.
+    /// If `options.nodes` and `options.owners` do not form a valid ring.
     #[must_use]
     pub fn before_start(options: WorldOptions) -> Self {
         let machine = |node| Machine::new(name(node), options.files, options.node.clone());
@@ -159,7 +160,7 @@ impl World {
             machines: (0..options.nodes).map(machine).collect(),
             handshakes: BTreeMap::new(),
             promised: BTreeSet::new(),
-            // One more for an extra process.
+            // Reserve one more endpoint for an extra process.
             network: Network::new(options.network.clone(), options.nodes + 1, wires),
             declared_ahead_us: i64::MIN,
             clock_outages_us: Vec::new(),
@@ -187,7 +188,7 @@ impl World {
         }
     }
 
-    /// Sets the quorum and the timeout of requests that name none. Call it before any node starts.
+    /// Sets the default quorum and timeout of requests. Call it before any node starts.
     pub(crate) fn set_defaults(&mut self, quorum: Quorum, timeout: Duration) {
         let founding = Layout::of_ring(self.ring(), quorum.r(), quorum.w());
         self.found(founding.expect("the quorum fits the ring"));
@@ -256,13 +257,13 @@ impl World {
         scanned.and_then(Result::ok).unwrap_or_default().records
     }
 
-    /// How many tombstones a running node holds, and one if there are values that expire.
+    /// The number of tombstones on a running node, plus one if it holds any value with an expiry.
     #[must_use]
     pub fn tombstones(&self, node: usize) -> u64 {
         self.purgeable(node, u64::MAX)
     }
 
-    /// How many tombstones a running node holds, and one if there are values that expire by `due_ms`.
+    /// The number of tombstones on a running node, plus one if it holds any value that expires by `due_ms`.
     pub(crate) fn purgeable(&self, node: usize, due_ms: u64) -> u64 {
         let store = self.machines[node].process.as_ref().map(|process| process.store());
         store.map_or(0, |store| store.tombstones() + u64::from(store.has_expired(due_ms)))
@@ -394,7 +395,7 @@ impl World {
             if machine.paused_until_us > self.now_us && machine.process.is_some() {
                 let mut until_us = machine.paused_until_us;
                 if matches!(what, Happening::Command { .. }) {
-                    // Clients do not wait for a process that has ended meanwhile.
+                    // Check again every second, so that a client does not wait out the pause if the process has ended.
                     until_us = until_us.min(self.now_us + 1_000_000);
                 }
                 return self.plan(until_us, what);

@@ -12,22 +12,23 @@ const NEVER: u64 = u64::MAX;
 /// Checks that every key is a linearizable register, by its zones (Gibbons and Korach, "Testing Shared
 /// Memories", 1997).
 ///
-/// The zone of a value lies between the first return and the last start of the operations that wrote or read
-/// it. If the first return is earlier, the register had the value during the whole zone, and two such zones must
-/// not overlap. Otherwise it had the value at some time in the zone, which must not lie within one of the
-/// others. As values are unique, these conditions are also sufficient.
+/// Each value has a zone: the interval between the earliest return and the latest start of the operations that wrote or
+/// read it. If the earliest return comes first (a forward zone), the register held the value during the whole zone, so
+/// two forward zones must not overlap. Otherwise (a backward zone) it held the value at some moment in the zone, so the
+/// zone must not lie within a forward zone. Because values are unique, these conditions are also sufficient.
 ///
-/// An unacknowledged write has no return, and is ignored if no read returned it. Tombstones are distinguished by
-/// their versions. One without an acknowledged write must be of an unacknowledged delete of unknown version, and
-/// each of these wrote at most one.
+/// An unacknowledged write has no return time, and is ignored if no read returned its value. Tombstones are
+/// distinguished by their versions. A tombstone that matches no acknowledged write must come from an unacknowledged
+/// delete whose version is unknown, and each such delete explains at most one tombstone.
 ///
-/// A read without a record returned the initial value if tombstones are never purged (`tombstones_kept`).
-/// Otherwise it may also stand for any delete. If there is one, [`regular`](super::regular()) checks the read.
+/// If tombstones are never purged (`tombstones_kept`), a read that finds no record has read the initial value.
+/// Otherwise it may also have read the result of any delete; if the key has a delete that could explain it, the read is
+/// left to [`regular`](super::regular()).
 ///
-/// Keys with a write that is not `claimed` are excluded, unless the write was rejected, and so are reads that are
-/// not claimed.
+/// `claimed` selects the operations that the guarantee applies to. Other reads are ignored, and a key is skipped if it
+/// has any other write that was not rejected.
 ///
-/// Takes `m log m` for `m` operations.
+/// Runs in `O(m log m)` time for `m` operations.
 pub fn atomic(
     history: &History,
     tombstones_kept: bool,
@@ -59,7 +60,8 @@ enum Source {
     Tombstone(Version),
 }
 
-/// Times are increased by a microsecond, so that there is one before all operations.
+/// The earliest return and the latest start of the operations on one value. Times are shifted by one microsecond, so
+/// that 0 precedes all operations.
 #[derive(Clone, Copy, Debug)]
 struct Zone {
     first_return: (u64, Option<OpId>),
@@ -72,7 +74,7 @@ struct Zones<'h> {
     key: &'h Key,
     zones: BTreeMap<Source, Zone>,
     first_delete_us: u64,
-    unknown_deletes: Vec<u64>, // their starts
+    unknown_deletes: Vec<u64>, // start times of the deletes whose versions are unknown
 }
 
 impl<'h> Zones<'h> {
@@ -168,15 +170,15 @@ impl<'h> Zones<'h> {
 
     /// Assigns a delete to each tombstone of unknown origin.
     ///
-    /// Such a delete is unacknowledged, so only its start limits the zone of its tombstone: the delete must have
-    /// begun by a certain time. It is therefore sufficient to assign both in the order of time.
+    /// The candidates are unacknowledged deletes, which have no end time. Each tombstone therefore only requires that
+    /// its delete began by a certain time, so it is enough to sort both by time and match them in order.
     fn judge_tombstones(&self, longest: &[&Zone], violations: &mut Vec<Violation>) {
         let mut needs = Vec::new();
         for (source, zone) in &self.zones {
             let Source::Tombstone(version) = source else { continue };
             let first_return = zone.first_return.0;
-            // If the register had the tombstone for an instant only, no zone may begin before the delete and end
-            // after that instant. Zones that contain it are reported already.
+            // If the register held the tombstone only for an instant, no forward zone may begin before the delete and
+            // end after that instant. Forward zones that contain the tombstone's whole zone were already reported.
             let ending_later =
                 longest.partition_point(|around| around.last_start.0 <= first_return);
             let around = longest.get(ending_later).filter(|_| !zone.is_forward());

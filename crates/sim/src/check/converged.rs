@@ -6,8 +6,9 @@ use super::violation::{Violation, ViolationKind};
 
 /// Checks that all owners of a key have the same record, and no other node has one.
 ///
-/// `dumps` has the records of each node, tombstones included: in encoded form, or as a value that is equal only if
-/// the records are. A node without a dump has no records. Each owner is compared with the first one that has the key.
+/// `dumps` holds the records of each node, including tombstones. `R` is the encoded record, or any type that is equal
+/// only if the records are. A node without a dump has no records. Each owner is compared with the first owner that has
+/// the key.
 pub fn converged<R: Eq>(
     dumps: &BTreeMap<NodeId, BTreeMap<Key, R>>,
     owners: impl Fn(&Key) -> Vec<NodeId>,

@@ -6,7 +6,7 @@ use super::history::{Call, History, OpId};
 use super::origin::may_be_deleted;
 use super::violation::{Violation, ViolationKind};
 
-/// The final record of a key, after the end of all faults, when the replicas are equal.
+/// The final record of a key, once all faults have ended and the replicas have converged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Last {
     /// The version.
@@ -15,11 +15,12 @@ pub struct Last {
     pub value: Option<u64>,
 }
 
-/// Checks that no acknowledged write was lost: the version of a key's final record is not less than that of any
-/// `claimed` acknowledged write, with fallbacks or without, and a client wrote that record.
+/// Checks that no acknowledged write was lost. The final record of a key must have been written by a client, and its
+/// version must be at least that of every acknowledged write that `claimed` selects, whether its quorum was strict or
+/// sloppy.
 ///
-/// A key that is not in `last` has no record, as after the purge of a tombstone. Takes linear time, except for
-/// look-ups.
+/// A key that is missing from `last` has no record, for example because its tombstone was purged. Runs in linear time,
+/// apart from map lookups.
 pub fn durable(
     history: &History,
     last: &BTreeMap<Key, Last>,

@@ -4,13 +4,13 @@ use super::history::OpId;
 
 /// Finds the greatest value among the operations of a key that ended before a given time.
 ///
-/// Building it takes `n log n`, and a query `log n` for each different weight.
+/// Building the index takes `O(n log n)` time, and a query takes `O(log n)` for each distinct quorum size.
 #[derive(Debug)]
 pub(super) struct Earlier<T> {
     by_weight: BTreeMap<usize, Vec<Ended<T>>>,
 }
 
-/// The greatest value of all operations that ended up to this one.
+/// The end time of an operation, and the greatest value among all operations that had ended by then.
 #[derive(Clone, Copy, Debug)]
 struct Ended<T> {
     end_us: u64,
@@ -33,7 +33,7 @@ impl<T: Copy + Ord> Earlier<T> {
         Self { by_weight }
     }
 
-    /// The greatest value of the operations that ended before `time_us` and weigh at least `weight`.
+    /// The greatest value among the operations that ended before `time_us` and had a quorum size of at least `weight`.
     pub(super) fn greatest(&self, time_us: u64, weight: usize) -> Option<(T, OpId)> {
         let heavy = self.by_weight.range(weight..);
         heavy

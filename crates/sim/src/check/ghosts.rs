@@ -7,15 +7,17 @@ use super::earlier::Earlier;
 use super::history::{History, Op, OpId, Seen};
 use super::violation::{Violation, ViolationKind};
 
-/// Checks that unacknowledged writes lose to acknowledged ones that began later by more than `bound_us`.
+/// Checks that an unacknowledged write (a "ghost") never wins over an acknowledged write that began more than
+/// `bound_us` later.
 ///
 /// The bound follows from the clocks: an unacknowledged write got its version within the timeout of its request,
 /// and two clocks differ by at most twice the greatest offset. So the bound is the timeout plus twice that offset.
 ///
-/// An unacknowledged write has won if it is the final record of its key, or if it was returned by a strict read
-/// that began after the end of the acknowledged write and whose quorum intersects with that write's
-/// (`r + w > n`). Only `claimed` operations are checked, and strict ones among the acknowledged writes. Takes
-/// `m log m` for `m` operations.
+/// An unacknowledged write has won if it is the final record of its key. It has also won if a strict read returned it,
+/// provided that the read began after the acknowledged write ended and their quorums intersect (`r + w > n`).
+///
+/// Only operations that `claimed` selects are checked, and acknowledged writes only if they were strict. Runs in `O(m
+/// log m)` time for `m` operations.
 pub fn ghosts(
     history: &History,
     last: &BTreeMap<Key, Last>,
@@ -61,7 +63,7 @@ pub fn ghosts(
     violations
 }
 
-/// The write of a value, or of a tombstone if its version is known.
+/// The write that produced the value or tombstone that a read returned; `None` if it is unknown.
 fn origin(history: &History, seen: &Seen) -> Option<OpId> {
     match (seen.value, seen.version) {
         (Some(value), _) => history.write_of_value(value),

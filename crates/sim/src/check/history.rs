@@ -3,7 +3,7 @@ use std::fmt;
 
 use quorate_record::{Key, NodeId, Version};
 
-/// The requests of all clients in a run, with their answers.
+/// The requests of all clients in a run, with their responses.
 ///
 /// Times are microseconds of a clock that all clients share. Two events in the same microsecond are concurrent.
 #[derive(Clone, Debug)]
@@ -28,9 +28,9 @@ pub struct OpRequest {
     pub coordinator: NodeId,
     /// The operation.
     pub call: Call,
-    /// The number of nodes that must answer: W of a write, R of a read.
+    /// The number of nodes that must respond: W for a write, R for a read.
     pub needed: usize,
-    /// Whether answers of fallbacks count (sloppy quorum).
+    /// Whether responses from fallbacks count toward the quorum (sloppy quorum).
     pub sloppy: bool,
 }
 
@@ -52,14 +52,14 @@ pub enum Call {
     Get,
 }
 
-/// The answer to a request.
+/// The outcome of a request, as reported to the client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OpOutcome {
     /// The write succeeded.
     Acked {
         /// The version of the record.
         version: Version,
-        /// Whether the quorum has replicas only, and no fallbacks.
+        /// Whether only owners of the key, and no fallbacks, counted toward the quorum.
         strict: bool,
         /// The nodes of the quorum.
         acks: Vec<NodeId>,
@@ -68,7 +68,7 @@ pub enum OpOutcome {
     Rejected,
     /// The write failed, but some nodes may have the record.
     Indeterminate {
-        /// The version of the record, if the answer has it.
+        /// The version of the record, if the response includes it.
         version: Option<Version>,
     },
     /// The read found a value.
@@ -77,16 +77,16 @@ pub enum OpOutcome {
         id: u64,
         /// The version of the record.
         version: Version,
-        /// Whether the quorum has replicas only, and no fallbacks.
+        /// Whether only owners of the key, and no fallbacks, counted toward the quorum.
         strict: bool,
         /// The nodes of the quorum.
         from: Vec<NodeId>,
     },
     /// The read found no record, or a tombstone.
     Absent {
-        /// The version of the tombstone; `None` without one.
+        /// The version of the tombstone; `None` if no record was found.
         version: Option<Version>,
-        /// Whether the quorum has replicas only, and no fallbacks.
+        /// Whether only owners of the key, and no fallbacks, counted toward the quorum.
         strict: bool,
         /// The nodes of the quorum.
         from: Vec<NodeId>,
@@ -95,21 +95,21 @@ pub enum OpOutcome {
     Failed,
 }
 
-/// A request with its answers.
+/// A request with its responses.
 #[derive(Clone, Debug)]
 pub struct Op {
     /// The request.
     pub request: OpRequest,
-    /// Its start in microseconds.
+    /// When the request was sent, in microseconds.
     pub invoke_us: u64,
     answers: Vec<OpAnswer>,
     abandoned: bool,
 }
 
-/// An answer to a request.
+/// A response to a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OpAnswer {
-    /// The time of its arrival in microseconds.
+    /// When the response arrived, in microseconds.
     pub at_us: u64,
     /// The outcome of the request.
     pub outcome: OpOutcome,
@@ -160,7 +160,7 @@ impl History {
         id
     }
 
-    /// Records an answer. All answers must be recorded, duplicates too.
+    /// Records a response. All responses must be recorded, including duplicates.
     ///
     /// # Panics
     /// If the operation does not exist, or began after `at_us`.
@@ -176,7 +176,7 @@ impl History {
         invoked.answers.push(OpAnswer { at_us, outcome });
     }
 
-    /// Records that no answer is expected, because the client disconnected or the coordinator crashed.
+    /// Records that no response is expected, because the client disconnected or the coordinator crashed.
     ///
     /// # Panics
     /// If the operation does not exist.
@@ -221,7 +221,7 @@ impl History {
         self.by_value.get(&id).copied()
     }
 
-    /// The first write whose answer has this version.
+    /// The first write whose response reported this version.
     #[must_use]
     pub fn write_of_version(&self, version: &Version) -> Option<OpId> {
         self.by_version.get(version).copied()
@@ -229,19 +229,19 @@ impl History {
 }
 
 impl Op {
-    /// The outcome of the first answer; `None` without an answer.
+    /// The outcome of the first response; `None` if there was no response.
     #[must_use]
     pub fn outcome(&self) -> Option<&OpOutcome> {
         self.answers.first().map(|answer| &answer.outcome)
     }
 
-    /// All answers. More than one is a violation.
+    /// All responses. More than one is a violation.
     #[must_use]
     pub fn answers(&self) -> &[OpAnswer] {
         &self.answers
     }
 
-    /// Whether no answer is expected.
+    /// Whether no response is expected, because the client disconnected or the coordinator crashed.
     #[must_use]
     pub const fn is_abandoned(&self) -> bool {
         self.abandoned
@@ -259,12 +259,12 @@ impl Op {
         matches!(self.request.call, Call::Delete { .. })
     }
 
-    /// Whether it is a write that no node has.
+    /// Whether this is a write that was rejected, so that no node has stored it.
     pub(super) fn is_rejected(&self) -> bool {
         self.is_write() && matches!(self.outcome(), Some(OpOutcome::Rejected))
     }
 
-    /// Whether it is a write that some nodes may have.
+    /// Whether this is a write that some nodes may have stored.
     pub(super) fn may_exist(&self) -> bool {
         self.is_write() && !self.is_rejected()
     }
@@ -279,7 +279,7 @@ impl Op {
         }
     }
 
-    /// The version of a write, if an answer has it.
+    /// The version of a write, if its response reported one.
     pub(super) fn version(&self) -> Option<Version> {
         match self.outcome().filter(|_| self.is_write())? {
             OpOutcome::Acked { version, .. } => Some(*version),

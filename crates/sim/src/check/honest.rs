@@ -5,12 +5,13 @@ use quorate_record::{Key, NodeId};
 use super::history::{Call, History, Op, OpOutcome};
 use super::violation::{Violation, ViolationKind};
 
-/// Checks that each request has one answer with a consistent receipt:
+/// Checks that each request gets exactly one response, and that its receipt (the nodes that counted toward the quorum)
+/// is valid:
 ///
-/// - A success, or the absence of a key, names at least the required number of distinct nodes.
+/// - The receipt of a success, including "not found", lists at least the required number of distinct nodes.
 /// - All nodes of a strict receipt own the key, and a request without fallbacks gets a strict receipt.
-/// - The absence of a key names only nodes that can know it: owners, and fallbacks that may have a hint. The record
-///   of such a hint may be older than a delete whose tombstone the owners have purged.
+/// - The receipt of "not found" lists only owners, and fallbacks that may hold a hint for the key. Such a fallback can
+///   be listed because its hint may be older than a delete whose tombstone the owners have purged.
 ///
 /// A request that was neither answered nor [abandoned](History::abandon) is a violation.
 pub fn honest(history: &History, owners: impl Fn(&Key) -> Vec<NodeId>) -> Vec<Violation> {

@@ -1,25 +1,25 @@
 //! Checkers of a cluster's guarantees.
 //!
-//! They do not depend on the code under test. Their input is a [`History`] of requests and answers, the final
-//! records of the keys ([`Last`]), and the records of each replica. A checker takes about as long as sorting its
-//! input, and returns a list of [`Violation`]s, which is empty if the guarantee holds.
+//! The checkers do not depend on the code under test. Their input is a [`History`] of requests and responses, the final
+//! records of the keys ([`Last`]), and the records of each replica. A checker takes about as long as sorting its input,
+//! and returns a list of [`Violation`]s, which is empty if the guarantee holds.
 //!
 //! | checker | guarantee |
 //! |---|---|
 //! | [`regular()`] | a strict read returns the latest write acknowledged before it began, or a concurrent one; no read returns a value that was not written or was rejected |
 //! | [`atomic()`] | each key is a linearizable register |
-//! | [`order()`] | the order of versions agrees with the order in time of acknowledged writes, and a version has one content |
-//! | [`read_order`] | the versions of successive reads that repair before they answer do not decrease |
+//! | [`order()`] | versions increase in the real-time order of acknowledged writes, and no two different records share a version |
+//! | [`read_order`] | with blocking read repair, the versions that successive reads return do not decrease |
 //! | [`durable()`] | the final record of a key is not older than any acknowledged write |
 //! | [`resurrection()`] | deleted values do not reappear |
 //! | [`ghosts()`] | an unacknowledged write loses to acknowledged ones that began much later |
 //! | [`Monotonic`] | a replica's version of a key does not decrease |
-//! | [`converged()`] | finally all owners have the same records, and no other node has any |
-//! | [`honest()`] | each request has one answer, with a consistent receipt |
+//! | [`converged()`] | at the end of a run, all owners of a key have the same record, and no other node has one |
+//! | [`honest()`] | each request gets exactly one response, with a valid receipt |
 //!
-//! Most guarantees hold for some operations only. The checkers find out whether quorums intersect. The caller
-//! excludes operations without the guarantee, because a replica lost its disk or a clock was too far off, with
-//! the argument `claimed`.
+//! Most guarantees hold only for some operations. The checkers work out for themselves whether quorums intersect. The
+//! caller passes a predicate, `claimed`, that returns `false` for operations that have no guarantee for other reasons,
+//! for example because a replica lost its disk or a clock was too far off.
 //!
 //! ```
 //! use quorate_record::{Key, NodeId, Timestamp, Version, Writer};

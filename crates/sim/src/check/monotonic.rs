@@ -7,8 +7,8 @@ use super::violation::{Violation, ViolationKind};
 /// Checks that a replica's version of a key does not decrease within an incarnation, whether records come from
 /// clients, hints, repairs, anti-entropy or recovery.
 ///
-/// Only durable records may be reported. Otherwise a crash that loses unacknowledged writes would be a violation.
-/// Each report takes `log m` for `m` pairs of replica and key.
+/// Report only durable records; otherwise a crash that loses unacknowledged writes would look like a violation. Each
+/// report takes `O(log m)` time for `m` pairs of replica and key.
 #[derive(Clone, Debug, Default)]
 pub struct Monotonic {
     held: BTreeMap<(NodeId, u64), BTreeMap<Key, Version>>,

@@ -7,15 +7,16 @@ use super::history::{Call, History, OpId};
 use super::origin::may_be_deleted;
 use super::violation::{Violation, ViolationKind};
 
-/// Checks that versions agree with time:
+/// Checks that the order of versions agrees with real time:
 ///
-/// - A version has one content.
-/// - A write gets a version above those of all writes that were acknowledged before it began. This is checked for
-///   `claimed` acknowledged writes without fallbacks and with `2w > n`.
-/// - A read returns no version below them. This is checked for claimed strict reads after claimed strict writes with
-///   `r + w > n`. A read without a record may stand for a purged tombstone.
+/// - No two different writes or records share a version.
+/// - A write gets a greater version than all writes that were acknowledged before it began. This is checked for
+///   acknowledged strict writes with `2w > n`.
+/// - A read returns at least the version of every write that was acknowledged before it began. This is checked for
+///   strict reads and writes with `r + w > n`. A read that finds no record is allowed if a purged tombstone can explain
+///   it.
 ///
-/// Takes `m log m` for `m` operations.
+/// The last two rules apply only to operations that `claimed` selects. Runs in `O(m log m)` time for `m` operations.
 pub fn order(history: &History, claimed: impl Fn(OpId) -> bool) -> Vec<Violation> {
     let mut violations = shared_versions(history);
     for (key, ops) in history.keys() {
@@ -54,11 +55,12 @@ pub fn order(history: &History, claimed: impl Fn(OpId) -> bool) -> Vec<Violation
     violations
 }
 
-/// Checks that the versions of successive reads of a key do not decrease. This is guaranteed for `claimed` strict
-/// reads that repair before they answer and whose quorums intersect (`r + r > n`).
+/// Checks that the versions returned by successive reads of a key do not decrease. This is guaranteed for strict reads
+/// that finish read repair before they respond and whose quorums intersect (`r + r > n`). Only reads that `claimed`
+/// selects are checked.
 ///
-/// A read without a record may follow one that returned a tombstone, because tombstones are purged. Takes
-/// `m log m` for `m` operations.
+/// A read that finds no record may follow one that returned a tombstone, because tombstones are purged. Runs in `O(m
+/// log m)` time for `m` operations.
 pub fn read_order(history: &History, claimed: impl Fn(OpId) -> bool) -> Vec<Violation> {
     let mut violations = Vec::new();
     for (key, ops) in history.keys() {
@@ -87,7 +89,7 @@ pub fn read_order(history: &History, claimed: impl Fn(OpId) -> bool) -> Vec<Viol
     violations
 }
 
-/// The first operation with a version, and the content of that version.
+/// The first operation that reported a version, and the key and value that it had.
 struct Content<'h> {
     op: OpId,
     key: &'h Key,

@@ -31,8 +31,8 @@ pub(super) fn origin(
     Err(Violation::new(key, [read, write], fault))
 }
 
-/// Whether the absence of a record may stand for a purged tombstone above this version: whether `ops` has a delete
-/// that began by `by_us` and may have written it.
+/// Whether a purged tombstone newer than `version` could explain a read that found no record. That requires a delete in
+/// `ops` that began by `by_us` and may have written such a tombstone.
 pub(super) fn may_be_deleted(
     history: &History,
     ops: &[OpId],

@@ -7,15 +7,15 @@ use super::violation::{Violation, ViolationKind};
 /// when the read began, or that was concurrent (Lamport, "On Interprocess Communication", 1986, for several
 /// writers).
 ///
-/// That is: a read may return the value of write `w` if `w` began before the read returned, and no other
-/// acknowledged write lies completely between the end of `w` and the start of the read. An unacknowledged write has
-/// no end. The absence of a record stands for the initial value or for any delete.
+/// Precisely: a read may return the value of write `w` if `w` began before the read returned, and no other acknowledged
+/// write lies completely between the end of `w` and the start of the read. An unacknowledged write never ends. A read
+/// that finds no record has read either the initial value or the result of any delete.
 ///
-/// A write replaces another one only if both are `claimed`, were acknowledged without fallbacks, and have `2w > n`.
-/// A read must respect this only if it is claimed, strict, and has `r + w > n`. The value of any other read must
-/// still come from an earlier write of the same key that was not rejected.
+/// A write counts as replacing another only if both are selected by `claimed`, were acknowledged by a strict quorum,
+/// and have `2w > n`. A read must observe the replacement only if it is selected by `claimed`, is strict, and has `r +
+/// w > n`. The value of any other read must still come from an earlier write of the same key that was not rejected.
 ///
-/// Takes `m log m` for `m` operations.
+/// Runs in `O(m log m)` time for `m` operations.
 pub fn regular(history: &History, claimed: impl Fn(OpId) -> bool) -> Vec<Violation> {
     let mut violations = Vec::new();
     for (_, ops) in history.keys() {
@@ -34,7 +34,7 @@ pub fn regular(history: &History, claimed: impl Fn(OpId) -> bool) -> Vec<Violati
 struct Register<'h, F> {
     history: &'h History,
     claimed: F,
-    replacing: Earlier<u64>, // the starts of the writes that replace others, by their ends
+    replacing: Earlier<u64>, // start times of the writes that replace others, indexed by end time
     loose_delete: Option<u64>, // the start of the first delete that no write replaces
     firm_deletes: Vec<(u64, u64)>, // (start, greatest end up to here) of the other deletes
 }

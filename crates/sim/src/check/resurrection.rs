@@ -10,12 +10,13 @@ use super::violation::{Violation, ViolationKind};
 /// Checks that deleted keys stay deleted: after an acknowledged delete without a later write of the key, no read
 /// returns an older value, and the final record is not older.
 ///
-/// A value is older if it has a lesser version, or was acknowledged before the delete began. The latter requires
-/// that both writes are strict with `2w > n`. Only `claimed` operations are checked. Among the reads these are the
-/// strict ones whose quorums intersect with that of the strict delete (`r + w > n`), and after `settled_us`, when
-/// all replicas are up to date, all reads.
+/// A value is older if it has a lower version, or if it was acknowledged before the delete began and both writes were
+/// strict with `2w > n`.
 ///
-/// Takes `m log m` for `m` operations.
+/// Only operations that `claimed` selects are checked. A read is checked if both it and the delete are strict and their
+/// quorums intersect (`r + w > n`). From `settled_us` on, when all replicas have converged, every read is checked.
+///
+/// Runs in `O(m log m)` time for `m` operations.
 pub fn resurrection(
     history: &History,
     last: &BTreeMap<Key, Last>,
@@ -96,7 +97,8 @@ impl DeleteIndex {
         Self { by_version: Earlier::new(by_version), by_start: Earlier::new(by_start) }
     }
 
-    /// A delete with at least this weight that returned before `time_us` and is newer than the value.
+    /// Finds a delete that is newer than the value, returned before `time_us`, and had a quorum size of at least
+    /// `weight`.
     fn newer_delete(
         &self,
         history: &History,

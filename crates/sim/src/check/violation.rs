@@ -9,7 +9,7 @@ use super::history::OpId;
 pub struct Violation {
     /// The key.
     pub key: Key,
-    /// The operations that show the violation, in the order given at the [`ViolationKind`].
+    /// The operations that show the violation. Each [`ViolationKind`] documents their order.
     pub ops: Vec<OpId>,
     /// The kind of violation. It is boxed because it is large and rare.
     pub fault: Box<ViolationKind>,
@@ -18,13 +18,13 @@ pub struct Violation {
 /// The kind of a violation.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ViolationKind {
-    /// Ops: the read.
+    /// A read returned a value that was never written. Operations: the read.
     #[error("the read found {value}, which was never written")]
     Invented {
         /// The value.
         value: u64,
     },
-    /// Ops: the read, the write.
+    /// A read returned a value of another key. Operations: the read, the write.
     #[error("the read found {value}, which was written for the key {written_for}")]
     OtherKey {
         /// The value.
@@ -32,52 +32,53 @@ pub enum ViolationKind {
         /// The key of its write.
         written_for: Key,
     },
-    /// Ops: the read, the write.
+    /// A read returned the value of a rejected write. Operations: the read, the write.
     #[error("the read found the value of a rejected write")]
     RejectedSeen,
-    /// Ops: the read, the write.
+    /// A read returned a value before its write began. Operations: the read, the write.
     #[error("the read returned before the write of its value began")]
     FromTheFuture,
-    /// Ops: the read, the write it found, the later write.
+    /// A read returned a value that had been overwritten. Operations: the read, the write it found, the later write.
     #[error(
         "the read found a value that was replaced by a write acknowledged before the read began"
     )]
     Overridden,
-    /// Ops: the read, the write.
+    /// A read found no value after an acknowledged put. Operations: the read, the write.
     #[error(
         "the read found no value, although a put was acknowledged before it began and no delete explains this"
     )]
     MissedPut,
 
-    /// Ops: for each of the two values, the operation that returned first and the one that began last.
+    /// Two values were each observed after the other. Operations: for each value, the one that returned first and the
+    /// one that began last.
     #[error(
         "no order of the operations explains both values, because each was read after the other one"
     )]
     ZonesOverlap,
-    /// Ops: for the outer value and then for the inner one, the operation that returned first and the one that began
-    /// last.
+    /// A value was observed within an interval in which the key must have held another value. Operations: for the other
+    /// value and then for the observed one, the operation that returned first and the one that began last.
     #[error("a value was read while the key had another value all the time")]
     ZoneWithin,
-    /// Ops: the read, the write that has this version.
+    /// A tombstone has the version of a write that did not delete this key. Operations: the read, that write.
     #[error("the read found a tombstone under {version}, which is not a delete of this key")]
     NoSuchDelete {
         /// The version.
         version: Version,
     },
-    /// Ops: a read of the tombstone.
+    /// No delete can have written a tombstone that was read. Operations: a read of the tombstone.
     #[error("no delete explains the tombstone {version}")]
     UnexplainedTombstone {
         /// The version.
         version: Version,
     },
 
-    /// Ops: the two operations in the order of their start.
+    /// Two different writes or records share a version. Operations: the two, in the order of their start.
     #[error("two contents share the version {version}")]
     SharedVersion {
         /// The version.
         version: Version,
     },
-    /// Ops: the earlier write, the later write.
+    /// A later write did not get a greater version. Operations: the earlier write, the later write.
     #[error(
         "a write got the version {later}, which is not above {earlier} of a write acknowledged before it began"
     )]
@@ -87,7 +88,7 @@ pub enum ViolationKind {
         /// The version of the later write.
         later: Version,
     },
-    /// Ops: the write, the read.
+    /// A read returned an older version than an acknowledged write had. Operations: the write, the read.
     #[error("a read found {}, which is below {acked} of a write acknowledged before it began", shown(.seen.as_ref()))]
     StaleVersion {
         /// The version of the write.
@@ -95,7 +96,7 @@ pub enum ViolationKind {
         /// The version that the read found.
         seen: Option<Version>,
     },
-    /// Ops: the earlier read, the later read.
+    /// A read returned an older version than an earlier read. Operations: the earlier read, the later read.
     #[error("a read found {}, after an earlier read had found {earlier}", shown(.later.as_ref()))]
     ReadOrder {
         /// The version that the earlier read found.
@@ -104,7 +105,7 @@ pub enum ViolationKind {
         later: Option<Version>,
     },
 
-    /// Ops: the write.
+    /// An acknowledged write was lost. Operations: the write.
     #[error("an acknowledged write is lost: it had the version {acked}, and the final one is {}", shown(.last.as_ref()))]
     Lost {
         /// The greatest acknowledged version.
@@ -112,7 +113,8 @@ pub enum ViolationKind {
         /// The final version.
         last: Option<Version>,
     },
-    /// Ops: the acknowledged write, and the write of the final value if there is one.
+    /// The final record has the version of an acknowledged write, but different content. Operations: that write, and
+    /// the write of the final value if there is one.
     #[error(
         "the final record has the version {version} of an acknowledged write, but another content"
     )]
@@ -120,16 +122,18 @@ pub enum ViolationKind {
         /// The version.
         version: Version,
     },
-    /// Ops: the write, if there is one.
+    /// No write of this key explains its final value. Operations: the write of that value, if there is one.
     #[error("the final value is {value}, which no write of this key explains")]
     InventedEnd {
         /// The value.
         value: u64,
     },
-    /// Ops: the delete, the read if a read shows the violation, the write of the value.
+    /// A deleted value reappeared. Operations: the delete, the read (if a read shows the violation), the write of the
+    /// value.
     #[error("a value reappeared after its key was deleted, and was not written again")]
     Resurrected,
-    /// Ops: the indeterminate write, the acknowledged write that began later, and the read if a read shows the violation.
+    /// An unacknowledged write won over an acknowledged write that began much later. Operations: the unacknowledged
+    /// write, the acknowledged write, and the read (if a read shows the violation).
     #[error(
         "an unacknowledged write won over an acknowledged one that began {later_us} µs later, limit {bound_us}"
     )]
@@ -140,7 +144,7 @@ pub enum ViolationKind {
         bound_us: u64,
     },
 
-    /// No ops.
+    /// A replica replaced a version with an older one. No operations are listed.
     #[error("{node} in its incarnation {incarnation:x} replaced {before} by {after}")]
     WentBack {
         /// The replica.
@@ -149,10 +153,10 @@ pub enum ViolationKind {
         incarnation: u64,
         /// The version that it had.
         before: Version,
-        /// The lesser version that replaced it.
+        /// The older version that replaced it.
         after: Version,
     },
-    /// No ops.
+    /// Two owners have different records of the key. No operations are listed.
     #[error("the owners {one} and {other} have different records")]
     Diverged {
         /// An owner.
@@ -160,34 +164,34 @@ pub enum ViolationKind {
         /// Another owner.
         other: NodeId,
     },
-    /// No ops.
+    /// An owner lacks a record that another owner has. No operations are listed.
     #[error("the owner {node} lacks the record of {holder}")]
     Missing {
-        /// The owner.
+        /// The owner that lacks the record.
         node: NodeId,
-        /// Another owner.
+        /// An owner that has the record.
         holder: NodeId,
     },
-    /// No ops.
+    /// A node has a record of a key that it does not own. No operations are listed.
     #[error("{node} has a record of a key that it does not own")]
     Stray {
         /// The node with the record.
         node: NodeId,
     },
 
-    /// Ops: the request.
+    /// A request got more than one response. Operations: the request.
     #[error("the request was answered {answers} times")]
     AnsweredAgain {
-        /// The number of answers.
+        /// The number of responses.
         answers: usize,
     },
-    /// Ops: the request.
+    /// A request got no response. Operations: the request.
     #[error("the request was not answered, although client and coordinator were up")]
     Unanswered,
-    /// Ops: the request.
+    /// A read got the response of a write, or the reverse. Operations: the request.
     #[error("the answer is of the wrong kind for the request")]
     WrongAnswer,
-    /// Ops: the request.
+    /// A request succeeded with fewer nodes than its quorum requires. Operations: the request.
     #[error("success with {counted} of {needed} required nodes")]
     TooFew {
         /// The number of distinct nodes in the receipt.
@@ -195,19 +199,19 @@ pub enum ViolationKind {
         /// The required number.
         needed: usize,
     },
-    /// Ops: the request.
+    /// A receipt lists a node twice. Operations: the request.
     #[error("the receipt names {node} twice")]
     CountedTwice {
         /// The node.
         node: NodeId,
     },
-    /// Ops: the request.
+    /// A receipt counts a node that had to be an owner of the key, but is not. Operations: the request.
     #[error("the receipt counts {node}, which does not own the key")]
     NotAnOwner {
         /// The node.
         node: NodeId,
     },
-    /// Ops: the request.
+    /// A request for a strict quorum counted a fallback. Operations: the request.
     #[error("the request excluded fallbacks, but the receipt has one")]
     Sloppy,
 }
@@ -219,7 +223,7 @@ impl Violation {
 }
 
 impl ViolationKind {
-    /// The name of the checker. Some faults of reads are found by two checkers.
+    /// The name of the checker that reports this kind. Some invalid reads are also reported by a second checker.
     #[must_use]
     pub const fn checker(&self) -> &'static str {
         match self {

@@ -1,4 +1,4 @@
-//! What the states of the nodes have to fulfil, whether or not a client reads them.
+//! Invariants of the nodes' states, checked directly so that they do not depend on a client reading the key.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use quorate_record::{Key, Version};
 use super::{Clients, MACHINES, clients::is_atomic};
 use crate::{World, name};
 
-/// What holds at every moment.
+/// Checks the invariants that must hold at every moment.
 pub(super) fn check(world: &mut World, clients: &Clients) {
     world.check_epochs();
     let voting_in: Vec<Option<u64>> = (0..MACHINES)
@@ -33,14 +33,15 @@ pub(super) fn check(world: &mut World, clients: &Clients) {
     }
 }
 
-/// Whether a node would answer with something older than an acknowledged version. All deletes look alike to clients.
+/// Whether a node would return something older than an acknowledged version. Clients cannot distinguish between
+/// deletes, so any tombstone or missing record can stand in for a later delete.
 fn lacks(world: &World, node: usize, key: &Key, version: Version) -> bool {
     let is_deleted = || world.record(node, key).is_none_or(|record| record.is_tombstone());
     world.version(node, key) < Some(version)
         && !(world.last_delete(key) >= Some(version) && is_deleted())
 }
 
-/// Whether the nodes that vote in an epoch and lack a version make up a read quorum there.
+/// Whether enough voting owners lack `version` to form a read quorum in `epoch`, so that a read could miss it.
 fn may_miss(
     world: &World,
     epoch: u64,
@@ -49,14 +50,15 @@ fn may_miss(
     version: Version,
 ) -> bool {
     world.owners_in(epoch, key).all(|(layout, owners)| {
-        // Atomic requests ask majorities, whatever R and W are.
+        // Atomic requests use majorities, regardless of R and W.
         let r = if is_atomic(key) { Quorum::majority(layout.n()) } else { layout.r() };
         let voting = owners.filter(|node| voting_in[*node] == Some(epoch));
         voting.filter(|node| lacks(world, *node, key, version)).nth(r - 1).is_some()
     })
 }
 
-/// Whether an owner or the hints of a member have a version. Nothing is claimed during a change, or of disks that cannot be read.
+/// Whether an owner, or a hint on some member, holds `version` or a newer one. Also returns `true` if that cannot be
+/// checked: during a layout change, or while a node is down or its hints are unreadable.
 fn is_held(world: &World, key: &Key, version: Version) -> bool {
     let holds = |node: usize| !world.is_running(node) || !lacks(world, node, key, version);
     let has_hint = |node: usize| {
@@ -70,7 +72,7 @@ fn is_held(world: &World, key: &Key, version: Version) -> bool {
         || world.members().into_iter().any(has_hint)
 }
 
-/// What has yet to happen after the last fault; `None` if nothing.
+/// Describes why the cluster has not converged yet after the last fault; `None` if it has.
 pub(super) fn unsettled(world: &World, clients: &Clients) -> Option<String> {
     let (epoch, members) = (world.latest()?, world.members());
     let number = epoch.number;
@@ -105,7 +107,7 @@ pub(super) fn unsettled(world: &World, clients: &Clients) -> Option<String> {
     })
 }
 
-/// Once replicas are equal, none holds less than was acknowledged.
+/// Checks that the converged replicas hold at least the acknowledged version of each key.
 pub(super) fn check_settled(world: &mut World, clients: &Clients) {
     for (key, acknowledged) in clients.acknowledged() {
         let owner = world.owners_of(key)[0];

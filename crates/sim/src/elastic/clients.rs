@@ -12,9 +12,10 @@ use crate::{
     CommandResult, Deadline, Fault, Profile, Random, Scenario, World, swaps::Swaps, value::Values,
 };
 
-/// Keys of ordinary requests. There are enough that a missed write is not replaced at once.
+/// The number of keys for ordinary requests. It is large enough that a missed write is not overwritten before it is
+/// noticed.
 const KEYS: u64 = 24;
-/// Keys of atomic and conditional requests.
+/// The number of keys for atomic and conditional requests.
 const SWAPPED_KEYS: u64 = 2;
 pub(super) const TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -32,9 +33,9 @@ pub(super) struct Clients {
 /// The greatest acknowledged versions of a key.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Acknowledged {
-    /// By a strict quorum, so every read has to find it.
+    /// The greatest version that a strict quorum acknowledged. Every strict read must return it or a newer one.
     pub(super) strictly: Option<Version>,
-    /// By any nodes, so it has to survive.
+    /// The greatest version that any quorum acknowledged, strict or not. It must not be lost.
     pub(super) at_all: Option<Version>,
 }
 
@@ -54,7 +55,7 @@ struct OpenRequest {
     is_strict: bool,
     /// Whether its coordinator was a member when it began.
     is_at_member: bool,
-    /// What a strict quorum had acknowledged then.
+    /// The greatest version that a strict quorum had acknowledged when the request began.
     least: Option<Version>,
 }
 
@@ -106,7 +107,7 @@ impl Clients {
             ElasticMix::Votes => (5.0, 3.0),
             _ => (15.0, 5.0),
         };
-        // Also nodes that are behind, or were removed.
+        // Requests also go to nodes that are in an old epoch or were removed.
         let node = self.random.index(MACHINES);
         if !world.paused_for(node).is_zero() {
             return;
@@ -130,7 +131,8 @@ impl Clients {
         }
     }
 
-    /// Reads each key of atomic requests through a member, or writes it on the condition that it is as it was last seen.
+    /// Sends a request for each key of the atomic workload to one member: a read, or a write on the condition that the
+    /// key is unchanged since a client last saw it.
     pub(super) fn use_atomic_keys(&mut self, world: &mut World, is_write: bool) {
         let node = *self.random.pick(&world.members());
         for key in (0..SWAPPED_KEYS).map(Swaps::key) {
@@ -228,7 +230,7 @@ impl Clients {
         }
     }
 
-    /// Judges the histories of atomic and conditional requests, and the lists.
+    /// Checks the histories of atomic and conditional requests, and the results of list requests.
     pub(super) fn judge(&self, world: &mut World) {
         let (violations, tables) = self.swaps.judge(&world.clock_history(), world.coverage());
         tables.into_iter().for_each(|table| world.remark(|| table));

@@ -1,4 +1,4 @@
-//! What goes wrong while the layout changes.
+//! The faults that are injected while the layout changes.
 
 use std::time::Duration;
 
@@ -12,11 +12,11 @@ pub(super) struct Faults {
     mix: ElasticMix,
     random: Random,
     per_second: f64,
-    /// What ends a fault, and when.
+    /// The scheduled repairs, each with the time at which it ends its fault.
     repairs: Vec<(Duration, Repair)>,
     lost_disks: u64,
     over_at: Duration,
-    /// An earlier state of the files of a machine.
+    /// A machine and an earlier copy of its files, which may be restored later.
     backup: Option<(usize, FaultFs)>,
     _sites: Armed,
 }
@@ -29,7 +29,7 @@ enum Repair {
 }
 
 impl Faults {
-    /// Sets what holds throughout a run: the quality of the network, and how far clocks are off.
+    /// Sets the conditions that last for the whole run: network quality and clock offsets.
     pub(super) fn begin(seed: u64, mix: ElasticMix, world: &mut World) -> Self {
         let mut random = Random::stream(seed, "faults");
         if mix != ElasticMix::Calm {
@@ -60,7 +60,8 @@ impl Faults {
         }
     }
 
-    /// A node that the operator has given up counts as a lost disk, of which there is one at a time.
+    /// Repairs and injects faults for one step. At most one disk is lost at a time, and a node that the operator has
+    /// declared lost (`is_node_given_up`) counts as one.
     pub(super) fn step(&mut self, world: &mut World, is_node_given_up: bool) {
         self.repair_until(world.now(), world);
         if happens(&mut self.random, self.per_second) {
@@ -86,7 +87,7 @@ impl Faults {
         }
     }
 
-    /// When the last of the faults so far ends by itself.
+    /// When the last fault injected so far ends by itself.
     pub(super) fn over_at(&self) -> Duration {
         self.over_at
     }
@@ -102,7 +103,7 @@ impl Faults {
     fn inject(&mut self, world: &mut World) {
         let node = self.random.index(MACHINES);
         let other = (node + 1 + self.random.index(MACHINES - 1)) % MACHINES;
-        // The longest keeps a node away for several epochs.
+        // The longest duration keeps a node down for several epochs.
         let longest = Duration::from_millis(*self.random.pick(&[200, 200, 600, 1_500, 5_000]));
         let span = self.random.between(longest / 4, longest);
         let until = world.now() + span;

@@ -1,4 +1,4 @@
-//! Which events are frequent in a run.
+//! Event mixes for runs with layout changes.
 
 use std::time::Duration;
 
@@ -7,25 +7,25 @@ use quorate_node::NodeOptions;
 use super::MACHINES;
 use crate::{Random, WorldOptions};
 
-/// Which events are frequent in a run. With all of them at once, few changes would end.
+/// Selects which events are frequent in a run. If all were frequent at once, few layout changes would complete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ElasticMix {
-    /// Nothing goes wrong, so no request may fail.
+    /// No faults are injected, so no request may fail.
     Calm,
     /// Disks are lost, and nodes are declared lost.
     Disks,
     /// Writes are sloppy or need one ack. No disk is lost, so all of them must survive.
     Hints,
-    /// Many deletes, no grace before they are purged, and clocks that differ.
+    /// Many deletes, no grace period before tombstones are purged, and skewed clocks.
     Horizons,
-    /// Rival proposals and aborts while disks are lost.
+    /// Competing layout proposals and aborts, while disks are lost.
     Votes,
     /// N, R and W change.
     Sizes,
     /// Conditional writes contend for a few keys, which are also listed.
     Conditions,
-    /// The same with values that expire, and clocks that differ.
+    /// Contending conditional writes with values that expire, and skewed clocks.
     Expiry,
 }
 
@@ -51,14 +51,14 @@ impl ElasticMix {
         Self::ALL[usize::try_from(seed % Self::ALL.len() as u64).expect("a small number")]
     }
 
-    /// The seed with this number among those of the mix.
+    /// The `number`th seed, counting from 0, for which [`run_elastic`](crate::run_elastic) uses this mix.
     #[must_use]
     pub fn seed(self, number: u64) -> u64 {
         number * Self::ALL.len() as u64 + self as u64
     }
 
     pub(super) fn options(self, seed: u64, random: &mut Random) -> WorldOptions {
-        // Frequent exchanges raise purge horizons, and also repair what a wrong rule has left out.
+        // Frequent anti-entropy raises purge horizons, but also repairs the differences that would expose a bug.
         let (interval_ms, grace_ms) = match self {
             Self::Calm => (1_500, 2_600),
             Self::Horizons => (*random.pick(&[100, 300]), 0),

@@ -11,15 +11,15 @@ use quorate_ring::RingNode;
 use super::{ElasticMix, MACHINES, happens, start};
 use crate::{Random, World, name};
 
-/// Without faults, a change that moves nothing ends within this time.
+/// Without faults, a layout change that moves no data must complete within this time.
 const MAX_EMPTY_CHANGE: Duration = Duration::from_secs(1);
 
 pub(super) struct Operator {
     mix: ElasticMix,
     random: Random,
-    /// The epoch that declares a node lost, or may come to.
+    /// The number of the epoch that was proposed to declare a node lost, whether or not it has been decided yet.
     given_up: Option<u64>,
-    /// The latest epoch, and when it has to be over if it is a change that moves nothing.
+    /// The number of the latest epoch, and its deadline if it is a layout change that moves no data.
     watched: (u64, Option<Duration>),
 }
 
@@ -63,7 +63,8 @@ impl Operator {
         }
     }
 
-    /// Gives a machine an empty disk if its node says that it may be stopped, or if it is declared lost.
+    /// Picks a random machine, and restarts it with an empty disk if its node reports that it may be stopped or was
+    /// declared lost.
     fn empty(&mut self, world: &mut World) {
         let node = self.random.index(MACHINES);
         let is_lost = world.latest().is_some_and(|epoch| epoch.lost.contains(&name(node)));
@@ -75,7 +76,7 @@ impl Operator {
         }
     }
 
-    /// Plans a change on what one node knows, and asks that node for it.
+    /// Plans a layout change from one node's view of the cluster, and submits it to that node.
     fn change(&mut self, world: &mut World) {
         let asked = self.random.index(MACHINES);
         let Some(status) = status(world, asked) else { return };

@@ -1,4 +1,4 @@
-//! Schedules that random seeds produce too rarely. Each is harmless to the real nodes, and shows a planted bug.
+//! Scripted schedules that random seeds produce too rarely. Each passes with the real code, and exposes a planted bug.
 
 pub(crate) mod changes;
 pub(crate) mod floors;
@@ -38,7 +38,7 @@ pub(crate) fn run(script: Script, seed: u64) -> Vec<String> {
     report(&mut world, &clients).violations
 }
 
-/// Whether a request brings records from one node to another, or begins an exchange that may.
+/// Whether a request transfers records between nodes, or begins an anti-entropy exchange that may do so.
 fn moves_records(request: &PeerRequest) -> bool {
     matches!(
         request,
@@ -49,12 +49,12 @@ fn moves_records(request: &PeerRequest) -> bool {
     )
 }
 
-/// Whether a request is of the second phase of a vote.
+/// Whether a request belongs to the second (accept) phase of a vote on an epoch.
 fn is_accept(request: &PeerRequest) -> bool {
     matches!(request, PeerRequest::Layout(it) if matches!(it.body, Question::Accept(..)))
 }
 
-/// Options with which tombstones are purged soon, and write floors are at the clocks.
+/// Options without a write grace period: tombstones are purged quickly, and write floors rise to the current time.
 fn without_grace() -> NodeOptions {
     NodeOptions {
         anti_entropy_interval: Some(Duration::from_millis(300)),
@@ -69,7 +69,7 @@ fn plain_keys() -> impl Iterator<Item = Key> {
 }
 
 impl Scripted {
-    /// Starts so many members, and so many nodes that are ready to join.
+    /// Starts a cluster of `members` nodes, and `joining` further nodes that are ready to join it.
     fn begin(&mut self, members: usize, joining: usize) {
         self.world.change_layouts(members, 3);
         (members..members + joining).for_each(|node| start(&mut self.world, node));
@@ -83,7 +83,7 @@ impl Scripted {
         }
     }
 
-    /// Deletes the key of [`Self::submit`], and waits until the first three nodes have purged the tombstone.
+    /// Deletes the key that [`Self::submit`] uses, and waits until the first three nodes have purged the tombstone.
     fn delete_and_purge(&mut self) {
         self.submit(0, Operation::Delete);
         self.wait_ms(50);
@@ -99,7 +99,7 @@ impl Scripted {
         }
     }
 
-    /// Runs until the moment at which something holds.
+    /// Runs until `holds` returns `true`. Panics after 20 s of virtual time.
     fn wait_until(&mut self, what: &str, holds: impl Fn(&World) -> bool) {
         let until = self.world.now() + Duration::from_secs(20);
         while !holds(&self.world) {

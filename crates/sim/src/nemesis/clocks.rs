@@ -3,7 +3,7 @@
 use super::{Nemesis, Plan, ms};
 use crate::{Fault, World};
 
-/// How far a clock may be off, either way, whatever happens to it but a leap.
+/// The maximum clock offset in either direction. Only the faults that set a clock far off exceed it.
 const MAX_OFFSET_US: i64 = 10_000_000;
 
 impl Nemesis {
@@ -23,7 +23,8 @@ impl Nemesis {
         self.keep_clock_in_range(node, world);
     }
 
-    /// Sets clocks off by a minute to a year, all by the same, and right again some seconds later.
+    /// Shifts the clocks of `nodes` by one common amount, between a minute and a year, and schedules their correction a
+    /// few seconds later.
     pub(super) fn set_far_off(&mut self, nodes: &[usize], world: &mut World) {
         const MINUTE_US: f64 = 60e6;
         const YEAR_MINUTES: f64 = 365.0 * 24.0 * 60.0;
@@ -32,7 +33,8 @@ impl Nemesis {
         let by_us = if self.clocks.chance(0.7) { by_us } else { -by_us };
         let (wait, at_once) = (self.clocks.between(ms(500), ms(15_000)), self.clocks.chance(0.5));
         for &node in nodes {
-            // A clock that is set again while it is far off ends up 10 s off for good, which is not right enough for TTLs.
+            // Shifting a clock that is already far off would leave it 10 s off permanently, which is too inaccurate for
+            // the TTL checks.
             if self.of(Fault::Expiry) > 0.0 && world.clock_ahead_us(node).abs() > MAX_OFFSET_US {
                 continue;
             }
@@ -52,7 +54,7 @@ impl Nemesis {
             world.set_clock_ahead(node, ahead_us);
         }
         self.max_ahead_us = self.max_ahead_us.max(ahead_us);
-        // The last tenth of a second, as few clocks reach the very end.
+        // Count offsets within 0.1 s of the limit, because few clocks reach it exactly.
         const NEARLY_US: i64 = MAX_OFFSET_US - 100_000;
         if ahead_us >= NEARLY_US {
             world.coverage().count("state: clock 10 s ahead");

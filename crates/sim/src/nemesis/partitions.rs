@@ -35,7 +35,7 @@ impl Nemesis {
         }
     }
 
-    /// Some nodes are clogged one after the other, and set free in another order.
+    /// Blocks the messages of several nodes, one node after the other, and releases them in a different order.
     pub(super) fn swizzle(&mut self, world: &World) {
         let mut chosen: Vec<usize> = (0..world.nodes()).collect();
         self.random.shuffle(&mut chosen);
@@ -50,7 +50,8 @@ impl Nemesis {
         }
     }
 
-    /// What a node sends is lost, held up or neither, as it may be, on the way to each other one.
+    /// Chooses at random, for each peer, whether the messages from `node` to it are lost, delayed or delivered
+    /// normally.
     pub(super) fn ragged(&mut self, node: usize, world: &mut World) {
         let mut cuts = Vec::new();
         for other in (0..world.nodes()).filter(|&other| other != node) {
@@ -74,7 +75,7 @@ impl Nemesis {
     }
 }
 
-/// Counts nodes that hand hints to another while only one of the ways between the two is open.
+/// Counts the one-way partitions between two nodes of which one is delivering hints to the other.
 pub(super) fn count_handoff(cuts: &[(usize, usize)], world: &mut World) {
     let delivers = |world: &World, holder: usize, target: usize| {
         let state = |node: &Node| {

@@ -107,7 +107,7 @@ impl Nemesis {
         self.plan_in(wait, Plan::KeepHouse { node }, world);
     }
 
-    /// Other options for one node. The cluster's own, and when a write is durable, stay as they are.
+    /// Draws different options for one node. Cluster-wide settings and the sync policy do not change.
     pub(super) fn other_options(&mut self) -> (FileOptions, NodeOptions) {
         let random = &mut self.random;
         let least = self.files.max_payload_bytes.next_multiple_of(16 << 10);

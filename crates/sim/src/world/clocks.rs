@@ -8,15 +8,18 @@ use quorate_record::{Record, Timestamp};
 use super::{World, name};
 use crate::{clock::START_MS, expiries::ClockHistory, machine::Machine};
 
-/// A restart may take the clock's ceiling for what versions have reached, which is so far ahead of them at most.
+/// After a restart, a node may resume from its clock's persisted ceiling, which is at most this far ahead of the
+/// versions that it has issued.
 const MAX_CEILING_LEAD_US: i64 = 3_000_000;
 
-/// Nodes that go by what is on their disks follow any one of them so far.
+/// A node that takes its time from stored versions, because its wall clock is behind, follows a single node at most
+/// this far ahead.
 const MAX_RESTART_US: i64 = 600_000_000;
 
-/// Versions that are ahead by so much more than clocks may differ are overtaken before replicas have to be equal.
+/// If versions are at most this far ahead, beyond the allowed clock skew, real time catches up with them before
+/// replicas must converge.
 const MAX_LEAD_MS: u64 = 20_000;
-/// How long that takes.
+/// How long real time takes to catch up with versions that are [`MAX_LEAD_MS`] ahead.
 pub(crate) const CATCH_UP: Duration = Duration::from_millis(MAX_LEAD_MS);
 
 /// A clock that is further off than this is wrong.
@@ -41,8 +44,9 @@ impl World {
         }
     }
 
-    /// Begins or ends an outage after a clock was set. It lasts until all clocks are right: a node whose clock is still
-    /// wrong may remember that peers agreed with it, and be cut off from them.
+    /// Starts or ends a clock outage after a clock was set. An outage starts when a majority of clocks is wrong, and
+    /// lasts until all are right: a node whose clock is still wrong may remember that its peers agreed with it, and be
+    /// cut off from them.
     pub(super) fn note_clock_outage(&mut self) {
         let is_right = |node: &usize| self.clock_ahead_us(*node).unsigned_abs() <= RIGHT_WITHIN_US;
         let (nodes, right) = (self.nodes(), (0..self.nodes()).filter(is_right).count());
@@ -61,13 +65,15 @@ impl World {
         machine.least_ahead_us = machine.least_ahead_us.min(ahead_us);
     }
 
-    /// No replica stores what is further ahead than clocks may differ of all that its own clock or a majority of clocks
-    /// has shown, advanced with true time. So no single clock moves a node that goes by its wall clock.
+    /// Checks that a replica stores no version that is too far in the future. The limit is the allowed clock skew above
+    /// the furthest that its own clock, or a majority of clocks, has ever been ahead. A single wrong clock therefore
+    /// cannot advance another node that relies on its wall clock.
     pub(super) fn check_skew(&mut self, node: usize, record: &Record) {
         let latest_us = self.machines.iter().map(|it| it.most_ahead_us).max().unwrap_or(0);
         let max_skew_us = (self.options.node.max_clock_skew_ms * 1_000).cast_signed();
         let shown_by = |machine: &Machine| {
-            // Such a node goes by what is on disks, its own and others'.
+            // A node whose clock was far behind takes its time from the versions stored on its own and its peers'
+            // disks.
             let was_behind = machine.least_ahead_us < -max_skew_us / 2;
             let followed_us = if was_behind { latest_us.min(MAX_RESTART_US) } else { i64::MIN };
             machine.most_ahead_us.max(followed_us)

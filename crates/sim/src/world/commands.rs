@@ -102,7 +102,7 @@ impl World {
         self.send_command(node, command, Some(deadline))
     }
 
-    /// Reports to its node that the sender of a command has gone. The command still gets a result.
+    /// Notifies the node that the sender of a command has disconnected. The command still gets a result.
     pub fn cancel(&mut self, request: u64) {
         if let Some(&OpenCommand { node, .. }) = self.open.get(&request) {
             self.plan(self.now_us, Happening::Cancel { node, request });
@@ -194,7 +194,7 @@ impl World {
         self.input(node, Input::Cancel { request });
     }
 
-    /// Takes a node's reply, and checks that it is the only one and in time.
+    /// Records a node's reply, and checks that it is neither a duplicate nor late.
     pub(super) fn replied(&mut self, node: usize, request: u64, reply: Reply) {
         self.trace.note(&[self.now_us, 9, node as u64, request]);
         let id = name(node);
@@ -220,7 +220,7 @@ impl World {
         }
     }
 
-    /// Ends the commands of a process that has ended.
+    /// Fails the open commands of a process that has ended with [`NoReply::Lost`].
     pub(super) fn lose_commands(&mut self, node: usize) {
         let lost = self.open.iter().filter(|(_, open)| open.node == node);
         let lost: Vec<(u64, u64)> = lost.map(|(&request, open)| (request, open.due_us)).collect();
@@ -237,7 +237,7 @@ impl World {
     pub(super) fn postpone_deadlines(&mut self, node: usize, until_us: u64) {
         for open in self.open.values_mut().filter(|open| open.node == node) {
             open.due_us = match open.deadline {
-                // Its wait, or its last attempt, may start only after the pause.
+                // A long poll's wait, or its last attempt, may start only after the pause.
                 Some(Deadline { timeout, wait }) if !wait.is_zero() => {
                     open.due_us + (until_us - self.now_us) + micros(timeout)
                 }

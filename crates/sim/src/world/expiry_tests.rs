@@ -121,7 +121,8 @@ fn a_value_outlasts_purges_restarts_and_a_rebuild_while_versions_are_ahead() {
 
 #[test]
 fn one_wrong_clock_neither_shortens_nor_extends_a_ttl() {
-    // Half an hour ahead is behind the versions of the corrected cluster, so replicas have no reason to reject its writes.
+    // A clock that is half an hour ahead is still behind the versions of the corrected cluster, so replicas have no
+    // reason to reject its writes.
     for ahead_us in [-HOUR_US, HOUR_US / 2, 2 * HOUR_US] {
         for (mut world, writer) in [(cluster(), 0), (cluster(), 1), (corrected_cluster(), 0)] {
             world.set_clock_ahead(0, ahead_us);

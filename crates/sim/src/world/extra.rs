@@ -1,4 +1,4 @@
-//! An extra process: a second one of a node, on a copy of its disk, or a node of another cluster.
+//! An extra process: either a duplicate of a node, running on a copy of its disk, or a node of another cluster.
 
 use std::path::Path;
 
@@ -8,8 +8,8 @@ use super::{World, name};
 use crate::{Loss, machine::Machine, process::DATA_DIR};
 
 impl World {
-    /// Starts a second process of a node on these files, which gets half of the node's commands. It replaces any earlier
-    /// extra process.
+    /// Starts a duplicate process of a node on `files`, replacing any earlier extra process. The duplicate receives
+    /// half of the node's commands.
     pub(crate) fn start_extra(&mut self, node: usize, files: FaultFs) {
         let extra = self.nodes();
         self.end_extra();
@@ -18,7 +18,8 @@ impl World {
         let mut machine = Machine::new(machine.id, machine.files, machine.options.clone());
         machine.clock.set_ahead(self.clock_ahead_us(node), self.now_us);
         machine.replace_disk(files);
-        // Greater than that of earlier extra processes, so that nothing scheduled for them affects this one.
+        // Use a greater generation than earlier extra processes had, so that events scheduled for them do not affect
+        // this one.
         machine.life = self.planned;
         self.machines.push(machine);
         self.remark(|| format!("{} is another process of {}", name(extra), name(node)));
@@ -46,8 +47,8 @@ impl World {
         self.machines.get(self.nodes()).is_some_and(|machine| machine.process.is_some())
     }
 
-    /// Whether a second process of this node runs that no peer has rejected yet. If the first ended now, the second
-    /// would look like a restart, although its files may be older.
+    /// Whether a duplicate process of this node is running that no peer has rejected yet. If the original ended now,
+    /// the duplicate would look like a restart, although its files may be older.
     pub(crate) fn has_unnoticed_copy(&self, node: usize) -> bool {
         let extra = self.machines.get(self.nodes());
         extra.filter(|extra| extra.id == name(node)).is_some_and(|extra| {

@@ -91,12 +91,12 @@ impl World {
         self.machines[node].clock.step(by_us, self.now_us);
     }
 
-    /// Makes a machine's wall clock run faster, in parts per million; -1,000,000 stands still.
+    /// Makes a machine's wall clock run `ppm` parts per million faster than true time; -1,000,000 freezes it.
     pub fn drift_clock(&mut self, node: usize, ppm: i64) {
         self.machines[node].clock.set_drift(ppm, self.now_us);
     }
 
-    /// Sets a machine's wall clock so far ahead of true time.
+    /// Sets a machine's wall clock `ahead_us` ahead of true time.
     pub fn set_clock_ahead(&mut self, node: usize, ahead_us: i64) {
         self.remark(|| format!("the clock of {} is set {} ms ahead", name(node), ahead_us / 1_000));
         self.machines[node].clock.set_ahead(ahead_us, self.now_us);
@@ -175,7 +175,8 @@ impl World {
                 hung_up.extend(self.network.disconnect(number).map(|it| (number, it)));
                 continue;
             }
-            // A killed process closes its connections. A machine without power does not: its peers notice when answers are missing.
+            // A killed process closes its connections. A machine without power does not, so its peers notice only when
+            // responses stop.
             let noticed = match loss {
                 Loss::Process => self.network.delay(),
                 Loss::Power(_) => self.disk.between(Duration::ZERO, Duration::from_secs(5)),
@@ -207,7 +208,7 @@ impl World {
         self.forget_epoch(node);
     }
 
-    /// A copy of a node's files as they are.
+    /// A copy of a node's current files.
     #[must_use]
     pub fn copy_disk(&self, node: usize) -> FaultFs {
         self.machines[node].fs.fork()
@@ -311,7 +312,7 @@ impl World {
         }
     }
 
-    /// Records are damaged only if a fault has damaged the files.
+    /// Checks that a store has damaged records only if a fault has corrupted its files.
     fn check_damaged(&mut self, node: usize) {
         let machine = &self.machines[node];
         let damaged = machine.process.as_ref().map_or(0, |it| it.store().stats().damaged);
@@ -332,7 +333,7 @@ impl World {
         let Some(process) = &machine.process else { return };
         let lost = machine.answered_for.iter().find(|(key, version)| {
             match process.store().get(key) {
-                // A tombstone below the horizon is forgotten.
+                // A missing record is allowed below the horizon, where tombstones are purged.
                 Ok(None) => version.timestamp >= process.store().horizon(),
                 Ok(Some(record)) => record.version < **version,
                 // The node reports this loss, which is allowed if its files were corrupted.

@@ -5,7 +5,7 @@ use quorate_node::{Facts, Input, Node, Verdict};
 use super::{World, name};
 use crate::{Loss, network::Connection};
 
-/// A connection that waits for its verdicts.
+/// A new connection that waits until both ends have decided whether to accept it.
 #[derive(Clone, Copy)]
 pub(super) struct Handshake {
     from: usize,
@@ -42,7 +42,8 @@ impl World {
         }
     }
 
-    /// Executes a node's verdicts. They lead to inputs for both ends, so they wait until its other outputs are executed.
+    /// Executes a node's decisions to accept, reject or replace connections. They cause inputs at both ends, so they
+    /// are deferred until the node's other outputs have been executed.
     pub(super) fn execute_verdicts(&mut self, node: usize) {
         let next = |world: &mut Self| world.machines[node].process.as_mut()?.verdicts.pop_front();
         while let Some(verdict) = next(self) {
@@ -98,7 +99,7 @@ impl World {
         }
     }
 
-    /// A node is connected to one process of each other node, and to none of another cluster.
+    /// Checks that a node is connected to at most one process of each peer, and to no node of another cluster.
     fn check_ends(&mut self, from: usize, to: usize) {
         let [one, other] = [from, to].map(|node| self.node(node).and_then(Node::cluster_id));
         if let (Some(one), Some(other)) = (one, other)

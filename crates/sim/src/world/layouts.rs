@@ -12,7 +12,7 @@ use quorate_ring::{Ring, RingNode};
 
 use super::{World, name};
 
-/// The epochs of a cluster, as an observer of all nodes sees them.
+/// The epochs of a cluster, collected from all nodes.
 #[derive(Default)]
 pub(super) struct Layouts {
     /// All epochs that some node has adopted.
@@ -25,7 +25,7 @@ pub(super) struct Layouts {
     recorded: BTreeMap<NodeId, u64>,
     /// Which incarnations have received all their data for which epochs.
     filled: BTreeSet<(u64, Writer)>,
-    /// Which machines have promised a version; `None` once a record was sent under it.
+    /// The machines that have promised each version; `None` once a record with that version was sent.
     promised_by: BTreeMap<Version, Option<Vec<usize>>>,
 }
 
@@ -39,7 +39,7 @@ impl Decided {
         Self { placement: Placement::new(&epoch), epoch }
     }
 
-    /// Whether a change that only adds a node moves more than the share of that node.
+    /// Whether a change that only adds a node also moves data to existing nodes.
     fn moves_too_much(&self) -> bool {
         let Epoch { before, after: Some(after), .. } = &*self.epoch else { return false };
         let sizes = |layout: &Layout| (layout.n(), layout.r(), layout.w());
@@ -60,7 +60,8 @@ impl Layouts {
         self.decided.values().next_back().expect("there is epoch 0")
     }
 
-    /// A receiver of the change that this epoch ends, which was not filled in the incarnation that the epoch names.
+    /// Finds a node that was to receive data in the layout change that `epoch` completes, but has not received all of
+    /// it in the incarnation that `epoch` records.
     fn unfilled(&self, epoch: &Epoch) -> Option<NodeId> {
         let change = self.decided.get(&epoch.number.checked_sub(1)?)?;
         let has_ended = change.epoch.after.as_ref() == Some(&epoch.before);
@@ -76,7 +77,7 @@ impl World {
     /// join later. Call it [before any node starts](Self::before_start).
     ///
     /// # Panics
-    /// If the numbers make no layout.
+    /// If `first` and `owners` do not form a valid layout.
     pub fn change_layouts(&mut self, first: usize, owners: usize) {
         self.found(layout(0..first, owners));
         // A checker must know in which epoch a node received a command.
@@ -88,7 +89,7 @@ impl World {
         self.decided(0).placement.before()
     }
 
-    /// The owners in the latest epoch, or before its change.
+    /// The ring of the latest epoch. During a layout change, this is the ring from before the change.
     pub(super) fn present_ring(&self) -> &Ring<NodeId> {
         self.layouts.latest().placement.before()
     }
@@ -103,12 +104,13 @@ impl World {
         self.layouts.latest().epoch.number
     }
 
-    /// Starts members as with `serve --join`.
+    /// Sets whether members are started as with `serve --join`.
     pub(crate) fn set_join_option(&mut self, is_set: bool) {
         self.layouts.has_join_option = is_set;
     }
 
-    /// The epoch that a member reports to this node at its start. A node that is not a member always requests it.
+    /// The epoch that a starting node gets from a member; `None` if it does not request one. Nodes that are not members
+    /// always request it.
     pub(super) fn reported_epoch(&self, id: NodeId) -> Option<Epoch> {
         let latest = &self.layouts.latest().epoch;
         (self.layouts.has_join_option || !latest.is_member(id)).then(|| Epoch::clone(latest))
@@ -123,7 +125,7 @@ impl World {
         &self.decided(number).epoch
     }
 
-    /// The owners of a key in each layout of such an epoch.
+    /// The owners of a key in each layout of an adopted epoch: two layouts during a change, otherwise one.
     pub(crate) fn owners_in(
         &self,
         epoch: u64,
@@ -137,7 +139,8 @@ impl World {
         })
     }
 
-    /// Whether a node has to hold a key in the epoch that it is in, without being filled first.
+    /// Whether a node owns a key in its current epoch, not counting keys that a change in progress is still moving to
+    /// it.
     pub(super) fn is_settled_owner(&self, node: usize, key: &Key) -> bool {
         let owns = |epoch| {
             self.owners_in(epoch, key).take(1).any(|(_, mut owners)| owners.any(|it| it == node))
@@ -151,7 +154,7 @@ impl World {
         (0..self.nodes()).filter(|node| epoch.is_member(self.machines[*node].id)).collect()
     }
 
-    /// The epoch of a node that runs and is a member of it.
+    /// The epoch that a node is in; `None` if the node is down or is not a member in that epoch.
     pub(crate) fn epoch_of_member(&self, node: usize) -> Option<u64> {
         let number = self.node(node)?.epoch();
         self.epoch(number).is_member(self.machines[node].id).then_some(number)
@@ -162,7 +165,7 @@ impl World {
         self.counts(node) && self.epoch_of_member(node) == Some(self.latest_epoch())
     }
 
-    /// Requests a change to this layout from a node.
+    /// Submits a change to the layout `after` to a node.
     ///
     /// # Errors
     /// The node's error; `None` if it is down, or ends before it replies.
@@ -185,7 +188,7 @@ impl World {
         self.execute_now(node, Command::AbortLayoutChange { on_epoch }) == Ok(Reply::Layout(Ok(())))
     }
 
-    /// Records the state that a node is about to save. The file may have it even if the write fails.
+    /// Records the layout state that a node is about to save. The state may reach the file even if the write fails.
     pub(super) fn note_layout_saved(&mut self, writer: Writer, state: &[u8]) {
         let Ok(state) = EpochState::decode(state) else {
             return self.breaks(format!("{} saves a layout that it cannot read", writer.node));
@@ -195,7 +198,8 @@ impl World {
         *recorded = state.epoch.number.max(*recorded);
     }
 
-    /// No two epochs have the same number, and no node goes back to an earlier one.
+    /// Records that a node adopted an epoch. Checks that no two different epochs have the same number, and that no node
+    /// goes back to an earlier one.
     pub(super) fn adopted(&mut self, node: usize, epoch: Arc<Epoch>) {
         self.remark(|| {
             format!("{} is in epoch {}: {}", name(node), epoch.number, describe(&epoch))
@@ -228,8 +232,8 @@ impl World {
         }
     }
 
-    /// The floor of an epoch is above the purge horizons of all earlier ones, and a removed node may stop only if a majority
-    /// of the remaining nodes knows how the change has ended.
+    /// Checks that an epoch's write floor is not below any purge horizon of the epoch before it. Also checks that a
+    /// removed node reports that it may stop only once a majority of the remaining nodes knows how the change ended.
     pub(crate) fn check_epochs(&mut self) {
         let layouts = &self.layouts;
         let broken = (0..self.nodes()).find_map(|number| {
@@ -261,7 +265,8 @@ impl World {
         }
     }
 
-    /// A record is sent under a promised version only when a majority of the owners in each layout has promised it.
+    /// Checks that a record with a promised version is sent only after a majority of the owners in each layout has
+    /// promised that version.
     pub(super) fn check_promised(&mut self, epoch: u64, key: &Key, version: Version) {
         let promised = self.layouts.promised_by.get_mut(&version);
         let Some(nodes) = promised.and_then(Option::take) else { return };
@@ -274,7 +279,7 @@ impl World {
         }
     }
 
-    /// A machine has other files, so its node may begin with an earlier epoch.
+    /// Forgets the epoch of a machine whose disk was replaced, because its node may now start in an earlier one.
     pub(super) fn forget_epoch(&mut self, node: usize) {
         self.layouts.adopted.remove(&node);
     }
@@ -288,10 +293,10 @@ fn describe(epoch: &Epoch) -> String {
     format!("{}, lost {:?}", layouts.collect::<Vec<_>>().join(" → "), epoch.lost)
 }
 
-/// A layout of these nodes, with majorities of so many owners.
+/// A layout of these nodes with N = `owners`, and majorities for R and W.
 ///
 /// # Panics
-/// If the numbers make no layout.
+/// If the nodes and `owners` do not form a valid layout.
 #[must_use]
 pub fn layout(nodes: impl IntoIterator<Item = usize>, owners: usize) -> Layout {
     let nodes = nodes.into_iter().map(|node| LayoutNode::new(RingNode::new(name(node))));

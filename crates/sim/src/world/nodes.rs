@@ -21,7 +21,7 @@ impl World {
 
     /// Like [`input`](Self::input); with `None` it executes the outputs that a node has after its start.
     pub(super) fn drive(&mut self, node: usize, input: Option<Input>) {
-        // The process is taken out of its machine meanwhile, so that the rest of the world can be borrowed.
+        // Take the process out of its machine during the call, so that the rest of the world can be borrowed.
         let Some(mut process) = self.machines[node].process.take() else { return };
         self.note_clock(node);
         let answered_fast = process.node.answered_on_fast_path();

@@ -28,7 +28,7 @@ impl World {
             return;
         };
         if matches!(body, PeerResponse::Put(PutOutcome::Stored | PutOutcome::Superseded(_))) {
-            // The target may have got it, and the hint been forgotten, before the answer went out.
+            // The target may have received the record, and the hint been removed, before this response was sent.
             let there = self.number_of(target).map(|number| &self.machines[number]);
             let had = |there: &Machine| {
                 [&there.answered_for, &there.at_risk]
@@ -109,7 +109,7 @@ impl World {
         self.machines.iter().any(|it| it.undelivered.was_lost(owner, key, version, write_us))
     }
 
-    /// A node that has just started still has every hint that it owes.
+    /// Checks that a node that has just started still has every acknowledged hint that it has not delivered.
     pub(super) fn check_owed(&mut self, node: usize) {
         let machine = &self.machines[node];
         let Some(process) = &machine.process else { return };
@@ -134,7 +134,7 @@ impl World {
         let mut hints = std::mem::take(&mut machine.owes_at_risk);
         let Some(process) = &machine.process else { return };
         lost.retain(|key, it| match process.store().get(key) {
-            // A tombstone below the horizon is forgotten.
+            // A missing record is allowed below the horizon, where tombstones are purged.
             Ok(None) => it.timestamp >= process.store().horizon(),
             Ok(Some(record)) => record.version < *it,
             Err(error) => !matches!(error, ReadError::Io(_)),
@@ -145,7 +145,7 @@ impl World {
             });
         }
         if !noticed {
-            // Of a record that cannot be read, the node says so.
+            // An unreadable record counts as noticed, because reading it returns an error.
             let record = lost.iter().find(|(key, _)| process.store().get(key).is_ok());
             let record = record.map(|(key, version)| (key, version, None));
             let hint = hints.first_key_value();

@@ -35,7 +35,7 @@ impl World {
         }
     }
 
-    /// Without faults and clients, every promise table must soon be less than half full.
+    /// Checks that, without faults or clients, every promise table soon becomes less than half full.
     pub(crate) fn check_room_for_promises(&mut self) {
         let until = self.now() + ROOM_WITHIN;
         while self.broken().is_empty() {

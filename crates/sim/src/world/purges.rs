@@ -12,7 +12,7 @@ use crate::process::Process;
 pub(super) struct Purges {
     /// The greatest acknowledged version of each key, and the nodes whose acks were counted.
     acknowledged: BTreeMap<Key, (Version, Vec<NodeId>)>,
-    /// The greatest version of each key under which it was deleted, acknowledged or not.
+    /// The greatest tombstone version of each key, whether or not the delete was acknowledged.
     deleted: BTreeMap<Key, Version>,
     /// When values expire, in milliseconds since the Unix epoch.
     expiries: BTreeMap<(Key, Version), u64>,
@@ -20,14 +20,15 @@ pub(super) struct Purges {
     judged: BTreeMap<usize, Timestamp>,
 }
 
-/// The purge horizon on which a node's answers rest.
+/// The purge horizon that a node's responses rely on; zero while it does not count toward quorums.
 fn horizon_of(process: &Process) -> Timestamp {
     if process.node.is_settled() { process.store().horizon() } else { Timestamp::ZERO }
 }
 
 impl World {
-    /// Notes deletes on their way to a store. A recovering node accepts no new version of its own below the purge horizon of
-    /// another owner, since all nodes have promised not to.
+    /// Records a delete or an expiry on its way to a store. Also checks that a recovering node does not store a new
+    /// version of its own below another owner's purge horizon, because all nodes have agreed to a write floor above
+    /// that horizon.
     pub(super) fn check_floor(
         &mut self,
         node: usize,
@@ -50,7 +51,8 @@ impl World {
         {
             return;
         }
-        // What others hold, or may hold, has come back by an exchange or a hint.
+        // If another node holds this version, or may hold it, it is not new: anti-entropy or a hint has brought it
+        // back.
         let may_hold = |other: usize| {
             let process = self.machines[other].process.as_ref();
             process.is_none_or(|other| other.store().version(key) == Some(version))
@@ -69,12 +71,12 @@ impl World {
         }
     }
 
-    /// The greatest version under which a key was deleted, acknowledged or not.
+    /// The greatest tombstone version of a key, whether or not the delete was acknowledged.
     pub(crate) fn last_delete(&self, key: &Key) -> Option<Version> {
         self.purges.deleted.get(key).copied()
     }
 
-    /// Notes an acknowledged write. Owners with a greater purge horizon hold it.
+    /// Records an acknowledged write, and checks that every owner whose purge horizon is above its version holds it.
     pub(super) fn note_acknowledged(&mut self, key: &Key, version: Version, acks: &[NodeId]) {
         if self.purges.acknowledged.get(key).is_none_or(|(greatest, _)| *greatest < version) {
             self.purges.acknowledged.insert(key.clone(), (version, acks.to_vec()));
@@ -84,7 +86,7 @@ impl World {
         }
     }
 
-    /// A node whose purge horizon has risen holds every acknowledged write below it.
+    /// If a node's purge horizon has risen, checks that the node holds every acknowledged write below it.
     pub(super) fn check_horizon(&mut self, node: usize) {
         let Some(process) = &self.machines[node].process else { return };
         let horizon = horizon_of(process);
@@ -107,7 +109,7 @@ impl World {
         let is_deleted = self.purges.deleted.get(key) >= Some(&version);
         let is_held = process.store().version(key) >= Some(version);
         let horizon = horizon_of(process);
-        // Or a later value has, acknowledged or not.
+        // The record may be missing if this value or a later one, acknowledged or not, has expired.
         let of_key = self.purges.expiries.range((key.clone(), version)..);
         let mut of_key = of_key.take_while(|((other, _), _)| other == key);
         let has_expired = of_key.any(|(_, expiry_ms)| *expiry_ms <= horizon.wall_ms());
@@ -124,7 +126,8 @@ impl World {
         }
     }
 
-    /// Whether damage has destroyed each copy that an acknowledgement stood for. Then no exchange can bring the write.
+    /// Whether corruption has destroyed the write on every node that acknowledged it, so that anti-entropy cannot
+    /// restore it.
     fn has_rotted_on_all(&self, acks: &[NodeId], key: &Key, version: Version) -> bool {
         let has_rotted = |node: usize| {
             let machine = &self.machines[node];

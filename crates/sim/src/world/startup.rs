@@ -71,7 +71,7 @@ impl World {
         self.machines[node].has_new_cluster_flag = true;
     }
 
-    /// Starts nodes that have no reason to fail.
+    /// Starts nodes, and reports a violation if one fails to start.
     pub(crate) fn start_all(&mut self, nodes: impl IntoIterator<Item = usize>) {
         for node in nodes {
             if let Err(error) = self.start(node) {
@@ -100,7 +100,7 @@ impl World {
     ) -> Result<bool, String> {
         let machine = &mut self.machines[node];
         let at = machine.fs.operations() + operations;
-        machine.at_risk.clear(); // as after a start that failed
+        machine.at_risk.clear(); // the next start cannot detect damage that this one truncates
         machine.owes_at_risk.clear();
         machine.fs.set_fault(Some(Fault { at, kind: FaultKind::Io, sticky: true, seed: at }));
         let started = self.open_data_dir(node, self.new_instance(node));
@@ -137,7 +137,7 @@ impl World {
         Ok(Local::renew(fs, Path::new(DATA_DIR), above, self.wall_ms(node))?)
     }
 
-    /// The level of a data directory never falls.
+    /// Checks that the level of a data directory never decreases.
     pub(super) fn check_level(&mut self, node: usize, level: Level) {
         let before = std::mem::replace(&mut self.machines[node].level, level);
         if level < before {
@@ -182,7 +182,7 @@ impl World {
             let _ = Local::declare_new_cluster(&self.machines[node].fs, Path::new(DATA_DIR));
         }
         let started = self.open_data_dir(node, instance).map_err(|error| {
-            // The next start cannot find what this one has truncated.
+            // The next start cannot detect damage that this failed start has already truncated.
             self.machines[node].at_risk.clear();
             self.machines[node].owes_at_risk.clear();
             error_chain(&error)
@@ -231,7 +231,8 @@ impl World {
         }
         let has_bad_snapshot = !store_found.bad_snapshots.is_empty();
         if has_bad_snapshot && !is_damaged {
-            // A read error. The older snapshot lists tombstones that were purged since, and whose frames are gone.
+            // The snapshot had a read error. The older snapshot lists tombstones that have since been purged and whose
+            // frames are gone, which looks like damage.
             self.put_at_risk(node);
         }
         // Some damaged records are known only from a snapshot.

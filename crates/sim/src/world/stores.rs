@@ -65,7 +65,7 @@ impl World {
         }
     }
 
-    /// Shows an operation to the checks before it is executed.
+    /// Passes a store operation to the invariant checks before it is executed.
     fn note_store_op(&mut self, node: usize, process: &Process, id: u64, op: &StoreOp) {
         match op {
             StoreOp::Write { key, record, floor, .. } => {
@@ -152,8 +152,9 @@ impl World {
         self.check_horizon(node);
     }
 
-    /// A recovering replica has no purge horizon, so it may take in a record whose tombstone it has purged before. It does not
-    /// vote until the other owners have deleted that record again.
+    /// Stops expecting a recovering replica to hold a tombstone that it has purged. Such a replica does not enforce its
+    /// purge horizon, so it may accept an older record of that key. It does not vote until the other owners have
+    /// deleted that record again.
     fn excuse_purged(&mut self, node: usize, process: &Process, key: &Key) {
         let answered_for = &mut self.machines[node].answered_for;
         let store = process.store();
@@ -165,7 +166,7 @@ impl World {
         }
     }
 
-    /// A replica that has acknowledged a version holds it, or a greater one, from then on.
+    /// Checks that a replica that has acknowledged a version still holds that version or a greater one.
     fn check_written(&mut self, node: usize, id: u64, outcome: &PutOutcome) {
         let machine = &mut self.machines[node];
         let Some((key, applied, promised)) = machine.applying.remove(&id) else { return };
@@ -188,7 +189,7 @@ impl World {
         let before = machine.answered_for.get(&key).copied();
         let held = match process.store().get(&key) {
             Ok(record) => record.map(|record| record.version),
-            // The disk has failed, or the record was not read since its frame was damaged.
+            // The disk has failed, or this is the first read of the record since its frame was corrupted.
             Err(ReadError::Io(_)) => before.max(Some(answered)),
             Err(_) if machine.damaged => before.max(Some(answered)),
             Err(_) => None,

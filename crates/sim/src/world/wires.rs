@@ -59,7 +59,7 @@ impl Packet {
         encode_peer_frame(&envelope.message, out)
     }
 
-    /// `None` if a frame is corrupt.
+    /// Decodes the frames of one packet; `None` if a frame is corrupt.
     fn decode(frames: Bytes) -> Option<Result<Self, DecodeError>> {
         let mut buffer = frames.try_into_mut().unwrap_or_else(|it| BytesMut::from(&it[..]));
         let (mut epoch, mut facts) = (0, None);
@@ -92,7 +92,7 @@ impl World {
             Way::ToAcceptor => (connection.dialer, connection.acceptor),
             Way::ToDialer => (connection.acceptor, connection.dialer),
         };
-        // A later process resets the connection. A machine without power does not respond at all.
+        // If the acceptor has restarted, it resets the connection. While it is down, it does not respond at all.
         if self.machines[connection.acceptor].life != connection.acceptor_life {
             if self.is_running(connection.acceptor) {
                 self.lose(number);
@@ -134,7 +134,7 @@ impl World {
             self.input(to, Input::Facts { from, facts });
         }
         if self.machines[to].life != life || self.network.connection(number).is_none() {
-            return; // the facts have ended the process or the connection
+            return; // handling the facts ended the process or closed the connection
         }
         let via = if is_request { number } else { 0 };
         self.input(to, Input::Received { from, via, epoch, message });

@@ -26,13 +26,13 @@ impl Random {
     }
 }
 
-/// An operation whose answer is not determined yet.
+/// An operation whose response is not determined yet.
 struct Plan {
     request: OpRequest,
     invoke_us: u64,
     return_us: u64,
     completion: Completion,
-    /// The time at which it took effect, in a 64th of a microsecond; `None` if it did not.
+    /// The time at which it took effect, in units of 1/64 µs; `None` if it never did.
     moment: Option<u64>,
     id: u64,
 }
@@ -75,7 +75,7 @@ fn version_of(plan: &Plan) -> u64 {
     plan.id + 1
 }
 
-/// The answer of a linearizable register to a read, or a random one if `is_random`.
+/// The result that a linearizable register gives a read, or a random result if `is_random`.
 fn read(random: &mut Random, plans: &[Plan], at: &Plan, is_random: bool) -> OpOutcome {
     let (strict, from) = (!at.request.sloppy, Vec::new());
     let past = plans.iter().filter(|it| it.moment < at.moment && it.moment.is_some());
@@ -126,7 +126,8 @@ fn history(random: &mut Random, mixed_quorums: bool) -> History {
     history
 }
 
-/// Runs `check` with many histories. It returns whether its history is valid, which must be so for some but not all.
+/// Runs `check` on many random histories. `check` returns whether a history is valid; between 10 % and 90 % of them
+/// must be.
 fn check_many(seed: u64, mixed_quorums: bool, check: impl Fn(&History) -> bool) {
     let mut random = Random(seed);
     let mut valid = 0;

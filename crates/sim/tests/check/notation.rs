@@ -29,10 +29,10 @@ pub(crate) struct Example {
     unclaimed: BTreeSet<OpId>,
 }
 
-/// The description of a history, the history, and the expected faults.
+/// An invalid history: its description, its notation, and the expected kinds of violation.
 pub(crate) type Bad = (&'static str, &'static str, &'static [&'static str]);
 
-/// The description of a history without faults, and the history.
+/// A valid history: its description and its notation.
 pub(crate) type Good = (&'static str, &'static str);
 
 pub(crate) fn check_all(good: &[Good], bad: &[Bad], check: impl Fn(&Example) -> Vec<Violation>) {

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use crate::notation::{fault_name, key, node, version};
 use quorate_simulator::check::{Monotonic, converged};
 
-/// `n1.2 a 5`: node 1 in incarnation 2 now has version 5 of `a`. `n1.2 a -`: it has purged its tombstone of `a`.
+/// Runs the monotonicity checker on events such as `n1.2 a 5` (node 1 in incarnation 2 now has version 5 of key `a`)
+/// and `n1.2 a -` (it has purged its tombstone of `a`). Returns the kinds of violation.
 fn monotonic_faults(text: &str) -> Vec<String> {
     let mut monotonic = Monotonic::new();
     let mut faults = Vec::new();
@@ -44,7 +45,8 @@ fn versions_of_a_replica_do_not_decrease_in_an_incarnation() {
     }
 }
 
-/// `n1 a=x b=y`: node 1 has the value `x` of `a` and `y` of `b`. The nodes 1 to 3 own all keys.
+/// Runs the convergence checker on states such as `n1 a=x b=y` (node 1 has `x` for key `a` and `y` for key `b`), and
+/// returns the kinds of violation. Nodes 1 to 3 own all keys.
 fn convergence_faults(text: &str) -> Vec<String> {
     let mut dumps = BTreeMap::new();
     for line in text.split(';') {

@@ -7,13 +7,13 @@ use quorate_simulator::check::{Call, History, OpId, OpOutcome};
 
 const NEVER: u64 = u64::MAX;
 
-/// Whether an order of the operations agrees with time and explains every read.
+/// Whether some order of the operations respects real time and explains every read.
 pub(crate) fn is_linearizable(history: &History) -> bool {
     let steps: Vec<_> = history.ops().filter_map(|(id, _)| Step::new(history, id)).collect();
     Search { steps, one_tombstone: false }.explains_all()
 }
 
-/// The reads for which no order of all writes and this read explains the read.
+/// The reads that no order of all writes, together with that one read, can explain.
 pub(crate) fn irregular_reads(history: &History) -> Vec<OpId> {
     let step = |id| Step::new(history, id);
     let writes: Vec<_> =
@@ -49,7 +49,7 @@ type State = Option<usize>;
 
 struct Search {
     steps: Vec<Step>,
-    /// Absence without the version of a known delete stands for any delete.
+    /// Whether any delete can explain a "not found" that does not carry the version of a known delete.
     one_tombstone: bool,
 }
 
@@ -136,7 +136,8 @@ impl Search {
                 let known = self.steps.iter().find(|step| step.op == write);
                 match known.map(|step| step.what) {
                     Some(What::Delete(_)) => held.is_some_and(|(_, step)| step.op == write),
-                    // For a regular register the version of a put is like an unknown one.
+                    // For a regular register, a tombstone that has the version of a put is treated like one of unknown
+                    // origin.
                     _ => self.one_tombstone && !matches!(held_what, Some(What::Put(_))),
                 }
             }

@@ -1,4 +1,4 @@
-//! Clusters whose layout changes keep what they promise.
+//! Tests that clusters keep their guarantees while the layout changes.
 
 use quorate_simulator::run_elastic;
 

@@ -5,7 +5,8 @@ use std::thread;
 use quorate_planted::Bug;
 use quorate_simulator::bugs::{hunt, known};
 
-/// The recorded seed finds the bug. After a change to the simulator or the node, it may take more.
+/// How many seeds to try per bug. The recorded seed finds it at once, unless the simulator or the node has changed
+/// since.
 const MAX_SEEDS: u64 = 400;
 
 fn is_missed(bug: &Bug) -> bool {
@@ -15,7 +16,7 @@ fn is_missed(bug: &Bug) -> bool {
 
 #[test]
 fn every_planted_bug_is_found() {
-    // A bug is planted only on the thread that hunts it.
+    // Planted bugs are thread-local, so two threads can search for different bugs at once.
     let missed: Vec<Bug> = thread::scope(|scope| {
         let hunts = [0, 1].map(|first| {
             let bugs = Bug::ALL.iter().copied().skip(first).step_by(2);

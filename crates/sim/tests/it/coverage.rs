@@ -11,7 +11,7 @@ const EXCEPTIONS: [&str; 1] = [
     "Input::Unsupported",
 ];
 
-/// Each test stops as soon as it has reached everything.
+/// The maximum number of seeds per test. A test stops early once it has reached everything.
 const MAX_SEEDS: u64 = 300;
 
 /// Runs seeds of these profiles and of layout changes until all `wanted` names are counted. Returns those that are not.

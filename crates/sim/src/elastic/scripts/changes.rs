@@ -7,7 +7,8 @@ use quorate_record::Key;
 use super::{Acks, Scripted, moves_records, plain_keys, start};
 use crate::{Loss, layout, name};
 
-/// New owners answer a read before they are filled, and the change ends while it waits for the earlier ones.
+/// New owners respond to a read before they have received their data, and the layout change completes while the read
+/// waits for the old owners.
 pub(crate) fn read_outlasts_a_change(cluster: &mut Scripted) {
     cluster.begin(3, 3);
     cluster.submit(0, Operation::Put("value".into()));
@@ -19,7 +20,7 @@ pub(crate) fn read_outlasts_a_change(cluster: &mut Scripted) {
     cluster.wait_ms(200);
 }
 
-/// A change ends and the key is written, while a majority of the earlier owners knows nothing of that.
+/// A layout change completes and the key is written, while a majority of the old owners is unaware of both.
 pub(crate) fn earlier_owners_miss_the_end(cluster: &mut Scripted) {
     cluster.begin(3, 3);
     cluster.change(0, layout(3..6, 3), None);
@@ -32,7 +33,7 @@ pub(crate) fn earlier_owners_miss_the_end(cluster: &mut Scripted) {
     cluster.wait_ms(200);
 }
 
-/// A node that was declared lost goes on in its epoch, and asks an owner that has missed the last write.
+/// A node that was declared lost keeps running in its old epoch, and reads from an owner that missed the last write.
 pub(crate) fn lost_node_reads(cluster: &mut Scripted) {
     cluster.begin(3, 2);
     cluster.holds_back().tagged = |from, to, _| from == 2 || to == 2;
@@ -45,14 +46,14 @@ pub(crate) fn lost_node_reads(cluster: &mut Scripted) {
     cluster.wait_ms(200);
 }
 
-/// Only one of the earlier owners has acknowledged writes, and its exchanges are late.
+/// Only one of the old owners has some acknowledged writes, and its anti-entropy exchanges are delayed.
 pub(crate) fn one_owner_has_the_writes(cluster: &mut Scripted) {
     cluster.begin(3, 3);
     cluster.holds_back().base =
         |from, to, request| (from == 2 || to == 2) && moves_records(request);
     cluster.write_with_one_ack(2);
     cluster.wait_ms(50);
-    // Before it keeps hints for the others.
+    // Kill the node before it stores hints for the other owners.
     cluster.world.end(2, Loss::Process);
     start(&mut cluster.world, 2);
     cluster.change(0, layout(3..6, 3), None);
@@ -71,7 +72,7 @@ pub(crate) fn only_joining_nodes_are_reached(cluster: &mut Scripted) {
     cluster.wait_ms(200);
 }
 
-/// A node is removed while its hints are all that is left of some writes.
+/// A node is removed while its hints are the only copies of some writes.
 pub(crate) fn leaving_node_has_the_hints(cluster: &mut Scripted) {
     cluster.begin(4, 0);
     cluster.holds_back().base = |from, _, request| {
@@ -96,7 +97,7 @@ pub(crate) fn reads_shrink(cluster: &mut Scripted) {
     cluster.wait_ms(2_000);
 }
 
-/// A fallback takes the place of the only owner that has a write, and then loses its disk with the copy and the hint.
+/// A fallback replaces the only owner that has a write. It then loses its disk, and with it both its copy and its hint.
 pub(crate) fn new_owner_has_the_hints(cluster: &mut Scripted) {
     fn is_fetching(from: usize, request: &PeerRequest) -> bool {
         from == 3 && !matches!(request, PeerRequest::Put { .. } | PeerRequest::Merge { .. })
@@ -119,7 +120,7 @@ pub(crate) fn new_owner_has_the_hints(cluster: &mut Scripted) {
         Acks::Sloppy,
     );
     cluster.wait_ms(2_000);
-    // The owners that stay are compared first, so they get nothing.
+    // The remaining owners exchange with the new owner before it has the record, so they do not receive it.
     cluster.holds_back().base =
         |from, to, request| moves_records(request) && (to == 0 || !is_fetching(from, request));
     cluster.change_weight(3);
@@ -138,7 +139,7 @@ pub(crate) fn lost_node_is_empty_at_an_abort(cluster: &mut Scripted) {
         (to == 1 || !matches!(request, PeerRequest::Put { .. })) && moves_records(request)
     };
     cluster.submit(0, Operation::Put("value".into()));
-    cluster.wait_ms(8_000); // an open write would be repeated in each epoch
+    cluster.wait_ms(8_000); // until the write has ended, because an open write is resent in each epoch
     cluster.world.end(2, Loss::Process);
     cluster.change(0, layout([0, 1, 3], 3), Some(2));
     cluster.wait_for_epoch(1, 1);

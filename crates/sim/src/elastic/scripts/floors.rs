@@ -1,4 +1,4 @@
-//! Rare schedules in which a slow clock issues a version below the purge horizon of the earlier owners.
+//! Rare schedules in which a node with a slow clock issues a version below the purge horizon of the old owners.
 
 use quorate_node::{Operation, PeerRequest};
 use quorate_record::Key;
@@ -6,13 +6,14 @@ use quorate_record::Key;
 use super::{Acks, Scripted, is_accept, moves_records, without_grace};
 use crate::layout;
 
-/// The write is repeated when the change ends, and new owners make up its quorum.
+/// A write from a slow clock is resent when the layout change completes, and the new owners form its quorum.
 pub(crate) fn slow_write_meets_new_owners(cluster: &mut Scripted) {
     write_at_the_end_of_a_change(cluster);
     cluster.wait_ms(200);
 }
 
-/// The repeated write reaches a new owner only when a purge round has raised its floor.
+/// A write from a slow clock is resent, and reaches a new owner only after a purge round has raised that owner's write
+/// floor.
 pub(crate) fn slow_write_is_repeated_below_a_floor(cluster: &mut Scripted) {
     write_at_the_end_of_a_change(cluster);
     cluster.holds_back().base = |_, _, request| moves_records(request);
@@ -23,7 +24,7 @@ pub(crate) fn slow_write_is_repeated_below_a_floor(cluster: &mut Scripted) {
     cluster.wait_ms(200);
 }
 
-/// Only the two new owners get the write, after they were filled.
+/// Sends a write from a slow clock that reaches only the two new owners, after they have received their data.
 fn write_at_the_end_of_a_change(cluster: &mut Scripted) {
     cluster.configure(&without_grace());
     cluster.world.set_clock_ahead(3, -4_900_000);

@@ -8,7 +8,7 @@ use quorate_storage::fault::{Crash, Fault, FaultKind};
 use super::{Acks, Scripted, plain_keys, start};
 use crate::{FileOptions, Loss, name};
 
-/// A second process of the third node starts on a copy of its disk, while the first one responds.
+/// A second process of the third node starts on a copy of its disk, while the original process is still responsive.
 pub(crate) fn second_process_starts(cluster: &mut Scripted) {
     cluster.begin(3, 0);
     let world = &mut cluster.world;
@@ -24,7 +24,8 @@ pub(crate) fn second_process_starts(cluster: &mut Scripted) {
     cluster.world.end_extra();
 }
 
-/// One file operation of the third node fails during a few writes, and then its power fails. Each operation gets its turn.
+/// One file operation of the third node fails during a few writes, and then the node loses power. This is repeated with
+/// each operation as the failing one.
 pub(crate) fn error_precedes_a_power_failure(cluster: &mut Scripted) {
     let files = FileOptions {
         segment_bytes: 64 << 10,
@@ -34,7 +35,7 @@ pub(crate) fn error_precedes_a_power_failure(cluster: &mut Scripted) {
     cluster.world.reconfigure(2, files, NodeOptions::default());
     cluster.begin(3, 0);
     for operation in 0..40 {
-        // More than a segment, so that the log is in one that this process has created.
+        // Write more than one segment, so that the active segment is one that this process created.
         write_large_values(cluster, 12);
         let files = cluster.world.files(2);
         let at = files.operations() + operation;

@@ -12,7 +12,8 @@ enum Atomic {
     WriteIfUnchanged,
 }
 
-/// An atomic read finds a half-written value, below a promise whose coordinator has ended.
+/// An atomic read finds a value that only a minority has, while a greater version is promised to a coordinator that has
+/// crashed.
 pub(crate) fn read_meets_an_open_promise(cluster: &mut Scripted) {
     promise_above_a_half_written_value(cluster);
     cluster.world.end(3, Loss::Process);
@@ -25,7 +26,8 @@ pub(crate) fn read_meets_an_open_promise(cluster: &mut Scripted) {
     }
 }
 
-/// An owner loses its disk between its promise and the write, and is filled by the one with the half-written value.
+/// An owner loses its disk between promising a version and receiving the write. It is rebuilt from the one owner that
+/// has an older, partially replicated value.
 pub(crate) fn promise_is_lost_with_a_disk(cluster: &mut Scripted) {
     promise_above_a_half_written_value(cluster);
     cluster.holds_back().base = |from, _, request| from != 1 && moves_records(request);
@@ -37,7 +39,8 @@ pub(crate) fn promise_is_lost_with_a_disk(cluster: &mut Scripted) {
     read_in_the_end(cluster);
 }
 
-/// An atomic read writes a half-written value back, and that arrives when the promise above it is kept and forgotten.
+/// An atomic read writes back a partially replicated value. The write-back arrives after a promise of a greater version
+/// has been fulfilled and removed from the promise table.
 pub(crate) fn write_back_is_late(cluster: &mut Scripted) {
     promise_above_a_half_written_value(cluster);
     cluster.holds_back().tagged = |_, _, request| matches!(request, PeerRequest::WriteBack { .. });
@@ -52,7 +55,8 @@ pub(crate) fn write_back_is_late(cluster: &mut Scripted) {
     read_in_the_end(cluster);
 }
 
-/// A promise stays open above the present value, and then only one of the earlier owners votes.
+/// A promise of a version above the current value stays unresolved, and then only one of the old owners still counts
+/// toward quorums.
 pub(crate) fn promise_outlasts_two_owners(cluster: &mut Scripted) {
     cluster.begin(3, 1);
     submit(cluster, 2, Atomic::Write);
@@ -61,7 +65,7 @@ pub(crate) fn promise_outlasts_two_owners(cluster: &mut Scripted) {
     votes::replace_a_node_and_lose_a_disk(cluster);
 }
 
-/// The write under a promise reaches only the later owners, and the change is aborted.
+/// The second phase of a conditional write reaches only the new owners, and the layout change is aborted.
 pub(crate) fn earlier_owners_miss_the_write(cluster: &mut Scripted) {
     cluster.begin(3, 3);
     cluster.holds_back().base = |_, to, request| to < 3 && moves_records(request);
@@ -72,7 +76,7 @@ pub(crate) fn earlier_owners_miss_the_write(cluster: &mut Scripted) {
     cluster.wait_ms(200);
 }
 
-/// It reaches only the earlier owners, just before the change ends.
+/// The second phase of a conditional write reaches only the old owners, just before the layout change completes.
 pub(crate) fn later_owners_miss_the_write(cluster: &mut Scripted) {
     cluster.begin(3, 3);
     cluster.change(0, layout(3..6, 3), None);
@@ -82,7 +86,8 @@ pub(crate) fn later_owners_miss_the_write(cluster: &mut Scripted) {
     cluster.wait_ms(1_000);
 }
 
-/// Leaves a value on the third owner alone, and a promise above it on the other two. The write under it is held back.
+/// Leaves a value on only the third owner, and a promise of a greater version on the other two. The conditional write
+/// that obtained the promise is held back in the network.
 fn promise_above_a_half_written_value(cluster: &mut Scripted) {
     cluster.begin(4, 0);
     cluster.holds_back().base = |_, _, request| moves_records(request);

@@ -1,4 +1,4 @@
-//! Rare schedules in which a value meets a purge horizon that has passed it.
+//! Rare schedules in which a value arrives after a purge horizon has passed its version.
 
 use quorate_node::{NodeOptions, Operation, PeerRequest};
 use quorate_record::Key;
@@ -18,7 +18,8 @@ pub(crate) fn old_copy_has_a_deleted_value(cluster: &mut Scripted) {
     cluster.wait_ms(2_000);
 }
 
-/// Writes are under way while the first node alone raises its purge horizon above them. They reach only the other owners.
+/// Writes are in flight while only the first node raises its purge horizon above their versions. They reach only the
+/// other owners.
 pub(crate) fn writes_arrive_after_a_purge_round(cluster: &mut Scripted) {
     cluster.configure(&without_grace());
     cluster.begin(4, 0);
@@ -40,8 +41,9 @@ pub(crate) fn writes_arrive_after_a_purge_round(cluster: &mut Scripted) {
     cluster.wait_ms(200);
 }
 
-/// The first node recovers. Two peers have filled it before it misses writes, of which no hint is kept, and the last fills it only
-/// when a node that does not own these keys might have purged.
+/// The first node is being rebuilt. After two peers have streamed their data to it, it misses some writes, and no hints
+/// are kept for them. The last peer streams its data only after a node that does not own those keys may have raised its
+/// purge horizon.
 pub(crate) fn horizon_rises_during_a_recovery(cluster: &mut Scripted) {
     cluster.configure(&NodeOptions { hint_max_bytes: 0, ..without_grace() });
     cluster.begin(5, 0);
@@ -60,7 +62,7 @@ pub(crate) fn horizon_rises_during_a_recovery(cluster: &mut Scripted) {
     cluster.wait_ms(3_000);
 }
 
-/// Whether a request would bring the first node a new write, or the records of the next two.
+/// Whether a request would bring the first node a new write, or records from the second or third node.
 fn is_missed(from: usize, to: usize, request: &PeerRequest) -> bool {
     matches!(
         (from, to, request),
@@ -70,7 +72,7 @@ fn is_missed(from: usize, to: usize, request: &PeerRequest) -> bool {
     )
 }
 
-/// So many keys have every set of owners among five nodes.
+/// Enough keys to cover every combination of owners among five nodes.
 const KEYS: usize = 64;
 
 /// Gives every node a tombstone, so that it begins purge rounds.

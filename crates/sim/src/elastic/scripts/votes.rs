@@ -1,4 +1,4 @@
-//! Rare schedules of votes on epochs, and of answers that a node forgets with its disk.
+//! Rare schedules of votes on epochs, and of responses that a node forgets when it loses its disk.
 
 use std::time::Duration;
 
@@ -21,7 +21,8 @@ pub(crate) fn voter_forgets_a_decision(cluster: &mut Scripted) {
     cluster.wait_ms(3_000);
 }
 
-/// Of five voters one accepts a proposal and loses its disk, before the vote arrives that would make a majority.
+/// One of five voters accepts a proposal and then loses its disk, before the vote that would complete a majority
+/// arrives.
 pub(crate) fn voter_forgets_an_open_vote(cluster: &mut Scripted) {
     let (forgetful, late, proposer) = (2, 3, 4);
     cluster.begin(5, 0);
@@ -54,7 +55,7 @@ pub(super) fn replace_a_node_and_lose_a_disk(cluster: &mut Scripted) {
     cluster.lose_disk(1);
 }
 
-/// A vote stays open while a tombstone is to be purged.
+/// A vote on an epoch stays undecided while a tombstone is due to be purged.
 pub(crate) fn purge_during_a_vote(cluster: &mut Scripted) {
     cluster.begin(3, 0);
     cluster.submit(0, Operation::Delete);
@@ -65,7 +66,8 @@ pub(crate) fn purge_during_a_vote(cluster: &mut Scripted) {
     cluster.wait_for_epoch(0, 1);
 }
 
-/// An owner acknowledges a write, loses its disk and is filled by the others, before the second ack of the write comes.
+/// An owner acknowledges a write, loses its disk and is rebuilt from its peers, all before the write gets its second
+/// ack.
 pub(crate) fn owner_forgets_an_ack(cluster: &mut Scripted) {
     cluster.begin(4, 0);
     let key = plain_keys().find(|key| !cluster.world.owners_of(key).contains(&3));

@@ -94,7 +94,8 @@ fn a_rebuilt_node_adopts_more_promises_than_its_table_holds() {
 #[test]
 fn two_nodes_whose_tables_are_full_of_different_open_promises_make_room() {
     let mut world = two_of_three();
-    // The peer stays up, so each node promises until its table is full. The held requests end with the connections.
+    // The peer stays up, so each node keeps making promises until its table is full. The held-back requests are dropped
+    // when the connections close.
     let tagged = |_, _, request: &_| matches!(request, PeerRequest::Promise { .. });
     world.holds_back = Some(HoldsBack { base: |_, _, _| false, tagged });
     assert_eq!(create(&mut world, 0..2 * LIMIT), 0);
@@ -119,7 +120,8 @@ fn a_node_without_a_majority_does_not_fill_its_table() {
 #[test]
 fn failed_conditions_on_absent_keys_do_not_fill_the_tables() {
     let mut world = two_of_three();
-    // A promise is settled after a second, so the rate must be well below the limit per second.
+    // An unused promise is resolved only after a second, so the number of requests per second must stay well below the
+    // table's limit.
     for number in 0..8 * LIMIT {
         send(&mut world, number % 2, number, Condition::Present);
         world.run_for(Duration::from_millis(30));
@@ -128,8 +130,8 @@ fn failed_conditions_on_absent_keys_do_not_fill_the_tables() {
     assert_eq!(world.broken(), [""; 0]);
 }
 
-/// The sources raise their floors and forget promises after the rebuilt node got their status, and before it reads their
-/// promises. It must not accept a write that one of the forgotten promises excludes.
+/// The peers raise their write floors and drop promises after the rebuilt node has read their status, but before it
+/// reads their promises. The node must not accept a write that one of the dropped promises forbids.
 #[test]
 fn a_rebuilt_node_adopts_a_floor_above_the_promises_that_it_missed() {
     let mut world = two_of_three();
