@@ -1,4 +1,4 @@
-//! The sites that are armed on this thread, and how often they fired.
+//! The injection sites that are enabled (armed) on this thread, and how often each has fired.
 
 use std::{cell::RefCell, collections::BTreeMap, marker::PhantomData};
 
@@ -8,7 +8,7 @@ thread_local! {
     static ARMED: RefCell<Option<Arms>> = const { RefCell::new(None) };
 }
 
-/// The armed sites. Each has its own random numbers, so that a visit of one does not change what the others do.
+/// The armed sites. Each has its own random generator, so that reaching one site does not affect when the others fire.
 #[derive(Debug)]
 struct Arms(BTreeMap<Site, Arm>);
 
@@ -27,14 +27,15 @@ pub struct Armed {
     not_send: PhantomData<*const ()>,
 }
 
-/// Arms these sites on this thread, and disarms all others. The seed decides at which visits they fire.
+/// Enables (arms) these sites on this thread, and disables all others. The seed determines which calls of [`fires`]
+/// return `true`.
 pub fn arm(sites: impl IntoIterator<Item = Site>, seed: u64) -> Armed {
     let arm = |site: Site| (site, Arm { state: seed ^ hash(site.name()), fired: 0 });
     let arms = Arms(sites.into_iter().map(arm).collect());
     Armed { before: ARMED.replace(Some(arms)), not_send: PhantomData }
 }
 
-/// Whether this site is armed on this thread and fires at this visit.
+/// Whether this site should trigger its rare behavior now. Always `false` unless the site is armed on this thread.
 #[must_use]
 pub fn fires(site: Site) -> bool {
     ARMED.with_borrow_mut(|armed| {
@@ -46,7 +47,8 @@ pub fn fires(site: Site) -> bool {
 }
 
 impl Armed {
-    /// How often each site has fired since it was armed. An inner guard hides the counts of an outer one.
+    /// How often each site has fired since it was armed. While a nested guard exists, this returns the nested guard's
+    /// counts.
     ///
     /// # Panics
     /// If an outer guard was dropped before this one.

@@ -4,7 +4,7 @@ use std::fmt;
 
 macro_rules! bugs {
     ($($variant:ident, $name:literal, $about:literal;)+) => {
-        /// A bug that a crate can be built with.
+        /// A deliberate bug that can be compiled into a crate and enabled, to verify that the simulator finds it.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Bug {
             $(#[doc = $about] $variant,)+
@@ -279,7 +279,7 @@ bugs! {
 }
 
 impl Bug {
-    /// The bug of this name.
+    /// Looks up a bug by its [name](Self::name).
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.iter().copied().find(|bug| bug.name() == name)

@@ -1,10 +1,11 @@
-//! The macros for the sites of bugs and rare behaviour.
+//! The macros that mark planted bugs and injection sites in other crates.
 //!
 //! Their `cfg` attributes refer to the features of the crate that uses them.
 
 /// Runs a statement if one of these bugs is planted: `planted!(A | B, statement);`.
 ///
-/// Without the feature `planted-bugs` of the calling crate the statement is type-checked, but never runs and generates no code.
+/// If the calling crate is built without its `planted-bugs` feature, the statement is type-checked, but never runs and
+/// generates no code.
 ///
 /// Without a statement, `planted!(A | B)` is a `bool`: whether one of the bugs is planted.
 #[macro_export]
@@ -23,7 +24,8 @@ macro_rules! planted {
     }};
 }
 
-/// Whether this site fires now. Always `false` without the feature `buggify` of the calling crate.
+/// Whether this injection site should trigger its rare behavior now. Always `false` if the calling crate is built
+/// without its `buggify` feature.
 #[macro_export]
 macro_rules! buggify {
     ($site:ident) => {{

@@ -17,7 +17,7 @@ pub struct Planted {
     not_send: PhantomData<*const ()>,
 }
 
-/// Plants `bug` on this thread in place of the present one; `None` plants no bug.
+/// Enables `bug` on this thread until the guard is dropped, replacing the current one. `None` disables all bugs.
 pub fn plant(bug: Option<Bug>) -> Planted {
     Planted { before: PLANTED.replace(bug), not_send: PhantomData }
 }

@@ -1,10 +1,10 @@
-//! The list of sites.
+//! The list of injection sites.
 
 use std::fmt;
 
 macro_rules! sites {
     ($($variant:ident, $name:literal, $chance:literal, $about:literal;)+) => {
-        /// A place where the code can produce behaviour that is allowed but rare.
+        /// An injection site: a place where the code can be forced to behave in a way that is legal but rare.
         ///
         /// FoundationDB calls these places BUGGIFY (Zhou et al. 2021, "FoundationDB: A Distributed Unbundled
         /// Transactional Key Value Store", §4).
@@ -17,7 +17,7 @@ macro_rules! sites {
             /// All sites.
             pub const ALL: &'static [Self] = &[$(Self::$variant,)+];
 
-            /// A short name, which reports of coverage use.
+            /// A short name, used in coverage reports.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self { $(Self::$variant => concat!("site: ", $name),)+ }
@@ -29,7 +29,7 @@ macro_rules! sites {
                 match self { $(Self::$variant => $about,)+ }
             }
 
-            /// The probability that the site fires at one visit if it is [armed](crate::arm).
+            /// The probability that the site fires each time the code reaches it while it is [armed](crate::arm).
             #[must_use]
             pub const fn chance(self) -> f64 {
                 match self { $(Self::$variant => $chance,)+ }
