@@ -17,15 +17,15 @@ pub(crate) struct Cli {
 pub(crate) enum Command {
     /// Run many seeds.
     Run {
-        /// A range of seeds without its end, such as 0..1000.
+        /// A half-open range of seeds, such as 0..1000.
         #[arg(long, value_parser = parse_seeds, default_value = "0..1000")]
         seeds: Range<u64>,
-        /// How many to run at a time.
+        /// The number of seeds to run in parallel.
         #[arg(long, default_value = "2")]
         jobs: NonZeroU8,
         #[command(flatten)]
         options: RunOptions,
-        /// Also fail if a fault, site or rare state of the profile was not reached.
+        /// Also fail if the seeds did not reach every fault, injection site and rare state of the profile.
         #[arg(long)]
         covering: bool,
     },
@@ -43,20 +43,20 @@ pub(crate) enum Command {
     },
     /// Print the hash of each seed's events, to compare processes, builds and machines.
     Hashes {
-        /// A range of seeds without its end, such as 0..200.
+        /// A half-open range of seeds, such as 0..200.
         #[arg(long, value_parser = parse_seeds, default_value = "0..200")]
         seeds: Range<u64>,
         #[command(flatten)]
         options: RunOptions,
     },
-    /// Find fewer faults, requests, clients, keys and nodes that still violate a guarantee.
+    /// Shrink a failing seed: find fewer faults, requests, clients, keys and nodes that still violate a guarantee.
     Shrink {
         /// The seed.
         seed: u64,
         #[command(flatten)]
         options: RunOptions,
     },
-    /// List the profiles, or the faults of one: what their numbers mean, and from what range they are drawn.
+    /// List the profiles, or show the faults of one profile with the meaning and range of each fault's parameter.
     Profiles {
         /// The profile.
         #[arg(value_parser = parse_profile)]
@@ -64,38 +64,39 @@ pub(crate) enum Command {
     },
     /// Run clusters whose nodes join, leave and are replaced.
     Layouts {
-        /// A range of seeds without its end, such as 0..100.
+        /// A half-open range of seeds, such as 0..100.
         #[arg(long, value_parser = parse_seeds, default_value = "0..100")]
         seeds: Range<u64>,
-        /// How many to run at a time.
+        /// The number of seeds to run in parallel.
         #[arg(long, default_value = "2")]
         jobs: NonZeroU8,
-        /// Count only the seeds of one mix: calm, disks, hints, horizons, votes, sizes, conditions or expiry.
+        /// Run only one event mix: calm, disks, hints, horizons, votes, sizes, conditions or expiry. `--seeds` then
+        /// numbers the seeds of that mix.
         #[arg(long, value_parser = |name: &str| ElasticMix::named(name).ok_or("no such mix"))]
         mix: Option<ElasticMix>,
         /// Print every event.
         #[arg(long)]
         log: bool,
     },
-    /// Plant bugs, one at a time, and see that each is found. Needs a build with `--features planted-bugs`.
+    /// Enable planted bugs one at a time, and check that each is found. Needs a build with `--features planted-bugs`.
     Bugs(BugHunt),
 }
 
-/// Which planted bugs to look for, and how hard.
+/// Which planted bugs to search for, and how many seeds to try.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct BugHunt {
     /// The bugs, by name; all of them if none is named.
     pub(crate) names: Vec<String>,
-    /// Within how many seeds each must be found.
+    /// The maximum number of seeds that one search may try.
     #[arg(long, default_value = "2000")]
     pub(crate) seeds: u64,
     /// The first seed to try.
     #[arg(long, default_value = "0")]
     pub(crate) from: u64,
-    /// How many independent searches to run, for the median.
+    /// The number of independent searches per bug. The output shows the median number of seeds that they needed.
     #[arg(long, default_value = "5")]
     pub(crate) starts: NonZeroU8,
-    /// How many bugs to look for at a time.
+    /// The number of bugs to search for in parallel.
     #[arg(long, default_value = "2")]
     pub(crate) jobs: NonZeroU8,
     /// Use this profile instead of the one that is recorded for each bug.
@@ -117,13 +118,13 @@ pub(crate) struct RunOptions {
     pub(crate) level: Option<Level>,
 }
 
-/// How a scenario differs from the one its seed stands for.
+/// Overrides for the scenario that a seed produces.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct Changes {
-    /// Faults to leave out, by name, with commas between.
+    /// Faults to disable, as a comma-separated list of names.
     #[arg(long, value_delimiter = ',', value_parser = parse_fault)]
     without: Vec<Fault>,
-    /// Sites of rare behaviour to leave out, by name, with commas between.
+    /// Injection sites for rare behavior to disable, as a comma-separated list of names.
     #[arg(long, value_delimiter = ',', value_parser = parse_site)]
     without_sites: Vec<Site>,
     /// How many requests clients make.
@@ -132,25 +133,25 @@ pub(crate) struct Changes {
     /// How many clients there are.
     #[arg(long)]
     clients: Option<usize>,
-    /// How many keys they use.
+    /// How many keys the clients use.
     #[arg(long)]
     keys: Option<u64>,
-    /// How many nodes there are; at least as many as own a key.
+    /// How many nodes there are. A value below the number of replicas is raised to it.
     #[arg(long)]
     nodes: Option<usize>,
-    /// The share of requests that may count fallbacks.
+    /// The share of requests that allow a sloppy quorum.
     #[arg(long)]
     sloppy: Option<f64>,
-    /// The share of requests with another quorum than most.
+    /// The share of requests that use a random R and W.
     #[arg(long)]
     odd_quorums: Option<f64>,
-    /// The share of values of 100 KiB.
+    /// The share of values that are 100 KiB large.
     #[arg(long)]
     huge: Option<f64>,
 }
 
 impl Changes {
-    /// What was changed from one scenario to another of the same seed.
+    /// The overrides that turn the scenario `whole` into its shrunk form `small`.
     pub(crate) fn between(whole: &Scenario, small: &Scenario) -> Self {
         fn if_other<T: Copy + PartialEq>(before: &T, after: &T) -> Option<T> {
             (before != after).then_some(*after)
@@ -169,7 +170,7 @@ impl Changes {
         }
     }
 
-    /// Makes these changes.
+    /// Applies the overrides to a scenario.
     pub(crate) fn apply(&self, mut scenario: Scenario) -> Scenario {
         scenario.faults.retain(|fault, _| !self.without.contains(fault));
         scenario.sites.retain(|site| !self.without_sites.contains(site));

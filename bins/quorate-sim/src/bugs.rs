@@ -12,16 +12,17 @@ use quorate_simulator::bugs::{FoundBug, hunt, known};
 
 use crate::args::BugHunt;
 
-/// How far apart the seeds are at which hunts start.
+/// The distance between the first seeds of the independent searches for one bug.
 const STRIDE: u64 = 100_000;
 
-/// Plants one bug after the other, prints who found it and how soon, and says whether all were found.
+/// Searches for each planted bug, and prints which checks found it and after how many seeds. Returns whether all were
+/// found.
 pub(crate) fn run(options: &BugHunt) -> Result<bool> {
     let bugs = match options.names.as_slice() {
         [] => Bug::ALL.to_vec(),
         names => names.iter().map(|name| named(name)).collect::<Result<_>>()?,
     };
-    // A panic of the code under test is a find like any other.
+    // A panic in the code under test counts as finding the bug, so suppress its message.
     std::panic::set_hook(Box::new(|_| {}));
     println!("{:<28} {:>6} {:>6}  {:<8} found by", "bug", "first", "median", "profile");
     let (next, all_found) = (AtomicUsize::new(0), AtomicBool::new(true));
@@ -50,7 +51,7 @@ fn named(name: &str) -> Result<Bug> {
     Bug::from_name(name).with_context(|| format!("no bug is called {name}; {}", names.join(", ")))
 }
 
-/// A line of the table, and whether every start led to the bug.
+/// Searches for one bug. Returns its row of the table, and whether every independent search found it.
 fn look_for(bug: Bug, options: &BugHunt) -> (String, bool) {
     let profile = options.profile.clone().unwrap_or_else(|| known(bug).0);
     let starts = (0..u64::from(options.starts.get())).map(|start| options.from + start * STRIDE);

@@ -15,20 +15,20 @@ use crate::args::RunOptions;
 /// How many failures are shown in full.
 const SHOWN: u64 = 5;
 
-/// From so many seeds on, whatever was not reached is missing.
+/// With at least this many seeds, every fault, site and rare state of a profile is expected to be reached.
 const ENOUGH: u64 = 2_000;
 
-/// What came of all seeds.
+/// The summary of all seeds.
 pub(crate) struct Ended {
-    /// How many broke a promise.
+    /// The number of seeds that violated a guarantee.
     pub(crate) failed: u64,
-    /// How much of what they should have reached they did not.
+    /// The number of faults, sites and rare states of the profile that no seed reached.
     pub(crate) missed: usize,
     /// Whether the checkers reached a verdict often enough.
     pub(crate) is_conclusive: bool,
 }
 
-/// Runs all seeds and prints what was reached and what was not.
+/// Runs all seeds, and prints the failures and the coverage.
 pub(crate) fn run(seeds: Range<u64>, jobs: usize, options: &RunOptions, terminal: bool) -> Ended {
     let count = seeds.end - seeds.start;
     let next = AtomicU64::new(seeds.start);
@@ -97,7 +97,7 @@ pub(crate) fn is_conclusive(coverage: &Coverage) -> bool {
     coverage.check_searches().inspect_err(|what| println!("INCONCLUSIVE: {what}")).is_ok()
 }
 
-/// Says what the profile should have reached and did not, and how much that is.
+/// Prints the faults, sites and rare states of the profile that were not reached, and returns their number.
 fn show_missed(coverage: &Coverage, seeds: u64, options: &RunOptions) -> usize {
     let reaches = options.profile.reaches();
     let missed: Vec<&str> = reaches.iter().copied().filter(|it| coverage.of(it) == 0).collect();
@@ -112,7 +112,7 @@ fn show_missed(coverage: &Coverage, seeds: u64, options: &RunOptions) -> usize {
     missed.len()
 }
 
-/// How far it has come, 20 characters wide.
+/// A progress bar, 20 characters wide.
 fn bar(done: u64, count: u64) -> String {
     const WIDTH: u64 = 20;
     (0..WIDTH).map(|place| if place * count < done * WIDTH { '#' } else { '.' }).collect()

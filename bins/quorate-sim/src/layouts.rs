@@ -12,7 +12,7 @@ use quorate_simulator::{Coverage, ElasticMix, ElasticReport, run_elastic};
 
 use crate::campaign;
 
-/// Runs clusters whose layout changes, prints what was broken, and says whether nothing was.
+/// Runs clusters whose layout changes, and prints any violations. Returns whether all checks passed.
 pub(crate) fn run(
     seeds: Range<u64>,
     mix: Option<ElasticMix>,

@@ -14,7 +14,7 @@ use quorate_simulator::{RunReport, Scenario, shrink};
 
 use args::{Cli, Command, RunOptions};
 
-/// Memory allocation takes about a tenth of the time of a run.
+/// A fast allocator matters here: memory allocation takes about a tenth of a run's time.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -1,8 +1,8 @@
-//! A seed is worth something only if it does the same wherever it is run.
+//! Tests that a seed produces the same run in different processes.
 
 use std::process::{Child, Command, Output, Stdio};
 
-/// What is not optimised takes ten times as long.
+/// Debug builds run fewer seeds, because they are ten times slower.
 const SEEDS: &str = if cfg!(debug_assertions) { "0..10" } else { "0..200" };
 
 fn hashes() -> Child {
