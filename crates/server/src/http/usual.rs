@@ -1,8 +1,8 @@
-//! The usual request: `GET` or `PUT` of a key, with nothing special about it.
+//! The HTTP fast path, for a plain `GET` or `PUT` of a key.
 //!
-//! Most requests have a plain key, no query, a `Host` that was accepted on their connection before, and otherwise header
-//! fields that mean nothing here. Finding that out costs much less than the checks in `routes` and `admit`, which get all other
-//! requests. The answer has the same few fields each time, so they are made as one piece.
+//! Most requests have a key without percent-encoding, no query, an allowed `Host`, and only a few common headers.
+//! Recognizing them is much cheaper than the general checks in `routes` and `admit`, which handle all other requests.
+//! Their responses always have the same few headers, which are formatted into one buffer.
 
 use std::mem;
 
@@ -34,28 +34,31 @@ use super::{
     value,
 };
 
-/// Browsers and `fetch` send it. Unlike `Sec-Fetch-Site` it says nothing of who asks.
+/// Browsers and `fetch` send this header. Unlike `Sec-Fetch-Site`, it does not reveal where a request comes from, so
+/// the fast path can ignore it.
 const SEC_FETCH_MODE: HeaderName = HeaderName::from_static("sec-fetch-mode");
 
-/// Room for the fields of an answer, so that it is allocated once.
+/// The initial capacity of the buffer for response headers. It is large enough to avoid a reallocation.
 const USUAL_BYTES: usize = 448;
 
-/// Fields that all answers to clients have.
+/// The headers that every response to a client has. The leading CRLF ends the preceding header line.
 const COMMON_FIELDS: &[u8] = b"\r\nX-Content-Type-Options: nosniff\r\nCache-Control: no-store\r\n";
 
-/// A request of which all checks are done.
+/// A fast-path request that has been validated and authorized.
 pub(super) struct Usual {
     key: Key,
     method: Method,
-    /// The type of a value that is written.
+    /// The media type to store with the value of a `PUT`.
     media_type: Option<MediaType>,
     principal: Principal,
-    /// Empty. hyper reads the next request into the map of the last answer, so one allocation serves them all.
+    /// The request's header map, emptied for use in the response. hyper parses the next request into the previous
+    /// response's map, so one allocation serves the whole connection.
     headers: HeaderMap,
 }
 
 impl Usual {
-    /// Recognises a usual request, and takes its header fields; `None` for all others, which may be good or bad.
+    /// Recognizes a fast-path request, and takes its header map out of `parts`. Returns `None` for any other request,
+    /// valid or not, which the general path then handles.
     pub(super) fn of(
         parts: &mut Parts,
         body: &Incoming,
@@ -68,7 +71,7 @@ impl Usual {
             Method::PUT => true,
             _ => return None,
         };
-        // What has another host in its address is compared with `Host` elsewhere.
+        // A target that includes a host goes to the general path, which compares that host with the `Host` header.
         let path = parts.uri.path_and_query().filter(|_| parts.uri.authority().is_none())?;
         let raw_key = path.as_str().strip_prefix("/kv/")?;
         if !scope.serves(Class::Client)
@@ -105,7 +108,7 @@ impl Usual {
         Some(Self { key, method, media_type, principal, headers })
     }
 
-    /// Carries the request out and answers it.
+    /// Executes the request and builds its response.
     pub(super) async fn answer(
         mut self,
         body: Incoming,
@@ -147,14 +150,16 @@ impl Usual {
     }
 }
 
-/// The head of a request, for the log: the original was dropped, so that hyper can use its memory again.
+/// Reconstructs the method and path of a request for logging. The original was dropped so that hyper could reuse its
+/// buffer.
 fn head_of(key: &Key, method: Method) -> Parts {
     let path = [b"/kv/", key.as_bytes()].concat();
     let request = Request::builder().method(method).uri(&path[..]).body(());
     request.expect("it was one before").into_parts().0
 }
 
-/// Whether this is a write, or a read that has found a value of which a copy may wait to be sent.
+/// Whether a result can use the preformatted headers: a write, or a read that found a value small enough to need no
+/// memory reservation. In both cases the value must have no expiry.
 fn has_usual_fields(success: &Success) -> bool {
     match success {
         Success::Written(written) => written.expires_ms.is_none(),
@@ -165,7 +170,7 @@ fn has_usual_fields(success: &Success) -> bool {
     }
 }
 
-/// Makes an answer whose fields are added while it is written.
+/// Builds a response without headers, and queues its preformatted headers for insertion when it is written.
 fn whole(success: Success, settings: &HttpSettings, findings: &Findings) -> Answer {
     let mut fields = Vec::with_capacity(USUAL_BYTES);
     let (status, value) = match success {
@@ -191,7 +196,7 @@ fn whole(success: Success, settings: &HttpSettings, findings: &Findings) -> Answ
     answer
 }
 
-/// The type of a value, and the policies for browsers: it may be a page or a script.
+/// Appends `Content-Type`, and the security policies that browsers need because a value may be a web page or a script.
 fn add_type(media_type: Option<&MediaType>, fields: &mut Vec<u8>) {
     fields.extend_from_slice(b"Content-Type: ");
     fields.extend_from_slice(media_type.map_or(value::ANY_BYTES, MediaType::as_str).as_bytes());
@@ -201,7 +206,8 @@ fn add_type(media_type: Option<&MediaType>, fields: &mut Vec<u8>) {
     }
 }
 
-/// The names have the letter case in which hyper writes all others.
+/// Appends the `Etag` and `Quorate-Version` headers, and the name of the `Quorate-Receipt` header. The names use the
+/// same title case as the headers that hyper writes.
 fn add_version(version: &Version, fields: &mut Vec<u8>) {
     fields.extend_from_slice(b"Etag: \"");
     let from = fields.len();

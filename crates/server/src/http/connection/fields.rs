@@ -1,7 +1,7 @@
-//! Header fields that are added to an answer while it is written.
+//! Inserts preformatted headers into a response while it is written to the socket.
 //!
-//! hyper looks up each field of an answer and writes its name letter by letter. The usual answer always has the same
-//! ones, so they come as one piece, which is put behind the status line here.
+//! hyper stores each response header in a map and writes its name byte by byte. Fast-path responses always have the
+//! same headers, so they are formatted into one buffer instead, which this module inserts after the status line.
 
 use std::{
     io::{self, IoSlice},
@@ -12,15 +12,16 @@ use std::{
 use bytes::{Buf, Bytes};
 use tokio::io::AsyncWrite;
 
-/// Shorter answers are written as one piece, which costs the system less than four.
+/// A response with a smaller body is copied into one buffer, because that is cheaper than a vectored write of four.
 const SHORT_BYTES: usize = 4 * 1024;
 
-/// What was accepted from hyper, or belongs before what comes next, and is not written yet.
+/// Bytes that must reach the socket before hyper's next output: inserted headers, and output that hyper already
+/// considers written.
 #[derive(Debug, Default)]
 pub(super) struct Unwritten(Bytes);
 
 impl Unwritten {
-    /// Completes once nothing is left.
+    /// Writes the pending bytes, and completes when none are left.
     pub(super) fn poll_write(
         &mut self,
         mut stream: Pin<&mut impl AsyncWrite>,
@@ -35,8 +36,8 @@ impl Unwritten {
         Poll::Ready(Ok(()))
     }
 
-    /// Writes an answer from its beginning, with `fields` behind the status line. Returns how much of the answer was
-    /// accepted; as long as that is nothing, the fields are to be passed again.
+    /// Starts writing a response, inserting the header lines `fields` after its status line. Returns the number of
+    /// bytes of `answer` that were consumed. If that is 0 or the call is pending, the caller must pass `fields` again.
     pub(super) fn poll_begin(
         &mut self,
         stream: Pin<&mut impl AsyncWrite>,
@@ -51,7 +52,7 @@ impl Unwritten {
         let pieces = [status, fields, rest, body];
         if body.len() < SHORT_BYTES {
             self.0 = pieces.concat().into();
-            // What cannot be written now is written before the next answer, or when hyper flushes.
+            // Whatever cannot be written now is written before the next response, or when hyper flushes.
             let _ = self.poll_write(stream, cx)?;
             return Poll::Ready(Ok(head.len() + body.len()));
         }
@@ -76,7 +77,7 @@ mod tests {
 
     use super::*;
 
-    /// Writes an answer as hyper does, to a socket that takes so many bytes at a time.
+    /// Writes a response as hyper does, to a socket that accepts `at_a_time` bytes per write, and returns what arrives.
     async fn written(at_a_time: usize) -> String {
         let (mut near, mut far) = duplex(at_a_time);
         let fields = b"A: 1\r\nB: 2\r\n";
