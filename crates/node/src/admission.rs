@@ -20,11 +20,12 @@ use crate::{
     routing::Timer,
 };
 
-/// A request is rejected at once if it is expected to wait for more than this fraction of its timeout.
+/// A request is rejected immediately if its expected time in the queue exceeds this fraction of its timeout.
 const MAX_EXPECTED_WAIT: Fraction = Fraction(5, 8);
-/// A request is rejected after it has waited for this fraction of its timeout. It needs the rest to run.
+/// A request is rejected after it has been queued for this fraction of its timeout, because it needs the rest to run.
 const MAX_WAIT: Fraction = Fraction(6, 8);
-/// The usual timeout of a request, as a multiple of the target latency.
+/// The typical request timeout, as a multiple of the target latency. Longer timeouts are capped at this when the
+/// allowed queue time is computed.
 const TIMEOUT_IN_TARGETS: u32 = 4;
 
 const _: () = assert!(MAX_EXPECTED_WAIT.0 * MAX_WAIT.1 < MAX_WAIT.0 * MAX_EXPECTED_WAIT.1);
@@ -48,10 +49,10 @@ pub(crate) struct Admission {
     waits: Histogram,
 }
 
-/// The client load, to which background work yields.
+/// The current client load. Background work uses it to slow down in favor of clients.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Load {
-    /// Requests were recently queued or rejected, so background work waits.
+    /// Whether requests were recently queued or rejected, in which case background work waits.
     pub(crate) is_overloaded: bool,
     /// How long background work pauses after each batch.
     pub(crate) pause: Duration,
@@ -88,7 +89,7 @@ impl Admission {
         self.queue.len()
     }
 
-    /// How long each request waited until it was admitted.
+    /// A histogram of the time that requests were queued before they were admitted.
     pub(crate) fn waits(&self) -> &Histogram {
         &self.waits
     }
@@ -98,8 +99,8 @@ impl Admission {
         self.limiter.is_busy()
     }
 
-    /// Returns a request if it may start now. Otherwise it is rejected, or queued until [`next`](Self::next) returns it. `open`
-    /// is the number of open requests.
+    /// Returns the request if it may start now. Otherwise returns `None`, and either rejects the request or queues it
+    /// until [`next`](Self::next) returns it. `open` is the number of requests that the node has open.
     pub(crate) fn admit(
         &mut self,
         request: u64,
@@ -119,7 +120,7 @@ impl Admission {
         if self.limiter.is_at_minimum() {
             cx.note_full(Capacity::MinAdmitted);
         }
-        // A client with a long timeout must not make others wait for as long.
+        // Cap the timeout, so that clients with long timeouts cannot build up a long queue that delays everyone else.
         let time = body.timeout.min(TIMEOUT_IN_TARGETS * cx.options.target_latency);
         let queued = Queued { request, body, arrived: now, until: now + MAX_WAIT.of(time) };
         let is_too_large = self.queue.bytes_with(&queued) > cx.limits.queued_bytes;
@@ -138,14 +139,16 @@ impl Admission {
         None
     }
 
-    /// The expected wait of a new request: that of the oldest queued one so far, or longer if the queue has grown since.
+    /// Estimates how long a new request would be queued: the greater of the oldest queued request's wait so far, and
+    /// the time that the limiter needs to work off the current queue.
     fn expected_wait(&self, now: Instant) -> Duration {
         let waited =
             self.queue.first().map(|(_, first)| now.saturating_duration_since(first.arrived));
         waited.unwrap_or_default().max(self.limiter.time_for(self.queue.len()))
     }
 
-    /// The next request in the queue, if there is room for it.
+    /// Dequeues the next request if a slot is free, and subtracts its queue time from its timeout. Rejects requests
+    /// that have waited too long.
     pub(crate) fn next(&mut self, cx: &mut Context<'_>) -> Option<(u64, KeyRequest)> {
         let now = cx.now.instant;
         while let Some((id, first)) = self.queue.first() {
@@ -175,12 +178,12 @@ impl Admission {
         }
     }
 
-    /// Notes that this node takes part in a client request, which a peer may coordinate.
+    /// Records that this node is taking part in a client request, even if a peer coordinates it.
     pub(crate) fn serves(&mut self, now: Instant) {
         self.limiter.serves(now);
     }
 
-    /// Releases the slot of a request that has its reply.
+    /// Releases the slot of a request that has been replied to.
     pub(crate) fn left(&mut self) {
         self.limiter.left();
     }
@@ -190,9 +193,10 @@ impl Admission {
         self.limiter.succeeded(took);
     }
 
-    /// Records a timeout. If requests are queued and all peers are up, it means that too many are running.
+    /// Records a timeout. It counts as a sign of overload only if requests are queued and all peers are up.
     ///
-    /// Successes alone would not show that, because a request that has waited succeeds only if it is quick.
+    /// The latencies of successful requests would not reveal that overload: a request that was queued has little time
+    /// left, so only the fast ones succeed.
     pub(crate) fn timed_out(&mut self, peers: &Membership<NodeId>) {
         if self.queue.len() > 0 && peers.iter().all(|(_, state)| state == PeerState::Up) {
             self.limiter.timed_out();
@@ -232,7 +236,8 @@ mod tests {
         }
     }
 
-    /// An admission that lets two requests run at once and has room for as many as said in all.
+    /// Creates an `Admission` whose two slots are both taken. `max_in_flight` limits running and queued requests
+    /// together.
     fn admission(surroundings: &mut Surroundings, max_in_flight: usize) -> Admission {
         let mut admission = Admission::new(
             &NodeOptions { max_in_flight: 2, ..NodeOptions::default() },
