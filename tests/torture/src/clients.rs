@@ -20,15 +20,15 @@ use quorate_tests::{Reply, now, talk};
 
 use crate::{conditions::Conditions, value};
 
-/// The timeout of a request at the node.
+/// The timeout that each request passes to the node, in milliseconds.
 pub(crate) const TIMEOUT_MS: u64 = 3_000;
 
-/// The timeout of a request at the client.
+/// How long a client waits on its socket for a response.
 pub(crate) const CLIENT_TIMEOUT: Duration = Duration::from_secs(6);
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The number of keys in use at a time, and how many of them are replaced each second. After its replacement a
-/// key keeps the result of its last writes.
+/// The number of keys in use at a time. [`NEW_KEYS_A_SECOND`] of them are retired and replaced each second. A retired
+/// key is no longer written, so it preserves the result of its last writes for the final checks.
 const KEYS_AT_ONCE: u64 = 24;
 const NEW_KEYS_A_SECOND: u64 = 3;
 
@@ -38,7 +38,7 @@ pub(crate) struct Clients {
     pub(crate) nodes: Vec<(NodeId, SocketAddr)>,
     pub(crate) start: Instant,
     pub(crate) stop: AtomicBool,
-    /// The present conditions. Clients prefer nodes that are up.
+    /// Which nodes and links currently work. Clients prefer nodes that are up.
     pub(crate) conditions: Mutex<Conditions>,
     numbers: AtomicU64,
 }
@@ -50,13 +50,13 @@ pub(crate) struct RequestRecord {
     pub(crate) node: usize,
     pub(crate) request: OpRequest,
     pub(crate) invoke_us: u64,
-    /// `None` if there was no answer.
+    /// The arrival time and outcome of the response; `None` if there was no response.
     pub(crate) answer: Option<(u64, OpOutcome)>,
-    /// The reason of a failure.
+    /// Why the request failed; empty if it succeeded.
     pub(crate) reason: String,
 }
 
-/// The quorums of the requests for a key. They follow from the remainder of its number divided by three.
+/// The consistency mode of all requests for a key. It is determined by the key's number modulo 3.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Family {
     /// Strict quorums.
@@ -108,7 +108,7 @@ impl Clients {
         self.conditions.lock().unwrap_or_else(PoisonError::into_inner).clone_from(conditions);
     }
 
-    /// Sends one request after the other until `stop` is set.
+    /// Sends requests one at a time until `stop` is set.
     pub(crate) fn send_requests(&self, mut random: Random) -> Vec<RequestRecord> {
         let mut asked = Vec::new();
         while !self.stop.load(Ordering::Relaxed) {
@@ -137,7 +137,7 @@ impl Clients {
         let mut number = oldest + random.below(KEYS_AT_ONCE);
         let call = match random.below(10) {
             0 => {
-                // Any earlier key.
+                // Read any key used so far, including retired ones.
                 number = random.below(oldest + KEYS_AT_ONCE);
                 Call::Get
             }
@@ -152,7 +152,7 @@ impl Clients {
         (node, OpRequest { key, coordinator, call, needed: 2, sloppy })
     }
 
-    /// Chooses mostly a node that is up, because a suspended node blocks the client until the timeout.
+    /// Picks a node, usually one that is up, because a suspended node blocks the client until the timeout.
     pub(crate) fn draw_node(&self, random: &mut Random) -> usize {
         let any = random.index(self.nodes.len());
         if random.chance(0.03) {
@@ -191,7 +191,7 @@ impl Clients {
     }
 }
 
-/// The reason why there is no answer.
+/// Why a request got no response.
 enum NoAnswer {
     /// The request was not sent.
     Unsent(io::Error),
@@ -233,7 +233,7 @@ fn not_done(request: &OpRequest) -> OpOutcome {
     }
 }
 
-/// The outcome of an answer, with the reason if it is a failure.
+/// Converts a response to an outcome, with the reason if it is a failure.
 fn outcome(request: &OpRequest, reply: &Reply) -> (Option<OpOutcome>, String) {
     let version = || reply.header("quorate-version").parse::<Version>().ok();
     let receipt = receipt(reply.header("quorate-receipt"));

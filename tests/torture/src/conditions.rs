@@ -1,17 +1,17 @@
-//! Which requests could succeed at which time.
+//! Tracks which nodes and links work at which time, to decide which requests were required to succeed.
 
-/// The nodes and links without faults at some time. Nodes are numbered from 0.
+/// Which nodes and links work at one moment. Nodes are numbered from 0.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Conditions {
-    /// Whether the node answers requests.
+    /// For each node: whether it responds to requests.
     pub(crate) up: Vec<bool>,
-    /// Whether the node has all writes that it acknowledged.
+    /// For each node: whether it has all the writes that it acknowledged.
     pub(crate) has_data: Vec<bool>,
     /// By sender and receiver: whether messages arrive in time.
     pub(crate) delivers: Vec<Vec<bool>>,
 }
 
-/// The conditions over time.
+/// The history of which nodes and links worked.
 #[derive(Clone, Debug)]
 pub(crate) struct Timeline {
     nodes: usize,
@@ -19,7 +19,7 @@ pub(crate) struct Timeline {
 }
 
 impl Conditions {
-    /// No faults.
+    /// Conditions in which all nodes and links work.
     #[must_use]
     pub(crate) fn without_faults(nodes: usize) -> Self {
         Self {
@@ -29,7 +29,7 @@ impl Conditions {
         }
     }
 
-    /// Restricts these conditions to what also works under the others.
+    /// Keeps only the nodes and links that also work in `other`.
     fn and(&mut self, other: &Self) {
         let and = |ours: &mut Vec<bool>, theirs: &Vec<bool>| {
             ours.iter_mut().zip(theirs).for_each(|(ours, theirs)| *ours &= theirs);
@@ -39,7 +39,7 @@ impl Conditions {
         self.delivers.iter_mut().zip(&other.delivers).for_each(|(ours, theirs)| and(ours, theirs));
     }
 
-    /// Whether `node` gets answers from `other`.
+    /// Whether `node` gets responses from `other`.
     fn reaches(&self, node: usize, other: usize) -> bool {
         let has_both_directions = self.delivers[node][other] && self.delivers[other][node];
         self.up[node] && self.up[other] && (node == other || has_both_directions)
@@ -48,8 +48,8 @@ impl Conditions {
     /// Whether a request must succeed: the coordinator is up and reaches a majority of all nodes, and among
     /// them at least `needed` replicas with their data.
     ///
-    /// With `fallbacks` every node is a replica, as for writes with sloppy quorums. Otherwise only the `owners`
-    /// are: a read needs them to know that a key is absent.
+    /// With `fallbacks`, every node can act as a replica, as for a write with a sloppy quorum. Otherwise only the
+    /// `owners` count. That includes sloppy reads, because only owners can tell that a key is absent.
     #[must_use]
     pub(crate) fn must_succeed(
         &self,
@@ -68,20 +68,20 @@ impl Conditions {
 }
 
 impl Timeline {
-    /// No faults.
+    /// Creates a timeline without faults.
     #[must_use]
     pub(crate) fn new(nodes: usize) -> Self {
         Self { nodes, changes: Vec::new() }
     }
 
-    /// Records the conditions from `at_us` on. Calls are in the order of time.
+    /// Records the conditions from `at_us` on. Calls must be in chronological order.
     pub(crate) fn record(&mut self, at_us: u64, conditions: &Conditions) {
         if self.changes.last().is_none_or(|(_, last)| last != conditions) {
             self.changes.push((at_us, conditions.clone()));
         }
     }
 
-    /// What worked during the whole interval.
+    /// The nodes and links that worked during the whole interval.
     #[must_use]
     pub(crate) fn during(&self, from_us: u64, to_us: u64) -> Conditions {
         let mut conditions = Conditions::without_faults(self.nodes);

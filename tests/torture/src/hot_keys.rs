@@ -1,4 +1,5 @@
-//! The clients of hot keys, for tests that bring their own cluster and faults.
+//! A workload of atomic and conditional requests for a few hot keys, for tests that set up their own cluster and
+//! faults.
 
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -16,7 +17,7 @@ use crate::{
 
 const CLIENTS: u64 = 4;
 
-/// Clients that read, write and delete a few keys atomically, and record what they are told.
+/// Clients that read, write and delete a few keys atomically, and record the responses.
 #[derive(Debug)]
 pub struct HotKeys {
     clients: Arc<Clients>,
@@ -25,7 +26,7 @@ pub struct HotKeys {
 }
 
 impl HotKeys {
-    /// Starts clients of these nodes.
+    /// Starts clients that send requests to these nodes.
     ///
     /// # Panics
     /// If the id of a node is malformed.
@@ -42,7 +43,7 @@ impl HotKeys {
         Self { clients, registers, threads }
     }
 
-    /// Ends the clients, reads each key once more, and judges the histories.
+    /// Stops the clients, reads each key once more, and checks the histories for linearizability.
     ///
     /// # Panics
     /// If a client has panicked.

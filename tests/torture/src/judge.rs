@@ -15,9 +15,9 @@ use crate::{
     stores::{Dumps, OWNERS, Placement, record_of},
 };
 
-/// The end of a run.
+/// The timings and the fault report of a finished run.
 pub(crate) struct Ended {
-    /// The end of the last fault, and the end of the recovery.
+    /// When the last fault ended. `settled_us` is when the cluster had recovered.
     pub(crate) end_us: u64,
     pub(crate) settled_us: u64,
     pub(crate) equal_after: Option<Duration>,
@@ -135,7 +135,8 @@ fn table(key: &Key, history: &History, cluster: &Cluster, placement: &Placement)
     table
 }
 
-/// The number of requests that could succeed and did, and the reasons of the failures among them.
+/// Counts the requests that were required to succeed and those of them that did, and lists the reasons why the others
+/// failed.
 fn availability(
     cluster: &Cluster,
     asked: &[RequestRecord],
@@ -147,7 +148,7 @@ fn availability(
     let mut available = Availability::default();
     let mut missed = Vec::new();
     for one in asked.iter().filter(|one| one.invoke_us < end_us) {
-        // A client without an answer may have waited until after the end of the faults.
+        // A client that got no response may have waited until the faults ended.
         let returned_us = one.answer.as_ref().map_or(end_us, |(at_us, _)| *at_us);
         let conditions = timeline.during(one.invoke_us, returned_us);
         let request = &one.request;

@@ -1,10 +1,12 @@
 //! Runs a cluster of five real processes under faults, and checks the history of its clients.
 //!
 //! [`run()`] starts the nodes, which are connected through proxies (`links.rs`) or network namespaces
-//! (`namespaces.rs`). While clients use all nodes, it injects faults: kills, pauses, partitions, faulty links,
-//! lost disks, old copies of data, wrong clocks. Then the faults end, the replicas must become equal, and every
-//! key is read again. Finally the checkers of the simulator ([`quorate_simulator::check`]) check the history, and a
-//! search for an order (`order.rs`) that of a few hot keys, which are written on conditions, too (`registers.rs`).
+//! (`namespaces.rs`). While clients use all nodes, it injects faults: kills, pauses, partitions, faulty links, lost
+//! disks, restores of old data, and wrong clocks. Then the faults end, the replicas must converge, and every key is
+//! read again.
+//!
+//! The simulator's checkers ([`quorate_simulator::check`]) then check the history. A few hot keys also receive
+//! conditional writes (`registers.rs`), and a linearizability search checks their histories (`order.rs`).
 //!
 //! `scripts/torture` runs it for minutes, `cargo test` for seconds.
 

@@ -1,4 +1,4 @@
-//! Proxies between nodes, which delay, drop and damage bytes.
+//! Proxies between nodes, which can delay, drop and corrupt bytes.
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -13,7 +13,7 @@ use tokio::{
     time::sleep,
 };
 
-/// The greatest number of open connections of a link.
+/// The maximum number of open connections per link.
 const MAX_CONNECTIONS: usize = 64;
 
 const BUFFER_BYTES: usize = 64 << 10;
@@ -21,23 +21,23 @@ const BUFFER_BYTES: usize = 64 << 10;
 /// What happens to the bytes from one node to another.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum LinkState {
-    /// They arrive.
+    /// Bytes are delivered normally.
     #[default]
     Pass,
-    /// They arrive after this delay.
+    /// Bytes are delivered after this delay.
     Delay(Duration),
-    /// They arrive when this state ends, as after retransmission by TCP.
+    /// Bytes are held until this state ends, as if TCP were retransmitting them.
     Stall,
-    /// They are lost. Connections that lost bytes are reset when this state ends.
+    /// Bytes are discarded. Connections that lost bytes are reset when this state ends.
     Drop,
-    /// All connections are reset, new ones too.
+    /// All connections are reset, including new ones.
     Cut,
 }
 
-/// A single fault of the open connections between two nodes.
+/// A one-time fault that affects the open connections between two nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ConnectionFault {
-    /// They are reset.
+    /// The connections are reset.
     Reset,
     /// One direction is closed, and the other one stays open.
     HalfClose,
@@ -47,8 +47,8 @@ pub(crate) enum ConnectionFault {
 
 /// A proxy for each ordered pair of nodes: node `from` dials its peer `to` through it.
 ///
-/// Nodes are numbered from 0. The link from `from` to `to` carries requests on the connections that `from`
-/// opened, and answers on those that `to` opened. A [`LinkState`] applies to both.
+/// Nodes are numbered from 0. The link from `from` to `to` carries requests on the connections that `from` opened, and
+/// responses on those that `to` opened. A [`LinkState`] applies to both.
 #[derive(Debug)]
 pub(crate) struct Links {
     addrs: Vec<Vec<SocketAddr>>,
@@ -56,10 +56,10 @@ pub(crate) struct Links {
     runtime: Option<Runtime>,
 }
 
-/// By sender, then by receiver.
+/// The state of each link, indexed by sender and then by receiver.
 type LinkTable = Vec<Vec<watch::Sender<State>>>;
 
-/// The present state of a link, and how often each fault was injected.
+/// The current state of a link, and how often each fault was injected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct State {
     link: LinkState,
@@ -153,7 +153,8 @@ async fn forward(
     there: watch::Receiver<State>,
     back: watch::Receiver<State>,
 ) {
-    // Faults that are injected after the first byte arrived must affect this connection.
+    // Read the fault counters before connecting, so that any fault injected after the first byte arrives affects this
+    // connection.
     let (first_there, first_back) = (*there.borrow(), *back.borrow());
     let Ok(mut far) = TcpStream::connect(to).await else { return reset(&near) };
     let ends_well = {
@@ -169,7 +170,7 @@ async fn forward(
     }
 }
 
-/// Makes dropping the connection send a reset. The error of a closed connection is ignored.
+/// Makes the connection send a TCP reset when it is dropped. Errors are ignored, because it may already be closed.
 fn reset(stream: &TcpStream) {
     drop(stream.set_zero_linger());
 }
@@ -250,7 +251,7 @@ mod tests {
 
     use super::*;
 
-    /// Node 0, which connects, and node 1, which listens.
+    /// A proxied pair of nodes: node 0 connects, and node 1 listens.
     struct Pair {
         links: Links,
         listener: net::TcpListener,
@@ -332,7 +333,7 @@ mod tests {
         near.write_all(b"lost").unwrap();
         assert_arrives(&mut far, &mut near, "meanwhile");
         pair.links.set(0, 1, LinkState::Pass);
-        // The bytes may have been forwarded after the drop ended, but never a part of them.
+        // The proxy may have read the bytes only after the drop ended. Then all of them arrive, never just a part.
         match far.read(&mut [0; 8]) {
             Ok(len) => assert_eq!(len, 4, "all or nothing"),
             Err(error) => assert_eq!(error.kind(), ErrorKind::ConnectionReset),

@@ -16,10 +16,10 @@ use quorate_torture::{Kind, Options, run};
 
 /// Injects faults into clusters of five real nodes, and checks the history of their clients.
 ///
-/// Exits with 1 if a guarantee is violated or a figure misses its limit.
+/// Exits with 1 if a guarantee is violated, or if availability or a recovery time misses its limit.
 #[derive(Debug, Parser)]
 struct Args {
-    /// The kinds of faults, each with a new cluster. Default: all kinds except `fast-clock` and `short`.
+    /// The kinds of faults to run, each on a new cluster. Default: all kinds except `fast-clock` and `short`.
     kinds: Vec<Kind>,
     /// The duration of each kind in seconds.
     #[arg(long, default_value_t = 180)]
@@ -27,14 +27,15 @@ struct Args {
     /// The seed of the random choices.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// The number of keys that clients do not use. A node that lost its disk has to restore them too.
+    /// The number of background keys to load first. Clients do not use them, but a node that lost its disk must rebuild
+    /// them too.
     #[arg(long, default_value_t = 0)]
     keys: u64,
     /// Use network namespaces, in which the kernel drops packets, instead of proxies. This needs Linux, root and
-    /// iproute2, and has no delays, resets and damaged bytes.
+    /// iproute2, and does not support delays, resets or corrupted bytes.
     #[arg(long)]
     namespaces: bool,
-    /// The folder for the histories of failed runs.
+    /// The directory for the histories of failed runs.
     #[arg(long, default_value = "target/torture")]
     out: PathBuf,
 }
@@ -72,7 +73,7 @@ fn main() -> Result<ExitCode> {
     Ok(if all_ok { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Whether the nodes' program has the option that sets its clock.
+/// Whether the `quorate` binary has the test option that offsets its clock.
 fn program_sets_clocks() -> Result<bool> {
     let status = Command::new(quorate_tests::program())
         .args(["serve", "--test-clock-offset-ms=0", "--help"])
@@ -83,7 +84,8 @@ fn program_sets_clocks() -> Result<bool> {
     Ok(status.success())
 }
 
-/// A flag that SIGINT and SIGTERM set, so that the run ends its nodes, which may be suspended.
+/// Returns a flag that SIGINT and SIGTERM set. The run then ends in an orderly way and stops its nodes, which could
+/// otherwise be left suspended.
 fn stop_on_signal() -> Result<Arc<AtomicBool>> {
     let stop = Arc::new(AtomicBool::new(false));
     let flag = Arc::clone(&stop);

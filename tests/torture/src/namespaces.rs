@@ -1,7 +1,7 @@
 //! A network namespace for each node, in which the kernel drops packets. Needs Linux, root and iproute2.
 //!
-//! A proxy's kernel acknowledges every byte, even if the proxy holds it back. Here lost packets are not
-//! acknowledged: TCP retransmits them, and connections time out or stay half-open, as between machines.
+//! With a proxy, the kernel acknowledges every byte, even if the proxy holds it back. With namespaces, lost packets are
+//! not acknowledged: TCP retransmits them, and connections time out or stay half-open, as between real machines.
 
 use std::{
     io,
@@ -11,7 +11,7 @@ use std::{
 
 use crate::{links::LinkState, nemesis::id};
 
-/// The port of all nodes, which have different addresses.
+/// The port that all nodes listen on. Each node has its own IP address.
 const PORT: u16 = 9001;
 
 /// A network namespace for each node, and a bridge that connects them with each other and the clients.
@@ -51,7 +51,7 @@ impl Namespaces {
         (0..self.nodes).map(|node| (self.ip(Some(node)), PORT).into()).collect()
     }
 
-    /// The command that starts a program in the namespace of a node.
+    /// The command prefix that runs a process in a node's namespace.
     pub(crate) fn launcher(&self, node: usize) -> Vec<String> {
         ["ip", "netns", "exec", &self.space(node)].map(str::to_owned).to_vec()
     }

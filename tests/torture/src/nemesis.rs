@@ -18,17 +18,17 @@ use crate::{
     stores::{Placement, Recovery, Scope},
 };
 
-/// Requests may fail for so long after the end of a fault: nodes retry a connection after up to two seconds, and
-/// have to notice a restarted peer.
+/// How long requests may still fail after a fault ends. Nodes wait up to two seconds before they reconnect, and need
+/// time to notice a restarted peer.
 const RECOVERY_TIME: Duration = Duration::from_millis(2_500);
 
 /// The time within which a node must start.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The pause after choosing a fault that is not possible now.
+/// How long to wait before drawing again if the chosen fault cannot be injected now.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
-/// The greatest number of nodes that are down or suspended at the same time.
+/// The maximum number of nodes that are down or suspended at the same time.
 const MAX_DOWN: usize = 2;
 
 /// Injects faults into a cluster and ends them.
@@ -41,29 +41,30 @@ pub(crate) struct Nemesis<'a> {
     plan: Plan,
     faults: Vec<Fault>,
     next_at: Instant,
-    /// By node.
+    /// The state of each node.
     states: Vec<NodeState>,
-    /// The nodes `(n, n)` and links `(from, to)` that recover from a fault, and the end of their recovery.
+    /// The nodes and links that are still recovering from a fault, each with the time at which it counts as recovered.
+    /// The key is `(n, n)` for a node and `(from, to)` for a link.
     recovering: BTreeMap<(usize, usize), Instant>,
     /// A node that lost acknowledged writes, until it has recovered.
     data_loss: Option<DataLoss>,
-    /// The longest recovery of such a node since its restart.
+    /// The longest time that a node took to recover lost data, measured from its restart.
     longest_recovery: Option<Duration>,
-    /// A copy of a node's folder, and the time from which on it may replace the folder.
+    /// A node, a copy of its data directory, and the earliest time at which the copy may be restored.
     old_copy: Option<(usize, PathBuf, Instant)>,
     log: Vec<(Instant, String)>,
     counts: BTreeMap<&'static str, u64>,
     violations: Vec<String>,
 }
 
-/// What the nemesis did and found.
+/// The faults that were injected, and the violations that were noticed while doing so.
 #[derive(Debug)]
 pub(crate) struct FaultReport {
-    /// By microseconds since the start.
+    /// The fault events, each with its time in microseconds since the start.
     pub(crate) log: Vec<(u64, String)>,
     /// The number of faults by name.
     pub(crate) counts: BTreeMap<&'static str, u64>,
-    /// Nodes that ended by themselves or did not start.
+    /// Nodes that exited unexpectedly or did not start.
     pub(crate) violations: Vec<String>,
     /// The longest recovery of a node that had lost data.
     pub(crate) longest_recovery: Option<Duration>,
@@ -72,7 +73,7 @@ pub(crate) struct FaultReport {
 #[derive(Debug)]
 struct DataLoss {
     node: usize,
-    /// The time of its restart.
+    /// When the node was restarted; `None` while it is still down.
     restarted_at: Option<Instant>,
     recovery: Recovery,
 }
@@ -83,7 +84,7 @@ enum NodeState {
     /// Its process is suspended.
     Paused,
     Down,
-    /// Its process was started, and must answer before this time.
+    /// The process was started, and must respond before this time.
     Starting(Instant),
 }
 
@@ -105,7 +106,7 @@ enum FaultEffect {
     Partitioned(Vec<(usize, usize)>),
     /// A link is slow, which must not make requests fail.
     Slow(usize, usize),
-    /// A clock is wrong, and whether by more than is tolerated.
+    /// This node's clock is wrong. The flag tells whether the offset exceeds the tolerated clock skew.
     Clock(usize, bool),
 }
 
@@ -165,7 +166,7 @@ impl<'a> Nemesis<'a> {
         self.recovering.retain(|_, until| *until > at);
     }
 
-    /// The present conditions.
+    /// Which nodes and links currently work.
     pub(crate) fn conditions(&self) -> Conditions {
         let nodes = self.states.len();
         let mut conditions = Conditions::without_faults(nodes);
@@ -181,7 +182,7 @@ impl<'a> Nemesis<'a> {
                 FaultEffect::Partitioned(pairs) => {
                     pairs.iter().for_each(|&(from, to)| conditions.delivers[from][to] = false);
                 }
-                // Its writes are refused by other nodes, or it refuses theirs.
+                // Count the node as down: other nodes reject its writes, or it rejects theirs.
                 FaultEffect::Clock(node, true) => conditions.up[*node] = false,
                 _ => {}
             }
@@ -204,14 +205,14 @@ impl<'a> Nemesis<'a> {
         FaultReport { log, counts, violations, longest_recovery }
     }
 
-    /// Ends all faults, and waits until every node answers and has recovered from a loss of data.
+    /// Ends all faults, and waits until every node responds and has recovered any lost data.
     pub(crate) fn end_all_faults(&mut self) {
         let at = now();
         self.note(at, "all faults end".to_owned());
         std::mem::take(&mut self.faults).into_iter().for_each(|fault| self.end(fault.effect, at));
         while self.states.iter().any(|state| *state != NodeState::Running) {
             if self.states.contains(&NodeState::Down) {
-                break; // it has ended by itself, which is reported as a violation
+                break; // a node exited unexpectedly, which is reported as a violation
             }
             self.check_processes(now());
             std::thread::sleep(Duration::from_millis(20));
@@ -329,7 +330,7 @@ impl<'a> Nemesis<'a> {
                     self.recovering.insert((from, to), at + RECOVERY_TIME);
                 }
             }
-            // A partition that started later has its own end.
+            // Leave the link alone if a partition has since taken it over; the end of that partition restores it.
             FaultEffect::Slow(from, to) if self.is_partitioned((from, to)) => {}
             FaultEffect::Slow(from, to) => {
                 self.network.set(from, to, LinkState::Pass);
@@ -343,7 +344,7 @@ impl<'a> Nemesis<'a> {
         }
     }
 
-    /// Starts a partition; `None` if all its links have failed already.
+    /// Starts a partition; `None` if all of its links are already cut.
     fn partition(&mut self, partition: PartitionKind) -> Option<(FaultEffect, String)> {
         let mut nodes: Vec<usize> = (0..self.states.len()).collect();
         self.random.shuffle(&mut nodes);
@@ -384,9 +385,10 @@ impl<'a> Nemesis<'a> {
         (!pairs.is_empty()).then(|| (FaultEffect::Partitioned(pairs), format!("{text} ({link:?})")))
     }
 
-    /// Copies the folder of a suspended node, or replaces a folder by an old copy. Returns whether that was possible.
+    /// Performs the next step of a restore fault: first copies a node's data directory while the node is briefly
+    /// suspended, and on a later call kills the node to restore that copy. Returns whether a step was possible.
     fn restore(&mut self, at: Instant, until: Instant) -> bool {
-        /// The least age of a copy that is used.
+        /// The minimum age of a copy before it is restored.
         const MIN_AGE: Duration = Duration::from_secs(10);
         match &self.old_copy {
             None => {
@@ -416,7 +418,7 @@ impl<'a> Nemesis<'a> {
         }
     }
 
-    /// Finds nodes that have started, and nodes that have ended by themselves.
+    /// Detects nodes that have finished starting, and nodes that have exited unexpectedly.
     fn check_processes(&mut self, at: Instant) {
         for node in 0..self.states.len() {
             let state = self.states[node];
@@ -443,7 +445,7 @@ impl<'a> Nemesis<'a> {
         }
     }
 
-    /// Checks, if all nodes run, whether a node that lost data has recovered.
+    /// Checks whether the node that lost data has recovered. Does nothing unless all nodes are running.
     fn check_recovery(&mut self) {
         if self.states.iter().any(|state| *state != NodeState::Running) {
             return;
@@ -465,9 +467,9 @@ impl<'a> Nemesis<'a> {
         }
     }
 
-    /// Whether no faults start, so that a node that lost data can recover.
+    /// Whether new faults are suspended so that a node that lost data can recover.
     fn is_paused_for_recovery(&self, at: Instant) -> bool {
-        /// Faults continue for so long after the restart of the node.
+        /// How long new faults continue after that node's restart.
         const AFTER: Duration = Duration::from_secs(5);
         let restarted_at = self.data_loss.as_ref().and_then(|data_loss| data_loss.restarted_at);
         restarted_at.is_some_and(|restarted_at| at >= restarted_at + AFTER)
@@ -483,7 +485,7 @@ impl<'a> Nemesis<'a> {
         self.states[node] = NodeState::Starting(at + START_TIMEOUT);
     }
 
-    /// Whether a node runs without a fault.
+    /// Whether a node is running and is not affected by a process, disk or clock fault.
     fn is_free(&self, node: usize) -> bool {
         let has_fault = |fault: &Fault| match &fault.effect {
             FaultEffect::Down(nodes) => nodes.contains(&node),

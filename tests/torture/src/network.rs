@@ -13,7 +13,7 @@ use crate::{
 /// Nodes need a secret to listen on addresses other than loopback.
 const SECRET: &str = "the-secret-of-the-torture-test-cluster";
 
-/// The network between the nodes, with faults on request.
+/// The network between the nodes, into which faults can be injected.
 #[derive(Debug)]
 pub(crate) enum Network {
     /// A proxy for each direction. Works on every machine.

@@ -1,4 +1,4 @@
-//! Searches for an order of the operations of a key that explains what the clients were told.
+//! Checks a key's history for linearizability, by searching for an order of its operations that explains all responses.
 
 use std::{cell::Cell, collections::BTreeMap, fmt::Write as _};
 
@@ -9,7 +9,7 @@ use todc_utils::{
 
 use crate::registers::{ABSENT, Call, Op, Outcome, Register};
 
-/// A search that takes more steps than this is given up.
+/// A search is abandoned after this many steps.
 const MAX_STEPS: u64 = 300_000;
 
 thread_local! {
@@ -21,7 +21,7 @@ thread_local! {
 pub(crate) enum Verdict {
     Linearizable,
     Violation,
-    /// The search was given up.
+    /// The search was abandoned without a verdict.
     Open,
 }
 
@@ -34,18 +34,19 @@ enum Step {
         expects: u64,
         value: u64,
     },
-    /// The condition did not hold. `found` is the value that was there, if the client knows that.
+    /// The condition failed. `found` is the value that the key had, if the client knows it.
     Refused {
         expects: u64,
         found: Option<u64>,
     },
-    /// All operations with a known outcome have ended.
+    /// A marker that follows all operations with a known outcome. Operations that are ordered after it have no effect.
     Close,
-    /// This may have happened at any time, or not at all.
+    /// A write with an unknown outcome, which may have taken effect at any time after its start, or never.
     Perhaps(Call),
 }
 
-/// A register, and whether it is closed. What has not happened until then has no effect.
+/// The specification of a compare-and-swap register. Its state is the value, and whether [`Step::Close`] has been
+/// applied.
 struct Cas;
 
 impl Specification for Cas {
@@ -71,14 +72,14 @@ impl Specification for Cas {
             Step::Perhaps(Call::Swap { expects, value: next }) => (expects == value, next),
             Step::Perhaps(Call::Read) => (false, value),
         };
-        // Without any valid step, the search ends at once.
+        // Past the step limit, declare every step invalid, which makes the search end quickly.
         (is_valid && STEPS.get() <= MAX_STEPS, (next, is_closed))
     }
 }
 
 pub(crate) fn judge(register: &Register) -> Verdict {
     let steps = steps(register);
-    // The end of an operation comes after the starts of the same time, which makes the two concurrent.
+    // At equal times, sort starts before ends, so that the two operations count as concurrent.
     let mut events: Vec<(u64, bool, usize)> = Vec::new();
     for (process, (op, _)) in steps.iter().enumerate() {
         events.push((op.start_us, false, process));
@@ -105,7 +106,7 @@ pub(crate) fn judge(register: &Register) -> Verdict {
     }
 }
 
-/// The operations that matter, with what they do.
+/// The operations that can affect the verdict, each with its step.
 fn steps(register: &Register) -> Vec<(&Op, Step)> {
     let found = |version: &Option<String>| match version {
         Some(version) => register.value_of(version),
@@ -136,7 +137,7 @@ fn steps(register: &Register) -> Vec<(&Op, Step)> {
             _ => {}
         }
     }
-    // A write that may have happened need not have, unless its value was seen.
+    // A write with an unknown outcome can be left out unless some client may have observed its value.
     let matters = |step: &Step| match step {
         Step::Perhaps(Call::Write(value) | Call::Swap { value, .. }) => {
             is_any_seen || seen.contains_key(value)
@@ -146,7 +147,7 @@ fn steps(register: &Register) -> Vec<(&Op, Step)> {
     steps.into_iter().filter(|(_, step)| matters(step)).collect()
 }
 
-/// The operations of a key, one a line.
+/// Formats the operations of a key, one per line.
 pub(crate) fn table(key: u64, register: &Register) -> String {
     let mut ops = register.ops.clone();
     ops.sort_by_key(|op| op.start_us);

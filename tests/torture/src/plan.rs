@@ -6,25 +6,25 @@ use quorate_simulator::Random;
 
 use crate::links::{ConnectionFault, LinkState};
 
-/// The kind of faults of a run. The command line has its name in lower case.
+/// The kind of faults that a run injects. On the command line, names are in lower case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
 pub enum Kind {
     /// Nodes are killed and restarted, sometimes all together.
     Kill,
     /// Nodes are suspended.
     Pause,
-    /// The nodes are divided into halves, with or without a common node; one node is isolated; one direction
-    /// of a link fails.
+    /// The cluster is split in two, with or without a node that reaches both sides; or one node is isolated; or one
+    /// direction of a link fails.
     Partition,
     /// Single links are slow, stall, lose bytes, are reset, are closed in one direction, or flip bits.
     Wires,
-    /// Nodes lose their disks, one after the other has recovered, while other nodes are suspended or isolated.
+    /// Nodes lose their disks, one at a time, while other nodes are suspended or isolated.
     Wipe,
     /// Nodes are started with an older copy of their data, while other nodes are suspended or isolated.
     Restore,
-    /// Clocks are wrong by up to five seconds, or an hour slow.
+    /// Clocks are off by up to five seconds, or are an hour behind.
     Clock,
-    /// One clock at a time is an hour fast. This is not part of [`All`](Self::All).
+    /// One clock at a time is an hour ahead. This is not part of [`All`](Self::All).
     FastClock,
     /// Kills, pauses and partitions, for short runs.
     Short,
@@ -36,7 +36,7 @@ pub enum Kind {
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     fault_kinds: Vec<(u64, FaultKind)>,
-    /// The greatest number of concurrent faults.
+    /// The maximum number of concurrent faults.
     pub(crate) max_concurrent: usize,
     /// The mean interval between the starts of two faults.
     pub(crate) interval: Duration,
@@ -62,7 +62,7 @@ pub(crate) enum FaultKind {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum PartitionKind {
     Halves,
-    /// Halves that have one node in common.
+    /// Two halves that cannot reach each other, and one node that reaches both.
     Bridge,
     Isolate,
     OneWay,
@@ -91,7 +91,7 @@ impl Kind {
         Self::All,
     ];
 
-    /// Whether runs of this kind set clocks. The nodes' program needs the feature `test-clock` then.
+    /// Whether runs of this kind offset clocks, which requires a `quorate` binary built with the feature `test-clock`.
     #[must_use]
     pub fn sets_clocks(self) -> bool {
         matches!(self, Self::Clock | Self::FastClock | Self::All)
@@ -132,7 +132,8 @@ impl Kind {
     pub(crate) fn plan(self) -> Plan {
         let secs = Duration::from_secs;
         let (max_concurrent, interval) = match self {
-            // Two partitions may leave no majority, and two clocks that are both an hour fast agree.
+            // One fault at a time: two partitions could leave no majority, and two clocks that are both an hour ahead
+            // would agree with each other.
             Self::Partition | Self::FastClock => (1, secs(4)),
             Self::Wires => (3, secs(1)),
             Self::Short => (2, secs(2)),
@@ -149,8 +150,8 @@ impl Kind {
     }
 }
 
-/// Data loss together with faults that make other nodes miss writes, so that a lost write may be missing on
-/// another replica too.
+/// Combines a data-loss fault with faults that make other nodes miss writes, so that a write lost on one replica may
+/// also be missing on another.
 fn with_missed_writes(loss: FaultKind) -> Vec<(u64, FaultKind)> {
     let others = [
         FaultKind::Pause,
@@ -220,7 +221,7 @@ impl FaultKind {
 }
 
 impl Clock {
-    /// The offset in milliseconds, and whether it exceeds the clock skew that nodes tolerate.
+    /// Draws a clock offset. Returns it in milliseconds, and whether it exceeds the clock skew that nodes tolerate.
     pub(crate) fn draw(self, random: &mut Random) -> (i64, bool) {
         match self {
             // Two such clocks differ by less than the tolerated ten seconds.

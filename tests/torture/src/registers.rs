@@ -1,7 +1,7 @@
-//! Clients that read, write and delete a few hot keys, also on conditions.
+//! Clients that read, write and delete a few hot keys, with and without conditions.
 //!
-//! Each key has to behave like one register that does one operation after the other (linearizability), which
-//! `order.rs` checks.
+//! Each key must be linearizable: it must behave like a single register on which operations take effect one at a time.
+//! `order.rs` checks that.
 
 use std::{
     collections::BTreeMap,
@@ -19,7 +19,7 @@ use crate::{
     order::{self, Verdict},
 };
 
-/// The time for which a key is used, and the number of keys in use at a time.
+/// How often the oldest hot key is replaced by a new one. [`KEYS_AT_ONCE`] keys are in use at a time.
 const KEY_US: u64 = 1_500_000;
 const KEYS_AT_ONCE: u64 = 2;
 
@@ -27,7 +27,7 @@ const KEYS_AT_ONCE: u64 = 2;
 const PAUSE: Duration = Duration::from_millis(10);
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(50);
 
-/// No value.
+/// The value that stands for an absent key.
 pub(crate) const ABSENT: u64 = 0;
 
 /// The operations on each key.
@@ -36,17 +36,17 @@ pub(crate) struct Registers {
     keys: Mutex<BTreeMap<u64, Register>>,
 }
 
-/// What the linearizability checker says of the hot keys.
+/// The results of the linearizability checks of the hot keys.
 #[non_exhaustive]
 #[derive(Clone, Debug, Default)]
 pub struct HotKeyReport {
-    /// The operations on keys whose histories are linearizable.
+    /// The number of operations on keys whose histories are linearizable.
     pub in_order: u64,
-    /// The operations on keys for which the search was given up.
+    /// The number of operations on keys for which the search was abandoned.
     pub undecided: u64,
-    /// The keys whose histories are not linearizable.
+    /// A message for each key whose history is not linearizable.
     pub violations: Vec<String>,
-    /// These histories.
+    /// The history of each key that is not linearizable, as a table.
     pub tables: Vec<String>,
 }
 
@@ -54,9 +54,9 @@ pub struct HotKeyReport {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Register {
     pub(crate) ops: Vec<Op>,
-    /// The value of each version that a client has been told of.
+    /// The value of each version that a response has reported.
     pub(crate) values: BTreeMap<String, u64>,
-    /// The version that a client was told last; `None` if there was no value.
+    /// The version in the most recent response; `None` if the key had no value.
     pub(crate) last: Option<String>,
     pub(crate) writes: u64,
 }
@@ -74,30 +74,30 @@ pub(crate) struct Op {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Call {
     Read,
-    /// Writes this value, or deletes the key.
+    /// Writes this value, or deletes the key if it is [`ABSENT`].
     Write(u64),
-    /// The same, if the key has the value `expects`.
+    /// Writes `value`, or deletes the key, only if the key holds `expects`.
     Swap {
         expects: u64,
         value: u64,
     },
 }
 
-/// What a client was told.
+/// The outcome of an operation, as its client knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
-    /// It has taken effect. A read has found this value.
+    /// The operation took effect, and read or wrote this value.
     Done(u64),
-    /// The condition did not hold, since this version was there.
+    /// The condition failed. The key had this version, or no value if `None`.
     Refused(Option<String>),
-    /// It may have taken effect, or still do so.
+    /// The operation may have taken effect, or may still do so.
     Unknown,
-    /// It has not happened.
+    /// The operation had no effect.
     Nothing,
 }
 
 impl Registers {
-    /// Sends one request after the other until the clients are stopped.
+    /// Sends requests one at a time until the clients are stopped.
     pub(crate) fn use_keys(&self, clients: &Clients, mut random: Random) {
         while !clients.stop.load(Ordering::Relaxed) {
             let key = clients.now_us() / KEY_US + random.below(KEYS_AT_ONCE);
@@ -118,7 +118,7 @@ impl Registers {
         }
     }
 
-    /// Looks for an order of the operations of each key.
+    /// Checks the history of each key for linearizability.
     pub(crate) fn judge(&self) -> HotKeyReport {
         let mut report = HotKeyReport::default();
         for (key, register) in self.lock().iter() {
@@ -139,7 +139,7 @@ impl Registers {
         self.keys.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The next operation, and the header with its condition.
+    /// Draws the next operation, with its precondition header if it is conditional.
     fn draw(&self, key: u64, random: &mut Random) -> (Call, Option<String>) {
         let mut keys = self.lock();
         let register = keys.entry(key).or_default();
@@ -194,7 +194,7 @@ impl Registers {
 }
 
 impl Register {
-    /// The value of a version, if a client has been told.
+    /// The value of a version, if a response has reported it.
     pub(crate) fn value_of(&self, version: &str) -> Option<u64> {
         self.values.get(version).copied()
     }
@@ -230,7 +230,7 @@ impl Register {
     }
 }
 
-/// The outcome of a request without an answer.
+/// The outcome of a request that got no usable response.
 fn lost(call: Call) -> Outcome {
     if call == Call::Read { Outcome::Nothing } else { Outcome::Unknown }
 }

@@ -15,18 +15,19 @@ const EQUAL_WITHIN: Duration = Duration::from_secs(30);
 /// The time within which a node that lost data must recover.
 pub(crate) const RECOVERED_WITHIN: Duration = Duration::from_secs(120);
 
-/// The required share, in percent, of successes among the requests that can succeed.
+/// The minimum success rate, in percent, among the requests that the faults allowed to succeed.
 const MIN_AVAILABLE: f64 = 99.0;
 
-/// The number of violations and failed requests in the printed report. The file has all of them.
+/// The maximum number of violations and of failed requests in the printed report. The report file lists all of them.
 const SHOWN: usize = 10;
 
-/// The requests that could succeed: their node was up, and reached a majority and enough replicas.
+/// The success rate of the requests that the faults allowed to succeed: their coordinator was up, and could reach a
+/// majority of nodes and enough replicas.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Availability {
-    /// The number of these requests.
+    /// The number of requests that the faults allowed to succeed.
     pub requests: u64,
-    /// The number of successes among them.
+    /// The number of those requests that succeeded.
     pub succeeded: u64,
 }
 
@@ -43,28 +44,28 @@ pub struct Report {
     pub counts: BTreeMap<&'static str, u64>,
     /// The number of requests by outcome.
     pub outcomes: BTreeMap<&'static str, u64>,
-    /// The requests that could succeed.
+    /// The success rate of the requests that the faults allowed to succeed.
     pub available: Availability,
-    /// The failures among them, with the reasons.
+    /// The requests that failed although the faults allowed them to succeed, with the reasons.
     pub missed: Vec<String>,
     /// The time from the last fault until all replicas were equal; `None` if they did not become equal.
     pub equal_after: Option<Duration>,
     /// The time from the last fault until all hints were delivered; `None` if some were left.
     pub hintless_after: Option<Duration>,
-    /// The longest recovery of a node that had lost data; `None` if no node had.
+    /// The longest time that a node took to recover lost data; `None` if no node lost any.
     pub longest_recovery: Option<Duration>,
     /// The violated guarantees.
     pub violations: Vec<String>,
     /// For each key with a violation: all requests, and the record on each node.
     pub tables: Vec<String>,
-    /// The faults, by microseconds since the start.
+    /// The fault events, each with its time in microseconds since the start.
     pub log: Vec<(u64, String)>,
     /// The log of each node.
     pub node_logs: Vec<(String, String)>,
 }
 
 impl Availability {
-    /// In percent.
+    /// The success rate in percent; 100 if there were no requests.
     #[must_use]
     #[expect(clippy::cast_precision_loss, reason = "a run has fewer than 2^53 requests")]
     pub fn percent(self) -> f64 {
@@ -83,7 +84,7 @@ impl Report {
         self.violations.is_empty() && self.equal_after.is_some()
     }
 
-    /// Whether the run is correct and all figures are within their limits.
+    /// Whether the run is correct, and availability and recovery times are within their limits.
     #[must_use]
     pub fn is_ok(&self) -> bool {
         self.is_correct()

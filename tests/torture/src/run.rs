@@ -30,16 +30,17 @@ use crate::{
 const NODES: usize = 5;
 const CLIENTS: usize = 20;
 
-/// The clients that use the hot keys.
+/// The number of clients that use the hot keys.
 const REGISTER_CLIENTS: usize = 8;
 
-/// The interval between the steps of the nemesis.
+/// How often the fault injector runs.
 const TICK: Duration = Duration::from_millis(50);
 
-/// The interval between checks whether the replicas are equal.
+/// How often to check whether the replicas have converged.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The timeout for replicas to become equal. It exceeds the limit of the report, which so shows the actual time.
+/// How long to wait for replicas to converge. This is longer than the limit in the report, so that a run that misses
+/// the limit still shows the actual time.
 const EQUAL_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The options of a run.
@@ -47,11 +48,11 @@ const EQUAL_TIMEOUT: Duration = Duration::from_secs(120);
 pub struct Options {
     /// The kind of faults.
     pub kind: Kind,
-    /// Their duration.
+    /// How long faults are injected.
     pub time: Duration,
     /// The seed. The same seed gives the same faults in the same order, but not at the same times.
     pub seed: u64,
-    /// The number of keys that clients do not use.
+    /// The number of background keys to load first. Clients do not use them, but a rebuild must copy them.
     pub keys: u64,
     /// Whether to use network namespaces instead of proxies.
     pub namespaces: bool,
@@ -70,7 +71,7 @@ impl Default for Options {
 /// Starts a cluster, injects faults while clients use it, and checks their history.
 ///
 /// # Panics
-/// If the cluster does not start, or the system does not let faults happen.
+/// If the cluster does not start, or the operating system does not permit a fault to be injected.
 #[must_use]
 pub fn run(options: &Options) -> Report {
     let builder = Cluster::of(NODES).field("n", OWNERS).field("vnodes", VNODES);

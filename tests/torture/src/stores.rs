@@ -52,7 +52,7 @@ pub(crate) struct Stored {
 pub(crate) enum Scope<'a> {
     /// All keys.
     All,
-    /// Those that clients use.
+    /// Only the keys that clients use, without the background keys.
     ClientKeys(&'a Clients),
 }
 
@@ -77,8 +77,8 @@ impl Dumps {
         cluster.nodes().iter().map(dump).collect::<Result<_, _>>().map(Self)
     }
 
-    /// The differences between owners, and records on nodes that do not own them. A tombstone is equal to no
-    /// record and to another tombstone, because owners purge tombstones at different times, and refuse them
+    /// Finds differences between owners, and records on nodes that do not own them. A tombstone counts as equal to a
+    /// missing record and to any other tombstone, because owners purge tombstones at different times and reject them
     /// afterwards.
     pub(crate) fn differences(&self, placement: &Placement) -> Vec<Violation> {
         let mut differences = check::converged(&self.0, |key| placement.owners(key));
@@ -105,7 +105,7 @@ impl Dumps {
     }
 }
 
-/// Writes this number of keys that clients do not use.
+/// Loads `keys` background keys, which clients do not use.
 ///
 /// # Panics
 /// If a write fails.
@@ -134,8 +134,8 @@ pub(crate) fn fill(cluster: &Cluster, keys: u64) {
     assert_eq!(filled.code, Some(0), "{}", filled.stderr);
 }
 
-/// The number of records on all nodes whose keys are not in `dumps`. If the replicas are equal, each owner has
-/// one for each key.
+/// The total number of records, on all nodes, that are not in `dumps`. Once the replicas have converged, this is the
+/// number of background keys times the number of owners.
 ///
 /// # Errors
 /// The reason if a request fails.
@@ -149,7 +149,7 @@ pub(crate) fn background_records(cluster: &Cluster, dumps: &Dumps) -> Result<u64
     Ok(all.saturating_sub(dumped as u64))
 }
 
-/// Whether a node votes in quorums, as it does with all writes that it acknowledged.
+/// Whether a node counts toward quorums, which it does only while it has all the writes that it acknowledged.
 pub(crate) fn votes(node: &Node) -> bool {
     let page = node.try_json("GET", "/admin/status", b"");
     page.is_ok_and(|page| page["standing"]["state"] == "counted")
@@ -208,11 +208,11 @@ fn stamp_of(shown: &Value) -> Result<Stored, String> {
     Ok(Stored { version, deleted: shown["deleted"] == json!(true) })
 }
 
-/// The recovery of a node that lost data.
+/// Tracks the recovery of a node that lost data.
 ///
-/// It waits until all hints from before the loss are delivered, and takes the newest record of each key on any
-/// node. The recovery ends when all owners have these records or newer ones, and the node votes. Then no
-/// earlier acknowledgement depends on the lost data, and another node may lose its data.
+/// The check first waits until all hints from before the loss are delivered, and then notes the newest record of each
+/// key on any node. Recovery is complete when all owners have those records or newer ones, and the node counts toward
+/// quorums. No earlier acknowledgement then depends on the lost data, so it is safe for another node to lose its data.
 #[derive(Debug, Default)]
 pub(crate) struct Recovery {
     /// The nodes that were seen without hints.
@@ -254,7 +254,7 @@ impl Recovery {
             }
         }
         if self.without_hints.len() == cluster.nodes().len() {
-            // The dump is taken after the delivery of the hints, and has their records.
+            // The dump is taken after the hints were delivered, so it includes their records.
             self.expected = Dumps::take(cluster, scope).ok().map(|dumps| dumps.newest());
         }
     }

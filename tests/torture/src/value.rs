@@ -1,9 +1,9 @@
 //! Values that identify their write.
 
-/// The id of a value that no write has.
+/// The id that stands for a value that no client wrote.
 pub(crate) const UNKNOWN: u64 = u64::MAX;
 
-/// The value of a write: its id, and bytes that follow from the id.
+/// The value of the write `id`: the id, followed by filler bytes derived from it.
 pub(crate) fn of(id: u64) -> Vec<u8> {
     const USUAL_BYTES: u64 = 200;
     const LARGE_BYTES: usize = 20_000;

@@ -1,4 +1,4 @@
-//! Clients whose requests may fail only at a node that is down.
+//! A client workload in which a request may fail only if its node is down.
 
 use std::{
     collections::BTreeMap,
@@ -17,11 +17,11 @@ use crate::FOUNDERS;
 
 const KEYS_OF_A_CLIENT: usize = 50;
 
-/// A client for each of the first nodes, which asks only that one.
+/// One client for each founding node, which sends requests only to that node.
 pub(crate) struct Load {
     stop: Arc<AtomicBool>,
     requests: Arc<AtomicUsize>,
-    /// Odd while the node is down.
+    /// For each node, a counter of outage starts and ends. It is odd while the node is down.
     outages: BTreeMap<&'static str, Arc<AtomicU64>>,
     clients: Vec<(&'static str, JoinHandle<Vec<usize>>)>,
 }
@@ -47,14 +47,14 @@ impl Load {
         load
     }
 
-    /// An outage of a node begins or ends.
+    /// Records that an outage of a node begins or ends.
     pub(crate) fn change_outage(&self, id: &str) {
         if let Some(outages) = self.outages.get(id) {
             outages.fetch_add(1, Ordering::SeqCst);
         }
     }
 
-    /// Waits until clients have been served again. Fails if one has met an error that no outage explains.
+    /// Waits until more requests have succeeded. Panics if a client got an error that no outage explains.
     pub(crate) fn served(&self) {
         let before = self.requests.load(Ordering::Relaxed);
         eventually("clients are served", PATIENCE, || {
@@ -64,7 +64,7 @@ impl Load {
         });
     }
 
-    /// Ends the clients. This node has to find the last acknowledged number of each key, or a later one.
+    /// Stops the clients, and checks that `node` returns the last acknowledged number of each key, or a later one.
     pub(crate) fn end(mut self, node: &Node) {
         self.stop.store(true, Ordering::Relaxed);
         for (name, client) in std::mem::take(&mut self.clients) {
@@ -83,7 +83,7 @@ impl Drop for Load {
     }
 }
 
-/// Writes increasing numbers and reads each back. Only while its node is down may a request fail.
+/// Writes increasing numbers and reads each back. A request may fail only while the client's node is down.
 async fn count_up(
     client: &Client,
     name: &str,

@@ -1,6 +1,6 @@
-//! Nodes that are killed while the layout changes, under load and with enough data that a change takes its time.
+//! Kills nodes during layout changes, under load and with enough data that a change takes a while.
 //!
-//! `scripts/layout-faults` runs these tests with an optimised program.
+//! `scripts/layout-faults` runs these tests with an optimized binary.
 
 mod load;
 mod trial;
@@ -23,7 +23,7 @@ fn three_nodes_become_five_then_four_and_a_dead_one_is_replaced() {
     trial.stop_removed("n4");
     trial.start_to_join("n6");
     trial.kill("n3");
-    // Without any other node, some keys would have no quorum.
+    // Kill only the new node: with n3 lost, killing another member would leave some keys without a quorum.
     trial.change("add=n6&lost=n3", &[(Step::Filling, "n6")], "n1 n2 n5 n6");
     trial.end();
 }
@@ -32,7 +32,7 @@ fn three_nodes_become_five_then_four_and_a_dead_one_is_replaced() {
 #[ignore = "takes minutes: scripts/layout-faults"]
 fn each_node_may_be_killed_at_each_step_of_a_change() {
     let mut trial = Trial::start();
-    // The first kill is that of the node which the operator has asked.
+    // In round 0, the first victim is the node that received the change request.
     let kills = |id: &'static str, round: usize| {
         let victims = ["n1", "n2", "n3", id].into_iter().cycle().skip(round);
         Step::ALL.into_iter().zip(victims).collect::<Vec<_>>()

@@ -1,4 +1,4 @@
-//! A cluster with data and clients, as its operator handles it.
+//! A cluster with data and clients, and the operator's actions on it.
 
 use std::time::Duration;
 
@@ -7,19 +7,19 @@ use quorate_torture::HotKeys;
 
 use crate::{FOUNDERS, load::Load};
 
-/// With so many, each change takes more than 20 s beside the clients.
+/// Enough values that each layout change takes more than 20 s under client load.
 const VALUES: usize = 2_000_000;
 const DELETED: usize = 200;
 const MAX_CHANGE: Duration = Duration::from_secs(300);
 
-/// When a node is killed.
+/// The step of a layout change at which a node is killed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// The nodes have been asked, and vote on the change.
+    /// The change was requested, and the nodes are voting on it.
     Asked,
     /// The change has begun.
     Begun,
-    /// A new owner was compared with one of the earlier ones.
+    /// A new owner has completed an exchange with one of the old owners.
     Filling,
     /// The change has ended.
     Ended,
@@ -28,7 +28,7 @@ pub(crate) enum Step {
 impl Step {
     pub(crate) const ALL: [Self; 4] = [Self::Asked, Self::Begun, Self::Filling, Self::Ended];
 
-    /// Whether a node has come to this step of the change after this epoch.
+    /// Whether `node` has reached this step of the layout change that follows `epoch`.
     fn has_come(self, node: &Node, epoch: u64) -> bool {
         let page = node.json("/admin/layout");
         let has_begun = page["epoch"].as_u64() > Some(epoch);
@@ -47,7 +47,7 @@ pub(crate) struct Trial {
     load: Load,
     hot_keys: HotKeys,
     cluster: Cluster,
-    /// The values with lesser numbers are deleted.
+    /// The keys with numbers below this have been deleted.
     deleted: usize,
 }
 
@@ -77,13 +77,14 @@ impl Trial {
         }
     }
 
-    /// Asks a node for a change, and does not wait for the others. Returns whether it proposes the change.
+    /// Requests a layout change from a node, without waiting for the vote. Returns whether the node proposed it.
     pub(crate) fn ask(&self, id: &str, epoch: u64, change: &str) -> bool {
         let path = format!("/admin/layout?epoch={epoch}&{change}");
         self.cluster.node(id).try_request("POST", &path, b"").is_ok_and(|reply| reply.status == 200)
     }
 
-    /// Makes a change that ends with these members. Each of the nodes in `kills` is killed at its step, and started again.
+    /// Performs a layout change, and asserts that it results in `members`. Each node in `kills` is killed at its step
+    /// and then restarted.
     pub(crate) fn change(&mut self, change: &str, kills: &[(Step, &str)], members: &str) {
         let (before, start) = (self.epoch("n1"), now());
         eventually(&format!("n1 proposes {change}"), PATIENCE, || self.ask("n1", before, change));
@@ -95,7 +96,7 @@ impl Trial {
             self.kill(victim);
             self.delete_some(observer);
             self.cluster.spawn(victim);
-            // The vote may have ended with the node that was asked. Then the operator asks another one.
+            // The vote is lost if the proposing node was killed. In that case, request the change from another node.
             eventually(&format!("{change} has begun"), PATIENCE, || {
                 let has_begun = self.epoch(observer) > before;
                 if !has_begun {
@@ -111,7 +112,7 @@ impl Trial {
         println!("{change} took {:.0?} with kills at {kills:?}", now() - start);
     }
 
-    /// Waits for the end of the change after this epoch.
+    /// Waits until the layout change that follows `epoch` completes, and returns the ids of the members.
     pub(crate) fn members_after(&self, epoch: u64) -> String {
         let node = self.cluster.node("n1");
         eventually("the change has ended", MAX_CHANGE, || Step::Ended.has_come(node, epoch));
@@ -158,7 +159,7 @@ impl Trial {
         self.deleted += DELETED;
     }
 
-    /// Whether another node may fail, since this one serves again or is no longer needed.
+    /// Whether this node is serving again or is no longer needed, so that it is safe to kill another one.
     fn is_back(&self, id: &str) -> bool {
         self.cluster.node(id).is_ready() || self.may_stop(id)
     }
