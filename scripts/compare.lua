@@ -1,5 +1,5 @@
--- The load of compare.py, for wrk. Each thread asks a node of its own.
--- Arguments: MIX KEYS VALUE_BYTES THREADS. The environment has ADDRESSES, FIELDS, PUT_FIELDS, QUERY, and a PREFIX for new keys.
+-- The wrk script that generates the load for compare.py. Each thread sends its requests to a different node.
+-- Arguments: MIX KEYS VALUE_BYTES THREADS. Environment: ADDRESSES, FIELDS, PUT_FIELDS, QUERY, and PREFIX for new keys.
 
 local threads = 0
 

@@ -1,5 +1,5 @@
-# Functions for the other scripts, which source this file. It has the cluster launcher, which Python scripts use through
-# local_nodes.py.
+# Shared functions that the other scripts source, including the cluster launcher. Python scripts use the launcher
+# through local_nodes.py.
 # shellcheck shell=bash
 set -euo pipefail
 
