@@ -88,7 +88,7 @@ impl Polls {
         reply: Reply,
         cx: &mut Context<'_>,
     ) -> impl Iterator<Item = (u64, PollStep)> + use<> {
-        let ended = self.open.get(&request).map(|poll| self.reads.end(request, &poll.read.key));
+        let ended = self.open.get(&request).map(|poll| self.reads.end(request, &poll.read));
         let ended = ended.unwrap_or_default();
         for follower in ended.followers {
             cx.reply(follower, reply.clone());
@@ -169,7 +169,7 @@ impl Polls {
         let Some(poll) = self.open.get(&request) else { return };
         match poll.state {
             State::Pausing { until } => cx.clear_timer(until, Timer::Poll(request)),
-            State::Reading if self.reads.leave(request, &poll.read.key) => {}
+            State::Reading if self.reads.leave(request, &poll.read) => {}
             State::Reading | State::Watching { .. } => return,
         }
         self.end(request, why.into(), cx);
