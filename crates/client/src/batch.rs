@@ -8,7 +8,9 @@ use hyper::Method;
 use quorate_record::{MediaType, Version};
 use serde_json::{Map, Value};
 
-use crate::{Client, ClientError, Content, PutOptions, answer::CallKind, client::check};
+use crate::{
+    Client, ClientError, Content, PutOptions, answer::CallKind, client::check, content::Expiry,
+};
 
 /// One operation in a [batch](Client::batch).
 #[derive(Clone, Debug, PartialEq)]
@@ -57,6 +59,7 @@ impl BatchItem {
     pub fn put(key: &[u8], content: impl Into<Content>) -> Self {
         let Content { value, expiry, media_type } = content.into();
         let item = Self::new("put", key).with("value", STANDARD.encode(value));
+        let expiry = expiry.map(Expiry::parameter);
         let item = expiry.into_iter().fold(item, |item, (name, ms)| item.with(name, ms));
         media_type.into_iter().fold(item, |item, text| item.with("content_type", text))
     }

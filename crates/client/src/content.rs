@@ -20,9 +20,17 @@ use crate::{ClientError, Found, client::check_value, pool::HttpAnswer};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Content {
     pub(crate) value: Bytes,
-    /// The query parameter that sets the expiry (`ttl_ms` or `expires_ms`), and its value.
-    pub(crate) expiry: Option<(&'static str, u64)>,
+    pub(crate) expiry: Option<Expiry>,
     pub(crate) media_type: Option<String>,
+}
+
+/// When a value expires.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Expiry {
+    /// After this many milliseconds.
+    AfterMs(u64),
+    /// At this time, in milliseconds since the Unix epoch.
+    AtMs(u64),
 }
 
 /// The result of [`Client::get_content`](crate::Client::get_content): a value with its metadata.
@@ -47,14 +55,14 @@ impl Content {
     #[must_use]
     pub fn with_ttl(self, ttl: Duration) -> Self {
         let ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
-        Self { expiry: Some(("ttl_ms", ms)), ..self }
+        Self { expiry: Some(Expiry::AfterMs(ms)), ..self }
     }
 
     /// Sets an absolute expiry time, in milliseconds since the Unix epoch. This replaces any time
     /// to live.
     #[must_use]
     pub fn expiring_at(self, unix_ms: u64) -> Self {
-        Self { expiry: Some(("expires_ms", unix_ms)), ..self }
+        Self { expiry: Some(Expiry::AtMs(unix_ms)), ..self }
     }
 
     /// Sets the media type, such as `text/plain; charset=utf-8`. Reads return it in the
@@ -90,6 +98,16 @@ impl<T: Into<Bytes>> From<T> for Content {
     }
 }
 
+impl Expiry {
+    /// The name and the value of the query parameter, or of the field in a batch item.
+    pub(crate) const fn parameter(self) -> (&'static str, u64) {
+        match self {
+            Self::AfterMs(ms) => ("ttl_ms", ms),
+            Self::AtMs(ms) => ("expires_ms", ms),
+        }
+    }
+}
+
 impl FoundContent {
     pub(crate) fn read(found: Found, answer: &HttpAnswer) -> Self {
         let text = |name: &str| answer.headers.get(name).and_then(|value| value.to_str().ok());
@@ -111,14 +129,20 @@ impl Content {
     /// The time to live in milliseconds, if one was set with [`with_ttl`](Self::with_ttl).
     #[must_use]
     pub fn ttl_ms(&self) -> Option<u64> {
-        self.expiry.filter(|(name, _)| *name == "ttl_ms").map(|(_, ms)| ms)
+        match self.expiry? {
+            Expiry::AfterMs(ms) => Some(ms),
+            Expiry::AtMs(_) => None,
+        }
     }
 
     /// The expiry time in milliseconds since the Unix epoch, if one was set with
     /// [`expiring_at`](Self::expiring_at).
     #[must_use]
     pub fn expires_ms(&self) -> Option<u64> {
-        self.expiry.filter(|(name, _)| *name == "expires_ms").map(|(_, ms)| ms)
+        match self.expiry? {
+            Expiry::AtMs(ms) => Some(ms),
+            Expiry::AfterMs(_) => None,
+        }
     }
 
     /// The media type, if one was set with [`with_type`](Self::with_type).

@@ -2,7 +2,7 @@ use std::{fmt::Write, time::Duration};
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 
-use crate::{Consistency, GetOptions, PutOptions, Replicas};
+use crate::{Consistency, GetOptions, PutOptions, Replicas, content::Expiry};
 
 /// The maximum timeout that a node accepts.
 const MAX_TIMEOUT_MS: u128 = 60_000;
@@ -16,7 +16,7 @@ const ENCODED: &AsciiSet =
 const ENCODED_WITH_SLASHES: &AsciiSet = &ENCODED.add(b'/');
 
 /// The path and query of a write.
-pub(crate) fn of_write(key: &[u8], options: &PutOptions, expiry: Option<(&str, u64)>) -> String {
+pub(crate) fn of_write(key: &[u8], options: &PutOptions, expiry: Option<Expiry>) -> String {
     // The node reports the owners that lack the write when its own deadline expires, so that
     // deadline must come before the client's.
     let reserve =
@@ -24,7 +24,7 @@ pub(crate) fn of_write(key: &[u8], options: &PutOptions, expiry: Option<(&str, u
     let timeout = options.timeout.map(|after| after - reserve(after));
     let PutOptions { w, sloppy, consistency, wait_for_owners, .. } = *options;
     let mut target = of_key(key, "w", w, sloppy, consistency, timeout, wait_for_owners);
-    if let Some((name, ms)) = expiry {
+    if let Some((name, ms)) = expiry.map(Expiry::parameter) {
         let mark = if target.contains('?') { '&' } else { '?' };
         write!(target, "{mark}{name}={ms}").expect("writing into memory cannot fail");
     }
@@ -113,7 +113,10 @@ mod tests {
         );
         let put = PutOptions { wait_for_owners: true, ..PutOptions::default() };
         assert_eq!(of_write(b"k", &put, None), "/kv/k?wait=owners");
-        assert_eq!(of_write(b"k", &put, Some(("ttl_ms", 9_000))), "/kv/k?wait=owners&ttl_ms=9000");
+        let ttl = Some(Expiry::AfterMs(9_000));
+        assert_eq!(of_write(b"k", &put, ttl), "/kv/k?wait=owners&ttl_ms=9000");
+        let time = Some(Expiry::AtMs(7));
+        assert_eq!(of_write(b"k", &PutOptions::default(), time), "/kv/k?expires_ms=7");
         let put = PutOptions { timeout, ..put };
         assert_eq!(of_write(b"k", &put, None), "/kv/k?timeout_ms=720&wait=owners");
         let get = GetOptions { r: Some(Replicas::Count(2)), ..GetOptions::default() };
