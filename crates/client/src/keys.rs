@@ -36,25 +36,42 @@ pub struct ListedKey {
 /// A [`Stream`] of the keys that start with a prefix, in lexicographic byte order. Created by
 /// [`Client::list`].
 ///
-/// The stream ends after the first error.
-pub struct KeyStream<'a> {
-    client: &'a Client,
-    prefix: Vec<u8>,
+/// The stream ends after the first error, which is a [`ClientError`]. The type parameter lets the
+/// embedded node of `quorate-kv` return the same stream with its own error type.
+pub struct KeyStream<'a, S: PageSource = Client> {
+    source: &'a S,
+    prefix: Bytes,
     after: Option<Key>,
-    page: vec::IntoIter<ListedKey>,
-    fetching: Option<Fetching<'a>>,
+    page: vec::IntoIter<(Key, Version)>,
+    fetching: Option<Fetching<'a, S::Error>>,
     is_over: bool,
     is_complete: bool,
     unreached: BTreeSet<String>,
 }
 
-type Fetching<'a> = Pin<Box<dyn Future<Output = Result<Page, ClientError>> + Send + 'a>>;
+type Fetching<'a, E> = Pin<Box<dyn Future<Output = Result<KeyPage, E>> + Send + 'a>>;
 
-struct Page {
-    keys: Vec<ListedKey>,
-    next: Option<Key>,
-    is_complete: bool,
-    unreached: Vec<String>,
+/// Fetches the pages of a [`KeyStream`]. It is public only for `quorate-kv`, and may change.
+#[doc(hidden)]
+pub trait PageSource {
+    type Error;
+
+    /// Fetches the next keys that start with `prefix` and sort after `after`.
+    fn page_of_keys(
+        &self,
+        prefix: Bytes,
+        after: Option<Key>,
+    ) -> impl Future<Output = Result<KeyPage, Self::Error>> + Send;
+}
+
+/// One page from a [`PageSource`].
+#[doc(hidden)]
+pub struct KeyPage {
+    pub keys: Vec<(Key, Version)>,
+    /// The key after which the next page starts; `None` on the last page.
+    pub next: Option<Key>,
+    pub is_complete: bool,
+    pub unreached: Vec<String>,
 }
 
 impl Client {
@@ -65,19 +82,18 @@ impl Client {
     /// once, but one that is created or deleted during the listing may or may not appear.
     #[must_use]
     pub fn list(&self, prefix: &[u8]) -> KeyStream<'_> {
-        KeyStream {
-            client: self,
-            prefix: prefix.to_vec(),
-            after: None,
-            page: Vec::new().into_iter(),
-            fetching: None,
-            is_over: false,
-            is_complete: true,
-            unreached: BTreeSet::new(),
-        }
+        KeyStream::new(self, prefix)
     }
+}
 
-    async fn page_of_keys(&self, prefix: Vec<u8>, after: Option<Key>) -> Result<Page, ClientError> {
+impl PageSource for Client {
+    type Error = ClientError;
+
+    async fn page_of_keys(
+        &self,
+        prefix: Bytes,
+        after: Option<Key>,
+    ) -> Result<KeyPage, ClientError> {
         let mut target = format!("/keys?prefix={}", percent_encode(&prefix, NON_ALPHANUMERIC));
         if let Some(after) = after {
             target += &format!("&after={}", percent_encode(after.as_bytes(), NON_ALPHANUMERIC));
@@ -90,7 +106,23 @@ impl Client {
     }
 }
 
-impl KeyStream<'_> {
+impl<'a, S: PageSource> KeyStream<'a, S> {
+    /// Lists the keys of `source` that start with `prefix`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn new(source: &'a S, prefix: &[u8]) -> Self {
+        Self {
+            source,
+            prefix: Bytes::copy_from_slice(prefix),
+            after: None,
+            page: Vec::new().into_iter(),
+            fetching: None,
+            is_over: false,
+            is_complete: true,
+            unreached: BTreeSet::new(),
+        }
+    }
+
     /// Starts the listing after `key`, which does not have to exist.
     #[must_use]
     pub fn starting_after(self, key: Key) -> Self {
@@ -98,7 +130,7 @@ impl KeyStream<'_> {
     }
 
     /// Returns the next key, or `None` at the end of the listing.
-    pub async fn next(&mut self) -> Option<Result<ListedKey, ClientError>> {
+    pub async fn next(&mut self) -> Option<Result<ListedKey, S::Error>> {
         poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
     }
 
@@ -115,20 +147,20 @@ impl KeyStream<'_> {
     }
 }
 
-impl Stream for KeyStream<'_> {
-    type Item = Result<ListedKey, ClientError>;
+impl<S: PageSource> Stream for KeyStream<'_, S> {
+    type Item = Result<ListedKey, S::Error>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         loop {
-            if let Some(key) = self.page.next() {
-                return Poll::Ready(Some(Ok(key)));
+            if let Some((key, version)) = self.page.next() {
+                return Poll::Ready(Some(Ok(ListedKey { key, version })));
             }
             if self.is_over {
                 return Poll::Ready(None);
             }
-            let (client, prefix, after) = (self.client, self.prefix.clone(), self.after.clone());
+            let (source, prefix, after) = (self.source, self.prefix.clone(), self.after.clone());
             let fetching =
-                self.fetching.get_or_insert_with(|| Box::pin(client.page_of_keys(prefix, after)));
+                self.fetching.get_or_insert_with(|| Box::pin(source.page_of_keys(prefix, after)));
             let page = ready!(fetching.as_mut().poll(cx));
             self.fetching = None;
             match page {
@@ -148,16 +180,16 @@ impl Stream for KeyStream<'_> {
     }
 }
 
-fn read(body: &[u8]) -> Option<Page> {
+fn read(body: &[u8]) -> Option<KeyPage> {
     let page: Map<String, Value> = serde_json::from_slice(body).ok()?;
     let keys = page.get("keys")?.as_array()?.iter().map(|listed| {
         let listed = listed.as_object()?;
         let version = listed.get("version")?.as_str()?.parse().ok()?;
-        Some(ListedKey { key: key(listed, "key")??, version })
+        Some((key(listed, "key")??, version))
     });
     let unreached = page.get("unreached").and_then(Value::as_array);
     let names = unreached.into_iter().flatten().filter_map(Value::as_str);
-    Some(Page {
+    Some(KeyPage {
         keys: keys.collect::<Option<_>>()?,
         next: key(&page, "next")?,
         is_complete: page.get("complete")?.as_bool()?,
@@ -189,7 +221,7 @@ mod tests {
         );
         let page = page.unwrap();
         let key = |bytes: &[u8]| Key::new(bytes.to_vec()).unwrap();
-        let keys: Vec<&Key> = page.keys.iter().map(|listed| &listed.key).collect();
+        let keys: Vec<&Key> = page.keys.iter().map(|(key, _)| key).collect();
         assert_eq!((keys, page.next), (vec![&key(b"cat"), &key(b"\xff")], Some(key(b"\xff"))));
         assert_eq!((page.is_complete, page.unreached), (false, vec!["n3".to_owned()]));
         for body in ["{}", "[]", r#"{"keys": [{}], "complete": true}"#] {

@@ -53,7 +53,7 @@ pub use connection::Connection;
 pub use content::{Content, FoundContent};
 pub use error::{Acks, AddressError, ClientError};
 pub use held::{HeldKey, HeldKeys};
-pub use keys::{KeyStream, ListedKey};
+pub use keys::{KeyPage, KeyStream, ListedKey, PageSource};
 pub use options::{ClientOptions, Consistency, GetOptions, PutOptions, Replicas, Token};
 #[cfg(feature = "tls")]
 pub use tls::{ClientTls, ClientTlsError};

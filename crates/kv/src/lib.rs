@@ -7,10 +7,10 @@ mod store;
 pub use bytes::Bytes;
 #[cfg(feature = "node")]
 pub use node::{
-    Change, Conditional, Config, Found, FoundContent, KeyStream, ListedKey, Node, NodeError,
-    StartError, Written,
+    Change, Conditional, Config, Found, FoundContent, KeyStream, Node, NodeError, StartError,
+    Written,
 };
 #[cfg(feature = "node")]
-pub use quorate_client::{Consistency, Content, GetOptions, PutOptions, Replicas};
+pub use quorate_client::{Consistency, Content, GetOptions, ListedKey, PutOptions, Replicas};
 pub use quorate_record::{Key, KeyError, MediaType, NodeId, Version};
 pub use store::{Iter, OpenError, Store, StoreError};

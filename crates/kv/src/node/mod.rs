@@ -12,7 +12,7 @@ use std::{net::SocketAddr, path::Path};
 
 pub use config::Config;
 pub use error::{NodeError, StartError};
-pub use keys::{KeyStream, ListedKey};
+pub use keys::KeyStream;
 use quorate_server::{EmbeddedNode, ServeError, local::Local};
 use quorate_storage::RealFs;
 pub use reads::{Change, Found, FoundContent};
