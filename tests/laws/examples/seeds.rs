@@ -11,11 +11,13 @@ use std::{
 
 use quorate_laws::{generate_message, small_log, variant_name};
 use quorate_layout::{
-    Ballot, ChangeProgress, Epoch, EpochAnswer, Layout, LayoutNode, Letter, Question, Vote,
+    Ballot, ChangeProgress, Epoch, EpochAnswer, EpochState, Layout, LayoutNode, Letter, Question,
+    Vote,
 };
 use quorate_node::{
-    Cell, Condition, GroupSketch, KeyListEntry, Level, Overview, PeerMessage, PeerRequest,
-    PeerResponse, PutOutcome, Refusal, Sketch, Standing, Usage, WireFormat,
+    Cell, Claim, ClusterId, Condition, Facts, GroupSketch, Instance, KeyListEntry, Level, Levels,
+    Overview, PeerMessage, PeerRequest, PeerResponse, Process, PutOutcome, Refusal, Sketch,
+    Standing, TraceId, Usage, WireFormat,
 };
 use quorate_record::{
     Digest, Hint, HintKind, Key, NodeId, Record, Stamp, Timestamp, Version, Writer, encode_hint,
@@ -23,7 +25,9 @@ use quorate_record::{
 };
 use quorate_ring::{MAX_NODES, MAX_VNODES, RingNode, token};
 use quorate_storage::{Log, fault::FaultFs};
-use quorate_transport::{encode_peer_frame, encode_peer_message};
+use quorate_transport::{
+    FRAME_HEADER_BYTES, encode_facts_frame, encode_peer_frame, encode_peer_message,
+};
 
 const DIGEST: Digest = Digest { xor: 5, count: 6 };
 
@@ -299,6 +303,64 @@ fn save_short_streams() {
     save("stream", "empty", &good);
 }
 
+fn save_facts() {
+    let body = |facts: &Facts| {
+        let mut frame = Vec::new();
+        encode_facts_frame(facts, &mut frame).unwrap();
+        frame.split_off(FRAME_HEADER_BYTES)
+    };
+    let process = |addr: &str| Process::new(Instance::new(8), addr.parse().ok());
+    let claim = |addr, ago_ms: Option<u64>| {
+        let mut claim = Claim::new(NodeId::new("n1").unwrap(), process(addr));
+        claim.is_pending = ago_ms.is_none();
+        claim.answered_ago = ago_ms.map(Duration::from_millis);
+        claim
+    };
+    let mut all = Facts::default();
+    (all.number, all.epoch, all.known) = (7, Some(2), Some(5));
+    (all.cluster, all.wall_ms) = (Some(ClusterId::confirmed(5)), Some(1_700_000_000_000));
+    all.claims = Some(vec![claim("[::1]:7001", Some(41)), claim("", None)]);
+    all.rival = Some(process("127.0.0.1:7001"));
+    all.levels = Some(Levels::new(Level::new(2), Level::OLDEST));
+    // The shortest claims need the most memory per byte, and these have the largest age that can be encoded.
+    let mut claims = Facts::default();
+    claims.claims = Some(vec![claim("", Some(u64::MAX - 2)); 65]);
+    let (all, trace) = (body(&all), body(&Facts::of_trace(TraceId::new(7).unwrap())));
+
+    save("facts", "empty", &body(&Facts::default()));
+    save("facts", "all", &all);
+    save("facts", "many_claims", &body(&claims));
+    save("facts", "trace", &trace);
+    save("facts", "all_and_trace", &[&all, &trace[1..]].concat());
+    save("facts", "cut", &all[..all.len() - 1]);
+    save("facts", "missing_content", &[all[0], all[1], 0xff, 0xff, 0xff, 0xff]);
+}
+
+fn save_epoch_states() {
+    let node = NodeId::new("n1").unwrap();
+    let mut epoch = Epoch::founding(layout(&["n1", "n2"], 8));
+    let founding = EpochState::new(epoch.clone()).encode();
+    save("epoch_state", "founding", &founding);
+
+    // The node count precedes the first node id.
+    let id_at = founding.windows(3).position(|bytes| bytes == b"\x02n1").unwrap();
+    let (mut missing_nodes, mut unsorted) = (founding.clone(), founding);
+    missing_nodes[id_at - 8..id_at].copy_from_slice(&(MAX_NODES as u64).to_le_bytes());
+    save("epoch_state", "missing_nodes", &missing_nodes);
+    unsorted[id_at + 2] = b'3';
+    save("epoch_state", "unsorted", &unsorted);
+
+    // Many vnodes, to check that the memory for decoding does not depend on their number.
+    epoch.after = Some(layout(&["n2", "n3"], MAX_VNODES));
+    (epoch.lost, epoch.incarnations) = (BTreeSet::from([node]), BTreeMap::from([(node, 2)]));
+    let mut state = EpochState::joining(epoch);
+    let ballot = Ballot { round: 1, node, incarnation: 2 };
+    state.vote.promised = Some(ballot);
+    state.vote.accepted = Some((ballot, state.epoch.clone()));
+    (state.filled_for, state.known) = (Some(1), BTreeMap::from([(node, 2)]));
+    save("epoch_state", "changing", &state.encode());
+}
+
 fn save_records() {
     let key = Key::new("cat").unwrap();
     let live = Record::live(version(), "meow");
@@ -346,6 +408,8 @@ fn main() {
     save_messages();
     save_generator_inputs();
     save_short_streams();
+    save_facts();
+    save_epoch_states();
     save_records();
     save_segments();
 }

@@ -4,6 +4,8 @@
 //! libFuzzer. `tests/replay.rs` runs the laws on the committed corpus in `cargo test`.
 
 mod config;
+mod epoch_state;
+mod facts;
 mod generate;
 mod http;
 mod message;
@@ -13,6 +15,8 @@ mod segment;
 mod stream;
 
 pub use config::config;
+pub use epoch_state::epoch_state;
+pub use facts::facts;
 pub use generate::generate_message;
 pub use http::{http_head, http_json, http_key, http_params};
 pub use message::{any_message, message, variant_name};
@@ -27,6 +31,8 @@ pub type Law = fn(&[u8]);
 pub const LAWS: &[(&str, Law)] = &[
     ("any_message", any_message),
     ("config", config),
+    ("epoch_state", epoch_state),
+    ("facts", facts),
     ("hello", hello),
     ("http_head", http_head),
     ("http_json", http_json),
@@ -37,6 +43,11 @@ pub const LAWS: &[(&str, Law)] = &[
     ("segment", segment),
     ("stream", stream),
 ];
+
+/// Runs `decode` and checks that it allocates at most 64 bytes for each byte of `input`, plus 4 KiB.
+fn in_proportion<T>(input: &[u8], decode: impl FnOnce() -> T) -> T {
+    within(64 * input.len() + 4096, decode)
+}
 
 /// Runs `read` and checks that it never has more than `max_bytes` of memory allocated.
 fn within<T>(max_bytes: usize, read: impl FnOnce() -> T) -> T {

@@ -2,11 +2,7 @@ use bytes::Bytes;
 use quorate_node::{PeerMessage, PeerRequest, PeerResponse, WireFormat};
 use quorate_transport::{decode_peer_message, encode_peer_message};
 
-use crate::{generate_message, within};
-
-/// Decoding may allocate this much for each byte of input, plus a fixed amount.
-const MEMORY_PER_BYTE: usize = 64;
-const MEMORY_FIXED: usize = 4096;
+use crate::{generate_message, in_proportion};
 
 /// Decoding never panics, and allocates memory in proportion to the length of the input.
 ///
@@ -73,7 +69,7 @@ pub fn variant_name(message: &PeerMessage) -> String {
 
 /// Decodes a message and checks the memory limit.
 fn decode(bytes: &Bytes) -> Option<PeerMessage> {
-    within(MEMORY_PER_BYTE * bytes.len() + MEMORY_FIXED, || decode_peer_message(bytes)).ok()
+    in_proportion(bytes, || decode_peer_message(bytes)).ok()
 }
 
 fn encode(message: &PeerMessage) -> Bytes {
