@@ -28,6 +28,7 @@ pub(crate) struct Running {
     addr: SocketAddr,
     /// A handle to the running node. It is weak, so that the files are closed when the node ends.
     handle: WeakHandle,
+    /// The node's runtime. The deprecated `request` forwards replies on it, because its caller may have no runtime.
     pub(crate) tokio: tokio::runtime::Handle,
 }
 

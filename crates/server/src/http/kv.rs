@@ -72,8 +72,9 @@ pub(super) fn command(raw_key: &str, parts: &Parts, service: &Service) -> Result
             None => Command::Read(read),
         }
     };
-    // Reject an invalid request before reading its body. Other rejections depend on the node's
-    // state, which may change by the time the body has arrived.
+    // Reject an invalid request before it waits, takes a slot or has its body read. Other rejections
+    // depend on the node's state, which may change meanwhile. So may N, R and W, which is why the
+    // node resolves the quorum again when it executes the command.
     match service.node().check(&command) {
         Err(invalid @ Rejection::Invalid { .. }) => Err(failure::rejection(&invalid)),
         _ => Ok(command),
