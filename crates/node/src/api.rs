@@ -28,11 +28,11 @@ mod reply;
 
 pub(crate) use self::limits::TimesFull;
 pub use self::{
-    command::{Command, Expiry, ListCommand, PollCommand, ReadCommand, Scope, WriteCommand},
+    command::*,
     config::{NodeConfig, RequestSettings},
     input::{Input, Now},
     limits::{Capacity, Limits},
     options::{Consistency, Replicas, RequestOptions},
     output::{Envelope, Output},
-    reply::{ChangingOwners, Feature, ReadReply, Rejection, Reply, RequestFailure, WriteReply},
+    reply::*,
 };

@@ -39,11 +39,7 @@ mod usage;
 mod waits;
 
 pub use anti_entropy::Comparison;
-pub use api::{
-    Capacity, ChangingOwners, Command, Consistency, Envelope, Expiry, Feature, Input, Limits,
-    ListCommand, NodeConfig, Now, Output, PollCommand, ReadCommand, ReadReply, Rejection, Replicas,
-    Reply, RequestFailure, RequestOptions, RequestSettings, Scope, WriteCommand, WriteReply,
-};
+pub use api::*;
 pub use clock::ClockStatus;
 pub use cluster_id::ClusterId;
 pub use compat::*;
