@@ -60,12 +60,11 @@ impl RequestRules {
     /// [`Rejection::Invalid`] or [`Rejection::ValueTooLarge`], and otherwise [`Rejection::NeedsUpgrade`].
     pub fn check(&self, command: &Command, unix_ms: impl FnOnce() -> u64) -> Result<(), Rejection> {
         match command {
-            Command::Read(read) => self.quorum(&read.options, false).map(drop),
             Command::Write(write) => self.check_write(write, unix_ms).map(drop),
             Command::Poll(poll) => self.check_poll(poll),
             Command::List(list) => self.check_list(list).map(drop),
             Command::Replica(body) => self.check_replica(body),
-            _ => Ok(()),
+            _ => command.options().map_or(Ok(()), |options| self.quorum(options, false).map(drop)),
         }
     }
 
