@@ -23,6 +23,7 @@ use crate::{
     clock::{NodeClock, UnixTime},
     handoff::HintWaiter,
     quorums::Resize,
+    request::StepWaiter,
     routing::{Internal, Origin, Routing, StoreWaiter, Timer, Waiter},
 };
 
@@ -269,8 +270,8 @@ impl Context<'_> {
 
     /// From now on, the replies for `request` are those of steps of a longer command. The node gets them as
     /// [`Internal::Reply`], until [`final_reply`](Self::final_reply).
-    pub(crate) fn capture_replies(&mut self, request: u64) {
-        self.routing.delivery(request).is_captured = true;
+    pub(crate) fn capture_replies(&mut self, request: u64, waiter: StepWaiter) {
+        self.routing.delivery(request).waiter = Some(waiter);
     }
 
     /// Ends a command whose replies were captured.

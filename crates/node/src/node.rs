@@ -309,10 +309,8 @@ impl Node {
             Internal::Response { call, response } => {
                 self.answered(self.environment.id, call, response, now);
             }
-            Internal::Reply { request, reply } => {
-                for (poll, step) in self.polls.step_ended(request, *reply, context!(self, now)) {
-                    self.run_poll(poll, step, now);
-                }
+            Internal::Reply { request, waiter, reply } => {
+                self.step_ended(request, waiter, *reply, now)
             }
             Internal::Unsent { call } => self.end_call(call, Err(Failure::Refused), now),
             Internal::Hint { waiter: HintWaiter::Fallback(origin), outcome } => {

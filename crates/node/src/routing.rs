@@ -22,7 +22,7 @@ use self::replies::Delivery;
 use crate::{
     Levels, NodeOptions, Notes, Output, PeerMessage, PeerRequest, PeerResponse, PutOutcome, Reply,
     StoreOp, WireFormat, anti_entropy::Question, by_node::ByNode, handoff::HintWaiter, ids::IdMap,
-    incarnation::SavedFor, promises::PromiseRequest,
+    incarnation::SavedFor, promises::PromiseRequest, request::StepWaiter,
 };
 
 /// The sender of a request, which gets the response.
@@ -186,7 +186,7 @@ pub(crate) enum Timer {
 pub(crate) enum Internal {
     Request { call: u64, body: PeerRequest },
     Response { call: u64, response: PeerResponse },
-    Reply { request: u64, reply: Box<Reply> },
+    Reply { request: u64, waiter: StepWaiter, reply: Box<Reply> },
     Unsent { call: u64 },
     Hint { waiter: HintWaiter, outcome: PutOutcome },
 }

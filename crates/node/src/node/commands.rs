@@ -9,7 +9,7 @@ use crate::{
     Command, ListRequest, Now, PeerRequest, PollCommand, Rejection, Reply, RequestOptions,
     RequestRules, Scope,
     context::Environment,
-    request::{KeyRequest, PollStep},
+    request::{KeyRequest, PollStep, StepWaiter},
     routing::Origin,
 };
 
@@ -115,6 +115,17 @@ impl Node {
             self.environment.routing.reply(request, reply);
         }
         Ok(false)
+    }
+
+    /// Continues a command after one of its steps. See [`Context::capture_replies`](crate::context::Context::capture_replies).
+    pub(super) fn step_ended(&mut self, request: u64, waiter: StepWaiter, reply: Reply, now: Now) {
+        match waiter {
+            StepWaiter::Poll => {
+                for (poll, step) in self.polls.step_ended(request, reply, context!(self, now)) {
+                    self.run_poll(poll, step, now);
+                }
+            }
+        }
     }
 
     /// Admits, queues or rejects a read or a write. Returns whether it is on the fast path.

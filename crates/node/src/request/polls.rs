@@ -9,7 +9,7 @@ use quorate_planted::planted;
 use quorate_quorum::Condition;
 use quorate_record::{Key, Record, Version};
 
-use super::{KeyRequest, shared_reads::SharedReads};
+use super::{KeyRequest, StepWaiter, shared_reads::SharedReads};
 use crate::{
     Capacity, Refusal, Rejection, Reply, context::Context, ids::IdMap, quorums::Resize,
     routing::Timer,
@@ -77,7 +77,7 @@ impl Polls {
         let (until, pause, state) = (cx.now.instant + wait, MIN_PAUSE, State::Reading);
         let poll = Poll { read, known, until, pause, state, has_read: false, is_cancelled: false };
         self.open.insert(request, poll);
-        cx.capture_replies(request);
+        cx.capture_replies(request, StepWaiter::Poll);
         Ok(())
     }
 

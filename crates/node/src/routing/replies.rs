@@ -1,15 +1,15 @@
 //! Delivers the replies to commands.
 
 use super::{Internal, Routing};
-use crate::{Output, Reply, TraceId};
+use crate::{Output, Reply, TraceId, request::StepWaiter};
 
 /// How the reply to a command, and the messages that are sent for it, are handled.
 #[derive(Debug, Default)]
 pub(crate) struct Delivery {
     /// Sent to peers with each request for the command.
     pub(crate) trace: Option<TraceId>,
-    /// The command has several steps. Their replies go back to the node as [`Internal::Reply`].
-    pub(crate) is_captured: bool,
+    /// Set if the command has steps. Their replies go back to the node as [`Internal::Reply`].
+    pub(crate) waiter: Option<StepWaiter>,
     /// A read returns its record as it is stored.
     pub(crate) keeps_attributes: bool,
 }
@@ -29,11 +29,12 @@ impl Routing {
 
     /// Replies to a command, or to one step of it.
     pub(crate) fn reply(&mut self, request: u64, reply: Reply) {
-        match self.has_deliveries()
-            && self.deliveries.get(&request).is_some_and(|it| it.is_captured)
-        {
-            true => self.report(Internal::Reply { request, reply: Box::new(reply) }),
-            false => self.final_reply(request, reply),
+        let delivery = if self.has_deliveries() { self.deliveries.get(&request) } else { None };
+        match delivery.and_then(|it| it.waiter) {
+            Some(waiter) => {
+                self.report(Internal::Reply { request, waiter, reply: Box::new(reply) })
+            }
+            None => self.final_reply(request, reply),
         }
     }
 
