@@ -45,6 +45,9 @@ const MAX_BACKOFF: Duration = Duration::from_millis(500);
 /// which leaves time for a retry. A write that has been sent may use all of the remaining time. If
 /// the write times out, it is not retried, but the next call goes to another node.
 ///
+/// A name lookup may use all of the remaining time. If it takes more than half a second, the client
+/// also looks up the nodes that it has not tried yet, and uses the first one that is resolved.
+///
 /// # Concurrency and cancellation
 /// Calls may run concurrently. Each uses its own connection, which later calls reuse. Dropping a
 /// call's future cancels the call, but a write may still take effect.
@@ -471,8 +474,13 @@ impl Client {
         let mut indeterminate = None;
         let mut backoff = MIN_BACKOFF;
         let mut attempts = 0;
+        let mut tried = Vec::new();
         loop {
             let has_others = attempts + 1 < known.len() && attempts < self.options.retries as usize;
+            if has_others && known.member(at).pool.needs_lookup() {
+                // On a timeout, the attempt below fails at once with the usual error.
+                at = timeout_at(deadline, known.first_resolved(at, &tried)).await.unwrap_or(at);
+            }
             let poll = call.poll_until.map(|end| wait::poll(call, end, deadline, has_others));
             let (call, until) = match (&poll, kind) {
                 (Some((poll, until)), _) => (poll, *until),
@@ -492,6 +500,7 @@ impl Client {
                 known.failed(at);
                 self.members.ask_soon();
             }
+            tried.push(at);
             at = (at + 1) % known.len();
             if !failure.members.is_empty() {
                 known = self.members.told(&failure.members);

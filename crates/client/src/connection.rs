@@ -1,6 +1,7 @@
 use std::{
     fmt,
     future::poll_fn,
+    io,
     pin::{Pin, pin},
     task::{Context, Poll},
     time::Duration,
@@ -13,7 +14,7 @@ use hyper::{
     client::conn::http1::{self, SendRequest},
 };
 use hyper_util::rt::TokioIo;
-use tokio::time::{Sleep, sleep};
+use tokio::time::{Sleep, sleep, timeout};
 
 use crate::{
     AddressError, ClientError, ClientOptions, Found, GetOptions, PutOptions, Token, Written,
@@ -27,6 +28,8 @@ use crate::{
 
 /// The number of timer ticks per timeout period.
 const TICKS: u32 = 4;
+/// The minimum time limit for a name lookup, however short the timeout of a call is.
+const MIN_LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A single connection to one node, for one call at a time.
 ///
@@ -35,7 +38,9 @@ const TICKS: u32 = 4;
 /// the connection itself, which minimizes the CPU time per call.
 ///
 /// A call times out after 1 to 1.25 times [`ClientOptions::timeout`]. A timeout in the options of
-/// an individual call is only passed on to the node, and is not enforced locally.
+/// an individual call is only passed on to the node, and is not enforced locally. Opening the
+/// connection takes additional time: its name lookup may take as long as that timeout, and at least
+/// one second.
 ///
 /// ```no_run
 /// use quorate_client::{ClientOptions, Connection, PutOptions};
@@ -223,6 +228,11 @@ impl Connection {
 
     async fn reopen(&mut self) -> Result<(), ConnectionError> {
         if !self.is_open() {
+            let lookup = self.node.resolver().resolve();
+            let addrs = timeout(self.timeout.max(MIN_LOOKUP_TIMEOUT), lookup).await;
+            addrs
+                .unwrap_or_else(|_| Err(io::Error::other("the name lookup timed out")))
+                .map_err(|error| self.node.broken("is unreachable", &error))?;
             let (sender, driver) = self.node.connect().await?;
             self.open_connection = Some(Box::new(OpenConnection { sender, driver: Some(driver) }));
         }

@@ -41,6 +41,7 @@ mod members;
 mod node;
 mod options;
 mod pool;
+mod resolver;
 mod socket;
 mod target;
 #[cfg(feature = "tls")]

@@ -28,6 +28,7 @@ use crate::{
     AddressError, ClientOptions,
     node::Endpoint,
     pool::{HttpAnswer, HttpCall, Pool, SendState},
+    resolver::first_resolved,
 };
 
 /// The delay before the first discovery, which spares short-lived clients the extra requests. A
@@ -36,6 +37,8 @@ const ASK_SOON: Duration = Duration::from_secs(1);
 const ASK_EVERY: Duration = Duration::from_secs(30);
 const PAGE_TIMEOUT: Duration = Duration::from_secs(2);
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(1);
+/// The time limit for the name lookup that precedes a discovery request or a health check.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of concurrent health checks.
 const TRIED_AT_ONCE: usize = 16;
 /// The maximum number of member addresses to accept from an error response.
@@ -223,6 +226,9 @@ impl Members {
     }
 
     async fn get(&self, member: &Member, path: &str, after: Duration) -> Option<HttpAnswer> {
+        if member.pool.needs_lookup() {
+            timeout(LOOKUP_TIMEOUT, member.pool.resolver().resolve()).await.ok()?.ok()?;
+        }
         let (token, target) = (self.options.token.clone(), path.to_owned());
         let call = HttpCall { token, ..HttpCall::new(Method::GET, target, Bytes::new()) };
         let answer = timeout(after, member.pool.call(&call, &mut SendState::NotSent)).await;
@@ -289,6 +295,18 @@ impl Known {
             }
         }
         first.unwrap_or(current)
+    }
+
+    /// Waits for the name lookup of the node at index `at`. If it is slow, also looks up the nodes
+    /// that are not in `tried`. Returns the index of the node whose lookup finishes first.
+    pub(crate) async fn first_resolved(&self, at: usize, tried: &[usize]) -> usize {
+        let nodes = (0..self.len()).map(|i| (at + i) % self.len());
+        let nodes = nodes.filter(|other| *other == at || !tried.contains(other));
+        let first = first_resolved(nodes.map(|at| (at, self.members[at].pool.resolver()))).await;
+        if first != at {
+            self.failed(at);
+        }
+        first
     }
 
     /// Records a successful response from the node at index `at`. `is_other` is set if earlier

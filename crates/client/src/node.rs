@@ -9,13 +9,16 @@ use hyper::{
 };
 use hyper_util::rt::TokioIo;
 use tokio::{
-    net::{TcpStream, lookup_host},
+    net::TcpStream,
     task::JoinSet,
     time::{sleep, timeout},
 };
 
-use crate::{AddressError, ClientOptions, Token, pool::ConnectionError, socket::Socket};
+use crate::{
+    AddressError, ClientOptions, Token, pool::ConnectionError, resolver::Resolver, socket::Socket,
+};
 
+/// The time limit for opening a TCP connection. It does not include the name lookup.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long to wait for a connection attempt before trying the host's next address in parallel.
 const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(250);
@@ -34,6 +37,7 @@ pub(crate) type Http1Connection =
 pub(crate) struct Endpoint {
     authority: String,
     host: HeaderValue,
+    resolver: Resolver,
     /// The TLS configuration, and the name that the node's certificate must have.
     #[cfg(feature = "tls")]
     tls: Option<(crate::ClientTls, rustls::pki_types::ServerName<'static>)>,
@@ -67,6 +71,7 @@ impl Endpoint {
         Ok(Self {
             authority: address.to_owned(),
             host,
+            resolver: Resolver::new(address),
             #[cfg(feature = "tls")]
             tls,
         })
@@ -74,6 +79,10 @@ impl Endpoint {
 
     pub(crate) fn authority(&self) -> &str {
         &self.authority
+    }
+
+    pub(crate) const fn resolver(&self) -> &Resolver {
+        &self.resolver
     }
 
     pub(crate) fn request(
@@ -96,8 +105,11 @@ impl Endpoint {
         Ok(request)
     }
 
+    /// Opens a connection. The caller must limit the time of the name lookup.
     pub(crate) async fn connect(&self) -> Result<Http1Connection, ConnectionError> {
-        let socket = timeout(CONNECT_TIMEOUT, self.connect_socket())
+        let addrs = self.resolver.resolve().await;
+        let addrs = addrs.map_err(|error| self.broken("is unreachable", &error))?;
+        let socket = timeout(CONNECT_TIMEOUT, connect_to_any(addrs.into_iter()))
             .await
             .map_err(|error| self.broken("is unreachable", &error))?
             .and_then(|socket| socket.set_nodelay(true).map(|()| socket))
@@ -105,10 +117,6 @@ impl Endpoint {
         http1::handshake(TokioIo::new(self.handshake_tls(socket).await?))
             .await
             .map_err(|error| self.broken("closed the connection", &error))
-    }
-
-    async fn connect_socket(&self) -> io::Result<TcpStream> {
-        connect_to_any(lookup_host(&self.authority).await?).await
     }
 
     #[cfg(feature = "tls")]

@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use crate::{
     Token,
     node::{Endpoint, MAX_ANSWER_BYTES},
+    resolver::Resolver,
 };
 
 /// Connections that have been idle for longer than this are not reused. The node may be about to
@@ -98,6 +99,16 @@ impl Pool {
 
     pub(crate) fn authority(&self) -> &str {
         self.node.authority()
+    }
+
+    pub(crate) const fn resolver(&self) -> &Resolver {
+        self.node.resolver()
+    }
+
+    /// Whether the next request is expected to look up the node's name.
+    pub(crate) fn needs_lookup(&self) -> bool {
+        let is_usable = |idle: &Idle| idle.since.elapsed() <= MAX_IDLE && !idle.sender.is_closed();
+        !self.resolver().is_literal() && !self.idle().iter().rev().any(is_usable)
     }
 
     /// Sends a request and waits for the response. `progress` records whether the request was sent,
