@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::{
     AddressError, ClientError, ClientOptions, Content, FoundContent, GetOptions, HeldKeys,
-    PutOptions,
+    PutOptions, Quorums,
     answer::{CallFailure, CallKind},
     held,
     members::Members,
@@ -54,6 +54,7 @@ const MAX_BACKOFF: Duration = Duration::from_millis(500);
 pub struct Client {
     members: Arc<Members>,
     options: ClientOptions,
+    pub(crate) quorums: Quorums,
 }
 
 /// The result of a successful write.
@@ -104,7 +105,7 @@ impl Client {
         options: ClientOptions,
     ) -> Result<Self, AddressError> {
         let members = Arc::new(Members::new(addrs, &options, true)?);
-        Ok(Self { members, options })
+        Ok(Self { members, options, quorums: Quorums::default() })
     }
 
     /// Creates a client that uses only the given addresses and does not discover other nodes. Use
@@ -117,7 +118,26 @@ impl Client {
         options: ClientOptions,
     ) -> Result<Self, AddressError> {
         let members = Arc::new(Members::new(addrs, &options, false)?);
-        Ok(Self { members, options })
+        Ok(Self { members, options, quorums: Quorums::default() })
+    }
+
+    /// Sets the consistency level and quorums of all reads, writes, batches and waits. The options
+    /// of a call override them field by field.
+    ///
+    /// Nodes reject a conditional write unless these settings allow atomic consistency with
+    /// majority quorums.
+    ///
+    /// ```
+    /// use quorate_client::{Client, ClientOptions, Consistency, Quorums};
+    ///
+    /// let mut quorums = Quorums::default();
+    /// quorums.consistency = Some(Consistency::Atomic);
+    /// let client = Client::new(["127.0.0.1:9001"], ClientOptions::default())?.with_quorums(quorums);
+    /// # Ok::<(), quorate_client::AddressError>(())
+    /// ```
+    #[must_use]
+    pub fn with_quorums(self, quorums: Quorums) -> Self {
+        Self { quorums, ..self }
     }
 
     /// The addresses of the nodes that the client currently knows: the initial ones, plus those
@@ -220,7 +240,7 @@ impl Client {
         options: &GetOptions,
     ) -> Result<Option<Found>, ClientError> {
         check(key)?;
-        let target = target::of_read(key, options);
+        let target = target::of_read(key, options, self.quorums);
         let call = self.client_call(Method::GET, target, Bytes::new()).of_key(key);
         found(&self.call(&call, CallKind::Read, options.timeout).await?)
     }
@@ -236,7 +256,7 @@ impl Client {
         options: &GetOptions,
     ) -> Result<Option<FoundContent>, ClientError> {
         check(key)?;
-        let target = target::of_read(key, options);
+        let target = target::of_read(key, options, self.quorums);
         let call = self.client_call(Method::GET, target, Bytes::new()).of_key(key);
         let answer = self.call(&call, CallKind::Read, options.timeout).await?;
         let found = found(&answer)?;
@@ -332,7 +352,7 @@ impl Client {
         options: &GetOptions,
     ) -> Result<Option<Version>, ClientError> {
         check(key)?;
-        let target = target::of_read(key, options);
+        let target = target::of_read(key, options, self.quorums);
         let call = self.client_call(Method::HEAD, target, Bytes::new()).of_key(key);
         let answer = self.call(&call, CallKind::Read, options.timeout).await?;
         (answer.status != StatusCode::NOT_FOUND).then(|| answer.version()).transpose()
@@ -404,7 +424,7 @@ impl Client {
         content: Content,
         options: &PutOptions,
     ) -> Result<HttpCall, ClientError> {
-        let target = target::of_write(key, options, content.expiry);
+        let target = target::of_write(key, options, self.quorums, content.expiry);
         let (body, media_type) = content.into_parts()?;
         Ok(HttpCall { media_type, ..self.client_call(method, target, body).of_key(key) })
     }

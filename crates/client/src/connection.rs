@@ -17,7 +17,8 @@ use hyper_util::rt::TokioIo;
 use tokio::time::{Sleep, sleep, timeout};
 
 use crate::{
-    AddressError, ClientError, ClientOptions, Found, GetOptions, PutOptions, Token, Written,
+    AddressError, ClientError, ClientOptions, Found, GetOptions, PutOptions, Quorums, Token,
+    Written,
     answer::{CallFailure, CallKind},
     client::{check, check_value, found, instant_after},
     node::{Endpoint, MAX_ANSWER_BYTES},
@@ -156,7 +157,7 @@ impl Connection {
         options: &GetOptions,
     ) -> Result<Option<Found>, ClientError> {
         check(key)?;
-        let target = target::of_read(key, options);
+        let target = target::of_read(key, options, Quorums::default());
         found(&self.call(Method::GET, &target, Bytes::new(), CallKind::Read).await?)
     }
 
@@ -168,7 +169,7 @@ impl Connection {
         options: &PutOptions,
     ) -> Result<Written, ClientError> {
         check(key)?;
-        let target = target::of_write(key, options, None);
+        let target = target::of_write(key, options, Quorums::default(), None);
         self.call(method, &target, body, CallKind::Write).await?.written()
     }
 

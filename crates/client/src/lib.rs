@@ -55,7 +55,7 @@ pub use content::{Content, FoundContent};
 pub use error::{Acks, AddressError, ClientError};
 pub use held::{HeldKey, HeldKeys};
 pub use keys::{KeyPage, KeyStream, ListedKey, PageSource};
-pub use options::{ClientOptions, Consistency, GetOptions, PutOptions, Replicas, Token};
+pub use options::{ClientOptions, Consistency, GetOptions, PutOptions, Quorums, Replicas, Token};
 #[cfg(feature = "tls")]
 pub use tls::{ClientTls, ClientTlsError};
 pub use wait::Change;

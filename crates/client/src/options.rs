@@ -115,6 +115,22 @@ impl fmt::Display for Replicas {
     }
 }
 
+/// A client's default consistency level and quorums. See
+/// [`Client::with_quorums`](crate::Client::with_quorums).
+///
+/// Nodes check `r` and `w` together, for reads and writes alike. For example,
+/// [`Consistency::Quorum`] allows a write with `w` = 1 only if `r` is all replicas.
+#[non_exhaustive]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Quorums {
+    /// The consistency level.
+    pub consistency: Option<Consistency>,
+    /// How many replicas must respond to a read.
+    pub r: Option<Replicas>,
+    /// How many replicas must acknowledge a write.
+    pub w: Option<Replicas>,
+}
+
 /// The options of a write. Options that are `None` default to the cluster's configuration.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PutOptions {

@@ -1,8 +1,11 @@
-use std::{fmt::Write, time::Duration};
+use std::{
+    fmt::{Display, Write},
+    time::Duration,
+};
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 
-use crate::{Consistency, GetOptions, PutOptions, Replicas, content::Expiry};
+use crate::{GetOptions, PutOptions, Quorums, content::Expiry};
 
 /// The maximum timeout that a node accepts.
 const MAX_TIMEOUT_MS: u128 = 60_000;
@@ -15,40 +18,51 @@ const ENCODED: &AsciiSet =
 /// because proxies would otherwise resolve those segments and change the key.
 const ENCODED_WITH_SLASHES: &AsciiSet = &ENCODED.add(b'/');
 
-/// The path and query of a write.
-pub(crate) fn of_write(key: &[u8], options: &PutOptions, expiry: Option<Expiry>) -> String {
+/// The path and query of a write. `options` override the client's `defaults`.
+pub(crate) fn of_write(
+    key: &[u8],
+    options: &PutOptions,
+    defaults: Quorums,
+    expiry: Option<Expiry>,
+) -> String {
     // The node reports the owners that lack the write when its own deadline expires, so that
     // deadline must come before the client's.
     let reserve =
         |after: Duration| if options.wait_for_owners { after / 10 } else { Duration::ZERO };
     let timeout = options.timeout.map(|after| after - reserve(after));
     let PutOptions { w, sloppy, consistency, wait_for_owners, .. } = *options;
-    let mut target = of_key(key, "w", w, sloppy, consistency, timeout, wait_for_owners);
-    if let Some((name, ms)) = expiry.map(Expiry::parameter) {
-        let mark = if target.contains('?') { '&' } else { '?' };
-        write!(target, "{mark}{name}={ms}").expect("writing into memory cannot fail");
-    }
-    target
+    let consistency = consistency.or(defaults.consistency);
+    let quorums = Quorums { consistency, r: defaults.r, w: w.or(defaults.w) };
+    let target = of_key(key, quorums, sloppy, timeout, wait_for_owners);
+    let expiry = expiry.map(Expiry::parameter);
+    expiry.into_iter().fold(target, |target, (name, ms)| with_parameter(target, name, ms))
 }
 
-/// The path and query of a read.
-pub(crate) fn of_read(key: &[u8], options: &GetOptions) -> String {
+/// The path and query of a read. `options` override the client's `defaults`.
+pub(crate) fn of_read(key: &[u8], options: &GetOptions, defaults: Quorums) -> String {
     let GetOptions { r, sloppy, consistency, timeout } = *options;
-    of_key(key, "r", r, sloppy, consistency, timeout, false)
+    let consistency = consistency.or(defaults.consistency);
+    let quorums = Quorums { consistency, r: r.or(defaults.r), w: defaults.w };
+    of_key(key, quorums, sloppy, timeout, false)
 }
 
-/// The path and query of a batch.
-pub(crate) fn of_batch(options: &PutOptions) -> String {
+/// The path and query of a batch. `options` override the client's `defaults`.
+pub(crate) fn of_batch(options: &PutOptions, defaults: Quorums) -> String {
     let options = PutOptions { wait_for_owners: false, ..*options };
-    of_write(b"x", &options, None).replacen("/kv/x", "/batch", 1)
+    of_write(b"x", &options, defaults, None).replacen("/kv/x", "/batch", 1)
+}
+
+/// Appends a query parameter to `target`.
+pub(crate) fn with_parameter(mut target: String, name: &str, value: impl Display) -> String {
+    let mark = if target.contains('?') { '&' } else { '?' };
+    write!(target, "{mark}{name}={value}").expect("writing into memory cannot fail");
+    target
 }
 
 fn of_key(
     key: &[u8],
-    name: &str,
-    replicas: Option<Replicas>,
+    Quorums { consistency, r, w }: Quorums,
     sloppy: Option<bool>,
-    consistency: Option<Consistency>,
     timeout: Option<Duration>,
     wait: bool,
 ) -> String {
@@ -58,14 +72,15 @@ fn of_key(
     let encoded = if has_dot_segment { ENCODED_WITH_SLASHES } else { ENCODED };
     target.extend(percent_encode(key, encoded));
     let parameters = [
-        replicas.map(|replicas| format!("{name}={replicas}")),
+        r.map(|r| format!("r={r}")),
+        w.map(|w| format!("w={w}")),
         sloppy.map(|sloppy| format!("sloppy={sloppy}")),
         consistency.map(|level| format!("consistency={level}")),
         timeout
             .map(|timeout| format!("timeout_ms={}", timeout.as_millis().clamp(1, MAX_TIMEOUT_MS))),
         wait.then(|| "wait=owners".to_owned()),
     ];
-    for (parameter, mark) in parameters.into_iter().flatten().zip("?&&&&".chars()) {
+    for (parameter, mark) in parameters.into_iter().flatten().zip("?&&&&&".chars()) {
         write!(target, "{mark}{parameter}").expect("writing into memory cannot fail");
     }
     target
@@ -74,6 +89,25 @@ fn of_key(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{Consistency, Replicas};
+
+    fn of_read(key: &[u8], options: &GetOptions) -> String {
+        super::of_read(key, options, Quorums::default())
+    }
+
+    fn of_write(key: &[u8], options: &PutOptions, expiry: Option<(&str, u64)>) -> String {
+        super::of_write(key, options, Quorums::default(), expiry)
+    }
+
+    #[test]
+    fn the_options_of_a_call_override_the_defaults_of_the_client() {
+        let (r, w) = (Some(Replicas::All), Some(Replicas::One));
+        let defaults = Quorums { consistency: Some(Consistency::Quorum), r, w };
+        let get = GetOptions { consistency: Some(Consistency::Eventual), ..GetOptions::default() };
+        assert_eq!(super::of_read(b"k", &get, defaults), "/kv/k?r=all&w=one&consistency=eventual");
+        let put = PutOptions { w: Some(Replicas::Count(2)), ..PutOptions::default() };
+        assert_eq!(of_batch(&put, defaults), "/batch?r=all&w=2&consistency=quorum");
+    }
 
     #[test]
     fn bytes_of_keys_are_encoded_except_for_slashes() {

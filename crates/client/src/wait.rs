@@ -11,10 +11,10 @@ use quorate_record::Version;
 use tokio::time::Instant;
 
 use crate::{
-    Client, ClientError, Found, GetOptions,
+    Client, ClientError, Found, FoundContent, GetOptions,
     answer::CallKind,
     client::{check, found, instant_after},
-    pool::HttpCall,
+    pool::{HttpAnswer, HttpCall},
     target,
 };
 
@@ -59,10 +59,42 @@ impl Client {
         known: Option<&Version>,
         timeout: Duration,
     ) -> Result<Change, ClientError> {
+        match self.poll_for_change(key, known, timeout).await? {
+            Some(answer) => Ok(found(&answer)?.map_or(Change::Absent, Change::Found)),
+            None => Ok(Change::None),
+        }
+    }
+
+    /// Waits like [`wait_for_change`](Self::wait_for_change), and returns the new value with its
+    /// media type and expiry time. Returns `None` if the wait times out, or if the known value was
+    /// deleted or has expired.
+    ///
+    /// # Errors
+    /// [`ClientError`], as for [`get`](Self::get).
+    pub async fn wait_for_content(
+        &self,
+        key: &[u8],
+        known: Option<&Version>,
+        timeout: Duration,
+    ) -> Result<Option<FoundContent>, ClientError> {
+        let Some(answer) = self.poll_for_change(key, known, timeout).await? else {
+            return Ok(None);
+        };
+        Ok(found(&answer)?.map(|found| FoundContent::read(found, &answer)))
+    }
+
+    /// Polls until a response reports a change, and returns that response. Returns `None` on a
+    /// timeout.
+    async fn poll_for_change(
+        &self,
+        key: &[u8],
+        known: Option<&Version>,
+        timeout: Duration,
+    ) -> Result<Option<HttpAnswer>, ClientError> {
         check(key)?;
         let end = instant_after(timeout);
         let deadline = (end + GRACE).max(instant_after(MIN_TIMEOUT));
-        let target = target::of_read(key, &GetOptions::default());
+        let target = target::of_read(key, &GetOptions::default(), self.quorums);
         let mut call = self.client_call(Method::GET, target, Bytes::new());
         call.poll_until = Some(end);
         call.condition = known.map(|version| {
@@ -74,21 +106,19 @@ impl Client {
             let remaining = deadline.saturating_duration_since(Instant::now());
             let answer = match self.call(&call, CallKind::Read, Some(remaining)).await {
                 // Only the final poll is overdue, so report a normal timeout, not an error.
-                Err(_) if is_nearly_over && Instant::now() >= deadline => return Ok(Change::None),
+                Err(_) if is_nearly_over && Instant::now() >= deadline => return Ok(None),
                 outcome => outcome?,
             };
             is_nearly_over = Instant::now() + LAST_POLL >= end;
             // A deleted key also has a version, until its tombstone is purged.
             let version = answer.version().ok();
-            let change = match answer.status {
-                StatusCode::NOT_MODIFIED => Change::None,
-                StatusCode::NOT_FOUND if known.is_none() || version.as_ref() == known => {
-                    Change::None
-                }
-                _ => found(&answer)?.map_or(Change::Absent, Change::Found),
+            let has_changed = match answer.status {
+                StatusCode::NOT_MODIFIED => false,
+                StatusCode::NOT_FOUND => known.is_some() && version.as_ref() != known,
+                _ => true,
             };
-            if change != Change::None || Instant::now() >= end {
-                return Ok(change);
+            if has_changed || Instant::now() >= end {
+                return Ok(has_changed.then_some(answer));
             }
         }
     }
@@ -110,6 +140,7 @@ pub(crate) fn poll(
     let wait = if is_last { remaining } else { (remaining / 2).min(LONGEST_POLL) };
     let margin = deadline.saturating_duration_since(now + wait);
     let margin = if has_other_nodes && !is_last { margin / 2 } else { margin };
-    let target = format!("{}?wait_ms={}", call.target, wait.as_micros().div_ceil(1_000).max(1));
+    let wait_ms = wait.as_micros().div_ceil(1_000).max(1);
+    let target = target::with_parameter(call.target.clone(), "wait_ms", wait_ms);
     (HttpCall { target, ..call.clone() }, now + wait + margin.min(MARGIN))
 }
