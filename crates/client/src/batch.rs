@@ -108,7 +108,7 @@ impl Client {
         let is_write = items.iter().any(|item| item.is_write);
         let count = items.len();
         let items: Vec<Value> = items.into_iter().map(|item| item.fields.into()).collect();
-        let target = crate::target::of_batch(options, self.quorums);
+        let target = crate::target::of_batch(options, self.quorums());
         let body =
             serde_json::to_vec(&BTreeMap::from([("items", items)])).expect("all keys are text");
         let call = self.client_call(Method::POST, target, body.into());

@@ -54,7 +54,7 @@ const MAX_BACKOFF: Duration = Duration::from_millis(500);
 pub struct Client {
     members: Arc<Members>,
     options: ClientOptions,
-    pub(crate) quorums: Quorums,
+    quorums: Quorums,
 }
 
 /// The result of a successful write.
@@ -138,6 +138,12 @@ impl Client {
     #[must_use]
     pub fn with_quorums(self, quorums: Quorums) -> Self {
         Self { quorums, ..self }
+    }
+
+    /// The settings from [`with_quorums`](Self::with_quorums).
+    #[must_use]
+    pub const fn quorums(&self) -> Quorums {
+        self.quorums
     }
 
     /// The addresses of the nodes that the client currently knows: the initial ones, plus those

@@ -94,7 +94,7 @@ impl Client {
         check(key)?;
         let end = instant_after(timeout);
         let deadline = (end + GRACE).max(instant_after(MIN_TIMEOUT));
-        let target = target::of_read(key, &GetOptions::default(), self.quorums);
+        let target = target::of_read(key, &GetOptions::default(), self.quorums());
         let mut call = self.client_call(Method::GET, target, Bytes::new());
         call.poll_until = Some(end);
         call.condition = known.map(|version| {
