@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import pytest
 from cluster import Cluster, free_ports
@@ -13,6 +13,8 @@ from cluster import Cluster, free_ports
 from quorate_kv import Client, ConditionError, IndeterminateError, RefusedError, UnavailableError
 
 if TYPE_CHECKING:
+    from datetime import datetime
+
     from blocking import MakeClient
 
 
@@ -204,3 +206,22 @@ def test_an_update_begins_again_when_another_client_was_faster(cluster: Cluster,
         assert (seen, bytes(found), found.content_type) == ([None, b"rival"], b"rival!", "text/plain")
         with pytest.raises(ConditionError):
             store.update(key, append, timeout=0)
+
+
+def test_an_update_keeps_the_expiry_only_on_request(cluster: Cluster, make_client: MakeClient) -> None:
+    key = f"update-ttl/{make_client.__name__}"
+    with make_client(cluster.addrs, timeout=10) as store:
+
+        def expiry_after_update(**options: Any) -> datetime | None:  # noqa: ANN401
+            store.update(key, lambda value: (value or b"") + b"!", **options)
+            found = store.get(key, consistency="atomic")
+            assert found is not None
+            return found.expires
+
+        first = expiry_after_update(ttl=3600, keep_ttl=True)
+        assert first is not None
+        assert expiry_after_update(keep_ttl=True) == first
+        assert expiry_after_update(ttl=7200, keep_ttl=True) == first
+        assert expiry_after_update(ttl=7200) not in (first, None)
+        assert expiry_after_update() is None
+        assert expiry_after_update(keep_ttl=True) is None

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import random
 import ssl
+from dataclasses import dataclass
 from time import monotonic
 from typing import TYPE_CHECKING, Any
 
@@ -65,6 +66,20 @@ class Nodes:
         }
 
 
+@dataclass
+class Limits:
+    """The time limits of one attempt, as values of `time.monotonic()`."""
+
+    deadline: float
+    call_deadline: float
+    untried_hosts: list[str]
+    """The hosts of the nodes that later attempts may try for the first time."""
+
+    def extend(self, seconds: float) -> None:
+        """Move the attempt's deadline, but not past that of the call."""
+        self.deadline = min(self.deadline + seconds, self.call_deadline)
+
+
 class Attempts:
     """The retry state of one call, across all its requests."""
 
@@ -76,10 +91,12 @@ class Attempts:
         self._at = nodes.first
         self._failed = 0
 
-    def request(self) -> tuple[dict[str, Any], float]:
-        """Return the next request as arguments for httpcore, and its deadline."""
+    def request(self) -> tuple[dict[str, Any], Limits]:
+        """Return the next request as arguments for httpcore, and its time limits."""
         now, call = monotonic(), self._call
-        has_others = min(len(self._nodes.addresses) - 1, self._nodes.retries) > self._failed
+        addresses = self._nodes.addresses
+        untried = min(len(addresses) - 1, self._nodes.retries) - self._failed
+        has_others = untried > 0
         target, deadline = call.target, self._deadline
         if call.poll_until is not None:
             remaining = max(call.poll_until - now, 0)
@@ -92,14 +109,15 @@ class Attempts:
             # Give a read half the remaining time, to leave time for another node. A write cannot be retried once it is
             # sent, so it gets all the time.
             deadline = now + (deadline - now) / 2
-        address = self._nodes.addresses[self._at]
+        address = addresses[self._at]
         request = {
             "method": call.method,
             "url": httpcore.URL(scheme=self._nodes.scheme, host=address.host, port=address.port, target=target),
             "content": call.body if call.method == "PUT" else None,
             "headers": {"Host": str(address), **self._nodes.headers, **call.headers},
         }
-        return request, deadline
+        hosts = [addresses[(self._at + 1 + i) % len(addresses)].host for i in range(untried)]
+        return request, Limits(deadline, self._deadline, hosts)
 
     def answered(self, answer: Answer) -> float | None:
         """Handle a response: return `None` on success, or else the seconds to wait before retrying.

@@ -12,10 +12,10 @@ from quorate_kv._arguments import check_seconds, to_bytes
 from quorate_kv._attempts import TRANSPORT_ERRORS, Attempts, Nodes
 from quorate_kv._errors import ConditionError, UnavailableError
 from quorate_kv._keys import ListedKey, Pages
-from quorate_kv._network import Backend, deadline
+from quorate_kv._network import Backend, limited
 from quorate_kv._process import PerProcess
 from quorate_kv._request import Call, Consistency, Options, Replicas, headers_of_write, target
-from quorate_kv._update import Conflicts, replacing
+from quorate_kv._update import Conflicts, Update
 from quorate_kv._wait import Wait
 
 if TYPE_CHECKING:
@@ -128,25 +128,29 @@ class Client:
         function: Callable[[Value | None], str | bytes],
         *,
         ttl: float | None = None,
+        keep_ttl: bool = False,
         timeout: float = 10.0,
     ) -> Written:
         """Atomically replace the value of a key with `function(value)`.
 
-        `function` receives the current value, or `None` if there is none. The content type is preserved. With `ttl`,
-        the new value expires after that many seconds.
+        `function` receives the current value, or `None` if there is none. The content type is preserved.
+
+        Like `put`, an update replaces the expiry: the new value expires after `ttl` seconds, or never without `ttl`.
+        With `keep_ttl`, a value that has an expiry time keeps it, and `ttl` applies only if there is none.
 
         If another client writes the key in the meantime, `function` is called again with the new value. If there is no
         time left to retry, the call raises `ConditionError`. A write with an unknown outcome raises
         `IndeterminateError`. The call takes at most `timeout` seconds, plus the duration of the last call to
         `function`.
         """
+        update = Update(key, ttl, keep_ttl)
         conflicts = Conflicts(timeout, self._timeout)
         while True:
             value = self.get(key, consistency="atomic", timeout=conflicts.timeout())
             remaining = conflicts.timeout()
-            new = function(value)
+            write = update.write(value, function(value), remaining, self._timeout)
             try:
-                return self.put(key, new, ttl=ttl, timeout=remaining, **replacing(value))
+                return self._call(write).written()
             except ConditionError as error:
                 time.sleep(conflicts.pause(error))
 
@@ -203,9 +207,9 @@ class Client:
             raise RuntimeError("the client is closed")
         attempts = Attempts(self._nodes, call)
         while True:
-            request, until = attempts.request()
+            request, limits = attempts.request()
             try:
-                with deadline(until):
+                with limited(limits):
                     answer = Answer.of(self._pool.get().request(**request))
             except TRANSPORT_ERRORS as error:
                 pause: float | None = attempts.broken(error)

@@ -5,10 +5,8 @@ httpcore's own timeouts apply to each socket operation, so a slow node could pro
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
-import ipaddress
-import socket
-import threading
 from concurrent import futures
 from contextvars import ContextVar
 from time import monotonic
@@ -16,57 +14,49 @@ from typing import TYPE_CHECKING, Any
 
 import httpcore
 
+from quorate_kv._lookup import Lookup, Resolver
+
 if TYPE_CHECKING:
     import ssl
     from collections.abc import Iterator
 
+    from quorate_kv._attempts import Limits
+
 _CONNECT_TIMEOUT_S = 1.0
+"""The time limit for opening a connection. It does not include the name lookup."""
 _MAX_TIMEOUT_S = 86_400.0
 """Sockets do not accept an infinite timeout."""
 _WRITE_BYTES = 16 * 1024
 """A blocking write restarts its timeout whenever it makes progress, so data is written in small chunks."""
+_NEXT_ADDRESS_AFTER_S = 0.25
+"""How long an asyncio connection attempt may take before the host's next address is tried in parallel."""
 
-_deadline: ContextVar[float] = ContextVar("deadline")
+_limits: ContextVar[Limits] = ContextVar("limits")
 
 
 @contextlib.contextmanager
-def deadline(at: float) -> Iterator[None]:
-    """Make socket operations of this thread or task time out when `time.monotonic()` reaches `at`."""
-    previous = _deadline.set(at)
+def limited(limits: Limits) -> Iterator[None]:
+    """Apply the time limits of an attempt to the name lookups and socket operations of this thread or task."""
+    previous = _limits.set(limits)
     try:
         yield
     finally:
-        _deadline.reset(previous)
+        _limits.reset(previous)
 
 
 def _remaining(error: type[httpcore.TimeoutException], limit: float = _MAX_TIMEOUT_S) -> float:
-    remaining = _deadline.get() - monotonic()
+    remaining = _limits.get().deadline - monotonic()
     if remaining <= 0:
         raise error("timed out")
     return min(remaining, limit)
 
 
-def _resolve(host: str, port: int) -> list[str]:
-    """Look up the IP addresses of a host, in a thread because `getaddrinfo` has no timeout."""
-    with contextlib.suppress(ValueError):
-        return [str(ipaddress.ip_address(host))]
-    found: futures.Future[list[str]] = futures.Future()
-
-    def look_up() -> None:
-        try:
-            found.set_result([str(it[4][0]) for it in socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)])
-        except OSError as error:
-            found.set_exception(httpcore.ConnectError(error))
-
-    threading.Thread(target=look_up, daemon=True).start()
-    try:
-        return found.result(_remaining(httpcore.ConnectTimeout))
-    except futures.TimeoutError:
-        raise httpcore.ConnectTimeout("the name lookup timed out") from None
-
-
 class Backend(httpcore.NetworkBackend):
     """Opens blocking connections."""
+
+    def __init__(self) -> None:
+        """Create a backend with its own name lookups."""
+        self._resolver = Resolver()
 
     def connect_tcp(self, host: str, port: int, *_: object, **__: object) -> httpcore.NetworkStream:
         """Connect to the first address of the host that accepts."""
@@ -75,7 +65,10 @@ class Backend(httpcore.NetworkBackend):
             timeout = _remaining(httpcore.ConnectTimeout, _CONNECT_TIMEOUT_S)
             return _Stream(httpcore.SyncBackend().connect_tcp(ip, port, timeout))
 
-        *others, last = _resolve(host, port)
+        lookup = Lookup(self._resolver, host, _limits.get())
+        for lookups, seconds in lookup.waits():
+            futures.wait(lookups, seconds, futures.FIRST_COMPLETED)
+        *others, last = lookup.ips()
         for ip in others:
             with contextlib.suppress(httpcore.ConnectError, httpcore.ConnectTimeout):
                 return connect(ip)
@@ -113,10 +106,51 @@ class _Stream(httpcore.NetworkStream):
 class AsyncBackend(httpcore.AsyncNetworkBackend):
     """Opens connections for asyncio."""
 
+    def __init__(self) -> None:
+        """Create a backend with its own name lookups."""
+        self._resolver = Resolver()
+
     async def connect_tcp(self, host: str, port: int, *_: object, **__: object) -> httpcore.AsyncNetworkStream:
-        """Connect; the timeout includes the name lookup."""
-        timeout = _remaining(httpcore.ConnectTimeout, _CONNECT_TIMEOUT_S)
-        return _AsyncStream(await httpcore.AnyIOBackend().connect_tcp(host, port, timeout))
+        """Connect to the first address of the host that accepts."""
+        lookup = Lookup(self._resolver, host, _limits.get())
+        for lookups, seconds in lookup.waits():
+            waiters = [asyncio.wrap_future(it) for it in lookups]
+            try:
+                await asyncio.wait(waiters, timeout=seconds, return_when=asyncio.FIRST_COMPLETED)
+            finally:
+                # A lookup may finish after the event loop has been closed, and must not notify it then.
+                for waiter in waiters:
+                    waiter.cancel()
+        return _AsyncStream(await _connect_to_any(lookup.ips(), port))
+
+
+async def _connect_to_any(ips: list[str], port: int) -> httpcore.AsyncNetworkStream:
+    """Connect to the first of `ips` that accepts, trying the next one in parallel if one is slow (RFC 8305 §5)."""
+    timeout = _remaining(httpcore.ConnectTimeout, _CONNECT_TIMEOUT_S)
+    if len(ips) == 1:
+        return await httpcore.AnyIOBackend().connect_tcp(ips[0], port, timeout)
+
+    async def connect(ip: str) -> httpcore.AsyncNetworkStream:
+        return await httpcore.AnyIOBackend().connect_tcp(ip, port, _remaining(httpcore.ConnectTimeout, timeout))
+
+    untried = list(ips)
+    attempts: set[asyncio.Task[httpcore.AsyncNetworkStream]] = set()
+    try:
+        while True:
+            if untried:
+                attempts.add(asyncio.create_task(connect(untried.pop(0))))
+            pause = _NEXT_ADDRESS_AFTER_S if untried else None
+            done, _ = await asyncio.wait(attempts, timeout=pause, return_when=asyncio.FIRST_COMPLETED)
+            for attempt in done:
+                attempts.remove(attempt)
+                if attempt.exception() is None or not (attempts or untried):
+                    return attempt.result()
+    finally:
+        for attempt in attempts:
+            attempt.cancel()
+        for outcome in await asyncio.gather(*attempts, return_exceptions=True):
+            if isinstance(outcome, httpcore.AsyncNetworkStream):
+                await outcome.aclose()
 
 
 class _AsyncStream(httpcore.AsyncNetworkStream):

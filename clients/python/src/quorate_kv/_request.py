@@ -53,6 +53,7 @@ class Options:
     wait_for_owners: bool = False
     timeout: float | None = None
     ttl: float | None = None
+    expires_ms: int | None = None
 
     def __post_init__(self) -> None:
         """Check the types."""
@@ -80,6 +81,7 @@ class Options:
             "timeout_ms": timeout_ms,
             "wait": "owners" if self.wait_for_owners else None,
             "ttl_ms": None if self.ttl is None else round(self.ttl * 1000),
+            "expires_ms": self.expires_ms,
         }
         return urlencode({name: value for name, value in given.items() if value is not None})
 

@@ -1,12 +1,14 @@
-"""Retry policy for read-modify-write updates. This module does no I/O."""
+"""The requests and retry policy of read-modify-write updates. This module does no I/O."""
 
 from __future__ import annotations
 
 import random
+from dataclasses import dataclass
 from time import monotonic
-from typing import TYPE_CHECKING, TypedDict
+from typing import TYPE_CHECKING
 
-from quorate_kv._arguments import check_seconds
+from quorate_kv._arguments import check_flag, check_seconds, to_bytes
+from quorate_kv._request import Call, Options, headers_of_write, target
 
 if TYPE_CHECKING:
     from quorate_kv._answer import Value
@@ -16,17 +18,29 @@ _FIRST_PAUSE_S = 0.002
 _MAX_PAUSE_S = 0.2
 
 
-class Replacing(TypedDict, total=False):
-    """The arguments that make a `put` conditional on the value that was read."""
+@dataclass(frozen=True)
+class Update:
+    """The key and the expiry options of one update."""
 
-    if_absent: bool
-    if_match: str
-    content_type: str | None
+    key: str | bytes
+    ttl: float | None
+    keep_ttl: bool
 
+    def __post_init__(self) -> None:
+        """Check the types."""
+        check_seconds("ttl", self.ttl)
+        check_flag("keep_ttl", self.keep_ttl)
 
-def replacing(value: Value | None) -> Replacing:
-    """Return the `put` arguments that replace exactly `value` and preserve its content type."""
-    return {"if_absent": True} if value is None else {"if_match": value.version, "content_type": value.content_type}
+    def write(self, old: Value | None, new: str | bytes, timeout: float | None, client_timeout: float) -> Call:
+        """Return the call that replaces exactly `old` and preserves its content type."""
+        options = Options(timeout=timeout, ttl=self.ttl)
+        if old is None:
+            headers = headers_of_write(if_absent=True)
+        else:
+            headers = headers_of_write(if_match=old.version, content_type=old.content_type)
+            if self.keep_ttl and old.expires is not None:
+                options = Options(timeout=timeout, expires_ms=round(old.expires.timestamp() * 1000))
+        return Call("PUT", target(self.key, options), timeout or client_timeout, to_bytes("value", new), headers)
 
 
 class Conflicts:
