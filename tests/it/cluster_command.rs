@@ -11,6 +11,8 @@ use quorate_tests::{
 use rustix::process::Signal;
 use tempfile::TempDir;
 
+mod kill_and_start;
+
 /// A running `quorate cluster`.
 struct ClusterProcess {
     child: Child,

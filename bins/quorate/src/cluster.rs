@@ -1,9 +1,11 @@
 mod change;
+mod control;
 mod layout;
 mod members;
 mod output;
 mod process;
 mod ready;
+mod supervisor;
 
 use std::{
     env,
@@ -21,10 +23,12 @@ use tokio::{
 use tracing_subscriber::filter::LevelFilter;
 
 use self::{
+    control::{Listener, Request},
     layout::Layout,
     members::{Member, Members},
-    output::{Output, Screen, log_path},
-    process::{Entry, Node},
+    output::{Screen, log_path},
+    process::Node,
+    supervisor::Supervisor,
 };
 use crate::{
     args::{ClusterArgs, ClusterCommand},
@@ -33,8 +37,6 @@ use crate::{
 
 /// How long nodes may take to stop before they are killed.
 const STOP_GRACE: Duration = Duration::from_secs(10);
-/// How often `members.json` is checked for added and removed nodes.
-const LOOK_EVERY: Duration = Duration::from_millis(300);
 /// If startup takes longer than this, the location of the logs is printed.
 const SLOW_START: Duration = Duration::from_secs(5);
 
@@ -43,6 +45,12 @@ pub(crate) fn run(args: &ClusterArgs, log: LevelFilter) -> Result<ExitCode> {
     match &args.command {
         Some(ClusterCommand::Add(args)) => return change::add(args),
         Some(ClusterCommand::Remove(args)) => return change::remove(args),
+        Some(ClusterCommand::Kill(args)) => {
+            return control::send(&args.data_dir, Request::Kill(args.id));
+        }
+        Some(ClusterCommand::Start(args)) => {
+            return control::send(&args.data_dir, Request::Start(args.id));
+        }
         None => {}
     }
     let mut layout = Layout::choose(args)?;
@@ -63,30 +71,26 @@ async fn supervise(
 ) -> Result<ExitCode> {
     let mut signals = Signals::new()?;
     let members = Members::read(&args.data_dir)?.of(&layout.config);
-    let ids: Vec<_> = members.iter().map(|member| member.id).collect();
-    let outputs = Output::of_nodes(&ids, &args.data_dir, args.show_logs, screen);
-    let mut nodes = Vec::new();
-    let entry = if layout.is_new(&args.data_dir) { Entry::NewCluster } else { Entry::Restart };
-    for (member, output) in members.iter().zip(outputs) {
-        nodes.push(Node::start(member, &layout.path, args, entry, log, output)?);
-    }
+    let control = Listener::bind(&args.data_dir).inspect_err(|error| {
+        tracing::warn!("`quorate cluster kill` and `start` cannot reach this cluster: {error:#}");
+    });
+    let mut supervisor = Supervisor::start(&members, layout, args, log, screen)?;
     let outcome = tokio::select! {
         () = signals.next() => Ok(()),
-        outcome = watch(&mut nodes, &members, layout, (args, log), screen) => outcome,
+        outcome = watch(&mut supervisor, &members, control.ok()) => outcome,
     };
-    stop(&mut nodes, &mut signals).await;
+    stop(&mut supervisor.nodes, &mut signals).await;
     outcome.map(|()| ExitCode::SUCCESS)
 }
 
 /// Waits until all nodes are ready, then supervises them. Returns only with an error: a node failed to start, or all
 /// nodes have exited.
 async fn watch(
-    nodes: &mut Vec<Node>,
+    supervisor: &mut Supervisor<'_>,
     members: &[Member],
-    layout: &Layout,
-    (args, log): (&ClusterArgs, LevelFilter),
-    screen: &Screen,
+    control: Option<Listener>,
 ) -> Result<()> {
+    let Supervisor { layout, args, screen, nodes, .. } = supervisor;
     let slow = async {
         tokio::time::sleep(SLOW_START).await;
         let logs = log_path(&args.data_dir, "*");
@@ -104,61 +108,7 @@ async fn watch(
         }
     }
     introduce(layout, members, &args.data_dir, screen);
-    while nodes.iter().any(Node::is_running) {
-        let (id, status) = tokio::select! {
-            ended = process::first_to_end(nodes) => ended,
-            () = tokio::time::sleep(LOOK_EVERY) => {
-                follow(nodes, layout, (args, log), screen)?;
-                continue;
-            }
-        };
-        if nodes.iter().any(|node| node.id == id && node.has_left) {
-            continue;
-        }
-        let (config, data_dir) = (layout.path.display(), args.data_dir.join(id.as_str()));
-        let again = format!("serve --id {id} --config {config} --data-dir {}", data_dir.display());
-        let present =
-            Members::read(&args.data_dir).map(|it| it.of(&layout.config)).unwrap_or_default();
-        let joined = present.iter().find(|member| member.id == id && member.has_joined);
-        let join_as =
-            joined.map(|member| format!(" --join-as {}", member.addr)).unwrap_or_default();
-        let insecure = if args.trust.insecure { " --insecure" } else { "" };
-        screen.say(&format!(
-            "{id} has exited ({status}); start it again with: {} {again}{join_as}{insecure}",
-            program().display()
-        ));
-    }
-    bail!("all nodes have exited");
-}
-
-/// Applies changes in `members.json`: starts added nodes and stops removed ones.
-fn follow(
-    nodes: &mut Vec<Node>,
-    layout: &Layout,
-    (args, log): (&ClusterArgs, LevelFilter),
-    screen: &Screen,
-) -> Result<()> {
-    // If the file cannot be read at the moment, retry at the next poll.
-    let Ok(members) = Members::read(&args.data_dir) else { return Ok(()) };
-    let members = members.of(&layout.config);
-    for member in &members {
-        if nodes.iter().any(|node| node.id == member.id) {
-            continue;
-        }
-        let output = Output::of_nodes(&[member.id], &args.data_dir, args.show_logs, screen);
-        let output = output.into_iter().next().expect("there is one output per node");
-        let runs =
-            |other: &&Member| nodes.iter().any(|node| node.id == other.id && node.is_running());
-        let addr = members.iter().find(runs).map(|other| other.operated_at(&layout.config));
-        let entry = addr.as_deref().map_or(Entry::Restart, Entry::JoinAt);
-        nodes.push(Node::start(member, &layout.path, args, entry, log, output)?);
-    }
-    let has_left = |node: &&mut Node| members.iter().all(|member| member.id != node.id);
-    for node in nodes.iter_mut().filter(has_left).filter(|node| !node.has_left) {
-        node.has_left = true;
-        node.terminate();
-    }
-    Ok(())
+    supervisor.run(control.as_ref()).await
 }
 
 /// Signals all nodes to stop. Kills those that are still running after [`STOP_GRACE`], or when a second signal

@@ -59,7 +59,7 @@ pub fn lock_dir(dir: &Path) -> Result<DirLock, LockError> {
         file.rewind()?;
         writeln!(file, "process {}", std::process::id())
     };
-    // The pid is only used in another process's error message. Writing it fails on a full disk, but the lock still
+    // The pid only tells other processes who holds the lock. Writing it fails on a full disk, but the lock still
     // holds.
     let _: io::Result<()> = sign();
     Ok(DirLock { _file: file })

@@ -38,6 +38,19 @@ pub(crate) enum ClusterCommand {
     Add(ClusterAddArgs),
     /// Remove a node from the running local cluster, and wait until its data has moved.
     Remove(ClusterRemoveArgs),
+    /// Kill a node of the running local cluster with SIGKILL, as in a crash. Its data stays.
+    Kill(ClusterNodeArgs),
+    /// Restart a node of the running local cluster, and wait until it is ready.
+    Start(ClusterNodeArgs),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ClusterNodeArgs {
+    /// The id of the node.
+    pub(crate) id: NodeId,
+    /// The cluster's data directory.
+    #[arg(long, env = "QUORATE_DATA_DIR", default_value = "data", value_name = "DIR")]
+    pub(crate) data_dir: PathBuf,
 }
 
 #[derive(Debug, Args)]

@@ -8,7 +8,7 @@ use quorate_server::config::ClusterConfig;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
-use super::members::Members;
+use super::{members::Members, process::Owner};
 use crate::{
     args::{ClusterAddArgs, ClusterRemoveArgs, OperatorArgs},
     layout,
@@ -65,25 +65,29 @@ pub(super) fn remove(args: &ClusterRemoveArgs) -> Result<ExitCode> {
     let (nodes, config) = cluster(&args.data_dir, &args.operator)?;
     let mut members = Members::read(&args.data_dir)?;
     let id: NodeId = args.id;
-    let Some(member) = members.of(&config).into_iter().find(|member| member.id == id) else {
-        bail!("the cluster has no node {id}")
-    };
+    let member = members.find(id, &config)?;
     block_on(async {
         layout::change_and_wait(&nodes, &format!("remove={id}")).await?;
         wait_for(&nodes, Some(&member.operated_at(&config)), |page| page["may_stop"] == true)
             .await?;
+        let process = Owner::of(&args.data_dir.join(id.as_str()));
         members.remove(id);
         members.write()?;
-        print(removal_report(id, &member.addr, STOPPED_WITHIN).await)
+        print(removal_report(id, &member.addr, process.as_ref(), STOPPED_WITHIN).await)
     })?;
     Ok(ExitCode::SUCCESS)
 }
 
-/// Waits up to `timeout` for a removed node to close its port, and reports whether it has. `quorate cluster` stops only
-/// its own child processes, so a node that was restarted by hand keeps running.
-async fn removal_report(id: NodeId, addr: &str, timeout: Duration) -> String {
+/// Waits up to `timeout` for a removed node to close its port and for its `process` to exit, and reports whether it
+/// has stopped. `quorate cluster` stops only its own child processes, so a node that was restarted by hand keeps running.
+async fn removal_report(
+    id: NodeId,
+    addr: &str,
+    process: Option<&Owner>,
+    timeout: Duration,
+) -> String {
     let until = Instant::now() + timeout;
-    while TcpStream::connect(addr).is_ok() {
+    while process.is_some_and(Owner::exists) || TcpStream::connect(addr).is_ok() {
         if Instant::now() >= until {
             return format!(
                 "{id} has left, but is still running at {addr}; if you started it by hand, stop it now\n"
@@ -125,10 +129,24 @@ mod tests {
         let id = NodeId::new("n2").unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let addr = listener.local_addr().unwrap().to_string();
-        let report = |timeout| block_on(async { Ok(removal_report(id, &addr, timeout).await) });
+        let report =
+            |timeout| block_on(async { Ok(removal_report(id, &addr, None, timeout).await) });
         let running = report(Duration::ZERO).unwrap();
         assert!(running.contains(&format!("still running at {addr}")), "{running}");
         drop(listener);
         assert_eq!(report(STOPPED_WITHIN).unwrap(), "n2 has left, and is stopped\n");
+    }
+
+    #[test]
+    fn a_process_that_has_closed_its_port_and_files_but_not_exited_is_still_running() {
+        let dir = tempfile::tempdir().unwrap();
+        let lock = quorate_storage::lock_dir(dir.path()).unwrap();
+        let process = Owner::of(dir.path());
+        drop(lock);
+        let addr = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+        let report =
+            removal_report(NodeId::new("n2").unwrap(), &addr, process.as_ref(), Duration::ZERO);
+        let report = block_on(async { Ok(report.await) }).unwrap();
+        assert!(report.contains("still running"), "{report}");
     }
 }

@@ -86,6 +86,16 @@ impl Members {
         first.chain(joined).filter(|member| !self.left.contains(&member.id)).collect()
     }
 
+    /// Returns the current member `id`, or an error that explains why there is none.
+    pub(super) fn find(&self, id: NodeId, config: &ClusterConfig) -> Result<Member> {
+        let members = self.of(config);
+        let ids = members.iter().map(|member| member.id.as_str()).collect::<Vec<_>>().join(", ");
+        members.into_iter().find(|member| member.id == id).with_context(|| {
+            let removed = if self.left.contains(&id) { ", because it was removed" } else { "" };
+            format!("the cluster has no node {id}{removed}; its nodes are {ids}")
+        })
+    }
+
     /// Adds a node with an unused id on the next free port.
     pub(super) fn add(&mut self, config: &ClusterConfig) -> Result<Member> {
         let is_known = |id: &NodeId| {

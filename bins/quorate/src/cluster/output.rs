@@ -89,6 +89,14 @@ impl Output {
         ids.zip(prefixes).map(output).collect()
     }
 
+    /// Returns the output for the node's next process. The log file is opened again, in case it has been deleted.
+    pub(super) fn reopened(&self) -> Self {
+        let shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
+        let file = shared.file.as_ref().and_then(|file| LogFile::open(file.path.clone()).ok());
+        let shared = Arc::new(Mutex::new(Shared { file, last_lines: VecDeque::new() }));
+        Self { shared, ..self.clone() }
+    }
+
     /// Forwards a node's stream line by line until it is closed.
     pub(super) async fn forward(self, from: impl AsyncRead + Unpin, stream: Stream) {
         let mut lines = BufReader::with_capacity(MAX_LINE_BYTES, from);
@@ -124,11 +132,20 @@ impl Output {
         }
     }
 
+    /// Returns the node's last lines.
+    pub(super) fn last_lines(&self) -> String {
+        let shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
+        let lines = shared.last_lines.iter().map(|line| String::from_utf8_lossy(line));
+        lines.collect()
+    }
+
     fn take(&self, line: &[u8], stream: Stream) {
         let mut shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(file) = &mut shared.file else { return self.show(line, stream) };
-        // On a full disk, drop the line rather than stop the cluster.
-        drop(file.write(line));
+        match &mut shared.file {
+            // On a full disk, drop the line rather than stop the cluster.
+            Some(file) => drop(file.write(line)),
+            None => self.show(line, stream),
+        }
         if shared.last_lines.len() == MAX_LAST_LINES {
             shared.last_lines.pop_front();
         }

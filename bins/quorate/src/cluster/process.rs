@@ -1,15 +1,19 @@
 use std::{
     env,
-    path::Path,
+    path::{Path, PathBuf},
     process::{ExitStatus, Stdio},
+    time::Duration,
 };
 
 use anyhow::{Context, Result};
 use quorate_record::NodeId;
-use rustix::process::{Pid, Signal, kill_process};
+use quorate_storage::{LockError, lock_dir_unchanged};
+use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use tokio::{
     process::{Child, ChildStdin, Command},
+    sync::watch,
     task::JoinHandle,
+    time::{sleep, timeout},
 };
 use tracing_subscriber::filter::LevelFilter;
 
@@ -19,6 +23,13 @@ use super::{
 };
 use crate::args::ClusterArgs;
 
+/// The options of `serve` that differ between nodes, as they appear in variable names. Nodes must not inherit them.
+const PER_NODE_OPTIONS: [&str; 7] =
+    ["JOIN", "JOIN_AS", "LISTEN", "NEW_CLUSTER", "PEER_ADDR", "ADMIN_ADDR", "CLIENT_ADDR"];
+/// How long to wait for a killed process that is not our child to release its data directory.
+const RELEASED_WITHIN: Duration = Duration::from_secs(10);
+const CHECK_EVERY: Duration = Duration::from_millis(20);
+
 /// A child process that runs one node.
 pub(super) struct Node {
     pub(super) id: NodeId,
@@ -26,7 +37,7 @@ pub(super) struct Node {
     child: Child,
     /// The node's stdin. It closes when this process exits, even if it is killed, and the node then stops too.
     _lifeline: Option<ChildStdin>,
-    status: Option<ExitStatus>,
+    status: watch::Sender<Option<ExitStatus>>,
     /// Whether the node has been removed from the cluster and signaled to stop.
     pub(super) has_left: bool,
     forwarding: Vec<JoinHandle<()>>,
@@ -61,6 +72,10 @@ impl Node {
         if args.trust.insecure {
             command.env("QUORATE_INSECURE", "true");
         }
+        for option in PER_NODE_OPTIONS {
+            command.env_remove(format!("QUORATE_{option}"));
+            command.env_remove(format!("QUORATE_SERVE_{option}"));
+        }
         let id = member.id;
         let join_as = member.has_joined.then_some(["--join-as", &member.addr]);
         let entry: &[&str] = match entry {
@@ -83,12 +98,6 @@ impl Node {
             .arg(args.data_dir.join(id.as_str()))
             .args(entry)
             .args(join_as.into_iter().flatten())
-            .env_remove("QUORATE_JOIN_AS")
-            .env_remove("QUORATE_SERVE_JOIN_AS")
-            .env_remove("QUORATE_LISTEN")
-            .env_remove("QUORATE_SERVE_LISTEN")
-            .env_remove("QUORATE_NEW_CLUSTER")
-            .env_remove("QUORATE_SERVE_NEW_CLUSTER")
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
@@ -110,14 +119,26 @@ impl Node {
             output,
             child,
             _lifeline: lifeline,
-            status: None,
+            status: watch::Sender::new(None),
             has_left: false,
             forwarding,
         })
     }
 
     pub(super) fn is_running(&self) -> bool {
-        self.status.is_none()
+        self.status.borrow().is_none()
+    }
+
+    /// Returns a future that completes when the supervisor has seen this process exit.
+    pub(super) fn exit(&self) -> impl Future<Output = ExitStatus> + use<> {
+        let mut status = self.status.subscribe();
+        async move {
+            let status = status.wait_for(Option::is_some).await.ok().and_then(|status| *status);
+            match status {
+                Some(status) => status,
+                None => std::future::pending().await,
+            }
+        }
     }
 
     /// Sends SIGINT, which makes the node shut down without waiting for `shutdown_delay_s`.
@@ -129,10 +150,11 @@ impl Node {
         }
     }
 
-    /// Kills the node with SIGKILL.
+    /// Kills the node with SIGKILL, and waits until it has exited.
     pub(super) async fn kill(&mut self) {
         // This fails only if the node has already exited.
-        drop(self.child.kill().await);
+        drop(self.child.start_kill());
+        self.ended().await;
     }
 
     /// Waits until all of the node's output has been forwarded.
@@ -146,8 +168,41 @@ impl Node {
         let status =
             self.child.wait().await.expect("waiting for our own child process cannot fail");
         self.output_taken().await;
-        self.status = Some(status); // set last, so that this future is safe to cancel
+        self.status.send_replace(Some(status)); // set last, so that this future is safe to cancel
         status
+    }
+}
+
+/// The process that has locked a node's data directory. It need not be a child of this process.
+pub(super) struct Owner {
+    pid: Pid,
+    data_dir: PathBuf,
+}
+
+impl Owner {
+    /// Returns the process that runs the node in `data_dir`, if there is one. A pid in a `LOCK` file that is not locked
+    /// is stale, and is ignored.
+    pub(super) fn of(data_dir: &Path) -> Option<Self> {
+        let Err(LockError::Held { holder, .. }) = lock_dir_unchanged(data_dir) else { return None };
+        // Pid 1 belongs to a node in a container, and means another process here.
+        let pid = holder.strip_prefix("process ")?.parse().ok().filter(|pid| *pid > 1)?;
+        Some(Self { pid: Pid::from_raw(pid)?, data_dir: data_dir.to_owned() })
+    }
+
+    /// Whether the process still exists, even if it has released the directory.
+    pub(super) fn exists(&self) -> bool {
+        test_kill_process(self.pid) != Err(rustix::io::Errno::SRCH)
+    }
+
+    /// Sends SIGKILL, and waits until the directory is released.
+    pub(super) async fn kill(self) -> Result<()> {
+        kill_process(self.pid, Signal::KILL)?;
+        let released = async {
+            while Self::of(&self.data_dir).is_some() {
+                sleep(CHECK_EVERY).await;
+            }
+        };
+        timeout(RELEASED_WITHIN, released).await.context("its data directory is still locked")
     }
 }
 

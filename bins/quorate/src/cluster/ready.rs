@@ -1,9 +1,9 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use quorate_client::{Client, ClientOptions};
+use quorate_client::{Client, ClientError, ClientOptions};
 use quorate_server::config::ClusterConfig;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::members::Member;
 use crate::tls::Speaking;
@@ -11,15 +11,43 @@ use crate::tls::Speaking;
 const ASK_EVERY: Duration = Duration::from_millis(100);
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Creates a client for readiness checks.
+pub(super) fn client(config: &ClusterConfig, members: &[Member]) -> Result<Client> {
+    let options = Speaking { node: "", ca: None, own: None }.options(Some(config))?;
+    let addrs = members.iter().map(|member| &member.addr);
+    Ok(Client::new(addrs, ClientOptions { timeout: ASK_TIMEOUT, ..options })?)
+}
+
 /// Polls `/ready` until every member is ready.
 pub(super) async fn wait_for_all(config: &ClusterConfig, members: &[Member]) -> Result<()> {
-    let options = Speaking { node: "", ca: None, own: None }.options(Some(config))?;
-    let addrs: Vec<_> = members.iter().map(|member| member.addr.clone()).collect();
-    let client = Client::new(&addrs, ClientOptions { timeout: ASK_TIMEOUT, ..options })?;
-    for addr in &addrs {
+    let client = client(config, members)?;
+    for Member { addr, .. } in members {
         while client.get_text(addr, "/ready").await.is_err() {
             sleep(ASK_EVERY).await;
         }
     }
     Ok(())
+}
+
+/// Waits until the node at `addr` responds, and then for up to `limit` until it is ready.
+///
+/// # Errors
+/// The node's reason for not being ready.
+pub(super) async fn wait_for_one(
+    client: &Client,
+    addr: &str,
+    limit: Duration,
+) -> Result<(), String> {
+    while client.get_text(addr, "/health").await.is_err() {
+        sleep(ASK_EVERY).await;
+    }
+    let until = Instant::now() + limit;
+    loop {
+        match client.get_text(addr, "/ready").await {
+            Ok(_) => return Ok(()),
+            Err(_) if Instant::now() < until => sleep(ASK_EVERY).await,
+            Err(ClientError::Unavailable { detail, .. }) => return Err(detail),
+            Err(error) => return Err(error.to_string()),
+        }
+    }
 }
