@@ -11,6 +11,7 @@ mod commands;
 mod conditions;
 mod connections;
 mod convergence;
+mod data_options;
 mod deletes;
 mod doctor;
 mod durability;

@@ -22,8 +22,9 @@ pub(crate) use self::{
 
 /// Quorate, a leaderless replicated key-value store.
 ///
-/// Every option also has an environment variable. For example, --data-dir is QUORATE_DATA_DIR for all commands, or
-/// QUORATE_SERVE_DATA_DIR for `quorate serve` only.
+/// Most options also have an environment variable, which the command's help shows. A variable with a command's name,
+/// such as QUORATE_GET_JSON, applies only to that command. One without it, such as QUORATE_DATA_DIR, applies to every
+/// command that lists it, and can be overridden for one command, as in QUORATE_SERVE_DATA_DIR.
 ///
 /// The exit code is 0 on success, 1 on failure, and 2 on invalid usage.
 #[derive(Debug, Parser)]
@@ -110,15 +111,100 @@ pub(crate) struct ManArgs {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::{path::Path, time::Duration};
+pub(crate) mod tests {
+    use std::{fmt, path::Path, time::Duration};
 
-    use clap::CommandFactory;
+    use clap::{Arg, CommandFactory};
     use quorate_client::{Consistency, Replicas};
     use quorate_load::Mix;
     use quorate_server::config::{Overrides, SyncPolicy};
 
     use super::*;
+    use crate::environment::specific_variable;
+
+    /// The options that read a general variable, by command. Only a new command may extend this list: an option that is
+    /// added to a released command reads only its command-specific variable. `NODE` and `OPERATOR` stand for the
+    /// connection options.
+    #[rustfmt::skip]
+    const GENERAL: &[(&str, &str)] = &[
+        ("cluster", "nodes data-dir base-port config show-logs cluster-secret insecure"),
+        ("cluster add", "data-dir OPERATOR"),
+        ("cluster remove", "data-dir OPERATOR"),
+        ("cluster kill", "data-dir"),
+        ("cluster start", "data-dir"),
+        ("serve", "id config data-dir new-cluster listen join join-as threads snapshot-interval \
+            anti-entropy anti-entropy-interval anti-entropy-max sync hint-ttl timeout \
+            allowed-hosts cluster-secret insecure"),
+        ("put", "if-absent if-match ttl type wait-owners timeout verbose NODE token"),
+        ("get", "wait if-none-match verbose NODE token"),
+        ("delete", "yes verbose NODE token if-match"),
+        ("list", "versions null NODE token"),
+        ("status", "json check OPERATOR"),
+        ("probe", "NODE"),
+        ("converge", "wait timeout OPERATOR"),
+        ("backup", "all OPERATOR token"),
+        ("restore", "id"),
+        ("gone", "OPERATOR"),
+        ("upgrade finish", "OPERATOR"),
+        ("layout", "OPERATOR"),
+        ("layout change", "add remove lost weight zone n r w yes on-epoch OPERATOR"),
+        ("layout force", "add remove lost weight zone n r w yes on-epoch OPERATOR"),
+        ("layout wait", "timeout OPERATOR"),
+        ("layout abort", "OPERATOR"),
+        ("export", "prefix output compact OPERATOR token"),
+        ("import", "from-reference NODE token"),
+        ("doctor", "repair json"),
+        ("bench", "mix conditions distribution keys key-prefix value-bytes seed load connections rate \
+            arrivals max-outstanding secs warm-up nodes config ca r w consistency timeout token \
+            json html quiet progress"),
+    ];
+
+    /// The options that are too dangerous to be set by a variable.
+    const WITHOUT_VARIABLE: &[&str] = &["import --overwrite"];
+
+    /// An option that the help lists.
+    pub(crate) struct CommandOption {
+        /// The command and its subcommand, if any, such as `layout change`.
+        path: String,
+        long: String,
+        pub(crate) arg: Arg,
+    }
+
+    impl CommandOption {
+        fn command(&self) -> &str {
+            self.path.split(' ').next().unwrap()
+        }
+
+        fn general_variable(&self) -> String {
+            format!("QUORATE_{}", self.long.replace('-', "_").to_uppercase())
+        }
+
+        pub(crate) fn specific_variable(&self) -> String {
+            specific_variable(self.command(), &self.general_variable())
+        }
+    }
+
+    impl fmt::Display for CommandOption {
+        fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            write!(f, "{} --{}", self.path, self.long)
+        }
+    }
+
+    /// Returns the options of all commands and their subcommands.
+    pub(crate) fn options() -> Vec<CommandOption> {
+        let cli = Cli::command();
+        let mut commands: Vec<_> =
+            cli.get_subcommands().map(|it| (it.get_name().to_owned(), it)).collect();
+        let mut options = Vec::new();
+        while let Some((path, command)) = commands.pop() {
+            commands.extend(command.get_subcommands().map(|it| (format!("{path} {it}"), it)));
+            for arg in command.get_arguments().filter(|arg| !arg.is_hide_set()) {
+                let Some(long) = arg.get_long().map(str::to_owned) else { continue };
+                options.push(CommandOption { path: path.clone(), long, arg: arg.clone() });
+            }
+        }
+        options
+    }
 
     fn overrides(options: &[&str]) -> Overrides {
         let args = ["quorate", "serve", "--id", "n1"].iter().chain(options);
@@ -134,18 +220,22 @@ mod tests {
     }
 
     #[test]
-    fn every_option_can_come_from_the_environment() {
-        for command in Cli::command().get_subcommands() {
-            for arg in command.get_arguments().filter(|arg| !arg.is_hide_set()) {
-                let Some(long) = arg.get_long().filter(|&long| long != "help") else { continue };
-                let expected = format!("QUORATE_{}", long.replace('-', "_").to_uppercase());
-                assert_eq!(
-                    arg.get_env(),
-                    Some(expected.as_ref()),
-                    "{} --{long}",
-                    command.get_name()
-                );
-            }
+    fn options_added_to_a_released_command_read_only_their_command_specific_variable() {
+        for option in options() {
+            let general = GENERAL.iter().find(|(path, _)| *path == option.path);
+            let general = general
+                .map_or("", |(_, options)| options)
+                .replace("OPERATOR", "NODE client-cert client-key operator-token cluster-secret")
+                .replace("NODE", "node config ca");
+            let expected = if WITHOUT_VARIABLE.contains(&option.to_string().as_str()) {
+                None
+            } else if general.split(' ').any(|long| long == option.long) {
+                Some(option.general_variable())
+            } else {
+                Some(option.specific_variable())
+            };
+            let declared = option.arg.get_env().and_then(|name| name.to_str());
+            assert_eq!(declared, expected.as_deref(), "{option}");
         }
     }
 
@@ -156,23 +246,21 @@ mod tests {
             std::fs::read_to_string(folder.join(name)).unwrap()
         };
         let reference = [read("commands.md"), read("configuration.md")].join("\n");
-        for command in Cli::command().get_subcommands().filter(|command| !command.is_hide_set()) {
+        for option in options() {
+            let (command, long) = (option.command(), &option.long);
             let sections = reference.split("\n## ").filter(|section| {
                 let title = section.lines().next().unwrap_or_default();
                 title == "Connecting to a cluster"
-                    || title.contains(command.get_name())
-                    || (title == "Options" && command.get_name() == "serve")
+                    || title.contains(command)
+                    || (title == "Options" && command == "serve")
             });
-            let rows: Vec<_> = sections.flat_map(str::lines).collect();
-            for arg in command.get_arguments().filter(|arg| !arg.is_hide_set()) {
-                let Some((long, variable)) = arg.get_long().zip(arg.get_env()) else { continue };
-                let names = [format!("`--{long}`"), format!("`--{long} ")];
-                let variable = format!("`{}`", variable.to_str().unwrap());
-                let is_named = rows.iter().any(|row| {
-                    names.iter().any(|name| row.contains(name)) && row.contains(&variable)
-                });
-                assert!(is_named, "{} --{long} {variable}", command.get_name());
-            }
+            let names = [format!("`--{long}`"), format!("`--{long} ")];
+            let variable = option.arg.get_env().map(|name| format!("`{}`", name.display()));
+            let variable = variable.unwrap_or_default();
+            let is_named = sections
+                .flat_map(str::lines)
+                .any(|row| names.iter().any(|name| row.contains(name)) && row.contains(&variable));
+            assert!(is_named, "{option} {variable}");
         }
     }
 

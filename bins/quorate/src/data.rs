@@ -6,12 +6,17 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail};
-use quorate_client::{Change, Conditional, Content, GetOptions, PutOptions, Written};
+use quorate_client::{
+    Conditional, Consistency, Content, FoundContent, GetOptions, PutOptions, Quorums, Replicas,
+    Written,
+};
 use quorate_record::{Key, MAX_VALUE_BYTES};
+use quorate_transfer::Entry;
 
 use crate::{
     Usage,
-    args::{DeleteArgs, KeyArgs, PutArgs},
+    args::{ClientArgs, DeleteArgs, KeyArgs, PutArgs},
+    escape,
     nodes::{Nodes, block_on},
     terminal::{note, print},
 };
@@ -23,7 +28,7 @@ pub(crate) fn put(args: PutArgs) -> Result<ExitCode> {
         Some(value) if value != "-" => value.into_vec(),
         _ => read_stdin()?,
     };
-    let nodes = Nodes::for_clients(&args.client)?;
+    let nodes = connect(&args.client, args.consistency, args.r, args.w)?;
     let mut value = Content::new(value);
     if let Some(ttl) = args.ttl {
         value = value.with_ttl(ttl);
@@ -49,22 +54,26 @@ pub(crate) fn put(args: PutArgs) -> Result<ExitCode> {
 
 /// Prints a value.
 pub(crate) fn get(args: &KeyArgs) -> Result<ExitCode> {
-    let (key, nodes) = (key(&args.key)?, Nodes::for_clients(&args.client)?);
+    let (key, nodes) = (key(&args.key)?, connect(&args.client, args.consistency, args.r, args.w)?);
     let options = GetOptions::default();
     let call = async {
         let Some(wait) = args.wait else {
-            return nodes.explain(nodes.client.get(key.as_bytes(), &options).await).await;
+            return nodes.explain(nodes.client.get_content(key.as_bytes(), &options).await).await;
         };
         let known = args.if_none_match.as_ref();
-        let change = nodes.client.wait_for_change(key.as_bytes(), known, wait).await;
-        Ok(match nodes.explain(change).await? {
-            Change::Found(found) => Some(found),
-            _ => None,
-        })
+        nodes.explain(nodes.client.wait_for_content(key.as_bytes(), known, wait).await).await
     };
     let found = block_on(call).with_context(|| format!("get {key}"))?;
-    let Some(found) = found else { return Ok(ExitCode::FAILURE) };
+    let Some(FoundContent { found, expires_ms, media_type, .. }) = found else {
+        return Ok(ExitCode::FAILURE);
+    };
     show(args.verbose, &Written { version: found.version, receipt: found.receipt });
+    if args.json {
+        let mut entry = Entry::new(key, Some(found.value), found.version.timestamp);
+        (entry.expires_ms, entry.media_type) = (expires_ms, media_type);
+        print(escape::json(&String::from_utf8(entry.to_line(&found.version))?))?;
+        return Ok(ExitCode::SUCCESS);
+    }
     print(&found.value)?;
     if io::stdout().is_terminal() && !found.value.ends_with(b"\n") {
         print("\n")?; // so that the shell prompt starts on a new line
@@ -75,7 +84,8 @@ pub(crate) fn get(args: &KeyArgs) -> Result<ExitCode> {
 /// Deletes a value.
 pub(crate) fn delete(args: &DeleteArgs) -> Result<ExitCode> {
     let key = key(args.key.as_deref().unwrap_or_default())?;
-    let (if_match, nodes) = (&args.if_match, Nodes::for_clients(&args.client)?);
+    let (if_match, nodes) =
+        (&args.if_match, connect(&args.client, args.consistency, args.r, args.w)?);
     let options = PutOptions::default();
     let (bytes, client) = (key.as_bytes(), &nodes.client);
     let call = async {
@@ -88,6 +98,20 @@ pub(crate) fn delete(args: &DeleteArgs) -> Result<ExitCode> {
     let written = block_on(call).with_context(|| format!("delete {key}"))?;
     show(args.verbose, &written);
     Ok(ExitCode::SUCCESS)
+}
+
+/// Creates a client that sends `--consistency`, `--r` and `--w` with every request. The node checks the combination.
+pub(crate) fn connect(
+    args: &ClientArgs,
+    consistency: Option<Consistency>,
+    r: Option<Replicas>,
+    w: Option<Replicas>,
+) -> Result<Nodes> {
+    let mut quorums = Quorums::default();
+    (quorums.consistency, quorums.r, quorums.w) = (consistency, r, w);
+    let mut nodes = Nodes::for_clients(args)?;
+    nodes.client = nodes.client.with_quorums(quorums);
+    Ok(nodes)
 }
 
 /// Returns the result of a write, or an error if its condition failed.

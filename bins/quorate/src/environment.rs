@@ -1,42 +1,68 @@
 //! Selects the environment variable that supplies an option missing from the command line.
 //!
-//! `QUORATE_TIMEOUT` applies to every command that has a timeout, and `QUORATE_PUT_TIMEOUT` only to `quorate put`. An
-//! empty variable is treated as unset. Some options have the same name but different meanings in different commands.
-//! A value that makes sense for only one of those commands is ignored by the others.
+//! An option declares either a general variable or a command-specific one. `QUORATE_TIMEOUT` is general: it applies to
+//! every command that has a timeout, and `QUORATE_PUT_TIMEOUT` overrides it for `quorate put`. Some options have the
+//! same name but different meanings in different commands. A value that makes sense for only one of those commands is
+//! ignored by the others.
+//!
+//! An option that is added to a released command declares only its command-specific variable, such as
+//! `QUORATE_GET_JSON`, so that a `QUORATE_JSON` that is already set for another command changes nothing.
+//!
+//! Subcommands use the name of their top-level command. An empty variable is treated as unset.
 
 use std::{env, ffi::OsString, time::Duration};
 
-use clap::Command;
+use clap::{Arg, Command};
 use quorate_server::config::parse_duration;
 
 /// Binds each option of `command` and its subcommands to the environment variable that applies to it.
 pub(crate) fn apply(command: Command) -> Command {
+    command.mut_args(unbind_if_empty).mut_subcommands(|command| {
+        let name = command.get_name().to_owned();
+        apply_to(command, &name)
+    })
+}
+
+/// Binds the options of `command`, which is the top-level command `name` or one of its subcommands.
+fn apply_to(command: Command, name: &str) -> Command {
     let set = |name: &str| env::var_os(name);
-    let command = command.mut_args(|arg| match arg.get_env().and_then(env::var_os) {
+    let command = command.mut_args(|arg| {
+        let Some(general) = general_variable(&arg) else { return unbind_if_empty(arg) };
+        match source(name, &general, set) {
+            Some(variable) if variable == general => arg,
+            Some(variable) => arg.env(variable),
+            // Keep the variable in the help text, unless it is set to a value that is empty or meant for another
+            // command.
+            None if set(&general).is_some() => arg.env(None::<&str>),
+            None => arg,
+        }
+    });
+    command.mut_subcommands(|command| apply_to(command, name))
+}
+
+fn unbind_if_empty(arg: Arg) -> Arg {
+    match arg.get_env().and_then(env::var_os) {
         Some(value) if value.is_empty() => arg.env(None::<&str>),
         _ => arg,
-    });
-    command.mut_subcommands(|command| {
-        let name = command.get_name().to_owned();
-        command.mut_args(|arg| {
-            let Some(general) = arg.get_env().and_then(|name| name.to_str()) else { return arg };
-            match source(&name, general, set) {
-                Some(variable) if variable == general => arg,
-                Some(variable) => arg.env(variable),
-                // Keep the variable in the help text, unless it is set to a value that is empty or meant for another
-                // command.
-                None if set(general).is_some() => arg.env(None::<&str>),
-                None => arg,
-            }
-        })
-    })
+    }
+}
+
+/// Returns the general variable of an option, or `None` if it declares a command-specific one or none at all.
+pub(crate) fn general_variable(arg: &Arg) -> Option<String> {
+    let general = format!("QUORATE_{}", arg.get_long()?.replace('-', "_").to_uppercase());
+    (arg.get_env()? == general.as_str()).then_some(general)
+}
+
+/// Returns the command-specific form of a general variable.
+pub(crate) fn specific_variable(command: &str, general: &str) -> String {
+    general.replacen('_', &format!("_{}_", command.to_uppercase()), 1)
 }
 
 /// Returns the variable that supplies an option of `command`: the command-specific form of `general` if it is set, or
 /// else `general` if its value suits this command.
 fn source(command: &str, general: &str, set: impl Fn(&str) -> Option<OsString>) -> Option<String> {
     let set = |name: &str| set(name).filter(|value| !value.is_empty());
-    let own = general.replacen('_', &format!("_{}_", command.to_uppercase()), 1);
+    let own = specific_variable(command, general);
     if set(&own).is_some() {
         return Some(own);
     }
@@ -50,8 +76,6 @@ fn source(command: &str, general: &str, set: impl Fn(&str) -> Option<OsString>) 
         ("put" | "bench", "QUORATE_TIMEOUT") => is_longer(&value, Duration::from_secs(2)),
         ("converge", "QUORATE_TIMEOUT") => is_longer(&value, Duration::from_secs(60)),
         ("get", "QUORATE_WAIT") => !is_switch(&value),
-        // A prefix set for `export` must not make `delete` remove those keys.
-        ("delete", "QUORATE_PREFIX") => false,
         _ => true,
     };
     is_meant.then(|| general.to_owned())
@@ -74,8 +98,6 @@ fn is_longer(value: &str, usual: Duration) -> bool {
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
-
-    use clap::CommandFactory;
 
     use super::*;
 
@@ -118,22 +140,15 @@ mod tests {
         assert!(json("status", "x.json").is_some() && json("bench", "x.json").is_some());
         let wait = |command, value| taken(command, "QUORATE_WAIT", &[("QUORATE_WAIT", value)]);
         assert!(wait("converge", "true").is_some() && wait("get", "true").is_none());
-        let prefix = |command| taken(command, "QUORATE_PREFIX", &[("QUORATE_PREFIX", "user/")]);
-        assert!(prefix("export").is_some() && prefix("delete").is_none());
     }
 
     #[test]
     fn no_variable_of_one_command_is_that_of_all_for_another_option() {
-        let cli = crate::args::Cli::command();
-        let options = cli.get_subcommands().flat_map(|command| {
-            let names = command.get_arguments().filter_map(|arg| arg.get_env()?.to_str());
-            names.map(move |name| (command.get_name(), name))
-        });
-        let options: Vec<_> = options.collect();
-        let general: BTreeSet<_> = options.iter().map(|&(_, name)| name).collect();
-        for (command, name) in options {
-            let own = name.replacen('_', &format!("_{}_", command.to_uppercase()), 1);
-            assert!(!general.contains(own.as_str()), "{own}");
+        let options = crate::args::tests::options();
+        let general: BTreeSet<_> =
+            options.iter().filter_map(|it| general_variable(&it.arg)).collect();
+        for option in options {
+            assert!(!general.contains(&option.specific_variable()), "{option}");
         }
     }
 }

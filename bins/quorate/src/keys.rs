@@ -2,62 +2,138 @@
 
 use std::{
     ffi::OsStr,
-    io::{self, BufWriter, ErrorKind, IsTerminal, Write},
+    io::{self, ErrorKind, IsTerminal, Write},
     os::unix::ffi::OsStrExt,
     process::ExitCode,
+    time::Duration,
 };
 
 use anyhow::{Context, Result, bail, ensure};
-use quorate_client::{BatchItem, Client, KeyStream, ListedKey, PutOptions};
+use quorate_client::{BatchItem, Client, GetOptions, KeyStream, ListedKey, PutOptions};
+use quorate_record::{Key, Version};
 
 use crate::{
     args::{DeleteArgs, ListArgs},
+    data::connect,
+    escape,
     nodes::{Nodes, block_on},
     terminal::{note, reads_yes},
 };
 
 /// The maximum number of items in a batch request.
 const DELETED_AT_ONCE: usize = 256;
+/// The number of keys that `list` prints at a time. It is below the limit of a batch, because values that do not fit
+/// into the batch's response are read twice.
+const LISTED_AT_ONCE: usize = 64;
+/// The timeout for reading values, of which one response may contain 8 MiB.
+const READ_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Runs `quorate list`: prints the keys with a prefix.
 pub(crate) fn list(args: &ListArgs) -> Result<ExitCode> {
     let nodes = Nodes::for_clients(&args.client)?;
     let prefix = args.prefix.as_deref().unwrap_or_default().as_bytes();
+    let format = Format::new(args, io::stdout().is_terminal());
     block_on(async {
         let mut keys = nodes.client.list(prefix);
-        let mut stdout = BufWriter::new(io::stdout().lock());
-        let is_terminal = io::stdout().is_terminal();
-        while let Some(key) = keys.next().await {
-            let ListedKey { key, version, .. } = nodes.explain(key).await?;
-            let mut line = match is_terminal {
-                true => key.to_string().into_bytes(), // escaped, because a terminal interprets control characters
-                false => key.as_bytes().to_vec(),
-            };
-            if args.versions {
-                line.extend(format!("\t{version}").into_bytes());
+        loop {
+            let mut chunk = Vec::new();
+            while chunk.len() < LISTED_AT_ONCE
+                && let Some(key) = keys.next().await
+            {
+                chunk.push(nodes.explain(key).await?);
             }
-            line.push(if args.null { 0 } else { b'\n' });
-            match stdout.write_all(&line) {
-                Err(error) if error.kind() == ErrorKind::BrokenPipe => {
-                    return Ok(ExitCode::SUCCESS);
+            if chunk.is_empty() {
+                break;
+            }
+            let is_open = match args.values {
+                true => print_values(&nodes, &chunk, format).await?,
+                false => {
+                    let lines = chunk.iter().flat_map(|it| format.line(&it.key, &it.version, None));
+                    write(&lines.collect::<Vec<_>>())?
                 }
-                written => written.context("cannot write to stdout")?,
+            };
+            if !is_open {
+                return Ok(ExitCode::SUCCESS);
             }
-        }
-        match stdout.flush() {
-            Err(error) if error.kind() != ErrorKind::BrokenPipe => {
-                return Err(error).context("cannot write to stdout");
-            }
-            _ => {}
         }
         ensure_complete(&keys)?;
         Ok(ExitCode::SUCCESS)
     })
 }
 
+/// Reads and prints the values of `keys`, skipping keys that have been deleted since they were listed. Returns whether
+/// stdout is still open.
+async fn print_values(nodes: &Nodes, keys: &[ListedKey], format: Format) -> Result<bool> {
+    let timeout = Some(READ_TIMEOUT);
+    let items = keys.iter().map(|listed| BatchItem::get(listed.key.as_bytes()));
+    let results = nodes.client.batch(items, &PutOptions { timeout, ..PutOptions::default() }).await;
+    let results = nodes.explain(results).await.context("cannot read the values")?;
+    for (ListedKey { key, .. }, result) in keys.iter().zip(results) {
+        let found = match (result.status, result.version.zip(result.value)) {
+            (200, Some(found)) => Some(found),
+            (404, _) => None,
+            // The value did not fit into the response, or the read failed. A single read is retried at other nodes.
+            _ => {
+                let options = GetOptions { timeout, ..GetOptions::default() };
+                let found = nodes.explain(nodes.client.get(key.as_bytes(), &options).await).await;
+                found.with_context(|| format!("get {key}"))?.map(|it| (it.version, it.value))
+            }
+        };
+        if let Some((version, value)) = found
+            && !write(&format.line(key, &version, Some(&value)))?
+        {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Writes to stdout, and returns whether it is still open.
+fn write(bytes: &[u8]) -> Result<bool> {
+    let mut stdout = io::stdout().lock();
+    match stdout.write_all(bytes).and_then(|()| stdout.flush()) {
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(false),
+        written => written.map(|()| true).context("cannot write to stdout"),
+    }
+}
+
+/// The output format of `list`.
+#[derive(Clone, Copy)]
+struct Format {
+    has_versions: bool,
+    is_escaped: bool,
+    terminator: u8,
+}
+
+impl Format {
+    fn new(args: &ListArgs, is_terminal: bool) -> Self {
+        Self {
+            has_versions: args.versions,
+            // A terminal interprets control characters, and values often contain tabs and newlines.
+            is_escaped: is_terminal || (args.values && !args.null),
+            terminator: if args.null { 0 } else { b'\n' },
+        }
+    }
+
+    fn line(self, key: &Key, version: &Version, value: Option<&[u8]>) -> Vec<u8> {
+        let field = |bytes: &[u8]| match self.is_escaped {
+            true => escape::bytes(bytes).into_bytes(),
+            false => bytes.to_vec(),
+        };
+        let mut line = field(key.as_bytes());
+        let version = self.has_versions.then(|| version.to_string().into_bytes());
+        for column in version.into_iter().chain(value.map(field)) {
+            line.push(b'\t');
+            line.extend(column);
+        }
+        line.push(self.terminator);
+        line
+    }
+}
+
 /// Runs `quorate delete --prefix`: counts the matching keys, asks for confirmation, and deletes them.
 pub(crate) fn delete(prefix: &OsStr, args: &DeleteArgs) -> Result<ExitCode> {
-    let nodes = Nodes::for_clients(&args.client)?;
+    let nodes = connect(&args.client, args.consistency, args.r, args.w)?;
     block_on(async {
         let mut listed = nodes.client.list(prefix.as_bytes());
         let mut keys = Vec::new();
@@ -109,4 +185,36 @@ fn agrees(question: &str) -> Result<bool> {
     ensure!(io::stdin().is_terminal(), "{question} Add --yes to confirm");
     note(&format!("{question} [y/N] "));
     reads_yes()
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+    use crate::args::{Cli, Command};
+
+    fn line(options: &[&str], is_terminal: bool, key: &[u8]) -> Vec<u8> {
+        let cli = Cli::try_parse_from([&["quorate", "list"], options].concat()).unwrap();
+        let Command::List(args) = cli.command else { panic!("{cli:?}") };
+        let (key, version) = (Key::new(key.to_vec()), "0000000000000001-n1.1".parse());
+        let value = args.values.then_some(&b"1\n2"[..]);
+        Format::new(&args, is_terminal).line(&key.unwrap(), &version.unwrap(), value)
+    }
+
+    #[test]
+    fn a_terminal_gets_whole_keys_as_text_without_control_characters() {
+        let key = "猫".repeat(300);
+        assert_eq!(line(&[], true, key.as_bytes()), format!("{key}\n").as_bytes());
+        assert_eq!(line(&[], true, b"\x1b[2J\xff"), b"\\x1b[2J\\xff\n");
+        assert_eq!(line(&["--values", "-0"], true, b"k"), b"k\t1\\n2\0");
+    }
+
+    #[test]
+    fn a_pipe_gets_raw_bytes_except_in_lines_with_values() {
+        assert_eq!(line(&[], false, b"\\\t\xff"), b"\\\t\xff\n");
+        assert_eq!(line(&["--values", "-0"], false, b"\xff"), b"\xff\t1\n2\0");
+        let expected = b"a\\tb\t0000000000000001-n1.1\t1\\n2\n";
+        assert_eq!(line(&["--values", "--versions"], false, b"a\tb"), expected);
+    }
 }

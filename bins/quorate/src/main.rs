@@ -12,6 +12,7 @@ mod converge;
 mod data;
 mod doctor;
 mod environment;
+mod escape;
 mod files;
 mod gone;
 mod keys;

@@ -1,35 +1,15 @@
 use std::ffi::OsString;
 
+use clap::{Arg, CommandFactory};
+
+use crate::args::Cli;
+
 /// Aliases for the option names of mini-dynamo, a small store written in Go, so that its scripts keep working.
 const ALIASES: &[(&str, &str)] = &[
     ("snap-interval", "snapshot-interval"),
     ("ae", "anti-entropy"),
     ("ae-interval", "anti-entropy-interval"),
     ("ae-max", "anti-entropy-max"),
-];
-
-/// Options that may be written with one dash or with underscores.
-const NAMES: &[&str] = &[
-    "id",
-    "config",
-    "data-dir",
-    "listen",
-    "join",
-    "join-as",
-    "new-cluster",
-    "threads",
-    "snapshot-interval",
-    "anti-entropy",
-    "anti-entropy-interval",
-    "anti-entropy-max",
-    "sync",
-    "hint-ttl",
-    "timeout",
-    "allowed-hosts",
-    "nodes",
-    "base-port",
-    "insecure",
-    "show-logs",
 ];
 
 /// Normalizes the options of `serve` and `cluster`, so that `-data_dir=x` becomes `--data-dir=x`. Other arguments,
@@ -42,15 +22,20 @@ pub(crate) fn normalise(args: impl IntoIterator<Item = OsString>) -> Vec<OsStrin
         return args;
     }
     let end = args.iter().position(|arg| arg == "--").unwrap_or(args.len());
-    let respelt = |(i, arg): (usize, OsString)| match arg.to_str().and_then(respell) {
-        Some(respelt) if i < end => respelt.into(),
-        _ => arg,
-    };
+    let cli = Cli::command();
+    let commands = ["serve", "cluster"].into_iter().filter_map(|name| cli.find_subcommand(name));
+    let options = commands.flat_map(|command| command.get_arguments());
+    let names: Vec<_> = options.filter_map(Arg::get_long).collect();
+    let respelt =
+        |(i, arg): (usize, OsString)| match arg.to_str().and_then(|it| respell(it, &names)) {
+            Some(respelt) if i < end => respelt.into(),
+            _ => arg,
+        };
     args.into_iter().enumerate().map(respelt).collect()
 }
 
-/// Returns the canonical spelling of `arg`, if it is an option that has alternative spellings.
-fn respell(arg: &str) -> Option<String> {
+/// Returns the canonical spelling of `arg`, if it is one of the options `names` or an alias.
+fn respell(arg: &str, names: &[&str]) -> Option<String> {
     let bare = arg.strip_prefix("--").or(arg.strip_prefix('-'))?;
     let (name, value) = match bare.split_once('=') {
         Some((name, value)) => (name, Some(value)),
@@ -59,7 +44,7 @@ fn respell(arg: &str) -> Option<String> {
     let name = name.replace('_', "-");
     let name =
         ALIASES.iter().find(|(alias, _)| *alias == name).map_or(name.as_str(), |pair| pair.1);
-    NAMES.contains(&name).then(|| match value {
+    names.contains(&name).then(|| match value {
         Some(value) => format!("--{name}={value}"),
         None => format!("--{name}"),
     })
@@ -67,8 +52,6 @@ fn respell(arg: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory;
-
     use super::*;
 
     fn normalised(line: &str) -> String {
@@ -105,15 +88,5 @@ mod tests {
             normalised("quorate --log=warn serve -id n1"),
             "quorate --log=warn serve --id n1"
         );
-    }
-
-    #[test]
-    fn every_option_of_the_two_commands_is_listed() {
-        let cli = crate::args::Cli::command();
-        let commands = ["serve", "cluster"].map(|name| cli.find_subcommand(name).unwrap());
-        for arg in commands.iter().flat_map(|command| command.get_arguments()) {
-            let Some(long) = arg.get_long().filter(|_| !arg.is_hide_set()) else { continue };
-            assert!(NAMES.contains(&long) || ["help", "cluster-secret"].contains(&long), "{long}");
-        }
     }
 }

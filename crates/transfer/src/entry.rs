@@ -79,6 +79,12 @@ impl Entry {
         Self { key, value, at, at_ns: 0, expires_ms: None, media_type: None }
     }
 
+    /// Formats the entry as a line of an export, including the trailing newline.
+    #[must_use]
+    pub fn to_line(&self, version: &Version) -> Vec<u8> {
+        line(self, version)
+    }
+
     pub(crate) const fn written(&self) -> WrittenAt {
         WrittenAt { timestamp: self.at, ns: self.at_ns }
     }

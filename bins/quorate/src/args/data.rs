@@ -19,8 +19,8 @@ pub(crate) struct PutArgs {
     /// Write only if the key has no value. Otherwise print the current version and exit with 1.
     #[arg(long, env = "QUORATE_IF_ABSENT", value_parser = clap::builder::FalseyValueParser::new(), conflicts_with_all = ["if_match", "wait_owners"])]
     pub(crate) if_absent: bool,
-    /// Write only if the current value has this version, as printed by -v. Otherwise exit with 1.
-    #[arg(long, env = "QUORATE_IF_MATCH", value_name = "VERSION", conflicts_with = "wait_owners")]
+    /// Write only if the current value has this version or ETag, with or without quotes. Otherwise exit with 1.
+    #[arg(long, env = "QUORATE_IF_MATCH", value_parser = strong_etag, value_name = "VERSION", conflicts_with = "wait_owners")]
     pub(crate) if_match: Option<Version>,
     /// Expire the value after this duration, such as 60s.
     #[arg(long, env = "QUORATE_TTL", value_parser = parse_duration, value_name = "TIME")]
@@ -32,6 +32,15 @@ pub(crate) struct PutArgs {
     /// with 1, although the value is stored.
     #[arg(long, env = "QUORATE_WAIT_OWNERS", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) wait_owners: bool,
+    /// The consistency level: eventual, quorum or atomic. Default: the cluster's quorums.
+    #[arg(long, env = "QUORATE_PUT_CONSISTENCY", value_parser = consistency, value_name = "LEVEL")]
+    pub(crate) consistency: Option<Consistency>,
+    /// The read quorum: a number of replicas, one, quorum or all.
+    #[arg(long, env = "QUORATE_PUT_R", value_parser = replicas, value_name = "COUNT")]
+    pub(crate) r: Option<Replicas>,
+    /// The write quorum: a number of replicas, one, quorum or all.
+    #[arg(long, env = "QUORATE_PUT_W", value_parser = replicas, value_name = "COUNT")]
+    pub(crate) w: Option<Replicas>,
     /// The request deadline, such as 10s. Default: 2s.
     #[arg(long, env = "QUORATE_TIMEOUT", value_parser = parse_duration, value_name = "TIME")]
     pub(crate) timeout: Option<Duration>,
@@ -48,18 +57,27 @@ pub(crate) struct DeleteArgs {
     #[arg(required_unless_present = "prefix")]
     pub(crate) key: Option<OsString>,
     /// Delete all keys with this prefix, after counting them and asking for confirmation.
-    #[arg(long, env = "QUORATE_PREFIX", value_name = "TEXT", conflicts_with_all = ["key", "if_match"])]
+    #[arg(long, env = "QUORATE_DELETE_PREFIX", value_name = "TEXT", conflicts_with_all = ["key", "if_match"])]
     pub(crate) prefix: Option<OsString>,
     /// Do not ask for confirmation with --prefix.
     #[arg(long, env = "QUORATE_YES", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) yes: bool,
+    /// The consistency level: eventual, quorum or atomic. Default: the cluster's quorums.
+    #[arg(long, env = "QUORATE_DELETE_CONSISTENCY", value_parser = consistency, value_name = "LEVEL")]
+    pub(crate) consistency: Option<Consistency>,
+    /// The read quorum: a number of replicas, one, quorum or all.
+    #[arg(long, env = "QUORATE_DELETE_R", value_parser = replicas, value_name = "COUNT")]
+    pub(crate) r: Option<Replicas>,
+    /// The write quorum: a number of replicas, one, quorum or all.
+    #[arg(long, env = "QUORATE_DELETE_W", value_parser = replicas, value_name = "COUNT")]
+    pub(crate) w: Option<Replicas>,
     /// Print the value's version and the quorum receipt to stderr.
     #[arg(short, long, env = "QUORATE_VERBOSE", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) verbose: bool,
     #[command(flatten)]
     pub(crate) client: ClientArgs,
-    /// Delete only if the current value has this version, as printed by -v. Otherwise exit with 1.
-    #[arg(long, env = "QUORATE_IF_MATCH", value_name = "VERSION")]
+    /// Delete only if the current value has this version or ETag, with or without quotes. Otherwise exit with 1.
+    #[arg(long, env = "QUORATE_IF_MATCH", value_parser = strong_etag, value_name = "VERSION")]
     pub(crate) if_match: Option<Version>,
 }
 
@@ -70,6 +88,10 @@ pub(crate) struct ListArgs {
     /// Add a tab and the version after each key.
     #[arg(long, env = "QUORATE_VERSIONS", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) versions: bool,
+    /// Add a tab and the value at the end of each line. Backslashes, control characters and invalid UTF-8 in keys and
+    /// values are escaped, unless -0 is given and stdout is not a terminal.
+    #[arg(long, env = "QUORATE_LIST_VALUES", value_parser = clap::builder::FalseyValueParser::new())]
+    pub(crate) values: bool,
     /// End each entry with a zero byte instead of a newline, for keys that contain newlines.
     #[arg(short = '0', long, env = "QUORATE_NULL", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) null: bool,
@@ -84,14 +106,44 @@ pub(crate) struct KeyArgs {
     /// Wait until the key has a value, for up to one minute or the given duration, as in --wait=10s.
     #[arg(long, env = "QUORATE_WAIT", value_parser = parse_duration, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = "60s")]
     pub(crate) wait: Option<Duration>,
-    /// With --wait, wait until the value's version differs from this one, as printed by -v.
-    #[arg(long, env = "QUORATE_IF_NONE_MATCH", value_name = "VERSION", requires = "wait")]
+    /// With --wait, wait until the value's version differs from this version or ETag.
+    #[arg(long, env = "QUORATE_IF_NONE_MATCH", value_parser = etag, value_name = "VERSION", requires = "wait")]
     pub(crate) if_none_match: Option<Version>,
+    /// Print the key, value, version, expiry time and content type as one line of JSON, in the format of `quorate
+    /// export`.
+    #[arg(long, env = "QUORATE_GET_JSON", value_parser = clap::builder::FalseyValueParser::new())]
+    pub(crate) json: bool,
+    /// The consistency level: eventual, quorum or atomic. Default: the cluster's quorums.
+    #[arg(long, env = "QUORATE_GET_CONSISTENCY", value_parser = consistency, value_name = "LEVEL")]
+    pub(crate) consistency: Option<Consistency>,
+    /// The read quorum: a number of replicas, one, quorum or all.
+    #[arg(long, env = "QUORATE_GET_R", value_parser = replicas, value_name = "COUNT")]
+    pub(crate) r: Option<Replicas>,
+    /// The write quorum: a number of replicas, one, quorum or all.
+    #[arg(long, env = "QUORATE_GET_W", value_parser = replicas, value_name = "COUNT")]
+    pub(crate) w: Option<Replicas>,
     /// Print the value's version and the quorum receipt to stderr.
     #[arg(short, long, env = "QUORATE_VERBOSE", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) verbose: bool,
     #[command(flatten)]
     pub(crate) client: ClientArgs,
+}
+
+/// Parses a version, or an `ETag` with its quotes. Accepts the weak form that compressing proxies produce.
+fn etag(text: &str) -> Result<Version, String> {
+    // A header that was cut out of a response often ends with a carriage return.
+    let text = text.trim();
+    let quoted = text.strip_prefix("W/").unwrap_or(text);
+    let version = quoted.strip_prefix('"').and_then(|text| text.strip_suffix('"')).unwrap_or(text);
+    version.parse::<Version>().map_err(|error| error.to_string())
+}
+
+/// Parses a version or an `ETag` that is not weak, as `If-Match` requires (RFC 9110 §13.1.1).
+fn strong_etag(text: &str) -> Result<Version, String> {
+    if text.trim().starts_with("W/") {
+        return Err("a weak ETag never matches; use the Quorate-Version header instead".to_owned());
+    }
+    etag(text)
 }
 
 pub(super) fn replicas(text: &str) -> Result<Replicas, String> {
@@ -110,4 +162,28 @@ pub(super) fn consistency(text: &str) -> Result<Consistency, String> {
     let levels = [Consistency::Eventual, Consistency::Quorum, Consistency::Atomic];
     let level = levels.into_iter().find(|level| level.to_string() == text);
     level.ok_or_else(|| "expected eventual, quorum or atomic".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const VERSION: &str = "0191f3c2a4b70003-n1.5f0c21aa";
+
+    #[test]
+    fn an_etag_may_have_quotes_if_they_are_balanced() {
+        for good in ["V", "\"V\"", " \"V\"\r\n"] {
+            assert_eq!(strong_etag(&good.replace('V', VERSION)).unwrap().to_string(), VERSION);
+        }
+        for bad in ["\"V", "V\"", "\"\"V\"\"", "\"", "\"\"", "*", "W/V"] {
+            assert!(etag(&bad.replace('V', VERSION)).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn a_weak_etag_is_not_enough_for_a_write() {
+        let weak = format!("W/\"{VERSION}\"");
+        assert_eq!(etag(&weak).unwrap().to_string(), VERSION);
+        assert!(strong_etag(&weak).unwrap_err().contains("weak"));
+    }
 }
