@@ -8,7 +8,9 @@ use hyper::Method;
 use quorate_record::{MediaType, Version};
 use serde_json::{Map, Value};
 
-use crate::{Client, ClientError, Content, PutOptions, answer::CallKind, client::check};
+use crate::{
+    Client, ClientError, Content, PutOptions, answer::CallKind, client::check, content::Expiry,
+};
 
 /// One operation in a [batch](Client::batch).
 #[derive(Clone, Debug, PartialEq)]
@@ -57,6 +59,7 @@ impl BatchItem {
     pub fn put(key: &[u8], content: impl Into<Content>) -> Self {
         let Content { value, expiry, media_type } = content.into();
         let item = Self::new("put", key).with("value", STANDARD.encode(value));
+        let expiry = expiry.map(Expiry::parameter);
         let item = expiry.into_iter().fold(item, |item, (name, ms)| item.with(name, ms));
         media_type.into_iter().fold(item, |item, text| item.with("content_type", text))
     }
@@ -105,7 +108,7 @@ impl Client {
         let is_write = items.iter().any(|item| item.is_write);
         let count = items.len();
         let items: Vec<Value> = items.into_iter().map(|item| item.fields.into()).collect();
-        let target = crate::target::of_batch(options);
+        let target = crate::target::of_batch(options, self.quorums());
         let body =
             serde_json::to_vec(&BTreeMap::from([("items", items)])).expect("all keys are text");
         let call = self.client_call(Method::POST, target, body.into());

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::{
     AddressError, ClientError, ClientOptions, Content, FoundContent, GetOptions, HeldKeys,
-    PutOptions,
+    PutOptions, Quorums,
     answer::{CallFailure, CallKind},
     held,
     members::Members,
@@ -45,12 +45,16 @@ const MAX_BACKOFF: Duration = Duration::from_millis(500);
 /// which leaves time for a retry. A write that has been sent may use all of the remaining time. If
 /// the write times out, it is not retried, but the next call goes to another node.
 ///
+/// A name lookup may use all of the remaining time. If it takes more than half a second, the client
+/// also looks up the nodes that it has not tried yet, and uses the first one that is resolved.
+///
 /// # Concurrency and cancellation
 /// Calls may run concurrently. Each uses its own connection, which later calls reuse. Dropping a
 /// call's future cancels the call, but a write may still take effect.
 pub struct Client {
     members: Arc<Members>,
     options: ClientOptions,
+    quorums: Quorums,
 }
 
 /// The result of a successful write.
@@ -101,7 +105,7 @@ impl Client {
         options: ClientOptions,
     ) -> Result<Self, AddressError> {
         let members = Arc::new(Members::new(addrs, &options, true)?);
-        Ok(Self { members, options })
+        Ok(Self { members, options, quorums: Quorums::default() })
     }
 
     /// Creates a client that uses only the given addresses and does not discover other nodes. Use
@@ -114,7 +118,32 @@ impl Client {
         options: ClientOptions,
     ) -> Result<Self, AddressError> {
         let members = Arc::new(Members::new(addrs, &options, false)?);
-        Ok(Self { members, options })
+        Ok(Self { members, options, quorums: Quorums::default() })
+    }
+
+    /// Sets the consistency level and quorums of all reads, writes, batches and waits. The options
+    /// of a call override them field by field.
+    ///
+    /// Nodes reject a conditional write unless these settings allow atomic consistency with
+    /// majority quorums.
+    ///
+    /// ```
+    /// use quorate_client::{Client, ClientOptions, Consistency, Quorums};
+    ///
+    /// let mut quorums = Quorums::default();
+    /// quorums.consistency = Some(Consistency::Atomic);
+    /// let client = Client::new(["127.0.0.1:9001"], ClientOptions::default())?.with_quorums(quorums);
+    /// # Ok::<(), quorate_client::AddressError>(())
+    /// ```
+    #[must_use]
+    pub fn with_quorums(self, quorums: Quorums) -> Self {
+        Self { quorums, ..self }
+    }
+
+    /// The settings from [`with_quorums`](Self::with_quorums).
+    #[must_use]
+    pub const fn quorums(&self) -> Quorums {
+        self.quorums
     }
 
     /// The addresses of the nodes that the client currently knows: the initial ones, plus those
@@ -217,7 +246,7 @@ impl Client {
         options: &GetOptions,
     ) -> Result<Option<Found>, ClientError> {
         check(key)?;
-        let target = target::of_read(key, options);
+        let target = target::of_read(key, options, self.quorums);
         let call = self.client_call(Method::GET, target, Bytes::new()).of_key(key);
         found(&self.call(&call, CallKind::Read, options.timeout).await?)
     }
@@ -233,7 +262,7 @@ impl Client {
         options: &GetOptions,
     ) -> Result<Option<FoundContent>, ClientError> {
         check(key)?;
-        let target = target::of_read(key, options);
+        let target = target::of_read(key, options, self.quorums);
         let call = self.client_call(Method::GET, target, Bytes::new()).of_key(key);
         let answer = self.call(&call, CallKind::Read, options.timeout).await?;
         let found = found(&answer)?;
@@ -329,7 +358,7 @@ impl Client {
         options: &GetOptions,
     ) -> Result<Option<Version>, ClientError> {
         check(key)?;
-        let target = target::of_read(key, options);
+        let target = target::of_read(key, options, self.quorums);
         let call = self.client_call(Method::HEAD, target, Bytes::new()).of_key(key);
         let answer = self.call(&call, CallKind::Read, options.timeout).await?;
         (answer.status != StatusCode::NOT_FOUND).then(|| answer.version()).transpose()
@@ -401,7 +430,7 @@ impl Client {
         content: Content,
         options: &PutOptions,
     ) -> Result<HttpCall, ClientError> {
-        let target = target::of_write(key, options, content.expiry);
+        let target = target::of_write(key, options, self.quorums, content.expiry);
         let (body, media_type) = content.into_parts()?;
         Ok(HttpCall { media_type, ..self.client_call(method, target, body).of_key(key) })
     }
@@ -471,8 +500,13 @@ impl Client {
         let mut indeterminate = None;
         let mut backoff = MIN_BACKOFF;
         let mut attempts = 0;
+        let mut tried = Vec::new();
         loop {
             let has_others = attempts + 1 < known.len() && attempts < self.options.retries as usize;
+            if has_others && known.member(at).pool.needs_lookup() {
+                // On a timeout, the attempt below fails at once with the usual error.
+                at = timeout_at(deadline, known.first_resolved(at, &tried)).await.unwrap_or(at);
+            }
             let poll = call.poll_until.map(|end| wait::poll(call, end, deadline, has_others));
             let (call, until) = match (&poll, kind) {
                 (Some((poll, until)), _) => (poll, *until),
@@ -492,6 +526,7 @@ impl Client {
                 known.failed(at);
                 self.members.ask_soon();
             }
+            tried.push(at);
             at = (at + 1) % known.len();
             if !failure.members.is_empty() {
                 known = self.members.told(&failure.members);

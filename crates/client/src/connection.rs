@@ -1,6 +1,7 @@
 use std::{
     fmt,
     future::poll_fn,
+    io,
     pin::{Pin, pin},
     task::{Context, Poll},
     time::Duration,
@@ -13,10 +14,11 @@ use hyper::{
     client::conn::http1::{self, SendRequest},
 };
 use hyper_util::rt::TokioIo;
-use tokio::time::{Sleep, sleep};
+use tokio::time::{Sleep, sleep, timeout};
 
 use crate::{
-    AddressError, ClientError, ClientOptions, Found, GetOptions, PutOptions, Token, Written,
+    AddressError, ClientError, ClientOptions, Found, GetOptions, PutOptions, Quorums, Token,
+    Written,
     answer::{CallFailure, CallKind},
     client::{check, check_value, found, instant_after},
     node::{Endpoint, MAX_ANSWER_BYTES},
@@ -27,6 +29,8 @@ use crate::{
 
 /// The number of timer ticks per timeout period.
 const TICKS: u32 = 4;
+/// The minimum time limit for a name lookup, however short the timeout of a call is.
+const MIN_LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A single connection to one node, for one call at a time.
 ///
@@ -35,7 +39,9 @@ const TICKS: u32 = 4;
 /// the connection itself, which minimizes the CPU time per call.
 ///
 /// A call times out after 1 to 1.25 times [`ClientOptions::timeout`]. A timeout in the options of
-/// an individual call is only passed on to the node, and is not enforced locally.
+/// an individual call is only passed on to the node, and is not enforced locally. Opening the
+/// connection takes additional time: its name lookup may take as long as that timeout, and at least
+/// one second.
 ///
 /// ```no_run
 /// use quorate_client::{ClientOptions, Connection, PutOptions};
@@ -151,7 +157,7 @@ impl Connection {
         options: &GetOptions,
     ) -> Result<Option<Found>, ClientError> {
         check(key)?;
-        let target = target::of_read(key, options);
+        let target = target::of_read(key, options, Quorums::default());
         found(&self.call(Method::GET, &target, Bytes::new(), CallKind::Read).await?)
     }
 
@@ -163,7 +169,7 @@ impl Connection {
         options: &PutOptions,
     ) -> Result<Written, ClientError> {
         check(key)?;
-        let target = target::of_write(key, options, None);
+        let target = target::of_write(key, options, Quorums::default(), None);
         self.call(method, &target, body, CallKind::Write).await?.written()
     }
 
@@ -223,6 +229,11 @@ impl Connection {
 
     async fn reopen(&mut self) -> Result<(), ConnectionError> {
         if !self.is_open() {
+            let lookup = self.node.resolver().resolve();
+            let addrs = timeout(self.timeout.max(MIN_LOOKUP_TIMEOUT), lookup).await;
+            addrs
+                .unwrap_or_else(|_| Err(io::Error::other("the name lookup timed out")))
+                .map_err(|error| self.node.broken("is unreachable", &error))?;
             let (sender, driver) = self.node.connect().await?;
             self.open_connection = Some(Box::new(OpenConnection { sender, driver: Some(driver) }));
         }

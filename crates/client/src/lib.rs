@@ -41,6 +41,7 @@ mod members;
 mod node;
 mod options;
 mod pool;
+mod resolver;
 mod socket;
 mod target;
 #[cfg(feature = "tls")]
@@ -53,8 +54,8 @@ pub use connection::Connection;
 pub use content::{Content, FoundContent};
 pub use error::{Acks, AddressError, ClientError};
 pub use held::{HeldKey, HeldKeys};
-pub use keys::{KeyStream, ListedKey};
-pub use options::{ClientOptions, Consistency, GetOptions, PutOptions, Replicas, Token};
+pub use keys::{KeyPage, KeyStream, ListedKey, PageSource};
+pub use options::{ClientOptions, Consistency, GetOptions, PutOptions, Quorums, Replicas, Token};
 #[cfg(feature = "tls")]
 pub use tls::{ClientTls, ClientTlsError};
 pub use wait::Change;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_client::{Change, Client, ClientError};
+use quorate_client::{Client, ClientError, FoundContent};
 use quorate_record::Version;
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
@@ -14,22 +14,22 @@ use crate::tls;
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 
 impl Nodes {
-    /// Like [`Client::wait_for_change`], but once a node has responded, it uses all members and retries until the
+    /// Like [`Client::wait_for_content`], but once a node has responded, it uses all members and retries until the
     /// wait is over.
-    pub(crate) async fn wait_for_change(
+    pub(crate) async fn wait_for_content(
         &self,
         key: &[u8],
         known: Option<&Version>,
         wait: Duration,
-    ) -> Result<Change, ClientError> {
+    ) -> Result<Option<FoundContent>, ClientError> {
         let started = Instant::now();
         let remaining = || wait.saturating_sub(started.elapsed());
         // A client discovers members only after a completed request, which is too late for a long poll.
         let Ok(Some(client)) = timeout(wait, self.client_for_all_members()).await else {
-            return self.client.wait_for_change(key, known, remaining()).await;
+            return self.client.wait_for_content(key, known, remaining()).await;
         };
         loop {
-            match client.wait_for_change(key, known, remaining()).await {
+            match client.wait_for_content(key, known, remaining()).await {
                 Err(ClientError::Unavailable { .. } | ClientError::TimedOut { .. })
                     if remaining() > RETRY_AFTER =>
                 {
@@ -56,7 +56,7 @@ impl Nodes {
                     addrs.push(addr.to_owned());
                 }
             }
-            return new_client(&addrs, options).ok();
+            return Some(new_client(&addrs, options).ok()?.with_quorums(self.client.quorums()));
         }
         None
     }

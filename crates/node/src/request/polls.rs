@@ -9,7 +9,7 @@ use quorate_planted::planted;
 use quorate_quorum::Condition;
 use quorate_record::{Key, Record, Version};
 
-use super::{KeyRequest, shared_reads::SharedReads};
+use super::{KeyRequest, StepWaiter, shared_reads::SharedReads};
 use crate::{
     Capacity, Refusal, Rejection, Reply, context::Context, ids::IdMap, quorums::Resize,
     routing::Timer,
@@ -77,7 +77,7 @@ impl Polls {
         let (until, pause, state) = (cx.now.instant + wait, MIN_PAUSE, State::Reading);
         let poll = Poll { read, known, until, pause, state, has_read: false, is_cancelled: false };
         self.open.insert(request, poll);
-        cx.capture_replies(request);
+        cx.capture_replies(request, StepWaiter::Poll);
         Ok(())
     }
 
@@ -88,7 +88,7 @@ impl Polls {
         reply: Reply,
         cx: &mut Context<'_>,
     ) -> impl Iterator<Item = (u64, PollStep)> + use<> {
-        let ended = self.open.get(&request).map(|poll| self.reads.end(request, &poll.read.key));
+        let ended = self.open.get(&request).map(|poll| self.reads.end(request, &poll.read));
         let ended = ended.unwrap_or_default();
         for follower in ended.followers {
             cx.reply(follower, reply.clone());
@@ -169,7 +169,7 @@ impl Polls {
         let Some(poll) = self.open.get(&request) else { return };
         match poll.state {
             State::Pausing { until } => cx.clear_timer(until, Timer::Poll(request)),
-            State::Reading if self.reads.leave(request, &poll.read.key) => {}
+            State::Reading if self.reads.leave(request, &poll.read) => {}
             State::Reading | State::Watching { .. } => return,
         }
         self.end(request, why.into(), cx);
