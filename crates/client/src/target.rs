@@ -95,7 +95,7 @@ mod tests {
         super::of_read(key, options, Quorums::default())
     }
 
-    fn of_write(key: &[u8], options: &PutOptions, expiry: Option<(&str, u64)>) -> String {
+    fn of_write(key: &[u8], options: &PutOptions, expiry: Option<Expiry>) -> String {
         super::of_write(key, options, Quorums::default(), expiry)
     }
 
