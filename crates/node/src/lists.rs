@@ -2,6 +2,9 @@
 //!
 //! No node has all keys. The coordinator requests a page from every node, including deleted keys, and merges the entries from the
 //! owners of each key as a read does. The result says whether enough owners of every possible key have responded.
+//!
+//! The coordinator also hides internal keys, so peers of any release can serve its pages. If a page ends among them, it
+//! requests the rest from the end of their range. That bounds the cost at one more round for each hidden prefix.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,7 +14,7 @@ use std::{
 use bytes::Bytes;
 use quorate_planted::planted;
 use quorate_quorum::Failure;
-use quorate_record::{Key, NodeId, Timestamp, Version};
+use quorate_record::{Key, MAX_KEY_BYTES, NodeId, Timestamp, Version};
 
 use crate::{
     Capacity, PeerRequest, PeerResponse, Refusal, Reply, StoreOp,
@@ -24,11 +27,15 @@ use crate::{
 /// The maximum number of keys in a page.
 pub const MAX_LISTED: usize = 1_000;
 
+/// The prefixes of internal keys: the import ledger, and the range reserved for Quorate's own data.
+const HIDDEN_PREFIXES: [&[u8]; 2] = [b"quorate-import/", b"\xffquorate/"];
+
 /// A request for one page of keys.
 #[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListRequest {
-    /// The prefix of the keys.
+    /// The prefix of the keys. Internal keys, which start with `quorate-import/` or `\xffquorate/`, are listed only if
+    /// this prefix starts with one of those.
     pub prefix: Bytes,
     /// List only the keys after this one.
     pub after: Option<Key>,
@@ -77,6 +84,22 @@ impl ListRequest {
     pub fn new(prefix: Bytes, replicas: usize, timeout: Duration) -> Self {
         Self { prefix, after: None, limit: MAX_LISTED, replicas, timeout }
     }
+
+    /// The internal prefix that hides `key` from this list, if any.
+    fn hidden_prefix(&self, key: &Key) -> Option<&'static [u8]> {
+        let hides =
+            |hidden: &&[u8]| key.as_bytes().starts_with(hidden) && !self.prefix.starts_with(hidden);
+        HIDDEN_PREFIXES.into_iter().find(hides)
+    }
+
+    /// Moves a cursor that is among hidden keys to the last possible key of their range.
+    fn skip_hidden(&mut self) {
+        if let Some(hidden) = self.after.as_ref().and_then(|after| self.hidden_prefix(after)) {
+            let mut last = hidden.to_vec();
+            last.resize(MAX_KEY_BYTES, u8::MAX);
+            self.after = Some(Key::new(last).expect("it has the maximum length of a key"));
+        }
+    }
 }
 
 impl KeyListEntry {
@@ -101,12 +124,14 @@ pub(crate) struct Lists {
     served: usize,
 }
 
-/// A list for which no page has been requested yet.
+/// A list whose next round of requests has not started yet.
 #[derive(Debug)]
 struct PendingList {
     request: u64,
     query: ListRequest,
     deadline: Instant,
+    /// The result of the earlier rounds, if they ended among hidden keys.
+    earlier: Option<KeyList>,
 }
 
 #[derive(Debug)]
@@ -114,6 +139,7 @@ struct List {
     request: u64,
     query: ListRequest,
     deadline: Instant,
+    earlier: Option<KeyList>,
     waiting: BTreeSet<NodeId>,
     pages: BTreeMap<NodeId, Page>,
     /// Whether a healthy node rejected the request or missed the deadline.
@@ -132,7 +158,7 @@ impl Lists {
     /// Starts a list, queues it if too many are running, or rejects it if the queue is full.
     pub(crate) fn start(&mut self, request: u64, query: ListRequest, cx: &mut Context<'_>) {
         let deadline = cx.now.instant + query.timeout;
-        let pending = PendingList { request, query, deadline };
+        let pending = PendingList { request, query, deadline, earlier: None };
         if !cx.is_full(Capacity::RunningLists, self.open.len()) {
             self.run(pending, cx);
         } else if !cx.is_full(Capacity::QueuedLists, self.queue.len()) {
@@ -146,7 +172,8 @@ impl Lists {
 
     /// Requests a page from each node that is not down.
     fn run(&mut self, pending: PendingList, cx: &mut Context<'_>) {
-        let PendingList { request, query, deadline } = pending;
+        let PendingList { request, mut query, deadline, earlier } = pending;
+        query.skip_hidden();
         let id = cx.fresh_id();
         let members = cx.peers.iter().map(|(peer, _)| peer).chain([cx.id]);
         let waiting: BTreeSet<NodeId> = members.filter(|node| !cx.is_down(*node)).collect();
@@ -157,9 +184,9 @@ impl Lists {
             cx.call_within(time_left, node, body, Waiter::List { id });
         }
         let (pages, has_busy_node) = (BTreeMap::new(), false);
-        let list = List { request, query, deadline, waiting, pages, has_busy_node };
+        let list = List { request, query, deadline, earlier, waiting, pages, has_busy_node };
         match list.waiting.is_empty() {
-            true => list.finish(cx),
+            true => self.finish(list, cx),
             false => _ = self.open.insert(id, list),
         }
     }
@@ -192,9 +219,9 @@ impl Lists {
             query.replicas = resize.r(query.replicas);
         }
         let open: BTreeMap<u64, List> = self.open.drain().collect();
-        for List { request, mut query, deadline, .. } in open.into_values() {
+        for List { request, mut query, deadline, earlier, .. } in open.into_values() {
             query.replicas = resize.r(query.replicas);
-            self.run(PendingList { request, query, deadline }, cx);
+            self.run(PendingList { request, query, deadline, earlier }, cx);
         }
         self.run_queued(cx);
     }
@@ -222,9 +249,32 @@ impl Lists {
         if list.waiting.is_empty()
             && let Some(list) = self.open.remove(&id)
         {
-            list.finish(cx);
+            self.finish(list, cx);
             self.run_queued(cx);
         }
+    }
+
+    /// Ends a round. Replies, or starts another round if the page has room and ends among hidden keys.
+    fn finish(&mut self, mut list: List, cx: &mut Context<'_>) {
+        let (request, deadline, earlier) = (list.request, list.deadline, list.earlier.take());
+        let mut query = list.query.clone();
+        let mut page = list.merge(cx);
+        query.limit -= page.keys.len();
+        if let Some(earlier) = earlier {
+            page = earlier.followed_by(page);
+        }
+        if page.next.as_ref().is_some_and(|next| query.hidden_prefix(next).is_some()) {
+            // Without enough time for another round, the client gets the hidden key as its cursor. The next request
+            // skips the range.
+            let has_time = deadline > cx.now.instant + query.timeout / 4;
+            if query.limit == 0 {
+                page.next = page.keys.last().map(|(key, _)| key.clone());
+            } else if has_time && !page.is_overloaded {
+                query.after = page.next.take();
+                return self.run(PendingList { request, query, deadline, earlier: Some(page) }, cx);
+            }
+        }
+        cx.reply(request, Reply::Listed(page));
     }
 
     /// Handles a coordinator's request for a page of this node's keys.
@@ -268,12 +318,19 @@ fn reject(request: u64, cx: &mut Context<'_>) {
     cx.reply(request, Reply::Listed(list));
 }
 
-impl List {
-    fn finish(self, cx: &mut Context<'_>) {
-        let (request, list) = (self.request, self.merge(cx));
-        cx.reply(request, Reply::Listed(list));
+impl KeyList {
+    /// Combines the results of two consecutive rounds into one page.
+    fn followed_by(mut self, later: Self) -> Self {
+        self.keys.extend(later.keys);
+        self.unreached.extend(later.unreached);
+        self.unreached.sort_unstable();
+        self.unreached.dedup();
+        let is_complete = self.is_complete && later.is_complete;
+        Self { next: later.next, is_complete, is_overloaded: later.is_overloaded, ..self }
     }
+}
 
+impl List {
     fn merge(self, cx: &Context<'_>) -> KeyList {
         let Self { query, pages, has_busy_node, .. } = self;
         // A node with more keys may hold any key after the last one of its page, so the result ends there.
@@ -288,6 +345,7 @@ impl List {
         }
         let mut keys = Vec::with_capacity(held.len().min(query.limit));
         let mut next = end.clone();
+        held.retain(|key, _| query.hidden_prefix(key).is_none());
         for (key, by_node) in held {
             let Some(version) = present(key, &by_node, &pages, cx) else { continue };
             if keys.len() == query.limit {

@@ -166,3 +166,92 @@ fn a_node_serves_the_running_lists_of_many_coordinators_up_to_a_limit() {
         .partition(|action| matches!(action, crate::Output::Store { .. }));
     assert_eq!((stores.len(), responses.len()), (Limits::default().served_lists, 1));
 }
+
+/// Lists one page of a cluster whose three nodes all store `stored`. Also returns the number of rounds.
+fn page_of(stored: &BTreeSet<Key>, query: ListRequest) -> (KeyList, usize) {
+    let (mut surroundings, mut lists) = (Surroundings::new(3), Lists::default());
+    lists.start(7, query, &mut surroundings.context());
+    let mut rounds = 0;
+    while let Some(list) = lists.open.keys().next().copied() {
+        rounds += 1;
+        let ListRequest { prefix, after, limit, .. } = lists.open.get(&list).unwrap().query.clone();
+        for node in ["n1", "n2", "n3"] {
+            let mut keys = stored
+                .iter()
+                .filter(|key| key.as_bytes().starts_with(&prefix) && Some(*key) > after.as_ref())
+                .map(|key| KeyListEntry::new(key.clone(), version(1), Some(version(1)), None));
+            let response = page(keys.by_ref().take(limit).collect(), keys.next().is_some());
+            lists.answered(list, id(node), true, response, &mut surroundings.context());
+        }
+    }
+    (ended(&mut surroundings).pop().unwrap().1, rounds)
+}
+
+/// Fifty keys under each internal prefix, and the greatest possible one.
+fn internal_keys() -> BTreeSet<Key> {
+    let under = |prefix: &'static [u8]| {
+        let greatest = vec![u8::MAX; MAX_KEY_BYTES - prefix.len()];
+        let suffixes = (0..50).map(|byte| vec![byte]).chain([vec![], greatest]);
+        suffixes.map(move |suffix| Key::new([prefix, &suffix].concat()).unwrap())
+    };
+    HIDDEN_PREFIXES.into_iter().flat_map(under).collect()
+}
+
+#[test]
+fn pages_skip_internal_keys_and_nothing_else_in_a_bounded_number_of_rounds() {
+    let neighbors: [&[u8]; 7] = [
+        b"a",
+        b"quorate-import",
+        b"quorate-import0",
+        b"\xff",
+        b"\xffquorate",
+        b"\xffquorate0",
+        b"\xff\xff",
+    ];
+    let visible = neighbors.map(|key| Key::new(key).unwrap());
+    let stored = internal_keys().into_iter().chain(visible.clone()).collect();
+    for prefix in [&b""[..], b"q", b"quorate-import", b"\xff", b"\xffquorate"] {
+        for limit in [1, 2, 3, 60, MAX_LISTED] {
+            let mut query = ListRequest { prefix: prefix.into(), limit, ..request() };
+            let mut found = Vec::new();
+            loop {
+                let (page, rounds) = page_of(&stored, query.clone());
+                assert!(rounds <= 3 && page.is_complete && page.keys.len() <= limit);
+                found.extend(page.keys.into_iter().map(|(key, _)| key));
+                let Some(next) = page.next else { break };
+                assert_eq!(Some(&next), found.last(), "the cursor is a listed key");
+                query.after = Some(next);
+            }
+            let expected = visible.iter().filter(|key| key.as_bytes().starts_with(prefix));
+            assert_eq!(found, expected.cloned().collect::<Vec<_>>(), "{prefix:?} {limit}");
+        }
+    }
+}
+
+#[test]
+fn internal_keys_are_listed_under_their_own_prefix() {
+    for prefix in HIDDEN_PREFIXES {
+        let query = ListRequest { prefix: prefix.into(), ..request() };
+        assert_eq!(page_of(&internal_keys(), query).0.keys.len(), 52);
+    }
+}
+
+#[test]
+fn a_late_list_returns_a_hidden_cursor_and_the_next_request_skips_its_range() {
+    let (mut surroundings, mut lists) = (Surroundings::new(3), Lists::default());
+    lists.start(7, request(), &mut surroundings.context());
+    let list = *lists.open.keys().next().unwrap();
+    surroundings.pass(Duration::from_millis(900));
+    for node in ["n1", "n2", "n3"] {
+        let response = page(vec![listed("a", 1), listed("quorate-import/0", 1)], true);
+        lists.answered(list, id(node), true, response, &mut surroundings.context());
+    }
+    let (_, found) = ended(&mut surroundings).pop().unwrap();
+    assert_eq!(names(&found), ["a"]);
+    assert_eq!(found.next, Some(key("quorate-import/0")));
+
+    let stored = internal_keys().into_iter().chain([key("z")]).collect();
+    let (found, rounds) =
+        page_of(&stored, ListRequest { after: found.next, limit: 1, ..request() });
+    assert_eq!((names(&found), rounds), (vec!["z".into()], 1));
+}
