@@ -19,7 +19,8 @@ impl BackupLine {
     #[must_use]
     pub fn from_line(line: &[u8]) -> Option<Self> {
         // Almost all lines are values. Checking the prefix avoids parsing those twice.
-        line.starts_with(b"{\"backup_").then(|| serde_json::from_slice(line).ok()).flatten()
+        let is_marker = line.strip_prefix(b"{")?.trim_ascii_start().starts_with(b"\"backup_");
+        is_marker.then(|| serde_json::from_slice(line).ok()).flatten()
     }
 
     /// Serializes the line, including its trailing newline.

@@ -10,15 +10,13 @@ use std::{
     ops::Bound,
 };
 
-use bytes::Bytes;
-
 use crate::{Entry, ledger::Id};
 
 /// The buffer's memory limit.
 const BUFFER_BYTES: usize = 128 << 20;
 /// The maximum number of entries, and of bytes, written between two ledger updates.
-const BATCH_ENTRIES: usize = 16 * 1024;
-const BATCH_BYTES: usize = 16 << 20;
+pub(crate) const BATCH_ENTRIES: usize = 16 * 1024;
+pub(crate) const BATCH_BYTES: usize = 16 << 20;
 
 /// Entries waiting to be written. Only the newest entry for each key is kept.
 #[derive(Default)]
@@ -39,7 +37,7 @@ impl Buffer {
                 true
             }
             btree_map::Entry::Occupied(mut place) => {
-                if entry.written() > place.get().written() {
+                if entry.rank() > place.get().rank() {
                     self.bytes += memory(&entry);
                     self.bytes -= memory(&place.insert(entry));
                 }
@@ -50,6 +48,15 @@ impl Buffer {
 
     pub(crate) const fn is_full(&self) -> bool {
         self.bytes >= BUFFER_BYTES
+    }
+
+    /// The estimated memory use of the entries.
+    pub(crate) const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(crate) fn take_all(&mut self) -> BTreeMap<Id, Entry> {
+        std::mem::take(self).entries
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -80,8 +87,8 @@ impl Buffer {
 }
 
 /// Estimates an entry's memory use in the buffer, assuming that B-tree nodes are two-thirds full.
-fn memory(entry: &Entry) -> usize {
-    let value = entry.value.as_ref().map_or(0, Bytes::len);
+pub(crate) fn memory(entry: &Entry) -> usize {
+    let value = entry.value_bytes();
     let media_type = entry.media_type.as_ref().map_or(0, |it| it.as_str().len());
     size_of::<(Id, Entry)>() * 3 / 2 + entry.key.as_bytes().len() + value + media_type
 }
@@ -90,6 +97,7 @@ fn memory(entry: &Entry) -> usize {
 mod tests {
     use std::collections::BTreeSet;
 
+    use bytes::Bytes;
     use quorate_record::{Key, Timestamp};
 
     use super::*;
@@ -135,5 +143,13 @@ mod tests {
         let [(_, kept)] = buffer.take_batch().try_into().unwrap();
         assert_eq!(kept, entry(0, &long, 3));
         assert_eq!(buffer.bytes, 0);
+    }
+
+    #[test]
+    fn a_live_entry_is_preferred_to_an_expired_one_of_the_same_age() {
+        let (mut buffer, live) = (Buffer::default(), entry(0, &Bytes::new(), 0));
+        buffer.insert(Entry { expires_ms: Some(1), ..live.clone() });
+        buffer.insert(live.clone());
+        assert_eq!(buffer.take_batch()[0].1, live);
     }
 }

@@ -1,6 +1,9 @@
+use std::time::{SystemTime, UNIX_EPOCH};
+
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
-use quorate_record::{Key, KeyError, MediaType, Timestamp, Version, VersionError};
+use quorate_client::Content;
+use quorate_record::{Key, KeyError, MAX_VALUE_BYTES, MediaType, Timestamp, Version, VersionError};
 use serde::{Deserialize, Serialize};
 
 /// A key's value or deletion at a point in time, as read from an export or another store.
@@ -29,6 +32,18 @@ pub(crate) struct WrittenAt {
     pub(crate) ns: u64,
 }
 
+impl WrittenAt {
+    /// The write time of a line without a version.
+    pub(crate) const UNKNOWN: Self = Self { timestamp: Timestamp::ZERO, ns: 0 };
+}
+
+/// Orders the entries of one key in an input. The greatest is imported, or the first of several.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Rank {
+    pub(crate) at: WrittenAt,
+    pub(crate) is_live: bool,
+}
+
 /// Why a line could not be parsed as an [`Entry`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -51,6 +66,9 @@ pub enum EntryError {
     /// The media type is invalid.
     #[error("{0:?} is not a valid media type")]
     MediaType(String),
+    /// The value, whose length in bytes is given, is larger than any cluster accepts.
+    #[error("a value of {0} bytes exceeds the limit of {MAX_VALUE_BYTES}")]
+    TooLarge(usize),
 }
 
 #[derive(Deserialize, Serialize)]
@@ -89,6 +107,30 @@ impl Entry {
         WrittenAt { timestamp: self.at, ns: self.at_ns }
     }
 
+    pub(crate) fn rank(&self) -> Rank {
+        Rank { at: self.written(), is_live: !self.has_expired(now_ms()) }
+    }
+
+    pub(crate) fn has_expired(&self, now_ms: u64) -> bool {
+        self.expires_ms.is_some_and(|ms| ms <= now_ms)
+    }
+
+    /// Whether the entry has an expiry or a content type.
+    pub(crate) const fn has_attributes(&self) -> bool {
+        self.expires_ms.is_some() || self.media_type.is_some()
+    }
+
+    pub(crate) fn value_bytes(&self) -> usize {
+        self.value.as_ref().map_or(0, Bytes::len)
+    }
+
+    /// The value with its type and expiry.
+    pub(crate) fn content(&self) -> Content {
+        let content = Content::new(self.value.clone().unwrap_or_default());
+        let content = self.media_type.iter().fold(content, |it, text| it.with_type(text.as_str()));
+        self.expires_ms.into_iter().fold(content, Content::expiring_at)
+    }
+
     /// Parses one line of an export. A line without a `version` is treated as older than any other
     /// write.
     ///
@@ -99,6 +141,9 @@ impl Entry {
             serde_json::from_slice(line).map_err(|error| EntryError::Json(error.to_string()))?;
         let key = bytes("key", line.key, line.key_base64)?;
         let value = bytes("value", line.value, line.value_base64)?;
+        if value.len() > MAX_VALUE_BYTES {
+            return Err(EntryError::TooLarge(value.len()));
+        }
         let version = line.version.map(|text| text.parse::<Version>()).transpose()?;
         let at = version.map_or(Timestamp::ZERO, |version| version.timestamp);
         let media_type = line.content_type.map(|text| MediaType::new(&text).ok_or(text));
@@ -113,6 +158,13 @@ impl Entry {
             media_type,
         })
     }
+}
+
+/// The current time, in milliseconds since the Unix epoch.
+#[expect(clippy::disallowed_methods, reason = "expiry times are wall-clock times")]
+pub(crate) fn now_ms() -> u64 {
+    let elapsed = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// Serializes an entry and its version as a line of JSON, including the trailing newline.

@@ -1,4 +1,4 @@
-use std::io;
+use std::{fmt, io};
 
 use quorate_client::ClientError;
 
@@ -30,4 +30,24 @@ pub enum TransferError {
         "the import record in the key {0} is damaged; delete that key if you do not need to repeat an earlier import"
     )]
     Ledger(String),
+    /// The temporary file that holds the input could not be written or read.
+    #[error("cannot store the input in {}; set TMPDIR to a directory with enough space", std::env::temp_dir().display())]
+    Spool(#[source] io::Error),
+    /// The cluster would not accept an entry, so an import that overwrites has written nothing.
+    #[error("the cluster does not accept the entry for {key}")]
+    Unacceptable {
+        /// The entry's key.
+        key: String,
+        /// The cluster's response.
+        source: ClientError,
+    },
+    /// The named key has an expiry or a content type, which the cluster cannot store yet.
+    #[error(
+        "{0} has an expiry or a content type, which the cluster cannot store before `quorate upgrade finish`"
+    )]
+    NeedsUpgrade(String),
+}
+
+pub(crate) fn failed(doing: &str, key: &dyn fmt::Display, source: ClientError) -> TransferError {
+    TransferError::Client { what: format!("cannot {doing} {key}"), source }
 }

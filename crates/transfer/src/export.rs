@@ -1,15 +1,23 @@
 use std::{collections::BTreeMap, io, sync::Arc};
 
-use quorate_client::{BatchItem, BatchResult, Client, HeldKey};
+use quorate_client::{
+    BatchItem, BatchResult, Client, ClientError, Consistency, HeldKey, KeyStream,
+};
 use quorate_record::Key;
 use quorate_ring::token;
 
 use crate::{
     Entry, TransferError, entry,
-    import::{failed, strict_get},
+    error::failed,
     ledger,
-    patience::{at_once, batch, groups, patiently},
+    patience::{at_once, batch, groups, patiently, strict_get},
 };
+
+/// The prefix of the keys that Quorate reserves for its own features. Lists hide them, but they
+/// hold users' data, so exports include them.
+const RESERVED_PREFIX: &[u8] = b"\xffquorate/";
+/// The number of listed keys whose values are read together.
+const LISTED_AT_ONCE: usize = 1_000;
 
 /// The progress of an export.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -39,6 +47,8 @@ type Held = BTreeMap<(u64, Key), HeldKey>;
 /// `nodes` lists, for every node, the address at which it serves peer requests. If the cluster has
 /// a secret, `client` must be configured to send it. Up to `spare` nodes may be unreachable; keep
 /// this below the write quorum, so that every acknowledged write is on a reachable node.
+///
+/// The import ledger is never exported, because it describes versions in this cluster.
 ///
 /// The export is not a point-in-time snapshot: a key that is written concurrently may be exported
 /// with either its old or its new value.
@@ -84,13 +94,75 @@ pub async fn export(
             Held::new()
         };
         let complete = std::mem::replace(&mut held, later);
-        let lines = lines(client, complete, prefix).await?;
-        done.values += lines.len() as u64;
-        let lines: Vec<u8> = lines.into_values().flatten().collect();
-        done.bytes += lines.len() as u64;
-        sink(&lines, done).map_err(TransferError::Output)?;
+        let live = complete.into_iter().filter(|(_, held)| !held.is_deleted);
+        let keys = live.map(|((_, key), _)| key).filter(|key| key.as_bytes().starts_with(prefix));
+        write_lines(client, keys.collect(), &mut done, &mut sink).await?;
     }
     Ok(done)
+}
+
+/// Exports the same lines as [`export`], but finds the keys with [`Client::list`].
+///
+/// This needs only the client API, and is correct during a layout change. However, the cluster must
+/// support key listing, and the lines are not in the order that is fastest to import. `nodes` is
+/// the number of nodes in the cluster. Up to `spare` of them may be unreachable.
+///
+/// # Errors
+/// [`TransferError`] if a list is incomplete, a value cannot be read, or `sink` fails.
+pub async fn export_listed(
+    client: &Arc<Client>,
+    nodes: usize,
+    spare: usize,
+    prefix: &[u8],
+    mut sink: impl FnMut(&[u8], Exported) -> io::Result<()>,
+) -> Result<Exported, TransferError> {
+    let hides_reserved = RESERVED_PREFIX.starts_with(prefix) && prefix != RESERVED_PREFIX;
+    let mut done = Exported::default();
+    for prefix in [prefix].into_iter().chain(hides_reserved.then_some(RESERVED_PREFIX)) {
+        let mut after = None;
+        loop {
+            let listed = patiently(|| list_some(client, prefix, after.clone())).await;
+            let Listed { mut keys, unreached, is_complete } =
+                listed.map_err(|source| failed("list", &"the keys", source))?;
+            if !is_complete || unreached.len() > spare {
+                return Err(TransferError::Incomplete { silent: unreached, nodes });
+            }
+            let is_last = keys.len() < LISTED_AT_ONCE;
+            after = keys.last().cloned();
+            // Nodes of earlier releases do not hide the reserved keys.
+            if hides_reserved && prefix != RESERVED_PREFIX {
+                keys.retain(|key| !key.as_bytes().starts_with(RESERVED_PREFIX));
+            }
+            write_lines(client, keys, &mut done, &mut sink).await?;
+            if is_last {
+                break;
+            }
+        }
+    }
+    Ok(done)
+}
+
+/// A part of a key listing.
+struct Listed {
+    keys: Vec<Key>,
+    unreached: Vec<String>,
+    is_complete: bool,
+}
+
+async fn list_some(
+    client: &Client,
+    prefix: &[u8],
+    after: Option<Key>,
+) -> Result<Listed, ClientError> {
+    let mut stream = after.into_iter().fold(client.list(prefix), KeyStream::starting_after);
+    let mut keys = Vec::new();
+    while keys.len() < LISTED_AT_ONCE
+        && let Some(listed) = stream.next().await
+    {
+        keys.push(listed?.key);
+    }
+    let unreached = stream.unreached().map(str::to_owned).collect();
+    Ok(Listed { keys, unreached, is_complete: stream.is_complete() })
 }
 
 /// Sorts before every other key.
@@ -112,29 +184,33 @@ fn add(held: &mut Held, keys: Vec<(Key, HeldKey)>) {
     }
 }
 
-/// Reads the values of `keys` and serializes them as lines, in token order.
-async fn lines(
+/// Reads the values of `keys`, and passes them to `sink` as lines, in the same order.
+async fn write_lines(
     client: &Arc<Client>,
-    keys: Held,
-    prefix: &[u8],
-) -> Result<BTreeMap<(u64, Key), Vec<u8>>, TransferError> {
-    let is_wanted = |key: &Key| {
-        let key = key.as_bytes();
-        key.starts_with(prefix) && !key.starts_with(ledger::PREFIX.as_bytes())
-    };
-    let wanted = keys.into_iter().filter(|((_, key), held)| !held.is_deleted && is_wanted(key));
-    let lines = at_once(groups(wanted.map(|(place, _)| place)), |places| {
+    mut keys: Vec<Key>,
+    done: &mut Exported,
+    sink: &mut impl FnMut(&[u8], Exported) -> io::Result<()>,
+) -> Result<(), TransferError> {
+    keys.retain(|key| !key.as_bytes().starts_with(ledger::PREFIX.as_bytes()));
+    let groups = at_once(groups(keys).into_iter().enumerate(), |(number, keys)| {
         let client = Arc::clone(client);
         async move {
-            let reads = places.iter().map(|(_, key)| BatchItem::get(key.as_bytes())).collect();
+            let reads = keys.iter().map(|key| BatchItem::get(key.as_bytes())).collect();
+            let reads = batch(&client, reads, Consistency::Quorum).await;
             let mut lines = Vec::new();
-            for (read, place) in batch(&client, reads).await.into_iter().zip(places) {
-                lines.extend(line(&client, &place.1, read).await?.map(|line| (place, line)));
+            for (read, key) in reads.into_iter().zip(keys) {
+                lines.extend(line(&client, &key, read).await?);
             }
-            Ok(lines)
+            Ok((number, lines))
         }
     });
-    Ok(lines.await?.into_iter().flatten().collect())
+    for lines in BTreeMap::from_iter(groups.await?).into_values() {
+        done.values += lines.len() as u64;
+        let lines = lines.concat();
+        done.bytes += lines.len() as u64;
+        sink(&lines, *done).map_err(TransferError::Output)?;
+    }
+    Ok(())
 }
 
 /// Serializes a key's value; `None` if it has no value. If the batched read failed (`read` is
@@ -149,7 +225,7 @@ async fn line(
         None => {
             let options = strict_get();
             let found = patiently(|| client.get_content(key.as_bytes(), &options)).await;
-            let found = found.map_err(|source| failed("read", &key.to_string(), source))?;
+            let found = found.map_err(|source| failed("read", key, source))?;
             found.map(|it| ((it.found.value, it.found.version), it.expires_ms, it.media_type))
         }
     };

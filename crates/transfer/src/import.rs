@@ -1,58 +1,139 @@
-use std::{
-    collections::BTreeMap,
-    sync::Arc,
-    time::{Duration, SystemTime, UNIX_EPOCH},
-};
+use std::{collections::BTreeMap, sync::Arc};
 
-use quorate_client::{
-    BatchItem, Client, ClientError, Consistency, Content, GetOptions, PutOptions,
-};
+use bytes::Bytes;
+use quorate_client::{Client, Consistency};
 
 use crate::{
     Entry, TransferError,
     buffer::Buffer,
-    ledger::{self, Id, Noted, Part, State, is_wanted},
-    patience::{at_once, batch, groups, patiently},
+    decision::{Outcome, Policy},
+    entry::now_ms,
+    error::failed,
+    ledger::{self, Id, Noted, Part, State},
+    patience::{at_once, groups, patiently, strict_get, write_options},
+    probe::{Extremes, Probe},
+    spool::Spool,
+    writer::{Job, Writer, Writes},
 };
 
-/// Larger values are written individually, so that a batch of the others fits in one request.
-const MAX_GROUPED_BYTES: usize = 64 << 10;
-
-/// Imports entries, in any order, into a cluster.
+/// Imports entries, in any order, into a cluster. Imported values get new versions.
 ///
 /// The cluster records what was imported in keys that start with `quorate-import/`, so repeating an
 /// import does not restore values that clients have since overwritten or deleted. You can delete
 /// those keys once you no longer need to repeat an import. Run only one import at a time.
 ///
 /// Entries are sorted in a buffer of about 128 MiB. Input much larger than that is imported fastest
-/// in the order in which an export writes it.
+/// in the order in which [`export`](crate::export) writes it.
 ///
 /// If a call fails or is cancelled, the entries that it was writing are dropped. Start a new import
 /// from the beginning in that case.
 pub struct Import {
     client: Arc<Client>,
+    options: ImportOptions,
+    /// The entries of an import that writes while it reads.
     buffer: Buffer,
+    /// The entries of an import that reads its whole input first.
+    spool: Spool,
+    extremes: Extremes,
+    probe: Option<Probe>,
     done: Imported,
+}
+
+/// The options of an [`Import`].
+///
+/// With `overwrite` or `dry_run`, [`Import::add`] never writes to the cluster. It collects the whole
+/// input, in a private file in the [temporary directory](std::env::temp_dir) if it is large. You can
+/// therefore abandon the import if the input turns out to be invalid.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ImportOptions {
+    /// Give every key with an unexpired entry that entry's value, even if clients have written or
+    /// deleted the key since.
+    pub overwrite: bool,
+    /// Count what the import would do, without writing.
+    pub dry_run: bool,
+    /// Ignore entries whose key does not start with this.
+    pub prefix: Bytes,
 }
 
 /// The progress of an import.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Imported {
-    /// The number of entries written.
+    /// The number of entries written: the sum of `created`, `replaced` and `deletions`.
     pub written: u64,
-    /// The number of entries skipped, because they were already imported or were superseded by a
-    /// newer write.
+    /// The number of entries skipped: the sum of `kept`, `skipped_as_deleted`, `expired` and
+    /// `duplicates`.
     pub left: u64,
+    /// Entries written to a key that had no value.
+    pub created: u64,
+    /// Entries that replaced a value.
+    pub replaced: u64,
+    /// Entries without a value that were applied.
+    pub deletions: u64,
+    /// Entries whose key kept its value, because that is the same, newer, or a client's change.
+    pub kept: u64,
+    /// Entries whose key was deleted after an earlier import, and stays deleted.
+    pub skipped_as_deleted: u64,
+    /// Entries that have expired, or are superseded by a value that has.
+    pub expired: u64,
+    /// Entries whose key occurs more than once in the input, not counting one entry per key.
+    pub duplicates: u64,
+    /// Entries ignored because of [`ImportOptions::prefix`].
+    pub outside_prefix: u64,
+}
+
+impl Imported {
+    fn count(&mut self, outcome: Outcome, entries: u64) {
+        let (counter, sum) = match outcome {
+            Outcome::Created => (&mut self.created, &mut self.written),
+            Outcome::Replaced => (&mut self.replaced, &mut self.written),
+            Outcome::Deletion => (&mut self.deletions, &mut self.written),
+            Outcome::Kept => (&mut self.kept, &mut self.left),
+            Outcome::SkippedAsDeleted => (&mut self.skipped_as_deleted, &mut self.left),
+            Outcome::Expired => (&mut self.expired, &mut self.left),
+            Outcome::Duplicate => (&mut self.duplicates, &mut self.left),
+        };
+        *counter += entries;
+        *sum += entries;
+    }
 }
 
 type Parts = BTreeMap<u64, Part>;
 
 impl Import {
-    /// Creates an import that writes through `client`.
+    /// Creates an import with the default options that writes through `client`.
     #[must_use]
     pub fn new(client: Arc<Client>) -> Self {
-        Self { client, buffer: Buffer::default(), done: Imported::default() }
+        Self::with_options(client, ImportOptions::default())
+    }
+
+    /// Creates an import that writes through `client`.
+    #[must_use]
+    pub fn with_options(client: Arc<Client>, options: ImportOptions) -> Self {
+        let (buffer, spool, extremes, done) = Default::default();
+        Self { client, options, buffer, spool, extremes, probe: None, done }
+    }
+
+    /// Marks the start of the import: unless it overwrites, it replaces no value that clients write
+    /// from now on. [`add`](Self::add) calls this, so you need it only if the first entry may take
+    /// a while to arrive.
+    ///
+    /// # Errors
+    /// [`TransferError`] if a request fails.
+    pub async fn start(&mut self) -> Result<(), TransferError> {
+        if !self.is_spooled() {
+            self.probe().await?;
+        }
+        Ok(())
+    }
+
+    /// Whether the import has found that the cluster's upgrade is not finished. Such a cluster has
+    /// no conditional writes, so the import may replace a value that a client writes at the same
+    /// moment.
+    #[must_use]
+    pub fn is_degraded(&self) -> bool {
+        self.probe.is_some_and(|probe| !probe.is_upgraded)
     }
 
     /// Adds an entry to the buffer. If the buffer is then full, writes batches of entries until it
@@ -62,8 +143,23 @@ impl Import {
     /// [`TransferError`] if a request fails or the record of earlier imports is corrupt. It is safe
     /// to restart the import from the beginning.
     pub async fn add(&mut self, entry: Entry) -> Result<(), TransferError> {
-        if !self.buffer.insert(entry) {
-            self.done.left += 1;
+        self.start().await?;
+        if !entry.key.as_bytes().starts_with(&self.options.prefix) {
+            self.done.outside_prefix += 1;
+        } else if entry.key.as_bytes().starts_with(ledger::PREFIX.as_bytes()) {
+            // Another cluster's ledger would corrupt this one's.
+            self.done.count(Outcome::Kept, 1);
+        } else if self.is_spooled() {
+            if !entry.has_expired(now_ms()) {
+                self.extremes.include(&entry);
+            }
+            self.spool.insert(entry).map_err(TransferError::Spool)?;
+        } else {
+            if self.is_degraded() && entry.has_attributes() && !entry.has_expired(now_ms()) {
+                self.require_upgrade(&entry).await?;
+            }
+            let is_duplicate = !self.buffer.insert(entry);
+            self.done.count(Outcome::Duplicate, is_duplicate.into());
         }
         while self.buffer.is_full() {
             self.write_batch().await?;
@@ -79,7 +175,7 @@ impl Import {
     /// to restart the import from the beginning.
     pub async fn write_some(&mut self) -> Result<bool, TransferError> {
         self.write_batch().await?;
-        Ok(!self.buffer.is_empty())
+        Ok(!(self.buffer.is_empty() && self.spool.is_empty()))
     }
 
     /// The totals so far.
@@ -98,171 +194,115 @@ impl Import {
         Ok(self.done)
     }
 
+    const fn is_spooled(&self) -> bool {
+        self.options.overwrite || self.options.dry_run
+    }
+
+    async fn probe(&mut self) -> Result<Probe, TransferError> {
+        if let Some(probe) = self.probe {
+            return Ok(probe);
+        }
+        let probe = Probe::run(&self.client).await?;
+        self.extremes.check(&self.client, probe).await?;
+        Ok(*self.probe.insert(probe))
+    }
+
+    /// Fails unless the upgrade has been finished since the import started. The cluster would
+    /// otherwise accept `entry` and drop its content type.
+    async fn require_upgrade(&mut self, entry: &Entry) -> Result<(), TransferError> {
+        if !Probe::run(&self.client).await?.is_upgraded {
+            return Err(TransferError::NeedsUpgrade(entry.key.to_string()));
+        }
+        self.probe = self.probe.map(|probe| Probe { is_upgraded: true, ..probe });
+        Ok(())
+    }
+
+    async fn writer(&mut self) -> Result<Writer, TransferError> {
+        let probe = if self.options.dry_run { None } else { Some(self.probe().await?) };
+        let policy = match self.options.overwrite {
+            true => Policy::Overwrite,
+            false => Policy::Merge { started: probe.map(|probe| probe.started) },
+        };
+        let writes = match probe {
+            None => Writes::None,
+            Some(probe) if probe.is_upgraded && !self.options.overwrite => Writes::Conditional,
+            Some(_) => Writes::Unconditional,
+        };
+        Ok(Writer { client: Arc::clone(&self.client), policy, writes })
+    }
+
     async fn write_batch(&mut self) -> Result<(), TransferError> {
-        let batch = self.buffer.take_batch();
-        let mut parts = self.read_parts(batch.iter().map(|(id, _)| id)).await?;
-        let mut open = Vec::new();
+        let batch = match self.is_spooled() {
+            true => self.spool.take_batch().map_err(TransferError::Spool)?,
+            false => self.buffer.take_batch(),
+        };
+        self.done.count(Outcome::Duplicate, self.spool.take_duplicates());
+        if batch.is_empty() {
+            return Ok(());
+        }
+        let writer = self.writer().await?;
+        let mut stored = self.read_parts(batch.iter().map(|(id, _)| id)).await?;
+        let mut parts = stored.clone();
+        let mut jobs = Vec::new();
         for (id, entry) in batch {
             let part = parts.entry(id.part()).or_default();
             let noted = part.get(id, entry.written());
-            // An earlier import already handled this entry or a newer one.
-            if noted.is_some_and(|noted| noted.covers(entry.written())) {
-                self.done.left += 1;
-                continue;
+            if noted.is_none() && !self.options.overwrite {
+                part.note(id, Noted { at: entry.written(), state: State::Begun, expires_ms: None });
             }
-            if noted.is_none() {
-                part.note(id, Noted { at: entry.written(), state: State::Begun });
-            }
-            open.push((id, entry, noted));
-        }
-        if open.is_empty() {
-            return Ok(());
+            jobs.push(Job { id, entry, noted });
         }
         // Update the ledger first, so that after an interruption it shows which keys this import
         // may have written.
-        self.write_parts(&parts).await?;
-        let brought = at_once(groups(open), |group| bring_group(Arc::clone(&self.client), group));
-        for (id, noted) in brought.await?.into_iter().flatten() {
-            let is_left = noted.state == State::Left;
-            *(if is_left { &mut self.done.left } else { &mut self.done.written }) += 1;
-            parts.entry(id.part()).or_default().note(id, noted);
+        self.write_parts(&parts, &mut stored).await?;
+        let handled = at_once(groups(jobs), |group| writer.clone().import(group)).await?;
+        for handled in handled.into_iter().flatten() {
+            self.done.count(handled.outcome, 1);
+            if let Some(noted) = handled.noted {
+                parts.entry(handled.id.part()).or_default().note(handled.id, noted);
+            }
         }
-        self.write_parts(&parts).await
+        self.write_parts(&parts, &mut stored).await
     }
 
     async fn read_parts(&self, ids: impl Iterator<Item = &Id>) -> Result<Parts, TransferError> {
         let mut numbers: Vec<_> = ids.map(|id| id.part()).collect();
         numbers.dedup();
+        let overwrite = self.options.overwrite;
         let read = at_once(numbers, |number| {
             let client = Arc::clone(&self.client);
             async move {
                 let (key, options) = (ledger::key_of(number), strict_get());
                 let found = patiently(|| client.get(key.as_bytes(), &options)).await;
-                let part = match found.map_err(|source| failed("read", &key, source))? {
-                    Some(found) => Part::from_bytes(&found.value).ok_or(TransferError::Ledger(key)),
-                    None => Ok(Part::default()),
-                };
-                Ok((number, part?))
+                let found = found.map_err(|source| failed("read", &key, source))?;
+                match found.map(|found| Part::from_bytes(&found.value)) {
+                    Some(Some(part)) => Ok((number, part)),
+                    // Overwriting does not depend on the ledger, so it replaces a corrupt part.
+                    Some(None) if !overwrite => Err(TransferError::Ledger(key)),
+                    _ => Ok((number, Part::default())),
+                }
             }
         });
         Ok(read.await?.into_iter().collect())
     }
 
-    async fn write_parts(&self, parts: &Parts) -> Result<(), TransferError> {
-        let parts: Vec<_> = parts.iter().map(|(number, part)| (*number, part.to_bytes())).collect();
-        let written = at_once(parts, |(number, value)| {
+    /// Writes the parts that differ from `stored`, and updates `stored`.
+    async fn write_parts(&self, parts: &Parts, stored: &mut Parts) -> Result<(), TransferError> {
+        if self.options.dry_run {
+            return Ok(());
+        }
+        let changed = parts.iter().filter(|(number, part)| stored.get(number) != Some(part));
+        let changed: Vec<_> = changed.map(|(number, part)| (*number, part.to_bytes())).collect();
+        let written = at_once(changed, |(number, value)| {
             let client = Arc::clone(&self.client);
             async move {
-                let (key, options) = (ledger::key_of(number), strict_put());
+                let (key, options) = (ledger::key_of(number), write_options(Consistency::Quorum));
                 let put = || client.put(key.as_bytes(), value.clone(), &options);
                 patiently(put).await.map(drop).map_err(|source| failed("write", &key, source))
             }
         });
-        written.await.map(drop)
+        written.await?;
+        stored.clone_from(parts);
+        Ok(())
     }
-}
-
-/// Imports a group of entries with one batched read and one batched write. Large values, deletions
-/// and items that failed in a batch are handled individually.
-async fn bring_group(
-    client: Arc<Client>,
-    group: Vec<(Id, Entry, Option<Noted>)>,
-) -> Result<Vec<(Id, Noted)>, TransferError> {
-    let reads = group.iter().map(|(_, entry, _)| BatchItem::get(entry.key.as_bytes())).collect();
-    let (mut writes, mut sent, mut others) = (Vec::new(), Vec::new(), Vec::new());
-    for (read, (id, entry, noted)) in batch(&client, reads).await.into_iter().zip(group) {
-        let held = read.map(|read| read.value.and(read.version).map(|version| version.timestamp));
-        let is_short = entry.value.as_ref().is_some_and(|value| value.len() <= MAX_GROUPED_BYTES);
-        match (held.map(|held| is_wanted(entry.written(), noted, held)), content(&entry)) {
-            (Some(true), Some(content)) if is_short => {
-                writes.push(BatchItem::put(entry.key.as_bytes(), content));
-                sent.push((id, entry, noted));
-            }
-            (Some(false), _) => others.push((id, entry, noted, Some(State::Left))),
-            _ => others.push((id, entry, noted, None)),
-        }
-    }
-    let mut brought = Vec::new();
-    for (written, (id, entry, noted)) in batch(&client, writes).await.into_iter().zip(sent) {
-        let state = match written.and_then(|written| written.version) {
-            Some(version) => State::Written(version.timestamp),
-            None => bring(&client, &entry, noted, 1).await?,
-        };
-        brought.push((id, Noted { at: entry.written(), state }));
-    }
-    for (id, entry, noted, state) in others {
-        let state = match state {
-            Some(state) => state,
-            None => bring(&client, &entry, noted, 0).await?,
-        };
-        brought.push((id, Noted { at: entry.written(), state }));
-    }
-    Ok(brought)
-}
-
-/// Imports one entry, with retries, unless the cluster has a newer value. `attempts` is the number
-/// of earlier attempts whose outcome is unknown.
-async fn bring(
-    client: &Client,
-    entry: &Entry,
-    noted: Option<Noted>,
-    mut attempts: u32,
-) -> Result<State, TransferError> {
-    let state = patiently(|| {
-        attempts += 1;
-        try_to_bring(client, entry, noted)
-    });
-    let state = state.await.map_err(|source| failed("import", &entry.key.to_string(), source))?;
-    // The value that looks newer may have been written by an earlier attempt with an unknown
-    // outcome.
-    Ok(if state == State::Left && attempts > 1 { State::Begun } else { state })
-}
-
-async fn try_to_bring(
-    client: &Client,
-    entry: &Entry,
-    noted: Option<Noted>,
-) -> Result<State, ClientError> {
-    let key = entry.key.as_bytes();
-    let held = client.version(key, &strict_get()).await?.map(|version| version.timestamp);
-    if !is_wanted(entry.written(), noted, held) {
-        return Ok(State::Left);
-    }
-    match content(entry) {
-        Some(content) => {
-            let written = client.put(key, content, &strict_put()).await?;
-            Ok(State::Written(written.version.timestamp))
-        }
-        None if held.is_none() => Ok(State::Deleted),
-        None => client.delete(key, &strict_put()).await.map(|_| State::Deleted),
-    }
-}
-
-/// The value with its type and expiry; `None` if it has expired, or was deleted.
-fn content(entry: &Entry) -> Option<Content> {
-    let mut content = Content::new(entry.value.clone()?);
-    if let Some(media_type) = &entry.media_type {
-        content = content.with_type(media_type.as_str());
-    }
-    let Some(expires_ms) = entry.expires_ms else { return Some(content) };
-    (Duration::from_millis(expires_ms) > since_1970()).then(|| content.expiring_at(expires_ms))
-}
-
-#[expect(clippy::disallowed_methods, reason = "a program that imports has no other clock")]
-fn since_1970() -> Duration {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
-}
-
-/// Uses strict quorums, so that reads see all acknowledged writes even if the cluster's default
-/// consistency is weaker.
-pub(crate) fn strict_get() -> GetOptions {
-    GetOptions { consistency: Some(Consistency::Quorum), ..GetOptions::default() }
-}
-
-fn strict_put() -> PutOptions {
-    PutOptions { consistency: Some(Consistency::Quorum), ..PutOptions::default() }
-}
-
-pub(crate) fn failed(doing: &str, key: &str, source: ClientError) -> TransferError {
-    TransferError::Client { what: format!("cannot {doing} {key}"), source }
 }

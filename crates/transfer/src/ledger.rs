@@ -10,8 +10,8 @@ use twox_hash::XxHash3_64;
 
 use crate::entry::WrittenAt;
 
-/// The prefix of the ledger's keys.
-pub(crate) const PREFIX: &str = "quorate-import/";
+/// The prefix of the keys in which a cluster records its imports.
+pub const PREFIX: &str = "quorate-import/";
 
 /// The number of leading token bits that select a key's part of the ledger. Each part is stored as
 /// one value, which is about 8 MiB for 200 million keys.
@@ -23,6 +23,9 @@ pub(crate) struct Noted {
     /// When the entry was written in the source cluster.
     pub(crate) at: WrittenAt,
     pub(crate) state: State,
+    /// The expiry of the value that an import last wrote or saw. It distinguishes a key that has
+    /// expired from one that was deleted.
+    pub(crate) expires_ms: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,14 +48,19 @@ impl Noted {
 }
 
 /// One part of the ledger.
-#[derive(Debug, Default)]
-pub(crate) struct Part(BTreeMap<Id, Noted>);
+///
+/// An expiry is stored as a second record, under [`Id::of_expiry`], so that releases that do not
+/// know it can read the part and carry the record along. That record has the expiry in place of the
+/// nanoseconds, and repeats the state: if such a release updates the key, the states differ and the
+/// expiry is ignored.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Part(BTreeMap<Id, (WrittenAt, State)>);
 
 /// Identifies a key in the ledger by its token, plus a second hash in case tokens collide.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Id {
-    token: u64,
-    check: u64,
+    pub(crate) token: u64,
+    pub(crate) check: u64,
 }
 
 impl Id {
@@ -60,6 +68,11 @@ impl Id {
         const CHECK_SEED: u64 = 0x696d_706f_7274; // "import"
         let check = XxHash3_64::oneshot_with_seed(CHECK_SEED, key.as_bytes());
         Self { token: token(key.as_bytes()), check }
+    }
+
+    /// The id under which this key's expiry is stored.
+    const fn of_expiry(self) -> Self {
+        Self { check: !self.check, ..self }
     }
 
     /// The number of the ledger part that contains this key.
@@ -98,7 +111,7 @@ impl Part {
     pub(crate) fn to_bytes(&self) -> Bytes {
         let mut bytes = Vec::with_capacity(1 + self.0.len() * ENTRY_BYTES);
         bytes.push(FORMAT);
-        for (id, Noted { at, state }) in &self.0 {
+        for (id, (at, state)) in &self.0 {
             let state = match state {
                 State::Begun => BEGUN,
                 State::Deleted => DELETED,
@@ -115,17 +128,25 @@ impl Part {
     /// Looks up the record for a key, given the write time `at` of the entry being imported. A
     /// record without nanoseconds is taken to be for that same entry if the timestamps match.
     pub(crate) fn get(&self, id: Id, at: WrittenAt) -> Option<Noted> {
-        let noted = *self.0.get(&id)?;
+        let (noted_at, state) = *self.0.get(&id)?;
+        let expiry = self.0.get(&id.of_expiry()).filter(|(_, of)| *of == state);
+        let noted = Noted { at: noted_at, state, expires_ms: expiry.map(|(expiry, _)| expiry.ns) };
         let is_same = noted.at == WrittenAt { ns: 0, ..at };
         Some(if is_same { Noted { at, ..noted } } else { noted })
     }
 
     pub(crate) fn note(&mut self, id: Id, noted: Noted) {
-        self.0.insert(id, noted);
+        self.0.insert(id, (noted.at, noted.state));
+        match noted.expires_ms {
+            Some(ns) => {
+                self.0.insert(id.of_expiry(), (WrittenAt { ns, ..WrittenAt::UNKNOWN }, noted.state))
+            }
+            None => self.0.remove(&id.of_expiry()),
+        };
     }
 }
 
-fn entry(bytes: &[u8]) -> (Id, Noted) {
+fn entry(bytes: &[u8]) -> (Id, (WrittenAt, State)) {
     let number = |at: usize| bytes[at..].first_chunk().copied().map_or(0, u64::from_be_bytes);
     let state = match number(24) {
         BEGUN => State::Begun,
@@ -135,7 +156,7 @@ fn entry(bytes: &[u8]) -> (Id, Noted) {
     };
     let id = Id { token: number(0), check: number(8) };
     let at = WrittenAt { timestamp: Timestamp::from_bits(number(16)), ns: number(32) };
-    (id, Noted { at, state })
+    (id, (at, state))
 }
 
 /// Whether to write an entry whose source write time is `at`. `noted` is the ledger's record from
@@ -171,7 +192,7 @@ mod tests {
         let token = u64::from(FORMAT) << 56;
         let bytes = [token, 3, time(7).bits(), DELETED].map(u64::to_be_bytes).concat();
         let noted = Part::from_bytes(&bytes).unwrap().get(Id { token, check: 3 }, written(7));
-        assert_eq!(noted, Some(Noted { at: written(7), state: State::Deleted }));
+        assert_eq!(noted, Some(Noted { at: written(7), state: State::Deleted, expires_ms: None }));
     }
 
     #[test]
@@ -179,7 +200,10 @@ mod tests {
         let mut part = Part::default();
         let states = [State::Begun, State::Written(time(9)), State::Deleted, State::Left];
         for (token, state) in (0..).zip(states) {
-            part.note(Id { token, check: 3 }, Noted { at: written(7), state });
+            part.note(
+                Id { token, check: 3 },
+                Noted { at: written(7), state, expires_ms: Some(token) },
+            );
         }
         let stored = Part::from_bytes(&part.to_bytes()).unwrap();
         assert_eq!(stored.0, part.0);
@@ -187,8 +211,18 @@ mod tests {
     }
 
     #[test]
+    fn an_expiry_is_ignored_once_an_earlier_release_has_written_the_key_again() {
+        let (mut part, id) = (Part::default(), Id { token: 1, check: 3 });
+        let noted = Noted { at: written(7), state: State::Written(time(9)), expires_ms: Some(11) };
+        part.note(id, noted);
+        assert_eq!(Part::from_bytes(&part.to_bytes()).unwrap().get(id, written(7)), Some(noted));
+        part.0.insert(id, (written(8), State::Written(time(10))));
+        assert_eq!(part.get(id, written(8)).unwrap().expires_ms, None);
+    }
+
+    #[test]
     fn the_newest_entry_wins_and_clients_win_over_all() {
-        let noted = |state| Some(Noted { at: written(5), state });
+        let noted = |state| Some(Noted { at: written(5), state, expires_ms: None });
         // The import wrote at 100; a client wrote at 200.
         let (imported, clients) = (Some(time(100)), Some(time(200)));
         for (at, noted, held, expected) in [

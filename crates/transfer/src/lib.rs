@@ -6,6 +6,7 @@
 //!
 //! An import is safe to repeat, and directories can be imported in any order. The newest entry for
 //! each key wins, and keys that clients have written or deleted in the meantime are left unchanged.
+//! [`ImportOptions::overwrite`] rolls keys back instead.
 //!
 //! ```no_run
 //! use std::sync::Arc;
@@ -26,17 +27,22 @@
 
 mod backup;
 mod buffer;
+mod decision;
 mod entry;
 mod error;
 mod export;
 mod import;
 mod ledger;
 mod patience;
+mod probe;
 mod reference;
+mod spool;
+mod writer;
 
 pub use backup::BackupLine;
 pub use entry::{Entry, EntryError};
 pub use error::TransferError;
-pub use export::{Exported, export};
-pub use import::{Import, Imported};
+pub use export::{Exported, export, export_listed};
+pub use import::{Import, ImportOptions, Imported};
+pub use ledger::PREFIX as LEDGER_PREFIX;
 pub use reference::Reference;

@@ -3,7 +3,9 @@
 
 use std::time::Duration;
 
-use quorate_client::{BatchItem, BatchResult, Client, ClientError, Consistency, PutOptions};
+use quorate_client::{
+    BatchItem, BatchResult, Client, ClientError, Consistency, GetOptions, PutOptions,
+};
 use tokio::{task::JoinSet, time::sleep};
 
 use crate::TransferError;
@@ -12,7 +14,8 @@ use crate::TransferError;
 const AT_ONCE: usize = 32;
 /// The maximum number of requests in a batch.
 const BATCH_ITEMS: usize = 64;
-const BATCH_TIMEOUT: Duration = Duration::from_secs(10);
+/// The timeout of a batch, or of a request for a value that may be large.
+pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_secs(2);
 const ATTEMPTS: u32 = 12;
@@ -26,6 +29,7 @@ where
     let mut pause = FIRST_PAUSE;
     for _ in 1..ATTEMPTS {
         match call().await {
+            Err(error) if needs_upgrade(&error) => return Err(error),
             Err(
                 ClientError::Unavailable { .. }
                 | ClientError::TimedOut { .. }
@@ -38,6 +42,22 @@ where
         pause = (pause * 2).min(LONGEST_PAUSE);
     }
     call().await
+}
+
+/// Whether the request uses a feature that is unavailable until an upgrade is finished. The
+/// response has no field for that, but every release names the command.
+pub(crate) fn needs_upgrade(error: &ClientError) -> bool {
+    error.to_string().contains("quorate upgrade finish")
+}
+
+/// Uses strict quorums, so that reads see all acknowledged writes even if the cluster's default
+/// consistency is weaker.
+pub(crate) fn strict_get() -> GetOptions {
+    GetOptions { consistency: Some(Consistency::Quorum), ..GetOptions::default() }
+}
+
+pub(crate) fn write_options(consistency: Consistency) -> PutOptions {
+    PutOptions { consistency: Some(consistency), timeout: Some(CALL_TIMEOUT), ..Default::default() }
 }
 
 /// Runs `call` for each item, with bounded concurrency. The results are in no particular order.
@@ -73,21 +93,21 @@ pub(crate) fn groups<T>(items: impl IntoIterator<Item = T>) -> Vec<Vec<T>> {
     std::iter::from_fn(next).collect()
 }
 
-/// Sends the requests as one batch with strict quorums, without retries.
+/// Sends the requests as one batch, without retries.
 ///
 /// A result of `None` means that the request failed, although it may have taken effect. The caller
 /// should then send that request individually, which reveals the error and also works with nodes
 /// that do not support batches.
-pub(crate) async fn batch(client: &Client, items: Vec<BatchItem>) -> Vec<Option<BatchResult>> {
+pub(crate) async fn batch(
+    client: &Client,
+    items: Vec<BatchItem>,
+    consistency: Consistency,
+) -> Vec<Option<BatchResult>> {
     let count = items.len();
     if count == 0 {
         return Vec::new();
     }
-    let options = PutOptions {
-        consistency: Some(Consistency::Quorum),
-        timeout: Some(BATCH_TIMEOUT),
-        ..PutOptions::default()
-    };
+    let options = write_options(consistency);
     let succeeded =
         |result: BatchResult| matches!(result.status, 200 | 204 | 404).then_some(result);
     match client.batch(items, &options).await {

@@ -57,22 +57,31 @@ impl Reference {
         let mut paths: Vec<_> =
             fs::read_dir(folder)?.map(|entry| Ok(entry?.path())).collect::<io::Result<_>>()?;
         paths.sort_unstable();
-        let mut found = false;
+        let (mut found, mut leftovers) = (false, Vec::new());
         for path in paths {
             let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
             match name.split_once('_') {
                 Some(("kv", rest)) if rest.ends_with(".wal") => self.add_log(&path)?,
                 Some(("kv", rest)) if rest.ends_with(".snap.json") => self.add_snapshot(&path)?,
                 Some(("hints", rest)) if rest.ends_with(".wal") => self.add_hints(&path)?,
+                Some(("kv" | "hints", rest)) if rest.ends_with(".tmp") => {
+                    leftovers.push(format!(
+                        "{}: a temporary file that mini-dynamo did not finish writing",
+                        path.display()
+                    ));
+                    continue;
+                }
                 _ => continue,
             }
             found = true;
         }
         if found {
+            self.left_out.extend(leftovers);
             return Ok(());
         }
         let text =
             format!("{} contains no kv_ID.wal, kv_ID.snap.json or hints_ID.wal", folder.display());
+        let text = leftovers.iter().fold(text, |text, leftover| format!("{text}; {leftover}"));
         Err(io::Error::new(io::ErrorKind::NotFound, text))
     }
 
@@ -262,6 +271,17 @@ mod tests {
     fn a_folder_without_data_is_an_error() {
         let error = Reference::default().add_folder(folder(&[("nodes.json", "{}")]).path());
         assert!(error.unwrap_err().to_string().contains("kv_ID.wal"));
+    }
+
+    #[test]
+    fn a_leftover_temporary_snapshot_is_reported_and_not_read() {
+        let snapshot = ("kv_n1.snap.json.tmp", r#"{"a":{"key":"a","value":"","ts":1}}"#);
+        let mut reference = Reference::default();
+        let error = reference.add_folder(folder(&[snapshot]).path()).unwrap_err();
+        assert!(error.to_string().contains(snapshot.0), "{error}");
+        reference.add_folder(folder(&[snapshot, ("kv_n1.wal", "")]).path()).unwrap();
+        assert!(matches!(reference.left_out(), [message] if message.contains(snapshot.0)));
+        assert_eq!(entries(reference), []);
     }
 
     #[test]

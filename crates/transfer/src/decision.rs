@@ -1,0 +1,264 @@
+//! Decides what an import does with one entry. No I/O.
+
+use quorate_record::{Timestamp, Version};
+
+use crate::{
+    Entry,
+    entry::WrittenAt,
+    ledger::{Noted, State, is_wanted},
+};
+
+/// A value that is missing at least this long before its expiry time was deleted. Closer to that
+/// time, the cluster's clock may merely be ahead of ours.
+const CLOCK_MARGIN_MS: u64 = 1_000;
+
+/// The value that the cluster has for an entry's key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Current {
+    pub(crate) version: Version,
+    pub(crate) expires_ms: Option<u64>,
+    /// Whether its bytes, content type and expiry equal the entry's.
+    pub(crate) equals_entry: bool,
+}
+
+/// The counter of [`Imported`](crate::Imported) to which an entry is added.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    Created,
+    Replaced,
+    Deletion,
+    Kept,
+    SkippedAsDeleted,
+    Expired,
+    Duplicate,
+}
+
+/// What to do with an entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Action {
+    Put,
+    /// Make sure that the key has no value.
+    Delete,
+    Skip,
+}
+
+/// How entries compete with the values in the cluster.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Policy {
+    /// Entries always win.
+    Overwrite,
+    /// Newer values and clients' changes win. `started` is the cluster's time at the start of the
+    /// import; a dry run does not know it.
+    Merge { started: Option<Timestamp> },
+}
+
+/// Everything that is known about an entry's key.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Facts<'a> {
+    pub(crate) entry: &'a Entry,
+    pub(crate) noted: Option<Noted>,
+    pub(crate) current: Option<Current>,
+    pub(crate) now_ms: u64,
+}
+
+impl Facts<'_> {
+    pub(crate) fn decide(&self, policy: Policy) -> (Action, Outcome) {
+        let Policy::Merge { started } = policy else { return self.overwrite() };
+        let is_from_this_run = |at: Timestamp| started.is_some_and(|started| at > started);
+        let held = self.current.map(|current| current.version.timestamp);
+        let imported = self.noted.and_then(|noted| match noted.state {
+            State::Written(version) => Some(version),
+            _ => None,
+        });
+        // The entry's version may be ahead of the cluster's clock, so comparing the two would not
+        // protect a client's concurrent write.
+        let is_concurrent = held != imported && held.is_some_and(is_from_this_run);
+        let (action, outcome) = match self.is_wanted(held) && !is_concurrent {
+            true => self.apply(),
+            false => (Action::Skip, self.reason_to_skip()),
+        };
+        (action, if imported.is_some_and(is_from_this_run) { Outcome::Duplicate } else { outcome })
+    }
+
+    fn overwrite(&self) -> (Action, Outcome) {
+        match self.current {
+            _ if self.entry.has_expired(self.now_ms) => (Action::Skip, Outcome::Expired),
+            Some(current) if current.equals_entry => (Action::Skip, Outcome::Kept),
+            _ => self.apply(),
+        }
+    }
+
+    fn apply(&self) -> (Action, Outcome) {
+        match (&self.entry.value, self.current) {
+            (None, _) => (Action::Delete, Outcome::Deletion),
+            _ if self.entry.has_expired(self.now_ms) => (Action::Delete, Outcome::Expired),
+            (_, None) => (Action::Put, Outcome::Created),
+            (_, Some(_)) => (Action::Put, Outcome::Replaced),
+        }
+    }
+
+    fn is_wanted(&self, held: Option<Timestamp>) -> bool {
+        let at = self.entry.written();
+        match self.noted {
+            // Entries without a version cannot be ordered, so any of them may be the renewal.
+            Some(noted) if self.has_lapsed() => at > noted.at || at == WrittenAt::UNKNOWN,
+            Some(noted) if noted.covers(at) => false,
+            noted => is_wanted(at, noted, held),
+        }
+    }
+
+    /// Whether the key has no value because the one that an import last saw has expired.
+    fn has_lapsed(&self) -> bool {
+        let expires_ms = self.noted.and_then(|noted| noted.expires_ms);
+        self.current.is_none() && expires_ms.is_some_and(|ms| ms <= self.now_ms)
+    }
+
+    /// How to count the entry if it is not written.
+    pub(crate) fn reason_to_skip(&self) -> Outcome {
+        match self.current {
+            _ if self.entry.has_expired(self.now_ms) => Outcome::Expired,
+            Some(_) => Outcome::Kept,
+            None if self.entry.value.is_none() => Outcome::Kept,
+            None if self.has_lapsed() => Outcome::Expired,
+            None => Outcome::SkippedAsDeleted,
+        }
+    }
+
+    /// The ledger's record once the key is in the entry's state.
+    pub(crate) fn noted_as(&self, state: State) -> Noted {
+        Noted { at: self.newest(), state, expires_ms: self.entry.expires_ms }
+    }
+
+    /// The ledger's record after the entry was skipped; `None` if the ledger stays as it is.
+    pub(crate) fn noted_as_skipped(&self, policy: Policy) -> Option<Noted> {
+        let is_covered = self.noted.is_some_and(|noted| noted.covers(self.entry.written()));
+        let equal = self.current.filter(|current| current.equals_entry);
+        let adopted = equal.map(|it| self.noted_as(State::Written(it.version.timestamp)));
+        let state = match (policy, self.noted.map(|noted| noted.state)) {
+            (Policy::Overwrite, _) => return adopted,
+            // An interrupted import wrote the entry, but did not get to record that.
+            (_, Some(State::Begun | State::Written(_))) if equal.is_some() && !is_covered => {
+                return adopted;
+            }
+            // Keeping the imported version shows every later import that a client changed the key.
+            (_, Some(state @ State::Written(_))) => state,
+            (_, Some(state)) if is_covered => state,
+            _ => State::Left,
+        };
+        let expires_ms = match (self.current, self.noted.and_then(|noted| noted.expires_ms)) {
+            (Some(current), _) => current.expires_ms,
+            (None, Some(ms)) if ms <= self.now_ms + CLOCK_MARGIN_MS => return None,
+            (None, _) => None,
+        };
+        Some(Noted { at: self.newest(), state, expires_ms })
+    }
+
+    fn newest(&self) -> WrittenAt {
+        let at = self.entry.written();
+        self.noted.map_or(at, |noted| noted.at.max(at))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_record::Key;
+
+    use super::*;
+
+    const NOW_MS: u64 = 50_000;
+    const MERGE: Policy = Policy::Merge { started: Some(Timestamp::from_wall_ms(40_000)) };
+    const IMPORTED: State = State::Written(Timestamp::from_wall_ms(100));
+
+    fn entry(at_ms: u64, expires_ms: Option<u64>) -> Entry {
+        let at = Timestamp::from_wall_ms(at_ms);
+        Entry { expires_ms, ..Entry::new(Key::new("k").unwrap(), Some("v".into()), at) }
+    }
+
+    fn noted(at_ms: u64, state: State, expires_ms: Option<u64>) -> Option<Noted> {
+        Some(Noted { at: entry(at_ms, None).written(), state, expires_ms })
+    }
+
+    fn current(at_ms: u64, equals_entry: bool) -> Option<Current> {
+        let version: Version = "0000000000000001-n1.1".parse().unwrap();
+        let version = Version { timestamp: Timestamp::from_wall_ms(at_ms), ..version };
+        Some(Current { version, expires_ms: None, equals_entry })
+    }
+
+    fn facts(entry: &Entry, noted: Option<Noted>, current: Option<Current>) -> Facts<'_> {
+        Facts { entry, noted, current, now_ms: NOW_MS }
+    }
+
+    #[test]
+    fn a_renewed_value_is_created_if_its_earlier_copy_expired_and_not_if_it_was_deleted() {
+        let (created, deleted) =
+            ((Action::Put, Outcome::Created), (Action::Skip, Outcome::SkippedAsDeleted));
+        for (at, noted, expected) in [
+            (6, noted(5, IMPORTED, Some(NOW_MS)), created),
+            (0, noted(0, IMPORTED, Some(NOW_MS)), created),
+            (0, noted(0, State::Deleted, Some(NOW_MS)), created),
+            (4, noted(5, IMPORTED, Some(NOW_MS)), (Action::Skip, Outcome::Expired)),
+            (6, noted(5, IMPORTED, Some(NOW_MS + 1)), deleted),
+            (6, noted(5, IMPORTED, None), deleted),
+            (5, noted(5, IMPORTED, None), deleted),
+        ] {
+            assert_eq!(facts(&entry(at, None), noted, None).decide(MERGE), expected, "{noted:?}");
+        }
+    }
+
+    #[test]
+    fn a_deletion_that_an_import_has_seen_outlasts_later_imports_and_the_expiry() {
+        let seen = facts(&entry(6, None), noted(5, IMPORTED, Some(NOW_MS + 5_000)), None)
+            .noted_as_skipped(MERGE);
+        let newer = entry(7, None);
+        let later = Facts { now_ms: NOW_MS + 9_000, ..facts(&newer, seen, None) };
+        assert_eq!(later.decide(MERGE), (Action::Skip, Outcome::SkippedAsDeleted));
+    }
+
+    #[test]
+    fn a_value_that_is_missing_just_before_its_expiry_is_not_recorded_as_deleted() {
+        let noted = noted(5, IMPORTED, Some(NOW_MS + 10));
+        assert_eq!(facts(&entry(6, None), noted, None).noted_as_skipped(MERGE), None);
+    }
+
+    #[test]
+    fn a_write_during_the_import_is_kept_even_if_the_entry_looks_newer() {
+        let ahead = entry(90_000, None);
+        for noted in [None, noted(5, State::Begun, None)] {
+            let decide = |held| facts(&ahead, noted, current(held, false)).decide(MERGE);
+            assert_eq!(decide(39_000), (Action::Put, Outcome::Replaced));
+            assert_eq!(decide(41_000), (Action::Skip, Outcome::Kept));
+        }
+    }
+
+    #[test]
+    fn a_key_that_this_run_has_written_is_a_duplicate_and_the_newer_entry_wins() {
+        let noted = noted(5, State::Written(Timestamp::from_wall_ms(41_000)), None);
+        let decide = |at| facts(&entry(at, None), noted, current(41_000, false)).decide(MERGE);
+        assert_eq!(decide(4), (Action::Skip, Outcome::Duplicate));
+        assert_eq!(decide(6), (Action::Put, Outcome::Duplicate));
+    }
+
+    #[test]
+    fn a_value_from_an_interrupted_import_is_recognized() {
+        let entry = entry(5, None);
+        let resumed = facts(&entry, noted(5, State::Begun, None), current(100, true));
+        assert_eq!(resumed.decide(MERGE), (Action::Skip, Outcome::Kept));
+        assert_eq!(resumed.noted_as_skipped(MERGE), noted(5, IMPORTED, None));
+    }
+
+    #[test]
+    fn overwriting_ignores_the_ledger_and_leaves_the_keys_of_expired_entries_alone() {
+        let (live, expired) = (entry(1, None), entry(1, Some(NOW_MS)));
+        for (entry, current, expected) in [
+            (&live, None, (Action::Put, Outcome::Created)),
+            (&live, current(45_000, false), (Action::Put, Outcome::Replaced)),
+            (&live, current(45_000, true), (Action::Skip, Outcome::Kept)),
+            (&expired, current(45_000, false), (Action::Skip, Outcome::Expired)),
+        ] {
+            let facts = facts(entry, noted(5, IMPORTED, None), current);
+            assert_eq!(facts.decide(Policy::Overwrite), expected);
+            // Repeating the import of a later backup must not undo the rollback.
+            assert_eq!(facts.noted_as(IMPORTED).at, noted(5, IMPORTED, None).unwrap().at);
+        }
+    }
+}
