@@ -79,7 +79,8 @@ pub(crate) enum Command {
     Export(ExportArgs),
     /// Import JSON lines from `quorate export`, or mini-dynamo data directories.
     ///
-    /// Repeating an import is safe: it does not undo writes or deletes that clients have made since.
+    /// Repeating an import is safe: it does not undo writes or deletes that clients have made since. To undo them, add
+    /// --overwrite.
     Import(ImportArgs),
     /// Check every file of a stopped node, explain any problems, and optionally salvage the readable data.
     ///

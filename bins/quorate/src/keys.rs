@@ -11,6 +11,7 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 use quorate_client::{BatchItem, Client, GetOptions, KeyStream, ListedKey, PutOptions};
 use quorate_record::{Key, Version};
+use quorate_transfer::LEDGER_PREFIX;
 
 use crate::{
     args::{DeleteArgs, ListArgs},
@@ -144,6 +145,9 @@ pub(crate) fn delete(prefix: &OsStr, args: &DeleteArgs) -> Result<ExitCode> {
         let shown = prefix.display();
         if keys.is_empty() {
             note(&format!("no key begins with {shown:?}\n"));
+            if prefix.is_empty() && args.yes {
+                forget_imports(&nodes.client).await?;
+            }
             return Ok(ExitCode::SUCCESS);
         }
         if !args.yes && !agrees(&format!("delete {} keys that begin with {shown:?}?", keys.len()))?
@@ -159,9 +163,25 @@ pub(crate) fn delete(prefix: &OsStr, args: &DeleteArgs) -> Result<ExitCode> {
                 .with_context(|| format!("only {deleted} of {} keys were deleted", keys.len()))?;
             deleted += some.len();
         }
+        if prefix.is_empty() {
+            forget_imports(&nodes.client).await?;
+        }
         note(&format!("deleted {deleted} keys\n"));
         Ok(ExitCode::SUCCESS)
     })
+}
+
+/// Deletes the import ledger, which lists hide. Otherwise an import into the emptied cluster would skip every key that an
+/// earlier import has written.
+async fn forget_imports(client: &Client) -> Result<()> {
+    let (mut listed, mut items) = (client.list(LEDGER_PREFIX.as_bytes()), Vec::new());
+    while let Some(key) = listed.next().await {
+        items.push(BatchItem::delete(key?.key.as_bytes()));
+    }
+    for some in items.chunks(DELETED_AT_ONCE) {
+        delete_all(client, some.iter().cloned()).await?;
+    }
+    ensure_complete(&listed)
 }
 
 async fn delete_all(client: &Client, items: impl Iterator<Item = BatchItem>) -> Result<()> {

@@ -72,7 +72,7 @@ impl Speaking<'_> {
             Usage(format!("{file}: {error}"))
         })?;
         for node in config.into_iter().flat_map(|config| &config.nodes) {
-            for addr in [&node.addr, node.operated_at()] {
+            for addr in [&node.addr, node.operated_at(), node.dialled()] {
                 tls = tls.name(&addr.to_string(), node.id.as_str())?;
             }
         }

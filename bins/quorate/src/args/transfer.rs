@@ -9,9 +9,9 @@ use super::{ClientArgs, OperatorArgs, TokenArgs};
 #[derive(Debug, Args)]
 pub(crate) struct BackupArgs {
     /// The name of the backup, which is written to backups/NAME in the node's data directory. With --all, the file to
-    /// write.
+    /// write, or - for stdout.
     pub(crate) name: PathBuf,
-    /// Back up the whole cluster to a local file, which `quorate import` can load into a cluster of any size.
+    /// Back up the whole cluster to a local file or a pipe, which `quorate import` can load into a cluster of any size.
     #[arg(long, env = "QUORATE_ALL", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) all: bool,
     #[command(flatten)]
@@ -51,6 +51,22 @@ pub(crate) struct ImportArgs {
     /// Read mini-dynamo data directories (kv_ID.wal, kv_ID.snap.json and hints_ID.wal) instead of JSON lines.
     #[arg(long, env = "QUORATE_FROM_REFERENCE", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) from_reference: bool,
+    /// Give every unexpired key in the input the input's value, even if clients have written or deleted it since. The
+    /// whole input is validated before anything is written.
+    #[arg(long)]
+    pub(crate) overwrite: bool,
+    /// Import only keys with this prefix.
+    #[arg(
+        long,
+        env = "QUORATE_IMPORT_PREFIX",
+        default_value = "",
+        hide_default_value = true,
+        value_name = "TEXT"
+    )]
+    pub(crate) prefix: OsString,
+    /// Validate the input and report what the import would do, without writing.
+    #[arg(long, env = "QUORATE_IMPORT_DRY_RUN", value_parser = clap::builder::FalseyValueParser::new())]
+    pub(crate) dry_run: bool,
     #[command(flatten)]
     pub(crate) client: ClientArgs,
 }

@@ -1,0 +1,66 @@
+//! Removes compression from an input, and recognizes the formats that `import` cannot read.
+
+use std::{
+    fs,
+    io::{self, BufRead, BufReader, Cursor, Read},
+    path::Path,
+};
+
+use flate2::bufread::MultiGzDecoder;
+
+const GZIP: &[u8] = &[0x1f, 0x8b];
+/// How much of an input is needed to recognize its format. The magic number of tar comes last.
+const SNIFFED_BYTES: u64 = 262;
+
+/// Decompresses gzip. Fails with the cause if the input is in another known format.
+pub(super) fn decoded<'a>(input: impl Read + 'a) -> io::Result<Box<dyn BufRead + 'a>> {
+    let (start, input) = peek(input)?;
+    let (start, input) =
+        if start.starts_with(GZIP) { peek(MultiGzDecoder::new(input))? } else { (start, input) };
+    foreign_format(&start).map_or(Ok(input), |problem| Err(io::Error::other(problem)))
+}
+
+/// Returns the first bytes of `input`, and a reader that starts with them again. A single read from a pipe could return
+/// too few.
+fn peek<'a>(mut input: impl Read + 'a) -> io::Result<(Vec<u8>, Box<dyn BufRead + 'a>)> {
+    let mut start = Vec::new();
+    input.by_ref().take(SNIFFED_BYTES).read_to_end(&mut start)?;
+    Ok((start.clone(), Box::new(BufReader::new(Cursor::new(start).chain(input)))))
+}
+
+/// Names the format that `start` is the beginning of, and what to do about it.
+pub(super) fn foreign_format(start: &[u8]) -> Option<&'static str> {
+    Some(match start {
+        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => "the input is UTF-32; save it as UTF-8",
+        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [b'{' | b'[', 0, ..] | [0, b'{' | b'[', ..] => {
+            "the input is UTF-16; save it as UTF-8"
+        }
+        [0x1f, 0x8b, ..] => "the input has gzip data within it; decompress it with `gzip -d`",
+        [0x28, 0xb5, 0x2f, 0xfd, ..] => {
+            "the input is compressed with zstd; pipe it through `zstd -dc`"
+        }
+        [0xfd, b'7', b'z', b'X', b'Z', ..] => {
+            "the input is compressed with xz; pipe it through `xz -dc`"
+        }
+        [b'B', b'Z', b'h', ..] => "the input is compressed with bzip2; pipe it through `bzip2 -dc`",
+        [b'P', b'K', 3, 4, ..] => "the input is a zip archive; extract it first",
+        _ if start.contains(&0) && start.get(257..262) == Some(b"ustar") => {
+            "the input is a tar archive; extract it first, and use `quorate restore` if it holds a node backup"
+        }
+        _ => return None,
+    })
+}
+
+/// Explains what to do with a directory that was given as an input file.
+pub(super) fn directory_advice(path: &Path) -> &'static str {
+    let mut files = fs::read_dir(path).into_iter().flatten().flatten();
+    if path.join("backup").is_file() {
+        "is a node backup directory; use `quorate restore` for it, or import a file from `quorate backup --all`"
+    } else if path.join("meta").is_file() {
+        "is a node's data directory; start the node, and copy its data with `quorate backup --all`"
+    } else if files.any(|file| file.file_name().as_encoded_bytes().starts_with(b"kv_")) {
+        "is a mini-dynamo data directory; add --from-reference"
+    } else {
+        "is a directory; name the files to import, or use `quorate restore` for a node backup"
+    }
+}

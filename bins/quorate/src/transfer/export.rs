@@ -1,0 +1,133 @@
+//! `quorate export`.
+
+use std::{
+    future::pending,
+    io::{self, Write},
+    os::unix::ffi::OsStrExt,
+    process::ExitCode,
+};
+
+use anyhow::{Context, Result, bail};
+use flate2::{Compression, write::GzEncoder};
+use quorate_transfer::Exported;
+use tokio::signal::unix::{SignalKind, signal};
+
+use super::{Output, members::Cluster, progress::Progress};
+use crate::{
+    args::{ExportArgs, OperatorArgs, TokenArgs},
+    nodes::block_on,
+    terminal::note,
+};
+
+/// Runs `quorate export`: writes all values as JSON lines.
+pub(crate) fn export(args: &ExportArgs) -> Result<ExitCode> {
+    let mut output = Output::replacing(&args.output)?;
+    let (prefix, is_file) = (args.prefix.as_bytes(), output.is_file());
+    let write =
+        |output: &mut dyn Write| write_values(&args.operator, &args.token, prefix, output, is_file);
+    let done = if args.compact { compressed(&mut output, write) } else { write(&mut output) };
+    match done {
+        // The reader closed the pipe, as `head` does.
+        Err(error) if is_broken_pipe(&error) => {}
+        done => {
+            let done = done?;
+            output.finish()?;
+            note(&format!("exported {} values, {} bytes\n", done.values, done.bytes));
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn is_broken_pipe(error: &anyhow::Error) -> bool {
+    let cause = error.root_cause().downcast_ref::<io::Error>();
+    cause.is_some_and(|cause| cause.kind() == io::ErrorKind::BrokenPipe)
+}
+
+/// Compresses what `write` writes. If it fails, the gzip stream has no trailer, so readers reject it.
+fn compressed<T>(
+    output: &mut dyn Write,
+    write: impl FnOnce(&mut dyn Write) -> Result<T>,
+) -> Result<T> {
+    let mut encoder = GzEncoder::new(Detachable(Some(output)), Compression::fast());
+    let written = write(&mut encoder);
+    if written.is_ok() {
+        encoder.finish().context("cannot finish writing the output")?;
+    } else {
+        // Write at least the header, because an empty stream would pass for an empty export.
+        drop(encoder.flush());
+        // The encoder writes the trailer when it is dropped.
+        encoder.get_mut().0 = None;
+    }
+    written
+}
+
+/// A writer that discards its input once it is detached from the output.
+struct Detachable<'a>(Option<&'a mut dyn Write>);
+
+impl Write for Detachable<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.as_mut().map_or(Ok(bytes.len()), |output| output.write(bytes))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.as_mut().map_or(Ok(()), |output| output.flush())
+    }
+}
+
+/// Writes the values of all keys with `prefix` to `output` as JSON lines, and shows progress.
+///
+/// With `has_temporary_file`, SIGINT and SIGTERM cause an error, so that the caller removes the file. Otherwise they
+/// keep their default action, which also ends a write to a stalled pipe.
+pub(crate) fn write_values(
+    operator: &OperatorArgs,
+    token: &TokenArgs,
+    prefix: &[u8],
+    output: &mut dyn Write,
+    has_temporary_file: bool,
+) -> Result<Exported> {
+    let mut progress = Progress::new();
+    let sink = |lines: &[u8], done: Exported| {
+        output.write_all(lines)?;
+        progress.show(|| format!("{} values, {} MB", done.values, done.bytes / 1_000_000));
+        Ok(())
+    };
+    let export = async { Cluster::find(operator, token).await?.export(prefix, sink).await };
+    block_on(async {
+        tokio::select! {
+            biased;
+            Ok(()) = async { if has_temporary_file { interrupted().await } else { pending().await } } => {
+                bail!("interrupted; no file was written")
+            }
+            done = export => done,
+        }
+    })
+}
+
+async fn interrupted() -> io::Result<()> {
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
+    tokio::select! {
+        _ = interrupt.recv() => Ok(()),
+        _ = terminate.recv() => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use flate2::read::GzDecoder;
+
+    use super::*;
+
+    #[test]
+    fn a_failed_export_is_not_a_valid_gzip_stream() {
+        for text in ["", "line\n"] {
+            let mut bytes = Vec::new();
+            let failed = compressed::<()>(&mut bytes, |output| {
+                output.write_all(text.as_bytes())?;
+                bail!("a node is down")
+            });
+            assert!(failed.is_err() && bytes.starts_with(&[0x1f, 0x8b]));
+            assert!(io::read_to_string(GzDecoder::new(&bytes[..])).is_err());
+        }
+    }
+}

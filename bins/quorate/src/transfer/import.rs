@@ -1,0 +1,171 @@
+//! `quorate import`.
+
+use std::{
+    fmt::Write,
+    fs::File,
+    io::{self, Read, Seek},
+    os::unix::ffi::OsStrExt,
+    path::{Path, PathBuf},
+    process::ExitCode,
+    sync::Arc,
+};
+
+use anyhow::{Context, Result, bail, ensure};
+use quorate_transfer::{Entry, Import, ImportOptions, Imported, Reference, TransferError};
+
+use super::{decode::directory_advice, input::Entries, progress::Progress};
+use crate::{
+    args::ImportArgs,
+    nodes::{Nodes, block_on},
+    terminal::{note, print},
+};
+
+/// Runs `quorate import`: loads JSON lines or mini-dynamo data directories into the cluster.
+pub(crate) fn import(args: &ImportArgs) -> Result<ExitCode> {
+    if args.from_reference {
+        ensure!(!args.sources.is_empty(), "--from-reference needs at least one directory to read");
+    } else if let Some(path) = args.sources.iter().find(|it| !is_stdin(it) && it.is_dir()) {
+        bail!("{} {}", path.display(), directory_advice(path));
+    }
+    let nodes = Nodes::for_clients(&args.client)?;
+    let mut options = ImportOptions::default();
+    (options.overwrite, options.dry_run) = (args.overwrite, args.dry_run);
+    options.prefix = args.prefix.as_bytes().to_vec().into();
+    let done = block_on(async {
+        nodes.first_alive().await?;
+        let import = Import::with_options(Arc::new(nodes.client), options);
+        let mut run = Run { args, import, progress: Progress::new() };
+        run.all().await.map_err(|error| match run.import.done().written {
+            _ if args.dry_run => error,
+            0 if !may_have_written(&error) => error.context("nothing was imported"),
+            _ => error.context("the import is incomplete; run it again"),
+        })
+    })?;
+    print(summary(&done, args.dry_run))?;
+    if done.skipped_as_deleted > 0 {
+        note(
+            "keys that were deleted after an earlier import stay deleted; --overwrite brings them back\n",
+        );
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// An import in progress.
+struct Run<'a> {
+    args: &'a ImportArgs,
+    import: Import,
+    progress: Progress,
+}
+
+impl Run<'_> {
+    async fn all(&mut self) -> Result<Imported> {
+        self.import.start().await?;
+        if self.import.is_degraded() {
+            note(
+                "warning: until `quorate upgrade finish`, the import may replace a value that a client writes at the \
+                 same moment\n",
+            );
+        }
+        match &self.args.sources[..] {
+            directories if self.args.from_reference => self.add_reference(directories).await?,
+            [] => self.add_stream(io::stdin().lock(), "stdin").await?,
+            paths => {
+                for path in paths {
+                    self.add_file(path).await?;
+                }
+            }
+        }
+        while self.import.write_some().await? {
+            self.show();
+        }
+        Ok(self.import.done())
+    }
+
+    async fn add_reference(&mut self, directories: &[PathBuf]) -> Result<()> {
+        let mut reference = Reference::default();
+        for directory in directories {
+            let read = reference.add_folder(directory);
+            read.with_context(|| format!("cannot read {}", directory.display()))?;
+        }
+        for what in reference.left_out() {
+            note(&format!("left out: {what}\n"));
+        }
+        for entry in reference.into_entries() {
+            self.add(entry).await?;
+        }
+        Ok(())
+    }
+
+    async fn add_file(&mut self, path: &Path) -> Result<()> {
+        if is_stdin(path) {
+            return self.add_stream(io::stdin().lock(), "stdin").await;
+        }
+        let name = path.display().to_string();
+        let mut file = File::open(path).with_context(|| format!("cannot read {name}"))?;
+        // A plain import writes while it reads, so check a file that can be read twice beforehand.
+        if !self.args.overwrite && !self.args.dry_run && file.metadata()?.is_file() {
+            let start = file.stream_position()?;
+            let mut entries = Entries::new(&file, &name)?;
+            while entries.read()?.is_some() {}
+            drop(entries);
+            file.seek(io::SeekFrom::Start(start))?;
+        }
+        self.add_stream(file, &name).await
+    }
+
+    async fn add_stream(&mut self, input: impl Read, name: &str) -> Result<()> {
+        let mut entries = Entries::new(input, name)?;
+        while let Some(entry) = entries.read()? {
+            self.add(entry).await?;
+        }
+        if entries.is_empty() {
+            // This is what a failed download looks like, and a restore must not report success for it.
+            ensure!(!self.args.overwrite, "{name} is empty");
+            note(&format!("warning: {name} is empty\n"));
+        }
+        Ok(())
+    }
+
+    async fn add(&mut self, entry: Entry) -> Result<()> {
+        self.import.add(entry).await?;
+        self.show();
+        Ok(())
+    }
+
+    fn show(&mut self) {
+        let done = self.import.done();
+        self.progress.show(|| format!("{} imported, {} not imported", done.written, done.left));
+    }
+}
+
+/// Whether `error` may have interrupted a batch, whose writes are not counted yet.
+fn may_have_written(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref(), Some(TransferError::Client { .. } | TransferError::Ledger(_)))
+}
+
+fn is_stdin(path: &Path) -> bool {
+    path == Path::new("-")
+}
+
+/// Scripts may match the start of the first line.
+fn summary(done: &Imported, is_dry_run: bool) -> String {
+    let Imported { written, left, created, replaced, kept, expired, duplicates, .. } = done;
+    let mut text = match is_dry_run {
+        true => format!("dry run: would import {written} entries, and leave out {left}\n"),
+        false => format!("imported {written} entries; {left} were left out\n"),
+    };
+    _ = write!(
+        text,
+        "{created} created, {replaced} replaced, {kept} kept, {} skipped as deleted, {expired} expired, \
+         {duplicates} duplicates",
+        done.skipped_as_deleted
+    );
+    for (count, what) in
+        [(done.deletions, "deletions"), (done.outside_prefix, "outside the prefix")]
+    {
+        if count > 0 {
+            _ = write!(text, ", {count} {what}");
+        }
+    }
+    text + "\n"
+}

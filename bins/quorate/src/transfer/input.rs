@@ -1,0 +1,274 @@
+//! Reads entries from JSON lines, pretty-printed JSON and JSON arrays, and verifies that backups are complete.
+
+use std::io::{BufRead, Read};
+
+use anyhow::{Context, Error, Result, anyhow, bail, ensure};
+use quorate_record::MAX_VALUE_BYTES;
+use quorate_transfer::{BackupLine, Entry, EntryError};
+use serde_json::Value;
+
+use super::decode::{decoded, foreign_format};
+
+/// The maximum length of an entry. JSON can need six bytes for each byte of a value, as in `\u0000`.
+const MAX_ENTRY_BYTES: usize = 6 * MAX_VALUE_BYTES + (1 << 20);
+
+/// The entries of one input.
+pub(super) struct Entries<'a> {
+    input: Box<dyn BufRead + 'a>,
+    name: &'a str,
+    /// The current line, from 1.
+    line: usize,
+    in_array: bool,
+    /// Whether a backup's header has been read, but not yet its trailer.
+    in_backup: bool,
+    /// The number of entries since the last header or trailer.
+    values: u64,
+    is_empty: bool,
+}
+
+impl<'a> Entries<'a> {
+    /// `name` identifies the input in errors.
+    pub(super) fn new(input: impl Read + 'a, name: &'a str) -> Result<Self> {
+        let input = decoded(input).with_context(|| format!("cannot read {name}"))?;
+        let (in_array, in_backup) = (false, false);
+        Ok(Self { input, name, line: 1, in_array, in_backup, values: 0, is_empty: true })
+    }
+
+    /// Whether nothing but whitespace has been read.
+    pub(super) const fn is_empty(&self) -> bool {
+        self.is_empty
+    }
+
+    /// Returns the next entry, or `None` at the end of a complete input.
+    pub(super) fn read(&mut self) -> Result<Option<Entry>> {
+        while self.find_object()? {
+            let line = self.line;
+            let object = self.read_object()?;
+            match BackupLine::from_line(&object) {
+                Some(BackupLine::BackupValues(count)) => {
+                    let (name, values) = (self.name, self.values);
+                    ensure!(
+                        count == values,
+                        "{name}, line {line}: the input contains {values} values, but the backup had {count}"
+                    );
+                    self.in_backup = false;
+                }
+                Some(_) if self.in_backup => return Err(self.truncated()),
+                Some(_) => self.in_backup = true,
+                None => {
+                    self.values += 1;
+                    let entry = Entry::from_line(&object);
+                    return entry.map(Some).map_err(|error| self.invalid(line, &object, &error));
+                }
+            }
+            self.values = 0;
+        }
+        if self.in_backup || self.in_array { Err(self.truncated()) } else { Ok(None) }
+    }
+
+    /// Skips to the next `{`. Returns `false` at the end of the input.
+    fn find_object(&mut self) -> Result<bool> {
+        loop {
+            let (name, line) = (self.name, self.line);
+            let rest = self.input.fill_buf().with_context(|| format!("cannot read {name}"))?;
+            match rest.first() {
+                None => return Ok(false),
+                Some(b'{') => {
+                    self.is_empty = false;
+                    return Ok(true);
+                }
+                Some(b'\n') => self.line += 1,
+                // The last three form a byte order mark, which each of several concatenated files may have.
+                Some(b' ' | b'\t' | b'\r' | 0xef | 0xbb | 0xbf) => {}
+                Some(b'[') if !self.in_array => (self.in_array, self.is_empty) = (true, false),
+                Some(b']') if self.in_array => self.in_array = false,
+                Some(b',') if !self.is_empty => {}
+                Some(_) => bail!("{name}, line {line}: {}", not_an_object(rest)),
+            }
+            self.input.consume(1);
+        }
+    }
+
+    /// Reads up to the closing brace. Entries have no nested objects or multi-line strings, so this also stops at the
+    /// first sign of one, and the parser reports it.
+    fn read_object(&mut self) -> Result<Vec<u8>> {
+        let (name, line) = (self.name, self.line);
+        self.input.consume(1);
+        let (mut object, mut in_string, mut is_escaped) = (vec![b'{'], false, false);
+        loop {
+            let rest = self.input.fill_buf().with_context(|| format!("cannot read {name}"))?;
+            if rest.is_empty() {
+                return Err(self.truncated());
+            }
+            let end = rest.iter().position(|&byte| {
+                self.line += usize::from(byte == b'\n');
+                match byte {
+                    b'\n' if in_string => return true,
+                    _ if is_escaped => is_escaped = false,
+                    b'\\' if in_string => is_escaped = true,
+                    b'"' => in_string = !in_string,
+                    b'}' | b'{' | b'[' if !in_string => return true,
+                    _ => {}
+                }
+                false
+            });
+            let taken = end.map_or(rest.len(), |end| end + 1);
+            ensure!(
+                object.len() + taken <= MAX_ENTRY_BYTES,
+                "{name}, line {line}: the line is too long: an entry can have at most {} MiB",
+                MAX_ENTRY_BYTES >> 20
+            );
+            object.extend_from_slice(&rest[..taken]);
+            self.input.consume(taken);
+            if end.is_some() {
+                return Ok(object);
+            }
+        }
+    }
+
+    fn truncated(&self) -> Error {
+        let Self { name, line, .. } = self;
+        match self.in_backup {
+            true => {
+                anyhow!("{name} is truncated at line {line}: it has only the beginning of a backup")
+            }
+            false => anyhow!("{name} is truncated: line {line} ends within a JSON object or array"),
+        }
+    }
+
+    /// Describes why the object that starts at `line` is not an entry.
+    fn invalid(&self, mut line: usize, object: &[u8], error: &EntryError) -> Error {
+        let mut message = error.to_string();
+        // The parser counts lines from the start of the object.
+        if let EntryError::Json(text) = error
+            && let Some((text, position)) = text.rsplit_once(" at line ")
+        {
+            let within = position.split(' ').next().and_then(|it| it.parse::<usize>().ok());
+            let lines = object.trim_ascii_end().split(|byte| *byte == b'\n').count();
+            line += within.unwrap_or(1).clamp(1, lines) - 1;
+            let is_syntax = serde_json::from_slice::<Value>(object).is_err_and(|it| it.is_syntax());
+            message = format!("{}{text}", if is_syntax { "invalid JSON: " } else { "" });
+        }
+        let advice = if str::from_utf8(object).is_err() {
+            "; the input is not UTF-8, so save it as UTF-8"
+        } else if message.starts_with("unknown field `ts`") {
+            "; for mini-dynamo data, pass its directory with --from-reference"
+        } else if message.starts_with("invalid type") && message.ends_with("a string") {
+            "; keys and values must be JSON strings"
+        } else if message.ends_with("expected u64") {
+            "; expires_ms must be a JSON integer"
+        } else if self.in_backup {
+            "; the backup is truncated or damaged"
+        } else {
+            ""
+        };
+        anyhow!("{}, line {line}: {message}{advice}", self.name)
+    }
+}
+
+fn not_an_object(rest: &[u8]) -> String {
+    const SHOWN_BYTES: usize = 24;
+    let start = &rest[..rest.len().min(SHOWN_BYTES)];
+    let found = match foreign_format(rest) {
+        Some(problem) => return problem.to_owned(),
+        None if start.contains(&0) => {
+            "binary data; use `quorate restore` for the files of a node backup".to_owned()
+        }
+        None => {
+            let line = start.split(|byte| *byte == b'\n').next().unwrap_or_default();
+            format!("{:?}", String::from_utf8_lossy(line))
+        }
+    };
+    format!(r#"expected a JSON object such as {{"key": "cat", "value": "meow"}}, found {found}"#)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{self, Write};
+
+    use flate2::{Compression, write::GzEncoder};
+
+    use super::*;
+
+    const A: &str = r#"{"key":"a","value":"}\"{\\"}"#;
+    const B: &str = r#"{"key":"b","value":"[,]"}"#;
+    const HEADER: &str = r#"{"backup_began_ms":7}"#;
+    const TRAILER: &str = r#"{"backup_values":1}"#;
+
+    /// The keys in `input`, or the error.
+    fn keys(input: impl Read) -> String {
+        let read = || {
+            let (mut entries, mut keys) = (Entries::new(input, "input")?, String::new());
+            while let Some(entry) = entries.read()? {
+                keys += &entry.key.to_string();
+            }
+            Ok(keys)
+        };
+        read().unwrap_or_else(|error: Error| format!("{error:#}"))
+    }
+
+    /// Returns one byte per read, as a slow pipe can.
+    struct Trickle<'a>(&'a [u8]);
+
+    impl Read for Trickle<'_> {
+        fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+            self.0.by_ref().take(1).read(buffer)
+        }
+    }
+
+    #[test]
+    fn lines_arrays_pretty_printed_objects_and_concatenated_backups_are_read() {
+        let backups = [HEADER, A, TRAILER, HEADER, B, TRAILER];
+        let pretty = backups.map(|it| format!("{:#}", it.parse::<Value>().unwrap()));
+        for text in [
+            format!("{A}\n{B}"),
+            format!("\u{feff}{A}\r\n\r\n\u{feff}{B}\r\n"),
+            format!("[{A},{B}]"),
+            format!("[{A}]\n[]\n[\n{B}\n]\n"),
+            backups.join("\n"),
+            format!("{A}\n{HEADER}\n{B}\n{TRAILER}\n"),
+            pretty.join("\n"),
+            format!("[\n{}\n]", pretty.join(",\n")),
+        ] {
+            assert_eq!(keys(Trickle(text.as_bytes())), "ab", "{text}");
+            let mut gzip = GzEncoder::new(Vec::new(), Compression::fast());
+            gzip.write_all(text.as_bytes()).unwrap();
+            assert_eq!(keys(Trickle(&gzip.finish().unwrap().repeat(2))), "abab", "{text}");
+        }
+    }
+
+    #[test]
+    fn a_backup_or_an_array_that_is_cut_anywhere_is_rejected() {
+        for text in [[HEADER, A, TRAILER].join("\n"), format!("[{A},\n{B}]")] {
+            for len in 1..text.len() {
+                assert!(keys(&text.as_bytes()[..len]).contains("truncated"), "{}", &text[..len]);
+            }
+        }
+    }
+
+    #[test]
+    fn errors_name_the_line_and_the_cause() {
+        let text = |text: String| text.into_bytes();
+        for (input, expected) in [
+            (text([HEADER, A, HEADER, B, TRAILER].join("\n")), "truncated at line 3"),
+            (text([HEADER, A, B, TRAILER].join("\n")), "contains 2 values, but the backup had 1"),
+            (text(format!("{A}\n{{\"key\":\"b\n{B}")), "line 2: invalid JSON: control character"),
+            (text(format!("{A}\n{{\n\"key\":\"b\",\n\"ttl\":1}}")), "line 4: unknown field `ttl`"),
+            (br#"{"key":"a","value":{"b":1}}"#.to_vec(), "must be JSON strings"),
+            (br#"{"key":"a","value":"","ts":1}"#.to_vec(), "--from-reference"),
+            (b"{\"key\":\"a\",\"value\":\"caf\xe9\"}".to_vec(), "not UTF-8"),
+            (b"key,value\na,b\n".to_vec(), "found \"key,value\""),
+            (b"\x28\xb5\x2f\xfd".to_vec(), "zstd -dc"),
+            ([&[0; 257][..], b"ustar"].concat(), "tar archive"),
+        ] {
+            let error = keys(&input[..]);
+            assert!(error.contains(expected), "{error}");
+        }
+    }
+
+    #[test]
+    fn an_endless_line_is_rejected() {
+        let error = keys(br#"{"key":"a","value":""#.chain(io::repeat(b'a')));
+        assert!(error.contains("line 1: the line is too long"), "{error}");
+    }
+}

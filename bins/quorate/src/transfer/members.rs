@@ -1,0 +1,315 @@
+//! Finds the current members of a cluster, and chooses how to enumerate their keys.
+//!
+//! Reading each node's own keys at its peer address works at every feature level, and yields the order that is fastest
+//! to import. It needs a settled layout and a route to those addresses. Otherwise, the keys come from key listings.
+
+use std::{collections::BTreeSet, io, sync::Arc};
+
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use quorate_client::{Client, ClientError, GetOptions};
+use quorate_server::config::ClusterConfig;
+use quorate_transfer::{Exported, LEDGER_PREFIX, export, export_listed};
+use serde_json::Value;
+use tokio::task::JoinSet;
+
+use crate::{
+    args::{OperatorArgs, TokenArgs},
+    nodes::Nodes,
+};
+
+const INCOMPLETE: &str = "the export is incomplete";
+
+/// A cluster that is ready to be exported.
+pub(super) struct Cluster {
+    client: Arc<Client>,
+    members: Members,
+    /// The peer addresses that respond.
+    peers: Vec<String>,
+    /// Why the other members cannot be read directly.
+    problems: Vec<String>,
+}
+
+/// The cluster's layout, from `GET /cluster`.
+struct Members {
+    /// The address of the node that reported it.
+    source: String,
+    nodes: Vec<Member>,
+    write_quorum: usize,
+    /// Whether every read quorum overlaps every write quorum.
+    has_overlap: bool,
+    is_changing: bool,
+    /// Identifies the placement of keys.
+    fingerprint: Option<String>,
+}
+
+struct Member {
+    id: String,
+    client_addr: String,
+    /// Whether the node is being rebuilt, and so may lack any key.
+    is_recovering: bool,
+}
+
+impl Cluster {
+    pub(super) async fn find(operator: &OperatorArgs, token: &TokenArgs) -> Result<Self> {
+        let (nodes, config) = Nodes::for_peers(operator, token)?;
+        let first = nodes.first_alive().await?.to_owned();
+        let client = Arc::new(nodes.client);
+        let members = match (Members::fetch(&client, &first).await, &config) {
+            // Releases without `/cluster` have no layout changes either.
+            (Err(ClientError::BadRequest { status: 404, .. }), Some(config)) => {
+                Members::configured(config)
+            }
+            (members, _) => members.map_err(|error| members_error(&first, error))?,
+        };
+        let layout = fetch_layout(operator, &members.source, config.as_ref()).await?;
+        let addrs = members.peer_addrs(layout.as_ref().ok(), config.as_ref());
+        let (peers, errors) = probe(&client, addrs.unwrap_or_default()).await;
+
+        // Key listings would need no more than a client token, but an export is an operator's command.
+        let has_operator_token = operator.operator_token.is_some()
+            || config.is_some_and(|config| !config.access.operators.is_empty());
+        let is_operator = layout.map_or_else(|it| has_operator_token && !is_denied(&it), |_| true);
+        if let Some((addr, error)) = errors.iter().find(|(_, error)| is_denied(error))
+            && peers.is_empty()
+            && !is_operator
+        {
+            bail!("{addr} requires the cluster secret or an operator token: {error}");
+        }
+        let problems = errors.iter().map(|(addr, error)| format!("{addr}: {error}")).collect();
+        Ok(Self { client, members, peers, problems })
+    }
+
+    pub(super) async fn export(
+        self,
+        prefix: &[u8],
+        sink: impl FnMut(&[u8], Exported) -> io::Result<()>,
+    ) -> Result<Exported> {
+        let Self { client, members, peers, problems } = self;
+        let (nodes, spare) = (members.nodes.len(), members.write_quorum - 1);
+        let Some(spare) = spare.checked_sub(nodes - peers.len()) else {
+            // With overlapping quorums, a list that is complete has seen every acknowledged write.
+            let spare = if members.has_overlap { nodes } else { spare };
+            let context = match problems.is_empty() {
+                true => INCOMPLETE.to_owned(),
+                false => format!("{INCOMPLETE} ({})", problems.join("; ")),
+            };
+            return export_listed(&client, nodes, spare, prefix, sink).await.context(context);
+        };
+        let done = export(&client, &peers, spare, prefix, sink).await.context(INCOMPLETE)?;
+        if members.fingerprint.is_some() {
+            // Nodes drop the keys that they no longer own when a change ends.
+            let now = Members::fetch(&client, &members.source).await.context(INCOMPLETE)?;
+            ensure!(
+                now.fingerprint == members.fingerprint,
+                "the layout changed during the export, so keys may be missing; run it again"
+            );
+        }
+        Ok(done)
+    }
+}
+
+impl Members {
+    /// Asks the node at `first`, and then any other that the client knows or can discover.
+    async fn fetch(client: &Client, first: &str) -> Result<Self, ClientError> {
+        let error = match Self::fetch_from(client, first).await {
+            Err(error) if !matches!(error, ClientError::BadRequest { .. }) => error,
+            outcome => return outcome,
+        };
+        // A node that has left the cluster rejects a read with the members' addresses, which the client remembers.
+        drop(client.get(LEDGER_PREFIX.as_bytes(), &GetOptions::default()).await);
+        for addr in client.nodes() {
+            if let Ok(members) = Self::fetch_from(client, &addr).await {
+                return Ok(members);
+            }
+        }
+        Err(error)
+    }
+
+    async fn fetch_from(client: &Client, addr: &str) -> Result<Self, ClientError> {
+        let page = serde_json::from_str(&client.get_text(addr, "/cluster").await?).ok();
+        page.and_then(|page| Self::parse(addr, &page)).ok_or_else(|| ClientError::BadAnswer {
+            detail: "expected the members and quorums of the node's cluster".into(),
+        })
+    }
+
+    /// Returns `None` if the page is malformed, or comes from a node that is not a member and so may be outdated.
+    fn parse(source: &str, page: &Value) -> Option<Self> {
+        let listed = page["nodes"].as_array()?;
+        listed.iter().find(|node| node["id"] == page["node"])?;
+        let member = |node: &Value| {
+            Some(Member {
+                id: node["id"].as_str()?.to_owned(),
+                client_addr: node["addr"].as_str()?.to_owned(),
+                is_recovering: node["state"] == "recovering",
+            })
+        };
+        // Nodes without a weight own no keys.
+        let nodes = listed.iter().filter(|node| !node["weight"].is_null()).map(member);
+        let size = |name: &str| usize::try_from(page[name].as_u64()?).ok().filter(|it| *it > 0);
+        Some(Self {
+            source: source.to_owned(),
+            nodes: nodes.collect::<Option<_>>()?,
+            write_quorum: size("w")?,
+            has_overlap: size("r")? + size("w")? > size("n")?,
+            is_changing: page["changing"] == true,
+            fingerprint: page["fingerprint"].as_str().map(str::to_owned),
+        })
+    }
+
+    fn configured(config: &ClusterConfig) -> Self {
+        let nodes = config.nodes.iter().map(|node| Member {
+            id: node.id.to_string(),
+            client_addr: node.addr.to_string(),
+            is_recovering: false,
+        });
+        Self {
+            source: config.nodes.first().map(|node| node.addr.to_string()).unwrap_or_default(),
+            nodes: nodes.collect(),
+            write_quorum: config.w,
+            has_overlap: config.r + config.w > config.n,
+            is_changing: false,
+            fingerprint: None,
+        }
+    }
+
+    /// The peer addresses of the members that have all of their keys. `None` if reading them could miss keys: during a
+    /// layout change, or if two members seem to share an address, such as that of a load balancer.
+    fn peer_addrs(
+        &self,
+        layout: Option<&Value>,
+        config: Option<&ClusterConfig>,
+    ) -> Option<BTreeSet<String>> {
+        let addr = |Member { id, client_addr, .. }: &Member| {
+            let current = || layout?["addresses"][id]["peer_addr"].as_str().map(str::to_owned);
+            let configured = || {
+                let node = config?.nodes.iter().find(|node| node.id.as_str() == id)?;
+                Some(node.dialled().to_string())
+            };
+            let recorded = || {
+                let node = layout?["nodes"].as_array()?.iter().find(|node| node["id"] == **id)?;
+                node["addr"].as_str().map(str::to_owned)
+            };
+            current().or_else(configured).or_else(recorded).unwrap_or_else(|| client_addr.clone())
+        };
+        let distinct: BTreeSet<_> = self.nodes.iter().map(addr).collect();
+        let usable = self.nodes.iter().filter(|node| !node.is_recovering).map(addr);
+        (!self.is_changing && distinct.len() == self.nodes.len()).then(|| usable.collect())
+    }
+}
+
+/// Requests `/admin/layout` from `member`, and then from the configured operator addresses. The inner error is a
+/// denial if any node rejected the credentials.
+async fn fetch_layout(
+    args: &OperatorArgs,
+    member: &str,
+    config: Option<&ClusterConfig>,
+) -> Result<Result<Value, ClientError>> {
+    let nodes = Nodes::for_operators(args)?;
+    let mut failure = ClientError::BadAnswer { detail: "no member returned its layout".into() };
+    let configured = config.iter().flat_map(|config| &config.nodes);
+    let configured = configured.map(|node| node.operated_at().to_string());
+    for addr in [member.to_owned()].into_iter().chain(configured) {
+        match nodes.client.get_text(&addr, "/admin/layout").await {
+            Ok(page) => match serde_json::from_str::<Value>(&page) {
+                Ok(layout) if layout["member"] == true => return Ok(Ok(layout)),
+                _ => {}
+            },
+            Err(error) if is_denied(&error) => failure = error,
+            Err(_) => {}
+        }
+    }
+    Ok(Err(failure))
+}
+
+/// Requests a page of keys from each address. Returns those that responded, and the errors of the others.
+async fn probe(
+    client: &Arc<Client>,
+    addrs: BTreeSet<String>,
+) -> (Vec<String>, Vec<(String, ClientError)>) {
+    let mut probes = JoinSet::new();
+    for addr in addrs {
+        let client = Arc::clone(client);
+        probes.spawn(async move { (client.held_keys(&addr, None).await.err(), addr) });
+    }
+    let (mut peers, mut errors) = (Vec::new(), Vec::new());
+    for (error, addr) in probes.join_all().await {
+        match error {
+            None => peers.push(addr),
+            Some(error) => errors.push((addr, error)),
+        }
+    }
+    (peers, errors)
+}
+
+const fn is_denied(error: &ClientError) -> bool {
+    matches!(error, ClientError::BadRequest { status: 401 | 403, .. })
+}
+
+/// Explains a failed request for `/cluster`. That endpoint requires a client token: the cluster secret is not enough.
+fn members_error(addr: &str, error: ClientError) -> anyhow::Error {
+    let context = match is_denied(&error) {
+        true => format!(
+            "{addr} requires a client token; pass a valid one with --token or QUORATE_TOKEN"
+        ),
+        false => format!("cannot get the list of nodes from {addr}"),
+    };
+    anyhow!(error).context(context)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_missing_client_token_is_named_as_the_cause() {
+        let message = |status| {
+            let error = ClientError::BadRequest { status, detail: String::new() };
+            members_error("db1:9001", error).to_string()
+        };
+        for status in [401, 403] {
+            assert!(message(status).contains("requires a client token"), "{status}");
+        }
+        assert_eq!(message(421), "cannot get the list of nodes from db1:9001");
+    }
+
+    fn page() -> Value {
+        json!({"node": "n1", "n": 2, "r": 1, "w": 2, "changing": false, "nodes": [
+            {"id": "n1", "addr": "a:1", "weight": 1.0, "state": "up"},
+            {"id": "n4", "addr": "d:1", "weight": 1.0, "state": "up"},
+            {"id": "n5", "addr": "e:1", "weight": null, "state": "up"},
+        ]})
+    }
+
+    fn addrs(page: &Value, layout: Option<&Value>, config: Option<&ClusterConfig>) -> String {
+        let addrs = Members::parse("a:1", page).unwrap().peer_addrs(layout, config);
+        Vec::from_iter(addrs.unwrap_or_default()).join(" ")
+    }
+
+    #[test]
+    fn peer_addresses_come_from_the_most_current_source() {
+        let config = r#"{"n": 1, "cluster_secret": "0123456789abcdef0123456789abcdef",
+            "nodes": [{"id": "n1", "addr": "a:1", "peer_addr": "a:2"}, {"id": "n2", "addr": "b:1"}]}"#;
+        let config = ClusterConfig::parse(config).unwrap();
+        let mut layout =
+            json!({"nodes": [{"id": "n1", "addr": "a:3"}, {"id": "n4", "addr": "d:3"}]});
+        assert_eq!(addrs(&page(), None, None), "a:1 d:1");
+        assert_eq!(addrs(&page(), Some(&layout), Some(&config)), "a:2 d:3");
+        layout["addresses"] = json!({"n1": {"peer_addr": "a:4"}, "n4": {"peer_addr": "d:4"}});
+        assert_eq!(addrs(&page(), Some(&layout), Some(&config)), "a:4 d:4");
+    }
+
+    #[test]
+    fn nodes_are_not_read_directly_if_that_could_miss_keys() {
+        let with = |pointer: &str, value: Value| {
+            let mut page = page();
+            *page.pointer_mut(pointer).unwrap() = value;
+            page
+        };
+        assert_eq!(addrs(&with("/changing", true.into()), None, None), "");
+        assert_eq!(addrs(&with("/nodes/1/addr", "a:1".into()), None, None), "");
+        assert_eq!(addrs(&with("/nodes/1/state", "recovering".into()), None, None), "a:1");
+        assert!(Members::parse("b:1", &with("/node", "n2".into())).is_none());
+    }
+}

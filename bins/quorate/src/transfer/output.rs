@@ -1,0 +1,192 @@
+//! The destination of an export or a cluster backup.
+
+use std::{
+    fs::{self, File, OpenOptions},
+    io::{self, ErrorKind, Write},
+    os::fd::AsFd,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context, Result, ensure};
+use tempfile::TempPath;
+
+/// The maximum length of a chain of symbolic links, as on Linux.
+const MAX_LINKS: usize = 40;
+
+/// A stream, or a regular file that appears under its name only when it is complete.
+///
+/// Dropping it without [`finish`](Self::finish) leaves an existing file as it was.
+pub(crate) struct Output {
+    file: File,
+    name: String,
+    rename: Option<Rename>,
+}
+
+struct Rename {
+    from: TempPath,
+    to: PathBuf,
+    may_replace: bool,
+}
+
+impl Output {
+    /// Opens `path`, or stdout for `-`. An existing regular file is replaced.
+    pub(crate) fn replacing(path: &Path) -> Result<Self> {
+        Self::open(path, true)
+    }
+
+    /// Opens `path`, or stdout for `-`. An existing regular file is an error.
+    pub(crate) fn new(path: &Path) -> Result<Self> {
+        Self::open(path, false)
+    }
+
+    fn open(path: &Path, may_replace: bool) -> Result<Self> {
+        let name = path.display().to_string();
+        let cannot_write = || format!("cannot write {name}");
+        let target = match name.as_str() {
+            "-" => Target::Stdout,
+            _ => Target::of(path).with_context(cannot_write)?,
+        };
+        let (file, rename) = match target {
+            Target::Stdout => {
+                let file = io::stdout().as_fd().try_clone_to_owned().with_context(cannot_write)?;
+                return Ok(Self { file: file.into(), name: "to stdout".into(), rename: None });
+            }
+            Target::Stream => {
+                (OpenOptions::new().append(true).open(path).with_context(cannot_write)?, None)
+            }
+            Target::File(to) => {
+                if to.exists() {
+                    ensure!(may_replace, "{name} is there already; choose another name");
+                    // A rename would also replace a file that is write-protected.
+                    OpenOptions::new().write(true).open(&to).with_context(cannot_write)?;
+                }
+                // The file is created with mode 0600.
+                let mut builder = tempfile::Builder::new();
+                let file =
+                    builder.prefix(".quorate-").suffix(".unfinished").tempfile_in(parent(&to));
+                let (file, from) = file.with_context(cannot_write)?.into_parts();
+                (file, Some(Rename { from, to, may_replace }))
+            }
+        };
+        Ok(Self { file, name, rename })
+    }
+
+    /// Whether this is a regular file, which is written under a temporary name.
+    pub(crate) const fn is_file(&self) -> bool {
+        self.rename.is_some()
+    }
+
+    /// The context for a failed write.
+    pub(crate) fn cannot_write(&self) -> String {
+        format!("cannot write {}", self.name)
+    }
+
+    /// Makes the output durable if it is a file, and gives it its name.
+    pub(crate) fn finish(self) -> Result<()> {
+        let cannot_write = self.cannot_write();
+        let finish = || {
+            if self.file.metadata()?.is_file() {
+                self.file.sync_all()?;
+            }
+            self.rename.map_or(Ok(()), Rename::run)
+        };
+        finish().context(cannot_write)
+    }
+}
+
+impl Write for Output {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.file.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.flush()
+    }
+}
+
+impl Rename {
+    fn run(self) -> io::Result<()> {
+        let Self { from, to, may_replace } = self;
+        let renamed = match may_replace {
+            true => from.persist(&to),
+            false => from.persist_noclobber(&to).or_else(|failed| match to.exists() {
+                true => Err(failed),
+                // Some network file systems have neither exclusive renames nor hard links.
+                false => failed.path.persist(&to),
+            }),
+        };
+        renamed?;
+        File::open(parent(&to))?.sync_all()
+    }
+}
+
+enum Target {
+    Stdout,
+    /// A FIFO, a device or an inherited file descriptor, which must be written in place.
+    Stream,
+    /// A regular file, which may not exist yet.
+    File(PathBuf),
+}
+
+impl Target {
+    /// Follows symbolic links one at a time. Resolving them at once would mistake `/dev/stdout` for
+    /// the file that it is redirected to.
+    fn of(path: &Path) -> io::Result<Self> {
+        let mut path = path.to_owned();
+        for _ in 0..MAX_LINKS {
+            let directory = fs::canonicalize(parent(&path))?;
+            if directory.ends_with("fd")
+                && ["/dev", "/proc"].iter().any(|it| directory.starts_with(it))
+            {
+                return Ok(if path.ends_with("1") { Self::Stdout } else { Self::Stream });
+            }
+            match fs::symlink_metadata(&path) {
+                Ok(metadata) if metadata.is_symlink() => {
+                    path = directory.join(fs::read_link(path)?)
+                }
+                Ok(metadata) if !metadata.is_file() => return Ok(Self::Stream),
+                Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
+                _ => return Ok(Self::File(path)),
+            }
+        }
+        Err(io::Error::other("too many levels of symbolic links"))
+    }
+}
+
+fn parent(path: &Path) -> &Path {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::{PermissionsExt, symlink};
+
+    use super::*;
+
+    #[test]
+    fn a_file_is_replaced_through_its_link_only_when_the_output_is_finished() {
+        let directory = tempfile::tempdir().unwrap();
+        let (file, link) = (directory.path().join("file"), directory.path().join("link"));
+        fs::write(&file, "old").unwrap();
+        symlink("file", &link).unwrap();
+        for (is_finished, expected) in [(false, "old"), (true, "new")] {
+            let mut output = Output::replacing(&link).unwrap();
+            output.write_all(b"new").unwrap();
+            is_finished.then(|| output.finish().unwrap());
+            assert_eq!(fs::read_to_string(&file).unwrap(), expected);
+            assert_eq!(fs::read_dir(&directory).unwrap().count(), 2);
+        }
+        assert!(link.is_symlink());
+        assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+    }
+
+    #[test]
+    fn a_new_output_does_not_replace_a_file_that_appears_in_the_meantime() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("file");
+        let output = Output::new(&file).unwrap();
+        fs::write(&file, "other").unwrap();
+        assert!(output.finish().is_err());
+        assert_eq!(fs::read_to_string(&file).unwrap(), "other");
+    }
+}

@@ -1,0 +1,37 @@
+use std::{
+    io,
+    time::{Duration, Instant},
+};
+
+use crate::terminal::{can_rewrite_lines, note};
+
+/// A progress line that is updated in place on the terminal.
+pub(super) struct Progress {
+    is_shown: bool,
+    next: Instant,
+}
+
+impl Progress {
+    const EVERY: Duration = Duration::from_millis(500);
+
+    #[expect(clippy::disallowed_methods, reason = "the progress display uses real time")]
+    pub(super) fn new() -> Self {
+        Self { is_shown: can_rewrite_lines(&io::stderr()), next: Instant::now() + Self::EVERY }
+    }
+
+    #[expect(clippy::disallowed_methods, reason = "the progress display uses real time")]
+    pub(super) fn show(&mut self, text: impl FnOnce() -> String) {
+        if self.is_shown && Instant::now() >= self.next {
+            note(&format!("\r{}\x1b[K", text()));
+            self.next = Instant::now() + Self::EVERY;
+        }
+    }
+}
+
+impl Drop for Progress {
+    fn drop(&mut self) {
+        if self.is_shown {
+            note("\r\x1b[K");
+        }
+    }
+}

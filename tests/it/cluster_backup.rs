@@ -1,0 +1,142 @@
+//! `quorate backup --all` and `quorate export`: files, pipes, and finding the members.
+
+use std::{
+    fs::{self, File},
+    os::unix::fs::{FileTypeExt, PermissionsExt},
+    process::{Command, Stdio},
+    thread,
+};
+
+use quorate_tests::{Cluster, PATIENCE, eventually, free_ports, program, run_in};
+use serde_json::json;
+
+use crate::import::{quorate, spawn};
+
+fn cluster_with_a_value() -> Cluster {
+    let cluster = Cluster::of(1).start();
+    cluster.node("n1").put("cat", "meow").expect_status(204);
+    cluster
+}
+
+#[test]
+fn files_are_private_and_a_failure_leaves_the_previous_one() {
+    let mut cluster = cluster_with_a_value();
+    let directory = cluster.folder().join("out");
+    fs::create_dir(&directory).unwrap();
+    quorate(&cluster, &["export", "--output", "out/export"]);
+    quorate(&cluster, &["backup", "--all", "out/backup"]);
+    let files = || ["export", "backup"].map(|name| fs::read(directory.join(name)).unwrap());
+    let before = files();
+    cluster.stop("n1");
+    for args in [
+        &["export", "--output", "out/export"][..],
+        &["export", "--compact", "--output", "out/new"],
+        &["backup", "--all", "out/new"],
+    ] {
+        assert_eq!(run_in(cluster.folder(), args, &[]).code, Some(1), "{args:?}");
+    }
+    assert_eq!(files(), before);
+    let mode = |file: fs::DirEntry| file.metadata().unwrap().permissions().mode() & 0o777;
+    let modes: Vec<_> = fs::read_dir(&directory).unwrap().flatten().map(mode).collect();
+    assert_eq!(modes, [0o600; 2]);
+}
+
+#[test]
+fn fifos_and_dev_stdout_are_written_in_place() {
+    let cluster = cluster_with_a_value();
+    let (fifo, log) = (cluster.folder().join("fifo"), cluster.folder().join("appended"));
+    assert!(Command::new("mkfifo").arg(&fifo).status().unwrap().success());
+    for (args, lines) in [(["export", "--output"], 1), (["backup", "--all"], 3)] {
+        let reader = thread::spawn({
+            let fifo = fifo.clone();
+            move || fs::read_to_string(fifo).unwrap()
+        });
+        quorate(&cluster, &[&args[..], &["fifo"]].concat());
+        assert_eq!(reader.join().unwrap().lines().count(), lines);
+        assert!(fifo.metadata().unwrap().file_type().is_fifo());
+
+        fs::write(&log, "earlier\n").unwrap();
+        let mut command = Command::new(program());
+        command.args(args).arg("/dev/stdout").current_dir(cluster.folder()).stderr(Stdio::null());
+        let appended = File::options().append(true).open(&log).unwrap();
+        assert!(command.stdout(appended).status().unwrap().success());
+        assert_eq!(fs::read_to_string(&log).unwrap().lines().count(), 1 + lines);
+    }
+}
+
+#[test]
+fn a_broken_pipe_fails_a_backup_but_not_an_export() {
+    let cluster = Cluster::of(1).flag("--timeout=30s").start();
+    // More than a pipe holds, so that the command cannot finish before the pipe is closed.
+    cluster.node("n1").put("large", vec![b'x'; 2 << 20]).expect_status(204);
+    for (args, code) in [(&["backup", "--all", "-"][..], 1), (&["export"], 0)] {
+        let mut child = spawn(&cluster, args);
+        drop(child.stdout.take());
+        assert_eq!(child.wait().unwrap().code(), Some(code), "{args:?}");
+    }
+}
+
+#[test]
+fn a_backup_finds_all_keys_with_tls_tokens_and_separate_addresses_after_layout_changes() {
+    const TOKEN: &str = "client-0123456789abcdef0123456789abcdef";
+    const OPERATOR: &str = "operator-0123456789abcdef0123456789abcdef";
+    const SECRET: &str = "secret-0123456789abcdef0123456789abcdef";
+    let ports = free_ports(3);
+    let builder = Cluster::of(4)
+        .addrs((1..=4).map(|host| ([127, 0, 0, host], ports[0]).into()).collect())
+        .field("peer_addr", format!(":{}", ports[1]))
+        .field("admin_addr", format!(":{}", ports[2]))
+        .field("cluster_secret", SECRET)
+        .field("operator_tokens", json!([OPERATOR]))
+        .field("client_auth", "token")
+        .field("client_tokens", json!([TOKEN]));
+    let (mut cluster, _ca) = crate::tls::lay_out_with(builder);
+    for id in ["n1", "n2", "n3", "n4"] {
+        cluster.spawn(id);
+    }
+    let directory = cluster.folder().to_owned();
+    let run = |args: &[&str]| run_in(&directory, args, &[("QUORATE_TOKEN", TOKEN)]);
+    let succeeds = |args: &[&str]| eventually(args[0], PATIENCE, || run(args).code == Some(0));
+    let lines = (0..200).map(|key| json!({"key": key.to_string(), "value": "v"}).to_string());
+    fs::write(directory.join("input"), lines.collect::<String>()).unwrap();
+    succeeds(&["import", "input"]);
+    let check = |args: &[&str]| {
+        let finished = run(&[&["backup", "--all", "-"], args].concat());
+        assert!(finished.stdout.ends_with("{\"backup_values\":200}\n"), "{}", finished.stderr);
+    };
+    check(&[]);
+
+    succeeds(&["layout", "change", "--remove", "n1", "--yes"]);
+    check(&[]);
+    let second = format!("127.0.0.2:{}", ports[2]);
+    succeeds(&["layout", "wait", "--node", &second]);
+    check(&[]);
+    check(&["--node", &cluster.node("n1").addr().to_string()]);
+    cluster.kill("n1");
+    check(&[]);
+    check(&["--node", &cluster.node("n2").addr().to_string()]);
+    check(&["--node", &second]);
+    cluster.kill("n3");
+    check(&[]);
+}
+
+#[test]
+fn an_export_needs_the_secret_or_an_operator_token() {
+    const OPERATOR: &str = "operator-0123456789abcdef0123456789abcdef";
+    let cluster = Cluster::of(1)
+        .secret("secret-0123456789abcdef0123456789abcdef")
+        .field("operator_tokens", json!([OPERATOR]))
+        .flag("--new-cluster")
+        .start();
+    let node = cluster.node("n1");
+    eventually("TTLs work", PATIENCE, || {
+        node.request("PUT", "/kv/cat?ttl_ms=3600000", b"meow").status == 204
+    });
+    let (elsewhere, addr) = (tempfile::tempdir().unwrap(), node.addr().to_string());
+    for (token, lines) in [("", 0), ("wrong", 0), (OPERATOR, 1)] {
+        let env = [("QUORATE_OPERATOR_TOKEN", token)];
+        let finished = run_in(elsewhere.path(), &["export", "--node", &addr], &env);
+        let outcome = (finished.code == Some(0), finished.stdout.lines().count());
+        assert_eq!(outcome, (lines == 1, lines), "{finished:?}");
+    }
+}

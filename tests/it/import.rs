@@ -1,0 +1,218 @@
+//! `quorate import`: repeated imports, `--overwrite`, and internal keys.
+
+use std::{
+    fs,
+    io::Write,
+    process::{Child, Command, Stdio},
+};
+
+use quorate_client::{Client, ClientOptions};
+use quorate_record::Timestamp;
+use quorate_tests::{
+    Cluster, Finished, PATIENCE, eventually, program, request, request_with, run_in,
+};
+use serde_json::{Value, json};
+
+/// Starts `quorate` in the cluster's directory, with pipes for all three streams.
+pub(crate) fn spawn(cluster: &Cluster, args: &[&str]) -> Child {
+    let mut command = Command::new(program());
+    command.args(args).current_dir(cluster.folder());
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
+}
+
+fn finish(mut child: Child, input: &str) -> Finished {
+    child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
+    child.wait_with_output().unwrap().into()
+}
+
+fn try_import(cluster: &Cluster, options: &[&str], input: &str) -> Finished {
+    finish(spawn(cluster, &[&["import", "-"], options].concat()), input)
+}
+
+/// Imports from a pipe, and returns the counts of the summary.
+#[track_caller]
+fn import(cluster: &Cluster, options: &[&str], input: &str) -> String {
+    counts(&try_import(cluster, options, input))
+}
+
+/// The counts of a summary that are not zero.
+#[track_caller]
+fn counts(finished: &Finished) -> String {
+    assert_eq!(finished.code, Some(0), "{finished:?}");
+    let counts = finished.stdout.lines().nth(1).unwrap().split(", ");
+    counts.filter(|count| !count.starts_with("0 ")).collect::<Vec<_>>().join(", ")
+}
+
+#[track_caller]
+pub(crate) fn quorate(cluster: &Cluster, args: &[&str]) -> String {
+    let finished = run_in(cluster.folder(), args, &[]);
+    assert_eq!(finished.code, Some(0), "{args:?}: {finished:?}");
+    finished.stdout
+}
+
+fn line(key: &str, value: &str, written_ms: u64, expires_ms: Option<u64>) -> String {
+    let version = format!("{:016x}-old.1", Timestamp::from_wall_ms(written_ms).bits());
+    format!(
+        "{}\n",
+        json!({"key": key, "value": value, "version": version, "expires_ms": expires_ms})
+    )
+}
+
+fn now_ms(cluster: &Cluster) -> u64 {
+    cluster.node("n1").json("/admin/status")["clock"]["wall_unix_ms"].as_u64().unwrap()
+}
+
+#[test]
+fn a_second_pass_renews_expired_values_and_reports_deleted_ones() {
+    let cluster = crate::expiry::cluster(1);
+    let (node, now) = (cluster.node("n1"), now_ms(&cluster));
+    let first = [
+        line("session", "first", 1, Some(now + 4_000)),
+        line("deleted", "first", 1, Some(now + 3_600_000)),
+        line("changed", "first", 1, None),
+        line("updated", "first", 1, None),
+    ];
+    import(&cluster, &[], &first.concat());
+    node.delete("deleted").expect_status(204);
+    node.put("changed", "client").expect_status(204);
+    eventually("the session expires", PATIENCE, || node.get("session").status == 404);
+
+    let keys = ["session", "deleted", "changed", "updated", "updated"];
+    let second =
+        keys.map(|key| line(key, "second", 2, None)).concat() + &line("x", "", 2, Some(now));
+    let expected = "1 created, 1 replaced, 1 kept, 1 skipped as deleted, 1 expired, 1 duplicates";
+    assert_eq!(import(&cluster, &["--dry-run"], &second), expected);
+    node.get("session").expect_status(404);
+    assert_eq!(import(&cluster, &[], &second), expected);
+    assert_eq!(["session", "changed"].map(|key| node.get(key).text()), ["second", "client"]);
+    assert_eq!(import(&cluster, &[], &line("deleted", "third", 3, None)), "1 skipped as deleted");
+}
+
+#[test]
+fn a_write_during_an_import_is_kept_even_if_the_entry_is_from_the_future() {
+    let cluster = crate::expiry::cluster(1);
+    let node = cluster.node("n1");
+    let child = spawn(&cluster, &["import"]);
+    eventually("the import has started", PATIENCE, || node.held("quorate-import/probe").is_some());
+    node.put("cat", "client").expect_status(204);
+    let finished = finish(child, &line("cat", "import", now_ms(&cluster) + 3_600_000, None));
+    assert_eq!((counts(&finished), node.get("cat").text()), ("1 kept".into(), "client".into()));
+}
+
+#[test]
+fn writes_that_race_with_an_import_are_kept() {
+    let cluster = crate::expiry::cluster(1);
+    let node = cluster.node("n1");
+    let input: String = (0..2_000).map(|key| line(&key.to_string(), "import", 1, None)).collect();
+    let mut child = spawn(&cluster, &["import"]);
+    child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
+    let mut written = 0;
+    while written < 2_000 && child.try_wait().unwrap().is_none() {
+        let put = || node.put(written.to_string(), "client").status == 204;
+        eventually("the write is acknowledged", PATIENCE, put);
+        written += 1;
+    }
+    counts(&child.wait_with_output().unwrap().into());
+    (0..written).for_each(|key| assert_eq!(node.get(key.to_string()).text(), "client", "{key}"));
+}
+
+#[test]
+fn overwrite_restores_a_prefix_with_its_types_and_expiries() {
+    let cluster = crate::expiry::cluster(3);
+    let node = cluster.node("n1");
+    let put = |key: &str, media_type: &str, value: &[u8]| {
+        let (path, header) =
+            (format!("/kv/{key}?ttl_ms=3600000"), format!("Content-Type: {media_type}"));
+        request_with(node.addr(), "PUT", &path, &[&header], value).unwrap().expect_status(204)
+    };
+    let state = |key: &str| {
+        let got = node.get(key).expect_status(200);
+        (got.header("content-type").to_owned(), got.header("quorate-expires").to_owned(), got.body)
+    };
+    let keys = ["a/changed", "a/deleted", "a/retyped", "a/same", "a/large"];
+    for key in keys.iter().chain(&["b"]) {
+        put(key, "text/csv", &vec![b'x'; if *key == "a/large" { 100_000 } else { 1 }]);
+    }
+    let (before, backup) = (keys.map(state), quorate(&cluster, &["backup", "--all", "-"]));
+    for key in ["a/changed", "a/large", "a/new", "b"] {
+        node.put(key, "mistake").expect_status(204);
+    }
+    node.delete("a/deleted").expect_status(204);
+    put("a/retyped", "text/html", b"x");
+
+    let expected = "1 created, 3 replaced, 1 kept, 1 outside the prefix";
+    assert_eq!(import(&cluster, &["--overwrite", "--prefix=a/", "--dry-run"], &backup), expected);
+    assert_eq!(import(&cluster, &["--overwrite", "--prefix=a/"], &backup), expected);
+    assert_eq!(keys.map(state), before);
+    assert_eq!(["a/new", "b"].map(|key| node.get(key).text()), ["mistake"; 2]);
+}
+
+#[test]
+fn overwrite_writes_nothing_unless_the_whole_input_is_acceptable() {
+    let cluster = Cluster::of(1).field("max_value_bytes", 100_000).flag("--new-cluster").start();
+    let node = cluster.node("n1");
+    eventually("TTLs work", PATIENCE, || node.request("PUT", "/kv/x?ttl_ms=1", b"").status == 204);
+    node.put("cat", "client").expect_status(204);
+    let good = line("cat", "import", 1, None);
+    for (input, cause) in [
+        (format!("{{\"backup_began_ms\":1}}\n{good}"), "truncated"),
+        (format!("{good}{{\"key\":\"dog\"}}\n"), "line 2"),
+        (good.clone() + &line("dog", &"x".repeat(100_001), 1, None), "too large"),
+        (good.clone() + &line("dog", "", 1, Some(now_ms(&cluster) * 1_000)), "ten years"),
+        (String::new(), "empty"),
+    ] {
+        let Finished { code, stderr, .. } = try_import(&cluster, &["--overwrite"], &input);
+        assert!(stderr.contains(cause) && stderr.contains("nothing was imported"), "{stderr}");
+        assert_eq!((code, node.get("cat").text()), (Some(1), "client".into()));
+    }
+}
+
+#[test]
+fn an_unfinished_upgrade_allows_plain_values_and_never_drops_a_content_type() {
+    let mut cluster = Cluster::of(1).start();
+    cluster.stop("n1");
+    // A data directory without this file is at the oldest level.
+    fs::remove_file(cluster.node("n1").data_dir().join("level")).unwrap();
+    cluster.start("n1");
+    assert_eq!(import(&cluster, &[], &line("cat", "meow", 1, None)), "1 created");
+    for options in [&[][..], &["--overwrite"]] {
+        let typed = r#"{"key": "dog", "value": "woof", "content_type": "text/plain"}"#;
+        let finished = try_import(&cluster, options, typed);
+        assert!(finished.stderr.contains("dog has an expiry or a content type"), "{finished:?}");
+    }
+    cluster.node("n1").get("dog").expect_status(404);
+}
+
+#[test]
+fn a_node_backup_is_named_as_the_cause() {
+    let cluster = Cluster::of(1).start();
+    let directory = quorate(&cluster, &["backup", "monday"]);
+    let finished = run_in(cluster.folder(), &["import", directory.trim()], &[]);
+    assert!(finished.stderr.contains("is a node backup directory"), "{finished:?}");
+}
+
+#[tokio::test]
+async fn internal_keys_are_hidden_and_only_the_reserved_ones_are_backed_up() {
+    let cluster = crate::expiry::cluster(3);
+    let node = cluster.node("n1");
+    let input: String = (0..50).map(|key| line(&format!("k{key}"), "", 1, None)).collect();
+    import(&cluster, &[], &input);
+    node.put(b"\xffquorate/db1/cat", "meow").expect_status(204);
+    let page =
+        |query: &str| request(node.addr(), "GET", &format!("/keys?{query}"), b"").unwrap().json();
+    let last = page("after=k8&limit=2");
+    assert_eq!((last["keys"].as_array().unwrap().len(), &last["next"]), (1, &Value::Null));
+    assert!(page("prefix=quorate-import/")["keys"].as_array().unwrap().len() > 40);
+
+    let backup = quorate(&cluster, &["backup", "--all", "-"]);
+    assert!(backup.ends_with("{\"backup_values\":51}\n"), "{backup}");
+    let client = Client::new([node.addr()], ClientOptions::default()).unwrap().into();
+    let listed = quorate_transfer::export_listed(&client, 3, 0, b"", |_, _| Ok(())).await;
+    assert_eq!(listed.unwrap().values, 51);
+
+    // Emptying the cluster also forgets earlier imports, so that it can be filled again.
+    quorate(&cluster, &["delete", "--prefix", "", "--yes"]);
+    assert_eq!(node.get(b"\xffquorate/db1/cat").text(), "meow");
+    node.delete(b"\xffquorate/db1/cat").expect_status(204);
+    assert_eq!(import(&cluster, &[], &backup), "51 created");
+}
