@@ -184,7 +184,7 @@ paths:
       summary: List keys by prefix
       security: [{clientToken: []}]
       parameters:
-        - {name: prefix, in: query, description: List only keys with this prefix., schema: {type: string, maxLength: 1024}}
+        - {name: prefix, in: query, description: List only keys with this prefix. Internal keys are listed only under their own prefix., schema: {type: string, maxLength: 1024}}
         - {name: after, in: query, description: Start after this key., schema: {type: string, maxLength: 1024}}
         - {name: limit, in: query, description: The maximum number of keys per page., schema: {type: integer, minimum: 1, maximum: 1000}}
         - {name: strict, in: query, description: Return 503 instead of an incomplete list., schema: {$ref: "#/components/schemas/Flag"}}
