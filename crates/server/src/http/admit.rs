@@ -10,7 +10,12 @@ use quorate_node::Rejection;
 use quorate_runtime::Principal;
 use quorate_transport::PeerCertificate;
 
-use super::{Access, hosts::Hosts, key_path, problem::Problem};
+use super::{
+    Access,
+    hosts::{Hosts, is_ip_address},
+    key_path,
+    problem::Problem,
+};
 
 /// The kind of caller that a route is meant for. It determines which credentials are required.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,19 +57,10 @@ pub(super) fn admit(
     access: &Access,
     has_tls: bool,
 ) -> Result<(), Problem> {
-    let has_secret = !access.cluster_secrets.is_empty();
-    let by_certificate = has_tls && !has_secret;
-    let is_guarded = match class {
-        Class::Open | Class::Stream => false,
-        Class::Client => access.clients.is_some(),
-        Class::Peer => has_secret || by_certificate,
-        Class::Monitor | Class::Operator => {
-            has_secret || by_certificate || !access.operators.is_empty()
-        }
-    };
-    if !is_guarded {
+    if !needs_credentials(class, access, has_tls) {
         return Ok(());
     }
+    let by_certificate = has_tls && access.cluster_secrets.is_empty();
     let rights = bearer_token(&parts.headers).map(|token| access.rights_of(token));
     let is_open = rights.is_some_and(|rights| match class {
         Class::Client => {
@@ -101,6 +97,17 @@ pub(super) fn admit(
     Err(Problem::new(status, detail.to_owned()).header(WWW_AUTHENTICATE, challenge))
 }
 
+/// Whether [`admit`] rejects requests without a token or certificate for routes of this class.
+fn needs_credentials(class: Class, access: &Access, has_tls: bool) -> bool {
+    let authenticates_peers = has_tls || !access.cluster_secrets.is_empty();
+    match class {
+        Class::Open | Class::Stream => false,
+        Class::Client => access.clients.is_some(),
+        Class::Peer => authenticates_peers,
+        Class::Monitor | Class::Operator => authenticates_peers || !access.operators.is_empty(),
+    }
+}
+
 /// Checks that the sender is a client. The runtime checks which keys it may access.
 ///
 /// # Errors
@@ -127,11 +134,25 @@ fn bearer_token(headers: &HeaderMap) -> Option<&[u8]> {
 ///
 /// Client requests are exempt if they need a token or came with a client certificate: an attacker's
 /// web page cannot know the token, and no certificate is issued for the attacker's host name.
-pub(super) fn needs_known_host(class: Class, parts: &Parts, access: &Access) -> bool {
+///
+/// For the same reason, monitors and operators are exempt if the route needs credentials and theirs
+/// are valid. Prometheus relies on this when it scrapes a pod's IP address. A request to an IP
+/// address cannot be the result of DNS rebinding, so with invalid credentials it is exempt too, and
+/// gets the more helpful `401` or `403`.
+pub(super) fn needs_known_host(
+    class: Class,
+    parts: &Parts,
+    access: &Access,
+    has_tls: bool,
+) -> bool {
     match class {
         Class::Open => false,
         Class::Client => {
             access.clients.is_none() && parts.extensions.get::<PeerCertificate>().is_none()
+        }
+        Class::Monitor | Class::Operator if needs_credentials(class, access, has_tls) => {
+            let host = parts.headers.get(HOST).and_then(|host| host.to_str().ok());
+            !host.is_some_and(is_ip_address) && admit(class, None, parts, access, has_tls).is_err()
         }
         Class::Peer | Class::Stream | Class::Monitor | Class::Operator => true,
     }

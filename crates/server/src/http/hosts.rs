@@ -1,7 +1,4 @@
-use std::{
-    collections::BTreeSet,
-    net::{IpAddr, Ipv6Addr},
-};
+use std::{collections::BTreeSet, net::IpAddr};
 
 /// The allowlist for the `Host` and `Origin` headers. Ports are ignored.
 ///
@@ -22,7 +19,7 @@ impl Hosts {
     pub(super) fn allow(&self, authority: &str) -> bool {
         host(authority).is_some_and(|host| {
             host.eq_ignore_ascii_case("localhost")
-                || is_loopback(host)
+                || ip_address(host).is_some_and(|ip| ip.is_loopback())
                 || self.0.contains(host)
                 || self.0.contains(&host.to_ascii_lowercase())
         })
@@ -52,10 +49,15 @@ fn host(authority: &str) -> Option<&str> {
     good.then_some(host)
 }
 
-fn is_loopback(host: &str) -> bool {
+/// Whether `authority` (`host` or `host:port`) has an IP address instead of a name.
+pub(super) fn is_ip_address(authority: &str) -> bool {
+    host(authority).and_then(ip_address).is_some()
+}
+
+fn ip_address(host: &str) -> Option<IpAddr> {
     match host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
-        Some(v6) => v6.parse().is_ok_and(|v6: Ipv6Addr| v6.is_loopback()),
-        None => host.parse().is_ok_and(|ip: IpAddr| ip.is_ipv4() && ip.is_loopback()),
+        Some(v6) => v6.parse().ok().map(IpAddr::V6),
+        None => host.parse().ok().map(IpAddr::V4),
     }
 }
 

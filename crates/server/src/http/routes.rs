@@ -294,7 +294,8 @@ impl Service {
         let access = self.node.access();
         let route = Route::of(parts.uri.path());
         let class = route.as_ref().map_or(Class::Operator, Route::class);
-        let needs_known_host = admit::needs_known_host(class, parts, &access);
+        let has_tls = self.settings().tls.is_some();
+        let needs_known_host = admit::needs_known_host(class, parts, &access, has_tls);
         admit::check_head(parts, &self.hosts, needs_known_host)?;
         let route = route.ok_or_else(|| Problem::new(StatusCode::NOT_FOUND, "no such path"))?;
         if !scope.serves(class) {
@@ -306,7 +307,7 @@ impl Service {
             Route::Batch | Route::KeyList | Route::Cluster => {
                 admit::admit_client(parts, &access)?;
             }
-            _ => admit::admit(class, raw_key, parts, &access, self.settings().tls.is_some())?,
+            _ => admit::admit(class, raw_key, parts, &access, has_tls)?,
         }
         if let Route::Planned(what) = route {
             return Err(Problem::not_yet(what));

@@ -93,3 +93,56 @@ async fn an_operator_token_closes_operator_paths_also_without_a_secret() {
     assert_eq!(server.call("DELETE /kv/cat", "", "").await.status, 204);
     assert_eq!(server.call("POST /internal/keys", "", "").await.status, 200);
 }
+
+/// The status of a request with this `Host` header and token.
+async fn at_host(server: &Server, line: &str, host: &str, token: Option<&str>) -> u16 {
+    let bearer = token.map(|token| format!("Authorization: Bearer {token}\r\n"));
+    let mut wire = server.connect().await;
+    wire.send(format!("{line} HTTP/1.1\r\nHost: {host}\r\n{}\r\n", bearer.unwrap_or_default()))
+        .await;
+    wire.reply().await.status
+}
+
+#[tokio::test]
+async fn monitors_and_operators_with_a_valid_token_may_use_any_host() {
+    let server = start().await;
+    let mut access = Access::default();
+    access.clients = Some(vec![ClientToken::new("client")]);
+    access.monitors = vec!["monitor".into()];
+    access.operators = vec!["operator".into()];
+    access.cluster_secrets = vec!["secret".into()];
+    *server.backend.access.lock().unwrap() = Some(Arc::new(access));
+    for (line, token, at_address, at_name) in [
+        ("GET /metrics", Some("monitor"), 200, 200),
+        ("GET /metrics", Some("operator"), 200, 200),
+        ("GET /metrics", Some("secret"), 200, 200),
+        ("GET /metrics", Some("client"), 403, 421),
+        ("GET /metrics", Some("unknown"), 401, 421),
+        ("GET /metrics", None, 401, 421),
+        ("GET /debug/peers", Some("operator"), 200, 200),
+        ("GET /debug/peers", Some("monitor"), 403, 421),
+        ("POST /internal/keys", Some("secret"), 421, 421),
+    ] {
+        for (hosts, status) in [
+            (["10.244.1.7:9001", "[fd00::7]:9001"], at_address),
+            (["rebound.example", "10.244.1.7.rebound.example:9001"], at_name),
+        ] {
+            for host in hosts {
+                let found = at_host(&server, line, host, token).await;
+                assert_eq!(found, status, "{line} at {host} with {token:?}");
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_route_that_needs_no_token_checks_the_host_of_every_request() {
+    let server = start().await;
+    for host in ["rebound.example", "10.244.1.7:9001"] {
+        for token in [None, Some("invented")] {
+            for line in ["GET /metrics", "GET /debug/peers", "GET /kv/cat"] {
+                assert_eq!(at_host(&server, line, host, token).await, 421, "{line} at {host}");
+            }
+        }
+    }
+}
