@@ -225,6 +225,41 @@ fn secrets_are_accepted_as_kubernetes_and_docker_mount_them() {
     }
 }
 
+/// Runs the binary as the user of the container image.
+const AS_THE_IMAGES_USER: &str = r#"
+cp "$0" quorate # because the user may not have access to the original
+exec setpriv --reuid 65532 --regid 65532 --clear-groups ./quorate "$@"
+"#;
+
+#[test]
+fn the_advice_for_a_compose_secret_makes_it_readable() {
+    if !can_mount() {
+        eprintln!("skipped: running as another user needs Linux and root");
+        return;
+    }
+    // Compose mounts the file with the owner and mode that it has on the host.
+    for mode in [0o644, 0o600] {
+        let mut cluster = Cluster::of(1).field("cluster_secret_file", "secret").lay_out();
+        let folder = cluster.folder().to_owned();
+        fs::set_permissions(&folder, fs::Permissions::from_mode(0o777)).unwrap();
+        fs::write(folder.join("secret"), A).unwrap();
+        fs::set_permissions(folder.join("secret"), fs::Permissions::from_mode(mode)).unwrap();
+        std::os::unix::fs::chown(folder.join("secret"), Some(1000), Some(1000)).unwrap();
+        let script = format!("cd '{}'{AS_THE_IMAGES_USER}", folder.display());
+        cluster.launch_by("n1", vec!["sh".to_owned(), "-c".to_owned(), script]);
+        cluster.spawn("n1");
+        eventually("the node exits", PATIENCE, || cluster.ended("n1").is_some());
+
+        let log = cluster.node("n1").log();
+        let advice = &log[log.find("chown ").expect(&log)..];
+        let (command, _) = advice.split_once(" (for a Compose secret").expect(&log);
+        let mut shell = std::process::Command::new("sh");
+        assert!(shell.args(["-c", command]).current_dir(&folder).status().unwrap().success());
+        cluster.start("n1");
+        assert_eq!(with_bearer(&cluster, "GET /debug/hints", A, "").status, 200, "{mode:o}");
+    }
+}
+
 #[test]
 fn sighup_reloads_secrets_and_tokens() {
     let mut cluster = Cluster::of(3)

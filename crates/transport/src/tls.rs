@@ -59,7 +59,9 @@ pub enum TlsProblem {
     #[error("cannot be read: {0}")]
     Unreadable(io::Error),
     /// The private key is readable by other users.
-    #[error("can be read by others; run chmod 600 on it")]
+    #[error(
+        "can be read by others; run chmod 600 on it, and chown it to the user that runs the node"
+    )]
     NotPrivate,
     /// The file does not contain the expected PEM data.
     #[error("is not a valid {what} in PEM format: {detail}")]

@@ -1,6 +1,7 @@
-use std::{fs::File, path::Path};
+use std::{fs::File, io::ErrorKind, path::Path};
 
 use quorate_transport::is_private;
+use rustix::process::geteuid;
 use serde_json::Value;
 
 use super::{
@@ -146,12 +147,20 @@ fn cluster_secrets(fields: &mut Fields, folder: &Path, problems: &mut Problems) 
 fn read_secret(path: &Path) -> Result<String, String> {
     let shown = path.display();
     let file = File::open(path);
+    // Compose mounts a file with its owner on the host, so `chmod` alone would make it unreadable.
+    let user = geteuid().as_raw();
+    let advice = format!(
+        "run chown {user} {shown} && chmod 600 {shown} (for a Compose secret, on the host's \
+         file), or mount it with defaultMode 0440 if it is a Kubernetes secret"
+    );
+    if file.as_ref().is_err_and(|error| error.kind() == ErrorKind::PermissionDenied) {
+        return Err(format!(
+            "{shown} cannot be read: permission denied; if the node runs as this user ({user}), {advice}"
+        ));
+    }
     let is_file = |file: &&File| file.metadata().is_ok_and(|it| it.is_file());
     if file.as_ref().ok().filter(is_file).is_some_and(|file| !is_private(file).unwrap_or(false)) {
-        return Err(format!(
-            "{shown} can be read by other users of this machine; run chmod 600 {shown}, or mount it with \
-             defaultMode 0440 if it is a Kubernetes secret"
-        ));
+        return Err(format!("{shown} can be read by other users of this machine; {advice}"));
     }
     text::read(file, MAX_NAME_BYTES)
         .map_err(|Unreadable { what, .. }| format!("{shown} cannot be read: {what}"))
