@@ -15,12 +15,15 @@ use std::{
 
 use quorate_client::{Client, ClientError, ClientOptions, GetOptions, PutOptions};
 use quorate_tests::{
-    Cluster, PATIENCE, Reply, eventually, exchange, free_ports, request, show_last_lines, signal,
+    Cluster, PATIENCE, Reply, eventually, exchange, free_ports, request, request_with,
+    show_last_lines, signal,
 };
 use rustix::process::Signal;
 use tempfile::TempDir;
 
 const GUIDE: &str = include_str!("../../docs/proxies.md");
+/// A test of the server checks that this document has every route.
+const OPENAPI: &str = include_str!("../../docs/reference/openapi.yaml");
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
@@ -148,6 +151,98 @@ fn addrs(cluster: &Cluster) -> Vec<SocketAddr> {
     cluster.nodes().iter().map(|node| node.addr()).collect()
 }
 
+/// An operation of the OpenAPI document.
+#[derive(Debug)]
+struct Operation {
+    method: String,
+    path: &'static str,
+    tag: &'static str,
+}
+
+fn operations() -> Vec<Operation> {
+    let (_, paths) = OPENAPI.split_once("\npaths:\n").unwrap();
+    let (mut path, mut method, mut operations) = ("", "", Vec::new());
+    for line in paths.lines().take_while(|line| line.is_empty() || line.starts_with(' ')) {
+        let text = line.trim_start();
+        match (line.len() - text.len(), text.split_once(':')) {
+            (2, Some((name, _))) => path = name,
+            (4, Some((name, _))) => method = name,
+            (6, Some(("tags", tags))) => {
+                let tag = tags.trim_matches([' ', '[', ']']);
+                operations.push(Operation { method: method.to_uppercase(), path, tag });
+            }
+            _ => {}
+        }
+    }
+    assert_eq!(operations.len(), paths.matches("operationId:").count(), "each has a tag");
+    operations
+}
+
+#[test]
+fn a_proxy_forwards_every_client_route_and_no_other() {
+    let cluster = Cluster::of(3).start();
+    let batch = r#"{"items": [{"op": "put", "key": "dog", "value": "d29vZg=="}]}"#;
+    for kind in installed() {
+        let proxy = kind.start(&addrs(&cluster));
+        for Operation { method, path, tag } in operations() {
+            if tag != "values" && !["/health", "/ready"].contains(&path) {
+                let reply = proxy.call(&method, path, "");
+                assert_eq!(reply.status, 404, "{kind:?} {method} {path}");
+                assert!(!reply.text().contains("detail"), "{kind:?} forwards {method} {path}");
+                continue;
+            }
+            let (query, body) = match (&*method, path) {
+                ("PUT", "/kv/{key}") => ("?timeout_ms=20000", "meow"),
+                (_, "/kv/{key}") => ("?timeout_ms=20000", ""),
+                (_, "/batch") => ("?timeout_ms=20000", batch),
+                (_, "/keys") => ("?prefix=c&limit=5", ""),
+                (_, "/cluster") => ("?key=cat", ""),
+                (_, "/health" | "/ready") => ("?", ""),
+                _ => panic!("add a request for {method} {path} here, and the path to the guide"),
+            };
+            let methods = if method == "GET" { vec!["GET", "HEAD"] } else { vec![&*method] };
+            for method in methods {
+                for query in ["", query] {
+                    cluster.node("n1").put("cat", "meow").expect_status(204);
+                    let target = path.replace("{key}", "cat") + query;
+                    let direct = cluster.node("n1").request(method, &target, body);
+                    assert!(direct.status < 300, "{method} {target}: {}", direct.text());
+                    let status = proxy.call(method, &target, body).status;
+                    assert_eq!(status, direct.status, "{kind:?} {method} {target}");
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn a_proxy_forwards_the_largest_requests_conditions_and_long_polls() {
+    let cluster = Cluster::of(3).start();
+    for kind in installed() {
+        let proxy = kind.start(&addrs(&cluster));
+        // Each byte of this key takes three in the URL.
+        let key = "%FF".repeat(1024);
+        proxy.call("PUT", &format!("/kv/{key}"), "x").expect_status(204);
+        let list = proxy.call("GET", &format!("/keys?prefix={key}"), "").expect_status(200);
+        assert_eq!(list.json()["keys"].as_array().unwrap().len(), 1, "{kind:?}");
+        proxy.call("GET", &format!("/keys?prefix={key}&after={key}"), "").expect_status(200);
+
+        let items = r#"{"items": [{"op": "put", "key": "dog", "value": "d29vZg=="}]}"#;
+        let padded = items.to_owned() + &" ".repeat((8 << 20) - items.len());
+        let batch = proxy.call("POST", "/batch", &padded).expect_status(200);
+        assert_eq!(batch.json()["results"][0]["status"], 204, "{kind:?}");
+
+        let read = proxy.call("GET", "/kv/dog", "").expect_status(200);
+        let with_etag = |method, path, header| {
+            let header = format!("{header}: {}", read.header("etag"));
+            request_with(proxy.addr, method, path, &[&header], b"").unwrap().status
+        };
+        assert_eq!(with_etag("GET", "/kv/dog?wait_ms=50", "If-None-Match"), 304, "{kind:?}");
+        assert_eq!(with_etag("PUT", "/kv/dog", "If-Match"), 204, "{kind:?}");
+        assert_eq!(with_etag("PUT", "/kv/dog", "If-Match"), 412, "{kind:?}");
+    }
+}
+
 #[test]
 fn a_proxy_forwards_all_keys_and_no_paths_of_peers_or_operators() {
     let cluster = Cluster::of(3).start();
@@ -189,6 +284,8 @@ fn a_proxy_forwards_all_keys_and_no_paths_of_peers_or_operators() {
             "/health/../metrics",
             "/kv/../../metrics",
             "/%6detrics",
+            "/keys/../metrics",
+            "/metrics?/keys",
         ] {
             for method in ["GET", "POST"] {
                 let status = proxy.call(method, path, "").status;
@@ -322,7 +419,15 @@ fn a_proxy_retries_reads_but_not_writes_after_a_lost_answer() {
             // If the proxy had retried the write, another node would have stored it.
             let expected = if was_lost { 404 } else { 200 };
             assert_eq!(cluster.node("n1").request("GET", &key, "").status, expected);
-            dying.has_seen("GET /kv/cat ") && dying.has_seen("PUT ")
+
+            let key = format!("{kind:?}-batch-{attempts}");
+            let batch = format!(r#"{{"items": [{{"op": "put", "key": "{key}", "value": ""}}]}}"#);
+            let target = format!("/batch?timeout_ms={}", 20_000 + attempts);
+            let status = proxy.call("POST", &target, &batch).status;
+            let was_lost = dying.has_seen(&format!("POST {target} "));
+            assert_eq!(status == 200, !was_lost, "{kind:?}: {status}");
+            assert_eq!(cluster.node("n1").get(&key).status, if was_lost { 404 } else { 200 });
+            ["GET /kv/cat ", "PUT ", "POST "].iter().all(|line| dying.has_seen(line))
         });
     }
 }
