@@ -94,6 +94,7 @@ fn is_running(pid: u32) -> bool {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
 fn a_cluster_serves_requests_and_ctrl_c_ends_all_nodes() {
     let mut cluster = ClusterProcess::start();
     let [n1, n2, n3] = cluster.addrs;
@@ -126,6 +127,7 @@ fn a_cluster_serves_requests_and_ctrl_c_ends_all_nodes() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
 fn a_node_is_added_and_removed_and_the_present_ones_start_again() {
     let mut cluster = ClusterProcess::start();
     let addrs = cluster.addrs;
@@ -157,6 +159,7 @@ fn a_node_is_added_and_removed_and_the_present_ones_start_again() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
 fn nodes_end_if_the_cluster_command_is_killed() {
     let mut cluster = ClusterProcess::start();
     cluster.child.kill().unwrap();
@@ -165,6 +168,7 @@ fn nodes_end_if_the_cluster_command_is_killed() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
 fn a_node_that_dies_is_reported_with_the_command_that_starts_it_again() {
     let cluster = ClusterProcess::start();
     assert!(signal(cluster.nodes[1], Signal::KILL));

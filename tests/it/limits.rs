@@ -78,6 +78,7 @@ fn p8_large_headers_and_foreign_hosts_are_refused() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs the long accept queue of Linux")]
 fn p8_a_burst_of_connections_is_queued_and_not_refused() {
     const BURST: usize = 300;
     let system = std::fs::read_to_string("/proc/sys/net/core/somaxconn").unwrap_or_default();

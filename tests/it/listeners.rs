@@ -3,6 +3,7 @@
 use quorate_tests::{Cluster, free_ports, request, run_in};
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs the loopback address 127.0.0.2")]
 fn peers_and_operators_can_have_separate_addresses() {
     let ports = free_ports(3);
     let addrs = (1..=3).map(|host| ([127, 0, 0, host], ports[0]).into()).collect();

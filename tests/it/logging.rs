@@ -7,10 +7,8 @@ use std::{
     path::Path,
 };
 
-use quorate_tests::{Cluster, Node, PATIENCE, eventually, eventually_some, request_with};
-use rustix::{
-    fs::{CWD, Mode, mkfifoat},
-    pipe::fcntl_setpipe_size,
+use quorate_tests::{
+    Cluster, Node, PATIENCE, eventually, eventually_some, make_fifo, request_with,
 };
 
 /// The log lines of so many connections do not fit into the smallest pipe.
@@ -25,12 +23,13 @@ fn three_with_stderr_of_n1(to: &str) -> Cluster {
     cluster
 }
 
-/// Creates a named pipe with a capacity of 4 KiB, and opens it for reading.
+/// Creates a named pipe with a capacity of 4 KiB on Linux, and opens it for reading.
 fn pipe(path: &Path) -> File {
-    mkfifoat(CWD, path, Mode::RUSR | Mode::WUSR).unwrap();
+    make_fifo(path);
     // Opening only one end would block until the other one is opened.
     let pipe = OpenOptions::new().read(true).write(true).open(path).unwrap();
-    fcntl_setpipe_size(&pipe, 4096).unwrap();
+    #[cfg(target_os = "linux")]
+    rustix::pipe::fcntl_setpipe_size(&pipe, 4096).unwrap();
     pipe
 }
 
@@ -75,6 +74,7 @@ fn a_node_works_with_a_closed_stderr() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /dev/full")]
 fn a_node_works_with_its_stderr_on_a_full_disk() {
     let mut cluster = three_with_stderr_of_n1("/dev/full");
     assert_works(&mut cluster);

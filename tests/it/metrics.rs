@@ -10,6 +10,7 @@ fn names(text: &str, is_name: impl Fn(&str) -> bool) -> BTreeSet<String> {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "some process metrics need /proc")]
 fn the_reference_has_every_metric_and_no_other() {
     let cluster = Cluster::of(2).start();
     let scraped = cluster.node("n1").request("GET", "/metrics", "").expect_status(200).text();

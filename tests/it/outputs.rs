@@ -38,6 +38,7 @@ fn listed() -> BTreeSet<String> {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /dev/full")]
 fn no_command_panics_if_its_output_is_closed_or_on_a_full_disk() {
     let cluster = Cluster::of(1).start();
     cluster.node("n1").put("cat", "meow").expect_status(204);
@@ -107,6 +108,7 @@ fn no_command_panics_if_its_output_is_closed_or_on_a_full_disk() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /dev/full")]
 fn a_cluster_serves_requests_although_its_output_is_closed_or_on_a_full_disk() {
     for (stdout, stderr) in [(full(), full()), (closed(), closed())] {
         let folder = tempfile::tempdir().unwrap();

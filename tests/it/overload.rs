@@ -56,6 +56,7 @@ fn assert_served(cluster: &Cluster, key: &str) {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs the open file limits of Linux")]
 fn p8_idle_connections_beyond_the_limit_do_not_keep_new_clients_out() {
     let idle = IDLE.min(raise_file_limit() / 3);
     if idle < IDLE {
@@ -110,6 +111,7 @@ impl SlowClient {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs the open file limits of Linux")]
 fn p8_five_hundred_slow_requests_are_closed_in_time_and_do_not_delay_others() {
     let slow = SLOW.min(raise_file_limit() / 8);
     let cluster = Cluster::of(3).start();

@@ -3,12 +3,9 @@
 use std::{fs, path::PathBuf};
 
 use quorate_tests::{
-    Cluster, PATIENCE, copy_folder, eventually, eventually_some, exchange, signal,
+    Cluster, PATIENCE, copy_folder, eventually, eventually_some, exchange, make_fifo, signal,
 };
-use rustix::{
-    fs::{CWD, Mode, mkfifoat},
-    process::Signal,
-};
+use rustix::process::Signal;
 
 /// A configuration that a node reads from a pipe, so that the test can send signals during the start.
 struct SlowConfig {
@@ -24,7 +21,7 @@ impl SlowConfig {
         let pipe = cluster.folder().join(format!("nodes-of-{id}.json"));
         let text = fs::read(&pipe).unwrap();
         fs::remove_file(&pipe).unwrap();
-        mkfifoat(CWD, &pipe, Mode::RUSR | Mode::WUSR).unwrap();
+        make_fifo(&pipe);
         Self { pipe, text }
     }
 

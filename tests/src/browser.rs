@@ -7,10 +7,7 @@ use std::{
 };
 
 use base64::{Engine, prelude::BASE64_STANDARD};
-use rustix::{
-    fs::{CWD, Mode, mkfifoat},
-    process::geteuid,
-};
+use rustix::process::geteuid;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -45,7 +42,7 @@ impl Browser {
         let folder = tempfile::tempdir().expect("a temporary folder can be created");
         let [to, from] = ["to", "from"].map(|name| folder.path().join(name));
         for pipe in [&to, &from] {
-            mkfifoat(CWD, pipe, Mode::RUSR | Mode::WUSR).expect("a pipe can be created");
+            crate::make_fifo(pipe);
         }
         let mut command = Command::new("sh");
         command.args(["-c", r#"to=$1 from=$2; shift 2; exec "$@" 3<"$to" 4>"$from""#, "sh"]);

@@ -15,6 +15,7 @@
 
 mod browser;
 mod cluster;
+mod fifo;
 mod folder;
 mod http;
 mod log;
@@ -27,6 +28,7 @@ mod wait;
 
 pub use browser::Browser;
 pub use cluster::{Builder, Cluster};
+pub use fifo::make_fifo;
 pub use folder::{copy_folder, remove_folder};
 pub use http::{Reply, exchange, request, request_with, talk};
 pub use log::show_last_lines;
