@@ -20,6 +20,11 @@ skip() {
     say "skipped: $*"
 }
 
+# require_linux REASON: fails on other systems.
+require_linux() {
+    [[ $(uname -s) == Linux ]] || fail "scripts/$(basename "$0") runs only on Linux, not on $(uname -s): $1"
+}
+
 # The released commits, oldest first.
 releases=(4f40c55 567621f)
 # shellcheck disable=SC2034
@@ -56,6 +61,18 @@ program() {
         QUORATE_BIN=${CARGO_TARGET_DIR:-$root/target}/$profile/quorate
     fi
     printf '%s' "$QUORATE_BIN"
+}
+
+# The rustc flags that link a binary statically with glibc. The linker is a C compiler, so it compiles static-nss.c itself.
+# That file comes last, so libc follows it again; `-lc` would select the shared library there.
+# shellcheck disable=SC2034
+static_glibc_flags=(-Ctarget-feature=+crt-static -Clink-arg=-fPIE "-Clink-arg=$root/scripts/static-nss.c" -Clink-arg=-l:libc.a)
+
+# Whether check-lookups.py can run here. If not, this says so.
+can_check_lookups() {
+    command -v python3 >/dev/null && unshare --map-root-user --net true 2>/dev/null && return
+    say "skipped: the name lookups of the static binary, which need python3 and user namespaces"
+    return 1
 }
 
 # python_with NAME PACKAGE...: prints the bin directory of a Python environment with these packages in target/tools.
