@@ -7,6 +7,23 @@
 groups:
   - name: quorate
     rules:
+      - alert: QuorateClusterDown
+        # The other alerts need a node that reports. This one also fires if service discovery finds no targets.
+        expr: absent(quorate_ready)
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: No Quorate node reports metrics
+          description: All nodes are down, or Prometheus cannot scrape them. Run `quorate status`, and check the Prometheus targets.
+
+      - alert: QuorateScrapeFails
+        expr: up{job=~".*quorate.*"} == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Prometheus cannot scrape {{ $labels.instance }}"
+          description: Start the node. If it is running, the Prometheus targets page shows the error.
+
       - alert: QuorateNotReady
         expr: quorate_ready == 0
         for: 1m

@@ -48,6 +48,26 @@ tests:
               summary: n3 is down; another failure may stop writes
               description: Start the node. If its machine is lost, see "Replace a lost node" in docs/operations/membership.md.
 
+  - name: alerts fire when all nodes are down, and when their targets are gone
+    interval: 1m
+    input_series:
+      - {series: 'up{job="quorate", instance="n1"}', values: '1x9 0x19 stale'}
+      - {series: 'up{job="quorate", instance="n2"}', values: '1x19 0x9 stale'}
+      - {series: 'up{job="other", instance="web"}', values: '0x50'}
+      - {series: 'quorate_ready{job="quorate", instance="n1"}', values: '1x9 stale'}
+      - {series: 'quorate_ready{job="quorate", instance="n2"}', values: '1x19 stale'}
+    promql_expr_test:
+      - {expr: ALERTS, eval_time: 9m, exp_samples: []}
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 19m
+        exp_samples: [{labels: '{alertname="QuorateScrapeFails", instance="n1"}', value: 1}]
+      - expr: count by (alertname) (ALERTS{alertstate="firing", severity="critical"})
+        eval_time: 21m
+        exp_samples: [{labels: '{alertname="QuorateClusterDown"}', value: 1}]
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 50m
+        exp_samples: [{labels: '{alertname="QuorateClusterDown"}', value: 1}]
+
   - name: the tombstone alert fires only if tombstones are not purged
     interval: 1h
     input_series:

@@ -3,7 +3,9 @@
 import json
 import re
 import sys
+from configparser import ConfigParser
 from pathlib import Path
+from typing import Any
 
 import yaml
 from grafana_foundation_sdk.cog.encoder import JSONEncoder
@@ -11,18 +13,30 @@ from grafana_foundation_sdk.cog.plugins import register_default_plugins
 from grafana_foundation_sdk.models.dashboard import Dashboard
 
 FOLDER = Path(__file__).parent
+# How long CoreDNS caches a pod's address, with the configuration that kubeadm installs.
+DNS_CACHE_SECONDS = 30
 
 
-def queries() -> list[str]:
-    """Return the query of each panel, with Grafana's variables substituted."""
-    dashboard = json.loads((FOLDER / "grafana.json").read_text())
-    found = [target["expr"] for panel in dashboard["panels"] for target in panel.get("targets", [])]
-    return [query.replace("$__rate_interval", "5m").replace("$instance", ".*") for query in found]
+def panels() -> list[dict[str, Any]]:
+    """Return the panels of the dashboard."""
+    return list(json.loads((FOLDER / "grafana.json").read_text())["panels"])
+
+
+def queries() -> list[tuple[str, str]]:
+    """Return each query with the title of its panel. Grafana's variables are substituted."""
+    return [
+        (panel["title"], target["expr"].replace("$__rate_interval", "5m").replace("$instance", ".*"))
+        for panel in panels()
+        for target in panel.get("targets", [])
+    ]
 
 
 def write_rules(path: Path) -> None:
     """Write the queries of the panels as rules, which promtool can check."""
-    rules = [{"record": f"panel:query:{number}", "expr": query} for number, query in enumerate(queries())]
+    rules = [
+        {"record": f"panel:query:{number}", "expr": query, "labels": {"panel": title}}
+        for number, (title, query) in enumerate(queries())
+    ]
     path.write_text(yaml.safe_dump({"groups": [{"name": "grafana", "rules": rules}]}))
 
 
@@ -32,6 +46,15 @@ def check_dashboard() -> None:
     written = json.loads((FOLDER / "grafana.json").read_text())
     understood = json.loads(JSONEncoder().encode(Dashboard.from_json(written)))
     assert_has(understood, written, "grafana.json")
+
+
+def check_missing_data() -> None:
+    """Check that a stat panel without current data shows neither an old value nor its green base color."""
+    for panel in panels():
+        if panel["type"] == "stat":
+            assert all(target.get("instant") for target in panel["targets"]), panel["title"]
+            mappings = [it["options"] for it in panel["fieldConfig"]["defaults"].get("mappings", [])]
+            assert any(it["match"] == "null" and it["result"]["color"] != "green" for it in mappings), panel["title"]
 
 
 def assert_has(whole: object, part: object, place: str) -> None:
@@ -56,14 +79,26 @@ def check_metrics() -> None:
     rules = [rule["expr"] for group in alerts["groups"] for rule in group["rules"]]
     reference = (FOLDER.parent / "docs" / "reference" / "metrics.md").read_text()
     known = set(re.findall(r"`((?:quorate|process)_\w+)`", reference))
-    for query in queries() + rules:
+    for query in [query for _, query in queries()] + rules:
         for name in re.findall(r"\b(?:quorate|process)_\w+", query):
             assert re.sub("_(bucket|count|sum)$", "", name) in known, f"no node has the metric {name}"
 
 
+def check_alert_docs() -> None:
+    """Check that the monitoring guide describes every alert."""
+    guide = (FOLDER.parent / "docs" / "operations" / "monitoring.md").read_text()
+    for alert in re.findall(r"- alert: (\w+)", (FOLDER / "alerts.yaml").read_text()):
+        assert f"| `{alert}` |" in guide, f"monitoring.md lacks {alert}"
+
+
+def manifest() -> list[dict[str, Any]]:
+    """Return the objects of kubernetes.yaml."""
+    return list(yaml.safe_load_all((FOLDER / "kubernetes.yaml").read_text()))
+
+
 def check_kubernetes() -> None:
     """Check that the nodes in the ConfigMap match the names and addresses of the pods."""
-    objects = {it["kind"]: it for it in yaml.safe_load_all((FOLDER / "kubernetes.yaml").read_text())}
+    objects = {it["kind"]: it for it in manifest()}
     pods = objects["StatefulSet"]
     name, space, service = pods["metadata"]["name"], pods["metadata"]["namespace"], pods["spec"]["serviceName"]
     expected = [
@@ -75,8 +110,60 @@ def check_kubernetes() -> None:
     assert f"--join-as=$(POD_NAME).{service}.{space}:9001" in args
 
 
+def check_rollout_safety() -> None:
+    """Check the settings that let all pods start together, and keep a quorum while they are replaced."""
+    objects = {it["kind"]: it for it in manifest()}
+    services = {it["metadata"]["name"]: it["spec"] for it in manifest() if it["kind"] == "Service"}
+    pods, budget = objects["StatefulSet"]["spec"], objects["PodDisruptionBudget"]["spec"]
+    pod = pods["template"]["spec"]
+    container = pod["containers"][0]
+
+    assert pods["podManagementPolicy"] == "Parallel", "the first pod cannot become ready alone"
+    assert services.pop(pods["serviceName"])["publishNotReadyAddresses"], "nodes need their peers to become ready"
+    for probe in ["startupProbe", "livenessProbe"]:
+        assert container[probe]["httpGet"]["path"] == "/health", "a node that waits for its peers must keep running"
+
+    assert pods["updateStrategy"] == {"type": "OnDelete"}, "a rolling update can stop a second pod"
+    assert budget == {"maxUnavailable": 1, "selector": pods["selector"]}, "evictions must leave a quorum"
+    assert pods["selector"] == {"matchLabels": {"app.kubernetes.io/name": objects["StatefulSet"]["metadata"]["name"]}}
+    assert pods["minReadySeconds"] > DNS_CACHE_SECONDS, "caches must forget one pod's address before the next stops"
+    assert container["readinessProbe"]["httpGet"]["path"] == "/ready", "evictions rely on readiness"
+    assert not any(it.get("publishNotReadyAddresses") for it in services.values()), "clients need ready nodes"
+
+    drain_seconds = json.loads(objects["ConfigMap"]["data"]["nodes.json"])["shutdown_delay_s"]
+    assert 0 < drain_seconds < pod["terminationGracePeriodSeconds"], "a stopping node must drain"
+
+
+def check_compose() -> None:
+    """Check that one service builds the image, and that no service pulls it."""
+    services = yaml.safe_load((FOLDER / "compose.yaml").read_text())["services"].values()
+    assert len({it["image"] for it in services}) == 1
+    assert sum("build" in it for it in services) == 1, "concurrent builds of one image name conflict"
+    assert all(it.get("pull_policy") == "never" for it in services), "the image is in no registry"
+
+
+def check_containerfile() -> None:
+    """Check that the image gets the same binary as the archives."""
+    assert "RUN scripts/build-static " in (FOLDER / "Containerfile").read_text()
+
+
+def check_unit() -> None:
+    """Check that the systemd unit keeps restarting a node, and takes the options for joining a cluster."""
+    unit = ConfigParser(strict=False, interpolation=None)
+    unit.read(FOLDER / "quorate@.service")
+    assert unit["Service"]["Restart"] == "on-failure"
+    assert unit["Unit"]["StartLimitIntervalSec"] == "0", "systemd gives up after five quick failures"
+    assert unit["Service"]["EnvironmentFile"] == "-/etc/quorate/%i.env", "docs/deploy.md puts QUORATE_JOIN there"
+
+
 if __name__ == "__main__":
     write_rules(Path(sys.argv[1]))
     check_dashboard()
+    check_missing_data()
     check_metrics()
+    check_alert_docs()
     check_kubernetes()
+    check_rollout_safety()
+    check_compose()
+    check_containerfile()
+    check_unit()

@@ -9,13 +9,16 @@
 # To add a node, define a service with `--join-as n4:9001` and run `quorate layout change --add n4`. See
 # docs/operations/membership.md.
 #
+# To keep the secret in a file instead, see "Secrets in Compose" in docs/deploy.md. The file must belong to user 65532.
+#
 # `scripts/check-deploy` validates this file with `docker compose config`.
 
 name: quorate
 
 x-node: &node
   image: quorate
-  build: {context: .., dockerfile: deploy/Containerfile}
+  # Only n1 builds the image, because concurrent builds of one name conflict. It is in no registry.
+  pull_policy: never
   environment:
     QUORATE_CLUSTER_SECRET: ${QUORATE_CLUSTER_SECRET:?see the first lines of compose.yaml}
   configs: [{source: nodes, target: /etc/quorate/nodes.json}]
@@ -31,6 +34,7 @@ x-node: &node
 services:
   n1:
     <<: *node
+    build: {context: .., dockerfile: deploy/Containerfile}
     command: [serve, --id=n1, --config=/etc/quorate/nodes.json, --data-dir=/data/n1]
     ports: ["127.0.0.1:9001:9001"]
     volumes: ["n1:/data"]

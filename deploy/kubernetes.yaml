@@ -3,13 +3,20 @@
 #   kubectl create namespace quorate
 #   kubectl -n quorate create secret generic quorate --from-literal=secret=$(openssl rand -hex 32)
 #   kubectl apply -f kubernetes.yaml
-#   kubectl -n quorate rollout status statefulset/quorate
+#   kubectl -n quorate wait statefulset/quorate --for=jsonpath={.status.readyReplicas}=3 --timeout=10m
 #
 # Clients in any namespace can reach the cluster at http://quorate.quorate:9001.
 #
 # Before you apply this file, replace `quorate:0.1.0` with your image, and set the size and storage class of the volumes.
 # The volume settings cannot be changed here later. Use local disks or network block storage, so that synced writes are
 # durable; see "Disks and file systems" in docs/operations/running.md.
+#
+# Applying a change restarts no pod. To upgrade or reconfigure the nodes, replace the pods one at a time with the script in
+# this directory. See "Kubernetes" in docs/deploy.md.
+#
+#   kubectl apply -f kubernetes.yaml
+#   kubectl -n quorate rollout restart statefulset/quorate    # only if the pod template is unchanged
+#   ./kubernetes-rollout
 #
 # To add a node, leave the ConfigMap unchanged. The new pod is not ready until it has been added to the layout:
 #
@@ -29,8 +36,8 @@
 #
 # `--new-cluster` is not used, because it is unsafe to leave in a manifest. A new cluster is ready once all three pods run.
 #
-# `scripts/check-deploy` validates this file with `kubernetes-validate --strict`, and checks that the ConfigMap matches the
-# pods. It has not been tested in a Kubernetes cluster.
+# `scripts/check-deploy` validates this file with `kubernetes-validate --strict`, and checks the settings that keep a quorum
+# during rollouts. It has not been tested with pods in a Kubernetes cluster.
 
 apiVersion: v1
 kind: ConfigMap
@@ -66,7 +73,8 @@ spec:
   selector: {app.kubernetes.io/name: quorate}
   ports: [{name: http, port: 9001, targetPort: http}]
 ---
-# Evict at most one pod at a time, so that the other two keep a quorum.
+# Evict at most one pod at a time, so that the other two keep a quorum. This applies to `kubectl drain` and
+# kubernetes-rollout, but not to `kubectl delete pod`.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata: {name: quorate, namespace: quorate}
@@ -80,10 +88,12 @@ metadata: {name: quorate, namespace: quorate, labels: {app.kubernetes.io/name: q
 spec:
   replicas: 3
   serviceName: quorate-nodes
-  # The nodes of a new cluster wait for each other, so the pods must start in parallel.
+  # A node is not ready without its peers, so with OrderedReady the first pod would wait forever.
   podManagementPolicy: Parallel
-  # Peers can take 2 s to reconnect to a restarted node. Wait for that before stopping the next pod.
-  minReadySeconds: 5
+  # With Parallel, a RollingUpdate can stop a pod while another one is down. It ignores the PodDisruptionBudget.
+  updateStrategy: {type: OnDelete}
+  # kubernetes-rollout waits this long after a pod is ready. DNS caches can return its old address for 30 s.
+  minReadySeconds: 35
   selector: {matchLabels: {app.kubernetes.io/name: quorate}}
   template:
     metadata: {labels: {app.kubernetes.io/name: quorate}}
@@ -126,7 +136,8 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
-          # A node that is rebuilding after a disk loss is not ready, but must not be restarted.
+          # A node is not ready while it rebuilds after a disk loss, or while its peers still dial its old address. It must
+          # not be restarted then, so only this probe uses /ready.
           readinessProbe:
             httpGet: {path: /ready, port: http}
             periodSeconds: 2
