@@ -103,7 +103,7 @@ impl Proxy {
         writer.unwrap().0.to_owned()
     }
 
-    /// A client without retries.
+    /// A client without retries. Only the `Via` header keeps it from discovering the nodes.
     fn client(&self) -> Client {
         let timeout = Duration::from_secs(30);
         let options = ClientOptions { timeout, retries: 0, ..ClientOptions::default() };

@@ -38,7 +38,8 @@ const MAX_BACKOFF: Duration = Duration::from_millis(500);
 /// Calls go to the first node in the list, and move on to the next node after a failure. After a
 /// delay of one second, the client also discovers the other nodes of the cluster. It then sends
 /// each request directly to an owner of the key, which saves a network hop, and it keeps working
-/// even if all of the initial nodes are lost.
+/// even if all of the initial nodes are lost. It discovers no nodes through a proxy that adds a
+/// `Via` header to its responses.
 ///
 /// # Timeouts
 /// While other nodes are left to try, a read attempt may use at most half of the remaining time,

@@ -175,6 +175,8 @@ impl Members {
         let mut page = None;
         for at in (0..len).map(|i| (first + i) % len) {
             let answer = self.get(known.member(at), "/cluster", PAGE_TIMEOUT).await;
+            // A client that was given a proxy's address must not bypass it.
+            let answer = answer.filter(|answer| !answer.headers.contains_key(hyper::header::VIA));
             page = answer.and_then(|answer| Page::read(&answer.body));
             if page.is_some() {
                 break;
