@@ -123,7 +123,7 @@ def check_rollout_safety() -> None:
     for probe in ["startupProbe", "livenessProbe"]:
         assert container[probe]["httpGet"]["path"] == "/health", "a node that waits for its peers must keep running"
 
-    assert pods["updateStrategy"] == {"type": "OnDelete"}, "a rolling update can stop a second pod"
+    assert pods["updateStrategy"] == {"type": "OnDelete", "rollingUpdate": None}, "rolling updates can stop two pods"
     assert budget == {"maxUnavailable": 1, "selector": pods["selector"]}, "evictions must leave a quorum"
     assert pods["selector"] == {"matchLabels": {"app.kubernetes.io/name": objects["StatefulSet"]["metadata"]["name"]}}
     assert pods["minReadySeconds"] > DNS_CACHE_SECONDS, "caches must forget one pod's address before the next stops"

@@ -91,7 +91,8 @@ spec:
   # A node is not ready without its peers, so with OrderedReady the first pod would wait forever.
   podManagementPolicy: Parallel
   # With Parallel, a RollingUpdate can stop a pod while another one is down. It ignores the PodDisruptionBudget.
-  updateStrategy: {type: OnDelete}
+  # The null lets `kubectl apply` switch an existing StatefulSet to this strategy.
+  updateStrategy: {type: OnDelete, rollingUpdate: null}
   # kubernetes-rollout waits this long after a pod is ready. DNS caches can return its old address for 30 s.
   minReadySeconds: 35
   selector: {matchLabels: {app.kubernetes.io/name: quorate}}
