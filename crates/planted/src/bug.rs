@@ -31,247 +31,247 @@ macro_rules! bugs {
 
 bugs! {
     NoSecondRound, "no-second-round",
-        "A write that found a greater version is acknowledged under its own, smaller one.";
+        "A write that finds a higher version on a replica is acknowledged without a retry above that version.";
     OldRoundCounts, "old-round-counts",
-        "An ack for the first version of a write counts for its second version.";
+        "After a write is retried with a higher version, an ack for the first attempt counts toward the retry.";
     AckCountedTwice, "ack-counted-twice",
-        "The ack of the first replica counts twice.";
+        "The first replica's acknowledgement counts twice toward the write quorum.";
     HintDroppedWithFallback, "hint-dropped-with-fallback",
-        "When a fallback fails, its hint is not sent to another node.";
+        "When a fallback node fails, the hint that it should have stored is not sent to another node.";
     NoHintOnceAcked, "no-hint-once-acked",
-        "After the reply to the client, a replica that has not answered gets no hint.";
+        "Once the client has its reply, no hint is stored for a replica that has not responded.";
     NoAckIsRejected, "no-ack-is-rejected",
-        "A write without an ack is reported as rejected, although a replica may have stored it.";
+        "A write that no replica has acknowledged is reported as rejected, although one may have stored it.";
     AbsentFromFallback, "absent-from-fallback",
-        "The answer of a fallback without a hint counts as that of a replica without the key.";
+        "A fallback node that has no hint for a key counts toward the read quorum as if the key did not exist.";
     RepairNotAwaited, "repair-not-awaited",
-        "A blocking read does not wait for the acks of its repairs.";
+        "A read that must repair stale replicas before it replies does not wait for their acknowledgements.";
     HintAckedEarly, "hint-acked-early",
         "A hint is acknowledged before it is durable.";
     TimerLost, "timer-lost",
-        "Of two timers for the same instant, one never fires.";
+        "If two timers are set for the same instant, one of them never fires.";
     CallIdReused, "call-id-reused",
-        "Ids of requests to peers are reused after 64 requests, so a late answer is matched with a later request.";
+        "Peer request ids are reused after 64 requests, so a late response is matched with the wrong request.";
     PushToNonOwner, "push-to-non-owner",
         "Anti-entropy compares all records with all nodes, and nodes store records that they do not own.";
     NoFirstPhase, "no-first-phase",
         "An atomic write does not query the versions of a majority first.";
     AtomicHasManyVersions, "atomic-has-many-versions",
-        "An atomic write that a replica has stored is sent again under a greater version.";
+        "An atomic write is retried with a higher version although a replica has already stored it.";
     NoWriteBack, "no-write-back",
-        "An atomic read replies before a majority has the newest version.";
+        "An atomic read replies before a majority of the replicas has stored the newest version.";
     ClockForgetsCeiling, "clock-forgets-ceiling",
-        "After a restart the clock ignores its persisted ceiling.";
+        "After a restart, a node's clock ignores the persisted upper bound on the versions that it has issued.";
     VersionReused, "version-reused",
-        "The clock advances past versions that it received, but not past those that it issued.";
+        "A node's clock advances past versions that it received, but not past those that it issued itself.";
     SkewNotRefused, "skew-not-refused",
-        "Versions from the far future are accepted.";
+        "A replica accepts versions whose timestamps are far in the future.";
     OneClockFollowed, "one-clock-followed",
-        "A node goes by the latest clock of all nodes, not by one that a majority has reached.";
+        "A node adopts the time of the fastest clock in the cluster, instead of a time that a majority has reached.";
     CorrectedClockFollowed, "corrected-clock-followed",
-        "When wall clocks go back, nodes forget the time that their versions have reached.";
+        "When wall clocks are set back, nodes follow them instead of continuing from their latest versions.";
     HintForgottenEarly, "hint-forgotten-early",
-        "A hint is dropped when it is sent, not when it is acknowledged.";
+        "A hint is deleted as soon as it is sent, without waiting for the acknowledgement.";
     OwedHintDropped, "owed-hint-dropped",
-        "A required hint expires, or is evicted, like a best-effort hint.";
+        "A hint that may have counted toward a write quorum is allowed to expire or be evicted.";
     AbsentIsEqual, "absent-is-equal",
-        "Anti-entropy treats a key that one replica lacks as equal on both.";
+        "Anti-entropy sees no difference when one replica has a key and the other lacks it.";
     StoreOverwritesNewer, "store-overwrites-newer",
         "A replica overwrites its record without comparing versions.";
     TombstoneDroppedByAge, "tombstone-dropped-by-age",
         "A snapshot leaves out tombstones that are a few seconds old.";
     TornTailKept, "torn-tail-kept",
-        "Recovery appends after a torn tail instead of truncating it.";
+        "Recovery leaves an incomplete write at the end of the log and appends after it, instead of truncating it.";
     RecycledFrameAccepted, "recycled-frame-accepted",
-        "Recovery accepts frames that an earlier segment left in a recycled file.";
+        "Recovery accepts stale log entries that are left over in a reused segment file.";
     SyncRetried, "sync-retried",
         "A failed fsync is retried, and the retry counts as a success.";
     SharedOpenFile, "shared-open-file",
-        "The log writer and preallocation sync through one open file, so one of them misses write errors.";
+        "The log's writer and preallocator sync through the same open file, so one of them misses write errors.";
     RenameNotSynced, "rename-not-synced",
         "The directory is not synced after a rename.";
     MovesNotAwaited, "moves-not-awaited",
-        "Compaction releases a segment before the records that it moved are durable.";
+        "Compaction deletes a log segment before the records that it copied from that segment are durable.";
     MovedThoughOverwritten, "moved-though-overwritten",
-        "Compaction points the index to a moved record although a newer one was written meanwhile.";
+        "Compaction points the index at its copy of a record, although the key was overwritten in the meantime.";
     PlaceNotUpdated, "place-not-updated",
         "Compaction does not update the index for a moved record.";
     TombstonesNotMoved, "tombstones-not-moved",
         "Compaction does not move tombstones.";
     CachedThoughOverwritten, "cached-though-overwritten",
-        "A record that was read enters the cache although a newer one was written meanwhile.";
+        "A read adds a record to the cache although the key was overwritten in the meantime.";
     SnapshotMissesWrites, "snapshot-misses-writes",
-        "A snapshot covers, by its header, writes that completed while it was written, but lacks them.";
+        "A snapshot claims to include writes that completed while it was being written, but does not contain them.";
     TailNotReplayed, "tail-not-replayed",
-        "A store that starts from a snapshot does not replay the log after it.";
+        "After loading a snapshot, the store does not replay the log entries that were written after it.";
     DamagedIsAbsent, "damaged-is-absent",
-        "A read of a damaged record returns that the key is absent.";
+        "A read of a corrupt record reports that the key does not exist.";
     ScrubTrustsIndex, "scrub-trusts-index",
-        "A scrub checks the index and does not read the disk.";
+        "The background scrub checks only the in-memory index, and does not read the records from disk.";
     CorruptFrameServed, "corrupt-frame-served",
-        "Recovery does not verify the checksum of a frame's payload.";
+        "Recovery does not verify the checksum of a log entry's payload.";
     CorruptFrameSkipped, "corrupt-frame-skipped",
-        "Recovery skips a damaged frame without reporting it.";
+        "Recovery skips a corrupt log entry without reporting it.";
     TiesByArrival, "ties-by-arrival",
-        "Of two records with the same timestamp, each replica keeps the one that arrived first.";
+        "If two records of a key have the same timestamp, each replica keeps whichever arrived first.";
     AnswersByUndurable, "answers-by-undurable",
-        "The store answers reads from writes that are not durable yet.";
+        "The store lets reads see writes that are not yet durable.";
     DigestNotUpdated, "digest-not-updated",
-        "Replacing a record does not update the digest of its range.";
+        "Replacing a record does not update the digest that anti-entropy uses to compare its key range.";
     SketchNotUpdated, "sketch-not-updated",
-        "Replacing a record does not update the sketch of its range.";
+        "Replacing a record does not update the sketch that anti-entropy uses to find differences in its key range.";
     StreamSkipsRange, "stream-skips-range",
-        "An exchange skips the differences in its last group of ranges.";
+        "Anti-entropy skips the differences in the last group of key ranges that it compares.";
     FrameNotChecked, "frame-not-checked",
-        "The checksum of a message is not verified.";
+        "A node does not verify the checksum of a message from a peer.";
     FailedWriteAcked, "failed-write-acked",
-        "A write that the log refused or lost is acknowledged.";
+        "A write is acknowledged although the log rejected or lost it.";
     BelowIsAnAck, "below-is-an-ack",
-        "In a later phase, a replica that refuses a version below its write floor counts as an ack.";
+        "When a write is retried, a replica that rejects its version as too old (below the write floor) counts as an ack.";
     DeadHintRestamped, "dead-hint-restamped",
-        "A hint below the purge horizon is written under a new version instead of refused.";
+        "A hint from before the last tombstone purge is written with a new version instead of being rejected.";
     DeadIsKept, "dead-is-kept",
-        "A live record is kept although a co-owner's purge horizon implies that it was deleted.";
+        "A replica keeps a record although another replica has deleted it and already purged the tombstone.";
     FloorIgnored, "floor-ignored",
-        "A replica accepts versions below the write floor that it has reported.";
+        "A replica accepts writes below the minimum version (the write floor) that it has reported to its peers.";
     OldExchangeCounts, "old-exchange-counts",
-        "The purge horizon rises after exchanges that began before all nodes had reported their write floors.";
+        "Tombstones are purged based on anti-entropy runs that began before all nodes had stopped accepting older writes.";
     OneExchangeIsEnough, "one-exchange-is-enough",
-        "A recovering replica votes after an exchange with a single other owner.";
+        "A replica that is being rebuilt counts toward quorums after synchronizing with only one other replica.";
     CountsAtOnce, "counts-at-once",
-        "A node that lost its data votes at once.";
+        "A node that lost its data counts toward quorums immediately, without being rebuilt.";
     NoFence, "no-fence",
-        "An answer from a past incarnation of a node counts.";
+        "A response that a node sent before it lost its data still counts toward a quorum.";
     FloorNotAwaited, "floor-not-awaited",
-        "A recovering replica accepts new versions before it knows the write floors of others.";
+        "A replica that is being rebuilt accepts writes before it has learned the minimum version that its peers accept.";
     HorizonOfAnyPeer, "horizon-of-any-peer",
-        "Purge horizons rise while a replica is recovering, and it adopts the greatest whatever its exchanges cover.";
+        "Tombstones are purged during a rebuild, and the rebuilt node treats records that it has not yet copied as purged.";
     SecondInstanceAccepted, "second-instance-accepted",
-        "A second process of a node is accepted although the first one answers.";
+        "A second process with the same node id is accepted although the first one still responds.";
     PromiseForgotten, "promise-forgotten",
-        "A promise does not survive a restart.";
+        "After a restart, a replica forgets its Paxos promises to reject older versions of a key.";
     PromiseIgnoredByWrites, "promise-ignored-by-writes",
-        "Atomic writes are accepted below a promise.";
+        "A replica accepts an atomic write with a version that it has promised to reject.";
     PromiseIgnoredByMerges, "promise-ignored-by-merges",
-        "Hints, repairs and exchanges bring records below a promise.";
+        "Hints, repairs and anti-entropy store records with versions that the replica has promised to reject.";
     SupersededBelowPromise, "superseded-below-promise",
-        "A write below a promise counts as superseded where a greater record is held.";
+        "A replica with a newer record reports a write as superseded, although it has promised to reject that version.";
     PromiseEndsEarly, "promise-ends-early",
-        "A promise is forgotten as soon as something as great is held.";
+        "A replica forgets a Paxos promise as soon as it stores that version, without waiting for its write floor to pass it.";
     RefusedWithoutSettling, "refused-without-settling",
-        "A condition fails on a value that no majority holds, and the value is left as it is.";
+        "A conditional write fails because of a value that only a minority holds, without writing it back to a majority.";
     WrittenAgainBlindly, "written-again-blindly",
-        "A conditional write that may be stored is sent again without a look at what is there.";
+        "A conditional write that may already be stored is resent without checking whether it took effect.";
     PromiseInTheWay, "promise-in-the-way",
-        "A promise that keeps a replica from taking a record is never settled.";
+        "A replica never clears a leftover Paxos promise that prevents it from storing a key's current value.";
     ExpiryFromArrival, "expiry-from-arrival",
-        "A replica counts the time to live of a value from its arrival.";
+        "A replica counts a value's TTL from the time that it receives the value.";
     DroppedAtExpiry, "dropped-at-expiry",
-        "A replica drops a value that has expired although older ones may still arrive.";
+        "A replica drops an expired value although older values of the key may still arrive.";
     ExpiredLeftAsItIs, "expired-left-as-it-is",
-        "An atomic read that finds an expired value writes no tombstone.";
+        "An atomic read that finds an expired value does not replace it with a tombstone.";
     ExpiryByOwnClock, "expiry-by-own-clock",
-        "A coordinator counts TTLs and expires values by its wall clock, although a majority contradicts it.";
+        "A coordinator uses its own wall clock for TTLs and expiry, although a majority of clocks disagrees with it.";
     PurgedByVersionTime, "purged-by-version-time",
-        "A value is purged when the purge horizon passes its expiry, although versions are ahead of Unix time.";
+        "A value is purged as expired based on version timestamps, even when those are ahead of the real time.";
     PageEndIgnored, "page-end-ignored",
-        "A list of keys goes on behind the last key that a node has told, although it has more.";
+        "A key listing continues past the last key in one node's page, although that node has more keys to return.";
     OtherClusterAccepted, "other-cluster-accepted",
-        "A node of another cluster is accepted if its id is also one of this cluster.";
+        "A node from another cluster is accepted if this cluster has a node with the same id.";
     OneQuorumForBoth, "one-quorum-for-both",
-        "While the layout changes, one quorum is counted over the owners of both layouts.";
+        "During a layout change, a request needs one quorum of the old and new owners combined, instead of one of each.";
     ReadsOfEarlierOwners, "reads-of-earlier-owners",
-        "While the layout changes, reads need a quorum of the earlier owners only.";
+        "During a layout change, reads need a quorum of only the old owners.";
     WritesOfEarlierOwners, "writes-of-earlier-owners",
-        "While the layout changes, writes need a quorum of the earlier owners only.";
+        "During a layout change, writes need a quorum of only the old owners.";
     FilledAfterOneExchange, "filled-after-one-exchange",
-        "A new owner counts as filled after an exchange with one of the earlier owners.";
+        "A new owner is considered to have all its data after synchronizing with only one of the old owners.";
     WritesOfLaterOwners, "writes-of-later-owners",
-        "While the layout changes, writes need a quorum of the later owners only.";
+        "During a layout change, writes need a quorum of only the new owners.";
     AnswersOfAnyEpoch, "answers-of-any-epoch",
-        "Requests of clients are served, and their answers count, whichever epoch they belong to.";
+        "Replicas serve requests, and coordinators count responses, even if they were sent under a different layout.";
     EarlierAnswersKept, "earlier-answers-kept",
-        "A read that meets another epoch keeps the answers of the earlier one.";
+        "When the layout changes during a read, the read keeps the responses that it received under the old layout.";
     FilledByAQuorum, "filled-by-a-quorum",
-        "A new owner counts as filled after exchanges with N−W+1 of the earlier owners.";
+        "A new owner is considered to have all its data after synchronizing with N−W+1 old owners instead of all.";
     DroppedDuringChange, "dropped-during-change",
-        "An earlier owner drops what it gives up as soon as one new owner was compared with it.";
+        "During a layout change, an old owner deletes its data as soon as one new owner has synchronized with it.";
     JoiningHoldsHints, "joining-holds-hints",
-        "A node that is about to join holds hints.";
+        "A node that is joining the cluster stores hints for other nodes.";
     LeavesWithHints, "leaves-with-hints",
-        "A node that is about to leave holds hints, and the change does not wait for them.";
+        "A node that is leaving the cluster stores hints, and the layout change does not wait for their delivery.";
     HorizonWhileReceiving, "horizon-while-receiving",
-        "The purge horizon of a node applies at once to what it receives.";
+        "A new owner rejects old records as already purged, even in key ranges that it is still receiving.";
     ResizedWithoutExchanges, "resized-without-exchanges",
-        "N, R or W change, and owners that stay are not compared.";
+        "When N, R or W changes, the nodes that remain owners of a key do not synchronize with each other.";
     EpochWithoutFloor, "epoch-without-floor",
-        "The document of an epoch has no write floor from the voters.";
+        "A new layout omits the write floor (the minimum version for new writes) of the nodes that voted for it.";
     ReportsAfterPromise, "reports-after-promise",
-        "A voter that has promised something on the next epoch still reports write floors.";
+        "A node keeps raising its write floor for tombstone purges after it has reported that floor in a layout vote.";
     VotesAtOnce, "votes-at-once",
-        "A voter that lost its disk votes on epochs at once.";
+        "A node that lost its disk votes on layout changes immediately, without recovering its earlier votes.";
     VotesAfterOneAnswer, "votes-after-one-answer",
-        "A voter that lost its disk votes on epochs when one other voter has answered it.";
+        "A node that lost its disk votes on layout changes after asking only one other node about earlier votes.";
     PastFillingCounts, "past-filling-counts",
-        "A new owner counts as filled although it has lost its disk since.";
+        "A new owner is still considered to have all its data after it has lost its disk.";
     StopsAtOnce, "stops-at-once",
-        "A removed node may stop as soon as it knows that the change has ended.";
+        "A removed node is allowed to stop before a majority of the remaining nodes has recorded the new layout.";
     LostNodesVote, "lost-nodes-vote",
-        "Nodes that were declared lost count among the voters.";
+        "Nodes that were declared lost still count as voters on layout changes.";
     PastVotesCount, "past-votes-count",
-        "A vote counts although the voter has lost its disk since.";
+        "A vote on a layout change still counts after the node that cast it has lost its disk.";
     RelocatedBlindly, "relocated-blindly",
-        "A conditional write that meets another epoch begins again without a look at what has become of it.";
+        "When the layout changes during a conditional write, the write restarts without checking whether it took effect.";
     ConditionNamedAgain, "condition-named-again",
-        "A conditional write that meets another epoch names its condition again, although it may be stored.";
+        "After a layout change, replicas recheck the condition of a conditional write that may already have taken effect.";
     PromisedByLaterOwners, "promised-by-later-owners",
-        "While the layout changes, a promise needs a majority of the later owners only.";
+        "During a layout change, the first phase of a conditional write needs a majority of only the new owners.";
     PromisedByEarlierOwners, "promised-by-earlier-owners",
-        "While the layout changes, a promise needs a majority of the earlier owners only.";
+        "During a layout change, the first phase of a conditional write needs a majority of only the old owners.";
     PromisedByUnion, "promised-by-union",
-        "While the layout changes, a promise needs one majority of the owners of both layouts.";
+        "During a layout change, the first phase of a conditional write needs one majority of old and new owners combined.";
     SwappedByLaterOwners, "swapped-by-later-owners",
-        "While the layout changes, the write under a promise needs a majority of the later owners only.";
+        "During a layout change, the second phase of a conditional write needs a majority of only the new owners.";
     SwappedByEarlierOwners, "swapped-by-earlier-owners",
-        "While the layout changes, the write under a promise needs a majority of the earlier owners only.";
+        "During a layout change, the second phase of a conditional write needs a majority of only the old owners.";
     PromisesNotHandedOver, "promises-not-handed-over",
-        "A node that is being filled does not take over the promises of other owners.";
+        "A node that receives a key range does not copy the other owners' Paxos promises to reject older versions.";
     RefusalCompletesExchange, "refusal-completes-exchange",
-        "An exchange counts as complete although a promise has refused a record.";
+        "An anti-entropy run counts as complete although a record was rejected because of a Paxos promise.";
     SettledByVotersOnly, "settled-by-voters-only",
-        "A promise that is in the way is settled only by a majority of voting replicas.";
+        "Clearing a leftover Paxos promise never counts replicas that are being rebuilt, even if all replicas respond.";
     ReadGivesUpAtPromise, "read-gives-up-at-promise",
-        "An atomic read fails if a promise keeps it from writing back.";
+        "An atomic read fails if replicas reject its write-back because of a Paxos promise.";
     RecoveringCountsForHorizon, "recovering-counts-for-horizon",
-        "A recovering replica counts in rounds for the purge horizon, and accepts versions before it knows write floors.";
+        "A replica that is being rebuilt takes part in tombstone purges, and accepts writes that its peers reject as too old.";
     SupersededBelowFloor, "superseded-below-floor",
-        "What an atomic read writes back below the write floor counts as superseded where a greater record is held.";
+        "A replica with a newer record reports an atomic read's write-back as superseded, instead of rejecting it as too old.";
     FilledWithHints, "filled-with-hints",
-        "A new owner counts as filled while it holds hints for what it receives.";
+        "A new owner is considered to have all its data while it still holds hints for the key ranges that it receives.";
     EpochFloorIgnored, "epoch-floor-ignored",
-        "A node takes over neither the write floor of an epoch nor those of the earlier owners.";
+        "After a layout change, a node ignores the minimum write versions (write floors) of the layout and the old owners.";
     HeldBelowFloorStored, "held-below-floor-stored",
-        "A write below the floor is acknowledged where its record is held, and new owners take over no floors.";
+        "A replica that already has a record acknowledges it even below the write floor, and new owners inherit no floor.";
     LostNodeCountsEmpty, "lost-node-counts-empty",
-        "A node that was declared lost ends its recovery without an exchange, and counts after an abort.";
+        "A node that was declared lost skips its rebuild, and counts toward quorums if the layout change is aborted.";
     EpochWithoutIncarnations, "epoch-without-incarnations",
-        "An epoch holds for every incarnation of its nodes.";
+        "A layout decision still applies to a node that has lost its data since the decision was made.";
     FastWriteAckedEarly, "fast-write-acked-early",
-        "The fast path acknowledges a write when one replica fewer than W has stored it.";
+        "The fast path acknowledges a write after only W−1 replicas have stored it.";
     FastReadIgnoresPeer, "fast-read-ignores-peer",
         "A read on the fast path returns the coordinator's record although the peer has responded with another one.";
     FastSupersededIsAck, "fast-superseded-is-ack",
-        "On the fast path, a replica that holds a greater version counts as an ack, so the write gets no second round.";
+        "On the fast path, a replica that holds a higher version counts as an ack, so the write is not retried.";
     FastRefusalIsAck, "fast-refusal-is-ack",
         "On the fast path, a peer that rejects a write counts as an ack.";
     HandOverAssumesAcks, "hand-over-assumes-acks",
         "When the fast path hands a write over to the coordinator, peers that have not responded count as acks.";
     WriteWakesNoWatch, "write-wakes-no-watch",
-        "A replica does not end the watches of a key when it stores a record.";
+        "A replica does not wake the long polls that are waiting on a key when it stores a record for that key.";
     PendingWriteWakesNoWatch, "pending-write-wakes-no-watch",
-        "A write that is being synced when a watch begins does not end that watch.";
+        "A write that is being synced when a long poll starts to wait does not wake that poll.";
     WatchIgnoresNewer, "watch-ignores-newer",
-        "A watch waits although the replica already holds a newer record.";
+        "A replica keeps a long poll waiting although it already holds a newer record.";
     PollEndsEarly, "poll-ends-early",
         "A long poll returns the result of its second read, even if the key is unchanged and the wait is not over.";
     PollIgnoresExpiry, "poll-ignores-expiry",

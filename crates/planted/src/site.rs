@@ -40,55 +40,55 @@ macro_rules! sites {
 
 sites! {
     RefuseClient, "client refused as if overloaded", 0.02,
-        "A coordinator refuses a request as if it were overloaded.";
+        "A coordinator rejects a request as if it were overloaded.";
     RefusePeer, "peer refused as if too late", 0.02,
-        "A node refuses a peer's request as if its deadline had passed.";
+        "A node rejects a peer's request as if its deadline had passed.";
     LooksDown, "healthy replica taken for down", 0.1,
-        "A coordinator treats a replica as down, whatever its state is.";
+        "A coordinator treats a replica as down, regardless of its actual state.";
     NoPatience, "stand-ins asked at once", 0.1,
-        "A request turns to fallbacks after a millisecond without an answer.";
+        "A coordinator sends a request to fallback nodes if a replica has not responded within a millisecond.";
     HedgeAtOnce, "read hedged at once", 0.25,
-        "A read is hedged without waiting for the replicas asked first.";
+        "A read is sent to an additional replica immediately, without waiting for the first ones to respond.";
     CallTimesOut, "call given up at once", 0.05,
-        "A ping, handoff, repair or step of an exchange times out after a millisecond.";
+        "A request for a ping, hint delivery, repair or anti-entropy times out after a millisecond.";
     SmallAllowance, "clock allowance of a millisecond", 0.25,
-        "The persisted ceiling of the clock is one millisecond ahead, so that the next version waits for a new one.";
+        "A node reserves only one millisecond of timestamps on disk, so its next write must wait for another reservation.";
     LargeAllowance, "clock allowance of three seconds", 0.1,
-        "The persisted ceiling of the clock is three seconds ahead, so that a restart moves the clock forward by as much.";
+        "A node reserves three seconds of timestamps on disk, so a restart moves its clock forward by that much.";
     OneRecordFetched, "one record a fetch", 0.25,
-        "A replica answers a fetch with the records of one token.";
+        "When a peer fetches several records, a replica returns only those for one key hash.";
     OneRecordListed, "one record a listing", 0.1,
-        "A replica lists one token of a span and reports that there are more.";
+        "When anti-entropy lists a key range, a replica returns only one key hash and reports that there are more.";
     SkipRepair, "repair after the reply left out", 0.25,
-        "After its reply a read leaves stale replicas to anti-entropy.";
+        "A read skips the read repair that follows its reply, and leaves stale replicas to anti-entropy.";
     RefuseHint, "hint refused as if there were no room", 0.1,
-        "A node refuses a hint that it has space for.";
+        "A node rejects a hint although it has space for it.";
     OneHintABatch, "one hint a batch", 0.25,
-        "A handoff sends one hint a batch.";
+        "Hints are delivered in batches of one.";
     HintTwice, "hint delivered again", 0.2,
-        "A hint is kept after its delivery, and delivered again.";
+        "A hint is kept after it has been delivered, and is delivered again.";
     SmallLeaf, "comparison down to single records", 0.25,
-        "An exchange divides spans until they have one record.";
+        "Anti-entropy keeps splitting key ranges that differ until each holds a single record.";
     SketchFails, "sketch that tells too little", 0.1,
-        "Decoding a sketch fails although it would succeed.";
+        "Anti-entropy treats a sketch (a summary of a set of records) as undecodable although it could decode it.";
     AbortExchange, "comparison aborted", 0.05,
-        "An exchange ends as if an answer were missing.";
+        "An anti-entropy run is aborted as if a response had been lost.";
     LogBusy, "log busy", 0.01,
-        "A log refuses a frame as if its queue were full.";
+        "A log rejects a write as if its queue were full.";
     SegmentLeft, "segment left early", 0.05,
-        "A log starts a new segment although the present one has space.";
+        "A log starts a new segment although the current one still has space.";
     SnapshotEarly, "snapshot made early", 0.1,
         "A snapshot is written although the log has grown little since the last one.";
     OneRecordSnapshotted, "snapshot one record at a time", 0.25,
-        "A snapshot copies one record of the index at a time.";
+        "A snapshot copies the index one entry at a time.";
     CompactEarly, "segment compacted early", 0.25,
         "A store compacts a segment that has little garbage.";
     HintsRewritten, "hints written again early", 0.25,
         "The hint log rewrites its oldest segment although it has little garbage.";
     PeersRest, "peers pinged seldom", 0.25,
-        "A node pings its peers as seldom as if there were a hundred.";
+        "A node pings its peers as rarely as it would in a cluster of a hundred nodes.";
     QueueClient, "client made to wait its turn", 0.75,
-        "A coordinator queues a request for a few events although it could start it.";
+        "A coordinator briefly queues a request although it could start it immediately.";
 }
 
 impl fmt::Display for Site {
