@@ -238,16 +238,16 @@ impl Profile {
                 rot: 0.1,
                 ..Self::of(
                     "default",
-                    "everything, each family of faults in half of the runs",
+                    "all categories of faults, each enabled in half of the runs",
                     &every,
                 )
             },
-            Self { swarm: 1.0, sites: 0.0, ..Self::of("calm", "nothing goes wrong", &[]) },
+            Self { swarm: 1.0, sites: 0.0, ..Self::of("calm", "no faults", &[]) },
             Self {
                 swarm: 1.0,
-                ..Self::of("network", "bad links and partitions", &[NETWORK, PARTITION, CLIENT])
+                ..Self::of("network", "unreliable links and partitions", &[NETWORK, PARTITION, CLIENT])
             },
-            Self { swarm: 1.0, ..Self::of("crash", "processes and power", &[PROCESS]) },
+            Self { swarm: 1.0, ..Self::of("crash", "process crashes and power failures", &[PROCESS]) },
             Self {
                 swarm: 1.0,
                 ..Self::of("disk", "failing, full and slow disks", &[PROCESS, DISK])
@@ -255,14 +255,14 @@ impl Profile {
             Self {
                 swarm: 1.0,
                 sites: 0.0,
-                ..Self::of("errors", "writes and syncs that fail, soon followed by a loss of power", &[ERRORS])
+                ..Self::of("errors", "failed disk writes and syncs, soon followed by a power failure", &[ERRORS])
             }
             .with_sloppy(0.0),
             Self {
                 swarm: 1.0,
                 ..Self::of(
                     "clock",
-                    "clocks that are wrong, strict quorums",
+                    "wrong clocks, with strict quorums",
                     &[CLOCK, PROCESS, PARTITION],
                 )
             }
@@ -272,14 +272,14 @@ impl Profile {
                 forgets: true,
                 ..Self::of(
                     "clocks",
-                    "one, most and all clocks are off by a minute to a year and corrected; in the end all are right",
+                    "one, most or all clocks are wrong by a minute to a year, and all are eventually corrected",
                     &[CLOCKS, PROCESS, PARTITION, NETWORK],
                 )
             }
             .with_sloppy(0.3),
             Self {
                 swarm: 0.8,
-                ..Self::of("sloppy", "fallbacks and hints", &[NETWORK, PARTITION, PROCESS, DISK])
+                ..Self::of("sloppy", "sloppy quorums with fallback nodes and hints", &[NETWORK, PARTITION, PROCESS, DISK])
             }
             .with_sloppy(1.0),
             Self {
@@ -288,7 +288,7 @@ impl Profile {
                 without_sites: NOT_WITH_HINTS_ALONE,
                 ..Self::of(
                     "handoff",
-                    "hints without anti-entropy; nodes do not end, as hints that are not yet kept would end with them",
+                    "replicas must converge through hints alone; no crashes, which would lose hints that are not yet stored",
                     &[NETWORK, PARTITION, &[(Fault::Slow, 0.0, 4.0)]],
                 )
             },
@@ -296,7 +296,7 @@ impl Profile {
                 atomic: 1.0,
                 ..Self::of(
                     "atomic",
-                    "atomic requests only, under everything that happens to networks, processes and clocks",
+                    "only atomic requests, under all network, process and clock faults",
                     &[NETWORK, PARTITION, PROCESS, CLOCK, CLIENT],
                 )
             },
@@ -307,7 +307,7 @@ impl Profile {
                 swarm: 0.7,
                 ..Self::of(
                     "conditions",
-                    "conditional and atomic requests for a few keys, under all that happens to networks, processes and disks",
+                    "conditional and atomic requests for a few keys, under network, process and disk faults",
                     &[NETWORK, PARTITION, PROCESS, CLOCK, CONDITIONS],
                 )
             }
@@ -319,7 +319,7 @@ impl Profile {
                 timeout: Duration::from_secs(2),
                 ..Self::of_few_keys(
                     "swaps",
-                    "the same while disks are lost and deletes are forgotten",
+                    "conditional and atomic requests while disks are lost and tombstones are purged",
                     &[LATE, CONDITIONS].concat(),
                 )
             },
@@ -330,7 +330,7 @@ impl Profile {
                 timeout: Duration::from_secs(2),
                 ..Self::of_few_keys(
                     "promises",
-                    "conditional writes to more keys than small promise tables hold, while disks are lost and messages are late",
+                    "conditional writes overflow small Paxos promise tables, while disks are lost and messages are delayed",
                     &[LATE, CONDITIONS, &[(Fault::Kill, 0.0, 8.0), (Fault::Offset, 0.0, 500.0)]].concat(),
                 )
             },
@@ -341,7 +341,7 @@ impl Profile {
                 timeout: Duration::from_secs(2),
                 ..Self::of_few_keys(
                     "expiry",
-                    "values expire while clocks differ, disks are lost, and what is older still arrives",
+                    "values expire while clocks differ, disks are lost, and older writes arrive late",
                     EXPIRY,
                 )
             },
@@ -353,7 +353,7 @@ impl Profile {
                 timeout: Duration::from_secs(2),
                 ..Self::of_few_keys(
                     "lifetimes",
-                    "values live for their TTLs, up to 45 s, while one, most and all clocks are far off and corrected",
+                    "TTLs of up to 45 s must be honored while one, most or all clocks are far off and then corrected",
                     LIFETIMES,
                 )
             },
@@ -364,7 +364,7 @@ impl Profile {
                 without_sites: &[Site::RefuseClient, Site::QueueClient],
                 ..Self::of(
                     "lives",
-                    "nodes lose their disks, old copies come back, deletes are forgotten all the while; strict quorums",
+                    "disks are lost or restored from old copies while tombstones are purged, with strict quorums",
                     &[LOSS, NETWORK, PARTITION, PROCESS, CLOCK],
                 )
             }
@@ -375,7 +375,7 @@ impl Profile {
                 forgets: true,
                 ..Self::of(
                     "graves",
-                    "deletes are forgotten while hints and fallbacks stand in for nodes that are away",
+                    "tombstones are purged while fallback nodes store hints for nodes that are down",
                     &[NETWORK, PARTITION, PROCESS, CLOCK],
                 )
             }
@@ -385,7 +385,7 @@ impl Profile {
                 timeout: Duration::from_secs(4),
                 ..Self::of_few_keys(
                     "thin",
-                    "disks are lost, and nodes cut off, one after the other: hardly more nodes than owners, few keys",
+                    "repeated disk losses and isolated nodes, with few keys and barely more nodes than replicas",
                     THIN,
                 )
             },
@@ -394,7 +394,7 @@ impl Profile {
                 timeout: Duration::from_secs(8),
                 ..Self::of_few_keys(
                     "late",
-                    "writes are under way while disks are lost and tombstones forgotten: few keys, patient clients",
+                    "writes with long timeouts are in flight while disks are lost and tombstones are purged, with few keys",
                     LATE,
                 )
             },
@@ -406,7 +406,7 @@ impl Profile {
                 timeout: Duration::from_secs(4),
                 ..Self::of_few_keys(
                     "rebuilt",
-                    "disks are lost, recoveries take long, clocks are off and tombstones are purged: more nodes than owners",
+                    "lost disks, slow rebuilds, wrong clocks and tombstone purges, with more nodes than replicas",
                     REBUILT,
                 )
             },
@@ -418,7 +418,7 @@ impl Profile {
                 sites: 0.0,
                 ..Self::of_few_keys(
                     "horizons",
-                    "a node recovers for long, without anti-entropy, while others go on purging tombstones",
+                    "one node is rebuilt slowly, without anti-entropy, while the others try to purge tombstones",
                     HORIZONS,
                 )
             },
@@ -428,7 +428,7 @@ impl Profile {
                 timeout: Duration::from_secs(2),
                 ..Self::of_few_keys(
                     "beginning",
-                    "nodes are absent from a new cluster at first, or end within a second, with the flag for that and without",
+                    "a new cluster starts with nodes that are missing or crash within a second, with and without --new-cluster",
                     BEGINNING,
                 )
             },
@@ -437,7 +437,7 @@ impl Profile {
                 sites: 0.0,
                 ..Self::of(
                     "processes",
-                    "second processes of nodes on copies of their disks, and nodes of another cluster",
+                    "duplicate processes run on copies of a node's disk, and nodes of another cluster connect",
                     &[PROCESSES],
                 )
             }
@@ -446,7 +446,7 @@ impl Profile {
                 rot: 1.0,
                 ..Self::of(
                     "rot",
-                    "files rot, but never all that an ack stood for; what was lost may be missed until it is healed",
+                    "files are corrupted, but never all copies of an acknowledged write; reads may miss it until it is repaired",
                     &rotting,
                 )
             },
@@ -455,7 +455,7 @@ impl Profile {
                 beyond: 1.0,
                 ..Self::of(
                     "beyond",
-                    "as much rots as may rot, or more; nothing is made up, damage is noticed, replicas come to agree",
+                    "corruption may destroy all copies of a write; it must be detected and never served, and replicas must converge",
                     &rotting,
                 )
             },
@@ -473,7 +473,7 @@ impl Profile {
             Self::of_polls("polls", "long polls, with pauses between writes; they must return promptly", &[POLLS]),
             Self {
                 atomic: 1.0,
-                ..Self::of_polls("leases", "long polls of values that expire and are written on conditions", &[POLLS, FEATURES])
+                ..Self::of_polls("leases", "long polls on keys with TTLs and conditional writes", &[POLLS, FEATURES])
             },
             Self {
                 keys: 20..=150,
@@ -485,7 +485,7 @@ impl Profile {
                 operations: 400..=800,
                 ..Self::of(
                     "queues",
-                    "small capacities for reads, writes, hints and repairs",
+                    "small queues and limits for reads, writes, hints and repairs",
                     &[NETWORK, PARTITION, PROCESS, ROT, CLIENT],
                 )
             },
@@ -497,7 +497,7 @@ impl Profile {
                 timeout: Duration::from_secs(2),
                 ..Self::of_few_keys(
                     "tables",
-                    "small capacities for promises, lists and purges",
+                    "small tables and limits for conditional writes, key listings and tombstone purges",
                     &[LATE, FEATURES, &[(Fault::Kill, 0.0, 8.0)]].concat(),
                 )
             },
