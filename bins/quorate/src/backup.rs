@@ -1,7 +1,8 @@
-use std::{io, process::ExitCode};
+use std::{io, process::ExitCode, sync::Arc};
 
 use anyhow::{Context, Result, bail};
-use quorate_storage::{RealFs, doctor::ReadOnlyFs, lock_dir_unchanged};
+use quorate_server::local::{self, RestoredNode};
+use quorate_storage::{RealFs, VerifiedBackup, doctor::ReadOnlyFs, lock_dir_unchanged};
 
 use crate::{
     args::{BackupArgs, RestoreArgs},
@@ -11,6 +12,13 @@ use crate::{
 };
 
 mod whole_cluster;
+
+const OLD_BACKUP: &str = "\
+warning: an earlier release wrote this backup, so it contains neither the cluster's level nor its layout.
+In a running cluster, the node gets both from its peers. If you are restoring every node:
+- Run `quorate upgrade finish` afterwards, to enable conditions, TTLs, lists and content types.
+- If the layout was ever changed, do not use these backups: keys would be missing. Import a `backup --all` file instead.
+";
 
 /// Runs `quorate backup`: asks a node to write a backup, and prints its path on that node's machine.
 pub(crate) fn backup(args: &BackupArgs) -> Result<ExitCode> {
@@ -43,16 +51,15 @@ pub(crate) fn restore(args: &RestoreArgs) -> Result<ExitCode> {
     check_new(backup_dir, data_dir)?;
     let mut shown = Progress { percent: 0, is_shown: can_rewrite_lines(&io::stderr()) };
     let mut each = |done, all| shown.show(done, all);
-    let restored = quorate_storage::restore(
-        &ReadOnlyFs,
-        backup_dir,
-        &RealFs,
-        data_dir,
-        *id,
-        wall_ms(),
-        &mut each,
-    )
-    .with_context(|| format!("cannot restore {}", backup_dir.display()))?;
+    let mut restore = || -> Result<RestoredNode> {
+        let backup = VerifiedBackup::open(&ReadOnlyFs, backup_dir, &mut each)?;
+        Ok(local::restore(backup, Arc::new(RealFs), data_dir, *id, wall_ms())?)
+    };
+    let RestoredNode { store: restored, epoch, .. } =
+        restore().with_context(|| format!("cannot restore {}", backup_dir.display()))?;
+    if epoch.is_none() {
+        note(OLD_BACKUP);
+    }
     print(format!(
         "Restored {} files ({} bytes) of node {} to {}.\n",
         restored.files,

@@ -13,10 +13,10 @@ use quorate_ring::{MAX_NODES, RingNode};
 
 use crate::{
     Ballot, ChangeProgress, Epoch, EpochAnswer, EpochState, Layout, LayoutNode, Letter, Question,
-    Vote,
+    Restore, Vote,
 };
 
-/// The version of the format that [`EpochState::encode`] writes.
+/// The version of the formats on disk.
 const FORMAT: u8 = 1;
 
 /// The bytes are not a valid epoch, node state or message in a known format version.
@@ -41,6 +41,19 @@ fn decode<T: Encoded>(mut bytes: &[u8]) -> Result<T, EpochDecodeError> {
     value.ok_or(EpochDecodeError)
 }
 
+fn encode_versioned(value: &impl Encoded) -> Vec<u8> {
+    let mut out = vec![FORMAT];
+    value.put(&mut out);
+    out
+}
+
+fn decode_versioned<T: Encoded>(bytes: &[u8]) -> Result<T, EpochDecodeError> {
+    match bytes.split_first() {
+        Some((&FORMAT, value)) => decode(value),
+        _ => Err(EpochDecodeError),
+    }
+}
+
 impl Epoch {
     /// Serializes the epoch.
     #[must_use]
@@ -61,9 +74,7 @@ impl EpochState {
     /// Serializes the state for storage on disk.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        let mut out = vec![FORMAT];
-        self.put(&mut out);
-        out
+        encode_versioned(self)
     }
 
     /// Deserializes the output of [`encode`](Self::encode).
@@ -71,10 +82,23 @@ impl EpochState {
     /// # Errors
     /// [`EpochDecodeError`] if `bytes` is not a valid encoding.
     pub fn decode(bytes: &[u8]) -> Result<Self, EpochDecodeError> {
-        match bytes.split_first() {
-            Some((&FORMAT, state)) => decode(state),
-            _ => Err(EpochDecodeError),
-        }
+        decode_versioned(bytes)
+    }
+}
+
+impl Restore {
+    /// Serializes the record for storage on disk.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        encode_versioned(self)
+    }
+
+    /// Deserializes the output of [`encode`](Self::encode).
+    ///
+    /// # Errors
+    /// [`EpochDecodeError`] if `bytes` is not a valid encoding.
+    pub fn decode(bytes: &[u8]) -> Result<Self, EpochDecodeError> {
+        decode_versioned(bytes)
     }
 }
 
@@ -328,6 +352,26 @@ impl Encoded for EpochState {
     }
 }
 
+impl Encoded for Restore {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.incarnation.put(out);
+        self.source.put(out);
+        self.epoch.put(out);
+        self.owned.put(out);
+        self.received.put(out);
+    }
+
+    fn read(input: &mut &[u8]) -> Option<Self> {
+        Some(Self {
+            incarnation: u64::read(input)?,
+            source: NodeId::read(input)?,
+            epoch: u64::read(input)?,
+            owned: Option::read(input)?,
+            received: Option::read(input)?,
+        })
+    }
+}
+
 impl Encoded for ChangeProgress {
     fn put(&self, out: &mut Vec<u8>) {
         self.is_ready.put(out);
@@ -371,6 +415,10 @@ impl Encoded for Question {
                 out.push(6);
                 addr.put(out);
             }
+            Self::Restored(restore) => {
+                out.push(7);
+                restore.put(out);
+            }
         }
     }
 
@@ -383,6 +431,7 @@ impl Encoded for Question {
             4 => Self::Votes,
             5 => Self::Progress,
             6 => Self::Join(Option::read(input)?),
+            7 => Self::Restored(Box::new(Restore::read(input)?)),
             _ => return None,
         })
     }

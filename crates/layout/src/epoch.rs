@@ -7,6 +7,10 @@ use quorate_record::{NodeId, Timestamp, Writer};
 
 use crate::Layout;
 
+/// An epoch that is forced without a vote takes the next multiple of this as its number, so that it
+/// supersedes epochs that the lost nodes may have decided.
+pub(crate) const FORCED_STEP: u64 = 65_536;
+
 /// A numbered version of the cluster's membership. It holds one layout, or the old and the new
 /// layout during a layout change.
 ///
@@ -121,6 +125,22 @@ impl Epoch {
     pub fn names(&self, writer: Writer) -> bool {
         planted!(EpochWithoutIncarnations, return true);
         self.incarnations.get(&writer.node).is_some_and(|known| *known >= writer.incarnation)
+    }
+
+    /// Whether this epoch can be a successor of `earlier`. A vote never lowers an incarnation, so
+    /// this is false for an epoch from before a restore that has led to `earlier`.
+    pub(crate) fn may_follow(&self, earlier: &Self) -> bool {
+        let is_kept = |(&node, &incarnation)| {
+            self.incarnations.get(&node).is_some_and(|own| *own >= incarnation)
+        };
+        // A forced epoch supersedes epochs that its proposer never saw.
+        self.number / FORCED_STEP > earlier.number / FORCED_STEP
+            || earlier.incarnations.iter().all(is_kept)
+    }
+
+    pub(crate) fn without_addresses(&self) -> Self {
+        let after = self.after.as_ref().map(Layout::without_addresses);
+        Self { before: self.before.without_addresses(), after, ..self.clone() }
     }
 
     /// The address that a node had when the epoch was decided.

@@ -4,6 +4,7 @@
 mod answering;
 mod attempt;
 mod change;
+mod restoring;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -14,8 +15,11 @@ use std::{
 use quorate_planted::planted;
 use quorate_record::{NodeId, Timestamp, Writer};
 
-use self::attempt::Attempt;
-pub use self::change::{ChangeError, LayoutChange};
+use self::{attempt::Attempt, restoring::Restores};
+pub use self::{
+    change::{ChangeError, LayoutChange},
+    restoring::RestoreWait,
+};
 use crate::{
     ChangeProgress, Epoch, EpochAnswer, EpochState, Letter, Placement, Question, Vote, lacks_data,
 };
@@ -127,6 +131,7 @@ pub struct Epochs {
     told_votes: BTreeMap<NodeId, bool>,
     has_any_voted: bool,
     gone: BTreeSet<NodeId>,
+    restores: Restores,
     /// When the current undecided vote began.
     voting_since: Option<Instant>,
     awaited: BTreeSet<NodeId>,
@@ -174,6 +179,7 @@ impl Epochs {
             told_votes: BTreeMap::new(),
             has_any_voted: false,
             gone: BTreeSet::new(),
+            restores: Restores::default(),
             voting_since: state.vote.promised.map(|_| now),
             awaited: BTreeSet::new(),
             reports: BTreeMap::new(),
@@ -370,6 +376,7 @@ impl Epochs {
         self.attempt = None;
         self.told_votes.clear();
         self.has_any_voted = false;
+        self.restores.begin_epoch(self.own.node, &known, &epoch);
         self.voting_since = None;
         self.reports.clear();
         self.joining.retain(|node, _| !epoch.is_member(*node));
@@ -475,6 +482,7 @@ impl Epochs {
             if may_ask {
                 self.asked_at = Some(now);
                 self.announce();
+                self.report_restore();
             }
             return;
         }
@@ -482,6 +490,7 @@ impl Epochs {
             if may_ask {
                 self.asked_at = Some(now);
                 self.ask_voters(&Question::Votes, false);
+                self.report_restore();
                 self.take_over_votes(now);
             }
             return;
@@ -544,8 +553,8 @@ impl Epochs {
 
     /// Passes a decided epoch to the driver, if it is newer than any known so far.
     fn find(&mut self, epoch: Arc<Epoch>) {
-        let latest = self.found.as_ref().unwrap_or(&self.state.epoch).number;
-        if epoch.number > latest {
+        let latest = self.found.as_ref().unwrap_or(&self.state.epoch);
+        if epoch.number > latest.number && epoch.may_follow(latest) {
             self.found = Some(Arc::clone(&epoch));
             self.actions.push_back(EpochAction::Found(epoch));
         }

@@ -157,6 +157,13 @@ impl Layout {
         self.w
     }
 
+    /// A copy of this layout in which no node has an address.
+    #[must_use]
+    pub fn without_addresses(&self) -> Self {
+        let nodes = self.nodes.iter().map(|node| LayoutNode::new(node.place.clone())).collect();
+        Self { nodes, ..*self }
+    }
+
     /// Whether both layouts have the same key placement and quorums. Node addresses are ignored.
     #[must_use]
     pub fn places_like(&self, other: &Self) -> bool {

@@ -6,16 +6,20 @@ mod epochs;
 mod layout;
 mod message;
 mod placement;
+mod restore;
 mod state;
 mod vote;
 
 pub use codec::EpochDecodeError;
 pub use epoch::Epoch;
-pub use epochs::{ChangeError, EpochAction, EpochEvent, Epochs, Joining, LayoutChange};
+pub use epochs::{
+    ChangeError, EpochAction, EpochEvent, Epochs, Joining, LayoutChange, RestoreWait,
+};
 pub use layout::{Layout, LayoutError, LayoutNode, MAX_ADDR_BYTES};
 #[expect(deprecated, reason = "the former names are exported too")]
 pub use message::{Answer, Progress};
 pub use message::{ChangeProgress, EpochAnswer, Letter, Question};
 pub use placement::{Placement, gained, lacks_data};
+pub use restore::Restore;
 pub use state::EpochState;
 pub use vote::{Ballot, Vote};

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use quorate_record::{NodeId, Timestamp};
 
-use crate::{Ballot, Epoch, Vote};
+use crate::{Ballot, Epoch, Restore, Vote};
 
 /// A message envelope: a request or response, with the sender's epoch and the node incarnations
 /// that it knows.
@@ -54,6 +54,9 @@ pub enum Question {
     /// Announces that the sender, which is not a member, is ready to join and listens on this
     /// address. The response is [`EpochAnswer::Noted`].
     Join(Option<String>),
+    /// Reports that the sender was restored from a backup after its epoch was decided. The response
+    /// is [`EpochAnswer::Noted`].
+    Restored(Box<Restore>),
 }
 
 /// The response to a [`Question`].

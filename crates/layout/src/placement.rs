@@ -137,7 +137,8 @@ impl Placement {
     }
 }
 
-fn ends<'r>(rings: impl Iterator<Item = &'r Ring<NodeId>>) -> Vec<u64> {
+/// The last token of each range that has the same owners in all `rings`.
+pub(crate) fn ends<'r>(rings: impl Iterator<Item = &'r Ring<NodeId>>) -> Vec<u64> {
     let ranges = rings.flat_map(|ring| ring.arcs().map(|(range, _)| *range.end()));
     let mut ends: Vec<u64> = ranges.collect();
     ends.sort_unstable();

@@ -76,6 +76,17 @@ impl EpochState {
         Self { named_from: UNTOLD, ..Self::new(epoch) }
     }
 
+    /// The initial state of `node` after a restore from a backup of `source` that has this state.
+    ///
+    /// It has no vote, because `source` may have voted after the backup. It has no addresses either,
+    /// so that a restored copy of a cluster cannot connect to the original.
+    #[must_use]
+    pub fn restored(&self, source: NodeId, node: NodeId) -> Self {
+        let told = Self::told(node, self.epoch.without_addresses());
+        let named_from = if node == source { self.named_from } else { told.named_from };
+        Self { named_from, known: self.known.clone(), round: self.round, ..told }
+    }
+
     /// Whether the node is a member in this epoch.
     #[must_use]
     pub fn is_member(&self, node: NodeId) -> bool {

@@ -7,9 +7,11 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
+use quorate_layout::{Epoch, EpochState, Layout};
 use quorate_node::{Level, Refusal, StoreOp, StoreResult};
+use quorate_record::NodeId;
 use quorate_storage::{
-    ClusterNote, HintLog, LayoutFile, LogError, SnapshotError, Store, StoreCapacity, fs::Fs,
+    ClusterNote, HintLog, LayoutFile, LogError, Meta, SnapshotError, Store, StoreCapacity, fs::Fs,
 };
 
 use crate::{Local, level_file};
@@ -17,9 +19,12 @@ use crate::{Local, level_file};
 /// The open data directory of a running node, which executes its [`StoreOp`]s.
 pub struct DataDir {
     local: Local,
-    fs: Arc<dyn Fs>,
+    pub(crate) fs: Arc<dyn Fs>,
     path: PathBuf,
-    layout_file: Mutex<LayoutFile>,
+    /// The file `layout`, and the state that was last written to it.
+    layout_file: Mutex<(LayoutFile, Vec<u8>)>,
+    /// The node, if its directory was restored from a backup.
+    pub(crate) restored_node: Option<NodeId>,
 }
 
 /// The kind of thread on which a driver with an event loop should [execute](DataDir::execute) a
@@ -52,8 +57,24 @@ impl Lane {
 }
 
 impl DataDir {
-    pub(crate) fn new(local: Local, fs: Arc<dyn Fs>, path: &Path, layout_file: LayoutFile) -> Self {
-        Self { local, fs, path: path.to_owned(), layout_file: Mutex::new(layout_file) }
+    pub(crate) fn new(
+        local: Local,
+        fs: Arc<dyn Fs>,
+        path: &Path,
+        layout: (LayoutFile, Vec<u8>),
+    ) -> Self {
+        Self {
+            local,
+            fs,
+            path: path.to_owned(),
+            layout_file: Mutex::new(layout),
+            restored_node: None,
+        }
+    }
+
+    /// The encoded [`EpochState`](quorate_layout::EpochState) that the node last persisted.
+    pub(crate) fn saved_layout(&self) -> Vec<u8> {
+        self.layout_file.lock().unwrap_or_else(PoisonError::into_inner).1.clone()
     }
 
     /// The records that the node holds as a replica.
@@ -82,6 +103,19 @@ impl DataDir {
         &self.path
     }
 
+    /// Assigns the directory of a node that has never held data to the cluster with this
+    /// fingerprint. At its next start, the node asks the nodes of `layout` for the current epoch.
+    ///
+    /// # Errors
+    /// Any file system error.
+    pub fn assign_to_cluster(&self, fingerprint: u64, layout: Layout) -> io::Result<()> {
+        let state = EpochState::untold(Epoch::founding(layout)).encode();
+        self.layout_file.lock().unwrap_or_else(PoisonError::into_inner).0.write(&state)?;
+        let meta = Meta::read(&*self.fs, &self.path).map_err(io::Error::other)?;
+        let meta = Meta { cluster: fingerprint, ..meta.ok_or(io::ErrorKind::NotFound)? };
+        meta.renew(&*self.fs, &self.path, 0).map(drop).map_err(io::Error::other)
+    }
+
     /// Executes a store operation. Returns `None` if the result arrives later in
     /// [`completions`](Self::completions), or if the operation has no result. The call blocks
     /// unless the operation belongs to [`Lane::Inline`].
@@ -96,8 +130,11 @@ impl DataDir {
                 Some(written("level", saved))
             }
             StoreOp::SaveLayout { state } => {
-                let mut file = self.layout_file.lock().unwrap_or_else(PoisonError::into_inner);
-                Some(written("layout", file.write(&state)))
+                let mut layout = self.layout_file.lock().unwrap_or_else(PoisonError::into_inner);
+                let saved =
+                    self.update_restore(&layout.1, &state).and_then(|()| layout.0.write(&state));
+                let saved = saved.map(|()| layout.1 = state);
+                Some(written("layout", saved))
             }
             StoreOp::SaveClusterId { id } => {
                 let note = ClusterNote { id: id.number(), is_confirmed: id.is_confirmed() };

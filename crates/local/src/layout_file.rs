@@ -5,47 +5,69 @@ use std::{io, path::Path, sync::Arc};
 use quorate_layout::{Epoch, EpochState, Layout};
 use quorate_node::{Level, Levels};
 use quorate_record::NodeId;
-use quorate_storage::{LayoutFile, Meta, fs::Fs};
+use quorate_storage::{LayoutFile, fs::Fs};
 
-use crate::{OpenError, StartError};
+use crate::StartError;
 
-/// Whether an existing data directory has a missing or damaged `layout` file. From
-/// [`Level::LAYOUTS`] on, every data directory must have one.
-pub(crate) fn is_lost(fs: Arc<dyn Fs>, dir: &Path, levels: Levels) -> Result<bool, StartError> {
-    if Meta::read(&*fs, dir).map_err(OpenError::from)?.is_none() {
-        return Ok(false);
-    }
+/// What an existing data directory has in its `layout` file.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Stored {
+    State(Box<EpochState>),
+    /// There is no file, and the node cannot have voted.
+    Absent,
+    /// The file is damaged, or missing although every data directory has one from
+    /// [`Level::LAYOUTS`] on.
+    Lost,
+}
+
+/// Reads the `layout` file of a data directory that is not new.
+pub(crate) fn read(fs: Arc<dyn Fs>, dir: &Path, levels: Levels) -> Result<Stored, StartError> {
     match LayoutFile::open(fs, dir) {
-        Ok((_, content)) => Ok(content.is_none() && levels.reached >= Level::LAYOUTS),
-        Err(error) if error.kind() == io::ErrorKind::InvalidData => Ok(true),
+        Ok((_, Some(content))) => Ok(Stored::State(Box::new(decode(&content)?))),
+        Ok((_, None)) if levels.reached < Level::LAYOUTS => Ok(Stored::Absent),
+        Ok((_, None)) => Ok(Stored::Lost),
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => Ok(Stored::Lost),
         Err(error) => Err(error.into()),
     }
 }
 
-/// Reads the `layout` file. If there is none, the node starts with the layout that a member has
-/// reported, or else with the cluster's initial layout.
+/// The layout that a node starts with if it has no `layout` file.
+pub(crate) enum Initial {
+    /// A member has reported this epoch.
+    Reported(Epoch),
+    /// The cluster was created with this layout.
+    Founding(Layout),
+    /// The node knows no epoch of its cluster, and asks the nodes of this layout for one.
+    Unknown(Layout),
+}
+
+/// Opens the `layout` file, and creates it if there is none.
 pub(crate) fn open(
     fs: Arc<dyn Fs>,
     dir: &Path,
     id: NodeId,
-    founding: Layout,
-    reported: Option<Epoch>,
+    initial: Initial,
 ) -> Result<(LayoutFile, EpochState), StartError> {
     let (mut file, content) = LayoutFile::open(fs, dir).map_err(StartError::Layout)?;
     if let Some(content) = content {
-        let state = EpochState::decode(&content);
-        return Ok((file, state.map_err(|error| StartError::Layout(io::Error::other(error)))?));
+        return Ok((file, decode(&content)?));
     }
-    let state = match reported {
-        Some(epoch) => EpochState::told(id, epoch),
-        None if founding.has(id) => EpochState::new(Epoch::founding(founding)),
-        None => EpochState::untold(Epoch::founding(founding)),
+    let state = match initial {
+        Initial::Reported(epoch) => EpochState::told(id, epoch),
+        Initial::Founding(layout) if layout.has(id) => EpochState::new(Epoch::founding(layout)),
+        Initial::Founding(layout) => EpochState::untold(Epoch::founding(layout)),
+        // This is not saved, so that a corrected configuration applies at the next start.
+        Initial::Unknown(layout) => return Ok((file, EpochState::untold(Epoch::founding(layout)))),
     };
     // A failure is safe: the node writes the file again before it votes.
     if let Err(error) = file.write(&state.encode()) {
         tracing::warn!(%error, "cannot write the file `layout`");
     }
     Ok((file, state))
+}
+
+fn decode(content: &[u8]) -> Result<EpochState, StartError> {
+    EpochState::decode(content).map_err(|error| StartError::Layout(io::Error::other(error)))
 }
 
 #[cfg(test)]
@@ -60,9 +82,9 @@ mod tests {
         NodeId::new(text).unwrap()
     }
 
-    fn founding() -> Layout {
+    fn founding() -> Initial {
         let nodes = ["n1", "n2", "n3"].map(|name| LayoutNode::new(RingNode::new(id(name))));
-        Layout::new(nodes.into(), 8, 3, 2, 2).unwrap()
+        Initial::Founding(Layout::new(nodes.into(), 8, 3, 2, 2).unwrap())
     }
 
     #[test]
@@ -71,7 +93,7 @@ mod tests {
         let state = |name: &str| {
             let dir = Path::new("/data").join(name);
             fs.create_dir_all(&dir).unwrap();
-            let (_, state) = open(Arc::new(fs.clone()), &dir, id(name), founding(), None).unwrap();
+            let (_, state) = open(Arc::new(fs.clone()), &dir, id(name), founding()).unwrap();
             (state.is_member(id(name)), state.epoch.number)
         };
         assert_eq!(state("n1"), (true, 0));
@@ -83,12 +105,9 @@ mod tests {
         let (fs, dir, node) = (FaultFs::new(), Path::new("/data"), id("n1"));
         fs.create_dir_all(dir).unwrap();
         let [new, old] = [Level::LAYOUTS, Level::PROMISES].map(|level| Levels::new(level, level));
-        let is_lost = |levels| is_lost(Arc::new(fs.clone()), dir, levels).unwrap();
-        assert!(!is_lost(new), "the directory is new");
-
-        Meta::open(&fs, dir, Meta { node, cluster: 1, incarnation: 1 }).unwrap();
+        let is_lost = |levels| read(Arc::new(fs.clone()), dir, levels).unwrap() == Stored::Lost;
         assert!(is_lost(new) && !is_lost(old));
-        open(Arc::new(fs.clone()), dir, node, founding(), None).unwrap();
+        open(Arc::new(fs.clone()), dir, node, founding()).unwrap();
         assert!(!is_lost(new));
         fs.tamper(&dir.join("layout"), |bytes| bytes.fill(1)).unwrap();
         assert!(is_lost(new) && is_lost(old));

@@ -2,6 +2,7 @@
 //!
 //! The server runs this on real files, and the simulator on simulated ones.
 
+mod backup;
 mod compat;
 mod data_dir;
 mod execute;
@@ -10,6 +11,7 @@ mod level_file;
 mod open;
 mod start;
 
+pub use backup::{RestoreError, RestoredNode, restore};
 pub use compat::*;
 pub use data_dir::{DataDir, Lane};
 pub use open::{HINTS_DIR, LocalOptions, OpenError, Opened};

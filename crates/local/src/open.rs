@@ -87,8 +87,21 @@ impl Local {
         wall_ms: u64,
         on_progress: impl Fn() + Clone + Send + Sync + 'static,
     ) -> Result<Opened, OpenError> {
+        Self::open_in(fs, dir, node, ring.fingerprint(), options, wall_ms, on_progress)
+    }
+
+    /// Like [`open`](Self::open), for the cluster with this fingerprint.
+    pub(crate) fn open_in(
+        fs: Arc<dyn Fs>,
+        dir: &Path,
+        node: NodeId,
+        fingerprint: u64,
+        options: &LocalOptions,
+        wall_ms: u64,
+        on_progress: impl Fn() + Clone + Send + Sync + 'static,
+    ) -> Result<Opened, OpenError> {
         // Incarnations are numbered by their wall-clock start time, so later ones are greater.
-        let wanted = Meta { node, cluster: ring.fingerprint(), incarnation: wall_ms };
+        let wanted = Meta { node, cluster: fingerprint, incarnation: wall_ms };
         let mut meta = Meta::open(&*fs, dir, wanted)?;
         let before = meta.incarnation;
         let progress = Box::new(on_progress.clone());

@@ -14,11 +14,15 @@ use quorate_node::{
 use quorate_quorum::Quorum;
 use quorate_record::{NodeId, Timestamp};
 use quorate_storage::{
-    ClusterNote, DEFAULT_MAX_PROMISES, HintsRecovered, Recovered, StoreCapacity,
+    ClusterNote, DEFAULT_MAX_PROMISES, HintsRecovered, Meta, Recovered, StoreCapacity,
     fs::{Fs, create_dir_durably},
 };
 
-use crate::{DataDir, Local, LocalOptions, OpenError, Opened, layout_file, level_file};
+use crate::{
+    DataDir, Local, LocalOptions, OpenError, Opened, backup,
+    layout_file::{self, Initial, Stored},
+    level_file,
+};
 
 /// The settings of a node. Everything else comes from its data directory.
 #[non_exhaustive]
@@ -26,8 +30,12 @@ use crate::{DataDir, Local, LocalOptions, OpenError, Opened, layout_file, level_
 pub struct StartConfig {
     /// The node's id.
     pub id: NodeId,
-    /// The cluster's initial layout. It identifies the cluster, and need not contain this node.
+    /// The configured layout, which need not contain this node. It must be the cluster's initial
+    /// layout, unless the data directory has a later one or `fingerprint` is set.
     pub founding: Layout,
+    /// The fingerprint of the cluster's initial layout, which identifies the cluster, as reported
+    /// by a member.
+    pub fingerprint: Option<u64>,
     /// The cluster's current layout and its epoch number, as reported by a member. It is used only
     /// if the data directory has no saved layout.
     pub reported_epoch: Option<Epoch>,
@@ -63,6 +71,8 @@ pub struct Started {
     pub node: Node,
     /// The open data directory.
     pub data_dir: DataDir,
+    /// The fingerprint of the cluster's initial layout.
+    pub fingerprint: u64,
     /// The result of recovering the store.
     pub store_found: Recovered,
     /// The result of recovering the hint queue.
@@ -103,6 +113,7 @@ impl StartConfig {
         let quorum = Quorum::new(founding.n(), founding.r(), founding.w(), true);
         Self {
             id,
+            fingerprint: None,
             reported_epoch: None,
             addr: None,
             process,
@@ -117,6 +128,12 @@ impl StartConfig {
             founding,
         }
     }
+
+    fn use_quorums_of(&mut self, layout: &Layout) {
+        let quorum = Quorum::new(layout.n(), layout.r(), layout.w(), self.requests.quorum.sloppy());
+        self.requests.quorum = quorum.expect("a layout has a valid quorum");
+        self.options.write_quorum = layout.w();
+    }
 }
 
 /// Opens or creates the data directory `dir`, recovers it, and builds the node.
@@ -129,16 +146,29 @@ impl StartConfig {
 pub fn start(
     fs: Arc<dyn Fs>,
     dir: &Path,
-    config: StartConfig,
+    mut config: StartConfig,
     clock: impl Fn() -> Now,
     on_progress: impl Fn() + Clone + Send + Sync + 'static,
 ) -> Result<Started, StartError> {
-    let (id, ring) = (config.id, config.founding.ring());
+    let (id, mut ring) = (config.id, config.founding.ring());
     create_dir_durably(&*fs, dir)?;
     let levels = level_file::open(&*fs, dir)?;
+    let meta = Meta::read(&*fs, dir).map_err(OpenError::from)?;
+    let stored = meta.map(|_| layout_file::read(Arc::clone(&fs), dir, levels)).transpose()?;
+    let restore = backup::read_restore(Arc::clone(&fs), dir)?;
+    // Only a founder that is still in the initial layout takes that layout from its configuration.
+    let has_own_layout = restore.is_some()
+        || match &stored {
+            Some(Stored::State(state)) => state.epoch.number > 0 || !state.is_member(id),
+            Some(Stored::Lost) => true,
+            Some(Stored::Absent) | None => false,
+        };
+    let own_fingerprint = meta.filter(|_| has_own_layout).map(|meta| meta.cluster);
+    let fingerprint = config.fingerprint.or(own_fingerprint).unwrap_or(ring.fingerprint());
+    let is_founding = fingerprint == ring.fingerprint();
     // The node may have forgotten a vote on a layout change, so it must not count toward quorums
     // until it is rebuilt.
-    if layout_file::is_lost(Arc::clone(&fs), dir, levels)? {
+    if stored == Some(Stored::Lost) {
         tracing::error!(
             "the file `layout` is missing or damaged, and with it the vote of this node on layout changes; the node is rebuilt from \
              its peers before it counts toward quorums"
@@ -146,11 +176,27 @@ pub fn start(
         Local::renew(&*fs, dir, 0, clock().wall_ms)?;
         let _ = fs.remove(&dir.join("layout")); // it may be missing
     }
-    let opened =
-        Local::open(Arc::clone(&fs), dir, id, &ring, &config.files, clock().wall_ms, on_progress)?;
+    let opened = Local::open_in(
+        Arc::clone(&fs),
+        dir,
+        id,
+        fingerprint,
+        &config.files,
+        clock().wall_ms,
+        on_progress,
+    )?;
     log_recovery(&opened);
-    let (layout_file, layout) =
-        layout_file::open(Arc::clone(&fs), dir, id, config.founding, config.reported_epoch)?;
+    let initial = match config.reported_epoch.take() {
+        Some(epoch) => Initial::Reported(epoch),
+        None if is_founding => Initial::Founding(config.founding.clone()),
+        None => Initial::Unknown(config.founding.clone()),
+    };
+    let (layout_file, layout) = layout_file::open(Arc::clone(&fs), dir, id, initial)?;
+    if !is_founding {
+        ring = layout.epoch.before.ring();
+        config.use_quorums_of(&layout.epoch.before);
+    }
+    let layout_file = (layout_file, layout.encode());
     let cluster = match ClusterNote::try_read(&*fs, dir)? {
         Some(ClusterNote { id, is_confirmed: true }) => ClusterId::confirmed(id),
         Some(ClusterNote { id, is_confirmed: false }) => ClusterId::provisional(id),
@@ -163,6 +209,8 @@ pub fn start(
     let Opened { local, notes, store_found, hints_found, .. } = opened;
     (node.notes, node.hints) = (notes, local.hints.summary());
     (node.levels, node.layout, node.addr) = (Some(levels), Some(layout), config.addr);
+    let restored_node = restore.is_some().then_some(id);
+    node.restore = restore;
     node.identity = Some((config.process, cluster));
     (node.options, node.requests, node.limits) = (config.options, config.requests, config.limits);
     node.has_fast_path = config.has_fast_path;
@@ -177,8 +225,9 @@ pub fn start(
         local.store.capacities().set(capacity, limit);
         local.hints.capacities().set(capacity, limit);
     }
-    let data_dir = DataDir::new(local, fs, dir, layout_file);
-    Ok(Started { node, data_dir, store_found, hints_found })
+    let mut data_dir = DataDir::new(local, fs, dir, layout_file);
+    data_dir.restored_node = restored_node;
+    Ok(Started { node, data_dir, fingerprint, store_found, hints_found })
 }
 
 impl Opened {

@@ -11,7 +11,7 @@ use std::{
 
 use quorate_layout::{
     ChangeProgress, Epoch, EpochAction, EpochAnswer, EpochEvent, Epochs, Joining, Letter,
-    Placement, Question,
+    Placement, Question, RestoreWait,
 };
 use quorate_planted::planted;
 use quorate_record::{NodeId, Timestamp};
@@ -51,6 +51,8 @@ pub struct LayoutStatus {
     pub progress: Vec<(NodeId, ChangeProgress)>,
     /// Nodes that are ready to join.
     pub joining: Vec<(NodeId, Joining)>,
+    /// What the node waits for while the whole cluster is being restored from backups.
+    pub restore_wait: Option<RestoreWait>,
 }
 
 #[derive(Debug, Default)]
@@ -124,6 +126,7 @@ impl ClusterLayout {
             waits_for: epochs.waits_for().collect(),
             progress: progress.collect(),
             joining: epochs.joining().map(|(node, joining)| (node, joining.clone())).collect(),
+            restore_wait: epochs.restore_wait().cloned(),
         })
     }
 

@@ -122,13 +122,14 @@ impl Node {
         assert!(is_in_ring || config.layout.is_some(), "the ring has no node {id}");
 
         let (levels, identity) = (config.levels, config.identity);
-        let (layout, addr) = (config.layout.take(), config.addr.take());
+        let (layout, addr, restore) =
+            (config.layout.take(), config.addr.take(), config.restore.take());
         let mut node = Self::with_parts(config, now);
         if let Some(levels) = levels {
             node.start_levels(levels);
         }
         if let Some(layout) = layout {
-            node.start_layout(layout, addr, now);
+            node.start_layout(layout, addr, restore, now);
         }
         // After the layout: a node that is alone in it decides the id of the cluster.
         if let Some((process, cluster)) = identity {

@@ -210,6 +210,10 @@ bugs! {
         "A node keeps raising its write floor for tombstone purges after it has reported that floor in a layout vote.";
     VotesAtOnce, "votes-at-once",
         "A node that lost its disk votes on layout changes immediately, without recovering its earlier votes.";
+    RestoredVotesAtOnce, "restored-votes-at-once",
+        "A node that was restored from a backup votes on epochs without waiting for the other members.";
+    OutdatedBackupsAccepted, "outdated-backups-accepted",
+        "A restored cluster serves clients although too few of its backups have some ranges.";
     VotesAfterOneAnswer, "votes-after-one-answer",
         "A node that lost its disk votes on layout changes after asking only one other node about earlier votes.";
     PastFillingCounts, "past-filling-counts",

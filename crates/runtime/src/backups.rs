@@ -3,9 +3,7 @@
 use std::path::Path;
 
 use quorate_local::DataDir;
-use quorate_storage::{
-    BackupError, BackupInfo, Meta, MetaError, RealFs, remove_unfinished_backups,
-};
+use quorate_storage::{BackupError, BackupInfo, remove_unfinished_backups};
 
 use crate::clock::now;
 
@@ -14,10 +12,7 @@ const BACKUPS_DIR: &str = "backups";
 
 /// Writes a backup, and blocks until it is complete.
 pub(crate) fn write(data_dir: &DataDir, name: &str) -> Result<BackupInfo, BackupError> {
-    let dir = data_dir.path();
-    let missing = || BackupError::Meta(MetaError::Missing { path: dir.join("meta") });
-    let meta = Meta::read(&RealFs, dir)?.ok_or_else(missing)?;
-    data_dir.store().backup(&dir.join(BACKUPS_DIR).join(name), meta, now().wall_ms)
+    data_dir.backup(&data_dir.path().join(BACKUPS_DIR).join(name), now().wall_ms)
 }
 
 /// Removes backups that were interrupted by the end of an earlier process. Call it before any backup starts.

@@ -34,7 +34,7 @@ use crate::hint_log::{HintLog, HintLogOptions};
 use crate::layout_file::LayoutFile;
 use crate::log::{Drive, LogOptions};
 use crate::meta::{Meta, MetaError};
-use crate::note::{ClusterNote, LevelNote, ScrubNote};
+use crate::note::{AddressNote, ClusterNote, LevelNote, ScrubNote};
 use crate::recovery::OpenError;
 use crate::store::snapshot::{self, BadSnapshot, snapshot_number, snapshot_path};
 use crate::store::{Store, StoreOptions};
@@ -177,7 +177,7 @@ impl Diagnosis {
         self.problem(FileProblem { file, offset: None, bytes: None, what, meaning, advice });
     }
 
-    /// Checks the small optional files `scrub`, `cluster` and `level`.
+    /// Checks the small optional files `scrub`, `cluster`, `level` and `addresses`.
     fn notes(&mut self, fs: &dyn Fs, dir: &Path) {
         let scrub = ScrubNote::read(fs, dir).is_some();
         let cluster = ClusterNote::read(fs, dir).is_some();
@@ -193,6 +193,11 @@ impl Diagnosis {
                 "level",
                 level,
                 "nothing is lost: the node learns the level of its cluster from its peers",
+            ),
+            (
+                "addresses",
+                AddressNote::read(fs, dir).is_some(),
+                "nothing is lost: the node learns the addresses of the members from its peers",
             ),
         ] {
             let file = dir.join(name);

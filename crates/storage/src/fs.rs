@@ -9,7 +9,7 @@ use std::sync::Arc;
 use rustix::io::Errno;
 
 /// The read limit for small text files such as `meta`. All valid ones are shorter.
-const MAX_TEXT_BYTES: usize = 4096;
+const MAX_TEXT_BYTES: usize = 4 << 20;
 
 /// An open file that supports positioned reads and writes from multiple threads.
 pub trait File: Send + Sync {
@@ -258,7 +258,11 @@ pub(crate) fn read_text(fs: &dyn Fs, path: &Path) -> io::Result<Option<String>> 
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(error),
     };
-    let mut bytes = vec![0; MAX_TEXT_BYTES];
+    let mut bytes = vec![
+        0;
+        usize::try_from(file.size()?)
+            .map_or(MAX_TEXT_BYTES, |len| len.min(MAX_TEXT_BYTES))
+    ];
     let len = file.read_at(&mut bytes, 0)?;
     bytes.truncate(len);
     Ok(Some(String::from_utf8_lossy(&bytes).into_owned()))

@@ -38,7 +38,14 @@ impl LayoutFile {
     /// [`io::ErrorKind::InvalidData`] if the file has no valid content or has another format version. Any other I/O
     /// error, including a failure to bring its two copies back in sync.
     pub fn open(fs: Arc<dyn Fs>, dir: &Path) -> io::Result<(Self, Option<Vec<u8>>)> {
-        let path = dir.join("layout");
+        Self::open_at(fs, dir.join("layout"))
+    }
+
+    /// Like [`open`](Self::open), for a file of the same format at any path.
+    ///
+    /// # Errors
+    /// As [`open`](Self::open).
+    pub fn open_at(fs: Arc<dyn Fs>, path: PathBuf) -> io::Result<(Self, Option<Vec<u8>>)> {
         let file = match fs.open(&path) {
             Ok(file) => Some(file),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,

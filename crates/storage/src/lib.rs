@@ -56,7 +56,7 @@ pub use hint_log::{HintLog, HintLogOptions, HintLogStats, HintsRecovered, Mainta
 pub use layout_file::LayoutFile;
 pub use log::{Drive, Log, LogOptions, LogStats, OwnTurn, SyncPolicy};
 pub use meta::{Meta, MetaError};
-pub use note::{ClusterNote, LevelNote, ScrubNote};
+pub use note::{AddressNote, ClusterNote, LevelNote, ScrubNote};
 pub use queue::{LogAddress, LogError, Progress, Ticket, WrittenFrame};
 #[expect(deprecated, reason = "the former names are exported too")]
 pub use queue::{Place, Written};
@@ -64,10 +64,10 @@ pub use read::{ReadError, Walked};
 pub use recovery::{Damage, Frame, OpenError, Recovery};
 pub use segments::SegmentInfo;
 pub use store::{
-    Applied, BUCKETS, BackupError, BackupInfo, Bounds, CompactError, DEFAULT_MAX_PROMISES,
-    ExpiredValues, MAX_NOTES_BYTES, PromiseSurvey, Recovered, Restored, Scanned, ScrubPosition,
-    Scrubbed, SnapshotError, SnapshotInfo, Step, Store, StoreOptions, StoreStats, StoredKey,
-    UnfulfilledPromise, remove_unfinished_backups, restore,
+    Applied, Attachments, BUCKETS, BackupError, BackupInfo, Bounds, CompactError,
+    DEFAULT_MAX_PROMISES, ExpiredValues, MAX_NOTES_BYTES, PromiseSurvey, Recovered, Restored,
+    Scanned, ScrubPosition, Scrubbed, SnapshotError, SnapshotInfo, Step, Store, StoreOptions,
+    StoreStats, StoredKey, UnfulfilledPromise, VerifiedBackup, remove_unfinished_backups, restore,
 };
 
 /// Compiles the example in the README.

@@ -178,8 +178,7 @@ impl Meta {
     /// [`MetaError::Io`]. The file then has either the old or the new incarnation.
     pub fn renew(&self, fs: &dyn Fs, dir: &Path, wall_ms: u64) -> Result<Meta, MetaError> {
         let path = dir.join("meta");
-        let incarnation = wall_ms.max(self.incarnation.saturating_add(1));
-        let next = Meta { incarnation, ..*self };
+        let next = self.renewed(wall_ms);
         let before = read_text(fs, &path).ok().flatten();
         let version = before.and_then(|text| Meta::decode(&text).ok());
         let version = version.map_or(OLDEST_VERSION, |(_, version)| version);
@@ -187,6 +186,11 @@ impl Meta {
             Ok(()) => Ok(next),
             Err(source) => Err(MetaError::Io { path, source }),
         }
+    }
+
+    /// The result of [`renew`](Self::renew), without writing it.
+    pub(crate) fn renewed(&self, wall_ms: u64) -> Meta {
+        Meta { incarnation: wall_ms.max(self.incarnation.saturating_add(1)), ..*self }
     }
 
     fn encode(&self, version: u32) -> String {

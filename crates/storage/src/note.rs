@@ -3,6 +3,7 @@
 //! A note is the line `quorate NAME 1`, lines with its fields, and a line with the CRC of everything before it. Each note has
 //! its own file, which older versions ignore. A missing or damaged file reads as `None`.
 
+mod addresses;
 mod cluster;
 mod level;
 mod scrub;
@@ -11,6 +12,7 @@ use std::io;
 use std::path::Path;
 use std::str::Lines;
 
+pub use addresses::AddressNote;
 pub use cluster::ClusterNote;
 pub use level::LevelNote;
 pub use scrub::ScrubNote;

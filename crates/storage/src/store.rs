@@ -45,7 +45,7 @@ use crate::queue::{LogError, Ticket};
 use crate::read::ReadError;
 use crate::recovery::OpenError;
 
-pub use self::backup::{BackupError, BackupInfo, Restored, restore};
+pub use self::backup::{Attachments, BackupError, BackupInfo, Restored, VerifiedBackup, restore};
 pub use self::compaction::{CompactError, Step};
 pub use self::list::StoredKey;
 pub(crate) use self::open::random;

@@ -42,6 +42,8 @@ mod request {
     pub(super) const LIST_KEYS: u16 = 6;
     pub(super) const WATCH: u16 = 7;
     pub(super) const USAGE: u16 = 8;
+    /// A layout message with its own tag, because earlier releases could not decode it under `LAYOUT`.
+    pub(super) const RESTORED: u16 = 9;
 }
 
 mod response {
@@ -108,7 +110,8 @@ fn encode_request(body: &PeerRequest, out: &mut Vec<u8>) {
             put_option(after.as_ref(), out, |after, out| out.extend(after.to_le_bytes()));
         }
         PeerRequest::Layout(letter) => {
-            out.extend(request::LAYOUT.to_le_bytes());
+            let is_restore = matches!(letter.body, Question::Restored(_));
+            out.extend(if is_restore { request::RESTORED } else { request::LAYOUT }.to_le_bytes());
             put_letter(&letter.encode(), out);
         }
         PeerRequest::ListKeys { prefix, after, limit } => {
@@ -314,7 +317,7 @@ fn parse_request(input: &mut Cursor<'_>) -> Option<PeerMessage> {
             PeerRequest::WriteBack { key: read_key(input)?, record: read_record(input)? }
         }
         request::LIST_PROMISES => PeerRequest::ListPromises { after: input.option(Cursor::u64)? },
-        request::LAYOUT => {
+        request::LAYOUT | request::RESTORED => {
             PeerRequest::Layout(Box::new(Letter::<Question>::decode(input.sized()?.rest).ok()?))
         }
         request::LIST_KEYS => {

@@ -72,6 +72,10 @@ impl Epochs {
                 self.changes += 1;
                 EpochAnswer::Votes(self.state.vote.clone(), votes)
             }
+            Question::Restored(restore) => {
+                self.restore_reported(from, *restore, now);
+                EpochAnswer::Noted
+            }
             Question::Progress if self.is_member() => {
                 let own = self.reports.get(&self.own.node);
                 EpochAnswer::Progress(own.map(|(_, progress)| progress.clone()).unwrap_or_default())
@@ -94,6 +98,7 @@ impl Epochs {
         let Letter { epoch, incarnation, known, body } = letter;
         self.meet(from, epoch, incarnation, &known);
         if let EpochAnswer::Epoch(latest) = body {
+            self.compare_document(&latest);
             return self.find(latest);
         }
         if epoch > self.state.epoch.number {
@@ -132,6 +137,9 @@ impl Epochs {
         if self.knows_vote() || !self.state.epoch.is_voter(from) {
             return;
         }
+        if knows && self.needs_comparison() {
+            return self.request_document(from);
+        }
         self.has_any_voted |= vote.promised.is_some();
         self.told_votes.insert(from, knows);
         self.state.vote.take_over(vote);
@@ -157,7 +165,10 @@ impl Epochs {
         // In a cluster that has never voted, no node has an intact vote to report. Responses from
         // all voters prove that there was no vote.
         let is_first = self.state.epoch.number == 0 && !self.has_any_voted;
-        if knowing >= enough || (has_all && (knowing > 0 || is_first || voters == 1)) {
+        if knowing >= enough
+            || (has_all && (knowing > 0 || is_first || voters == 1))
+            || self.is_cluster_restored(now)
+        {
             self.state.votes_in = self.own.incarnation;
             self.voting_since = self.state.vote.promised.map(|_| now);
             self.changes += 1;

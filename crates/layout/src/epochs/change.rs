@@ -9,11 +9,8 @@ use quorate_planted::planted;
 use quorate_record::NodeId;
 
 use super::{ASK_AGAIN, Epochs, attempt::Aim};
-use crate::{Epoch, Layout, LayoutError, Placement, Question, vote::majority};
+use crate::{Epoch, Layout, LayoutError, Placement, Question, epoch::FORCED_STEP, vote::majority};
 
-/// An epoch that is forced without a vote takes the next multiple of this as its number, so that it
-/// supersedes epochs that the lost nodes may have decided.
-const FORCED_STEP: u64 = 65_536;
 /// A joining node counts as ready for this long after its last announcement.
 const MAX_SILENCE: Duration = Duration::from_secs(10);
 

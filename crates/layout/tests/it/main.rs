@@ -4,4 +4,5 @@ mod changes;
 mod explored;
 mod formats;
 mod owners;
+mod restores;
 mod world;

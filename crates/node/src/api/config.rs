@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_layout::EpochState;
+use quorate_layout::{EpochState, Restore};
 use quorate_quorum::Quorum;
 use quorate_record::{HintSummary, MAX_VALUE_BYTES, NodeId, Timestamp, Writer};
 use quorate_ring::Ring;
@@ -41,6 +41,8 @@ pub struct NodeConfig {
     pub levels: Option<Levels>,
     /// The persisted layout. With `None`, the ring never changes.
     pub layout: Option<EpochState>,
+    /// The backup that the data directory was created from, if any.
+    pub restore: Option<Restore>,
     /// The address at which peers reach this node, which it announces when it asks to join.
     pub addr: Option<String>,
     /// The identity of this process, and the id of the cluster that its data directory belongs to.
@@ -83,6 +85,7 @@ impl NodeConfig {
             damaged_segments: 0,
             levels: None,
             layout: None,
+            restore: None,
             addr: None,
             identity: None,
         }

@@ -81,7 +81,7 @@ impl Node {
     /// driver must then send the [epoch](Self::epoch) with each message, and use [`receive`](Self::receive).
     #[deprecated = "use `Node::start` with a `NodeConfig`"]
     pub fn follow_layout(&mut self, state: EpochState, addr: Option<String>, now: Now) {
-        self.start_layout(state, addr, now);
+        self.start_layout(state, addr, None, now);
     }
 
     /// Sets [`NodeConfig::identity`]. The driver must then [report connections](Self::connection_opened), execute

@@ -6,7 +6,7 @@ use std::{
 };
 
 use quorate_layout::{
-    ChangeError, Epoch, EpochAction, EpochState, Epochs, LayoutChange, Placement, Question,
+    ChangeError, Epoch, EpochAction, EpochState, Epochs, LayoutChange, Placement, Question, Restore,
 };
 use quorate_membership::PeerState;
 use quorate_planted::planted;
@@ -27,11 +27,21 @@ const RESPONSE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
 
 impl Node {
     /// Starts to follow layout changes, from the persisted `state`. `addr` is where peers reach this node.
-    pub(crate) fn start_layout(&mut self, state: EpochState, addr: Option<String>, now: Now) {
+    pub(crate) fn start_layout(
+        &mut self,
+        state: EpochState,
+        addr: Option<String>,
+        restore: Option<Restore>,
+        now: Now,
+    ) {
         let writer = self.environment.clock.writer();
         let epoch = Arc::clone(&state.epoch);
         let is_founding = epoch.number == 0 && state.is_member(writer.node);
-        self.layout.start(Epochs::new(writer, addr, state, now.instant), now.instant);
+        let mut epochs = Epochs::new(writer, addr, state, now.instant);
+        if let Some(restore) = restore {
+            epochs.set_restore(restore);
+        }
+        self.layout.start(epochs, now.instant);
         if !is_founding {
             self.adopt(&epoch, true, now);
         }

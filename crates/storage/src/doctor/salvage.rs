@@ -12,8 +12,10 @@ use super::overlay::Overlay;
 use super::{DoctorError, manual_hints, manual_log};
 use crate::fs::Fs;
 use crate::hint_log::HintLog;
+use crate::layout_file::LayoutFile;
 use crate::log::{Log, SyncPolicy};
 use crate::meta::{Meta, MetaError};
+use crate::note::{AddressNote, LevelNote};
 use crate::queue::LogError;
 use crate::read::ReadError;
 use crate::recovery::OpenError;
@@ -98,9 +100,32 @@ pub fn salvage(
     let meta = Meta::read(&**fs, dir).ok().flatten();
     let (records, keys) = records(fs, dir, to_fs, to, token_of)?;
     let hints = hints(fs, dir, to_fs, to)?;
+    state_files(fs, dir, to_fs, to)
+        .map_err(|source| SalvageError::Io { dir: to.to_path_buf(), source })?;
     let meta = meta.map(|meta| meta.renew(&**to_fs, to, wall_ms)).transpose()?;
+    if Meta::excludes_older_programs(&**fs, dir) {
+        Meta::exclude_older_programs(&**to_fs, to)?;
+    }
     copy.finish();
     Ok(Salvaged { records, keys, hints, meta })
+}
+
+/// Copies the level, the layout and the addresses. A node learns any that are unreadable from its peers.
+fn state_files(fs: &Arc<dyn Fs>, dir: &Path, to_fs: &Arc<dyn Fs>, to: &Path) -> io::Result<()> {
+    if let Some(level) = LevelNote::read(&**fs, dir) {
+        level.write(&**to_fs, to)?;
+    }
+    if let Some(addresses) = AddressNote::read(&**fs, dir) {
+        addresses.write(&**to_fs, to)?;
+    }
+    for name in ["layout", "restore"] {
+        // Opening the file repairs a damaged slot, which must not change the source.
+        let source = LayoutFile::open_at(Arc::new(Overlay::new(fs.clone())), dir.join(name));
+        if let Ok((_, Some(content))) = source {
+            LayoutFile::open_at(to_fs.clone(), to.join(name))?.0.write(&content)?;
+        }
+    }
+    Ok(())
 }
 
 fn records(

@@ -4,16 +4,20 @@
 //! opened on a copy of it. Its manifest, the file `backup`, is written last and lists every other file with a
 //! checksum. A directory without a manifest is not a backup.
 
+mod manifest;
+mod restore;
+
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::PoisonError;
 
-use quorate_record::NodeId;
-
+use self::manifest::{Listed, Manifest};
+pub use self::restore::{Restored, VerifiedBackup, restore};
 use super::partial::PartialCopy;
 use super::{Core, Store};
 use crate::frame::checksum;
-use crate::fs::{Fs, create_dir_durably, write_anew};
+use crate::fs::{Fs, create_dir_durably};
 use crate::meta::{Meta, MetaError};
 use crate::newest::{Newest, NewestFile};
 use crate::queue::LogError;
@@ -23,11 +27,12 @@ use crate::segment::{index, segment_path};
 
 const FORMAT_VERSION: u32 = 1;
 
-/// The file name of the manifest.
-const MANIFEST: &str = "backup";
+/// The start of the path of each attachment. Earlier releases reject a manifest with files in any
+/// other directory, and ignore these.
+const ATTACHMENT_PREFIX: &str = "snapshot/node-";
 
-/// The maximum size of a manifest. Even the largest log has a smaller one.
-const MAX_MANIFEST_BYTES: u64 = 256 << 20;
+/// Small files that a backup carries in addition to the store, by name.
+pub type Attachments = BTreeMap<String, Vec<u8>>;
 
 const COPY_BYTES: u64 = 1 << 20;
 
@@ -94,23 +99,6 @@ fn failed(path: &Path) -> impl FnOnce(io::Error) -> BackupError {
     move |source| BackupError::Io { path, source }
 }
 
-/// The contents of the manifest file, `backup`.
-struct Manifest {
-    meta: Meta,
-    seq: u64,
-    taken_ms: u64,
-    files: Vec<Listed>,
-}
-
-/// A file listed in the manifest.
-struct Listed {
-    name: String,
-    /// The number of leading bytes that are copied. The rest of the file is a hole.
-    used_bytes: u64,
-    file_bytes: u64,
-    crc: u32,
-}
-
 impl Store {
     /// Copies all currently durable data into `dir`, a new or empty directory, while reads and writes continue.
     /// `meta` and `taken_ms` are recorded in the manifest as the data's owner and the time of the backup.
@@ -122,12 +110,33 @@ impl Store {
     /// [`BackupError`]. The partial copy is removed. If the process exits instead, the partial copy stays, but has no
     /// manifest and cannot be restored; [`remove_unfinished_backups`](crate::remove_unfinished_backups) deletes it.
     pub fn backup(&self, dir: &Path, meta: Meta, taken_ms: u64) -> Result<BackupInfo, BackupError> {
-        self.core.backup(dir, meta, taken_ms)
+        self.backup_with(dir, meta, taken_ms, || Ok(Attachments::new()))
+    }
+
+    /// Like [`backup`](Self::backup), and adds the files that `attach` returns. It is called after the log has been
+    /// copied. The names must be plain file names.
+    ///
+    /// # Errors
+    /// As [`backup`](Self::backup). An error of `attach` becomes [`BackupError::Io`].
+    pub fn backup_with(
+        &self,
+        dir: &Path,
+        meta: Meta,
+        taken_ms: u64,
+        attach: impl FnOnce() -> io::Result<Attachments>,
+    ) -> Result<BackupInfo, BackupError> {
+        self.core.backup(dir, meta, taken_ms, attach)
     }
 }
 
 impl Core {
-    fn backup(&self, dir: &Path, meta: Meta, taken_ms: u64) -> Result<BackupInfo, BackupError> {
+    fn backup(
+        &self,
+        dir: &Path,
+        meta: Meta,
+        taken_ms: u64,
+        attach: impl FnOnce() -> io::Result<Attachments>,
+    ) -> Result<BackupInfo, BackupError> {
         let fs = &*self.fs;
         let copy_to = begin_copy(fs, dir)?;
         let snapshot = {
@@ -166,106 +175,26 @@ impl Core {
         }
         files.push(listed(fs, &path, dir)?);
         drop(release);
+        for (name, content) in attach().map_err(failed(dir))? {
+            let path = dir.join(format!("{ATTACHMENT_PREFIX}{name}"));
+            let file = fs.create(&path).map_err(failed(&path))?;
+            file.write_at(&content, 0).and_then(|()| file.sync_data()).map_err(failed(&path))?;
+            files.push(listed(fs, &path, dir)?);
+        }
         for folder in [&log_dir, &dir.join("snapshot")] {
             fs.sync_dir(folder).map_err(failed(folder))?;
         }
-        let bytes = files.iter().map(|file| file.used_bytes).sum();
-        let info = BackupInfo { path: dir.to_path_buf(), files: files.len() as u64, bytes, seq };
-        Manifest { meta, seq, taken_ms, files }.write(fs, dir)?;
+        let manifest = Manifest { meta, seq, taken_ms, files };
+        manifest.write(fs, dir)?;
         copy_to.finish();
-        Ok(info)
+        let (files, bytes) = (manifest.files.len() as u64, manifest.bytes());
+        Ok(BackupInfo { path: dir.to_path_buf(), files, bytes, seq })
     }
 }
 
 fn copy_snapshot(fs: &dyn Fs, from: &Path, bytes: u64, dir: &Path) -> Result<Listed, BackupError> {
     let name = from.file_name().expect("a snapshot has a name");
     copy(fs, from, fs, &dir.join("snapshot").join(name), Some(bytes), dir)
-}
-
-/// The result of a successful [`restore`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Restored {
-    /// The node, the cluster and the new incarnation.
-    pub meta: Meta,
-    /// The number of files copied.
-    pub files: u64,
-    /// The number of bytes copied.
-    pub bytes: u64,
-    /// When the backup was made, in milliseconds since the Unix epoch.
-    pub taken_ms: u64,
-}
-
-/// Restores the backup in `from` on `from_fs` to `to`, a new or empty directory on `fs`. Every byte is verified
-/// before anything is copied.
-///
-/// The new directory belongs to `node`, which defaults to the node that was backed up. It gets a new incarnation
-/// based on `wall_ms`, so that the node never issues the same version twice. The `meta` file is written last, so a
-/// node cannot start with an incomplete copy.
-///
-/// `each` receives progress as bytes read and total bytes. The total is twice the backup's size, because all data is
-/// read twice.
-///
-/// # Errors
-/// [`BackupError`]. If verification fails, nothing is written. After any later error, the partial copy is removed.
-pub fn restore(
-    from_fs: &dyn Fs,
-    from: &Path,
-    fs: &dyn Fs,
-    to: &Path,
-    node: Option<NodeId>,
-    wall_ms: u64,
-    each: &mut dyn FnMut(u64, u64),
-) -> Result<Restored, BackupError> {
-    let Manifest { meta, taken_ms, files, .. } = Manifest::read(from_fs, from)?;
-    let bytes = files.iter().map(|file| file.used_bytes).sum();
-    let mut done = 0;
-    for file in &files {
-        let path = from.join(&file.name);
-        let opened = match from_fs.open(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                return Err(BackupError::Damaged { path, what: "it is missing" });
-            }
-            opened => opened.map_err(failed(&path))?,
-        };
-        if opened.size().map_err(failed(&path))? != file.file_bytes {
-            return Err(BackupError::Damaged {
-                path,
-                what: "its length does not match the manifest",
-            });
-        }
-        let mut crc = 0;
-        for_pieces(&*opened, file.used_bytes, |piece, _| {
-            crc = checksum(crc, piece);
-            Ok(())
-        })
-        .map_err(failed(&path))?;
-        if crc != file.crc {
-            return Err(BackupError::Damaged {
-                path,
-                what: "its checksum does not match the manifest",
-            });
-        }
-        done += file.used_bytes;
-        each(done, 2 * bytes);
-    }
-    let copy_to = begin_copy(fs, to)?;
-    for file in &files {
-        let (path, copied) = (from.join(&file.name), to.join(&file.name));
-        if copy(from_fs, &path, fs, &copied, Some(file.used_bytes), to)?.crc != file.crc {
-            return Err(BackupError::Damaged {
-                path,
-                what: "its content changed between two reads",
-            });
-        }
-        done += file.used_bytes;
-        each(done, 2 * bytes);
-    }
-    for folder in [to.join("log"), to.join("snapshot")] {
-        fs.sync_dir(&folder).map_err(failed(&folder))?;
-    }
-    let meta = Meta { node: node.unwrap_or(meta.node), ..meta }.renew(fs, to, wall_ms)?;
-    copy_to.finish();
-    Ok(Restored { meta, files: files.len() as u64, bytes, taken_ms })
 }
 
 /// Starts a copy in `dir`, and creates the store's subdirectories.
@@ -337,84 +266,6 @@ fn for_pieces(
         at += len as u64;
     }
     Ok(())
-}
-
-impl Manifest {
-    fn encode(&self) -> String {
-        let Self { meta: Meta { node, cluster, incarnation }, seq, taken_ms, files } = self;
-        let mut text = format!(
-            "quorate backup {FORMAT_VERSION}\nnode {node}\ncluster {cluster:016x}\n\
-             incarnation {incarnation:016x}\nseq {seq:016x}\ntaken {taken_ms:016x}\n"
-        );
-        for Listed { name, used_bytes, file_bytes, crc } in files {
-            text += &format!("file {file_bytes:016x} {used_bytes:016x} {crc:08x} {name}\n");
-        }
-        let crc = checksum(0, text.as_bytes());
-        format!("{text}crc32 {crc:08x}\n")
-    }
-
-    fn write(&self, fs: &dyn Fs, dir: &Path) -> Result<(), BackupError> {
-        let path = dir.join(MANIFEST);
-        write_anew(fs, &path, &self.encode()).map_err(failed(&path))
-    }
-
-    fn read(fs: &dyn Fs, dir: &Path) -> Result<Self, BackupError> {
-        let path = dir.join(MANIFEST);
-        let file = match fs.open(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                return Err(BackupError::NoBackup(dir.to_path_buf()));
-            }
-            opened => opened.map_err(failed(&path))?,
-        };
-        let damaged = || BackupError::Damaged {
-            path: path.clone(),
-            what: "the manifest is invalid or fails its checksum",
-        };
-        let size = file.size().map_err(failed(&path))?;
-        if size > MAX_MANIFEST_BYTES {
-            return Err(damaged());
-        }
-        let mut bytes = Vec::new();
-        for_pieces(&*file, size, |piece, _| {
-            bytes.extend_from_slice(piece);
-            Ok(())
-        })
-        .map_err(failed(&path))?;
-        let text = String::from_utf8(bytes).map_err(|_| damaged())?;
-        let body = text.len().checked_sub("crc32 00000000\n".len()).ok_or_else(damaged)?;
-        let (body, last) = text.split_at_checked(body).ok_or_else(damaged)?;
-        if last != format!("crc32 {:08x}\n", checksum(0, body.as_bytes())) {
-            return Err(damaged());
-        }
-        let (first, rest) = body.split_once('\n').ok_or_else(damaged)?;
-        let version = first.strip_prefix("quorate backup ").and_then(|text| text.parse().ok());
-        match version.ok_or_else(damaged)? {
-            FORMAT_VERSION => Self::decode(rest).ok_or_else(damaged),
-            found => Err(BackupError::Version { path, found }),
-        }
-    }
-
-    fn decode(text: &str) -> Option<Self> {
-        let hex = |digits: &str| u64::from_str_radix(digits, 16).ok();
-        let mut lines = text.lines();
-        let mut field = |name: &str| lines.next()?.strip_prefix(name)?.strip_prefix(' ');
-        let node = NodeId::new(field("node")?).ok()?;
-        let (cluster, incarnation) = (hex(field("cluster")?)?, hex(field("incarnation")?)?);
-        let (seq, taken_ms) = (hex(field("seq")?)?, hex(field("taken")?)?);
-        let file = |line: &str| {
-            let mut parts = line.strip_prefix("file ")?.splitn(4, ' ');
-            let (file_bytes, used_bytes) = (hex(parts.next()?)?, hex(parts.next()?)?);
-            let crc = u32::from_str_radix(parts.next()?, 16).ok()?;
-            let name = parts.next()?.to_owned();
-            // A forged manifest must not be able to refer to a file outside the backup.
-            let (folder, base) = name.split_once('/')?;
-            let is_ours = ["log", "snapshot"].contains(&folder) && !base.contains('/');
-            let fits = used_bytes <= file_bytes && base != ".." && is_ours;
-            fits.then_some(Listed { name, used_bytes, file_bytes, crc })
-        };
-        let files = lines.map(file).collect::<Option<_>>()?;
-        Some(Self { meta: Meta { node, cluster, incarnation }, seq, taken_ms, files })
-    }
 }
 
 #[cfg(test)]

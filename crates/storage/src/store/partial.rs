@@ -21,6 +21,9 @@ const WHOLE: [&str; 3] = ["backup", "meta", "LOCK"];
 /// The subdirectories that a copy may have.
 const FOLDERS: [&str; 3] = ["log", "snapshot", "hints"];
 
+/// The files that a restore or a salvage may write in the directory itself, before `meta`.
+const STATE_FILES: [&str; 4] = ["level", "layout", "restore", "addresses"];
+
 /// A guard for a copy in progress. It removes the copied files if it is dropped before [`finish`](Self::finish).
 pub(crate) struct PartialCopy<'a> {
     fs: &'a dyn Fs,
@@ -104,7 +107,8 @@ fn remove(fs: &dyn Fs, dir: &Path) -> io::Result<()> {
         names.iter().try_for_each(|name| fs.remove(&folder.join(name)))?;
         let _ = fs.remove_dir(&folder);
     }
-    for name in fs.list(dir)?.iter().filter(|name| name.ends_with(".tmp")) {
+    let is_ours = |name: &&String| name.ends_with(".tmp") || STATE_FILES.contains(&name.as_str());
+    for name in fs.list(dir)?.iter().filter(is_ours) {
         fs.remove(&dir.join(name))?;
     }
     // Remove the marker last, so that an interrupted removal can still be recognized.

@@ -1,7 +1,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_record::{Key, Record, Timestamp, Version, Writer};
+use quorate_record::{Key, NodeId, Record, Timestamp, Version, Writer};
 
 use super::*;
 use crate::doctor;

@@ -1,0 +1,132 @@
+//! Node backups: the store, the level and the layout.
+
+use std::{io, path::Path, sync::Arc};
+
+use quorate_layout::{EpochState, Restore};
+use quorate_node::{Level, Levels};
+use quorate_record::NodeId;
+use quorate_storage::{
+    Attachments, BackupError, BackupInfo, LayoutFile, Meta, MetaError, Restored, VerifiedBackup,
+    fs::Fs,
+};
+
+use crate::{DataDir, level_file};
+
+/// The names of a backup's attachments.
+const LEVEL: &str = "level";
+const LAYOUT: &str = "layout";
+
+/// The file in which a restored data directory describes its backup.
+const RESTORE_FILE: &str = "restore";
+
+/// The result of [`restore`].
+#[non_exhaustive]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RestoredNode {
+    /// The node, and the files that were copied.
+    pub store: Restored,
+    /// The layout epoch of the backup. `None` if an earlier release wrote the backup, which then
+    /// has neither the layout nor the level.
+    pub epoch: Option<u64>,
+}
+
+/// Why a backup was not restored. No data directory was created.
+#[non_exhaustive]
+#[derive(Debug, thiserror::Error)]
+pub enum RestoreError {
+    /// The backup is damaged, or a file cannot be read or written.
+    #[error(transparent)]
+    Backup(#[from] BackupError),
+    /// A later release wrote the backup, in a format that this one does not support.
+    #[error("the backup was written by a later version of Quorate; restore it with that version")]
+    TooNew,
+}
+
+impl DataDir {
+    /// Writes a backup into `to`, a new or empty directory, and blocks until it is complete.
+    /// `wall_ms` is the current time.
+    ///
+    /// # Errors
+    /// [`BackupError`], also if the node entered a new epoch meanwhile: the copied records might
+    /// then not match either layout.
+    pub fn backup(&self, to: &Path, wall_ms: u64) -> Result<BackupInfo, BackupError> {
+        let (fs, dir) = (&*self.fs, self.path());
+        let missing = || MetaError::Missing { path: dir.join("meta") };
+        let meta = Meta::read(fs, dir)?.ok_or_else(missing)?;
+        let layout = self.saved_layout();
+        self.store().backup_with(to, meta, wall_ms, || {
+            let epoch = |state: &[u8]| EpochState::decode(state).map(|state| state.epoch.number);
+            if epoch(&layout) != epoch(&self.saved_layout()) {
+                return Err(io::Error::other("the layout changed during the backup; try again"));
+            }
+            // Read last, because the level must cover the format of every copied record.
+            let levels = level_file::open(fs, dir).map_err(io::Error::other)?;
+            let level = [levels.reached, levels.founded].map(|it| it.number().to_le_bytes());
+            Ok([(LEVEL.to_owned(), level.concat()), (LAYOUT.to_owned(), layout)].into())
+        })
+    }
+
+    /// Updates the description of the backup before the layout state `before` is replaced with `next`.
+    pub(crate) fn update_restore(&self, before: &[u8], next: &[u8]) -> io::Result<()> {
+        let Some(node) = self.restored_node else { return Ok(()) };
+        let epoch = |state| EpochState::decode(state).map(|it| it.epoch).map_err(io::Error::other);
+        let (known, next) = (epoch(before)?, epoch(next)?);
+        if let Some(mut restore) = read_restore(Arc::clone(&self.fs), self.path())?
+            && restore.enter_epoch(node, &known, &next)
+        {
+            let path = self.path().join(RESTORE_FILE);
+            LayoutFile::open_at(Arc::clone(&self.fs), path)?.0.write(&restore.encode())?;
+        }
+        Ok(())
+    }
+}
+
+/// Creates the data directory `to`, which must be new or empty, from a backup. The directory
+/// belongs to `node`, or by default to the node that was backed up. `wall_ms` is the current time.
+///
+/// # Errors
+/// [`RestoreError`].
+pub fn restore(
+    backup: VerifiedBackup<'_>,
+    fs: Arc<dyn Fs>,
+    to: &Path,
+    node: Option<NodeId>,
+    wall_ms: u64,
+) -> Result<RestoredNode, RestoreError> {
+    let (source, attached) = (backup.meta().node, decode(backup.attachments())?);
+    let state = attached.as_ref().map(|(_, state)| state);
+    let store = backup.restore(&*fs, to, node, wall_ms, |dir, meta| {
+        let write = |name, content: &[u8]| {
+            LayoutFile::open_at(Arc::clone(&fs), dir.join(name))?.0.write(content)
+        };
+        write(RESTORE_FILE, &Restore::new(meta.incarnation, source, state).encode())?;
+        let Some((levels, state)) = &attached else { return Ok(()) };
+        write("layout", &state.restored(source, meta.node).encode())?;
+        level_file::save(&*fs, dir, *levels)
+    })?;
+    if attached.as_ref().is_some_and(|(levels, _)| levels.reached > Level::OLDEST) {
+        Meta::exclude_older_programs(&*fs, to).map_err(BackupError::from)?;
+    }
+    Ok(RestoredNode { store, epoch: state.map(|state| state.epoch.number) })
+}
+
+/// Decodes the attachments. Their checksums are valid, so a failure means an unknown format.
+fn decode(attachments: &Attachments) -> Result<Option<(Levels, EpochState)>, RestoreError> {
+    let Some((level, layout)) = attachments.get(LEVEL).zip(attachments.get(LAYOUT)) else {
+        return Ok(None);
+    };
+    let (&[reached, founded], []) = level.as_chunks() else { return Err(RestoreError::TooNew) };
+    let [reached, founded] = [reached, founded].map(|it| Level::new(u32::from_le_bytes(it)));
+    let state = EpochState::decode(layout).ok().filter(|_| reached <= Level::NEWEST);
+    Ok(Some((Levels::new(reached, founded), state.ok_or(RestoreError::TooNew)?)))
+}
+
+/// Reads the description of the backup that `dir` was created from. A damaged file counts as
+/// missing: the node then recovers its vote as if it had lost its disk.
+pub(crate) fn read_restore(fs: Arc<dyn Fs>, dir: &Path) -> io::Result<Option<Restore>> {
+    match LayoutFile::open_at(fs, dir.join(RESTORE_FILE)) {
+        Ok((_, content)) => Ok(content.and_then(|content| Restore::decode(&content).ok())),
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => Ok(None),
+        Err(error) => Err(error),
+    }
+}
