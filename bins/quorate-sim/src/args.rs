@@ -78,6 +78,18 @@ pub(crate) enum Command {
         #[arg(long)]
         log: bool,
     },
+    /// Run clusters that lose all disks, and are restored from node backups of different ages.
+    Restores {
+        /// A half-open range of seeds, such as 0..100.
+        #[arg(long, value_parser = parse_seeds, default_value = "0..100")]
+        seeds: Range<u64>,
+        /// The number of seeds to run in parallel.
+        #[arg(long, default_value = "2")]
+        jobs: NonZeroU8,
+        /// Print every event.
+        #[arg(long)]
+        log: bool,
+    },
     /// Enable planted bugs one at a time, and check that each is found. Needs a build with `--features planted-bugs`.
     Bugs(BugHunt),
 }

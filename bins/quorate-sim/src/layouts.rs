@@ -1,6 +1,6 @@
 use std::{
     ops::Range,
-    panic::catch_unwind,
+    panic::{RefUnwindSafe, catch_unwind},
     sync::{
         Mutex, PoisonError,
         atomic::{AtomicU64, Ordering},
@@ -8,7 +8,7 @@ use std::{
     thread,
 };
 
-use quorate_simulator::{Coverage, ElasticMix, ElasticReport, run_elastic};
+use quorate_simulator::{Coverage, ElasticMix, ElasticReport, World};
 
 use crate::campaign;
 
@@ -17,7 +17,7 @@ pub(crate) fn run(
     seeds: Range<u64>,
     mix: Option<ElasticMix>,
     jobs: usize,
-    is_logged: bool,
+    run_seed: impl Fn(u64) -> (ElasticReport, World) + Sync + RefUnwindSafe,
 ) -> bool {
     let next = AtomicU64::new(seeds.start);
     let sum = Mutex::new((ElasticReport::default(), Coverage::default()));
@@ -30,7 +30,7 @@ pub(crate) fn run(
                         return;
                     }
                     let seed = mix.map_or(seed, |mix| mix.seed(seed));
-                    let ran = catch_unwind(|| run_elastic(seed, is_logged));
+                    let ran = catch_unwind(|| run_seed(seed));
                     let (sum, coverage) = &mut *sum.lock().unwrap_or_else(PoisonError::into_inner);
                     let Ok((report, mut world)) = ran else {
                         println!("seed {seed}: BROKEN: a panic");

@@ -77,7 +77,14 @@ fn dispatch(command: Command) -> Result<bool> {
             Ok(true)
         }
         Command::Layouts { seeds, jobs, mix, log } => {
-            Ok(layouts::run(seeds, mix, jobs.get().into(), log))
+            Ok(layouts::run(seeds, mix, jobs.get().into(), |seed| {
+                quorate_simulator::run_elastic(seed, log)
+            }))
+        }
+        Command::Restores { seeds, jobs, log } => {
+            Ok(layouts::run(seeds, None, jobs.get().into(), |seed| {
+                quorate_simulator::run_restore(seed, log)
+            }))
         }
         #[cfg(feature = "planted-bugs")]
         Command::Bugs(hunt) => bugs::run(&hunt),

@@ -11,9 +11,9 @@ use crate::{
     FastPath, Profile, Scenario, Settings,
     elastic::{
         ElasticMix,
-        scripts::{self, Script, changes, floors, machines, promises, purges, votes},
+        scripts::{self, Script, backups, changes, floors, machines, promises, purges, votes},
     },
-    run_elastic, run_with,
+    run_elastic, run_restore, run_with,
 };
 
 /// A planted bug that was found.
@@ -43,6 +43,8 @@ enum Setting {
     Path(FastPath, &'static str, u64),
     /// While the layout changes, with this seed of the mix.
     Layouts(ElasticMix, u64),
+    /// While a whole cluster is restored from backups, with this seed.
+    Restores(u64),
     /// In a scripted schedule, because random seeds produce it too rarely.
     Script(Script),
 }
@@ -55,7 +57,7 @@ pub fn known(bug: Bug) -> (Profile, u64) {
         Setting::Profile(name, seed) | Setting::Path(_, name, seed) => {
             (Profile::named(name).expect("the table names profiles that there are"), seed)
         }
-        Setting::Layouts(_, seed) => (Profile::default(), seed),
+        Setting::Layouts(_, seed) | Setting::Restores(seed) => (Profile::default(), seed),
         Setting::Script(_) => (Profile::default(), 0),
     }
 }
@@ -153,6 +155,8 @@ fn setting(bug: Bug) -> Setting {
         Bug::EpochWithoutFloor => Setting::Layouts(ElasticMix::Horizons, 0),
         Bug::ReportsAfterPromise => Setting::Script(votes::purge_during_a_vote),
         Bug::VotesAtOnce => Setting::Script(votes::voter_forgets_a_decision),
+        Bug::RestoredVotesAtOnce => Setting::Restores(26),
+        Bug::OutdatedBackupsAccepted => Setting::Script(backups::owners_have_outdated_backups),
         Bug::VotesAfterOneAnswer => Setting::Script(votes::voter_forgets_a_decision),
         Bug::PastFillingCounts => Setting::Layouts(ElasticMix::Votes, 138),
         Bug::StopsAtOnce => Setting::Layouts(ElasticMix::Votes, 18),
@@ -200,6 +204,7 @@ pub fn hunt(bug: Bug, profile: &Profile, seeds: impl IntoIterator<Item = u64>) -
             Setting::Profile(..) => run(profile.settings()),
             Setting::Path(fast_path, ..) => run(Settings { fast_path, ..profile.settings() }),
             Setting::Layouts(mix, _) => run_elastic(mix.seed(seed), false).0.violations,
+            Setting::Restores(_) => run_restore(seed, false).0.violations,
             Setting::Script(script) => scripts::run(script, seed),
         };
         let with_bug = || {

@@ -5,13 +5,14 @@ mod clients;
 mod faults;
 mod mix;
 mod operator;
+mod restores;
 #[cfg(any(test, feature = "planted-bugs"))]
 pub(crate) mod scripts;
 
 use std::time::Duration;
 
-pub use self::mix::ElasticMix;
 use self::{clients::Clients, faults::Faults, operator::Operator};
+pub use self::{mix::ElasticMix, restores::run_restore};
 use crate::{Random, World, limits, name};
 
 /// The number of machines, including those that are not members of the cluster.

@@ -72,7 +72,7 @@ mod world;
 
 pub use compat::*;
 pub use coverage::Coverage;
-pub use elastic::{ElasticMix, ElasticReport, run_elastic};
+pub use elastic::{ElasticMix, ElasticReport, run_elastic, run_restore};
 pub use fault::{Family, Fault};
 pub use limits::capacity_names;
 pub use liveness::{run_liveness, run_liveness_with};

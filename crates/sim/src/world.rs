@@ -1,6 +1,7 @@
 //! A cluster of real nodes in one thread, with virtual time.
 
 mod agenda;
+pub(crate) mod backups;
 mod clocks;
 mod commands;
 mod counts;

@@ -87,6 +87,12 @@ impl Clients {
         &self.acknowledged
     }
 
+    /// Stops requiring the acknowledged writes of the keys that `is_kept` does not select.
+    pub(super) fn retain_acknowledged(&mut self, is_kept: impl Fn(&Key) -> bool) {
+        let lost = self.acknowledged.iter_mut().filter(|(key, _)| !is_kept(key));
+        lost.for_each(|(_, acknowledged)| *acknowledged = Acknowledged::default());
+    }
+
     pub(super) fn keys(&self) -> impl Iterator<Item = Key> {
         self.acknowledged.keys().cloned().chain((0..SWAPPED_KEYS).map(Swaps::key))
     }

@@ -1,5 +1,6 @@
 //! Scripted schedules that random seeds produce too rarely. Each passes with the real code, and exposes a planted bug.
 
+pub(crate) mod backups;
 pub(crate) mod changes;
 pub(crate) mod floors;
 pub(crate) mod machines;
@@ -178,6 +179,7 @@ mod tests {
     #[test]
     fn no_script_breaks_a_promise_without_a_planted_bug() {
         let scripts = [
+            backups::owners_have_outdated_backups,
             changes::earlier_owners_miss_the_end,
             changes::leaving_node_has_the_hints,
             changes::lost_node_is_empty_at_an_abort,

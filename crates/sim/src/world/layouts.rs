@@ -56,6 +56,12 @@ impl Layouts {
         Self { decided: BTreeMap::from([(0, founding)]), ..Self::default() }
     }
 
+    /// Forgets the epochs after `number`, which no disk has anymore.
+    pub(super) fn forget_after(&mut self, number: u64) {
+        self.decided.retain(|decided, _| *decided <= number);
+        self.filled.retain(|(epoch, _)| *epoch <= number);
+    }
+
     fn latest(&self) -> &Decided {
         self.decided.values().next_back().expect("there is epoch 0")
     }

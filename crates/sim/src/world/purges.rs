@@ -71,6 +71,11 @@ impl World {
         }
     }
 
+    /// Stops requiring the acknowledged writes of the keys that `is_kept` does not select.
+    pub(crate) fn retain_acknowledged(&mut self, is_kept: impl Fn(&Key) -> bool) {
+        self.purges.acknowledged.retain(|key, _| is_kept(key));
+    }
+
     /// The greatest tombstone version of a key, whether or not the delete was acknowledged.
     pub(crate) fn last_delete(&self, key: &Key) -> Option<Version> {
         self.purges.deleted.get(key).copied()

@@ -1,6 +1,6 @@
 //! Tests that clusters keep their guarantees while the layout changes.
 
-use quorate_simulator::run_elastic;
+use quorate_simulator::{run_elastic, run_restore};
 
 /// Two seeds of each mix; `quorate-sim layouts` runs more.
 #[test]
@@ -14,6 +14,14 @@ fn nodes_join_leave_and_are_replaced_while_clients_are_served() {
         lost_disks += report.lost_disks;
     }
     assert!(epochs > 50 && succeeded > 500 && lost_disks > 5, "{epochs} {succeeded} {lost_disks}");
+}
+
+/// `quorate-sim restores` runs more seeds.
+#[test]
+fn a_cluster_is_restored_from_node_backups_of_different_ages() {
+    for seed in 0..4 {
+        assert_eq!(run_restore(seed, false).0.violations, [""; 0], "seed {seed}");
+    }
 }
 
 #[test]
