@@ -27,6 +27,7 @@ mod promises;
 mod purge;
 mod quorums;
 mod ranges;
+mod reachability;
 mod repair;
 mod replica;
 mod request;

@@ -42,6 +42,7 @@ use crate::{
     lists::Lists,
     promises::{Upkeep, adoption::Adoptions},
     purge::Purge,
+    reachability::Reachability,
     repair::Repair,
     replica::Replica,
     request::{Polls, Startup},
@@ -85,6 +86,7 @@ mod tests;
 pub struct Node {
     pub(crate) environment: Environment,
     startup: Startup,
+    reachability: Reachability,
     polls: Polls,
     admission: Admission,
     pub(crate) fast: FastPath,
@@ -153,6 +155,7 @@ impl Node {
         let mut node = Self {
             now,
             startup: Startup::new(start),
+            reachability: Reachability::new(start),
             polls: Polls::default(),
             admission: Admission::new(&options, &limits),
             fast: FastPath::default(),

@@ -107,6 +107,9 @@ impl Node {
         match message {
             PeerMessage::Request { id, time_left, body } => {
                 self.environment.peers.spoke(from, now.instant);
+                if matches!(body, PeerRequest::Status { .. } | PeerRequest::Ping { .. }) {
+                    self.reachability.called_by(from, &self.environment.peers, now.instant);
+                }
                 let format = body.format();
                 let origin = Origin::Peer { node: from, via, id, format };
                 // A hint also concerns the handoff.

@@ -62,6 +62,8 @@ pub enum NotReady {
         /// The default read quorum.
         needed: usize,
     },
+    /// The node has just started, and these peers have not connected to it yet. They may be using an old address.
+    NotReachedBy(Vec<NodeId>),
 }
 
 /// The inputs of [`Node::can_read`]: the ring's fingerprint, the read quorum, and which nodes vote.
@@ -193,7 +195,8 @@ impl Node {
         } else if !self.can_read(quorum.r()) {
             Err(NotReady::TooFewReplicas { needed: quorum.r() })
         } else {
-            Ok(())
+            let peers = self.reachability.awaited(&self.environment.peers, now.instant);
+            if peers.is_empty() { Ok(()) } else { Err(NotReady::NotReachedBy(peers)) }
         }
     }
 
