@@ -750,6 +750,40 @@ paths:
         "431": {$ref: "#/components/responses/HeadTooLong"}
         "503": {$ref: "#/components/responses/Busy"}
         "504": {$ref: "#/components/responses/TooLate"}
+  /internal/join:
+    get:
+      operationId: getJoinInfo
+      tags: [records]
+      summary: Describe the cluster to a node that joins it
+      security: [{clusterSecret: []}]
+      responses:
+        "200":
+          description: The `join` field of `/admin/layout`.
+          content:
+            application/json: {schema: {type: object}}
+        "400": {$ref: "#/components/responses/BadRequest"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "421": {$ref: "#/components/responses/OtherHost"}
+        "503": {$ref: "#/components/responses/Busy"}
+  /internal/node:
+    get:
+      operationId: getNode
+      tags: [records]
+      summary: Describe this node to a node that looks for its cluster
+      security: []
+      parameters:
+        - name: layout
+          in: query
+          description: The fingerprint of a layout, in hex. If it is the current one, the response has the cluster's `fingerprint`.
+          schema: {type: string}
+      responses:
+        "200":
+          description: The node's id as `node`, and its `peer_addr`.
+          content:
+            application/json: {schema: {type: object, required: [node, peer_addr]}}
+        "400": {$ref: "#/components/responses/BadRequest"}
+        "421": {$ref: "#/components/responses/OtherHost"}
 
 # The default, for operator and monitoring endpoints. Other endpoints override it.
 security:

@@ -57,13 +57,13 @@ fn layout(node: &Node, args: &[&str]) -> String {
 
 /// Changes the nodes, and waits until the change has ended.
 #[track_caller]
-fn change(node: &Node, args: &[&str]) -> String {
+pub(crate) fn change(node: &Node, args: &[&str]) -> String {
     layout(node, &[&["change", "--yes"], args].concat());
     layout(node, &["wait", "--timeout", "2m"])
 }
 
 #[track_caller]
-fn wait_until_ready_to_join(node: &Node, id: &str) {
+pub(crate) fn wait_until_ready_to_join(node: &Node, id: &str) {
     eventually(&format!("{id} is ready to join"), PATIENCE, || {
         node.json("/admin/layout")["joining"].as_array().is_some_and(|ids| ids.contains(&id.into()))
     });

@@ -60,6 +60,22 @@ fn a_cluster_with_host_names_works_after_a_change_of_the_hosts_file() {
     }
     wait_for_writes(&cluster, "purr");
 
+    // The peers of n1 have cached its old address, while n1 itself resolves all names correctly.
+    let own_hosts = cluster.folder().join("hosts-of-n1");
+    fs::write(&own_hosts, fs::read_to_string(&hosts).unwrap().replace(".11 ", ".21 ")).unwrap();
+    cluster.stop("n1");
+    cluster.launch_by("n1", [&launcher[..5], &[own_hosts.display().to_string()]].concat());
+    cluster.move_to("n1", addr(21));
+    cluster.spawn("n1");
+    eventually("n1 reaches its peers, and waits for them", PATIENCE, || {
+        let Ok(ready) = cluster.node("n1").try_request("GET", "/ready", b"") else { return false };
+        assert_eq!(ready.status, 503, "a rollout would stop the next node");
+        ready.text().contains("waiting for n2, n3 to connect to this node")
+    });
+    set_hosts([21, 12, 13]);
+    eventually("n1 is ready", PATIENCE, || cluster.node("n1").is_ready());
+    cluster.node("n2").request("PUT", "/kv/cat?w=3&sloppy=false", "hiss").expect_status(204);
+
     let mut status = Command::new(&launcher[0]);
     status.args(&launcher[1..]).arg(program()).arg("status").current_dir(cluster.folder());
     let status = Finished::from(status.env("QUORATE_CLUSTER_SECRET", SECRET).output().unwrap());

@@ -56,7 +56,7 @@ impl Drop for StopOnDrop<'_> {
 }
 
 /// Sets the program that a node runs from its next start on: the one at `path`, or else the one under test.
-fn set_program(cluster: &mut Cluster, id: &str, path: Option<&str>) {
+pub(crate) fn set_program(cluster: &mut Cluster, id: &str, path: Option<&str>) {
     // The harness appends the path of the program under test to the launcher's arguments. The shell drops it.
     let launcher = |path: &str| {
         ["sh", "-c", r#"program=$1; shift 2; exec "$program" "$@""#, "sh", path]

@@ -8,9 +8,9 @@ mod long_poll;
 use std::time::Duration;
 
 use anyhow::{Context, Error, Result, anyhow};
-use quorate_client::{AddressError, Client, ClientError, ClientOptions, Token};
+use quorate_client::{AddressError, Client, ClientError, ClientOptions};
 use quorate_record::NodeId;
-use quorate_server::{config::ClusterConfig, http::Access};
+use quorate_server::config::ClusterConfig;
 use tokio::{runtime, time::timeout};
 
 pub(crate) use self::{
@@ -85,26 +85,11 @@ impl Nodes {
         Ok((Self::new(addrs, options)?, config))
     }
 
-    /// Creates a client for the member through which node `id` joins. It authenticates with the node's secret,
-    /// operator token or certificate.
-    pub(crate) fn for_joining(member: &str, id: NodeId, config: &ClusterConfig) -> Result<Self> {
-        let Access { cluster_secrets, operators, .. } = &config.access;
-        let token = cluster_secrets.first().or(operators.first()).and_then(|it| Token::new(it));
-        Self::as_node(member, id, config, token)
-    }
-
-    /// Creates a client for `member` that presents the certificate of node `id`, and sends no token other than
-    /// `operator_token`.
-    pub(crate) fn as_node(
-        member: &str,
-        id: NodeId,
-        config: &ClusterConfig,
-        operator_token: Option<Token>,
-    ) -> Result<Self> {
+    /// Creates a client for `member` that presents the certificate of node `id`, and sends no token.
+    pub(crate) fn as_node(member: &str, id: NodeId, config: &ClusterConfig) -> Result<Self> {
         let files = config.tls.as_ref().map(|files| files.of(id));
         let own = files.as_ref().map(|files| (files.cert.as_path(), files.key.as_path()));
         let options = Speaking { node: member, ca: None, own: Some(own) }.options(Some(config))?;
-        let options = ClientOptions { operator_token, ..options };
         let addrs = vec![authority_of(member).to_owned()];
         let client = new_client(&addrs, options.clone());
         let client = client.map_err(|error| Usage(format!("--join: {error}")))?;

@@ -1,6 +1,5 @@
 use std::{
     io::{self, Write},
-    net::SocketAddr,
     path::{Path, PathBuf},
     process::ExitCode,
     sync::Arc,
@@ -9,8 +8,8 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use quorate_server::{
-    Address, Ended, JoinInfo, LiveAccess, RequiredAuth, ServeConfig, Tls,
-    config::{ClusterConfig, ClusterNode, Overrides, ValueError},
+    Address, Ended, JoinError, JoinInfo, LiveAccess, RequiredAuth, ServeConfig, Tls,
+    config::{ClusterConfig, ClusterNode, Overrides, ValueError, addr_beside},
     http::Access,
     local::Local,
 };
@@ -21,7 +20,7 @@ use crate::{
     Usage,
     args::ServeArgs,
     auth_probe::{self, Candidate, Probe},
-    files, layout,
+    files,
     nodes::{self, Nodes},
     signals::Signals,
 };
@@ -80,6 +79,10 @@ fn data_dir(args: &ServeArgs) -> PathBuf {
     args.data_dir.clone().unwrap_or_else(|| PathBuf::from("data").join(args.id.as_str()))
 }
 
+fn has_data(args: &ServeArgs) -> bool {
+    data_dir(args).join("meta").exists()
+}
+
 /// Records in an empty data directory that the cluster is new. Logs a warning if the directory already has data.
 fn declare_new_cluster(data_dir: &Path) -> Result<()> {
     let dir = data_dir.display();
@@ -95,22 +98,30 @@ fn declare_new_cluster(data_dir: &Path) -> Result<()> {
 
 /// Runs the node once: loads its configuration, serves requests, and closes its files.
 fn serve(args: &ServeArgs, source: &ConfigSource, signals: &Signals) -> Result<Ended> {
-    let (mut config, file) = (source.load()?, source.file());
+    let (config, file) = (source.load()?, source.file());
     for warning in &config.warnings {
         tracing::warn!("{}: {warning}", file.display());
     }
     let id = args.id;
-    let join_as = join_as(args)?;
-    let join = args.join.as_ref().map(|member| join_info(member, args, &config)).transpose()?;
+    let join_as = join_as(args, &config)?;
+    let member = args.join.as_deref().map(nodes::authority_of);
+    let join = member.map(|member| join_info(member, args, &config)).transpose()?.flatten();
+    let mut known = config.clone();
     if let Some(join) = &join {
-        join.complete(&mut config);
+        join.complete(&mut known);
     }
-    let addr = listen_addr(&config, file, join_as.as_ref(), args)?;
+    let own = own_node(&config, &known, file, join_as.as_ref(), args)?;
+    let addr = args.listen.unwrap_or_else(|| own.listen_addr());
+    config.check_addr(&addr.into()).map_err(|error| Usage(format!("--listen: {error}")))?;
+    let beside = |option, text: &Option<String>| {
+        let addr = text.as_ref().map(|text| addr_beside(&own.addr, text)).transpose();
+        addr.map_err(|error| Usage(format!("{option}: {error}")))
+    };
     let tls = config.load_tls(id, file)?;
     let scheme = if tls.is_some() { "https" } else { "http" };
     let data_dir = data_dir(args);
     let access = LiveAccess::new(config.access.clone());
-    let (required_auth, probe) = match cluster_auth(args, &config, join.as_ref())? {
+    let (required_auth, probe) = match cluster_auth(args, &known, join.as_ref())? {
         ClusterAuth::Reported(required) => (Some(required), None),
         ClusterAuth::NotNeeded => (None, None),
         ClusterAuth::Unknown(probe) => (None, Some(probe)),
@@ -128,6 +139,10 @@ fn serve(args: &ServeArgs, source: &ConfigSource, signals: &Signals) -> Result<E
     let mut options = ServeConfig::new(config, id, data_dir);
     options.listen = Some(addr);
     options.join_as = join_as;
+    options.peer_addr = beside("--peer-addr", &args.peer_addr)?;
+    options.admin_addr = beside("--admin-addr", &args.admin_addr)?;
+    options.client_addr = beside("--client-addr", &args.client_addr)?;
+    options.member = member.map(str::to_owned);
     options.join = join;
     options.required_auth = required_auth;
     options.tls = tls;
@@ -154,26 +169,30 @@ fn serve(args: &ServeArgs, source: &ConfigSource, signals: &Signals) -> Result<E
 }
 
 /// Returns the address that this node advertises, if it is joining a cluster.
-fn join_as(args: &ServeArgs) -> Result<Option<Address>> {
+fn join_as(args: &ServeArgs, config: &ClusterConfig) -> Result<Option<Address>> {
     if args.join_as.is_some() || args.join.is_none() {
         return Ok(args.join_as.clone());
     }
     let listen = args.listen.filter(|addr| !addr.ip().is_unspecified() && addr.port() != 0);
+    if listen.is_none() && config.node(args.id).is_some() {
+        return Ok(None);
+    }
     let what = "--join needs an address at which the other nodes can reach this one; add --listen IP:PORT or --join-as HOST:PORT";
     Ok(Some(listen.ok_or_else(|| Usage(what.into()))?.into()))
 }
 
 /// Returns the cluster information saved in the data directory, or else fetches it from `member`.
-fn join_info(member: &str, args: &ServeArgs, config: &ClusterConfig) -> Result<JoinInfo> {
-    if let Some(kept) = JoinInfo::kept(&data_dir(args)) {
-        return Ok(kept);
-    }
-    let nodes = Nodes::for_joining(member, args.id, config)?;
-    let page = nodes::block_on(layout::look(&nodes, nodes::authority_of(member))).context(
-        "--join must name a member that is up, because the data directory is new or restored",
-    )?;
-    JoinInfo::from_json(&page["join"])
-        .with_context(|| format!("--join: {member} runs a version that does not support joining; upgrade the cluster first"))
+fn join_info(member: &str, args: &ServeArgs, config: &ClusterConfig) -> Result<Option<JoinInfo>> {
+    let dir = data_dir(args);
+    nodes::block_on(async {
+        JoinInfo::for_start(&dir, member, args.id, config).await.map_err(|error| match error {
+            JoinError::Settings(_) => Usage(format!("--join: {error}")).into(),
+            JoinError::Request { .. } => anyhow::Error::new(error).context(
+                "--join must name a member that is up, because the data directory has no layout yet",
+            ),
+            _ => anyhow::Error::new(error).context("--join"),
+        })
+    })
 }
 
 /// The result of checking the cluster's authentication requirements at startup.
@@ -193,7 +212,7 @@ fn cluster_auth(
     join: Option<&JoinInfo>,
 ) -> Result<ClusterAuth> {
     let stored = RequiredAuth::stored(&data_dir(args));
-    if join.is_none() && config.node(args.id).is_some() && stored.is_none() {
+    if args.join.is_none() && config.node(args.id).is_some() && stored.is_none() {
         return Ok(ClusterAuth::NotNeeded);
     }
     let member =
@@ -205,7 +224,7 @@ fn cluster_auth(
         candidates.map(|(client_addr, admin_addr)| Candidate { client_addr, admin_addr }).collect();
     let Some(first) = candidates.first() else { return Ok(ClusterAuth::NotNeeded) };
     let first = args.join.as_ref().unwrap_or(&first.client_addr);
-    let anonymous = Arc::new(Nodes::as_node(first, args.id, config, None)?.client);
+    let anonymous = Arc::new(Nodes::as_node(first, args.id, config)?.client);
     let operators_if_unknown = stored.is_some_and(|stored| stored.operators);
     let probe = Probe { anonymous, candidates, operators_if_unknown };
     let found = nodes::block_on(async { Ok(probe.run().await) })?;
@@ -217,9 +236,7 @@ fn cluster_auth(
         return Ok(ClusterAuth::NotNeeded);
     }
     ensure!(
-        config.access.clients.is_some()
-            || join.is_none()
-            || JoinInfo::kept(&data_dir(args)).is_some(),
+        config.access.clients.is_some() || join.is_none() || has_data(args),
         "--join: cannot find out whether the cluster requires client tokens; upgrade the member, or make its \
          client address reachable from this node"
     );
@@ -243,35 +260,34 @@ async fn until_too_open(probe: Option<Probe>, access: LiveAccess, has_tls: bool)
     std::future::pending().await
 }
 
-fn listen_addr(
+/// Returns this node's entry, with its main address. `known` has the nodes that a member has reported.
+fn own_node(
     config: &ClusterConfig,
+    known: &ClusterConfig,
     file: &Path,
     join_as: Option<&Address>,
     args: &ServeArgs,
-) -> Result<SocketAddr> {
+) -> Result<ClusterNode> {
     let (id, file) = (args.id, file.display());
-    let node = match (config.node(id), join_as) {
-        (Some(node), None) => node.clone(),
-        (None, Some(addr)) => ClusterNode::new(id, addr.clone()),
-        // All pods of a StatefulSet have the same options, whether they are founders or join later.
-        (Some(node), Some(addr)) if *addr == node.addr => node.clone(),
-        (Some(node), Some(addr)) => {
-            let what =
-                format!("{file} has {id} at {}; a new node at {addr} needs a new id", node.addr);
-            return Err(Usage(what).into());
-        }
-        (None, None) => {
-            let known: Vec<_> = config.nodes.iter().map(|node| node.id.as_str()).collect();
+    match (join_as, known.node(id)) {
+        // A node with data may move. All pods of a StatefulSet have the same options, whether they are founders or join later.
+        (Some(addr), Some(node)) if *addr != node.addr && !has_data(args) => {
             let what = format!(
-                "{file} has no node {id}; it lists {}. To add a new node, use --join ADDR",
-                known.join(", ")
+                "{file} has {id} at {}; a new node at {addr} needs a new id. If {id} itself has moved, list it with the new address",
+                node.addr
             );
-            return Err(Usage(what).into());
+            Err(Usage(what).into())
         }
-    };
-    let addr = args.listen.unwrap_or_else(|| node.listen_addr());
-    let checked = config.check_addr(&addr.into());
-    checked.map(|()| addr).map_err(|error| Usage(format!("--listen: {error}")).into())
+        (Some(addr), _) => Ok(ClusterNode::new(id, addr.clone())),
+        (None, _) => config.node(id).cloned().ok_or_else(|| {
+            let listed: Vec<_> = config.nodes.iter().map(|node| node.id.as_str()).collect();
+            let listed = listed.join(", ");
+            Usage(format!(
+                "{file} has no node {id}; it lists {listed}. To add a new node, use --join ADDR"
+            ))
+            .into()
+        }),
+    }
 }
 
 /// Prints the listening address to stdout. Uses a separate thread, so that a blocked pipe cannot stall the node.

@@ -15,7 +15,7 @@ use std::{
     time::Instant,
 };
 
-use quorate_local::{DataDir, Lane};
+use quorate_local::{DataDir, Lane, Started};
 use quorate_node::{Envelope, IdMap, Input, Node, Now, Output, PeerMessage, Reply, StoreOp};
 use quorate_record::NodeId;
 use quorate_storage::DirLock;
@@ -31,7 +31,7 @@ use self::{
 };
 pub(crate) use self::{connections::random, memory::large_value};
 pub use self::{connections::this_process, members::ready_to_join, memory::SMALL_VALUE_BYTES};
-use crate::{clock::now, scrub::Scrub};
+use crate::{addresses::AddressBook, clock::now, scrub::Scrub};
 
 pub(crate) struct Driver {
     state: Mutex<State>,
@@ -40,8 +40,9 @@ pub(crate) struct Driver {
     /// logs are closed.
     _lock: DirLock,
     pub(crate) links: PeerLinks,
+    addresses: Mutex<AddressBook>,
     pub(crate) scrub: Scrub,
-    cluster_name: Option<String>,
+    pub(crate) cluster: Cluster,
     lanes: Lanes,
     value_memory: ValueMemory,
     pub(crate) renewal: OnceLock<Renewal>,
@@ -52,7 +53,13 @@ pub(crate) struct Driver {
     earlier_wake: Notify,
     read_deferred: Notify,
     busy: Notify,
-    epoch_adopted: Notify,
+    members_changed: Notify,
+}
+
+/// The settings by which nodes recognize their cluster.
+pub(crate) struct Cluster {
+    pub(crate) name: Option<String>,
+    pub(crate) fingerprint: u64,
 }
 
 /// The node's request to be restarted in a new incarnation.
@@ -86,11 +93,11 @@ struct Inbound {
 impl Driver {
     /// Spawns the tasks of the event loop into `tasks`. `stored` is notified whenever the store may have completions.
     pub(crate) fn start(
-        node: Node,
-        data_dir: DataDir,
+        Started { node, data_dir, fingerprint, .. }: Started,
         lock: DirLock,
         scrub: Scrub,
         cluster_name: Option<String>,
+        addresses: AddressBook,
         stored: Arc<Notify>,
         tasks: &mut JoinSet<()>,
     ) -> Arc<Self> {
@@ -111,8 +118,9 @@ impl Driver {
             data_dir,
             _lock: lock,
             links: PeerLinks::from_iter([]),
+            addresses: Mutex::new(addresses),
             scrub,
-            cluster_name,
+            cluster: Cluster { name: cluster_name, fingerprint },
             lanes,
             value_memory: ValueMemory::default(),
             renewal: OnceLock::new(),
@@ -121,7 +129,7 @@ impl Driver {
             earlier_wake: Notify::new(),
             read_deferred: Notify::new(),
             busy: Notify::new(),
-            epoch_adopted: Notify::new(),
+            members_changed: Notify::new(),
         });
         tasks.spawn(Arc::clone(&driver).report_completions(stored));
         tasks.spawn(Arc::clone(&driver).close_batches());

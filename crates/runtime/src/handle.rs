@@ -9,12 +9,13 @@ use std::{
 use bytes::Bytes;
 use quorate_local::DataDir;
 use quorate_node::{Command, Input, Node, Rejection, Reply};
+use quorate_record::NodeId;
 use quorate_storage::{BackupError, BackupInfo, SnapshotError, SnapshotInfo};
-use quorate_transport::{Accepting, Introduction, PeerLinks};
+use quorate_transport::{Accepting, Address, Introduction, PeerLinks};
 use tokio::sync::oneshot;
 
 use crate::{
-    Principal, ScrubStatus, backups,
+    NodeAddresses, Principal, ScrubStatus, backups,
     driver::{Driver, large_value},
 };
 
@@ -72,6 +73,24 @@ impl Handle {
     #[must_use]
     pub fn links(&self) -> &PeerLinks {
         &self.0.links
+    }
+
+    /// The current addresses of a node, if it is configured or has announced them. This may be called inside
+    /// [`inspect`](Self::inspect).
+    #[must_use]
+    pub fn addresses_of(&self, node: NodeId) -> Option<NodeAddresses> {
+        self.0.addresses().current(node).cloned()
+    }
+
+    /// Adds `addr` to the addresses that are dialed for `node`. The handshake verifies that the node is there.
+    pub fn suggest_address(&self, node: NodeId, addr: Address) {
+        self.0.suggest_address(node, addr);
+    }
+
+    /// The fingerprint of the cluster's initial layout, which identifies the cluster.
+    #[must_use]
+    pub fn fingerprint(&self) -> u64 {
+        self.0.cluster.fingerprint
     }
 
     /// The progress of scrubbing.

@@ -1,6 +1,7 @@
 #![doc = include_str!("../README.md")]
 
 mod access;
+mod addresses;
 mod backups;
 mod budget;
 mod clock;
@@ -12,6 +13,7 @@ mod runtime;
 mod scrub;
 
 pub use access::{Access, ClientToken, Rights};
+pub use addresses::NodeAddresses;
 pub use budget::{Budget, Held, Share};
 pub use clock::now;
 #[cfg(feature = "test-clock")]

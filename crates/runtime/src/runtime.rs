@@ -1,18 +1,20 @@
 //! Starts a node with its background tasks, and stops it.
 
-use std::{any::Any, path::PathBuf, sync::Arc, time::Duration};
+use std::{any::Any, collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 
-use quorate_local::{Local, OpenError, StartConfig, StartError, Started};
-use quorate_record::NodeId;
+use quorate_local::{Local, OpenError, StartConfig, StartError};
+use quorate_record::{NodeId, Writer};
 use quorate_storage::{RealFs, lock_dir};
-use quorate_transport::{Address, Dialer, Identity, Protocol, Resolver, SystemResolver, Trust};
+use quorate_transport::{Dialer, Identity, Protocol, Resolver, SystemResolver, Trust};
 use tokio::{
     sync::Notify,
     task::{AbortHandle, JoinError, JoinSet},
 };
 
 use crate::{
-    Handle, backups,
+    Handle, NodeAddresses,
+    addresses::{self, AddressBook},
+    backups,
     clock::now,
     driver::{Driver, Renewal, random},
     housekeeping,
@@ -26,8 +28,9 @@ pub struct RuntimeConfig {
     pub data_dir: PathBuf,
     /// The settings of the node.
     pub node: StartConfig,
-    /// The addresses of peers. They take precedence over those in the layout.
-    pub peers: Vec<(NodeId, Address)>,
+    /// The configured addresses of this node and of its peers. They take precedence over those in the layout. This node
+    /// announces its own entry to its peers.
+    pub addresses: BTreeMap<NodeId, NodeAddresses>,
     /// How peers are authenticated.
     pub trust: Trust,
     /// Looks up the host names of peers.
@@ -72,7 +75,7 @@ impl RuntimeConfig {
         Self {
             data_dir: data_dir.into(),
             node,
-            peers: Vec::new(),
+            addresses: BTreeMap::new(),
             trust: Trust::Loopback,
             resolver: Arc::new(SystemResolver),
             cluster_name: None,
@@ -95,25 +98,32 @@ impl Runtime {
         let RuntimeConfig { data_dir: dir, node: mut settings, cluster_name, .. } = config;
         let lock = lock_dir(&dir).map_err(|error| RuntimeError::Lock(error.into()))?;
         backups::remove_unfinished(&dir); // first, because they may have filled the disk
-        let fingerprint = settings.founding.ring().fingerprint();
+        let book = AddressBook::open(&dir, settings.id, config.addresses);
+        if !dir.join("meta").exists() {
+            // A directory with `meta` and without this file is taken for one of an earlier release.
+            addresses::save(&dir, &book.text(|_| false)).map_err(StartError::Io)?;
+        }
         settings.proposed_cluster_id = random();
         let stored = Arc::new(Notify::new());
         let notified = Arc::clone(&stored);
         let on_progress = move || notified.notify_one();
-        let Started { node, data_dir, .. } =
-            quorate_local::start(Arc::new(RealFs), &dir, settings, now, on_progress)?;
-        data_dir.store().expect_lists();
+        let started = quorate_local::start(Arc::new(RealFs), &dir, settings, now, on_progress)?;
+        started.data_dir.store().expect_lists();
 
-        let (id, incarnation) = (node.writer().node, node.writer().incarnation);
+        let (Writer { node: id, incarnation }, fingerprint) =
+            (started.node.writer(), started.fingerprint);
         let identity = Identity { node: id, incarnation, fingerprint, newest: Protocol::NEWEST };
         let scrub = Scrub::new(config.scrub_interval, &dir);
         let mut tasks = JoinSet::new();
-        let driver = Driver::start(node, data_dir, lock, scrub, cluster_name, stored, &mut tasks);
+        let driver = Driver::start(started, lock, scrub, cluster_name, book, stored, &mut tasks);
+        // The version of a move must be durable before it is announced. If this fails, `follow_members` retries.
+        let text = driver.known_addresses();
+        let saved = addresses::save(&dir, &text).map(|()| text).unwrap_or_default();
 
         let mut dialer = Dialer::new(identity, config.trust, Arc::clone(&driver) as _);
         dialer.resolver = config.resolver;
-        driver.connect(&dialer, config.peers);
-        tasks.spawn(Arc::clone(&driver).follow_members(dialer));
+        driver.connect(&dialer);
+        tasks.spawn(Arc::clone(&driver).follow_members(dialer, saved));
         let maintenance = [
             tasks.spawn(scrub::run(Arc::clone(&driver))),
             tasks.spawn(housekeeping::run(Arc::clone(&driver), config.snapshot_interval)),

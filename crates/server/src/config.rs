@@ -29,6 +29,7 @@ use quorate_storage::DEFAULT_MAX_PROMISES;
 use quorate_transport::{Address, Tls, TlsFiles};
 
 pub use crate::compat::config::*;
+pub use build::addr_beside;
 pub use node::ClusterNode;
 pub use overrides::Overrides;
 pub use problem::{ConfigErrors, Place, Problem};
@@ -113,6 +114,8 @@ pub struct ClusterConfig {
     pub insecure: bool,
     /// Human-readable warnings about settings that are valid but risky.
     pub warnings: Vec<String>,
+    /// The top-level `peer_addr` and `admin_addr`, as written.
+    pub(crate) default_addrs: [Option<String>; 2],
 }
 
 /// When a read repairs the stale replicas that it finds.
@@ -195,7 +198,15 @@ impl ClusterConfig {
             tls: None,
             insecure: false,
             warnings: Vec::new(),
+            default_addrs: [None, None],
         }
+    }
+
+    /// The entry for a node at `addr` that is not listed, with the top-level `peer_addr` and `admin_addr`.
+    pub(crate) fn unlisted_node(&self, id: NodeId, addr: &Address) -> ClusterNode {
+        let beside = |text: &Option<String>| addr_beside(addr, text.as_ref()?).ok();
+        let [peer_addr, admin_addr] = self.default_addrs.each_ref().map(beside);
+        ClusterNode { peer_addr, admin_addr, ..ClusterNode::new(id, addr.clone()) }
     }
 
     /// Loads a `nodes.json` file.

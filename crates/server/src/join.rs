@@ -1,5 +1,8 @@
 //! The cluster description that a member sends to a joining node.
 
+mod discovery;
+mod member;
+
 use std::{fs, io, path::Path};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -7,6 +10,8 @@ use quorate_layout::{Epoch, EpochState};
 use quorate_storage::{RealFs, fs::write_anew};
 use serde_json::{Value, json};
 
+pub(crate) use self::discovery::Discovery;
+pub use self::member::JoinError;
 use crate::{
     RequiredAuth,
     config::{ClusterConfig, ClusterNode},
@@ -19,9 +24,12 @@ const FILE: &str = "join";
 /// return it in the `join` field of `GET /admin/layout`.
 #[derive(Clone, Debug)]
 pub struct JoinInfo {
-    /// The cluster's initial configuration, which identifies the cluster to peers and in data
-    /// directories.
+    /// The nodes and quorum sizes in the member's configuration. They are the cluster's initial
+    /// ones, unless an operator has updated the file.
     founding: ClusterConfig,
+    /// The fingerprint of the cluster's initial layout, which identifies the cluster to peers and
+    /// in data directories.
+    pub(crate) fingerprint: u64,
     pub(crate) epoch: Epoch,
     required_auth: Option<RequiredAuth>,
 }
@@ -33,7 +41,9 @@ impl JoinInfo {
         let founding = ClusterConfig::parse_told(&json["founding"].to_string()).ok()?;
         let state = EpochState::decode(&STANDARD.decode(json["epoch"].as_str()?).ok()?).ok()?;
         let required_auth = RequiredAuth::from_json(&json["required_auth"]);
-        Some(Self { founding, epoch: Epoch::clone(&state.epoch), required_auth })
+        let fingerprint = parse_fingerprint(&json["fingerprint"]);
+        let fingerprint = fingerprint.or_else(|| crate::fingerprint(&founding).ok())?;
+        Some(Self { founding, fingerprint, epoch: Epoch::clone(&state.epoch), required_auth })
     }
 
     /// Which kinds of callers (clients, operators) must authenticate to the member. `None` if the
@@ -70,13 +80,18 @@ impl JoinInfo {
             return Ok(());
         }
         // The requirements can change, so they have their own file.
-        let json = to_json(&self.founding, &self.epoch, None);
+        let json = to_json(&self.founding, self.fingerprint, &self.epoch, None);
         write_anew(&RealFs, &data_dir.join(FILE), &json.to_string())
     }
 }
 
+fn parse_fingerprint(json: &Value) -> Option<u64> {
+    u64::from_str_radix(json.as_str()?, 16).ok()
+}
+
 pub(crate) fn to_json(
     founding: &ClusterConfig,
+    fingerprint: u64,
     epoch: &Epoch,
     required_auth: Option<RequiredAuth>,
 ) -> Value {
@@ -96,9 +111,10 @@ pub(crate) fn to_json(
         json!({ "nodes": nodes, "vnodes": vnodes, "n": n, "r": r, "w": w, "cluster": cluster });
     let epoch = STANDARD.encode(EpochState::new(epoch.clone()).encode());
     let required_auth = required_auth.map(RequiredAuth::to_json);
-    without_nulls(
-        json!({ "founding": without_nulls(founding), "epoch": epoch, "required_auth": required_auth }),
-    )
+    without_nulls(json!({
+        "founding": without_nulls(founding), "fingerprint": format!("{fingerprint:016x}"),
+        "epoch": epoch, "required_auth": required_auth,
+    }))
 }
 
 fn without_nulls(mut object: Value) -> Value {
@@ -123,7 +139,7 @@ mod tests {
         let founding = ClusterConfig::parse(text).unwrap();
         let epoch = Epoch::founding(layouts::founding(&founding).unwrap()).repeated();
         let required = Some(RequiredAuth::of(&founding.access, false));
-        let told = to_json(&founding, &epoch, required);
+        let told = to_json(&founding, 7, &epoch, required);
         assert_eq!(JoinInfo::from_json(&told).unwrap().required_auth(), required);
         assert!(!told.to_string().contains("0123456789abcdef"));
 
@@ -134,7 +150,7 @@ mod tests {
         kept.complete(&mut config);
         assert_eq!((&config.nodes, &config.cluster), (&founding.nodes, &founding.cluster));
         assert_eq!(layouts::founding(&config).unwrap(), kept.epoch.before);
-        assert_eq!((&kept.epoch, kept.required_auth()), (&epoch, None));
+        assert_eq!((&kept.epoch, kept.fingerprint, kept.required_auth()), (&epoch, 7, None));
 
         config.nodes[0].addr = "moved:1".parse().unwrap();
         kept.complete(&mut config);

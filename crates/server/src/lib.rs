@@ -6,9 +6,11 @@ pub mod config;
 mod embed;
 pub mod http;
 mod join;
+mod listen;
 mod live_access;
 pub mod log;
 mod open_files;
+mod own_addresses;
 mod required_auth;
 mod run;
 mod serve_config;
@@ -18,7 +20,7 @@ pub use quorate_local as local;
 
 pub use compat::serve_options::*;
 pub use embed::EmbeddedNode;
-pub use join::JoinInfo;
+pub use join::{JoinError, JoinInfo};
 pub use live_access::{LiveAccess, NeedsRestart};
 #[cfg(feature = "test-clock")]
 pub use quorate_runtime::set_clock_offset_ms;

@@ -5,10 +5,7 @@
 use quorate_storage::LogOptions;
 use rustix::process::{Resource, getrlimit};
 
-use crate::{
-    config::ClusterConfig,
-    http::{HttpLimits, Listeners},
-};
+use crate::{config::ClusterConfig, http::HttpLimits};
 
 /// Descriptors reserved for the standard streams, the runtime, listeners, the lock file, active
 /// segments, a snapshot and a backup.
@@ -37,10 +34,9 @@ pub(crate) struct FileBudget {
 }
 
 impl FileBudget {
-    /// Divides the process's current limit, and logs a warning if it is too low for
-    /// `max_connections`.
-    pub(crate) fn of_process(config: &ClusterConfig, listeners: &Listeners) -> Self {
-        let count = 1 + listeners.peers.iter().chain(&listeners.operators).count();
+    /// Divides the process's current limit for a node with `count` listeners, and logs a warning if
+    /// it is too low for `max_connections`.
+    pub(crate) fn of_process(config: &ClusterConfig, count: usize) -> Self {
         let limit = getrlimit(Resource::Nofile).current;
         let limit = limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
         let wanted = Self::wanted(config.max_connections);

@@ -1,7 +1,6 @@
 //! Starts a node from its configuration, serves it, and stops it.
 
 use std::{
-    fs, io,
     net::SocketAddr,
     panic::resume_unwind,
     path::{Path, PathBuf},
@@ -11,21 +10,23 @@ use std::{
 
 use quorate_layout::Layout;
 use quorate_local::{LocalOptions, StartConfig};
-use quorate_node::{NodeOptions, RequestSettings};
+use quorate_node::{Node, NodeOptions, RequestSettings};
 use quorate_quorum::{Quorum, Repair};
 use quorate_record::NodeId;
 use quorate_ring::Ring;
 use quorate_runtime::{Handle, Runtime, RuntimeConfig, now, this_process};
 use quorate_storage::SyncPolicy as LogSync;
 use quorate_transport::{Acceptor, Address, StreamOptions, Tls, Trust};
-use tokio::net::{TcpListener, TcpSocket};
 
 use crate::{
     LiveAccess, RequiredAuth, ServeConfig,
     admin::{Environment, ServedNode, layouts},
-    config::{ClusterConfig, ClusterNode, ConfigErrors, ReadRepair, SyncPolicy, ValueError},
+    config::{ClusterConfig, ConfigErrors, ReadRepair, SyncPolicy, ValueError},
     http::{self, HttpLimits, HttpSettings, Listeners},
+    join::Discovery,
+    listen::Bound,
     open_files::FileBudget,
+    own_addresses,
 };
 
 /// Why a node failed to start or to shut down cleanly.
@@ -118,22 +119,13 @@ pub(crate) fn run_with_handle(
 }
 
 async fn serve(
-    options: ServeConfig,
+    mut options: ServeConfig,
     shutdown: impl Future<Output = ()> + Send + 'static,
     on_started: impl FnOnce(SocketAddr, &Handle),
 ) -> Result<Ended, ServeError> {
-    let ServeConfig { mut config, id, data_dir, listen, tls, access, resolver, .. } = options;
+    let founding = complete_config(&mut options)?;
+    let ServeConfig { config, id, data_dir, listen, tls, access, resolver, .. } = options;
     let (hurry, on_listening) = (options.hurry, options.on_listening);
-    // The cluster's initial nodes. The current members are recorded in the data directory.
-    let founding = config.clone();
-    if let (None, Some(addr)) = (config.node(id), options.join_as) {
-        if config.nodes.iter().any(|node| node.peer_addr.is_some() || node.admin_addr.is_some()) {
-            tracing::warn!(
-                "a node that joins has no peer_addr and no admin_addr: it serves peers and operators at {addr}"
-            );
-        }
-        config.nodes.push(ClusterNode::new(id, addr));
-    }
     let place = config.node(id).ok_or(ServeError::UnknownNode(id))?;
     let addr = listen.unwrap_or_else(|| place.listen_addr());
     let access = access.unwrap_or_else(|| LiveAccess::new(config.access.clone()));
@@ -145,32 +137,30 @@ async fn serve(
     if let Some(required) = reported_auth.or_else(|| RequiredAuth::stored(&data_dir)) {
         required.check(&access.current(), tls.is_some())?;
     }
-    ring(&founding)?;
+    let configured_fingerprint = fingerprint(&founding)?;
 
     // Bind the ports first, so that a duplicate process fails before it touches the files.
     let bind = |addr: SocketAddr| {
         config.check_addr(&addr.into())?;
-        bind(addr, config.max_connections).map_err(|source| ServeError::Listen { addr, source })
+        Bound::new(addr)
     };
     let bind_beside = |own: &Option<Address>| {
         own.as_ref().map(|own| bind(place.listen_beside(own, listen))).transpose()
     };
-    let mut listeners = Listeners { is_exclusive: true, ..Listeners::from(bind(addr)?) };
-    listeners.peers = bind_beside(&place.peer_addr)?;
-    listeners.operators = bind_beside(&place.admin_addr)?;
-    let addr = listeners.main.local_addr().unwrap_or(addr);
-    let files = FileBudget::of_process(&config, &listeners);
+    let (main, peers) = (bind(addr)?, bind_beside(&place.peer_addr)?);
+    let (operators, addr) = (bind_beside(&place.admin_addr)?, main.addr);
+    let files = FileBudget::of_process(&config, 1 + peers.iter().chain(&operators).count());
 
     let failed = |source| ServeError::Data { dir: data_dir.clone(), source };
     let layout = layouts::founding(&founding).map_err(|error| failed(error.into()))?;
-    let mut node = start_config(&config, id, layout, addr, files);
+    let mut node = start_config(&config, id, layout.clone(), addr, files);
     node.addr = Some(place.dialled().to_string());
     node.reported_epoch = options.join.as_ref().map(|join| join.epoch.clone());
+    node.fingerprint = options.join.as_ref().map(|join| join.fingerprint);
 
     let trust = trust(&config, &access, tls.clone());
-    let peers = config.nodes.iter().filter(|node| node.id != id);
     let mut runtime = RuntimeConfig::new(&data_dir, node);
-    runtime.peers = peers.clone().map(|node| (node.id, node.dialled().clone())).collect();
+    runtime.addresses = config.nodes.iter().map(|node| (node.id, node.into())).collect();
     (runtime.trust, runtime.resolver) = (trust.clone(), resolver);
     runtime.cluster_name = config.cluster.clone();
     runtime.snapshot_interval = config.snapshot_interval;
@@ -184,7 +174,13 @@ async fn serve(
         join.keep(&data_dir).map_err(|error| failed(error.into()))?;
     }
 
-    let peers = peers.map(|node| node.id);
+    warn_if_outdated(runtime.handle(), &layout);
+
+    let start_listening = |bound: Bound| bound.listen(config.max_connections);
+    let mut listeners = Listeners { is_exclusive: true, ..Listeners::from(start_listening(main)?) };
+    listeners.peers = peers.map(start_listening).transpose()?;
+    listeners.operators = operators.map(start_listening).transpose()?;
+    let peers = config.nodes.iter().map(|node| node.id).filter(|peer| *peer != id);
     let acceptor =
         Acceptor::new(runtime.identity(), peers, trust, StreamOptions::default()).taking_others();
     // Other machines cannot dial 0.0.0.0.
@@ -192,6 +188,8 @@ async fn serve(
     let environment = Environment { addr: reached, founding, started: now().instant, access };
     let settings = HttpSettings { tls, ..http_settings(&config, id, files) };
     let (handle, shutdown_delay) = (runtime.handle().clone(), config.shutdown_delay);
+    let discovery =
+        Discovery { handle: handle.clone(), id, config: config.clone(), configured_fingerprint };
     let node = Arc::new(ServedNode::new(handle.clone(), acceptor, config, settings, environment));
     let history = tokio::spawn(Arc::clone(&node).keep_history());
     on_listening(addr);
@@ -202,8 +200,17 @@ async fn serve(
         node.set_stopping();
         let _ = tokio::time::timeout(shutdown_delay, hurry).await;
     };
+    let discovered = async {
+        match &options.member {
+            Some(member) => discovery.find_member(member).await,
+            None => return discovery.find_other_fingerprint().await,
+        }
+        std::future::pending().await
+    };
+    let mut other_fingerprint = None;
     let end = async {
         tokio::select! {
+            found = discovered => other_fingerprint = Some(found),
             () = announced => {}
             () = handle.restart_needed() => {}
         }
@@ -217,26 +224,52 @@ async fn serve(
     }
     history.abort();
     let restart = runtime.stop().await.map_err(|error| failed(error.into()))?;
+    if let Some(fingerprint) = other_fingerprint {
+        let assigned = handle.data_dir().assign_to_cluster(fingerprint, layout);
+        assigned.map_err(|error| failed(error.into()))?;
+        return Ok(Ended::ToBeginAnew(
+            "the configured nodes are the members of an existing cluster".into(),
+        ));
+    }
     Ok(restart.map_or(Ended::Stopped, Ended::ToBeginAnew))
 }
 
-/// Binds a listener with a backlog of at least `max_connections`. When the backlog is full, the
-/// kernel silently drops connection attempts, and clients retry a second later.
-fn bind(addr: SocketAddr, max_connections: usize) -> io::Result<TcpListener> {
-    let wanted = max_connections.min(i32::MAX as usize);
-    let system = fs::read_to_string("/proc/sys/net/core/somaxconn");
-    let most = system.ok().and_then(|text| text.trim().parse::<usize>().ok());
-    if let Some(most) = most.filter(|&most| most < wanted) {
+/// Adds the nodes that a member has reported, and this node itself, to the configuration. Returns the configuration that
+/// describes the cluster's initial layout, unless the data directory has a later one.
+fn complete_config(options: &mut ServeConfig) -> Result<ClusterConfig, ServeError> {
+    let mut founding = options.config.clone();
+    if let Some(join) = &options.join {
+        join.complete(&mut founding);
+    }
+    // The node's own entry comes from a member only if neither its file nor its options have one.
+    if options.join_as.is_none() && options.config.node(options.id).is_none() {
+        options.config.nodes.extend(founding.node(options.id).cloned());
+    }
+    let own = own_addresses::resolve(options)?;
+    if founding.nodes.is_empty() {
+        // The member is down, so the data directory must have the layout.
+        (founding.nodes, founding.n, founding.r, founding.w) = (vec![own.clone()], 1, 1, 1);
+    }
+    let listed = std::mem::replace(&mut options.config, founding.clone()).nodes;
+    let nodes = &mut options.config.nodes;
+    nodes.extend(listed.into_iter().filter(|node| founding.node(node.id).is_none()));
+    nodes.retain(|node| node.id != own.id);
+    nodes.push(own);
+    Ok(founding)
+}
+
+/// Logs a warning if the configured layout is neither the cluster's initial layout nor its current one.
+fn warn_if_outdated(handle: &Handle, configured: &Layout) {
+    let Some(epoch) = handle.inspect(Node::layout).map(|status| status.epoch) else { return };
+    let is_known = configured.nodes().len() == 1
+        || configured.ring().fingerprint() == handle.fingerprint()
+        || [&epoch.before].into_iter().chain(&epoch.after).any(|it| it.places_like(configured));
+    if !is_known {
         tracing::warn!(
-            "the listen backlog is limited to {most}, not {wanted} (max_connections): a larger burst of connections is \
-             delayed by a second; raise the limit with `sysctl net.core.somaxconn={wanted}`"
+            "the configuration describes neither the initial nor the current layout, so only its addresses are used; \
+             `quorate layout --print-config` prints the current one"
         );
     }
-    let socket = if addr.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-    // Lets a restarted node bind its port again immediately.
-    socket.set_reuseaddr(true)?;
-    socket.bind(addr)?;
-    socket.listen(u32::try_from(http::listen_backlog(wanted)).unwrap_or(u32::MAX))
 }
 
 /// The maximum size of each log's write queue. A write in progress can hold the same amount again.

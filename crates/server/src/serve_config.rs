@@ -16,11 +16,20 @@ pub struct ServeConfig {
     pub data_dir: PathBuf,
     /// Overrides the listening address in the configuration. Port 0 selects a free port.
     pub listen: Option<SocketAddr>,
-    /// The address that this node advertises to its peers. It is needed only for a node that the
-    /// configuration does not list, because it was not one of the cluster's initial nodes.
+    /// The address that this node advertises to its peers. It is required for a node that the
+    /// configuration does not list, and overrides the address of one that it does list.
     pub join_as: Option<Address>,
-    /// The cluster description that was fetched from a member to [complete](JoinInfo::complete) the
-    /// configuration of a joining node. `None` if none was used.
+    /// Overrides this node's `peer_addr` in the configuration.
+    pub peer_addr: Option<Address>,
+    /// Overrides this node's `admin_addr` in the configuration.
+    pub admin_addr: Option<Address>,
+    /// Overrides this node's `client_addr` in the configuration.
+    pub client_addr: Option<Address>,
+    /// The peer or operator address of any member. The node connects to that member and learns the
+    /// addresses of the others from it, so it finds a cluster whose nodes have all moved.
+    pub member: Option<String>,
+    /// The cluster description that was [fetched](JoinInfo::fetch) from a member. It
+    /// [completes](JoinInfo::complete) the configuration of a joining node.
     pub join: Option<JoinInfo>,
     /// Whether the cluster currently requires clients and operators to authenticate. The node fails
     /// to start if its own configuration is less strict.
@@ -56,6 +65,10 @@ impl ServeConfig {
             data_dir: data_dir.into(),
             listen: None,
             join_as: None,
+            peer_addr: None,
+            admin_addr: None,
+            client_addr: None,
+            member: None,
             join: None,
             required_auth: None,
             tls: None,

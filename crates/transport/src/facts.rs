@@ -28,6 +28,7 @@ mod tag {
     pub(super) const EPOCH: u8 = 8;
     pub(super) const KNOWN: u8 = 9;
     pub(super) const WALL_CLOCK: u8 = 10;
+    pub(super) const ADDRESSES: u8 = 11;
 }
 
 /// Encodes `facts` as a frame body and appends it to `out`.
@@ -69,6 +70,9 @@ pub(crate) fn encode_facts(facts: &Facts, out: &mut Vec<u8>) {
     }
     if let Some(epoch) = facts.epoch {
         entry(tag::EPOCH, &epoch.to_le_bytes());
+    }
+    if let Some(addresses) = &facts.addresses {
+        entry(tag::ADDRESSES, addresses.as_bytes());
     }
     if let Some(known) = facts.known {
         entry(tag::KNOWN, &known.to_le_bytes());
@@ -120,6 +124,7 @@ fn parse(input: &mut Cursor<'_>) -> Option<Facts> {
                 claims.push(claim);
             }
             [tag::TRACE] => facts.trace = TraceId::new(u128::from_le_bytes(content.array()?)),
+            [tag::ADDRESSES] => facts.addresses = Some(str::from_utf8(content.rest).ok()?.into()),
             [tag::KNOWN] => facts.known = Some(content.u64()?),
             [tag::WALL_CLOCK] => facts.wall_ms = Some(content.u64()?),
             [tag::EPOCH] => facts.epoch = Some(content.u64()?),

@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use quorate_node::{Envelope, Process};
+use quorate_node::{Envelope, Facts, Process};
 use quorate_record::NodeId;
 use tokio::{sync::Notify, task::JoinHandle};
 
@@ -112,18 +112,19 @@ impl Dialer {
     /// If called outside a tokio runtime.
     #[must_use]
     pub fn link(&self, peer: NodeId, addr: Address) -> Link {
-        let shared = Arc::new(Shared::default());
+        self.link_any(peer, vec![addr])
+    }
+
+    /// Like [`link`](Self::link), for a peer that may be at any of `addrs`. They are tried in order.
+    ///
+    /// # Panics
+    /// If called outside a tokio runtime.
+    #[must_use]
+    pub fn link_any(&self, peer: NodeId, addrs: Vec<Address>) -> Link {
+        let shared = Arc::new(Shared { addrs: Mutex::new(addrs), ..Shared::default() });
         let Self { identity, trust, handler, options, resolver } = self.clone();
-        let keeper = Keeper {
-            peer,
-            addr,
-            identity,
-            trust,
-            handler,
-            options,
-            resolver,
-            shared: shared.clone(),
-        };
+        let keeper =
+            Keeper { peer, identity, trust, handler, options, resolver, shared: shared.clone() };
         Link { peer, shared, task: tokio::spawn(keeper.keep()) }
     }
 }
@@ -142,6 +143,8 @@ pub struct Link {
 
 #[derive(Default)]
 struct Shared {
+    addrs: Mutex<Vec<Address>>,
+    was_refused: AtomicBool,
     outbox: Mutex<Option<Outbox>>,
     last_error: Mutex<Option<String>>,
     is_retired: AtomicBool,
@@ -165,6 +168,29 @@ impl Link {
     /// Under the same conditions as [`encode_peer_message`](crate::encode_peer_message).
     pub fn send(&self, envelope: &Envelope) -> Result<(), SendError> {
         self.with_outbox(|outbox| outbox.send(envelope))
+    }
+
+    /// Queues cluster metadata for the peer.
+    ///
+    /// # Errors
+    /// [`SendError`] if the link is not connected, its queue is full, or the peer does not support metadata.
+    pub fn try_send_facts(&self, facts: &Facts) -> Result<(), SendError> {
+        self.with_outbox(|outbox| outbox.try_send_facts(facts))
+    }
+
+    /// Replaces the addresses to try. An open connection is kept; otherwise new addresses are tried without delay.
+    pub fn set_addresses(&self, addrs: Vec<Address>) {
+        let mut current = locked(&self.shared.addrs);
+        if *current != addrs {
+            *current = addrs;
+            self.note_peer_is_up();
+        }
+    }
+
+    /// Whether a running node rejected the latest connection attempt.
+    #[must_use]
+    pub fn was_refused(&self) -> bool {
+        self.shared.was_refused.load(Ordering::Relaxed)
     }
 
     pub(crate) fn with_outbox(
@@ -302,7 +328,6 @@ impl PeerLinks {
 
 struct Keeper {
     peer: NodeId,
-    addr: Address,
     identity: Identity,
     trust: Trust,
     handler: Arc<dyn PeerHandler>,
@@ -315,8 +340,8 @@ impl Keeper {
     async fn keep(self) {
         let mut backoff = Backoff::new(self.options.first_wait, self.options.longest_wait);
         loop {
-            if let Some(stream) = self.connect().await
-                && self.serve(stream).await
+            if let Some((addr, stream)) = self.connect().await
+                && self.serve(&addr, stream).await
             {
                 backoff.reset();
             }
@@ -330,31 +355,34 @@ impl Keeper {
         }
     }
 
-    /// Resolves the peer's address, and tries the results in turn until one connects.
-    async fn connect(&self) -> Option<Stream> {
-        let addrs = match self.addr.resolve(&*self.resolver).await {
-            Ok(addrs) => addrs,
-            Err(error) => {
-                self.failed(
-                    format!("{} has no address: {error}", self.addr),
-                    "cannot reach a peer",
-                );
-                self.handler.unresolved(self.peer, &error);
-                return None;
-            }
-        };
-        let mut errors = Vec::new();
-        for addr in addrs.into_iter().take(MAX_ADDRS) {
-            match self.dial(addr).await {
-                Ok(stream) => return Some(stream),
-                Err(error) => errors.push(error),
+    /// Resolves each of the peer's addresses, and tries the results in turn until one connects.
+    async fn connect(&self) -> Option<(Address, Stream)> {
+        let hosts = locked(&self.shared.addrs).clone();
+        let (mut reasons, mut errors, mut unresolved) = (Vec::new(), Vec::new(), None);
+        self.shared.was_refused.store(false, Ordering::Relaxed);
+        for host in &hosts {
+            let addrs = host.resolve(&*self.resolver).await.unwrap_or_else(|error| {
+                reasons.push(format!("{host} has no address: {error}"));
+                unresolved = Some(error);
+                Vec::new()
+            });
+            for addr in addrs.into_iter().take(MAX_ADDRS) {
+                match self.dial(host, addr).await {
+                    Ok(stream) => return Some((host.clone(), stream)),
+                    Err(error) => errors.push(error),
+                }
             }
         }
+        let was_refused = errors.iter().any(|error| matches!(error, DialError::Refused { .. }));
+        self.shared.was_refused.store(was_refused, Ordering::Relaxed);
         // Sort the errors, so that the text does not depend on the resolver's order. It is logged
         // only when it changes.
-        let mut reasons: Vec<_> = errors.iter().map(DialError::to_string).collect();
+        reasons.extend(errors.iter().map(DialError::to_string));
         reasons.sort_unstable();
-        self.failed(reasons.join("; "), "cannot reach a peer");
+        self.failed(hosts.first()?, reasons.join("; "), "cannot reach a peer");
+        if let Some(error) = unresolved {
+            self.handler.unresolved(self.peer, &error);
+        }
         for error in &errors {
             self.handler.unreachable(self.peer, error);
         }
@@ -363,8 +391,8 @@ impl Keeper {
 
     /// Connects to `addr`. If both sides send an introduction, also waits until each has accepted
     /// the other's process.
-    async fn dial(&self, addr: SocketAddr) -> Result<Stream, DialError> {
-        let Self { addr: host, peer, identity, trust, options, .. } = self;
+    async fn dial(&self, host: &Address, addr: SocketAddr) -> Result<Stream, DialError> {
+        let Self { peer, identity, trust, options, .. } = self;
         let (peer, own) = (*peer, self.handler.introduction());
         let identity = (identity, own.as_ref());
         let mut stream = dial_at(addr, host, peer, identity, trust, options.stream).await?;
@@ -393,9 +421,9 @@ impl Keeper {
     /// Serves a connection until it ends, and returns whether the peer sent any message. Only then
     /// is the backoff reset, so a peer that accepts connections and drops them at once is dialed no
     /// more often than one that is down.
-    async fn serve(&self, stream: Stream) -> bool {
+    async fn serve(&self, addr: &Address, stream: Stream) -> bool {
         let incarnation = stream.peer().incarnation;
-        tracing::info!(peer = %self.peer, addr = %self.addr, "connected to a peer");
+        tracing::info!(peer = %self.peer, %addr, "connected to a peer");
         // Publish the outbox first, so that the handler can send from `connected`.
         *locked(&self.shared.outbox) = Some(stream.outbox());
         let disconnect = DisconnectOnDrop(&self.shared);
@@ -407,16 +435,16 @@ impl Keeper {
         };
         let reason = stream.serve(on_incoming).await;
         drop(disconnect);
-        self.failed(reason.to_string(), "lost a peer");
+        self.failed(addr, reason.to_string(), "lost a peer");
         self.handler.lost(self.peer, &reason);
         heard
     }
 
     /// Stores `reason` as the last error, and logs it if it differs from the previous one.
-    fn failed(&self, reason: String, what: &'static str) {
+    fn failed(&self, addr: &Address, reason: String, what: &'static str) {
         let mut last_error = locked(&self.shared.last_error);
         if last_error.as_ref() != Some(&reason) {
-            tracing::warn!(peer = %self.peer, addr = %self.addr, %reason, "{what}");
+            tracing::warn!(peer = %self.peer, %addr, %reason, "{what}");
         }
         *last_error = Some(reason);
     }

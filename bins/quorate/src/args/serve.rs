@@ -29,13 +29,23 @@ pub(crate) struct ServeArgs {
     /// Listen on this address instead of the configured one. Port 0 picks a free port.
     #[arg(long, env = "QUORATE_LISTEN", value_parser = parse_listen_addr, value_name = "ADDR")]
     pub(crate) listen: Option<SocketAddr>,
-    /// Join a cluster through the member at this address. The configuration then needs no `nodes`.
+    /// Join a cluster through the member with this address (its peer_addr or admin_addr, if it has one). The configuration then needs no `nodes`.
     #[arg(long, env = "QUORATE_JOIN", value_name = "ADDR", conflicts_with = "new_cluster")]
     pub(crate) join: Option<String>,
     /// The address that this node advertises to the cluster that it joins. Default with --join: the value of
     /// --listen.
     #[arg(long, env = "QUORATE_JOIN_AS", value_name = "ADDR")]
     pub(crate) join_as: Option<Address>,
+    /// Serve peers at this address, such as 10.0.0.4:9101, or :9101 for the node's own host. Overrides peer_addr in the
+    /// configuration.
+    #[arg(long, env = "QUORATE_SERVE_PEER_ADDR", value_name = "ADDR")]
+    pub(crate) peer_addr: Option<String>,
+    /// Serve operators at this address. Overrides admin_addr in the configuration.
+    #[arg(long, env = "QUORATE_SERVE_ADMIN_ADDR", value_name = "ADDR")]
+    pub(crate) admin_addr: Option<String>,
+    /// Advertise this address to clients. Overrides client_addr in the configuration.
+    #[arg(long, env = "QUORATE_SERVE_CLIENT_ADDR", value_name = "ADDR")]
+    pub(crate) client_addr: Option<String>,
     /// The number of threads that serve requests.
     #[arg(long, env = "QUORATE_THREADS", default_value_t = 1, value_parser = threads)]
     pub(crate) threads: usize,

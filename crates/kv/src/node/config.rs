@@ -7,12 +7,12 @@ use std::{
 
 use quorate_record::NodeId;
 use quorate_server::{
-    Address, ServeConfig,
+    Address, JoinInfo, ServeConfig,
     config::{ClusterConfig, ConfigErrors, Overrides, Secret},
 };
 use serde_json::json;
 
-use super::{StartError, error::Cause, join};
+use super::{StartError, error::Cause};
 
 /// The configuration of an embedded node and its cluster.
 ///
@@ -43,8 +43,8 @@ impl Config {
     }
 
     /// Configures the node `id` as one of a cluster's initial nodes. `nodes` lists the id and
-    /// address of every initial node, and must stay unchanged when nodes are added or removed
-    /// later. Each key has up to three replicas.
+    /// address of every initial node; after nodes were added or removed, it may list the current
+    /// ones instead. Each key has up to three replicas.
     #[must_use]
     pub fn new<I: Into<String>, A: Into<String>>(
         id: impl Into<String>,
@@ -62,7 +62,7 @@ impl Config {
     }
 
     /// Configures a new node `id` that joins a running cluster, like `quorate serve --join`. `addr`
-    /// is the address at which peers reach the new node. `member` is the address of an existing
+    /// is the address at which peers reach the new node. `member` is the peer address of an existing
     /// node to fetch the cluster's configuration from; it only has to be up when the new node first
     /// starts.
     ///
@@ -121,8 +121,8 @@ impl Config {
         dir: &Path,
     ) -> Result<impl Fn() -> ServeConfig + Send + use<>, StartError> {
         let id = NodeId::new(&self.id).map_err(invalid)?;
-        let mut cluster = self.cluster_config().map_err(invalid)?;
-        let (mut listen, mut join_as, mut join) = (None, None, None);
+        let cluster = self.cluster_config().map_err(invalid)?;
+        let (mut listen, mut join_as, mut join, mut seed) = (None, None, None, None);
         match &self.cluster {
             Cluster::Single => listen = Some(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))),
             Cluster::Join { .. } if self.is_new_cluster => {
@@ -130,21 +130,34 @@ impl Config {
             }
             Cluster::Join { addr, member, .. } => {
                 let addr: Address = addr.parse().map_err(invalid)?;
-                let info = join::info(dir, id, member, &cluster).await?;
-                info.complete(&mut cluster);
-                if let Some(founder) = cluster.node(id).filter(|founder| founder.addr != addr) {
-                    let taken = &founder.addr;
-                    return Err(invalid(format!("{id} is the id of the node at {taken}")));
+                let failed = |source| StartError::Join { member: member.clone(), source };
+                join = JoinInfo::for_start(dir, member, id, &cluster)
+                    .await
+                    .map_err(|it| failed(it.into()))?;
+                if let Some(info) = join.as_ref().filter(|_| !dir.join("meta").exists()) {
+                    // Without the member's requirements, this node could serve clients that the cluster rejects.
+                    if info.required_auth().is_none() {
+                        return Err(failed(
+                            "the member runs an older release; upgrade it first".into(),
+                        ));
+                    }
+                    let mut founding = cluster.clone();
+                    info.complete(&mut founding);
+                    if let Some(founder) = founding.node(id).filter(|founder| founder.addr != addr)
+                    {
+                        let taken = &founder.addr;
+                        return Err(invalid(format!("{id} is the id of the node at {taken}")));
+                    }
                 }
-                (join_as, join) = (Some(addr), Some(info));
+                (join_as, seed) = (Some(addr), Some(member.clone()));
             }
             Cluster::Nodes(_) | Cluster::File(_) => {}
         }
         let dir = dir.to_owned();
         Ok(move || {
             let mut options = ServeConfig::new(cluster.clone(), id, &dir);
-            (options.listen, options.join_as, options.join) =
-                (listen, join_as.clone(), join.clone());
+            (options.listen, options.join_as) = (listen, join_as.clone());
+            (options.join, options.member) = (join.clone(), seed.clone());
             options
         })
     }

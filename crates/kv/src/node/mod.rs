@@ -3,7 +3,6 @@
 mod config;
 mod error;
 mod execute;
-mod join;
 mod keys;
 mod reads;
 mod writes;

@@ -42,11 +42,19 @@ pub struct Facts {
     ///
     /// It precedes a status response. The response itself has the version time, which may be ahead.
     pub wall_ms: Option<u64>,
+    /// The addresses of nodes, in the driver's own format. Such facts have no other fields, and are not passed to the node.
+    pub addresses: Option<String>,
     /// The trace that the next message belongs to. Such facts have no other fields, and are not passed to the node.
     pub trace: Option<TraceId>,
 }
 
 impl Facts {
+    /// The facts that announce these addresses.
+    #[must_use]
+    pub fn of_addresses(addresses: String) -> Self {
+        Self { addresses: Some(addresses), ..Self::default() }
+    }
+
     /// The facts that precede a message of this trace.
     #[must_use]
     pub fn of_trace(trace: TraceId) -> Self {

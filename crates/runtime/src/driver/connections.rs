@@ -59,7 +59,7 @@ impl Driver {
     /// The identity that this process sends in a handshake.
     pub(crate) fn own_introduction(&self) -> Option<Introduction> {
         let own = self.inspect(|node| Some(Introduction::new(node.process()?, node.cluster_id()?)));
-        let name = self.cluster_name.clone();
+        let name = self.cluster.name.clone();
         own.map(|own| own.with_cluster_name(name).with_extensions())
     }
 
@@ -128,7 +128,9 @@ impl Driver {
         let process = introduction.process;
         let Err(rival) = self.admit_process(connection, peer, process, Some(inbound)).await else {
             let facts = self.lock().node.facts(now());
-            let _ = outbox.try_send_facts(&facts); // the stream may have ended
+            for facts in [facts, Facts::of_addresses(self.known_addresses())] {
+                let _ = outbox.try_send_facts(&facts); // the stream may have ended
+            }
             return Some(stream);
         };
         if self.may_log(peer) {
@@ -182,6 +184,9 @@ impl Driver {
 
     /// Passes cluster metadata from `peer` to the node.
     pub(super) fn receive_facts(&self, peer: NodeId, facts: Facts) {
+        if let Some(addresses) = &facts.addresses {
+            return self.receive_addresses(peer, addresses);
+        }
         self.log_copy(peer, &facts);
         self.report(Input::Facts { from: peer, facts });
     }

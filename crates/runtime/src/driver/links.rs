@@ -2,7 +2,7 @@
 
 use std::{io, sync::Arc};
 
-use quorate_node::{Input, PeerMessage, PeerRequest, Process};
+use quorate_node::{Facts, Input, PeerMessage, PeerRequest, Process};
 use quorate_record::{Key, NodeId};
 use quorate_transport::{
     Accepting, Admission, DialError, Incoming, Introduction, PeerHandler, StreamEnd,
@@ -12,9 +12,15 @@ use super::Driver;
 
 impl PeerHandler for Driver {
     fn connected(&self, peer: NodeId, incarnation: u64) {
-        if !self.was_replaced(peer) {
-            self.report(Input::Connected { peer, incarnation });
+        if self.was_replaced(peer) {
+            return;
         }
+        // The peer may not know where to connect back to.
+        let own = Facts::of_addresses(self.addresses().text(|_| false));
+        if let Some(link) = self.links.get(peer) {
+            let _ = link.try_send_facts(&own); // the first release does not support facts
+        }
+        self.report(Input::Connected { peer, incarnation });
     }
 
     fn lost(&self, peer: NodeId, _reason: &StreamEnd) {
@@ -69,8 +75,9 @@ impl Driver {
         let Some(stream) = self.greet(via, peer, stream).await else { return };
         // Connect back without delay: the peer may already report that it is ready, and in a
         // rolling restart the operator then stops the next node.
-        if let Some(link) = self.links.get(peer) {
-            link.note_peer_is_up();
+        match self.links.get(peer) {
+            Some(link) => link.note_peer_is_up(),
+            None => self.members_changed.notify_one(),
         }
         let reason = stream.serve(|incoming| self.requests_received(peer, via, incoming)).await;
         tracing::debug!(%peer, %reason, "a peer's stream has ended");

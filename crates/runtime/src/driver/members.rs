@@ -1,17 +1,21 @@
-//! Keeps a link to every member of the cluster, and to every node that is about to join it.
+//! Keeps a link to every member of the cluster and to every node that is about to join it, at its current address.
 
 use std::{
-    sync::Arc,
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
 
 use quorate_layout::Epoch;
-use quorate_node::{LayoutStatus, Node};
+use quorate_node::{Facts, LayoutStatus, Node};
 use quorate_record::NodeId;
-use quorate_transport::{Address, Dialer, PeerLinks};
+use quorate_transport::{Address, Dialer, Link, PeerLinks};
 
 use super::Driver;
-use crate::clock::now;
+use crate::{
+    addresses::{self, AddressBook},
+    clock::now,
+};
 
 /// How often the links are compared with the layout.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -29,13 +33,26 @@ pub fn ready_to_join(
     joining.map(|(node, joining)| (*node, joining.addr.as_deref()))
 }
 
+/// The members and the joining nodes, each with the address that the layout or its request has.
+fn nodes_of(status: &LayoutStatus) -> BTreeMap<NodeId, Option<&str>> {
+    let members = status.epoch.members().into_iter().map(|node| (node, status.epoch.addr_of(node)));
+    // Connect before the change starts: from then on, a key may need the new node if another one fails.
+    ready_to_join(status, now().instant).chain(members).collect()
+}
+
 impl Driver {
-    /// Starts the links to the configured peers, and executes the outputs that the node produced at
-    /// startup.
-    pub(crate) fn connect(&self, dialer: &Dialer, peers: Vec<(NodeId, Address)>) {
+    /// The node's lock must not be taken while this one is held.
+    pub(crate) fn addresses(&self) -> MutexGuard<'_, AddressBook> {
+        self.addresses.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Starts the links to the peers, and executes the outputs that the node produced at startup.
+    pub(crate) fn connect(&self, dialer: &Dialer) {
         // Hold the lock, because on another thread a link could connect before it has been added.
         self.update(|state, now| {
-            self.links.add(peers.into_iter().map(|(peer, addr)| dialer.link(peer, addr)).collect());
+            if let Some(status) = state.node.layout() {
+                self.dial(dialer, &nodes_of(&status));
+            }
             self.drain(state, now);
         });
     }
@@ -50,43 +67,84 @@ impl Driver {
                  may be stopped"
             );
         }
-        self.epoch_adopted.notify_one();
+        self.members_changed.notify_one();
     }
 
-    /// Connects to nodes that join, and drops the links to nodes that have left.
-    pub(crate) async fn follow_members(self: Arc<Self>, dialer: Dialer) {
+    /// Follows changes of the members and of their addresses. `saved` is the content of the address file.
+    pub(crate) async fn follow_members(self: Arc<Self>, dialer: Dialer, mut saved: String) {
         loop {
+            let _ = tokio::time::timeout(CHECK_INTERVAL, self.members_changed.notified()).await;
             self.update_links(&dialer);
-            let _ = tokio::time::timeout(CHECK_INTERVAL, self.epoch_adopted.notified()).await;
+            let news = self.addresses().take_news();
+            if let Some(facts) = news.map(Facts::of_addresses) {
+                for link in self.links.iter() {
+                    let _ = link.try_send_facts(&facts); // a peer gets all addresses when it reconnects
+                }
+            }
+            let text = self.known_addresses();
+            if text != saved {
+                let content = text.clone();
+                let written = self.blocking(move |dir| addresses::save(dir.path(), &content)).await;
+                // After a failure, the next round tries again.
+                saved = written.map_or(saved, |()| text);
+            }
         }
+    }
+
+    /// The announcements of this node, the members and the joining nodes.
+    pub(crate) fn known_addresses(&self) -> String {
+        let status = self.inspect(Node::layout);
+        let nodes = status.as_ref().map(nodes_of).unwrap_or_default();
+        self.addresses().text(|node| nodes.contains_key(&node))
+    }
+
+    pub(super) fn receive_addresses(&self, from: NodeId, text: &str) {
+        if self.addresses().receive(from, text) {
+            self.members_changed.notify_one();
+        }
+    }
+
+    pub(crate) fn suggest_address(&self, node: NodeId, addr: Address) {
+        self.addresses().suggest(node, addr);
+        self.members_changed.notify_one();
     }
 
     fn update_links(&self, dialer: &Dialer) {
         let (Some(status), links) = (self.inspect(Node::layout), &self.links) else { return };
-        let dial = |node, addr: Option<&str>| {
-            let addr = addr?.parse().ok()?;
-            links.add(PeerLinks::from_iter([dialer.link(node, addr)]));
-            Some(())
-        };
-        let epoch = &status.epoch;
-        let others = epoch.members().into_iter().filter(|node| *node != dialer.identity.node);
-        for node in others.filter(|node| links.get(*node).is_none()) {
-            if dial(node, epoch.addr_of(node)).is_none() {
-                tracing::error!(%node, "a node with an unknown address has joined");
-            }
+        let mut wanted = nodes_of(&status);
+        // This node's layout may be outdated. Then a node that has connected to it, or one that the operator has named, may be
+        // the only source of the current one.
+        let mut others: BTreeSet<NodeId> = self.lock().inbound.values().map(|it| it.peer).collect();
+        if !wanted.keys().any(|node| links.get(*node).is_some_and(Link::is_connected)) {
+            others.extend(self.addresses().seeds());
         }
-        // Connect before the change starts: from then on, a key may need the new node if another one fails.
-        let joining: Vec<_> = ready_to_join(&status, now().instant).collect();
-        for &(node, addr) in joining.iter().filter(|(node, _)| links.get(*node).is_none()) {
-            dial(node, addr);
+        for node in others {
+            wanted.entry(node).or_default();
         }
+        self.addresses().make_room(|node| wanted.contains_key(&node));
+        // Hold the lock, because on another thread a link could connect before it has been added.
+        self.update(|_, _| self.dial(dialer, &wanted));
 
-        let is_joining = |peer: &NodeId| joining.iter().any(|(node, _)| node == peer);
-        let has_left = |peer: &NodeId| !epoch.is_member(*peer) && !is_joining(peer);
-        let idle = links.iter().filter(|link| !link.is_connected()).map(|link| link.peer());
-        for peer in idle.filter(has_left).collect::<Vec<_>>() {
+        let idle = links.iter().filter(|link| !link.is_connected()).map(Link::peer);
+        for peer in idle.filter(|peer| !wanted.contains_key(peer)).collect::<Vec<_>>() {
             links.retire(peer);
             self.dialled_closed(peer);
+        }
+    }
+
+    /// Creates or updates the links to these nodes. A node whose address is unknown gets its link when it is announced.
+    fn dial(&self, dialer: &Dialer, nodes: &BTreeMap<NodeId, Option<&str>>) {
+        let mut new = Vec::new();
+        for (&node, in_layout) in nodes.iter().filter(|(node, _)| **node != dialer.identity.node) {
+            let addrs = self.addresses().dial_order(node, *in_layout);
+            match self.links.get(node) {
+                _ if addrs.is_empty() => {}
+                Some(link) => link.set_addresses(addrs),
+                None => new.push(dialer.link_any(node, addrs)),
+            }
+        }
+        if !new.is_empty() {
+            self.links.add(PeerLinks::from_iter(new));
         }
     }
 }

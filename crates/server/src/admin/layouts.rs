@@ -9,7 +9,6 @@ use quorate_quorum::Quorum;
 use quorate_record::NodeId;
 use quorate_ring::RingNode;
 use quorate_runtime::ready_to_join;
-use quorate_transport::Address;
 use serde_json::{Value, json};
 
 use crate::{
@@ -18,7 +17,7 @@ use crate::{
     admin::pages::View,
     config::{ClusterConfig, ClusterNode},
     http::{Elsewhere, NodeChanges},
-    join, size,
+    size,
 };
 
 /// The maximum number of addresses listed in a message.
@@ -142,23 +141,6 @@ pub(super) fn listed(nodes: impl IntoIterator<Item = NodeId>) -> String {
 }
 
 impl View<'_> {
-    /// A node's main address.
-    pub(crate) fn addr_of(&self, node: NodeId) -> Option<String> {
-        self.addr_in(node, |node| &node.addr)
-    }
-
-    /// The address that clients use for a node.
-    pub(crate) fn served_at(&self, node: NodeId) -> Option<String> {
-        self.addr_in(node, ClusterNode::served_at)
-    }
-
-    /// Returns the address of `node` that `which` selects from the configuration. Falls back to the
-    /// address in the layout, because nodes that joined later are not in the configuration.
-    fn addr_in(&self, node: NodeId, which: fn(&ClusterNode) -> &Address) -> Option<String> {
-        let configured = self.config.node(node).map(|node| which(node).to_string());
-        configured.or_else(|| self.node.layout()?.epoch.addr_of(node).map(str::to_owned))
-    }
-
     /// The members that clients should use instead, if this node is not a member.
     pub(crate) fn elsewhere(&self) -> Option<Elsewhere> {
         let status = self.node.layout().filter(|status| !status.is_member)?;
@@ -209,7 +191,8 @@ impl View<'_> {
             "waits_for": names(&status.waits_for),
             "progress": progress.collect::<Vec<_>>(),
             "joining": names(&self.joining(&status)),
-            "join": join::to_json(&self.environment.founding, epoch, Some(self.required_auth())),
+            "addresses": self.addresses(&status),
+            "join": self.join_info(),
             "summary": self.layout_summary(&status),
         })
     }

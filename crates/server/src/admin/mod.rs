@@ -1,5 +1,6 @@
 //! The operator's view of a running node: status pages, the overview, metrics and layout plans.
 
+mod addresses;
 mod host;
 pub(crate) mod layouts;
 mod metrics;

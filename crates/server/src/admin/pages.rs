@@ -5,10 +5,12 @@ use std::{
     time::{Duration, Instant},
 };
 
+use quorate_layout::RestoreWait;
 use quorate_local::{DataDir, HINTS_DIR};
 use quorate_membership::PeerState;
 use quorate_node::{ClusterId, Comparison, Level, Node, NotReady, Now, PeerStatus, RecoveryStatus};
 use quorate_record::{Key, NodeId};
+use quorate_runtime::Handle;
 use quorate_runtime::ScrubStatus;
 use quorate_storage::SyncPolicy;
 use quorate_transport::PeerLinks;
@@ -27,6 +29,8 @@ pub(crate) struct View<'a> {
     pub(crate) node: &'a Node,
     pub(crate) data_dir: &'a DataDir,
     pub(crate) links: &'a PeerLinks,
+    /// Only for what does not lock the node, which is locked already.
+    pub(crate) handle: &'a Handle,
     pub(crate) scrub: ScrubStatus,
     pub(crate) config: &'a ClusterConfig,
     pub(crate) environment: &'a Environment,
@@ -212,7 +216,7 @@ impl View<'_> {
         let rtt_ms = |rtt: Option<Duration>| rtt.map(|rtt| rtt.as_secs_f64() * 1_000.0);
         json!({
             "addr": self.addr_of(peer.id),
-            "admin_addr": self.config.node(peer.id).map(|node| node.operated_at().to_string()),
+            "admin_addr": self.operated_at(peer.id),
             "state": peer.state.to_string(),
             "connected": connected,
             "incarnation": peer.incarnation,
@@ -384,12 +388,38 @@ impl View<'_> {
             NotReady::Recovering(RecoveryStatus { done, away, waiting }) => {
                 let [done, away, waiting] = [done, away, waiting].map(listed);
                 format!(
-                    "waiting for the other replicas before serving reads; compared with: {done}; not yet with: {waiting}; not up: {away}"
+                    "waiting for the other replicas before serving reads; compared with: {done}; not yet with: {waiting}; not up: {away}{}",
+                    self.restore_wait().unwrap_or_default()
                 )
             }
+            NotReady::NotReachedBy(peers) => format!(
+                "waiting for {} to connect to this node at {}; if that address is a host name, DNS may still have its old IP address",
+                listed(peers),
+                self.dialed_at(self.node.writer().node).unwrap_or_default()
+            ),
             NotReady::ClockSkew => self.refused_versions(),
             NotReady::TooFewReplicas { needed } => self.too_few_replicas(needed),
             other => format!("{other:?}"),
+        })
+    }
+
+    /// Explains what a node waits for if the whole cluster is being restored.
+    fn restore_wait(&self) -> Option<String> {
+        Some(match self.node.layout()?.restore_wait? {
+            RestoreWait::Unreported(nodes) => format!(
+                ". This node was restored from a backup. If the whole cluster is being restored, restore and start {} too; \
+                 for a node without a backup, run `quorate gone ID` against every restored node",
+                listed(nodes.into_iter().collect())
+            ),
+            RestoreWait::Outdated(nodes) => format!(
+                ". The backups of {} are from before a layout change, and lack keys that these nodes own now. Restore them \
+                 from later backups, or accept the loss with `quorate gone ID` against every node",
+                listed(nodes.into_iter().collect())
+            ),
+            RestoreWait::OtherHistory => ". This node's backup has a layout that the cluster abandoned when it was restored from \
+                older backups. Start the node with an empty data directory"
+                .to_owned(),
+            _ => return None,
         })
     }
 

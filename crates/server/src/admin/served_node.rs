@@ -21,6 +21,7 @@ use serde_json::{Value, json};
 use tokio::sync::{Semaphore, oneshot};
 
 use super::{
+    addresses,
     host::Host,
     layouts, metrics,
     overview::{Observed, SAMPLE_EVERY},
@@ -105,6 +106,7 @@ impl ServedNode {
                 node,
                 data_dir: self.handle.data_dir(),
                 links: self.handle.links(),
+                handle: &self.handle,
                 scrub,
                 config: &self.config,
                 environment: &self.environment,
@@ -119,6 +121,7 @@ impl ServedNode {
         let (status, usages) = self.handle.inspect(|node| (node.layout(), node.usages(now())));
         let status = status.ok_or("the node does not know its cluster yet")?;
         let after = layouts::changed(changes, &status)?;
+        let after = addresses::with_current(&after, &self.handle);
         let (mut plan, moves) = layouts::plan(&status.epoch, &after, &changes.lost, &usages);
         let peers = self.handle.inspect(|node| node.peers().map(|it| (it.id, it.state)).collect());
         plan["warnings"] = warnings::of_change(&status.epoch, &after, &changes.lost, &peers).into();
@@ -174,6 +177,14 @@ impl NodeApi for ServedNode {
 
     fn layout(&self) -> Value {
         self.view(|view| view.layout())
+    }
+
+    fn join_info(&self) -> Value {
+        self.view(|view| view.join_info())
+    }
+
+    fn description(&self, layout_fingerprint: Option<u64>) -> Value {
+        self.view(|view| view.description(layout_fingerprint))
     }
 
     fn metrics(&self) -> String {

@@ -61,7 +61,8 @@ pub(super) const TLS_FIELDS: [&str; 3] = ["cert", "key", "ca"];
 /// Builds a configuration from the parsed JSON. The result must not be used if anything was added to `problems`.
 pub(super) fn build(value: Value, folder: &Path, problems: &mut Problems) -> ClusterConfig {
     let mut fields = Fields::of(value, "", problems);
-    let mut config = ClusterConfig::new(nodes(&mut fields, problems));
+    let (nodes, default_addrs) = nodes(&mut fields, problems);
+    let mut config = ClusterConfig { default_addrs, ..ClusterConfig::new(nodes) };
     let all = config.nodes.len();
     if let Some(n) =
         fields.take_checked("n", problems, |n| within(n, 1, all, "one replica per node"))
@@ -140,7 +141,8 @@ fn unless_zero(Seconds(interval): Seconds) -> Result<Option<Duration>, String> {
     Ok(Some(long(interval)?).filter(|interval| !interval.is_zero()))
 }
 
-fn nodes(fields: &mut Fields, problems: &mut Problems) -> Vec<ClusterNode> {
+/// Returns the nodes, and the top-level `peer_addr` and `admin_addr`.
+fn nodes(fields: &mut Fields, problems: &mut Problems) -> (Vec<ClusterNode>, [Option<String>; 2]) {
     let list = fields.take_list("nodes", problems);
     if list.len() > MAX_NODES {
         problems
@@ -149,15 +151,12 @@ fn nodes(fields: &mut Fields, problems: &mut Problems) -> Vec<ClusterNode> {
     let of_all = ["peer_addr", "admin_addr"].map(|name| {
         // Checked once here, so that a mistake is not reported for each node.
         let any = placeholder().addr;
-        fields.take_checked(name, problems, |text: String| match list.is_empty() {
-            true => Err("applies only to nodes that are listed; a node that joins has one address"
-                .to_owned()),
-            false => addr_beside(&any, &text).map(|_| text),
-        })
+        fields.take_checked(name, problems, |text: String| addr_beside(&any, &text).map(|_| text))
     });
     let mut seen = Seen::default();
     // Keep invalid nodes in the list, so that one bad id does not also make `n` look too large.
-    list.into_iter().map(|(path, value)| node(value, &path, &of_all, &mut seen, problems)).collect()
+    let nodes = list.into_iter().map(|(path, it)| node(it, &path, &of_all, &mut seen, problems));
+    (nodes.collect(), of_all)
 }
 
 /// The ids and addresses seen so far, each with the path of its node, for detecting duplicates.
@@ -235,8 +234,11 @@ fn node(
     node
 }
 
-/// Parses an additional address of a node. A bare port such as `:9101` uses the host of `addr`.
-fn addr_beside(addr: &Address, text: &str) -> Result<Address, String> {
+/// Parses an additional address of the node at `addr`. A bare port such as `:9101` uses the host of `addr`.
+///
+/// # Errors
+/// A message that shows the expected form.
+pub fn addr_beside(addr: &Address, text: &str) -> Result<Address, String> {
     let Some(port) = text.strip_prefix(':') else { return parsed(text) };
     let port = port.parse().ok().filter(|&port| port != 0);
     port.map(|port| addr.with_port(port))

@@ -29,6 +29,8 @@ pub(super) enum Class {
     Peer,
     /// Other nodes that open a peer stream. They authenticate during the stream's handshake.
     Stream,
+    /// Other nodes that look for their cluster. They send no token, because they do not know yet who has the address.
+    Discovery,
     /// Metrics collectors and operators.
     Monitor,
     /// Administrators of the cluster.
@@ -101,7 +103,7 @@ pub(super) fn admit(
 fn needs_credentials(class: Class, access: &Access, has_tls: bool) -> bool {
     let authenticates_peers = has_tls || !access.cluster_secrets.is_empty();
     match class {
-        Class::Open | Class::Stream => false,
+        Class::Open | Class::Stream | Class::Discovery => false,
         Class::Client => access.clients.is_some(),
         Class::Peer => authenticates_peers,
         Class::Monitor | Class::Operator => authenticates_peers || !access.operators.is_empty(),
@@ -154,7 +156,7 @@ pub(super) fn needs_known_host(
             let host = parts.headers.get(HOST).and_then(|host| host.to_str().ok());
             !host.is_some_and(is_ip_address) && admit(class, None, parts, access, has_tls).is_err()
         }
-        Class::Peer | Class::Stream | Class::Monitor | Class::Operator => true,
+        Class::Peer | Class::Stream | Class::Discovery | Class::Monitor | Class::Operator => true,
     }
 }
 

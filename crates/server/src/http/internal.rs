@@ -138,3 +138,23 @@ async fn local(service: &Service, request: PeerRequest) -> Result<PeerResponse, 
         Err(stopped) => Err(Problem::failed(stopped.to_string())),
     }
 }
+
+/// `GET /internal/join`: the cluster's description for a joining node.
+pub(super) fn join(service: &Service, query: &str) -> Result<Answer, Problem> {
+    let [] = super::params::named(query, [])?;
+    supported(&service.node().join_info())
+}
+
+/// `GET /internal/node?layout=FINGERPRINT`: this node's description for a node that looks for its cluster.
+pub(super) fn node(service: &Service, query: &str) -> Result<Answer, Problem> {
+    let [layout] = super::params::named(query, ["layout"])?;
+    let layout = layout.and_then(|hex| u64::from_str_radix(str::from_utf8(&hex).ok()?, 16).ok());
+    supported(&service.node().description(layout))
+}
+
+fn supported(page: &serde_json::Value) -> Result<Answer, Problem> {
+    match page.is_null() {
+        true => Err(Problem::new(hyper::StatusCode::NOT_FOUND, "no such path")),
+        false => Ok(answer::json(page)),
+    }
+}

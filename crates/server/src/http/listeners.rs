@@ -40,6 +40,7 @@ impl Scope {
             Class::Peer | Class::Stream => {
                 matches!(self, Self::Peers | Self::Main { has_peers: true, .. })
             }
+            Class::Discovery => self.serves(Class::Peer) || self.serves(Class::Operator),
             Class::Monitor | Class::Operator => {
                 matches!(self, Self::Operators | Self::Main { has_operators: true, .. })
             }

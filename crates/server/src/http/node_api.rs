@@ -33,6 +33,16 @@ pub(crate) trait NodeApi: Send + Sync + 'static {
 
     fn layout(&self) -> Value;
 
+    /// The cluster's description for a joining node; `Null` if joining is not supported.
+    fn join_info(&self) -> Value {
+        Value::Null
+    }
+
+    /// This node's description for a node that looks for its cluster; `Null` if that is not supported.
+    fn description(&self, _layout_fingerprint: Option<u64>) -> Value {
+        Value::Null
+    }
+
     /// All metrics in the Prometheus text format.
     fn metrics(&self) -> String;
 

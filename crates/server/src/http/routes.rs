@@ -91,11 +91,13 @@ enum Route<'a> {
     Get,
     Keys,
     Stream,
+    Join,
+    Node,
     Planned(&'static str),
 }
 
 /// Every path except `/kv/{key}`.
-static PATHS: [(&str, Route<'static>); 27] = [
+static PATHS: [(&str, Route<'static>); 29] = [
     ("/", Route::Index),
     ("/ui", Route::Ui),
     ("/cluster", Route::Cluster),
@@ -120,6 +122,8 @@ static PATHS: [(&str, Route<'static>); 27] = [
     ("/internal/get", Route::Get),
     ("/internal/keys", Route::Keys),
     ("/internal/stream", Route::Stream),
+    ("/internal/join", Route::Join),
+    ("/internal/node", Route::Node),
     ("/batch", Route::Batch),
     ("/keys", Route::KeyList),
     ("/watch", Route::Planned("/watch")),
@@ -341,7 +345,7 @@ impl Service {
         let _share = match route.class() {
             Class::Client | Class::Peer | Class::Stream => Some(self.request_place()?),
             // These take no request slot, so that an overloaded node can still be diagnosed.
-            Class::Open | Class::Monitor | Class::Operator => {
+            Class::Open | Class::Discovery | Class::Monitor | Class::Operator => {
                 self.ignore(upload).await?;
                 None
             }
@@ -381,6 +385,8 @@ impl Service {
             Route::Put => internal::put(self, upload).await,
             Route::Get => internal::get(self, upload).await.and_then(|it| self.with_room(it)),
             Route::Keys => internal::keys(self, upload).await,
+            Route::Join => internal::join(self, query),
+            Route::Node => internal::node(self, query),
             Route::Kv { .. } | Route::Batch | Route::Stream | Route::Planned(_) => {
                 unreachable!("handled earlier")
             }
@@ -521,7 +527,8 @@ impl<'a> Route<'a> {
             | Self::KeyList
             | Self::Cluster
             | Self::Planned("/watch") => Class::Client,
-            Self::Put | Self::Get | Self::Keys => Class::Peer,
+            Self::Put | Self::Get | Self::Keys | Self::Join => Class::Peer,
+            Self::Node => Class::Discovery,
             Self::Stream => Class::Stream,
             Self::Metrics | Self::Overview | Self::Page(DebugPage::Status) => Class::Monitor,
             Self::Page(_)

@@ -1,7 +1,7 @@
 //! Sends the legacy message types. In this API, a message's layout epoch, trace id and cluster
 //! metadata are sent with separate calls.
 
-use quorate_node::{ExtensionMessage, Facts, Message, TraceId};
+use quorate_node::{ExtensionMessage, Message, TraceId};
 use quorate_record::NodeId;
 
 use crate::{Link, Outbox, PeerLinks, SendError};
@@ -78,15 +78,6 @@ impl Link {
     #[deprecated = "use `Outbox::send` or `Link::send` with an `Envelope`"]
     pub fn try_send_in(&self, epoch: u64, message: &Message) -> Result<(), SendError> {
         self.with_outbox(|outbox| outbox.try_send_in(epoch, message))
-    }
-
-    /// Calls [`Outbox::try_send_facts`] on the current connection.
-    ///
-    /// # Errors
-    /// [`SendError`] if the link is not connected or the facts cannot be queued.
-    #[deprecated = "use `Outbox::send` or `Link::send` with an `Envelope`"]
-    pub fn try_send_facts(&self, facts: &Facts) -> Result<(), SendError> {
-        self.with_outbox(|outbox| outbox.try_send_facts(facts))
     }
 
     /// Calls [`Outbox::try_send_trace`] on the current connection.

@@ -24,7 +24,7 @@ fn the_reference_lists_every_path_with_its_methods_and_who_opens_it() {
             Class::Client => "clients",
             Class::Monitor => "monitors",
             Class::Operator => "operators",
-            Class::Peer | Class::Stream => "peers",
+            Class::Peer | Class::Stream | Class::Discovery => "peers",
         };
         let documented = (plain(row[1]), plain(row[2]));
         assert_eq!(documented, (route.methods().to_owned(), opened_by.to_owned()), "{path}");

@@ -1,0 +1,86 @@
+//! Reports the addresses of nodes, and describes this node and its cluster to nodes that look for them.
+
+use quorate_layout::{Layout, LayoutNode, MAX_ADDR_BYTES};
+use quorate_node::LayoutStatus;
+use quorate_record::NodeId;
+use quorate_runtime::{Handle, NodeAddresses, ready_to_join};
+use serde_json::{Map, Value, json};
+
+use super::pages::View;
+use crate::join;
+
+/// Returns `layout` with the current peer address of each node.
+pub(super) fn with_current(layout: &Layout, handle: &Handle) -> Layout {
+    let current = |node: &LayoutNode| {
+        let addr = handle.addresses_of(node.place.id).map(|it| it.for_peers().to_string());
+        let addr = addr.filter(|addr| addr.len() <= MAX_ADDR_BYTES);
+        node.clone().at(addr.or_else(|| node.addr.clone()))
+    };
+    let nodes = layout.nodes().iter().map(current).collect();
+    Layout::new(nodes, layout.vnodes(), layout.n(), layout.r(), layout.w())
+        .expect("only addresses have changed")
+}
+
+impl View<'_> {
+    /// A node's main address.
+    pub(crate) fn addr_of(&self, node: NodeId) -> Option<String> {
+        self.addresses_of(node).map(|it| it.addr.to_string())
+    }
+
+    /// The address that clients use for a node.
+    pub(crate) fn served_at(&self, node: NodeId) -> Option<String> {
+        self.addresses_of(node).map(|it| it.for_clients().to_string())
+    }
+
+    /// The address that operators use for a node.
+    pub(crate) fn operated_at(&self, node: NodeId) -> Option<String> {
+        self.addresses_of(node).map(|it| it.for_operators().to_string())
+    }
+
+    /// The address that peers use for a node.
+    pub(crate) fn dialed_at(&self, node: NodeId) -> Option<String> {
+        self.addresses_of(node).map(|it| it.for_peers().to_string())
+    }
+
+    /// A node of an earlier release announces no addresses. If it has joined, it has only the one in the layout.
+    fn addresses_of(&self, node: NodeId) -> Option<NodeAddresses> {
+        self.handle.addresses_of(node).or_else(|| {
+            let status = self.node.layout()?;
+            let joining = ready_to_join(&status, self.now.instant).find(|(it, _)| *it == node);
+            let addr = status.epoch.addr_of(node).or(joining.and_then(|(_, addr)| addr))?;
+            addr.parse().ok().map(NodeAddresses::new)
+        })
+    }
+
+    /// The address for each role of every member and joining node.
+    pub(crate) fn addresses(&self, status: &LayoutStatus) -> Map<String, Value> {
+        let joining = ready_to_join(status, self.now.instant).map(|(node, _)| node);
+        let entry = |node: NodeId| {
+            let it = self.addresses_of(node)?;
+            let [addr, peer, admin, client] =
+                [&it.addr, it.for_peers(), it.for_operators(), it.for_clients()]
+                    .map(ToString::to_string);
+            let page = json!({ "addr": addr, "peer_addr": peer, "admin_addr": admin, "client_addr": client });
+            Some((node.to_string(), page))
+        };
+        status.epoch.members().into_iter().chain(joining).filter_map(entry).collect()
+    }
+
+    /// `GET /internal/join`: everything that a node needs in order to join.
+    pub(crate) fn join_info(&self) -> Value {
+        let Some(status) = self.node.layout() else { return Value::Null };
+        let (founding, auth) = (&self.environment.founding, Some(self.required_auth()));
+        join::to_json(founding, self.handle.fingerprint(), &status.epoch, auth)
+    }
+
+    /// `GET /internal/node`: this node's id and peer address. A caller that knows the current layout also gets the cluster's
+    /// fingerprint.
+    pub(crate) fn description(&self, layout_fingerprint: Option<u64>) -> Value {
+        let id = self.node.writer().node;
+        let mut page = json!({ "node": id.as_str(), "peer_addr": self.dialed_at(id) });
+        if layout_fingerprint == Some(self.node.ring().fingerprint()) {
+            page["fingerprint"] = format!("{:016x}", self.handle.fingerprint()).into();
+        }
+        page
+    }
+}

@@ -1,0 +1,181 @@
+//! Restoring one node or a whole cluster from node backups.
+
+use std::{env, fs, net::TcpListener, path::PathBuf};
+
+use quorate_tests::{Cluster, Finished, PATIENCE, eventually, request_with, run, skip};
+
+use crate::{
+    layout::change,
+    moves::{free_addr, grown, join_through, list_nodes, wait_until_all_are_connected},
+    upgrade::set_program,
+};
+
+const KEYS: usize = 60;
+const FOUNDERS: [&str; 3] = ["n1", "n2", "n3"];
+
+fn write_keys(cluster: &Cluster) {
+    for i in 0..KEYS {
+        let (addr, path) = (cluster.node("n1").addr(), format!("/kv/k{i}?w=all&ttl_ms=3600000"));
+        let headers = ["Content-Type: text/plain"];
+        request_with(addr, "PUT", &path, &headers, b"value").unwrap().expect_status(204);
+    }
+}
+
+#[track_caller]
+fn assert_has_keys(cluster: &Cluster, id: &str) {
+    for i in 0..KEYS {
+        let got = cluster.node(id).get(format!("k{i}")).expect_status(200);
+        assert_eq!((&*got.text(), got.header("content-type")), ("value", "text/plain"));
+        assert!(got.header("quorate-expires").parse::<u64>().is_ok());
+    }
+}
+
+/// Backs up a node, and moves the backup out of its data directory.
+fn back_up(cluster: &Cluster, id: &str, name: &str) {
+    let node = cluster.node(id);
+    node.request("POST", &format!("/admin/backup?dir={name}"), "").expect_status(200);
+    fs::rename(node.data_dir().join("backups").join(name), backup_dir(cluster, id, name)).unwrap();
+}
+
+fn backup_dir(cluster: &Cluster, id: &str, name: &str) -> PathBuf {
+    cluster.folder().join(format!("{id}-{name}"))
+}
+
+/// Replaces the data directory of a stopped node.
+fn restore(cluster: &Cluster, id: &str, name: &str) -> Finished {
+    let (backup, dir) = (backup_dir(cluster, id, name), cluster.node(id).data_dir());
+    fs::remove_dir_all(dir).unwrap();
+    let restored = run(&["restore", backup.to_str().unwrap(), dir.to_str().unwrap()]);
+    assert_eq!(restored.code, Some(0), "{restored:?}");
+    restored
+}
+
+fn wait_for_reason(cluster: &Cluster, id: &str, reason: &str) {
+    eventually(reason, PATIENCE, || {
+        let ready = cluster.node(id).try_request("GET", "/ready", b"");
+        ready.is_ok_and(|ready| ready.status == 503 && ready.text().contains(reason))
+    });
+}
+
+#[test]
+fn a_cluster_is_restored_at_new_addresses_and_never_dials_the_old_ones() {
+    let ids = ["n1", "n2", "n3", "n4", "n5"];
+    let mut cluster = grown(&ids[3..]);
+    write_keys(&cluster);
+    ids.iter().for_each(|id| back_up(&cluster, id, "monday"));
+    cluster.kill_all();
+    let production = ids.map(|id| TcpListener::bind(cluster.node(id).addr()).unwrap());
+
+    for id in ids {
+        assert_eq!(restore(&cluster, id, "monday").stderr, "");
+        cluster.move_to(id, free_addr());
+    }
+    list_nodes(&cluster, "nodes.json", &FOUNDERS);
+    // The members that they name are not up yet.
+    for (id, member) in [("n4", "n1"), ("n5", "n4")] {
+        join_through(&mut cluster, id, member);
+    }
+    ["n5", "n4", "n1", "n2"].into_iter().for_each(|id| cluster.spawn(id));
+    wait_for_reason(&cluster, "n1", "restore and start n3 too");
+    cluster.spawn("n3");
+    wait_until_all_are_connected(&cluster);
+
+    assert_has_keys(&cluster, "n5");
+    let lock = ["If-None-Match: *"];
+    request_with(cluster.node("n2").addr(), "PUT", "/kv/lock", &lock, b"")
+        .unwrap()
+        .expect_status(204);
+    change(cluster.node("n4"), &["--remove", "n1"]);
+    assert_has_keys(&cluster, "n4");
+    for listener in production {
+        listener.set_nonblocking(true).unwrap();
+        assert!(listener.accept().is_err(), "a restored node has dialed {listener:?}");
+    }
+}
+
+#[test]
+fn backups_of_different_epochs_restore_unless_too_many_lack_keys() {
+    let mut cluster = grown(&["n4", "n5"]);
+    write_keys(&cluster);
+    FOUNDERS.iter().for_each(|id| back_up(&cluster, id, "monday"));
+    change(cluster.node("n1"), &["--remove", "n4,n5"]);
+    for id in FOUNDERS {
+        eventually("the change has ended", PATIENCE, || {
+            cluster.node(id).json("/admin/layout")["epoch"] == 4
+        });
+        back_up(&cluster, id, "tuesday");
+    }
+    cluster.kill_all();
+
+    for (id, name) in [("n1", "monday"), ("n2", "monday"), ("n3", "tuesday")] {
+        restore(&cluster, id, name);
+        cluster.spawn(id);
+    }
+    wait_for_reason(&cluster, "n3", "The backups of n1, n2 are from before a layout change");
+    cluster.stop("n2");
+    restore(&cluster, "n2", "tuesday");
+    cluster.spawn("n2");
+    wait_until_all_are_connected(&cluster);
+    assert_has_keys(&cluster, "n1");
+}
+
+#[test]
+fn a_backup_from_before_a_change_catches_up_in_a_running_cluster() {
+    let mut cluster = Cluster::of(3).start();
+    back_up(&cluster, "n2", "monday");
+    cluster.start_to_join_at("n4", "n1");
+    crate::layout::wait_until_ready_to_join(cluster.node("n1"), "n4");
+    change(cluster.node("n1"), &["--add", "n4"]);
+    write_keys(&cluster);
+
+    cluster.stop("n2");
+    restore(&cluster, "n2", "monday");
+    list_nodes(&cluster, "nodes.json", &["n1", "n2", "n3", "n4"]);
+    cluster.start("n2");
+    assert_eq!(cluster.node("n2").json("/admin/layout")["epoch"], 2);
+    assert_has_keys(&cluster, "n2");
+}
+
+#[test]
+fn a_repaired_copy_keeps_the_level_and_the_layout() {
+    let mut cluster = Cluster::of(1).start();
+    change(cluster.node("n1"), &["--weight", "n1=2"]);
+    write_keys(&cluster);
+    cluster.stop("n1");
+    let dir = cluster.node("n1").data_dir();
+    assert_eq!(run(&["doctor", dir.to_str().unwrap(), "--repair"]).code, Some(0));
+    fs::remove_dir_all(dir).unwrap();
+    fs::rename(dir.with_extension("repaired"), dir).unwrap();
+    cluster.start("n1");
+    assert_eq!(cluster.node("n1").json("/admin/layout")["epoch"], 2);
+    assert_has_keys(&cluster, "n1");
+}
+
+#[test]
+fn backups_restore_across_releases_in_both_directions() {
+    let Ok(earlier) = env::var("QUORATE_EARLIER_BIN") else {
+        return skip("QUORATE_EARLIER_BIN is not set; see scripts/upgrade");
+    };
+    let mut cluster = Cluster::of(3).lay_out();
+    set_program(&mut cluster, "n1", Some(&earlier));
+    cluster.start_all();
+    write_keys(&cluster);
+    ["n1", "n2"].iter().for_each(|id| back_up(&cluster, id, "monday"));
+
+    cluster.stop("n1");
+    let warning = restore(&cluster, "n1", "monday").stderr;
+    assert!(warning.contains("neither the cluster's level nor its layout"), "{warning}");
+    set_program(&mut cluster, "n1", None);
+    cluster.start("n1");
+    assert_has_keys(&cluster, "n1");
+
+    cluster.stop("n2");
+    let (backup, dir) = (backup_dir(&cluster, "n2", "monday"), cluster.node("n2").data_dir());
+    fs::remove_dir_all(dir).unwrap();
+    let restored =
+        std::process::Command::new(&earlier).arg("restore").args([&*backup, dir]).output();
+    assert!(restored.as_ref().unwrap().status.success(), "{restored:?}");
+    set_program(&mut cluster, "n2", Some(&earlier));
+    cluster.start("n2");
+    assert_has_keys(&cluster, "n2");
+}
