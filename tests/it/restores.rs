@@ -139,7 +139,12 @@ fn a_backup_from_before_a_change_catches_up_in_a_running_cluster() {
 #[test]
 fn a_repaired_copy_keeps_the_level_and_the_layout() {
     let mut cluster = Cluster::of(1).start();
-    change(cluster.node("n1"), &["--weight", "n1=2"]);
+    eventually("the node can vote", PATIENCE, || {
+        cluster.node("n1").request("POST", "/admin/layout?weight=n1=2", "").status < 300
+    });
+    eventually("the change has ended", PATIENCE, || {
+        cluster.node("n1").json("/admin/layout")["epoch"] == 2
+    });
     write_keys(&cluster);
     cluster.stop("n1");
     let dir = cluster.node("n1").data_dir();

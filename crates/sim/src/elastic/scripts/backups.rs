@@ -15,6 +15,7 @@ pub(crate) fn owners_have_outdated_backups(cluster: &mut Scripted) {
     (0..MACHINES).for_each(|node| cluster.wait_for_epoch(node, 2));
     cluster.wait_ms(100);
     outdated[0] = cluster.world.back_up(0).expect("the disk works");
+    cluster.wait_ms(100);
     let current = back_up_all(cluster);
     for backups in [outdated, current] {
         cluster.world.restore_all(&backups, |_| true);
