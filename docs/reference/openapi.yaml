@@ -773,9 +773,9 @@ paths:
       summary: Describe this node to a node that looks for its cluster
       security: []
       parameters:
-        - name: layout
+        - name: caller
           in: query
-          description: The fingerprint of a layout, in hex. If it is the current one, the response has the cluster's `fingerprint`.
+          description: The id of the calling node. If it is a member and the layout has changed, the response has the cluster's `fingerprint`.
           schema: {type: string}
       responses:
         "200":

@@ -165,4 +165,9 @@ fn a_file_with_the_current_members_is_accepted_also_with_an_empty_disk() {
     cluster.start("n2");
     assert!(cluster.node("n2").log().contains("neither the initial nor the current layout"));
     wait_until_all_are_connected(&cluster);
+
+    cluster.kill("n2");
+    remove_folder(cluster.node("n2").data_dir());
+    cluster.start("n2");
+    assert_eq!(cluster.node("n2").json("/admin/layout")["epoch"], 6, "its file is outdated");
 }

@@ -67,6 +67,9 @@ pub(crate) fn restore(args: &RestoreArgs) -> Result<ExitCode> {
         restored.meta.node,
         data_dir.display()
     ))?;
+    if let Some(epoch) = epoch {
+        print(format!("The backup has the layout of epoch {epoch}.\n"))?;
+    }
     Ok(ExitCode::SUCCESS)
 }
 

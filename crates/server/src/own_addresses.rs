@@ -17,6 +17,14 @@ pub(crate) fn resolve(options: &ServeConfig) -> Result<ClusterNode, ServeError> 
     node.peer_addr = options.peer_addr.clone().or(node.peer_addr);
     node.admin_addr = options.admin_addr.clone().or(node.admin_addr);
     node.client_addr = options.client_addr.clone().or(node.client_addr);
+    let before = NodeAddresses::saved(&options.data_dir, *id);
+    if let Some(before) = before.filter(|before| before.addr != node.addr) {
+        tracing::warn!(
+            "this node has moved from {} to {}, and tells its peers",
+            before.addr,
+            node.addr
+        );
+    }
     Ok(node)
 }
 

@@ -10,7 +10,7 @@ use std::{
 
 use quorate_layout::Layout;
 use quorate_local::{LocalOptions, StartConfig};
-use quorate_node::{Node, NodeOptions, RequestSettings};
+use quorate_node::{NodeOptions, RequestSettings};
 use quorate_quorum::{Quorum, Repair};
 use quorate_record::NodeId;
 use quorate_ring::Ring;
@@ -137,7 +137,7 @@ async fn serve(
     if let Some(required) = reported_auth.or_else(|| RequiredAuth::stored(&data_dir)) {
         required.check(&access.current(), tls.is_some())?;
     }
-    let configured_fingerprint = fingerprint(&founding)?;
+    ring(&founding)?;
 
     // Bind the ports first, so that a duplicate process fails before it touches the files.
     let bind = |addr: SocketAddr| {
@@ -174,7 +174,9 @@ async fn serve(
         join.keep(&data_dir).map_err(|error| failed(error.into()))?;
     }
 
-    warn_if_outdated(runtime.handle(), &layout);
+    if options.join.is_none() {
+        warn_if_outdated(runtime.handle(), &layout);
+    }
 
     let start_listening = |bound: Bound| bound.listen(config.max_connections);
     let mut listeners = Listeners { is_exclusive: true, ..Listeners::from(start_listening(main)?) };
@@ -188,8 +190,7 @@ async fn serve(
     let environment = Environment { addr: reached, founding, started: now().instant, access };
     let settings = HttpSettings { tls, ..http_settings(&config, id, files) };
     let (handle, shutdown_delay) = (runtime.handle().clone(), config.shutdown_delay);
-    let discovery =
-        Discovery { handle: handle.clone(), id, config: config.clone(), configured_fingerprint };
+    let discovery = Discovery { handle: handle.clone(), id, config: config.clone() };
     let node = Arc::new(ServedNode::new(handle.clone(), acceptor, config, settings, environment));
     let history = tokio::spawn(Arc::clone(&node).keep_history());
     on_listening(addr);
@@ -260,7 +261,9 @@ fn complete_config(options: &mut ServeConfig) -> Result<ClusterConfig, ServeErro
 
 /// Logs a warning if the configured layout is neither the cluster's initial layout nor its current one.
 fn warn_if_outdated(handle: &Handle, configured: &Layout) {
-    let Some(epoch) = handle.inspect(Node::layout).map(|status| status.epoch) else { return };
+    // A node that is being rebuilt may have an outdated layout itself.
+    let status = handle.inspect(|node| node.layout().filter(|_| node.is_settled()));
+    let Some(epoch) = status.map(|status| status.epoch) else { return };
     let is_known = configured.nodes().len() == 1
         || configured.ring().fingerprint() == handle.fingerprint()
         || [&epoch.before].into_iter().chain(&epoch.after).any(|it| it.places_like(configured));

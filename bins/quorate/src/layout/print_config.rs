@@ -3,7 +3,7 @@
 use std::{fs, path::Path, process::ExitCode};
 
 use anyhow::{Context, Result, ensure};
-use quorate_server::config::ClusterConfig;
+use quorate_server::config::{ClusterConfig, addr_beside};
 use serde_json::{Map, Value};
 
 use super::look_at;
@@ -72,11 +72,19 @@ fn own_file(args: &OperatorArgs) -> Result<Option<ConfigFile>> {
 /// Formats a configuration with the layout from `page` (`/admin/layout`), and all other fields from `settings`.
 fn render(page: &Value, mut settings: Settings) -> Result<String> {
     let nodes = page["nodes"].as_array().context("the node's response has no layout")?;
-    let nodes = nodes.iter().map(|node| entry(page, node)).collect::<Result<Vec<_>>>()?;
+    let mut nodes = nodes.iter().map(|node| entry(page, node)).collect::<Result<Vec<_>>>()?;
     for name in ["peer_addr", "admin_addr"] {
         // A node cannot opt out of these defaults, so they must go if one has no such address.
         if !nodes.iter().all(|node| node.iter().any(|(field, _)| *field == name)) {
             settings.remove(name);
+        }
+        // An address that is left to the default follows `addr` when the operator moves the node.
+        let Some(default) = settings.get(name).and_then(Value::as_str) else { continue };
+        for node in &mut nodes {
+            let addr = node.iter().find(|(field, _)| *field == "addr").and_then(|it| it.1.as_str());
+            let implied = addr.and_then(|addr| addr_beside(&addr.parse().ok()?, default).ok());
+            let implied = implied.map(|addr| addr.to_string());
+            node.retain(|(field, value)| *field != name || value.as_str() != implied.as_deref());
         }
     }
     if let Some(name) = page["join"]["founding"].get("cluster") {
@@ -174,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn current_addresses_take_precedence_and_are_omitted_if_they_equal_addr() {
+    fn current_addresses_take_precedence_and_are_omitted_if_they_are_implied() {
         let addrs = |host: &str| {
             let [addr, peer_addr] = [1, 2].map(|port| format!("{host}:{port}"));
             json!({ "addr": addr, "peer_addr": peer_addr, "admin_addr": addr, "client_addr": addr })
@@ -183,10 +191,11 @@ mod tests {
         page["addresses"] = json!({
             "n1": addrs("127.0.1.1"), "n4": addrs("127.0.1.4"), "waiting": addrs("127.0.1.5"),
         });
+        page["addresses"]["n4"]["peer_addr"] = "127.0.1.4:3".into();
         let config = rendered(&page, &json!({ "peer_addr": ":2" }));
         let expected = json!([
-            { "id": "n1", "addr": "127.0.1.1:1", "peer_addr": "127.0.1.1:2", "zone": "a\n" },
-            { "id": "n4", "addr": "127.0.1.4:1", "peer_addr": "127.0.1.4:2", "weight": 0.5 },
+            { "id": "n1", "addr": "127.0.1.1:1", "zone": "a\n" },
+            { "id": "n4", "addr": "127.0.1.4:1", "peer_addr": "127.0.1.4:3", "weight": 0.5 },
         ]);
         assert_eq!((&config["nodes"], &config["peer_addr"]), (&expected, &json!(":2")));
     }

@@ -73,12 +73,13 @@ impl View<'_> {
         join::to_json(founding, self.handle.fingerprint(), &status.epoch, auth)
     }
 
-    /// `GET /internal/node`: this node's id and peer address. A caller that knows the current layout also gets the cluster's
-    /// fingerprint.
-    pub(crate) fn description(&self, layout_fingerprint: Option<u64>) -> Value {
+    /// `GET /internal/node`: this node's id and peer address. If the layout has changed and `caller` is a member, also the
+    /// cluster's fingerprint, which the caller cannot derive from an updated configuration.
+    pub(crate) fn description(&self, caller: Option<NodeId>) -> Value {
         let id = self.node.writer().node;
         let mut page = json!({ "node": id.as_str(), "peer_addr": self.dialed_at(id) });
-        if layout_fingerprint == Some(self.node.ring().fingerprint()) {
+        let epoch = self.node.layout().map(|status| status.epoch).filter(|it| it.number > 0);
+        if epoch.zip(caller).is_some_and(|(epoch, caller)| epoch.is_member(caller)) {
             page["fingerprint"] = format!("{:016x}", self.handle.fingerprint()).into();
         }
         page

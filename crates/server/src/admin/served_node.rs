@@ -183,8 +183,8 @@ impl NodeApi for ServedNode {
         self.view(|view| view.join_info())
     }
 
-    fn description(&self, layout_fingerprint: Option<u64>) -> Value {
-        self.view(|view| view.description(layout_fingerprint))
+    fn description(&self, caller: Option<NodeId>) -> Value {
+        self.view(|view| view.description(caller))
     }
 
     fn metrics(&self) -> String {

@@ -145,11 +145,11 @@ pub(super) fn join(service: &Service, query: &str) -> Result<Answer, Problem> {
     supported(&service.node().join_info())
 }
 
-/// `GET /internal/node?layout=FINGERPRINT`: this node's description for a node that looks for its cluster.
+/// `GET /internal/node?caller=ID`: this node's description for a node that looks for its cluster.
 pub(super) fn node(service: &Service, query: &str) -> Result<Answer, Problem> {
-    let [layout] = super::params::named(query, ["layout"])?;
-    let layout = layout.and_then(|hex| u64::from_str_radix(str::from_utf8(&hex).ok()?, 16).ok());
-    supported(&service.node().description(layout))
+    let [caller] = super::params::named(query, ["caller"])?;
+    let caller = caller.and_then(|id| str::from_utf8(&id).ok()?.parse().ok());
+    supported(&service.node().description(caller))
 }
 
 fn supported(page: &serde_json::Value) -> Result<Answer, Problem> {

@@ -39,7 +39,7 @@ pub(crate) trait NodeApi: Send + Sync + 'static {
     }
 
     /// This node's description for a node that looks for its cluster; `Null` if that is not supported.
-    fn description(&self, _layout_fingerprint: Option<u64>) -> Value {
+    fn description(&self, _caller: Option<NodeId>) -> Value {
         Value::Null
     }
 

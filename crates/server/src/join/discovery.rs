@@ -16,8 +16,6 @@ pub(crate) struct Discovery {
     pub(crate) handle: Handle,
     pub(crate) id: NodeId,
     pub(crate) config: ClusterConfig,
-    /// The fingerprint of the configured layout.
-    pub(crate) configured_fingerprint: u64,
 }
 
 impl Discovery {
@@ -36,8 +34,8 @@ impl Discovery {
         }
     }
 
-    /// Completes with the cluster's fingerprint if this node has created its data directory from a configuration that lists
-    /// the current members. Peers reject it then, because it has derived its fingerprint from that list and not from the
+    /// Completes with the cluster's fingerprint if this node has created its data directory from a configuration that was
+    /// updated after a layout change. Peers reject it then, because it has derived its fingerprint from that list and not from the
     /// initial one.
     pub(crate) async fn find_other_fingerprint(&self) -> u64 {
         while self.is_blank() {
@@ -58,7 +56,7 @@ impl Discovery {
     }
 
     async fn describe(&self, member: &str) -> Result<Description, JoinError> {
-        describe(member, self.id, &self.config, self.configured_fingerprint).await
+        describe(member, self.id, &self.config).await
     }
 
     /// Whether the node has no data, and has never been part of a cluster.

@@ -39,7 +39,7 @@ pub enum JoinError {
 pub(crate) struct Description {
     pub(crate) node: NodeId,
     pub(crate) peer_addr: Address,
-    /// The cluster's fingerprint, if the request named the member's current layout.
+    /// The cluster's fingerprint, if the layout has changed and this node is a member.
     pub(crate) fingerprint: Option<u64>,
 }
 
@@ -95,9 +95,8 @@ pub(crate) async fn describe(
     member: &str,
     id: NodeId,
     config: &ClusterConfig,
-    layout_fingerprint: u64,
 ) -> Result<Description, JoinError> {
-    let path = format!("/internal/node?layout={layout_fingerprint:016x}");
+    let path = format!("/internal/node?caller={id}");
     let page = get(&client(member, id, config, None)?, member, &path).await?;
     let parse = |page: Value| {
         Some(Description {
