@@ -67,7 +67,13 @@ fn is_held(world: &World, key: &Key, version: Version) -> bool {
         })
     };
     let epoch = world.latest_epoch();
+    // The owners' backups may be too old to have the key. The owners must then not count toward quorums.
+    let awaits_backups = || {
+        let counts = |owner: usize| world.votes_in_latest_epoch(owner);
+        world.is_in_restored_epoch() && !world.owners_of(key).into_iter().any(counts)
+    };
     world.epoch(epoch).is_changing()
+        || awaits_backups()
         || world.owners_in(epoch, key).any(|(_, mut owners)| owners.any(holds))
         || world.members().into_iter().any(has_hint)
 }

@@ -50,7 +50,7 @@ impl World {
         (0..self.nodes()).for_each(|node| self.end(node, Loss::Process));
         let epochs = backups.iter().enumerate().map(|(node, backup)| self.restore(node, backup));
         let latest = epochs.max().unwrap_or(0);
-        self.layouts.forget_after(latest);
+        self.layouts.restore(latest);
         self.retain_acknowledged(is_kept);
     }
 }

@@ -27,6 +27,8 @@ pub(super) struct Layouts {
     filled: BTreeSet<(u64, Writer)>,
     /// The machines that have promised each version; `None` once a record with that version was sent.
     promised_by: BTreeMap<Version, Option<Vec<usize>>>,
+    /// The latest epoch in the backups, if the whole cluster was restored.
+    restored: Option<u64>,
 }
 
 struct Decided {
@@ -56,8 +58,9 @@ impl Layouts {
         Self { decided: BTreeMap::from([(0, founding)]), ..Self::default() }
     }
 
-    /// Forgets the epochs after `number`, which no disk has anymore.
-    pub(super) fn forget_after(&mut self, number: u64) {
+    /// Notes a restore of all nodes whose latest backup has the epoch `number`. No disk has the later epochs anymore.
+    pub(super) fn restore(&mut self, number: u64) {
+        self.restored = Some(number);
         self.decided.retain(|decided, _| *decided <= number);
         self.filled.retain(|(epoch, _)| *epoch <= number);
     }
@@ -104,6 +107,11 @@ impl World {
     #[must_use]
     pub fn latest(&self) -> Option<&Epoch> {
         Some(&self.layouts.latest().epoch)
+    }
+
+    /// Whether the whole cluster was restored, and has not decided an epoch since.
+    pub(crate) fn is_in_restored_epoch(&self) -> bool {
+        self.layouts.restored == Some(self.latest_epoch())
     }
 
     pub(crate) fn latest_epoch(&self) -> u64 {
@@ -245,6 +253,8 @@ impl World {
         let broken = (0..self.nodes()).find_map(|number| {
             let (node, id) = (self.node(number)?, self.machines[number].id);
             let next = layouts.decided.get(&(node.epoch() + 1)).map(|next| &next.epoch);
+            // An epoch from before a restore cannot cover later purges. Its members recover, and adopt each other's floors then.
+            let next = next.filter(|next| Some(next.number) > layouts.restored);
             if let Some(next) = next.filter(|next| next.floor < self.horizon(number)) {
                 return Some(format!(
                     "[floor] {id} purges above the floor of epoch {}",

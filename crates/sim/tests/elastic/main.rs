@@ -19,7 +19,8 @@ fn nodes_join_leave_and_are_replaced_while_clients_are_served() {
 /// `quorate-sim restores` runs more seeds.
 #[test]
 fn a_cluster_is_restored_from_node_backups_of_different_ages() {
-    for seed in 0..4 {
+    // In the last two, the owners' backups lack a key, and the backup with the latest epoch is restored late.
+    for seed in [0, 1, 9_100_065, 9_100_135] {
         assert_eq!(run_restore(seed, false).0.violations, [""; 0], "seed {seed}");
     }
 }
