@@ -1,6 +1,6 @@
 //! The cluster's estimate of the Unix time, which determines when values expire.
 //!
-//! This is separate from the [time used for versions](super::time), which never goes backward and
+//! This is separate from the [clock that timestamps versions](super::time), which never goes backward and
 //! therefore stays ahead after fast clocks have been corrected. Unix time follows the wall clocks
 //! of a majority of the nodes, in both directions.
 //!
@@ -85,7 +85,7 @@ struct Reading {
     /// This node's clock at the time of the reading.
     own: StartTime,
     /// Whether the reading is the peer's wall clock. A peer that runs an earlier release reports
-    /// only the time that it uses for versions, which may be ahead of its wall clock.
+    /// only the clock that timestamps its versions, which may be ahead of its wall clock.
     is_wall: bool,
     /// Whether the peer has stayed up since the reading.
     is_current: bool,
