@@ -77,6 +77,7 @@ impl CallFailure {
         let lacking = problem.get("lacking").and_then(Value::as_array).map(|ids| names(ids));
         let lacking: Vec<_> = lacking.unwrap_or_default();
         let members = problem.get("members").and_then(Value::as_array).map(|addrs| names(addrs));
+        let members = members.filter(|_| !answer.is_proxied());
         let rejected = problem.get("outcome").and_then(Value::as_str) == Some("rejected");
         let (error, retriable) = match (status, kind) {
             (StatusCode::PAYLOAD_TOO_LARGE, _) => {
@@ -130,6 +131,12 @@ impl HttpAnswer {
             && self.headers.contains_key("quorate-receipt");
         let done = self.status == StatusCode::OK || self.status == StatusCode::NO_CONTENT;
         if done || absent { Ok(self) } else { Err(CallFailure::of(&self, kind, after)) }
+    }
+
+    /// Whether the response came through a proxy. A client that was given a proxy's address must
+    /// not bypass it, so it takes no addresses from such a response.
+    pub(crate) fn is_proxied(&self) -> bool {
+        self.headers.contains_key(hyper::header::VIA)
     }
 
     pub(crate) fn version(&self) -> Result<Version, ClientError> {

@@ -154,6 +154,15 @@ impl Client {
         self.members.known().addrs()
     }
 
+    /// Discovers the other nodes now, starting at `addr`, which is one of [`nodes`](Self::nodes).
+    ///
+    /// Discovery otherwise runs in the background after a completed call, which is too late if the
+    /// first call is a long wait. This does nothing if discovery is disabled, and finds no nodes
+    /// through a proxy that adds a `Via` header.
+    pub async fn discover(&self, addr: &str) {
+        self.members.learn_from(addr).await;
+    }
+
     /// Writes a value.
     ///
     /// A failed write is retried only if it is certain that it did not take effect, unless

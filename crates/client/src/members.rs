@@ -169,14 +169,25 @@ impl Members {
         }
     }
 
+    /// Makes `addr` the preferred node and runs a discovery, unless discovery is disabled.
+    pub(crate) async fn learn_from(self: &Arc<Self>, addr: &str) {
+        if self.due_ms.load(Ordering::Relaxed) == u64::MAX {
+            return;
+        }
+        let known = self.known();
+        if let Some(at) = known.members.iter().position(|it| it.pool.authority() == addr) {
+            known.current.store(at, Ordering::Relaxed);
+        }
+        Arc::clone(self).learn().await;
+    }
+
     async fn learn(self: Arc<Self>) {
         let known = self.known();
         let (len, first) = (known.len(), known.current.load(Ordering::Relaxed));
         let mut page = None;
         for at in (0..len).map(|i| (first + i) % len) {
             let answer = self.get(known.member(at), "/cluster", PAGE_TIMEOUT).await;
-            // A client that was given a proxy's address must not bypass it.
-            let answer = answer.filter(|answer| !answer.headers.contains_key(hyper::header::VIA));
+            let answer = answer.filter(|answer| !answer.is_proxied());
             page = answer.and_then(|answer| Page::read(&answer.body));
             if page.is_some() {
                 break;

@@ -4,5 +4,6 @@
 
 mod answers;
 mod connection;
+mod discovery;
 mod retries;
 mod server;

@@ -26,6 +26,8 @@ pub(crate) enum Reply {
     Versioned(u16),
     /// Answer without them, as for a problem.
     Problem(u16, &'static str),
+    /// Respond like [`Problem`](Self::Problem), with a `Via` header.
+    Proxied(u16, &'static str),
     /// Reject a write, with the greatest possible `Retry-After`.
     AskLater,
     /// Answer, then close the connection.
@@ -110,6 +112,9 @@ async fn answer(
         }
         Reply::LastOne(status) => decided(status).header("connection", "close").body(""),
         Reply::Problem(status, body) => Response::builder().status(status).body(body),
+        Reply::Proxied(status, body) => {
+            Response::builder().status(status).header("Via", "1.1 proxy").body(body)
+        }
         Reply::AskLater => Response::builder()
             .status(503)
             .header("Retry-After", u64::MAX)
