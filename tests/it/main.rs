@@ -24,6 +24,7 @@ mod healing;
 mod hints;
 mod import;
 mod incarnations;
+mod interrupted_backup;
 mod join_auth;
 mod keys_and_values;
 mod layout;

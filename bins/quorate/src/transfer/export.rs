@@ -1,10 +1,12 @@
 //! `quorate export`.
 
 use std::{
-    future::pending,
+    fs,
+    future::{pending, poll_fn},
     io::{self, Write},
     os::unix::ffi::OsStrExt,
     process::ExitCode,
+    task::Poll,
 };
 
 use anyhow::{Context, Result, bail};
@@ -76,8 +78,8 @@ impl Write for Detachable<'_> {
 
 /// Writes the values of all keys with `prefix` to `output` as JSON lines, and shows progress.
 ///
-/// With `has_temporary_file`, SIGINT and SIGTERM cause an error, so that the caller removes the file. Otherwise they
-/// keep their default action, which also ends a write to a stalled pipe.
+/// With `has_temporary_file`, SIGINT, SIGTERM and SIGHUP cause an error, so that the caller removes the file. Otherwise
+/// they keep their default action, which also ends a write to a stalled pipe.
 pub(crate) fn write_values(
     operator: &OperatorArgs,
     token: &TokenArgs,
@@ -103,13 +105,26 @@ pub(crate) fn write_values(
     })
 }
 
+/// Completes on SIGINT, SIGTERM or SIGHUP. A signal that the process ignores, as under `nohup`, stays ignored.
 async fn interrupted() -> io::Result<()> {
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    let mut terminate = signal(SignalKind::terminate())?;
-    tokio::select! {
-        _ = interrupt.recv() => Ok(()),
-        _ = terminate.recv() => Ok(()),
-    }
+    let bit = |kind: SignalKind| 1 << (kind.as_raw_value() - 1);
+    // If in doubt, leave SIGHUP alone: a leftover file does less harm than a backup that stops despite `nohup`.
+    let ignored = ignored_signals().unwrap_or(bit(SignalKind::hangup()));
+    let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];
+    let kinds = kinds.into_iter().filter(|kind| ignored & bit(*kind) == 0);
+    let mut signals = kinds.map(signal).collect::<io::Result<Vec<_>>>()?;
+    poll_fn(|cx| match signals.iter_mut().any(|signal| signal.poll_recv(cx).is_ready()) {
+        true => Poll::Ready(Ok(())),
+        false => Poll::Pending,
+    })
+    .await
+}
+
+/// The mask of ignored signals, in which bit 0 is signal 1; `None` without Linux's `/proc`.
+fn ignored_signals() -> Option<u128> {
+    let status = fs::read_to_string("/proc/self/status").ok()?;
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"))?;
+    u128::from_str_radix(mask.trim(), 16).ok()
 }
 
 #[cfg(test)]
