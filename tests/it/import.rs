@@ -100,6 +100,98 @@ fn a_write_during_an_import_is_kept_even_if_the_entry_is_from_the_future() {
 }
 
 #[test]
+fn a_delete_during_an_import_is_kept() {
+    let mut cluster = crate::expiry::cluster(3);
+    cluster.kill("n3"); // so that no tombstone is purged
+    let node = cluster.node("n1");
+    node.put("cat", "newer").expect_status(204);
+    let child = spawn(&cluster, &["import"]);
+    eventually("the import has started", PATIENCE, || node.held("quorate-import/probe").is_some());
+    node.delete("cat").expect_status(204);
+    assert_eq!(counts(&finish(child, &line("cat", "old", 1, None))), "1 skipped as deleted");
+    node.get("cat").expect_status(404);
+}
+
+/// Starts a cluster that accepts values of up to `max_bytes`.
+fn limited(nodes: usize, max_bytes: u64) -> Cluster {
+    let cluster =
+        Cluster::of(nodes).field("max_value_bytes", max_bytes).flag("--new-cluster").start();
+    let accepts_ttl = || cluster.node("n1").request("PUT", "/kv/x?ttl_ms=1", b"").status == 204;
+    eventually("TTLs work", PATIENCE, accepts_ttl);
+    cluster
+}
+
+/// Runs an import that writes the few entries of `input`, and fails before it can record that.
+#[track_caller]
+fn interrupt_import(cluster: &Cluster, input: &str) {
+    // A large value is written after the others.
+    let input = input.to_owned() + &line("large", &"x".repeat(70_000), 1, None);
+    let finished = try_import(cluster, &[], &input);
+    assert!(finished.stderr.contains("cannot import large"), "{finished:?}");
+}
+
+#[test]
+fn newer_exports_replace_the_values_of_interrupted_imports_and_keep_those_of_clients() {
+    let cluster = limited(1, 1_024);
+    let node = cluster.node("n1");
+    let keys = ["a", "b", "changed"];
+    let export = |day: &str, at| keys.map(|key| line(key, day, at, None)).concat();
+    import(&cluster, &[], &export("monday", 1));
+    interrupt_import(&cluster, &export("tuesday", 2));
+    assert_eq!(keys.map(|key| node.get(key).text()), ["tuesday"; 3]);
+    node.put("changed", "client").expect_status(204);
+    interrupt_import(&cluster, &line("a", "wednesday", 3, None));
+    for options in [&["--dry-run"][..], &[]] {
+        assert_eq!(import(&cluster, options, &export("friday", 5)), "2 replaced, 1 kept");
+    }
+    assert_eq!(keys.map(|key| node.get(key).text()), ["friday", "friday", "client"]);
+}
+
+#[test]
+fn changes_after_an_interrupted_first_import_are_kept() {
+    let mut cluster = limited(3, 1_024);
+    cluster.kill("n3"); // so that no tombstone is purged
+    let node = cluster.node("n1");
+    let export = |day: &str, at| ["a", "changed", "deleted"].map(|key| line(key, day, at, None));
+    interrupt_import(&cluster, &export("monday", 1).concat());
+    node.put("changed", "client").expect_status(204);
+    node.delete("deleted").expect_status(204);
+    let counts = import(&cluster, &[], &export("tuesday", 2).concat());
+    assert_eq!(counts, "1 replaced, 1 kept, 1 skipped as deleted");
+    assert_eq!(["a", "changed"].map(|key| node.get(key).text()), ["tuesday", "client"]);
+}
+
+#[test]
+fn expiries_take_no_room_from_the_ledger_and_a_full_ledger_does_not_stop_overwrite() {
+    // One part of the ledger has room for three keys.
+    let cluster = limited(1, 121);
+    let (node, expires_ms) = (cluster.node("n1"), Some(now_ms(&cluster) + 3_600_000));
+    let is_in_first_part = |key: &String| quorate_ring::token(key.as_bytes()) >> 54 == 0;
+    let keys: Vec<_> =
+        (0..u32::MAX).map(|key| key.to_string()).filter(is_in_first_part).take(4).collect();
+    let export = |count: usize, at| {
+        let lines: Vec<_> =
+            keys.iter().map(|key| line(key, &format!("{at}"), at, expires_ms)).collect();
+        lines[..count].concat()
+    };
+    assert_eq!(import(&cluster, &[], &export(3, 1)), "3 created");
+    assert_eq!(import(&cluster, &[], &export(3, 2)), "3 replaced");
+    let full = try_import(&cluster, &[], &export(4, 3));
+    assert!(full.stderr.contains("cannot write quorate-import/000"), "{full:?}");
+    assert_eq!(import(&cluster, &["--overwrite"], &export(4, 3)), "1 created, 3 replaced");
+    keys.iter().for_each(|key| assert_eq!(node.get(key).text(), "3"));
+}
+
+#[test]
+fn overwrite_leaves_a_key_alone_whose_newest_entry_has_expired() {
+    let cluster = crate::expiry::cluster(1);
+    cluster.node("n1").put("cat", "client").expect_status(204);
+    let input = line("cat", "older", 1, None) + &line("cat", "newer", 2, Some(3));
+    assert_eq!(import(&cluster, &["--overwrite"], &input), "1 expired, 1 duplicates");
+    assert_eq!(cluster.node("n1").get("cat").text(), "client");
+}
+
+#[test]
 fn writes_that_race_with_an_import_are_kept() {
     let cluster = crate::expiry::cluster(1);
     let node = cluster.node("n1");
@@ -149,9 +241,8 @@ fn overwrite_restores_a_prefix_with_its_types_and_expiries() {
 
 #[test]
 fn overwrite_writes_nothing_unless_the_whole_input_is_acceptable() {
-    let cluster = Cluster::of(1).field("max_value_bytes", 100_000).flag("--new-cluster").start();
+    let cluster = limited(1, 100_000);
     let node = cluster.node("n1");
-    eventually("TTLs work", PATIENCE, || node.request("PUT", "/kv/x?ttl_ms=1", b"").status == 204);
     node.put("cat", "client").expect_status(204);
     let good = line("cat", "import", 1, None);
     for (input, cause) in [
@@ -191,6 +282,7 @@ fn a_node_backup_is_named_as_the_cause() {
     assert!(finished.stderr.contains("is a node backup directory"), "{finished:?}");
 }
 
+/// Fails if the node and `quorate-transfer`, which each define the two prefixes, disagree on one.
 #[tokio::test]
 async fn internal_keys_are_hidden_and_only_the_reserved_ones_are_backed_up() {
     let cluster = crate::expiry::cluster(3);

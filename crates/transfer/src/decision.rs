@@ -5,7 +5,7 @@ use quorate_record::{Timestamp, Version};
 use crate::{
     Entry,
     entry::WrittenAt,
-    ledger::{Noted, State, is_wanted},
+    ledger::{Intent, Noted, State, is_wanted},
 };
 
 /// A value that is missing at least this long before its expiry time was deleted. Closer to that
@@ -19,6 +19,7 @@ pub(crate) struct Current {
     pub(crate) expires_ms: Option<u64>,
     /// Whether its bytes, content type and expiry equal the entry's.
     pub(crate) equals_entry: bool,
+    pub(crate) digest: u64,
 }
 
 /// The counter of [`Imported`](crate::Imported) to which an entry is added.
@@ -58,6 +59,8 @@ pub(crate) struct Facts<'a> {
     pub(crate) entry: &'a Entry,
     pub(crate) noted: Option<Noted>,
     pub(crate) current: Option<Current>,
+    /// When the key was deleted, if it has a tombstone that has not been purged yet.
+    pub(crate) deleted: Option<Timestamp>,
     pub(crate) now_ms: u64,
 }
 
@@ -72,12 +75,52 @@ impl Facts<'_> {
         });
         // The entry's version may be ahead of the cluster's clock, so comparing the two would not
         // protect a client's concurrent write.
-        let is_concurrent = held != imported && held.is_some_and(is_from_this_run);
+        let changed = held.or(self.deleted_by_client());
+        let is_concurrent = changed != imported && changed.is_some_and(is_from_this_run);
         let (action, outcome) = match self.is_wanted(held) && !is_concurrent {
             true => self.apply(),
             false => (Action::Skip, self.reason_to_skip()),
         };
         (action, if imported.is_some_and(is_from_this_run) { Outcome::Duplicate } else { outcome })
+    }
+
+    /// The time of the key's tombstone, unless an import may have written that, or an atomic read
+    /// of an expired value.
+    fn deleted_by_client(&self) -> Option<Timestamp> {
+        let is_imported = self.noted.is_some_and(|noted| noted.state == State::Deleted);
+        self.deleted.filter(|_| !is_imported && !self.has_lapsed())
+    }
+
+    /// The ledger's record with the outcome of an interrupted import's intent filled in. The intent
+    /// was stored no later than `stored`.
+    pub(crate) fn recovered(&self, stored: Timestamp) -> Option<Noted> {
+        let Some(intent) = self.noted?.intent else { return self.noted };
+        let noted = Noted { intent: None, ..self.noted? };
+        let at = noted.at.max(intent.at);
+        let held = self.current.map(|current| current.version.timestamp);
+        Some(match self.current {
+            Some(Current { version, expires_ms, digest, .. }) if intent.digest == Some(digest) => {
+                Noted { expires_ms, ..Noted::new(at, State::Written(version.timestamp)) }
+            }
+            None if intent.digest.is_none() => Noted { at, state: State::Deleted, ..noted },
+            _ if matches!(noted.state, State::Written(_)) => noted,
+            // A client has changed the key since. An imported version that the key does not have
+            // shows that to every later import.
+            _ if held.or(self.deleted) > Some(stored) => {
+                Noted { state: State::Written(stored), ..noted }
+            }
+            _ => noted,
+        })
+    }
+
+    /// The ledger's record while the entry is being written.
+    pub(crate) fn noted_as_intended(&self) -> Noted {
+        let at = self.entry.written();
+        let noted = self.noted.unwrap_or(Noted::new(at, State::Begun));
+        // After an interruption, the key may have either value, and lose it when that expires.
+        let expires_ms = noted.expires_ms.into_iter().chain(self.entry.expires_ms).min();
+        let intent = Intent { at, digest: self.entry.digest(self.now_ms) };
+        Noted { expires_ms, intent: Some(intent), ..noted }
     }
 
     fn overwrite(&self) -> (Action, Outcome) {
@@ -126,7 +169,7 @@ impl Facts<'_> {
 
     /// The ledger's record once the key is in the entry's state.
     pub(crate) fn noted_as(&self, state: State) -> Noted {
-        Noted { at: self.newest(), state, expires_ms: self.entry.expires_ms }
+        Noted { expires_ms: self.entry.expires_ms, ..Noted::new(self.newest(), state) }
     }
 
     /// The ledger's record after the entry was skipped; `None` if the ledger stays as it is.
@@ -136,7 +179,7 @@ impl Facts<'_> {
         let adopted = equal.map(|it| self.noted_as(State::Written(it.version.timestamp)));
         let state = match (policy, self.noted.map(|noted| noted.state)) {
             (Policy::Overwrite, _) => return adopted,
-            // An interrupted import wrote the entry, but did not get to record that.
+            // An interrupted import wrote the entry without an intent, as earlier releases do.
             (_, Some(State::Begun | State::Written(_))) if equal.is_some() && !is_covered => {
                 return adopted;
             }
@@ -150,7 +193,7 @@ impl Facts<'_> {
             (None, Some(ms)) if ms <= self.now_ms + CLOCK_MARGIN_MS => return None,
             (None, _) => None,
         };
-        Some(Noted { at: self.newest(), state, expires_ms })
+        Some(Noted { expires_ms, ..Noted::new(self.newest(), state) })
     }
 
     fn newest(&self) -> WrittenAt {
@@ -175,17 +218,17 @@ mod tests {
     }
 
     fn noted(at_ms: u64, state: State, expires_ms: Option<u64>) -> Option<Noted> {
-        Some(Noted { at: entry(at_ms, None).written(), state, expires_ms })
+        Some(Noted { at: entry(at_ms, None).written(), state, expires_ms, intent: None })
     }
 
     fn current(at_ms: u64, equals_entry: bool) -> Option<Current> {
         let version: Version = "0000000000000001-n1.1".parse().unwrap();
         let version = Version { timestamp: Timestamp::from_wall_ms(at_ms), ..version };
-        Some(Current { version, expires_ms: None, equals_entry })
+        Some(Current { version, expires_ms: None, equals_entry, digest: 7 })
     }
 
     fn facts(entry: &Entry, noted: Option<Noted>, current: Option<Current>) -> Facts<'_> {
-        Facts { entry, noted, current, now_ms: NOW_MS }
+        Facts { entry, noted, current, deleted: None, now_ms: NOW_MS }
     }
 
     #[test]
@@ -244,6 +287,57 @@ mod tests {
         let resumed = facts(&entry, noted(5, State::Begun, None), current(100, true));
         assert_eq!(resumed.decide(MERGE), (Action::Skip, Outcome::Kept));
         assert_eq!(resumed.noted_as_skipped(MERGE), noted(5, IMPORTED, None));
+    }
+
+    #[test]
+    fn a_delete_during_the_import_is_kept_unless_an_import_or_an_expiry_explains_it() {
+        let entry = entry(6, None);
+        for (deleted_ms, noted, expected) in [
+            (39_000, None, Action::Put),
+            (41_000, None, Action::Skip),
+            (41_000, noted(5, State::Left, None), Action::Skip),
+            (41_000, noted(5, State::Deleted, None), Action::Put),
+            (41_000, noted(5, IMPORTED, Some(NOW_MS)), Action::Put),
+        ] {
+            let deleted = Some(Timestamp::from_wall_ms(deleted_ms));
+            let facts = Facts { deleted, ..facts(&entry, noted, None) };
+            assert_eq!(facts.decide(MERGE).0, expected, "{deleted_ms} {noted:?}");
+        }
+    }
+
+    #[test]
+    fn an_intent_tells_the_write_of_an_interrupted_import_from_that_of_a_client() {
+        let stored = Timestamp::from_wall_ms(200);
+        let (value, deletion) = (entry(6, Some(NOW_MS + 9)), entry(6, Some(1)));
+        let own = current(300, false).map(|it| Current { digest: value.digest(0).unwrap(), ..it });
+        let imported = noted(5, IMPORTED, None);
+        for (interrupted, before, current, deleted_ms, next_ms, expected) in [
+            (&value, imported, own, None, 7, Action::Put),
+            (&value, imported, own, None, 6, Action::Skip),
+            (&value, imported, current(100, false), None, 6, Action::Put),
+            (&value, imported, current(300, false), None, 400, Action::Skip),
+            (&value, imported, None, None, 7, Action::Skip),
+            (&deletion, imported, None, Some(300), 7, Action::Put),
+            (&value, None, own, None, 7, Action::Put),
+            (&value, None, current(300, false), None, 400, Action::Skip),
+            (&value, None, None, Some(300), 6, Action::Skip),
+            (&value, None, None, Some(150), 6, Action::Put),
+        ] {
+            let intended = facts(interrupted, before, None).noted_as_intended();
+            let (next, deleted) = (entry(next_ms, None), deleted_ms.map(Timestamp::from_wall_ms));
+            let found = Facts { deleted, ..facts(&next, Some(intended), current) };
+            let recovered = Facts { noted: found.recovered(stored), ..found };
+            assert_eq!(recovered.decide(MERGE).0, expected, "{found:?}");
+        }
+    }
+
+    #[test]
+    fn a_value_that_expires_after_an_interruption_is_renewed() {
+        let (interrupted, next) = (entry(6, Some(NOW_MS + 9)), entry(7, None));
+        let intended = facts(&interrupted, noted(5, IMPORTED, None), None).noted_as_intended();
+        let found = Facts { now_ms: NOW_MS + 9, ..facts(&next, Some(intended), None) };
+        let recovered = Facts { noted: found.recovered(Timestamp::from_wall_ms(200)), ..found };
+        assert_eq!(recovered.decide(MERGE), (Action::Put, Outcome::Created));
     }
 
     #[test]

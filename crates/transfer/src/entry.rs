@@ -5,6 +5,7 @@ use bytes::Bytes;
 use quorate_client::Content;
 use quorate_record::{Key, KeyError, MAX_VALUE_BYTES, MediaType, Timestamp, Version, VersionError};
 use serde::{Deserialize, Serialize};
+use twox_hash::XxHash3_64;
 
 /// A key's value or deletion at a point in time, as read from an export or another store.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,6 +39,9 @@ impl WrittenAt {
 }
 
 /// Orders the entries of one key in an input. The greatest is imported, or the first of several.
+///
+/// A newer entry wins even if it has expired: the key had then expired in the source, and an older
+/// value must not come back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rank {
     pub(crate) at: WrittenAt,
@@ -124,6 +128,12 @@ impl Entry {
         self.value.as_ref().map_or(0, Bytes::len)
     }
 
+    /// The [`digest`] of the value; `None` if the entry is a deletion or has expired.
+    pub(crate) fn digest(&self, now_ms: u64) -> Option<u64> {
+        let value = self.value.as_ref().filter(|_| !self.has_expired(now_ms))?;
+        Some(digest(value, self.media_type.as_ref(), self.expires_ms))
+    }
+
     /// The value with its type and expiry.
     pub(crate) fn content(&self) -> Content {
         let content = Content::new(self.value.clone().unwrap_or_default());
@@ -158,6 +168,18 @@ impl Entry {
             media_type,
         })
     }
+}
+
+/// The media type that a read returns. It cannot distinguish the default type from none.
+pub(crate) fn served_type(media_type: Option<&MediaType>) -> &str {
+    media_type.map_or("application/octet-stream", MediaType::as_str)
+}
+
+/// Hashes a value with its type and expiry. The ledger stores the result, and reserves 0 and 1.
+pub(crate) fn digest(value: &[u8], media_type: Option<&MediaType>, expires_ms: Option<u64>) -> u64 {
+    let media_type = served_type(media_type).as_bytes();
+    let seed = XxHash3_64::oneshot_with_seed(expires_ms.unwrap_or(0), media_type);
+    XxHash3_64::oneshot_with_seed(seed, value).max(2)
 }
 
 /// The current time, in milliseconds since the Unix epoch.

@@ -1,16 +1,15 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
-use quorate_client::{Client, Consistency};
+use quorate_client::{Client, ClientError};
 
 use crate::{
     Entry, TransferError,
     buffer::Buffer,
     decision::{Outcome, Policy},
     entry::now_ms,
-    error::failed,
-    ledger::{self, Id, Noted, Part, State},
-    patience::{at_once, groups, patiently, strict_get, write_options},
+    ledger::{self, Id, Noted, StoredPart},
+    patience::{at_once, groups},
     probe::{Extremes, Probe},
     spool::Spool,
     writer::{Job, Writer, Writes},
@@ -47,8 +46,9 @@ pub struct Import {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ImportOptions {
-    /// Give every key with an unexpired entry that entry's value, even if clients have written or
-    /// deleted the key since.
+    /// Give every key the value of its newest entry, even if clients have written or deleted the
+    /// key since. If that entry has expired, the key is left unchanged, even if the input also has
+    /// an older entry that has not expired.
     pub overwrite: bool,
     /// Count what the import would do, without writing.
     pub dry_run: bool,
@@ -73,7 +73,7 @@ pub struct Imported {
     pub deletions: u64,
     /// Entries whose key kept its value, because that is the same, newer, or a client's change.
     pub kept: u64,
-    /// Entries whose key was deleted after an earlier import, and stays deleted.
+    /// Entries whose key was deleted during this import or after an earlier one, and stays deleted.
     pub skipped_as_deleted: u64,
     /// Entries that have expired, or are superseded by a value that has.
     pub expired: u64,
@@ -99,7 +99,7 @@ impl Imported {
     }
 }
 
-type Parts = BTreeMap<u64, Part>;
+type Parts = BTreeMap<u64, StoredPart>;
 
 impl Import {
     /// Creates an import with the default options that writes through `client`.
@@ -241,68 +241,65 @@ impl Import {
             return Ok(());
         }
         let writer = self.writer().await?;
-        let mut stored = self.read_parts(batch.iter().map(|(id, _)| id)).await?;
-        let mut parts = stored.clone();
+        let mut parts = self.read_parts(batch.iter().map(|(id, _)| id)).await?;
+        let jobs = batch.into_iter().map(|(id, entry)| {
+            let stored = &parts[&id.part()];
+            let noted = stored.part.get(id, entry.written());
+            Job { id, entry, noted, intent_stored: stored.details_written }
+        });
+        let prepared = at_once(groups(jobs), |group| writer.clone().prepare(group)).await?;
         let mut jobs = Vec::new();
-        for (id, entry) in batch {
-            let part = parts.entry(id.part()).or_default();
-            let noted = part.get(id, entry.written());
-            if noted.is_none() && !self.options.overwrite {
-                part.note(id, Noted { at: entry.written(), state: State::Begun, expires_ms: None });
-            }
-            jobs.push(Job { id, entry, noted });
+        for (job, noted) in prepared.into_iter().flatten() {
+            note(&mut parts, job.id, noted);
+            jobs.push(job);
         }
-        // Update the ledger first, so that after an interruption it shows which keys this import
+        // Update the ledger first, so that after an interruption it shows which values this import
         // may have written.
-        self.write_parts(&parts, &mut stored).await?;
+        let mut parts = self.write_parts(parts).await?;
         let handled = at_once(groups(jobs), |group| writer.clone().import(group)).await?;
         for handled in handled.into_iter().flatten() {
             self.done.count(handled.outcome, 1);
-            if let Some(noted) = handled.noted {
-                parts.entry(handled.id.part()).or_default().note(handled.id, noted);
-            }
+            note(&mut parts, handled.id, handled.noted);
         }
-        self.write_parts(&parts, &mut stored).await
+        self.write_parts(parts).await.map(drop)
     }
 
     async fn read_parts(&self, ids: impl Iterator<Item = &Id>) -> Result<Parts, TransferError> {
         let mut numbers: Vec<_> = ids.map(|id| id.part()).collect();
         numbers.dedup();
+        // Overwriting does not depend on the ledger, so it replaces a corrupt part.
         let overwrite = self.options.overwrite;
         let read = at_once(numbers, |number| {
             let client = Arc::clone(&self.client);
-            async move {
-                let (key, options) = (ledger::key_of(number), strict_get());
-                let found = patiently(|| client.get(key.as_bytes(), &options)).await;
-                let found = found.map_err(|source| failed("read", &key, source))?;
-                match found.map(|found| Part::from_bytes(&found.value)) {
-                    Some(Some(part)) => Ok((number, part)),
-                    // Overwriting does not depend on the ledger, so it replaces a corrupt part.
-                    Some(None) if !overwrite => Err(TransferError::Ledger(key)),
-                    _ => Ok((number, Part::default())),
-                }
-            }
+            async move { Ok((number, StoredPart::read(&client, number, overwrite).await?)) }
         });
         Ok(read.await?.into_iter().collect())
     }
 
-    /// Writes the parts that differ from `stored`, and updates `stored`.
-    async fn write_parts(&self, parts: &Parts, stored: &mut Parts) -> Result<(), TransferError> {
+    /// Writes the parts that have changed, and returns all of them.
+    async fn write_parts(&self, parts: Parts) -> Result<Parts, TransferError> {
         if self.options.dry_run {
-            return Ok(());
+            return Ok(parts);
         }
-        let changed = parts.iter().filter(|(number, part)| stored.get(number) != Some(part));
-        let changed: Vec<_> = changed.map(|(number, part)| (*number, part.to_bytes())).collect();
-        let written = at_once(changed, |(number, value)| {
+        let overwrite = self.options.overwrite;
+        let written = at_once(parts, |(number, mut part)| {
             let client = Arc::clone(&self.client);
             async move {
-                let (key, options) = (ledger::key_of(number), write_options(Consistency::Quorum));
-                let put = || client.put(key.as_bytes(), value.clone(), &options);
-                patiently(put).await.map(drop).map_err(|source| failed("write", &key, source))
+                match part.write(&client).await {
+                    // Overwriting does not depend on the ledger, so a full part must not stop it.
+                    Err(TransferError::Client { source: ClientError::TooLarge { .. }, .. })
+                        if overwrite => {}
+                    written => written?,
+                }
+                Ok((number, part))
             }
         });
-        written.await?;
-        stored.clone_from(parts);
-        Ok(())
+        Ok(written.await?.into_iter().collect())
+    }
+}
+
+fn note(parts: &mut Parts, id: Id, noted: Option<Noted>) {
+    if let Some(noted) = noted {
+        parts.get_mut(&id.part()).expect("the batch's parts were read").part.note(id, noted);
     }
 }

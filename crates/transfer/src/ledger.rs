@@ -1,6 +1,8 @@
 //! The ledger: a record of imported keys, stored in the cluster under reserved keys, that makes
 //! imports safe to repeat.
 
+mod stored;
+
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -8,13 +10,14 @@ use quorate_record::{Key, Timestamp};
 use quorate_ring::token;
 use twox_hash::XxHash3_64;
 
+pub(crate) use self::stored::StoredPart;
 use crate::entry::WrittenAt;
 
 /// The prefix of the keys in which a cluster records its imports.
 pub const PREFIX: &str = "quorate-import/";
 
-/// The number of leading token bits that select a key's part of the ledger. Each part is stored as
-/// one value, which is about 8 MiB for 200 million keys.
+/// The number of leading token bits that select a key's part of the ledger. Each of a part's two
+/// values has at most [`ENTRY_BYTES`] per key, which is about 8 MiB for 200 million keys.
 const PARTS_BITS: u32 = 10;
 
 /// The ledger's record of how an import handled a key.
@@ -26,6 +29,17 @@ pub(crate) struct Noted {
     /// The expiry of the value that an import last wrote or saw. It distinguishes a key that has
     /// expired from one that was deleted.
     pub(crate) expires_ms: Option<u64>,
+    pub(crate) intent: Option<Intent>,
+}
+
+/// A write that an import was about to make, and whose outcome it has not recorded. It lets the
+/// next import distinguish that write from a client's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Intent {
+    /// When the entry was written in the source cluster.
+    pub(crate) at: WrittenAt,
+    /// The [digest](crate::entry::digest) of the value; `None` for a delete.
+    pub(crate) digest: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,7 +54,22 @@ pub(crate) enum State {
     Left,
 }
 
+impl State {
+    const fn bits(self) -> u64 {
+        match self {
+            Self::Begun => BEGUN,
+            Self::Deleted => DELETED,
+            Self::Left => LEFT,
+            Self::Written(version) => version.bits(),
+        }
+    }
+}
+
 impl Noted {
+    pub(crate) const fn new(at: WrittenAt, state: State) -> Self {
+        Self { at, state, expires_ms: None, intent: None }
+    }
+
     /// Whether an entry written at `at` was already handled or superseded, and can be skipped.
     pub(crate) fn covers(self, at: WrittenAt) -> bool {
         at < self.at || (at == self.at && self.state != State::Begun)
@@ -49,12 +78,11 @@ impl Noted {
 
 /// One part of the ledger.
 ///
-/// An expiry is stored as a second record, under [`Id::of_expiry`], so that releases that do not
-/// know it can read the part and carry the record along. That record has the expiry in place of the
-/// nanoseconds, and repeats the state: if such a release updates the key, the states differ and the
-/// expiry is ignored.
+/// It is stored as two values. The *records* have each key's time and state, in a format that
+/// earlier releases read and write. The *details* have the expiries and intents. They are never
+/// larger than the records, so they fit within the cluster's `max_value_bytes` if the records do.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Part(BTreeMap<Id, (WrittenAt, State)>);
+pub(crate) struct Part(BTreeMap<Id, Noted>);
 
 /// Identifies a key in the ledger by its token, plus a second hash in case tokens collide.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -70,20 +98,17 @@ impl Id {
         Self { token: token(key.as_bytes()), check }
     }
 
-    /// The id under which this key's expiry is stored.
-    const fn of_expiry(self) -> Self {
-        Self { check: !self.check, ..self }
+    /// Identifies this key's details. They apply to one state only, so they are ignored once an
+    /// earlier release has changed that.
+    fn tag(self, state: State) -> u64 {
+        let numbers = [self.token, self.check, state.bits()].map(u64::to_be_bytes);
+        XxHash3_64::oneshot(numbers.as_flattened())
     }
 
     /// The number of the ledger part that contains this key.
     pub(crate) fn part(self) -> u64 {
         self.token >> (u64::BITS - PARTS_BITS)
     }
-}
-
-/// The key under which a part is stored.
-pub(crate) fn key_of(part: u64) -> String {
-    format!("{PREFIX}{part:03x}")
 }
 
 /// The format version, which is the first byte of a part. It makes the length odd, unlike in the
@@ -96,6 +121,10 @@ const FIRST_ENTRY_BYTES: usize = 32;
 const BEGUN: u64 = 0;
 const DELETED: u64 = 1;
 const LEFT: u64 = 2;
+/// Sentinel values in the details, stored in place of an expiry or a digest.
+const NO_EXPIRY: u64 = u64::MAX;
+const NO_INTENT: u64 = 0;
+const DELETE_INTENT: u64 = 1;
 
 impl Part {
     /// Parses the output of [`to_bytes`](Self::to_bytes), or the first format; `None` if the bytes
@@ -108,17 +137,47 @@ impl Part {
         entries.remainder().is_empty().then(|| Self(entries.map(entry).collect()))
     }
 
+    /// Serializes the records.
     pub(crate) fn to_bytes(&self) -> Bytes {
         let mut bytes = Vec::with_capacity(1 + self.0.len() * ENTRY_BYTES);
         bytes.push(FORMAT);
-        for (id, (at, state)) in &self.0 {
-            let state = match state {
-                State::Begun => BEGUN,
-                State::Deleted => DELETED,
-                State::Left => LEFT,
-                State::Written(version) => version.bits(),
+        for (id, Noted { at, state, .. }) in &self.0 {
+            for number in [id.token, id.check, at.timestamp.bits(), state.bits(), at.ns] {
+                bytes.extend_from_slice(&number.to_be_bytes());
+            }
+        }
+        bytes.into()
+    }
+
+    /// Adds the output of [`details`](Self::details) to the records; `None` if it is malformed.
+    fn with_details(mut self, bytes: &[u8]) -> Option<Self> {
+        let entries = bytes.chunks_exact(ENTRY_BYTES);
+        if !entries.remainder().is_empty() {
+            return None;
+        }
+        let by_tag: BTreeMap<_, _> = entries.map(|entry| (number(entry, 0), entry)).collect();
+        for (id, noted) in &mut self.0 {
+            let Some(entry) = by_tag.get(&id.tag(noted.state)) else { continue };
+            let [expiry, timestamp, ns, digest] = [8, 16, 24, 32].map(|at| number(entry, at));
+            let at = WrittenAt { timestamp: Timestamp::from_bits(timestamp), ns };
+            let intent = Intent { at, digest: (digest != DELETE_INTENT).then_some(digest) };
+            noted.expires_ms = (expiry != NO_EXPIRY).then_some(expiry);
+            noted.intent = (digest != NO_INTENT).then_some(intent);
+        }
+        Some(self)
+    }
+
+    /// Serializes the expiries and intents. The result is empty if there are none.
+    fn details(&self) -> Bytes {
+        let mut bytes = Vec::new();
+        for (id, noted) in &self.0 {
+            let (at, digest) = match noted.intent {
+                Some(Intent { at, digest }) => (at, digest.unwrap_or(DELETE_INTENT)),
+                None if noted.expires_ms.is_some() => (WrittenAt::UNKNOWN, NO_INTENT),
+                None => continue,
             };
-            for number in [id.token, id.check, at.timestamp.bits(), state, at.ns] {
+            let expiry = noted.expires_ms.unwrap_or(NO_EXPIRY);
+            for number in [id.tag(noted.state), expiry, at.timestamp.bits(), at.ns, digest] {
                 bytes.extend_from_slice(&number.to_be_bytes());
             }
         }
@@ -128,35 +187,31 @@ impl Part {
     /// Looks up the record for a key, given the write time `at` of the entry being imported. A
     /// record without nanoseconds is taken to be for that same entry if the timestamps match.
     pub(crate) fn get(&self, id: Id, at: WrittenAt) -> Option<Noted> {
-        let (noted_at, state) = *self.0.get(&id)?;
-        let expiry = self.0.get(&id.of_expiry()).filter(|(_, of)| *of == state);
-        let noted = Noted { at: noted_at, state, expires_ms: expiry.map(|(expiry, _)| expiry.ns) };
+        let noted = *self.0.get(&id)?;
         let is_same = noted.at == WrittenAt { ns: 0, ..at };
         Some(if is_same { Noted { at, ..noted } } else { noted })
     }
 
     pub(crate) fn note(&mut self, id: Id, noted: Noted) {
-        self.0.insert(id, (noted.at, noted.state));
-        match noted.expires_ms {
-            Some(ns) => {
-                self.0.insert(id.of_expiry(), (WrittenAt { ns, ..WrittenAt::UNKNOWN }, noted.state))
-            }
-            None => self.0.remove(&id.of_expiry()),
-        };
+        self.0.insert(id, noted);
     }
 }
 
-fn entry(bytes: &[u8]) -> (Id, (WrittenAt, State)) {
-    let number = |at: usize| bytes[at..].first_chunk().copied().map_or(0, u64::from_be_bytes);
-    let state = match number(24) {
+/// Reads the number at offset `at`; 0 at the end of `bytes`.
+fn number(bytes: &[u8], at: usize) -> u64 {
+    bytes[at..].first_chunk().copied().map_or(0, u64::from_be_bytes)
+}
+
+fn entry(bytes: &[u8]) -> (Id, Noted) {
+    let [token, check, timestamp, state, ns] = [0, 8, 16, 24, 32].map(|at| number(bytes, at));
+    let state = match state {
         BEGUN => State::Begun,
         DELETED => State::Deleted,
         LEFT => State::Left,
         version => State::Written(Timestamp::from_bits(version)),
     };
-    let id = Id { token: number(0), check: number(8) };
-    let at = WrittenAt { timestamp: Timestamp::from_bits(number(16)), ns: number(32) };
-    (id, (at, state))
+    let at = WrittenAt { timestamp: Timestamp::from_bits(timestamp), ns };
+    (Id { token, check }, Noted::new(at, state))
 }
 
 /// Whether to write an entry whose source write time is `at`. `noted` is the ledger's record from
@@ -164,9 +219,8 @@ fn entry(bytes: &[u8]) -> (Id, (WrittenAt, State)) {
 pub(crate) fn is_wanted(at: WrittenAt, noted: Option<Noted>, held: Option<Timestamp>) -> bool {
     let Some(noted) = noted else { return held.is_none_or(|held| held < at.timestamp) };
     match noted.state {
-        // The earlier import was interrupted, and may or may not have written the key.
-        State::Begun if at == noted.at => held.is_none_or(|held| held < at.timestamp),
-        State::Begun => at > noted.at,
+        // The earlier import was interrupted, and nothing shows that it wrote the current value.
+        State::Begun => at >= noted.at && held.is_none_or(|held| held < at.timestamp),
         // Overwrite only the version that the import wrote. Any other is a client's write, and
         // takes precedence.
         State::Written(version) => at > noted.at && held == Some(version),
@@ -192,37 +246,44 @@ mod tests {
         let token = u64::from(FORMAT) << 56;
         let bytes = [token, 3, time(7).bits(), DELETED].map(u64::to_be_bytes).concat();
         let noted = Part::from_bytes(&bytes).unwrap().get(Id { token, check: 3 }, written(7));
-        assert_eq!(noted, Some(Noted { at: written(7), state: State::Deleted, expires_ms: None }));
+        assert_eq!(noted, Some(Noted::new(written(7), State::Deleted)));
+    }
+
+    fn reloaded(records: &Part, details: &Part) -> Part {
+        Part::from_bytes(&records.to_bytes()).unwrap().with_details(&details.details()).unwrap()
     }
 
     #[test]
-    fn a_part_survives_being_stored() {
+    fn a_part_survives_being_stored_in_values_of_40_bytes_per_key() {
         let mut part = Part::default();
-        let states = [State::Begun, State::Written(time(9)), State::Deleted, State::Left];
-        for (token, state) in (0..).zip(states) {
-            part.note(
-                Id { token, check: 3 },
-                Noted { at: written(7), state, expires_ms: Some(token) },
-            );
+        let intent = |digest| Some(Intent { at: written(8), digest });
+        for (token, state, expires_ms, intent) in [
+            (0, State::Begun, None, intent(Some(77))),
+            (1, State::Written(time(9)), Some(11), intent(None)),
+            (2, State::Deleted, Some(0), None),
+            (3, State::Left, Some(12), intent(Some(78))),
+        ] {
+            part.note(Id { token, check: 3 }, Noted { at: written(7), state, expires_ms, intent });
         }
-        let stored = Part::from_bytes(&part.to_bytes()).unwrap();
-        assert_eq!(stored.0, part.0);
+        assert_eq!(reloaded(&part, &part), part);
+        assert_eq!((part.to_bytes().len(), part.details().len()), (161, 160));
         assert!(Part::from_bytes(b"damaged").is_none());
+        assert!(part.with_details(b"damaged").is_none());
     }
 
     #[test]
     fn an_expiry_is_ignored_once_an_earlier_release_has_written_the_key_again() {
-        let (mut part, id) = (Part::default(), Id { token: 1, check: 3 });
-        let noted = Noted { at: written(7), state: State::Written(time(9)), expires_ms: Some(11) };
-        part.note(id, noted);
-        assert_eq!(Part::from_bytes(&part.to_bytes()).unwrap().get(id, written(7)), Some(noted));
-        part.0.insert(id, (written(8), State::Written(time(10))));
-        assert_eq!(part.get(id, written(8)).unwrap().expires_ms, None);
+        let (mut before, mut after) = (Part::default(), Part::default());
+        let (id, noted) =
+            (Id { token: 1, check: 3 }, Noted::new(written(7), State::Written(time(9))));
+        before.note(id, Noted { expires_ms: Some(11), ..noted });
+        after.note(id, Noted::new(written(8), State::Written(time(10))));
+        assert_eq!(reloaded(&after, &before), after);
     }
 
     #[test]
     fn the_newest_entry_wins_and_clients_win_over_all() {
-        let noted = |state| Some(Noted { at: written(5), state, expires_ms: None });
+        let noted = |state| Some(Noted::new(written(5), state));
         // The import wrote at 100; a client wrote at 200.
         let (imported, clients) = (Some(time(100)), Some(time(200)));
         for (at, noted, held, expected) in [
@@ -238,7 +299,8 @@ mod tests {
             (6, noted(State::Deleted), clients, false),
             (5, noted(State::Begun), None, true),
             (5, noted(State::Begun), imported, false),
-            (6, noted(State::Begun), imported, true),
+            (6, noted(State::Begun), clients, false),
+            (6, noted(State::Begun), None, true),
             (4, noted(State::Begun), None, false),
             (6, noted(State::Left), clients, false),
         ] {

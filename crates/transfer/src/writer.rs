@@ -7,12 +7,12 @@ use quorate_client::{
     BatchItem, BatchResult, Client, ClientError, Conditional, Consistency, Content, GetOptions,
     PutOptions,
 };
-use quorate_record::{MediaType, Version};
+use quorate_record::{MediaType, Timestamp, Version};
 
 use crate::{
     Entry, TransferError,
     decision::{Action, Current, Facts, Outcome, Policy},
-    entry::now_ms,
+    entry::{digest, now_ms, served_type},
     error::failed,
     ledger::{Id, Noted, State},
     patience::{CALL_TIMEOUT, batch, patiently, write_options},
@@ -26,6 +26,16 @@ pub(crate) struct Job {
     pub(crate) id: Id,
     pub(crate) entry: Entry,
     pub(crate) noted: Option<Noted>,
+    /// A time by which the record's intent, if any, had been stored.
+    pub(crate) intent_stored: Timestamp,
+}
+
+/// The result of reading a job's key.
+#[derive(Clone, Copy, Default)]
+struct KeyState {
+    current: Option<Current>,
+    /// The time of the key's tombstone.
+    deleted: Option<Timestamp>,
 }
 
 /// The result of a [`Job`].
@@ -62,20 +72,45 @@ struct Pending {
 }
 
 impl Writer {
+    /// Resolves the intents of an interrupted import. Returns each job with the record that the
+    /// ledger must have before the job runs, which has a new intent if the job may write.
+    pub(crate) async fn prepare(
+        self,
+        group: Vec<Job>,
+    ) -> Result<Vec<(Job, Option<Noted>)>, TransferError> {
+        let overwrites = matches!(self.policy, Policy::Overwrite);
+        let needs_read = |job: &Job| {
+            job.noted.is_some_and(|noted| {
+                let may_write = overwrites
+                    || !noted.covers(job.entry.written())
+                    || noted.expires_ms.is_some_and(|ms| ms <= now_ms());
+                noted.intent.is_some() || (may_write && self.writes != Writes::None)
+            })
+        };
+        let (to_read, others): (Vec<_>, Vec<_>) = group.into_iter().partition(needs_read);
+        let mut prepared = Vec::new();
+        for (state, mut job) in self.read_all(&to_read).await?.into_iter().zip(to_read) {
+            job.noted = job.facts_of(state).recovered(job.intent_stored);
+            let facts = job.facts_of(state);
+            let is_skipped = facts.decide(self.policy).0 == Action::Skip;
+            let noted = if is_skipped { job.noted } else { Some(facts.noted_as_intended()) };
+            prepared.push((job, noted));
+        }
+        for job in others {
+            let is_first = job.noted.is_none() && !overwrites;
+            let noted = is_first.then(|| job.facts(None).noted_as_intended());
+            prepared.push((job, noted));
+        }
+        Ok(prepared)
+    }
+
     /// Imports a group of entries with one batched read and one batched write. Large values,
     /// deletions and items that failed in a batch are handled individually.
     pub(crate) async fn import(self, group: Vec<Job>) -> Result<Vec<Handled>, TransferError> {
-        let reads = group.iter().map(|job| BatchItem::get(job.entry.key.as_bytes())).collect();
-        let reads = batch(&self.client, reads, Consistency::Quorum).await;
         let (mut handled, mut grouped, mut single) = (Vec::new(), Vec::new(), Vec::new());
-        for (read, job) in reads.into_iter().zip(group) {
-            let current = match read {
-                Some(BatchResult { value, version, media_type, expires_ms, .. }) => value
-                    .zip(version)
-                    .map(|(value, version)| job.compare(version, &value, media_type, expires_ms)),
-                None => self.read(&job, Consistency::Quorum).await?,
-            };
-            let (action, outcome) = job.facts(current).decide(self.policy);
+        for (state, job) in self.read_all(&group).await?.into_iter().zip(group) {
+            let current = state.current;
+            let (action, outcome) = job.facts_of(state).decide(self.policy);
             let is_small = job.entry.value_bytes() <= MAX_GROUPED_BYTES;
             let pending = Pending { job, current, action, outcome };
             match action {
@@ -161,6 +196,26 @@ impl Writer {
         }))
     }
 
+    /// Reads the keys of `jobs` in one batch, and individually where that fails.
+    async fn read_all(&self, jobs: &[Job]) -> Result<Vec<KeyState>, TransferError> {
+        let item = |job: &Job| BatchItem::get(job.entry.key.as_bytes());
+        let reads = batch(&self.client, jobs.iter().map(item).collect(), Consistency::Quorum).await;
+        let mut states = Vec::new();
+        for (mut read, job) in reads.into_iter().zip(jobs) {
+            let mut current = None;
+            if read.is_none() {
+                current = self.read(job, Consistency::Quorum).await?;
+                if current.is_none() {
+                    // The client returns the version of a tombstone only from a batch.
+                    let again = batch(&self.client, vec![item(job)], Consistency::Quorum).await;
+                    read = again.into_iter().next().flatten();
+                }
+            }
+            states.push(read.map_or(KeyState { current, deleted: None }, |it| job.state_of(it)));
+        }
+        Ok(states)
+    }
+
     async fn read(
         &self,
         job: &Job,
@@ -198,7 +253,18 @@ async fn write_if(
 
 impl Job {
     fn facts(&self, current: Option<Current>) -> Facts<'_> {
-        Facts { entry: &self.entry, noted: self.noted, current, now_ms: now_ms() }
+        self.facts_of(KeyState { current, deleted: None })
+    }
+
+    fn facts_of(&self, KeyState { current, deleted }: KeyState) -> Facts<'_> {
+        Facts { entry: &self.entry, noted: self.noted, current, deleted, now_ms: now_ms() }
+    }
+
+    fn state_of(&self, read: BatchResult) -> KeyState {
+        let Some(version) = read.version else { return KeyState::default() };
+        let current =
+            read.value.map(|it| self.compare(version, &it, read.media_type, read.expires_ms));
+        KeyState { current, deleted: current.is_none().then_some(version.timestamp) }
     }
 
     /// Compares a value that was read with the entry.
@@ -209,14 +275,11 @@ impl Job {
         media_type: Option<MediaType>,
         expires_ms: Option<u64>,
     ) -> Current {
-        // A read cannot distinguish this type from none.
-        fn served(media_type: Option<&MediaType>) -> &str {
-            media_type.map_or("application/octet-stream", MediaType::as_str)
-        }
         let equals_entry = self.entry.value.as_ref() == Some(value)
             && self.entry.expires_ms == expires_ms
-            && served(self.entry.media_type.as_ref()) == served(media_type.as_ref());
-        Current { version, expires_ms, equals_entry }
+            && served_type(self.entry.media_type.as_ref()) == served_type(media_type.as_ref());
+        let digest = digest(value, media_type.as_ref(), expires_ms);
+        Current { version, expires_ms, equals_entry, digest }
     }
 }
 

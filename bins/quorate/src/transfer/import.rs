@@ -43,9 +43,7 @@ pub(crate) fn import(args: &ImportArgs) -> Result<ExitCode> {
     })?;
     print(summary(&done, args.dry_run))?;
     if done.skipped_as_deleted > 0 {
-        note(
-            "keys that were deleted after an earlier import stay deleted; --overwrite brings them back\n",
-        );
+        note("keys that clients have deleted stay deleted; --overwrite brings them back\n");
     }
     Ok(ExitCode::SUCCESS)
 }
