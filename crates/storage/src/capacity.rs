@@ -12,8 +12,8 @@ use crate::DEFAULT_MAX_PROMISES;
 #[non_exhaustive]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum StoreCapacity {
-    /// The [maximum number of promises](crate::Store::set_max_promises) stored for conditional
-    /// writes.
+    /// The [maximum number](crate::Store::set_max_promises) of Paxos promises that the store keeps.
+    /// A promise is a commitment, made for a conditional write, to reject older records of a key.
     Promises,
     /// The number of records that a node [purges](crate::Store::purge) in one batch. The default is
     /// 4,096, and the minimum is 1.
@@ -30,16 +30,17 @@ pub enum StoreCapacity {
     /// The number of removed keys that one page of a key listing may skip over. If it is exceeded,
     /// the listing index is rewritten without them. The default is 20,000.
     ListRemovedKeys,
-    /// The total size in bytes of the hints that one [maintenance step](crate::HintLog::maintain)
-    /// rewrites. At least one hint is rewritten regardless. The default is 1 MiB.
+    /// The total size in bytes of the hints (writes kept for a replica that is down) that one
+    /// [maintenance step](crate::HintLog::maintain) rewrites. At least one hint is rewritten, even
+    /// if it exceeds the limit. The default is 1 MiB.
     HintMoveBytes,
     /// The total size in bytes of the hints that one read returns if the caller sets no limit. At
-    /// least one hint is returned regardless. The default is 4 MiB.
+    /// least one hint is returned, even if it exceeds the limit. The default is 4 MiB.
     HintReadBytes,
 }
 
 impl StoreCapacity {
-    /// All capacities.
+    /// All variants of this enum.
     pub const ALL: &'static [Self] = &[
         Self::Promises,
         Self::PurgeBatch,
@@ -51,7 +52,8 @@ impl StoreCapacity {
         Self::HintReadBytes,
     ];
 
-    /// The smallest limit with which the store still makes progress.
+    /// Returns the lowest value that this limit can be set to. With a lower one, the store could
+    /// not make progress.
     #[must_use]
     pub const fn minimum(self) -> usize {
         match self {
@@ -101,8 +103,8 @@ impl Capacities {
         self.limits[capacity as usize].store(limit.max(capacity.minimum()), Ordering::Relaxed);
     }
 
-    /// Returns how many times the limit for `capacity` has been reached since the files were
-    /// opened.
+    /// Returns how many times the limit for `capacity` has been reached since the store or hint log
+    /// was opened.
     #[must_use]
     pub fn times_full(&self, capacity: StoreCapacity) -> u64 {
         self.times_full[capacity as usize].load(Ordering::Relaxed)

@@ -7,7 +7,7 @@ use crate::queue::LogError;
 pub struct Completion<T> {
     /// The id that was passed with the request.
     pub id: u64,
-    /// The result. After [`LogError::Poisoned`] the outcome is unknown: the write may be present when the files are
-    /// reopened.
+    /// The result of the request. If the error is [`LogError::Poisoned`], the write may still be
+    /// present when the log is reopened.
     pub outcome: Result<T, LogError>,
 }

@@ -9,7 +9,8 @@ use rustix::io::Errno;
 
 use crate::fs::create_private_dirs;
 
-/// A lock on a data directory. It is released when this value is dropped or the process exits, even if it is killed.
+/// A lock on a data directory. It is released when this value is dropped or the process exits, even
+/// if the process is killed.
 #[derive(Debug)]
 pub struct DirLock {
     _file: File,

@@ -66,7 +66,7 @@ pub struct FileProblem {
 /// The result of [`examine`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Diagnosis {
-    /// The node and cluster that the data belongs to; `None` if the `meta` file cannot be read.
+    /// The node and cluster that the data belongs to, or `None` if the `meta` file cannot be read.
     pub meta: Option<Meta>,
     /// The number of files checked.
     pub files: u64,
@@ -83,7 +83,7 @@ pub struct Diagnosis {
 /// An error that prevents a directory from being checked.
 #[derive(Debug, thiserror::Error)]
 pub enum DoctorError {
-    /// The directory is not a node's data directory.
+    /// The directory is not the data directory of a Quorate node.
     #[error("{0} is not the data directory of a node: it has neither `meta` nor a log")]
     NotData(PathBuf),
     /// The directory cannot be read.

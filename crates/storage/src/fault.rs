@@ -29,7 +29,8 @@ pub const SECTOR_BYTES: u64 = 512;
 
 /// Returns the byte range of the last frame in `segment`, the contents of log segment `number`.
 ///
-/// Tests use it to damage live data: a recycled file may contain stale frames from its previous use after that range.
+/// Tests use this range to corrupt data that is still in use. Any bytes after it may be stale
+/// frames from the file's previous use. Returns `None` if the segment has no valid frame.
 #[must_use]
 pub fn last_frame(segment: &[u8], number: u64) -> Option<Range<usize>> {
     let epoch = epoch(number);
@@ -81,7 +82,8 @@ pub enum Crash {
     Nothing,
     /// All unsynced changes survive.
     Everything,
-    /// The oldest `n` changes survive. If the next change is a write, the first half of its sectors survives too.
+    /// The given number of changes survive, oldest first. If the next change is a write, the first
+    /// half of its sectors survives too.
     Prefix(u64),
     /// Each sector and each directory change survives at random, based on this seed.
     Random(u64),
@@ -105,15 +107,18 @@ pub enum FaultKind {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Allocation {
-    /// On the first write to a page, as on ext4 and XFS.
+    /// Space is allocated on the first write to a page, as on ext4 and XFS.
     #[default]
     OnWrite,
-    /// On the first sync of a page, as on network file systems. On a full disk, the sync fails.
+    /// Space is allocated on the first sync of a page, as on network file systems. On a full disk,
+    /// the sync fails.
     OnSync,
-    /// On the first write to a page after each sync, as on btrfs. A file behaves as with [`Allocation::OnWrite`] if
-    /// [`File::avoid_copy_on_write`] was called while it was empty.
+    /// Space is allocated on the first write to a page after each sync, as on btrfs. A file behaves
+    /// as with [`Allocation::OnWrite`] if [`File::avoid_copy_on_write`] was called while it was
+    /// empty.
     CopyOnWriteByDefault,
-    /// On the first write to a page after each sync, with no way to opt out, as on ZFS.
+    /// Space is allocated on the first write to a page after each sync, with no way to opt out, as
+    /// on ZFS.
     CopyOnWrite,
 }
 
@@ -137,12 +142,13 @@ impl FaultFs {
         Self::default()
     }
 
-    /// Schedules a fault, or cancels it with `None`.
+    /// Schedules a fault for a future operation. `None` cancels the scheduled fault.
     pub fn set_fault(&self, fault: Option<Fault>) {
         self.world().fault = fault;
     }
 
-    /// Limits the disk space of all files together. Space is allocated in 4 KiB pages, and holes use none.
+    /// Limits the total disk space of all files to `bytes`, or removes the limit if `bytes` is
+    /// `None`. Space is allocated in 4 KiB pages, and holes in sparse files use none.
     pub fn set_capacity(&self, bytes: Option<u64>) {
         self.world().capacity_bytes = bytes;
     }

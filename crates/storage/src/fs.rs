@@ -51,8 +51,8 @@ pub trait File: Send + Sync {
     /// Disables copy-on-write for an empty file, on file systems that support this (btrfs). A file that already has
     /// data keeps its setting.
     ///
-    /// Returns `false` if the file uses copy-on-write and a newly created one would not, in which case it is worth
-    /// replacing.
+    /// Returns `false` if the file uses copy-on-write and a newly created one would not, in which
+    /// case the caller should replace the file.
     fn avoid_copy_on_write(&self) -> bool {
         true
     }

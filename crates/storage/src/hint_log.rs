@@ -42,9 +42,9 @@ pub(crate) const KIND_REMOVE: u8 = 2;
 pub struct HintLogOptions {
     /// Options for the underlying log.
     pub log: LogOptions,
-    /// The compaction threshold. When the bytes of obsolete frames in the log exceed both this
-    /// value and the bytes of the stored hints, the oldest hints are rewritten so that their
-    /// segment files can be released.
+    /// The compaction threshold, in bytes. Compaction starts when the total size of the obsolete
+    /// entries in the log exceeds both this value and the size of the stored hints. It rewrites the
+    /// oldest hints so that their segment files can be deleted or reused.
     pub dead_bytes_at_least: u64,
 }
 
@@ -65,7 +65,7 @@ pub struct HintsRecovered {
     pub truncated_bytes: u64,
     /// Regions that were synced but cannot be read. Acknowledged hints in them may be lost.
     pub damages: Vec<Damage>,
-    /// The number of intact frames whose content this version does not recognize.
+    /// The number of intact frames whose content this release does not recognize.
     pub unknown_frames: u64,
 }
 
@@ -87,13 +87,13 @@ pub struct HintLogStats {
     pub dir: PathBuf,
     /// The number of stored hints.
     pub hints: u64,
-    /// The bytes that stored hints occupy in the log.
+    /// The number of bytes that stored hints occupy in the log.
     pub live_bytes: u64,
-    /// The bytes occupied by frames that are no longer needed.
+    /// The number of bytes occupied by log entries that are no longer needed.
     pub dead_bytes: u64,
     /// The number of segment files.
     pub segments: u64,
-    /// The bytes queued for writing.
+    /// The number of bytes queued for writing.
     pub queued_bytes: u64,
     /// The number of hints lost to damaged frames since the log was opened.
     pub damaged: u64,
@@ -248,7 +248,8 @@ impl HintLog {
         }
     }
 
-    /// Returns the durable hint for this target and key.
+    /// Returns the durably stored hint for the replica `target` and `key`, or `None` if there is no
+    /// such hint.
     ///
     /// # Errors
     /// [`ReadError::Io`] if the hint cannot be read at the moment.
@@ -259,7 +260,8 @@ impl HintLog {
         })
     }
 
-    /// Returns the newest record among the durable hints for this key, for any target.
+    /// Returns the newest record among the durably stored hints for `key`, whichever replica they
+    /// are for. Returns `None` if there is no hint for the key.
     ///
     /// # Errors
     /// [`ReadError::Io`] if a hint cannot be read at the moment.
@@ -270,8 +272,9 @@ impl HintLog {
         })
     }
 
-    /// Returns the next batch of durable hints for a target, in log order. It starts after `after` and wraps around
-    /// to the start of the log.
+    /// Returns the next batch of durable hints for a target, in log order. The batch starts after
+    /// the position `after`, or at the start of the log if that is `None`, and wraps around at the
+    /// end.
     ///
     /// The batch is limited to `max_hints` hints and `max_bytes`, but the first hint may exceed the byte limit.
     ///
@@ -289,8 +292,9 @@ impl HintLog {
         Ok(self.with_lost(found))
     }
 
-    /// Returns a batch of best-effort hints that were added no later than `added_until_ms` (milliseconds since the
-    /// Unix epoch), in log order, starting after `after`.
+    /// Returns a batch of best-effort hints (hints that no write quorum depends on) that were added
+    /// no later than `added_until_ms` (milliseconds since the Unix epoch), in log order, starting
+    /// after the position `after`, or at the start of the log if that is `None`.
     ///
     /// The batch is limited to `max_hints` hints and [`StoreCapacity::HintReadBytes`], but the first hint may exceed
     /// the byte limit.
@@ -332,7 +336,8 @@ impl HintLog {
         self.best_effort(after, added_until_ms, max_hints)
     }
 
-    /// Returns a batch of durable hints for all targets, in log order, starting after `after`.
+    /// Returns a batch of durable hints for all targets, in log order, starting after the position
+    /// `after`, or at the start of the log if that is `None`.
     ///
     /// The batch is limited to `max_hints` hints and [`StoreCapacity::HintReadBytes`], but the first hint may exceed
     /// the byte limit.
@@ -348,7 +353,7 @@ impl HintLog {
         self.found(|state| state.held.all(after.map(place), max_hints, max_bytes))
     }
 
-    /// The limits that can change while the hint log is open.
+    /// Returns the hint log's size limits, which can be changed while it is open.
     #[must_use]
     pub const fn capacities(&self) -> &Capacities {
         &self.capacities
@@ -364,13 +369,14 @@ impl HintLog {
         self.shared.lock().summary()
     }
 
-    /// Appends all completions since the previous call to `out`.
+    /// Appends the results of all writes that have completed since the previous call to the vector
+    /// `out`.
     pub fn take_completions(&self, out: &mut Vec<Completion<()>>) {
         out.append(&mut self.shared.lock().ready);
     }
 
-    /// Compacts the log: releases segments that are no longer needed, and rewrites some of the oldest hints if there
-    /// are too many dead bytes.
+    /// Compacts the log: deletes or recycles segment files that are no longer needed, and rewrites
+    /// some of the oldest hints if obsolete entries take up too much space.
     ///
     /// Call this periodically. It does a bounded amount of work on the caller's thread, and returns `true` if it
     /// should be called again once its writes are durable.
@@ -428,7 +434,11 @@ impl HintLog {
         Ok(true)
     }
 
-    /// Writes queued frames on the caller's thread; see [`Log::turn`].
+    /// Performs the queued writes on the calling thread. Call this regularly if the log has no
+    /// background threads.
+    ///
+    /// `now` is a monotonic time. Returns the time at which to call this method again, or `None` if
+    /// no call is needed until more writes are queued. See [`Log::turn`].
     ///
     /// # Panics
     /// If the log has its own threads.
@@ -436,7 +446,8 @@ impl HintLog {
         self.log.turn(now)
     }
 
-    /// Returns the error that made the log reject all further writes, if there was one.
+    /// Returns the fatal error that made the log reject all further writes, or `None` if there has
+    /// been no such error.
     #[must_use]
     pub fn poisoned(&self) -> Option<LogError> {
         self.log.poisoned()

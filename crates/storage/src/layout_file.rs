@@ -32,7 +32,8 @@ pub struct LayoutFile {
 }
 
 impl LayoutFile {
-    /// Opens the file in `dir`, and returns its latest content, or `None` if the file does not exist.
+    /// Opens the `layout` file in `dir`. Returns a handle to the file and its latest content, which
+    /// is `None` if the file does not exist.
     ///
     /// # Errors
     /// [`io::ErrorKind::InvalidData`] if the file has no valid content or has another format version. Any other I/O
@@ -41,10 +42,11 @@ impl LayoutFile {
         Self::open_at(fs, dir.join("layout"))
     }
 
-    /// Like [`open`](Self::open), for a file of the same format at any path.
+    /// Opens a file like [`open`](Self::open), but at the given `path` instead of under the default
+    /// name.
     ///
     /// # Errors
-    /// As [`open`](Self::open).
+    /// See [`open`](Self::open).
     pub fn open_at(fs: Arc<dyn Fs>, path: PathBuf) -> io::Result<(Self, Option<Vec<u8>>)> {
         let file = match fs.open(&path) {
             Ok(file) => Some(file),

@@ -30,8 +30,9 @@ pub use self::own_turn::OwnTurn;
 /// A crash-safe append-only log of opaque payloads. Each payload is stored as a frame with a sequence number,
 /// starting at 1.
 ///
-/// Any number of threads can submit frames. A single writer takes all queued frames, writes them, syncs once, and
-/// reports their results together (group commit). Submitting never blocks; [`Log::append`] and the `wait` methods do.
+/// Any number of threads can submit frames. A single writer takes all queued frames, writes them,
+/// syncs once, and reports their results together (group commit). Submitting a frame never blocks,
+/// but [`Log::append`] and the `wait` methods do.
 pub struct Log {
     fs: Arc<dyn Fs>,
     dir: PathBuf,
@@ -340,8 +341,9 @@ impl Log {
     /// Runs one round of the writer on the caller's thread: writes the queued frames, and syncs if the policy
     /// requires it. This is how a log with [`Drive::Manual`] makes progress.
     ///
-    /// `now` is a monotonic time, measured from any fixed point. Returns the time at which to call this again even if
-    /// nothing is submitted.
+    /// `now` is a monotonic time, measured from any fixed point. Returns the time at which to call
+    /// this again even if nothing is submitted, or `None` if no call is needed until the next
+    /// submission.
     ///
     /// # Panics
     /// If the log has its own threads.
@@ -352,7 +354,7 @@ impl Log {
         writer.turn(now).deadline
     }
 
-    /// The segments in use, oldest first.
+    /// Returns the segment files that the log currently consists of, oldest first.
     #[must_use]
     pub fn segments(&self) -> Vec<SegmentInfo> {
         let head_bytes = self.shared.counters().head_bytes;
@@ -416,7 +418,8 @@ impl Log {
         self.shared.max_payload_bytes()
     }
 
-    /// Returns the error that made the log reject all further submissions, if there was one.
+    /// Returns the fatal error that made the log reject all further submissions, or `None` if there
+    /// has been no such error.
     #[must_use]
     pub fn poisoned(&self) -> Option<LogError> {
         self.shared.poison_cause().map(|cause| LogError::Poisoned { cause })

@@ -21,8 +21,8 @@ pub struct Meta {
     pub node: NodeId,
     /// A fingerprint of the settings that all nodes of the cluster must share.
     pub cluster: u64,
-    /// The node's incarnation. It is chosen when the directory is created, so a node that has lost its data writes
-    /// new versions under a different incarnation.
+    /// The node's incarnation number. It is chosen when the directory is created, so a node that
+    /// has lost its data writes new versions under a different incarnation.
     pub incarnation: u64,
 }
 
@@ -95,8 +95,9 @@ pub enum MetaError {
 }
 
 impl Meta {
-    /// Reads the `meta` file in `dir`, and checks that it names the same node and cluster as `wanted`. The result has
-    /// the stored incarnation. If the directory is new, creates it and writes `wanted`.
+    /// Reads the `meta` file in `dir`, and checks that it names the same node and cluster as
+    /// `wanted`. Returns the stored metadata, including its incarnation number. If the directory is
+    /// new, this creates it and writes `wanted` to the file.
     ///
     /// # Errors
     /// [`MetaError`]. Nothing has been changed, except possibly after [`MetaError::Io`].
@@ -144,7 +145,8 @@ impl Meta {
             .transpose()
     }
 
-    /// Whether [`Self::exclude_older_programs`] has been called for this directory.
+    /// Whether the directory's format version has been raised so that older binaries refuse to open
+    /// it. See [`Self::exclude_older_programs`].
     #[must_use]
     pub fn excludes_older_programs(fs: &dyn Fs, dir: &Path) -> bool {
         let text = read_text(fs, &dir.join("meta")).ok().flatten();
@@ -170,9 +172,12 @@ impl Meta {
         }
     }
 
-    /// Starts a new incarnation of this node: `wall_ms`, or the current incarnation plus one if that is greater.
+    /// Gives the node a new incarnation number, and saves it in the `meta` file in `dir`. The new
+    /// number is the current time `wall_ms`, or the old number plus one if that is greater.
     ///
-    /// Call this whenever the persisted clock ceiling may have been lost, so that no version is issued twice.
+    /// Every version that a node issues includes its incarnation number. Call this whenever the
+    /// node may have lost track of the timestamps that it has used, so that it never issues the
+    /// same version twice.
     ///
     /// # Errors
     /// [`MetaError::Io`]. The file then has either the old or the new incarnation.

@@ -22,13 +22,13 @@ pub enum LogError {
     TooLarge {
         /// The size of the payload.
         bytes: u64,
-        /// [`LogOptions::max_payload_bytes`](crate::LogOptions::max_payload_bytes).
+        /// The size limit, [`LogOptions::max_payload_bytes`](crate::LogOptions::max_payload_bytes).
         limit_bytes: u64,
     },
     /// The queue is full, because writes arrive faster than the disk can take them. Retry later.
     #[error("the write queue is full ({queued_bytes} bytes)")]
     Busy {
-        /// The bytes in the queue.
+        /// The number of bytes in the queue.
         queued_bytes: u64,
     },
     /// The disk is full, and no part of the submission was written. The log is intact, and accepts writes again once
@@ -90,16 +90,16 @@ pub type Place = LogAddress;
 #[deprecated(note = "use `WrittenFrame`")]
 pub type Written = WrittenFrame;
 
-/// The outcome of writing a batch of queued frames to the log. It covers consecutive submissions,
-/// and lists their frames in that order.
+/// The outcome of writing a batch of queued frames to the log. A batch consists of consecutive
+/// submissions, whose frames are listed in the order in which they were submitted.
 #[derive(Clone, Debug)]
 pub struct Progress<'a> {
     /// The [`Ticket`] number of the first submission.
     pub first_ticket: u64,
     /// One frame per submission, starting with `first_ticket`. Never empty.
     pub frames: &'a [WrittenFrame],
-    /// The sequence number of the last frame, or the error for all of them. The frames have consecutive sequence
-    /// numbers.
+    /// The sequence number of the last frame in the batch, or the error that failed the whole
+    /// batch. The frames have consecutive sequence numbers.
     pub outcome: Result<u64, LogError>,
 }
 

@@ -19,7 +19,8 @@ pub enum ReadError {
     /// There is no valid frame of the expected size at this address. If one was written, the device has corrupted it.
     #[error("the frame is damaged")]
     Damaged,
-    /// The frame's segment has been released. If the frame was live, compaction has copied it elsewhere.
+    /// The segment file that held the frame has been deleted or recycled. If the frame was still
+    /// needed, compaction has copied it elsewhere.
     #[error("the segment has been released")]
     Gone,
     /// The read failed. It may succeed later.
@@ -98,10 +99,11 @@ impl Log {
         self.segments.file(place.segment)?.ok_or(ReadError::Gone)
     }
 
-    /// Passes the frames of a sealed segment to `each` in order, using large reads.
+    /// Calls `each` with every frame of a sealed segment (one that is no longer written to), in
+    /// order. The file is read in large chunks.
     ///
-    /// Starts at `from_offset`, which must be 0 or the `next_offset` of a previous call. Stops after about
-    /// `max_bytes`, but not before the first frame.
+    /// Starts at `from_offset`, which must be 0 or the `next_offset` of a previous call. Stops
+    /// after about `max_bytes`, but always reads at least one frame.
     ///
     /// # Errors
     /// [`io::ErrorKind::NotFound`] if the segment no longer exists, [`io::ErrorKind::InvalidInput`] if it is still

@@ -86,8 +86,9 @@ impl Release {
 }
 
 impl Log {
-    /// Releases a sealed segment anywhere in the log. Its file is recycled or deleted, so any data in it that is
-    /// still needed must be durable elsewhere. Releasing a segment twice is not an error.
+    /// Removes a segment from the log, and recycles or deletes its file. Any segment can be removed
+    /// except the one that is being written. Data that is still needed must already be durable
+    /// elsewhere. Removing a segment twice is not an error.
     ///
     /// # Errors
     /// [`io::ErrorKind::InvalidInput`] if the segment is still being written. After any other I/O error, the next
@@ -100,8 +101,8 @@ impl Log {
         self.release_all(&[segment])
     }
 
-    /// Releases all sealed segments whose frames have sequence numbers below `seq`. Their files are recycled or
-    /// deleted.
+    /// Removes all complete segments whose frames have sequence numbers below `seq`, and recycles
+    /// or deletes their files.
     ///
     /// # Errors
     /// Any I/O error. The next call retries the unfinished work.

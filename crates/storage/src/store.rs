@@ -66,19 +66,22 @@ pub(crate) const KIND_NOTES: u8 = 3;
 /// The kind of a frame that holds a [promise](Store::promise) made to a conditional write.
 pub(crate) const KIND_PROMISE: u8 = 4;
 
-/// The maximum size of the text passed to [`Store::keep_notes`].
+/// The maximum size in bytes of the application metadata that can be saved with
+/// [`Store::keep_notes`].
 pub const MAX_NOTES_BYTES: usize = 64 << 10;
 
-/// The number of equal buckets into which [`Store::bucket_digests`] divides the token space.
+/// The number of equal buckets into which [`Store::bucket_digests`] divides the token space (the
+/// range of key hashes).
 pub const BUCKETS: usize = SHARDS * index::BUCKETS;
 
 /// The timestamps below which the store rejects records as too old.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Bounds {
-    /// The write floor. Every record older than this is rejected.
+    /// The write floor: the minimum timestamp that the store accepts. Every older record is
+    /// rejected.
     pub floor: Timestamp,
-    /// The purge horizon. A record older than this is rejected if its key is absent, because the key's tombstone may
-    /// have been purged.
+    /// The purge horizon: the time before which tombstones may have been purged. An older record is
+    /// rejected if its key is absent, because storing it could bring a deleted key back.
     pub horizon: Timestamp,
 }
 
@@ -164,11 +167,11 @@ impl Store {
         Self::open_guarded(fs, dir, options, on_progress, &mut || Ok(()))
     }
 
-    /// Like [`Self::open`], but calls `before_loss` before recovery destroys any evidence of data loss or of a
-    /// truncated log.
+    /// Opens the store like [`Self::open`], but calls `before_loss` before recovery destroys any
+    /// evidence of data loss or of a truncated log.
     ///
-    /// Use the callback to record the loss durably, so that it is not forgotten if the process exits before it sees
-    /// [`Recovered`]. It may be called more than once.
+    /// Use the callback to record the loss durably, so that it is not forgotten if the process
+    /// exits before it sees [`Recovered`]. The callback may be called more than once.
     ///
     /// # Errors
     /// See [`Self::open`]. Also fails if `before_loss` fails.
@@ -200,8 +203,8 @@ impl Store {
         self.apply_within(Bounds::default(), id, key, record)
     }
 
-    /// Like [`Self::apply`], but completes with [`Applied::Below`] instead of storing a record that is too old for
-    /// `bounds`.
+    /// Stores a record like [`Self::apply`], unless its timestamp is below the limits in `bounds`.
+    /// Such a record is not stored, and its result is [`Applied::Below`].
     ///
     /// # Errors
     /// [`LogError`] if the record was not accepted. No completion follows.
@@ -218,9 +221,12 @@ impl Store {
         self.apply_from(arrival, bounds, id, &key, &record)
     }
 
-    /// Stores a client's write. Unlike [`Self::apply_within`], this treats the record as a client
-    /// write even if `bounds` has no write floor. The record is therefore rejected if the store has
-    /// [promised](Self::promise) a newer version to a conditional write.
+    /// Stores a record that a client wrote, as opposed to one that was copied from another replica.
+    /// The record is rejected if it is too old for `bounds`, or if the store has
+    /// [promised](Self::promise) a conditional write to accept only newer versions of the key.
+    ///
+    /// [`Self::apply_within`] does the same, but treats a record as a client write only if
+    /// `bounds.floor` is not zero.
     ///
     /// # Errors
     /// See [`Self::apply_within`].
@@ -267,8 +273,9 @@ impl Store {
         })
     }
 
-    /// Persists a clock ceiling: an upper bound on the timestamps that the node issues, which is available after a
-    /// restart as [`Recovered::clock_ceiling`]. Completes like [`Self::apply`], with [`Applied::Stored`].
+    /// Persists a clock ceiling: an upper bound on the timestamps that the node issues, which is
+    /// available after a restart as [`Recovered::clock_ceiling`]. The result, [`Applied::Stored`],
+    /// arrives through [`Self::take_completions`] with this `id`.
     ///
     /// # Errors
     /// See [`Self::apply`].
@@ -276,9 +283,10 @@ impl Store {
         self.core.shards.raise_ceiling(id, ceiling, |tag| self.core.submit_ceiling(ceiling, tag))
     }
 
-    /// Persists `text`, an opaque blob of the caller's that replaces the previous one. Also raises
-    /// the purge horizon (the time before which tombstones may be purged) to `horizon`; it never
-    /// decreases. Completes like [`Self::apply`], with [`Applied::Stored`].
+    /// Persists `text` as the application's metadata, replacing any saved earlier. The store does
+    /// not interpret it. This call also raises the purge horizon (the time before which tombstones
+    /// may be purged) to `horizon`, unless it is already higher. The result, [`Applied::Stored`],
+    /// arrives through [`Self::take_completions`] with this `id`.
     ///
     /// Once the horizon is durable, tombstones older than the horizon are purged by
     /// [`Self::drop_tombstones`] and whenever the store is opened. Opening does not purge expired
@@ -295,16 +303,18 @@ impl Store {
         self.core.shards.keep_notes(id, horizon, text, submit)
     }
 
-    /// Calls [`Self::purge`] with the purge horizon as the current time. Use this only if values never expire, or if
+    /// Purges about `limit` old tombstones and expired values like [`Self::purge`], but without
+    /// checking expiry times against the current time. Use this only if values never expire, or if
     /// version timestamps are never ahead of Unix time.
     #[must_use]
     pub fn drop_tombstones(&self, from: Option<u64>, limit: usize) -> (usize, Option<u64>) {
         self.purge(from, limit, u64::MAX)
     }
 
-    /// Purges about `limit` records that are older than the durable purge horizon, starting at the token `from`. It
-    /// removes tombstones, and values whose [expiry](Record::expiry_ms) is no later than both the horizon and `at_ms`
-    /// (milliseconds since the Unix epoch).
+    /// Permanently removes about `limit` tombstones and expired values that are older than the
+    /// [purge horizon](Self::horizon). A value is removed only if its [expiry](Record::expiry_ms)
+    /// is no later than both the horizon and `at_ms` (milliseconds since the Unix epoch). The scan
+    /// starts at the token (key hash) `from`, or at the beginning if that is `None`.
     ///
     /// Returns the number of records purged, and the token at which to continue, or `None` if the pass is complete.
     ///
@@ -325,9 +335,9 @@ impl Store {
         (dropped, None)
     }
 
-    /// Removes up to `limit` records with tokens in `ranges`, without leaving tombstones. The
-    /// ranges must be sorted and disjoint. Any promises made to conditional writes for these tokens
-    /// are removed too.
+    /// Removes up to `limit` records whose tokens (key hashes) are in `ranges`, without leaving
+    /// tombstones. The ranges must be sorted and disjoint. Any Paxos [promises](Self::promise) for
+    /// these keys are removed too.
     ///
     /// Returns `true` once no such records remain. In that case the call also writes a snapshot, so
     /// that the records do not reappear after a crash. The caller must not write to these tokens in
@@ -364,7 +374,7 @@ impl Store {
         Ok(true)
     }
 
-    /// The limits that can change while the store is open.
+    /// Returns the store's size limits, which can be changed while it is open.
     #[must_use]
     pub fn capacities(&self) -> &Capacities {
         &self.core.shards.capacities
@@ -390,25 +400,28 @@ impl Store {
         self.core.shards.expired(at_ms, limit)
     }
 
-    /// Returns the sequence number of the last frame applied to the index, which is as durable as the sync policy
-    /// makes it. The number decreases only if data is lost.
+    /// Returns the sequence number of the last log entry that is visible to reads. That entry is as
+    /// durable as the sync policy guarantees. The number decreases only if data is lost.
     #[must_use]
     pub fn last_seq(&self) -> u64 {
         self.core.shards.account().applied_seq
     }
 
-    /// Returns the durable purge horizon, below which tombstones may be purged. See [`Self::keep_notes`].
+    /// Returns the persisted purge horizon: the timestamp below which tombstones may be removed
+    /// permanently. [`Self::keep_notes`] raises it.
     #[must_use]
     pub fn horizon(&self) -> Timestamp {
         self.core.shards.horizon()
     }
 
-    /// Appends all completions since the previous call to `out`.
+    /// Appends the results of all writes that have completed since the previous call to the vector
+    /// `out`.
     pub fn take_completions(&self, out: &mut Vec<Completion<Applied>>) {
         self.core.shards.take_completions(out);
     }
 
-    /// Returns the durable record of a key. `None` means that the key is absent; an unreadable record is an error.
+    /// Returns the stored record of a key, or `None` if the key is absent. A record that exists but
+    /// cannot be read is an error.
     ///
     /// # Errors
     /// [`ReadError::Damaged`] or [`ReadError::Io`].
@@ -416,29 +429,30 @@ impl Store {
         self.core.get(key)
     }
 
-    /// Returns the version of a key's durable record, even if the record is [damaged](ReadError::Damaged). Does no
-    /// I/O.
+    /// Returns the version of a key's stored record, even if the record is
+    /// [damaged](ReadError::Damaged), or `None` if the key is absent. This does no I/O.
     #[must_use]
     pub fn version(&self, key: &Key) -> Option<Version> {
         self.core.version(key)
     }
 
-    /// Returns the size of a key's durable record in the log, which is also the memory that [`get`](Self::get) needs
-    /// for it. Does no I/O.
+    /// Returns the size in bytes of a key's record in the log, or `None` if the key is absent.
+    /// [`get`](Self::get) needs this much memory to read the record. This does no I/O.
     #[must_use]
     pub fn record_bytes(&self, key: &Key) -> Option<u64> {
         self.core.record_bytes(key)
     }
 
-    /// Whether a key's durable record has the version and content hash in `stamp`, and is not known to be damaged.
-    /// Does no I/O.
+    /// Whether a key's durable record has the version and content hash in `stamp`, and is not known
+    /// to be damaged. This does no I/O.
     #[must_use]
     pub fn holds(&self, key: &Key, stamp: &Stamp) -> bool {
         self.core.holds(key, stamp)
     }
 
-    /// Returns up to `limit` records in token order, starting after the key `after`, which need not exist. Concurrent
-    /// writes and compaction do not cause a record to be skipped or repeated.
+    /// Returns up to `limit` records in token (key hash) order. The scan starts after the key
+    /// `after`, which need not exist, or at the beginning if `after` is `None`. Concurrent writes
+    /// and compaction do not cause a record to be skipped or repeated.
     ///
     /// # Errors
     /// [`ReadError::Io`]. Damaged records are not errors: they are counted in the result.
@@ -446,8 +460,9 @@ impl Store {
         self.core.scan(after, limit)
     }
 
-    /// Like [`scan`](Self::scan), but replaces each value with an empty one to save memory. Reads about `max_bytes`
-    /// of the log, and at least one record if there is any. Also returns whether there may be more.
+    /// Returns records like [`scan`](Self::scan), but with empty values to save memory, and a flag
+    /// that is `true` if more records may follow. Each call reads about `max_bytes` of the log, and
+    /// at least one record unless none is left.
     ///
     /// # Errors
     /// See [`scan`](Self::scan).
@@ -478,21 +493,23 @@ impl Store {
         self.core.list_keys(prefix, after, limit)
     }
 
-    /// Starts collecting all key names in the background, so that the first [`list_keys`](Self::list_keys) call is as
-    /// fast as later ones. Does nothing if the store has more than 1 GiB of records, because that would cause random
-    /// disk reads.
+    /// Starts building the key listing index in the background, so that the first
+    /// [`list_keys`](Self::list_keys) call is as fast as later ones. Does nothing if the store has
+    /// more than 1 GiB of records, because building the index would then cause random disk reads.
     pub fn expect_lists(&self) {
         self.core.expect_lists();
     }
 
-    /// Returns the digest of all records with tokens in `tokens`, excluding those known to be damaged. This costs
-    /// about as much as scanning 1/2000 of the index.
+    /// Returns the digest (an order-independent hash) of all records whose key hashes are in
+    /// `tokens`, excluding records known to be damaged. This costs about as much as scanning 1/2000
+    /// of the index.
     #[must_use]
     pub fn digest(&self, tokens: RangeInclusive<u64>) -> Digest {
         self.core.digest(&tokens)
     }
 
-    /// Returns one digest for each set of disjoint token ranges.
+    /// Computes one [digest](Self::digest) for each element of `sets`. An element is a list of
+    /// disjoint token (key hash) ranges, and its digest covers all records in them.
     #[must_use]
     pub fn digests(&self, sets: &[Vec<RangeInclusive<u64>>]) -> Vec<Digest> {
         let sum = |set: &Vec<RangeInclusive<u64>>| {
@@ -501,15 +518,17 @@ impl Store {
         sets.iter().map(sum).collect()
     }
 
-    /// Returns one digest for each bucket that overlaps `ranges`, covering the records in the overlap. The ranges
-    /// must be sorted and disjoint. The top 12 bits of a token select one of the [`BUCKETS`] buckets.
+    /// Returns one [digest](Self::digest) for each bucket that overlaps `ranges`, covering the
+    /// records in the overlap. The top 12 bits of a record's token (key hash) assign it to one of
+    /// the [`BUCKETS`] buckets. The ranges must be sorted and disjoint.
     #[must_use]
     pub fn bucket_digests(&self, ranges: &[RangeInclusive<u64>]) -> Vec<Digest> {
         self.core.bucket_digests(ranges)
     }
 
-    /// Returns one anti-entropy sketch with `cells` cells for each set of disjoint token ranges, excluding records
-    /// known to be damaged.
+    /// Computes a sketch for each element of `sets`, which is a list of disjoint token (key hash)
+    /// ranges. A sketch is a fixed-size summary, with `cells` cells, that replicas compare to find
+    /// out which records differ. Records known to be damaged are excluded.
     ///
     /// The sketches are computed by scanning the index. If the store
     /// [maintains](StoreOptions::sketch_cells) sketches with at least `cells` cells, those are used
@@ -524,9 +543,10 @@ impl Store {
         sets.iter().map(sum).collect()
     }
 
-    /// Returns the token and stamp of each record in `ranges`, and whether the list is complete. If it is not,
-    /// continue after the last token. The ranges must be sorted and disjoint. Records known to be damaged are
-    /// omitted.
+    /// Returns the token (key hash) and stamp (version and content hash) of up to `limit` records
+    /// in `ranges`, and whether the list is complete. If it is not, call this again with the ranges
+    /// after the last token. The ranges must be sorted and disjoint. Records known to be damaged
+    /// are omitted.
     ///
     /// Records with the same token are never split across calls, so the result exceeds `limit` if the first token
     /// alone has more records.
@@ -535,7 +555,8 @@ impl Store {
         self.core.list(ranges, limit)
     }
 
-    /// Returns the records with these tokens in token order, up to `max_bytes` of keys and values.
+    /// Returns the records whose key hashes are in `tokens`, sorted by token, up to `max_bytes` of
+    /// keys and values.
     ///
     /// Records with the same token are never split across calls. The records of at least one token
     /// are returned, if there are any, even if they exceed the limit.
@@ -549,15 +570,18 @@ impl Store {
         self.core.records_at(&tokens, max_bytes)
     }
 
-    /// Returns up to `limit` distinct tokens of records known to be damaged, in order, starting after `after`.
+    /// Returns the tokens (key hashes) of records known to be damaged, in ascending order and
+    /// without duplicates. The result has up to `limit` tokens, starting after `after`, or at the
+    /// beginning if that is `None`.
     #[must_use]
     pub fn damaged_tokens(&self, after: Option<u64>, limit: usize) -> Vec<u64> {
         self.core.damaged_tokens(after, limit)
     }
 
-    /// Reads about `max_bytes` of records in token order, and verifies their checksums. Damaged records are excluded
-    /// from digests and from [`list`](Self::list) from then on, so that anti-entropy fetches them from other
-    /// replicas.
+    /// Reads about `max_bytes` of records in token order, and verifies their checksums. The scan
+    /// starts at `from`, or at the beginning if that is `None`. Damaged records are excluded from
+    /// digests and from [`list`](Self::list) from then on, so that anti-entropy fetches them from
+    /// other replicas.
     ///
     /// # Errors
     /// [`ReadError::Io`].
@@ -569,13 +593,15 @@ impl Store {
         self.core.scrub(from, max_bytes)
     }
 
-    /// Prefetches the index entries of these keys into the CPU cache. Reading or writing a few dozen keys right
-    /// afterwards is faster, because their cache misses have overlapped. This does not affect any result.
+    /// Prefetches the index entries of these keys into the CPU cache. Call this before reading or
+    /// writing a few dozen keys, so that their cache misses are served in parallel instead of one
+    /// after another. This does not affect any result.
     pub fn prefetch<'a>(&self, keys: impl IntoIterator<Item = &'a Key>) {
         self.core.shards.prefetch(keys.into_iter().map(|key| self.token(key)));
     }
 
-    /// Returns the token of a key, as computed by [`StoreOptions::token_of`].
+    /// Returns the token of a key (its position on the hash ring), as computed by
+    /// [`StoreOptions::token_of`].
     #[must_use]
     pub fn token(&self, key: &Key) -> u64 {
         (self.core.options.token_of)(key.as_bytes())
@@ -602,8 +628,9 @@ impl Store {
         self.core.shards.account().bytes_since_snapshot > most || buggify!(SnapshotEarly)
     }
 
-    /// Runs one step of compaction, processing about `max_bytes` and using about as much memory. Successive steps
-    /// copy the live records out of the segment with the largest share of dead bytes, and then remove it.
+    /// Runs one step of compaction, which processes about `max_bytes` of the log and uses about as
+    /// much memory. Successive steps copy the live records out of the segment with the largest
+    /// share of obsolete data, and then remove that segment.
     ///
     /// With [`Drive::Threads`], the store does this in the background.
     ///
@@ -613,23 +640,34 @@ impl Store {
         self.core.compact(max_bytes, Threshold::of(&self.core.options))
     }
 
-    /// Reserves the next batch of writes for the caller's thread; see [`Log::own_turn`]. Their completions are
-    /// available as soon as [`OwnTurn::write`] returns.
+    /// Tries to lock the store's log, so that the calling thread can perform writes itself instead
+    /// of waking the background writer thread. This saves two context switches per write.
+    ///
+    /// Queue writes while holding the returned guard, and then call [`OwnTurn::write`]. When that
+    /// call returns, the results of the writes are available from [`Self::take_completions`].
+    ///
+    /// Returns `None` if another thread is writing to the log, or if the store has no background
+    /// threads. Writes can still be queued as usual in that case.
     pub fn own_turn(&self) -> Option<OwnTurn<'_>> {
         self.core.log.own_turn()
     }
 
-    /// Holds back writes until [`uncork`](Self::uncork), so that they share one sync. See [`Log::cork`].
+    /// Delays queued writes until [`uncork`](Self::uncork) is called, so that they are synced to
+    /// disk together. See [`Log::cork`].
     pub fn cork(&self) {
         self.core.log.cork();
     }
 
-    /// Releases the writes held back by [`cork`](Self::cork). See [`Log::uncork`].
+    /// Lets the writes that were delayed by [`cork`](Self::cork) proceed. See [`Log::uncork`].
     pub fn uncork(&self) {
         self.core.log.uncork();
     }
 
-    /// Writes queued frames on the caller's thread; see [`Log::turn`].
+    /// Performs the queued writes on the calling thread. Call this regularly if the log has no
+    /// background threads.
+    ///
+    /// `now` is a monotonic time. Returns the time at which to call this method again, or `None` if
+    /// no call is needed until more writes are queued. See [`Log::turn`].
     ///
     /// # Panics
     /// If the log has its own threads.
@@ -645,7 +683,8 @@ impl Store {
         self.core.log.sync()
     }
 
-    /// Returns the error that made the store reject all further writes, if there was one.
+    /// Returns the fatal error that made the store reject all further writes, or `None` if there
+    /// has been no such error.
     #[must_use]
     pub fn poisoned(&self) -> Option<LogError> {
         self.core.log.poisoned()

@@ -35,8 +35,9 @@ pub struct Salvaged {
     pub keys: u64,
     /// The number of hints copied.
     pub hints: u64,
-    /// The node, the cluster and the new incarnation. `None` if the old directory has no valid `meta` file, in which
-    /// case no node can start with the new directory.
+    /// The identity of the new directory: its node, its cluster and its new incarnation number.
+    /// `None` if the old directory has no valid `meta` file, in which case no node can start with
+    /// the new directory.
     pub meta: Option<Meta>,
 }
 
@@ -78,9 +79,10 @@ pub enum SalvageError {
 /// Copies every readable record and hint from `dir`, the data directory of a stopped node, to `to`, a new or empty
 /// directory on `to_fs`. `dir` is not modified.
 ///
-/// The copy gets a new incarnation based on `wall_ms`, so that the node never issues the same version twice.
-/// Unreadable records must be restored from the other replicas, as if the node had lost its disk. The `meta` file is
-/// written last, so a node cannot start with an incomplete copy.
+/// The copy gets a new incarnation number, derived from the current time `wall_ms`, so that the
+/// node never issues the same version twice. Unreadable records must be restored from the other
+/// replicas, as if the node had lost its disk. The `meta` file is written last, so a node cannot
+/// start with an incomplete copy.
 ///
 /// # Errors
 /// [`SalvageError`]. The partial copy is removed. Damage in the source is not an error.

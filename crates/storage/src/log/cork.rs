@@ -3,20 +3,21 @@
 use super::Log;
 
 impl Log {
-    /// Stops submissions from waking the writer until [`uncork`](Self::uncork) is called, much as `TCP_CORK` holds
-    /// back packets.
+    /// Stops newly submitted frames from waking the log's writer thread until
+    /// [`uncork`](Self::uncork) is called, much as `TCP_CORK` holds back packets.
     ///
-    /// Without corking, the first of several submissions wakes the writer, and the others have to wait for a second
-    /// sync. A corked log is still written when its queue is one sixteenth full, when a sync is requested, and when
-    /// it is closed. A writer that is already awake also takes whatever is queued.
+    /// Without corking, the first of several submissions wakes the writer thread, and the others
+    /// have to wait for a second sync. A corked log is still written when its queue is one
+    /// sixteenth full, when a sync is requested, and when it is closed. A writer that is already
+    /// awake also takes whatever is queued.
     ///
     /// Uncork before waiting for a result: [`wait`](Self::wait) and [`append`](Self::append) may block until then.
     pub fn cork(&self) {
         self.shared.cork();
     }
 
-    /// Wakes the writer for the frames submitted since [`cork`](Self::cork). One call undoes any number of `cork`
-    /// calls.
+    /// Wakes the log's writer thread to write the frames submitted since [`cork`](Self::cork). One
+    /// call undoes any number of `cork` calls.
     pub fn uncork(&self) {
         self.shared.uncork();
     }

@@ -32,12 +32,14 @@ pub struct LogOptions {
     pub sync: SyncPolicy,
     /// Which threads do the I/O.
     pub drive: Drive,
-    /// The size of a segment file.
+    /// The size of a segment file, in bytes.
     pub segment_bytes: u64,
-    /// The largest payload that can be appended. Recovery treats a frame with a greater length as damaged.
+    /// The largest payload that can be appended, in bytes. Recovery treats a frame with a greater
+    /// length as damaged.
     pub max_payload_bytes: u64,
-    /// The queue size at which further submissions are rejected. Below it, a submission of any size is accepted, so
-    /// that small ones cannot starve large ones. The writer may hold another batch of this size.
+    /// The size limit of the write queue, in bytes. Once the queue reaches it, further submissions
+    /// are rejected. Below the limit, a submission of any size is accepted, so that small ones
+    /// cannot starve large ones. The writer may hold another batch of this size.
     ///
     /// The default is 1 MiB. A larger queue is no faster, because its data falls out of the CPU cache before the
     /// writer gets to it.
@@ -51,8 +53,9 @@ pub struct LogOptions {
     /// The maximum number of segment files kept open for [`Log::read`](crate::Log::read), in addition to the active
     /// segment. Others are opened on demand.
     pub max_open_files: usize,
-    /// The minimum sequence number of the next frame, for callers that know from elsewhere how long the log was. If
-    /// the log ends earlier, the gap is reported as damage.
+    /// The lowest sequence number that the next frame may have. Set this if the length of the log
+    /// is known from another source, such as a snapshot. If the log turns out to be shorter, the
+    /// missing frames are reported as damage.
     pub next_seq_at_least: u64,
     /// Frames up to this sequence number are not replayed, because the caller already has them. Segments that contain
     /// only such frames are not read when the log is opened.
@@ -86,11 +89,12 @@ impl Default for LogOptions {
 pub struct LogStats {
     /// The number of segment files in use.
     pub segments: u64,
-    /// The bytes of frames and headers in those segments, excluding preallocated space.
+    /// The total size in bytes of the frames and headers in the log's segment files, excluding
+    /// preallocated space.
     pub bytes: u64,
-    /// The number of frames in those segments, including damaged ones.
+    /// The number of frames in the log's segment files, including damaged ones.
     pub frames: u64,
-    /// The number of spare files that are waiting to become segments.
+    /// The number of unused files that are kept for reuse as segments.
     pub spares: u64,
     /// The last sequence number written, or 0 if there is none.
     pub last_seq: u64,
@@ -100,6 +104,6 @@ pub struct LogStats {
     pub batches: u64,
     /// The number of frame syncs since the log was opened.
     pub syncs: u64,
-    /// The bytes queued for writing.
+    /// The number of bytes queued for writing.
     pub queued_bytes: u64,
 }

@@ -5,11 +5,12 @@ use std::sync::MutexGuard;
 use super::Log;
 use crate::writer::Writer;
 
-/// The exclusive right to write the log's next batch on the caller's thread.
+/// A guard that lets the calling thread write queued frames itself, instead of leaving that to the
+/// log's background writer thread.
 ///
-/// A thread that submits frames one at a time and waits for each would otherwise wake the writer thread and be woken
-/// by it every time, which costs more than the write. While this guard exists, submissions do not wake the writer
-/// thread. Call [`write`](Self::write) to write them.
+/// This avoids two context switches per write, which can cost more than the write itself. While the
+/// guard exists, submitted frames stay in the queue until [`write`](Self::write) is called.
+/// Dropping the guard leaves them to the writer thread.
 #[must_use = "nothing is written before `write` is called"]
 pub struct OwnTurn<'a> {
     log: &'a Log,
@@ -17,8 +18,11 @@ pub struct OwnTurn<'a> {
 }
 
 impl Log {
-    /// Reserves the next batch for the caller's thread. Returns `None` if another thread is writing, or if the log is
-    /// driven manually.
+    /// Tries to lock the log's writer, so that the calling thread can write queued frames itself
+    /// instead of waking the background writer thread.
+    ///
+    /// Submit frames while holding the returned guard, and then call [`OwnTurn::write`]. Returns
+    /// `None` if another thread is writing, or if the log has no background threads.
     pub fn own_turn(&self) -> Option<OwnTurn<'_>> {
         self.clock.as_ref()?;
         let writer = self.writer.try_lock().ok()?;
@@ -28,8 +32,9 @@ impl Log {
 }
 
 impl OwnTurn<'_> {
-    /// Writes all queued frames, including those of other threads, and syncs them if the policy requires it.
-    /// `on_progress` is called on this thread, and all of the frames have completed when this returns.
+    /// Writes all queued frames, including those of other threads, and syncs them if the policy
+    /// requires it. The log's `on_progress` callback runs on the calling thread, and receives the
+    /// results of all these frames before this method returns.
     pub fn write(mut self) {
         if let (Some(mut writer), Some(clock)) = (self.writer.take(), &self.log.clock) {
             let was_due = writer.deadline().is_some();

@@ -10,18 +10,20 @@ use crate::fs::Fs;
 /// The addresses that the nodes of the cluster have announced, as stored in the file `addresses`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AddressNote(
-    /// One line per node, each with its newline. This crate does not interpret them.
+    /// The text of the announcements: one newline-terminated line per node. This crate does not
+    /// parse the lines.
     pub String,
 );
 
 impl AddressNote {
-    /// Reads the file in `dir`; `None` if it is missing, unreadable or damaged.
+    /// Reads the `addresses` file in `dir`. Returns `None` if the file is missing, unreadable or
+    /// damaged.
     #[must_use]
     pub fn read(fs: &dyn Fs, dir: &Path) -> Option<Self> {
         super::read(fs, dir)
     }
 
-    /// Replaces the file in `dir` atomically.
+    /// Replaces the `addresses` file in `dir` atomically.
     ///
     /// # Errors
     /// Any file system error. The file then has either its old or its new content.

@@ -12,20 +12,21 @@ use crate::fs::Fs;
 /// A node that has lost the file adopts the id of its peers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClusterNote {
-    /// The id.
+    /// The cluster's random id.
     pub id: u64,
     /// Whether all nodes of the cluster are known to have adopted this id.
     pub is_confirmed: bool,
 }
 
 impl ClusterNote {
-    /// Reads the file in `dir`; `None` if it is missing, unreadable or damaged.
+    /// Reads the `cluster` file in `dir`. Returns `None` if the file is missing, unreadable or
+    /// damaged.
     #[must_use]
     pub fn read(fs: &dyn Fs, dir: &Path) -> Option<Self> {
         super::read(fs, dir)
     }
 
-    /// Reads the file in `dir`; `None` if it is missing or damaged.
+    /// Reads the `cluster` file in `dir`. Returns `None` if the file is missing or damaged.
     ///
     /// # Errors
     /// If the file system fails. The file may be intact, so the caller should not replace it.
@@ -33,7 +34,7 @@ impl ClusterNote {
         super::try_read(fs, dir)
     }
 
-    /// Replaces the file in `dir` atomically.
+    /// Replaces the `cluster` file in `dir` atomically.
     ///
     /// # Errors
     /// Any file system error. The file then has either its old or its new content.

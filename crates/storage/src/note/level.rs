@@ -21,13 +21,14 @@ pub struct LevelNote {
 }
 
 impl LevelNote {
-    /// Reads the file in `dir`; `None` if it is missing, unreadable or damaged.
+    /// Reads the `level` file in `dir`. Returns `None` if the file is missing, unreadable or
+    /// damaged.
     #[must_use]
     pub fn read(fs: &dyn Fs, dir: &Path) -> Option<Self> {
         super::read(fs, dir)
     }
 
-    /// Reads the file in `dir`; `None` if it is missing or damaged.
+    /// Reads the `level` file in `dir`. Returns `None` if the file is missing or damaged.
     ///
     /// # Errors
     /// If the file system fails. The file may be intact, so the caller should not replace it.
@@ -35,7 +36,7 @@ impl LevelNote {
         super::try_read(fs, dir)
     }
 
-    /// Replaces the file in `dir` atomically.
+    /// Replaces the `level` file in `dir` atomically.
     ///
     /// # Errors
     /// Any file system error. The file then has either its old or its new content.

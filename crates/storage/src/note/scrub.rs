@@ -7,25 +7,29 @@ use std::str::Lines;
 use super::Note;
 use crate::fs::Fs;
 
-/// The progress of scrubbing, stored in the file `scrub` so that it survives a restart.
+/// The progress of the scrub (a background check of all stored records), stored in the file `scrub`
+/// so that it survives a restart.
 ///
-/// If the file is missing or stale, some records are just read again.
+/// If the file is missing or stale, some records are checked a second time, which is harmless.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ScrubNote {
-    /// When the current pass began, or the last one if none is running, in milliseconds since the Unix epoch.
+    /// The start time of the current scrub, or of the last one if none is running, in milliseconds
+    /// since the Unix epoch.
     pub began_ms: u64,
-    /// The token to continue [at](crate::ScrubPosition::at); `None` if no pass is running.
+    /// The token (key hash) at which to [resume](crate::ScrubPosition::at) the scrub, or `None` if
+    /// no scrub is running.
     pub at: Option<u64>,
 }
 
 impl ScrubNote {
-    /// Reads the file in `dir`; `None` if it is missing, unreadable or damaged.
+    /// Reads the `scrub` file in `dir`. Returns `None` if the file is missing, unreadable or
+    /// damaged.
     #[must_use]
     pub fn read(fs: &dyn Fs, dir: &Path) -> Option<Self> {
         super::read(fs, dir)
     }
 
-    /// Replaces the file in `dir` atomically.
+    /// Replaces the `scrub` file in `dir` atomically.
     ///
     /// # Errors
     /// Any file system error. The file then has either its old or its new content.

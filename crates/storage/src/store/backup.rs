@@ -31,7 +31,7 @@ const FORMAT_VERSION: u32 = 1;
 /// other directory, and ignore these.
 const ATTACHMENT_PREFIX: &str = "snapshot/node-";
 
-/// Small files that a backup carries in addition to the store, by name.
+/// Small extra files to include in a backup, as a map from file name to contents.
 pub type Attachments = BTreeMap<String, Vec<u8>>;
 
 const COPY_BYTES: u64 = 1 << 20;
@@ -45,7 +45,8 @@ pub struct BackupInfo {
     pub files: u64,
     /// The number of bytes copied.
     pub bytes: u64,
-    /// The backup contains all frames up to this sequence number, except those in released segments.
+    /// The sequence number of the last log entry in the backup. All earlier entries are included,
+    /// except those that compaction had already removed.
     pub seq: u64,
 }
 
@@ -103,8 +104,8 @@ impl Store {
     /// Copies all currently durable data into `dir`, a new or empty directory, while reads and writes continue.
     /// `meta` and `taken_ms` are recorded in the manifest as the data's owner and the time of the backup.
     ///
-    /// Segments are not released while the log is being copied, and snapshots wait while the snapshot is being
-    /// copied.
+    /// No segment file is deleted while the log is being copied, and no new snapshot is written
+    /// while the current one is being copied.
     ///
     /// # Errors
     /// [`BackupError`]. The partial copy is removed. If the process exits instead, the partial copy stays, but has no
@@ -113,11 +114,12 @@ impl Store {
         self.backup_with(dir, meta, taken_ms, || Ok(Attachments::new()))
     }
 
-    /// Like [`backup`](Self::backup), and adds the files that `attach` returns. It is called after the log has been
-    /// copied. The names must be plain file names.
+    /// Creates a backup like [`backup`](Self::backup), and adds the files that `attach` returns.
+    /// `attach` is called after the log has been copied. The file names that it returns must not
+    /// contain a directory.
     ///
     /// # Errors
-    /// As [`backup`](Self::backup). An error of `attach` becomes [`BackupError::Io`].
+    /// See [`backup`](Self::backup). An error from `attach` becomes [`BackupError::Io`].
     pub fn backup_with(
         &self,
         dir: &Path,

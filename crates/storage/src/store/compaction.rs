@@ -35,8 +35,9 @@ pub enum Step {
         /// The total size of the copied frames.
         bytes: u64,
     },
-    /// All readable frames of a segment have been copied. The segment is kept until its damaged records are
-    /// rewritten, because after a crash it is the only evidence that they are missing.
+    /// All readable frames of a segment have been copied. The segment is kept until its damaged
+    /// records have been replaced with intact copies, because after a crash it is the only evidence
+    /// that they are missing.
     Kept {
         /// The segment number.
         segment: u64,

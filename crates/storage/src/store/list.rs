@@ -29,10 +29,10 @@ pub struct StoredKey {
     pub key: Key,
     /// The record's version, which determines which record is newest.
     pub version: Version,
-    /// The client-visible version of the value, or `None` if the key was deleted. It differs from
-    /// `version` if the cluster has written the unchanged value back internally.
+    /// The version that clients see for the value, or `None` if the key was deleted. It differs
+    /// from `version` if the cluster has internally rewritten the same value under a newer version.
     pub name: Option<Version>,
-    /// When the value expires, in milliseconds since the Unix epoch.
+    /// When the value expires, in milliseconds since the Unix epoch, or `None` if it never expires.
     pub expiry_ms: Option<u64>,
 }
 

@@ -10,8 +10,8 @@ use crate::capacity::StoreCapacity;
 use crate::index::{SHARDS, shard_of};
 use crate::queue::LogError;
 
-/// The default [maximum number of promises](Store::set_max_promises) that a store keeps for
-/// conditional writes.
+/// The default [limit](Store::set_max_promises) on the number of Paxos promises that a store keeps.
+/// A promise is a commitment, made for a conditional write, to reject older records of a key.
 pub const DEFAULT_MAX_PROMISES: usize = 1 << 16;
 
 /// All promises that a store has made to conditional writes, grouped by whether they are fulfilled.
@@ -21,9 +21,10 @@ pub const DEFAULT_MAX_PROMISES: usize = 1 << 16;
 #[non_exhaustive]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PromiseSurvey {
-    /// The timestamps of the promises whose key has a record with at least the promised version.
+    /// The timestamps of the fulfilled promises: those whose key has a record with at least the
+    /// promised version.
     pub fulfilled: Vec<Timestamp>,
-    /// All other promises.
+    /// The unfulfilled promises: those whose key has no record with at least the promised version.
     pub open: Vec<UnfulfilledPromise>,
 }
 
@@ -36,7 +37,7 @@ pub struct UnfulfilledPromise {
     pub key: Key,
     /// The promised version.
     pub version: Version,
-    /// The size of the key's current record, or 0 if it has none.
+    /// The size in bytes of the key's current record, or 0 if it has none.
     pub held_bytes: u64,
 }
 
@@ -63,8 +64,9 @@ impl Store {
         self.core.shards.promise(id, entry, key, floor, submit)
     }
 
-    /// Stores a copy of another replica's promise to reject records of `key` that are older than
-    /// `version`. This ignores the key's current record and the limit on the number of promises.
+    /// Stores a copy of another replica's Paxos promise to reject records of `key` that are older
+    /// than `version`. This ignores the key's current record and the limit on the number of
+    /// promises.
     ///
     /// # Errors
     /// See [`Self::apply`].
@@ -74,40 +76,46 @@ impl Store {
         self.core.shards.adopt_promise(id, entry, key, submit)
     }
 
-    /// Enables promise checks. From now on, a record older than a [promise](Self::promise) or the write floor is
-    /// [rejected](Applied::Below) even if the key has a newer record. Otherwise it would be reported as superseded,
-    /// which counts as a successful write.
+    /// Prepares the store for conditional writes. After this call, a record that is older than its
+    /// key's Paxos [promise](Self::promise), or than the write floor (the minimum accepted
+    /// timestamp), is [rejected](Applied::Below) even if the key has a newer record. Without this
+    /// call, such a record is reported as superseded, which counts as a successful write.
     pub fn expect_promises(&self) {
         self.core.shards.put_floors_first();
     }
 
-    /// Returns the number of promises that the store holds for conditional writes.
+    /// Returns the number of Paxos promises that the store holds. A promise is a commitment, made
+    /// for a conditional write, to reject older records of a key.
     #[must_use]
     pub fn promises(&self) -> usize {
         self.core.shards.promise_count()
     }
 
-    /// Sets the number of promises at which [`Self::promise`] rejects new keys. The default is [`DEFAULT_MAX_PROMISES`].
+    /// Sets the maximum number of Paxos promises that the store keeps for conditional writes. At
+    /// the limit, [`Self::promise`] fails for keys that have no promise yet. The default is
+    /// [`DEFAULT_MAX_PROMISES`].
     pub fn set_max_promises(&self, limit: usize) {
         self.capacities().set(StoreCapacity::Promises, limit);
     }
 
-    /// Returns the [maximum number of promises](Self::set_max_promises) that the store keeps for
-    /// conditional writes.
+    /// Returns the [maximum number](Self::set_max_promises) of Paxos promises that the store keeps
+    /// for conditional writes.
     #[must_use]
     pub fn max_promises(&self) -> usize {
         self.capacities().get(StoreCapacity::Promises)
     }
 
-    /// Lists all promises made to conditional writes, grouped by whether they are fulfilled, that
-    /// is, whether the key has a record with at least the promised version.
+    /// Lists the Paxos promises that the store holds for conditional writes, grouped by whether
+    /// they are fulfilled. A promise is fulfilled once its key has a record with at least the
+    /// promised version.
     #[must_use]
     pub fn survey_promises(&self) -> PromiseSurvey {
         self.core.shards.survey_promises()
     }
 
-    /// Lists the durable promises made to conditional writes, in token order. Returns about `limit`
-    /// of them, starting after the token `after`.
+    /// Returns about `limit` of the Paxos promises that the store has persisted for conditional
+    /// writes, each as its token (key hash), key and promised version. The list is sorted by token,
+    /// and starts after `after`, or at the beginning if that is `None`.
     #[must_use]
     pub fn list_promises(&self, after: Option<u64>, limit: usize) -> Vec<(u64, Key, Version)> {
         let mut promises = Vec::new();
@@ -126,16 +134,17 @@ impl Store {
         promises
     }
 
-    /// Returns the key and version of each conditional-write promise that has blocked replication
-    /// since the previous call, by causing a record from another replica to be rejected.
+    /// Returns the key and version of each Paxos [promise](Self::promise) that has blocked
+    /// replication since the previous call. A promise blocks replication when it makes the store
+    /// reject an older record from another replica.
     #[must_use]
     pub fn promises_in_the_way(&self) -> Vec<(Key, Version)> {
         self.core.shards.take_in_the_way()
     }
 
-    /// Drops the conditional-write promises that are no longer needed: those that are older than
-    /// `floor` and whose key has a record with at least the promised version, and all that are
-    /// older than the purge horizon.
+    /// Removes the Paxos [promises](Self::promise) that conditional writes no longer need. A
+    /// promise is removed if it is older than the [purge horizon](Self::horizon), or if it is older
+    /// than `floor` and its key has a record with at least the promised version.
     pub fn forget_promises(&self, floor: Timestamp) {
         self.core.shards.forget_promises(floor);
     }

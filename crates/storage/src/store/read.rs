@@ -20,7 +20,7 @@ pub struct Scanned {
     pub damaged: u64,
 }
 
-/// The position at which a scrub continues.
+/// The position at which a scrub (a check of all stored records for corruption) continues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ScrubPosition(Position);
 

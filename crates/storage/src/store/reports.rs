@@ -12,7 +12,7 @@ use crate::log::SyncPolicy;
 use crate::queue::LogError;
 use crate::recovery::Damage;
 
-/// The result of a completed write, which is as durable as the sync policy makes it.
+/// The result of a completed write. A stored record is as durable as the sync policy guarantees.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Applied {
     /// The record was stored, although a newer one may have replaced it since.
@@ -30,10 +30,12 @@ pub struct Recovered {
     pub records: u64,
     /// The snapshot that was loaded, if any.
     pub snapshot: Option<SnapshotInfo>,
-    /// The snapshots that could not be loaded, each with the reason. The last one is kept as `damaged-snapshot`.
+    /// The snapshots that could not be loaded, each with the reason. The last of these files is
+    /// renamed to `damaged-snapshot`.
     pub bad_snapshots: Vec<(PathBuf, String)>,
-    /// The number of bytes truncated from the end of the log. They were either an interrupted write or damage in the
-    /// last synced batch. The log cannot tell which, because only a later frame records what had been synced.
+    /// The number of bytes truncated from the end of the log. The cause was either an interrupted
+    /// write or damage in the last synced batch. Recovery cannot tell which, because only a later
+    /// frame records what had been synced.
     pub truncated_bytes: u64,
     /// Regions of the log that were synced but are damaged or missing. If there are any, acknowledged records may
     /// have been lost.
@@ -43,9 +45,12 @@ pub struct Recovered {
     pub lost_records: u64,
     /// The number of frames with a valid checksum but unrecognized content.
     pub unknown_frames: u64,
-    /// The highest persisted clock ceiling. If `damages` is not empty, a higher one may have been lost.
+    /// The highest clock ceiling (an upper bound on the timestamps that the node has issued) that
+    /// was persisted, or `None` if none was found. If `damages` is not empty, a higher one may have
+    /// been lost.
     pub clock_ceiling: Option<Timestamp>,
-    /// The text most recently saved with [`Store::keep_notes`](crate::Store::keep_notes).
+    /// The application metadata most recently saved with
+    /// [`Store::keep_notes`](crate::Store::keep_notes), or `None` if there is none.
     pub notes: Option<Vec<u8>>,
     /// Whether deleted keys may have reappeared. This is the case if tombstones were purged and the
     /// newest snapshot is unreadable, because only that snapshot shows that the keys are gone.
@@ -105,20 +110,20 @@ pub struct StoreStats {
     pub damaged: u64,
     /// The number of damaged records that an equal or newer record has replaced since the store was opened.
     pub healed: u64,
-    /// The bytes that the current records of all keys occupy in the log.
+    /// The number of bytes that the current records of all keys occupy in the log.
     pub live_bytes: u64,
-    /// The bytes of the log that current records do not occupy, plus the size of the newest
-    /// snapshot.
+    /// The number of bytes in the log that current records do not occupy, plus the size of the
+    /// newest snapshot.
     pub dead_bytes: u64,
-    /// The number of segments released by compaction since the store was opened.
+    /// The number of segments removed by compaction since the store was opened.
     pub compacted_segments: u64,
-    /// The bytes copied by compaction since the store was opened.
+    /// The number of bytes copied by compaction since the store was opened.
     pub compacted_bytes: u64,
-    /// The bytes queued for writing.
+    /// The number of bytes queued for writing.
     pub queued_bytes: u64,
     /// The number of snapshots written since the store was opened.
     pub snapshots: u64,
-    /// The newest snapshot.
+    /// The newest snapshot, or `None` if the store has none.
     pub snapshot: Option<SnapshotInfo>,
     /// The value of [`Recovered::records`] when the store was opened.
     pub recovered_records: u64,
@@ -166,8 +171,9 @@ impl Core {
 #[non_exhaustive]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ExpiredValues {
-    /// The number of such values.
+    /// The number of values that have expired but are still stored.
     pub count: u64,
-    /// The earliest of their expiry times, in milliseconds since the Unix epoch.
+    /// The earliest expiry time among the expired values, in milliseconds since the Unix epoch, or
+    /// `None` if no value has expired.
     pub earliest_ms: Option<u64>,
 }

@@ -14,7 +14,8 @@ use crate::meta::Meta;
 /// The result of a successful [`restore`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Restored {
-    /// The node, the cluster and the new incarnation.
+    /// The identity of the restored directory: its node, its cluster and its new incarnation
+    /// number.
     pub meta: Meta,
     /// The number of files copied.
     pub files: u64,
@@ -24,15 +25,16 @@ pub struct Restored {
     pub taken_ms: u64,
 }
 
-/// Restores the backup in `from` on `from_fs` to `to`, a new or empty directory on `fs`. Every byte is verified
-/// before anything is copied.
+/// Restores a backup from the directory `from` on the file system `from_fs`. The destination, `to`,
+/// must be a new or empty directory on `fs`. Every byte is verified before anything is copied.
 ///
-/// The new directory belongs to `node`, which defaults to the node that was backed up. It gets a new incarnation
-/// based on `wall_ms`, so that the node never issues the same version twice. The `meta` file is written last, so a
-/// node cannot start with an incomplete copy.
+/// The new directory belongs to `node`, which defaults to the node that was backed up. It gets a
+/// new incarnation number, derived from the current time `wall_ms`, so that the node never issues
+/// the same version twice. The `meta` file is written last, so a node cannot start with an
+/// incomplete copy.
 ///
-/// `each` receives progress as bytes read and total bytes. The total is twice the backup's size, because all data is
-/// read twice.
+/// `each` is a progress callback, which receives the number of bytes read so far and the total. The
+/// total is twice the backup's size, because all data is read twice.
 ///
 /// This restores only the store. Use [`VerifiedBackup`] to restore the backup's attachments as well.
 ///
@@ -93,8 +95,9 @@ impl<'a> VerifiedBackup<'a> {
         &self.attachments
     }
 
-    /// Copies the store to `to`, as [`restore`] does. Before the directory becomes usable, `install` is called with
-    /// it and its new `meta`, and can write the files `level`, `layout` and `restore`.
+    /// Restores the backup into the directory `to`, as [`restore`] does. Before the directory
+    /// becomes usable, `install` is called with its path and its new [`Meta`]. The callback can
+    /// write the files `level`, `layout` and `restore`.
     ///
     /// # Errors
     /// [`BackupError`]. The partial copy is removed.
