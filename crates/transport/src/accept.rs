@@ -116,8 +116,8 @@ impl Acceptor {
         Self { identity, peers, takes_others: false, trust, options, refusals, unproven }
     }
 
-    /// Also accepts streams from nodes that are not in the peer list, such as nodes that want to
-    /// join the cluster.
+    /// Makes the acceptor also accept streams from nodes that are not in its peer list, such as
+    /// nodes that want to join the cluster.
     #[must_use]
     pub fn taking_others(self) -> Self {
         Self { takes_others: true, ..self }
@@ -241,8 +241,8 @@ impl Acceptor {
 }
 
 impl Accepting {
-    /// The identity that the peer claims. If the cluster has a secret, it is not verified until
-    /// [`stream`](Self::stream) succeeds.
+    /// The identity that the peer claims. If the cluster has a secret, the identity is not verified
+    /// until [`stream`](Self::stream) succeeds.
     #[must_use]
     pub fn peer(&self) -> Accepted {
         self.peer
@@ -350,8 +350,8 @@ pub(crate) fn stream_over(
 /// Sets the TCP options for a peer connection.
 ///
 /// This enables `TCP_NODELAY`, because the stream already batches small messages. On Linux it also
-/// sets `TCP_USER_TIMEOUT` to the timeout `patience`, so that the kernel closes the connection if
-/// sent data stays unacknowledged for that long, instead of retransmitting for about 15 minutes.
+/// sets `TCP_USER_TIMEOUT` to the duration in `patience`, so that the kernel closes the connection
+/// if sent data stays unacknowledged for that long, instead of retransmitting for about 15 minutes.
 ///
 /// # Errors
 /// The operating system's error, for example if the socket is closed. A failure affects only

@@ -94,8 +94,8 @@ mod kind {
 ///
 /// # Panics
 /// If a list is longer than [`MAX_SPANS`] or [`MAX_ITEMS`], a token range is empty, the request is
-/// [`PeerRequest::Unknown`], or a base-format response has a body that exists only in the tagged
-/// format. A node never produces such messages.
+/// [`PeerRequest::Unknown`], or a response in the original wire format has a body that only the
+/// extensible format can encode. A node never produces such messages.
 pub fn encode_peer_message(message: &PeerMessage, out: &mut Vec<u8>) {
     if message.format() != WireFormat::Base {
         return tagged::encode(message, out);
@@ -130,7 +130,8 @@ pub(crate) fn age_message(body: &mut [u8], waited: Duration) -> bool {
     }
 }
 
-/// Decodes a message in either wire format. Its keys and values share memory with `bytes`.
+/// Decodes a message in any supported wire format. The message's keys and values share memory with
+/// `bytes`.
 ///
 /// # Errors
 /// [`DecodeError`] if `bytes` is not a valid message. Whatever lengths the input declares, decoding

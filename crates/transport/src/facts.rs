@@ -86,8 +86,8 @@ pub(crate) fn encode_facts(facts: &Facts, out: &mut Vec<u8>) {
     }
 }
 
-/// Decodes the body of a [frame](crate::next_frame) as [`Facts`]. Returns `None` if the frame
-/// contains a message instead.
+/// Decodes the body of a [frame](crate::next_frame) as [`Facts`], the metadata that a node sends
+/// between messages. Returns `None` if the frame contains a message instead.
 ///
 /// # Errors
 /// [`DecodeError`] if an entry is truncated or out of range.

@@ -58,7 +58,7 @@ pub fn encode_peer_frame(message: &PeerMessage, out: &mut Vec<u8>) -> Result<(),
 /// `out`.
 ///
 /// # Errors
-/// Returns the size of the encoded facts if it exceeds [`MAX_FRAME_BYTES`]. `out` is then left
+/// Returns the size of the encoded metadata if it exceeds [`MAX_FRAME_BYTES`]. `out` is then left
 /// unchanged.
 pub fn encode_facts_frame(facts: &Facts, out: &mut Vec<u8>) -> Result<(), usize> {
     frame(|out| encode_facts(facts, out), out)

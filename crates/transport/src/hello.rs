@@ -23,8 +23,8 @@ pub struct Identity {
     /// The node's incarnation number, which increases whenever the node starts without all of its
     /// data.
     pub incarnation: u64,
-    /// A hash of the cluster's layout. Nodes with different fingerprints would place keys
-    /// differently, so they refuse to connect.
+    /// A hash of the cluster's layout. Nodes with different fingerprints would disagree on which
+    /// nodes store which keys, so they refuse to connect.
     pub fingerprint: u64,
     /// The newest protocol version to offer. All older versions that this build supports are
     /// offered too.
@@ -86,7 +86,7 @@ pub enum HandshakeError {
         /// The local node.
         of: NodeId,
     },
-    /// The two nodes place keys differently, or belong to different clusters.
+    /// The two nodes disagree on which nodes store which keys, or belong to different clusters.
     #[error(
         "node {is} has cluster fingerprint {theirs:016x}, node {of} has {ours:016x}; all nodes \
          need the same ids, vnodes and n in nodes.json"
@@ -174,8 +174,8 @@ impl Identity {
 }
 
 impl Hello {
-    /// Validates a received hello against the local node `me`, and chooses the protocol version.
-    /// `is_peer` decides whether the sender's node id is allowed.
+    /// Validates a received handshake message against the local node `me`, and chooses the protocol
+    /// version. `is_peer` decides whether the sender's node id is allowed.
     ///
     /// # Errors
     /// [`HandshakeError`] if the node ids, fingerprints or protocol versions do not match.
@@ -212,7 +212,7 @@ impl Hello {
         Self { protocols: protocol..=protocol, ..me.hello(accepted.node) }
     }
 
-    /// Writes this hello to HTTP headers.
+    /// Writes this handshake message to HTTP headers.
     pub fn write_headers(&self, headers: &mut HeaderMap) {
         let protocols = format!("{}-{}", self.protocols.start(), self.protocols.end());
         for (name, value) in [
@@ -227,7 +227,7 @@ impl Hello {
         }
     }
 
-    /// Parses a hello from the headers of an HTTP request or response.
+    /// Parses a handshake message from the headers of an HTTP request or response.
     ///
     /// # Errors
     /// [`HandshakeError::BadHeader`] if a header is missing or invalid.

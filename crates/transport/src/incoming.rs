@@ -8,7 +8,8 @@ use quorate_node::{Facts, PeerMessage, TraceId};
 pub enum Incoming {
     /// Messages that arrived together, in order.
     Messages {
-        /// The layout epoch in which the peer sent the messages.
+        /// The layout epoch (the version number of the cluster's membership) that the peer was
+        /// using when it sent the messages.
         epoch: u64,
         /// The trace id of the first message, if it has one.
         trace: Option<TraceId>,

@@ -31,12 +31,14 @@ pub struct Introduction {
     pub cluster: ClusterId,
     /// The cluster name from the sender's configuration, if it has one.
     pub cluster_name: Option<String>,
-    /// Whether the sender supports [tagged messages](quorate_node::WireFormat::Tagged).
+    /// Whether the sender supports the [extensible message
+    /// format](quorate_node::WireFormat::Tagged).
     pub knows_extensions: bool,
 }
 
 impl Introduction {
-    /// Creates an introduction with no cluster name and no support for tagged messages.
+    /// Creates an introduction with no cluster name and no support for the extensible message
+    /// format.
     #[must_use]
     pub const fn new(process: Process, cluster: ClusterId) -> Self {
         Self { process, cluster, cluster_name: None, knows_extensions: false }
@@ -49,7 +51,8 @@ impl Introduction {
         Self { cluster_name: name, ..self }
     }
 
-    /// Declares that this process supports [tagged messages](quorate_node::WireFormat::Tagged).
+    /// Declares that this process supports the [extensible message
+    /// format](quorate_node::WireFormat::Tagged).
     #[must_use]
     pub fn with_extensions(self) -> Self {
         Self { knows_extensions: true, ..self }

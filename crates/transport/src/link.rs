@@ -47,9 +47,9 @@ impl Default for LinkOptions {
 
 /// Receives the events on the links to peers.
 ///
-/// For each peer, the calls follow the cycle `connected`, any number of `received`, `lost`. They
-/// run on the task that reads the connection, so they should return quickly. They may send
-/// messages.
+/// For each peer, `connected` is called first, then `received` any number of times, and then
+/// `lost`. This repeats for each connection. The methods run on the task that reads the connection,
+/// so they should return quickly. They may send messages.
 pub trait PeerHandler: Send + Sync + 'static {
     /// Called when a connection to `peer` is ready for use, with the peer's incarnation number.
     fn connected(&self, peer: NodeId, incarnation: u64);
@@ -69,7 +69,7 @@ pub trait PeerHandler: Send + Sync + 'static {
 
     /// Returns the introduction, the part of the handshake that identifies this process and its
     /// cluster. If this returns `None`, `admit` is not called, and the connection carries only
-    /// base-format messages, without cluster metadata (`Facts`).
+    /// messages in the original wire format, and no cluster metadata (`Facts`).
     fn introduction(&self) -> Option<Introduction> {
         None
     }
@@ -90,11 +90,12 @@ pub struct Dialer {
     pub identity: Identity,
     /// How peers are authenticated.
     pub trust: Trust,
-    /// Receives the events of all links.
+    /// The handler that receives the events of all links.
     pub handler: Arc<dyn PeerHandler>,
     /// Limits and retry intervals.
     pub options: LinkOptions,
-    /// Looks up a peer's host name before each attempt. Every address that it returns is tried.
+    /// The resolver that looks up a peer's host name before each connection attempt. Every address
+    /// that it returns is tried.
     pub resolver: Arc<dyn Resolver>,
 }
 
@@ -115,7 +116,8 @@ impl Dialer {
         self.link_any(peer, vec![addr])
     }
 
-    /// Like [`link`](Self::link), for a peer that may be at any of `addrs`. They are tried in order.
+    /// Creates a link like [`link`](Self::link), for a peer that has several possible addresses.
+    /// The addresses are tried in order.
     ///
     /// # Panics
     /// If called outside a tokio runtime.
@@ -187,7 +189,8 @@ impl Link {
         }
     }
 
-    /// Whether a running node rejected the latest connection attempt.
+    /// Whether the latest connection attempt reached a running node but was rejected during the
+    /// handshake.
     #[must_use]
     pub fn was_refused(&self) -> bool {
         self.shared.was_refused.load(Ordering::Relaxed)

@@ -146,8 +146,8 @@ impl Outbox {
     /// Queues the envelope's message, preceded by its cluster metadata (`Facts`), layout epoch and
     /// trace id. Small messages may exceed the queue's limit slightly.
     ///
-    /// Facts and trace ids are dropped if the peer does not support them. Envelopes with different
-    /// epochs must not be sent concurrently.
+    /// Metadata and trace ids are dropped if the peer does not support them. Envelopes with
+    /// different epochs must not be sent concurrently.
     ///
     /// # Errors
     /// Any [`SendError`] except [`NotConnected`](SendError::NotConnected). The message is then not
@@ -189,11 +189,12 @@ impl Outbox {
         Ok(())
     }
 
-    /// Queues a [`Facts`] frame. The peer receives it before any message that is queued later.
+    /// Queues a frame of cluster metadata ([`Facts`]). The peer receives it before any message that
+    /// is queued later.
     ///
     /// # Errors
-    /// [`SendError::Unspoken`] if the peer runs a release that does not support facts, or another
-    /// [`SendError`] if the frame cannot be queued.
+    /// [`SendError::Unspoken`] if the peer runs a release that does not support metadata frames, or
+    /// another [`SendError`] if the frame cannot be queued.
     pub fn try_send_facts(&self, facts: &Facts) -> Result<(), SendError> {
         if !self.0.has_facts {
             return Err(SendError::Unspoken);

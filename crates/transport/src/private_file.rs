@@ -1,6 +1,6 @@
 use std::{fs::File, io, os::unix::fs::MetadataExt};
 
-/// Whether a file's permissions are strict enough for it to hold a secret. That is so in three
+/// Whether a file's permissions are strict enough for it to hold a secret. This is true in three
 /// cases:
 ///
 /// - Only the file's owner has access.

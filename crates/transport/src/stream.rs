@@ -154,14 +154,15 @@ impl Stream {
         self.peer
     }
 
-    /// The peer's introduction, or `None` unless both sides sent one.
+    /// Returns the part of the peer's handshake that identifies its process and cluster, or `None`
+    /// if either side omitted that part.
     #[must_use]
     pub fn introduction(&self) -> Option<&Introduction> {
         self.introduction.as_ref()
     }
 
-    /// Waits for the first frame, which must contain [`Facts`]. The accepting side of a connection
-    /// uses this frame to state whether it accepts the dialing process.
+    /// Waits for the first frame, which must contain cluster metadata ([`Facts`]). The accepting
+    /// side of a connection uses this frame to state whether it accepts the dialing process.
     ///
     /// # Errors
     /// [`StreamEnd`] if the connection ends or times out, or if the first frame is something else.

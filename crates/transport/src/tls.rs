@@ -98,7 +98,8 @@ impl fmt::Display for TlsFile {
 }
 
 impl TlsFiles {
-    /// Returns the paths for one node, by replacing `{id}` in each path with the node's id.
+    /// Returns the paths of the TLS files for `node`, by replacing `{id}` in each path with the
+    /// node's id.
     #[must_use]
     pub fn of(&self, node: NodeId) -> Self {
         let of_node = |path: &PathBuf| match path.to_str() {

@@ -63,8 +63,8 @@ impl Trust {
 }
 
 impl Secrets {
-    /// Creates the secrets. `first` is the primary secret, and `second` is also accepted from peers
-    /// that this node dials.
+    /// Creates a set of one or two cluster secrets. `first` is the primary secret. `second` is used
+    /// during a rotation, and is also accepted from peers that this node dials.
     ///
     /// Secrets should be long and random, because anyone who observes a handshake can test guesses
     /// against it offline.

@@ -23,7 +23,8 @@ pub fn encode_message(message: &Message, _protocol: Protocol, out: &mut Vec<u8>)
     encode_peer_message(&message.clone().into(), out);
 }
 
-/// Decodes a legacy [`Message`] in the base format. Its keys and values share memory with `bytes`.
+/// Decodes a legacy [`Message`] in the original wire format. The message's keys and values share
+/// memory with `bytes`.
 ///
 /// # Errors
 /// [`DecodeError`] if `bytes` is not exactly one message as written by [`encode_message`].

@@ -21,9 +21,9 @@ use crate::{
 /// Receives the events on the links to peers, using the legacy message types. New code should
 /// implement [`PeerHandler`].
 ///
-/// For each peer, the calls follow the cycle `connected`, any number of `messages`, `lost`. They
-/// run on the task that reads the connection, so they should return quickly. They may send
-/// messages.
+/// For each peer, `connected` is called first, then `messages` any number of times, and then
+/// `lost`. This repeats for each connection. The methods run on the task that reads the connection,
+/// so they should return quickly. They may send messages.
 #[deprecated = "use `PeerHandler`"]
 pub trait LinkHandler: Send + Sync + 'static {
     /// Called when a connection to `peer` is established, with the peer's incarnation number.

@@ -55,7 +55,7 @@ pub(super) fn split(incoming: Incoming, announced: &mut u64, mut pass_on: impl F
 
 impl Stream {
     /// Sends and receives until the connection ends, like [`serve`](Self::serve), but delivers only
-    /// base-format messages, as the legacy [`Message`] type.
+    /// the messages that the legacy [`Message`] type can represent.
     #[deprecated = "use `serve`"]
     pub async fn run(self, on_messages: impl FnMut(Vec<Message>)) -> StreamEnd {
         self.run_with(on_messages, |_| {}).await

@@ -7,8 +7,8 @@ use quorate_record::NodeId;
 use crate::{Link, Outbox, PeerLinks, SendError};
 
 impl Outbox {
-    /// Queues a legacy message, labeled with the layout epoch that was most recently announced on
-    /// this connection.
+    /// Queues a legacy message, labeled with the layout epoch (the version number of the cluster's
+    /// membership) that was most recently announced on this connection.
     ///
     /// # Errors
     /// [`SendError`] if the message cannot be queued.
@@ -17,7 +17,8 @@ impl Outbox {
         self.queue_message(&message.clone().into())
     }
 
-    /// Queues a legacy message, labeled with the given layout epoch.
+    /// Queues a legacy message, labeled with the given layout epoch (the version number of the
+    /// cluster's membership).
     ///
     /// # Errors
     /// [`SendError`] if the message cannot be queued.
@@ -27,8 +28,8 @@ impl Outbox {
         self.try_send(message)
     }
 
-    /// Queues a legacy extension message, labeled with the layout epoch that was most recently
-    /// announced on this connection.
+    /// Queues a legacy extension message, labeled with the layout epoch (the version number of the
+    /// cluster's membership) that was most recently announced on this connection.
     ///
     /// # Errors
     /// [`SendError`] if the message cannot be queued.
@@ -37,7 +38,8 @@ impl Outbox {
         self.queue_message(&message.clone().into())
     }
 
-    /// Queues a legacy extension message, labeled with the given layout epoch.
+    /// Queues a legacy extension message, labeled with the given layout epoch (the version number
+    /// of the cluster's membership).
     ///
     /// # Errors
     /// [`SendError`] if the message cannot be queued.
@@ -62,7 +64,7 @@ impl Outbox {
 }
 
 impl Link {
-    /// Calls [`Outbox::try_send`] on the current connection.
+    /// Queues a legacy message on the link's current connection. See [`Outbox::try_send`].
     ///
     /// # Errors
     /// [`SendError`] if the link is not connected or the message cannot be queued.
@@ -71,7 +73,8 @@ impl Link {
         self.with_outbox(|outbox| outbox.try_send(message))
     }
 
-    /// Calls [`Outbox::try_send_in`] on the current connection.
+    /// Queues a legacy message on the link's current connection, labeled with `epoch`, the version
+    /// number of the cluster's membership. See [`Outbox::try_send_in`].
     ///
     /// # Errors
     /// [`SendError`] if the link is not connected or the message cannot be queued.
@@ -80,7 +83,8 @@ impl Link {
         self.with_outbox(|outbox| outbox.try_send_in(epoch, message))
     }
 
-    /// Calls [`Outbox::try_send_trace`] on the current connection.
+    /// Queues a trace id on the link's current connection. The peer attaches it to the next
+    /// message. See [`Outbox::try_send_trace`].
     ///
     /// # Errors
     /// [`SendError`] if the link is not connected or the trace id cannot be queued.
@@ -89,7 +93,8 @@ impl Link {
         self.with_outbox(|outbox| outbox.try_send_trace(trace))
     }
 
-    /// Calls [`Outbox::try_send_extension`] on the current connection.
+    /// Queues a legacy extension message on the link's current connection. See
+    /// [`Outbox::try_send_extension`].
     ///
     /// # Errors
     /// [`SendError`] if the link is not connected or the message cannot be queued.
@@ -98,7 +103,8 @@ impl Link {
         self.with_outbox(|outbox| outbox.try_send_extension(message))
     }
 
-    /// Calls [`Outbox::try_send_extension_in`] on the current connection.
+    /// Queues a legacy extension message on the link's current connection, labeled with `epoch`,
+    /// the version number of the cluster's membership. See [`Outbox::try_send_extension_in`].
     ///
     /// # Errors
     /// [`SendError`] if the link is not connected or the message cannot be queued.
