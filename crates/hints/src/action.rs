@@ -4,8 +4,8 @@ use std::fmt;
 
 use quorate_record::{Hint, HintPlace, Key, NodeId, Record, Version};
 
-/// An action that the driver of a [`HintBook`](crate::HintBook) must execute. Actions on the
-/// durable queue must be executed in the order in which they are emitted.
+/// An I/O action that a [`HintBook`](crate::HintBook) asks its caller (the driver) to execute.
+/// Actions on the on-disk hint queue must be executed in the order in which they are emitted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HintAction {
     /// Look up the hint for this target and key in the durable queue, and pass the result to
@@ -30,8 +30,8 @@ pub enum HintAction {
     Persist {
         /// The request id to pass back with the result.
         id: u64,
-        /// The hint to write. Its kind may differ from that of the offered hint, because it is
-        /// merged with the stored one.
+        /// The hint to write. Its kind (required or best-effort) may differ from that of the
+        /// offered hint, because the offered hint is merged with any that is already stored.
         hint: Hint,
     },
     /// Read a batch of hints for `target` from the durable queue, starting after `after` and
@@ -82,9 +82,8 @@ pub enum HintAction {
         /// The newest version that may be removed.
         version: Version,
     },
-    /// A notification that a best-effort hint was dropped, which leaves it to anti-entropy to
-    /// repair this key on `target`. It follows the [`Forget`](Self::Forget) action that removes the
-    /// hint.
+    /// A notification that a best-effort hint was dropped, so anti-entropy must repair this key on
+    /// `target` instead. It follows the [`Forget`](Self::Forget) action that removes the hint.
     Dropped {
         /// The replica that the hint was for.
         target: NodeId,
@@ -110,7 +109,8 @@ pub enum DropReason {
 /// [`HintAction::Persist`] with that id has succeeded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Offer {
-    /// The hint is being stored, or a stored best-effort hint is being upgraded to required.
+    /// The hint is being written to disk, either as a new hint or to upgrade a stored best-effort
+    /// hint (which may expire) to a required one (which may not).
     Keep {
         /// The id of the [`HintAction::Persist`] that makes the hint durable.
         id: u64,

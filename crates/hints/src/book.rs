@@ -21,14 +21,14 @@ const MAX_AWAITING_SPACE: usize = 1024;
 
 /// The state machine that stores, delivers and drops the hints of a node.
 ///
-/// The book keeps one hint per target and key, holding the newest record offered. Once a *required*
-/// hint (one that a write quorum may depend on) has been offered for that target and key, the
-/// stored hint stays required until that record or a newer one is delivered. Otherwise a
+/// A `HintBook` keeps one hint per target and key, holding the newest record offered. Once a
+/// *required* hint (one that a write quorum may depend on) has been offered for that target and
+/// key, the stored hint stays required until that record or a newer one is delivered. Otherwise a
 /// best-effort hint could replace a required one and then expire, losing an acknowledged write.
 ///
-/// The hints themselves are stored in the durable queue. The book keeps only their count, their
-/// total size and the hints that it is currently processing, so its memory use does not grow with
-/// the queue.
+/// The hints themselves are stored in the durable queue. The `HintBook` keeps only their count,
+/// their total size and the hints that it is currently processing, so its memory use does not grow
+/// with the queue.
 ///
 /// Targets are independent: one that is down or rejects hints does not delay the others.
 #[derive(Clone, Debug)]
@@ -107,9 +107,9 @@ impl HintBook {
         }
     }
 
-    /// Initializes the book with the hints that are in the durable queue at startup. If they exceed
-    /// the size limit, best-effort hints are evicted. `wall_ms` is the current time in milliseconds
-    /// since the Unix epoch.
+    /// Initializes the `HintBook` with the hints that are in the durable queue at startup. If they
+    /// exceed the size limit, best-effort hints are evicted. `wall_ms` is the current time in
+    /// milliseconds since the Unix epoch.
     pub fn restore(&mut self, held: &HintSummary, now: Instant, wall_ms: u64) {
         self.clock = Some((now, wall_ms));
         self.oldest.add(held.oldest_version);
@@ -128,8 +128,8 @@ impl HintBook {
         }
     }
 
-    /// Asks the book to store a hint, and returns an offer id. The outcome is reported later as a
-    /// [`HintAction::Answer`] with that id. `hint.added_ms` must be the current time.
+    /// Submits a hint for storage, and returns an id for the request. The outcome is reported later
+    /// as a [`HintAction::Answer`] with that id. `hint.added_ms` must be the current time.
     ///
     /// If the queue is full, a required hint evicts the oldest best-effort hints, and a best-effort
     /// hint is rejected.
@@ -154,7 +154,8 @@ impl HintBook {
         offer
     }
 
-    /// Reports the result of the [`HintAction::LookUp`] with this `id`; `Err` if the hint cannot be read.
+    /// Reports the result of the [`HintAction::LookUp`] with this `id`. `held` is the stored hint,
+    /// `Ok(None)` if there is none, or `Err` if the hint cannot be read.
     pub fn looked_up(&mut self, id: u64, held: Result<Option<Hint>, ()>) {
         let Some((target, key)) = self.looking_up.remove(&id) else { return };
         let known = self.target(target);
@@ -211,8 +212,8 @@ impl HintBook {
         self.end_delivery(target, &sent);
     }
 
-    /// Sets a delay after each batch, to leave capacity for more urgent work. The default is zero.
-    /// A nonzero delay also limits batches to [`GENTLE_WINDOW`] records.
+    /// Sets a delay after each batch of delivered hints, to leave capacity for more urgent work.
+    /// The default is zero. A nonzero delay also limits batches to [`GENTLE_WINDOW`] records.
     pub fn set_pause(&mut self, pause: Duration) {
         self.pause = pause;
     }
@@ -223,7 +224,8 @@ impl HintBook {
         self.max_batch = limit.max(1);
     }
 
-    /// Sets the limit on hints in one [`HintAction::Sweep`]. The default is 256, and the minimum is 1.
+    /// Sets how many hints one [`HintAction::Sweep`] reads when it looks for hints to expire or
+    /// evict. The default is 256, and the minimum is 1.
     pub fn set_max_sweep(&mut self, limit: usize) {
         self.max_sweep = limit.max(1);
     }
@@ -241,7 +243,8 @@ impl HintBook {
         self.awaiting_space.len()
     }
 
-    /// Reports the result of the [`HintAction::Read`] for this batch; `None` if reading failed.
+    /// Reports the result of the [`HintAction::Read`] for `batch`. `found` holds the hints that
+    /// were read, or is `None` if reading failed.
     pub fn read(&mut self, batch: u64, found: Option<HintsFound>, now: Instant) {
         self.learn(found.as_ref());
         let Some((target, known)) = reading(&mut self.targets, batch) else { return };
@@ -368,20 +371,21 @@ impl HintBook {
         [retry, self.sweep.next_wake()].into_iter().flatten().min()
     }
 
-    /// Returns the next action; `None` until another event has been reported.
+    /// Returns the next action for the caller to execute, or `None` if no action is pending.
     pub fn poll_action(&mut self) -> Option<HintAction> {
         self.actions.pop_front()
     }
 
     /// The total size of all hints in bytes, including those that are not yet durable. It exceeds
-    /// [`HintOptions::max_bytes`] only if the hints [restored](Self::restore) at startup did.
+    /// [`HintOptions::max_bytes`] only if the hints [loaded](Self::restore) at startup already
+    /// exceeded that limit.
     #[must_use]
     pub fn used_bytes(&self) -> u64 {
         self.totals.bytes + self.totals.pending_bytes
     }
 
     /// A lower bound on the version timestamps of all hints, whether they are durable, being
-    /// written or only offered. Returns `None` if there are no hints.
+    /// written or waiting to be accepted. Returns `None` if there are no hints.
     #[must_use]
     pub fn oldest_version(&self) -> Option<Timestamp> {
         let queued = self.oldest.version.filter(|_| self.totals.count > 0);

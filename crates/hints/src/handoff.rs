@@ -16,7 +16,8 @@ pub const GENTLE_WINDOW: usize = 64;
 /// The maximum total size of a batch, as measured by [`hint_bytes`](crate::hint_bytes). A hint that
 /// is larger than this is sent in a batch of its own.
 pub const MAX_BATCH_BYTES: u64 = 1 << 20;
-/// How long a batch is delayed when this node has more urgent work or the target is overloaded.
+/// How long the delivery of a batch of hints is delayed when this node has more urgent work or the
+/// target is overloaded.
 pub const POSTPONED_FOR: Duration = Duration::from_millis(100);
 /// The retry delay after the first failed batch. Jitter shortens it by up to half.
 pub const SHORTEST_BACKOFF: Duration = Duration::from_millis(100);
@@ -36,7 +37,7 @@ pub enum HandoffState {
     Waiting,
     /// The target is up, and there are no hints for it.
     Idle,
-    /// A batch is in progress.
+    /// A batch of hints is being delivered.
     Delivering,
     /// The next batch is delayed, because the previous one failed or there is more urgent work.
     BackingOff,

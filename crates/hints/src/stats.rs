@@ -48,6 +48,6 @@ pub struct TargetStats {
     pub state: HandoffState,
     /// The maximum number of records in the next batch.
     pub window: usize,
-    /// The error of the last failed batch.
+    /// The error of the last failed delivery, if any.
     pub last_error: Option<String>,
 }

@@ -44,7 +44,8 @@ impl Sweep {
 }
 
 impl HintBook {
-    /// Reports the result of [`HintAction::Sweep`]; `None` if reading failed.
+    /// Reports the result of a [`HintAction::Sweep`]. `found` holds the hints that were read, or is
+    /// `None` if reading failed.
     pub fn swept(&mut self, found: Option<HintsFound>, now: Instant) {
         let Some(why) = self.sweep.pending.take() else { return };
         self.learn(found.as_ref());
