@@ -42,7 +42,7 @@ pub struct ReadOptions {
 #[deprecated(note = "use `ReadOptions`")]
 pub type GetOptions = ReadOptions;
 
-/// An event that the driver reports to a running [`Get`].
+/// An event that the caller reports to a running [`Get`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GetEvent<I, P> {
     /// A node responded to a read request.
@@ -64,8 +64,9 @@ pub enum GetEvent<I, P> {
         /// The node that lost its data.
         from: I,
     },
-    /// The driver did not send the hedged request to `from`, because its hedging budget is
-    /// exhausted. The read will not hedge again, but may still send this node a regular request.
+    /// The caller did not send the hedged (speculative extra) request to `from`, because it has
+    /// reached its limit on such requests. The read will not hedge again, but may still send this
+    /// node a regular request.
     Declined {
         /// The node that the hedged [`GetAction::Send`] was addressed to.
         from: I,
@@ -84,7 +85,8 @@ pub enum GetEvent<I, P> {
     TimerFired,
 }
 
-/// An action that the driver of a [`Get`] must execute. Actions must be executed in order.
+/// An I/O action that a [`Get`] asks its caller (the driver) to execute. Actions must be executed
+/// in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GetAction<I, P> {
     /// Send a read request to `to`. Report the result as [`GetEvent::Answer`] or
@@ -92,8 +94,8 @@ pub enum GetAction<I, P> {
     Send {
         /// The node to read from.
         to: I,
-        /// Whether `to` is a fallback and should look for the key in its hints instead of its own
-        /// records.
+        /// Whether `to` is a fallback node, which stands in for a replica and should look for the
+        /// key in its hints instead of its own records.
         from_hints: bool,
         /// Whether this is a hedged request, which the driver may decline to limit the extra load.
         hedge: bool,
@@ -298,12 +300,12 @@ impl<I: Clone + Ord, P: Clone + Ord> Get<I, P> {
         self.settle(now);
     }
 
-    /// Returns the next action; `None` until another event has been handled.
+    /// Returns the next action for the caller to execute, or `None` if no action is pending.
     pub fn poll_action(&mut self) -> Option<GetAction<I, P>> {
         self.actions.pop_front()
     }
 
-    /// Whether the read has replied to the client and needs no more events. The driver can then
+    /// Whether the read has replied to the client and needs no more events. The caller can then
     /// execute the remaining actions from [`poll_action`](Self::poll_action) and drop the state
     /// machine.
     #[must_use]

@@ -5,8 +5,8 @@ use crate::quorum::{Layouts, Quorum, Quorums, are_distinct};
 /// The nodes that take part in a request, and the quorums that it needs among them.
 ///
 /// During a membership change, a cluster has two layouts (assignments of keys to nodes), and each
-/// request needs a quorum in both. The request then overlaps with the quorums of requests that use
-/// only the old layout or only the new one.
+/// request needs a quorum in both. Its quorums then overlap with those of requests that use only
+/// the old layout or only the new one.
 #[derive(Clone, Debug)]
 pub struct Owners<I> {
     pub(crate) owners: Vec<(I, Layouts)>,
@@ -15,8 +15,9 @@ pub struct Owners<I> {
 }
 
 impl<I: Clone + Ord> Owners<I> {
-    /// Creates the owners for a single layout. The first `quorum.n()` entries of the preference
-    /// list `nodes` are the owners, and the rest are fallbacks.
+    /// Creates the set of nodes for a request when no membership change is in progress. The first
+    /// `quorum.n()` entries of the preference list `nodes` are the key's owners, and the rest are
+    /// fallbacks.
     #[must_use]
     pub fn of_one(nodes: &[I], quorum: Quorum) -> Self {
         let (owners, fallbacks) = nodes.split_at(quorum.n().min(nodes.len()));
@@ -24,8 +25,9 @@ impl<I: Clone + Ord> Owners<I> {
         Self { owners, fallbacks: fallbacks.to_vec(), quorums: Quorums::one(quorum) }
     }
 
-    /// Creates the owners for a membership change. `before` and `after` give the owners and the
-    /// quorum in the old and the new layout. `fallbacks` are nodes that own the key in neither.
+    /// Creates the set of nodes for a request during a membership change. `before` and `after` give
+    /// the owners and the quorum in the old and the new layout. `fallbacks` are nodes that own the
+    /// key in neither.
     ///
     /// An owner list may be shorter than its quorum's `n` if some owners have been lost.
     #[must_use]

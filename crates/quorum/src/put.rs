@@ -25,7 +25,7 @@ use replica::{Answer, Replica};
 /// If a replica fails or is slow, the next fallback stores a hint for it (Dynamo §4.6). If no
 /// fallback is left, the coordinator stores the hint.
 ///
-/// # The floor rule
+/// # Ordering after earlier writes
 /// If some of the first `w` responses report a newer version, that version may belong to an
 /// earlier, acknowledged write from a node with a faster clock. To avoid losing to that write, the
 /// coordinator starts a second phase: it sends the record to all nodes again, with a version above
@@ -229,7 +229,7 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
     ///
     /// If the record was already sent, a previous owner may have stored it. The write is then never
     /// reported as rejected, and an atomic write keeps its version. If `owners` is empty, the write
-    /// fails unless it has already replied.
+    /// fails unless it has already sent its result to the client.
     ///
     /// # Panics
     /// If `owners` contains a duplicate.
@@ -337,7 +337,7 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
         self.settle(now);
     }
 
-    /// Returns the next action; `None` until another event has been handled.
+    /// Returns the next action for the caller to execute, or `None` if no action is pending.
     pub fn poll_action(&mut self) -> Option<PutAction<I, V>> {
         self.actions.pop_front()
     }
@@ -345,7 +345,7 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
     /// Whether the write has replied to the client and needs no more events. This is the case once
     /// every replica has the record or a hint, or it is certain that no node has stored the record.
     ///
-    /// The driver can then execute the remaining actions from [`poll_action`](Self::poll_action)
+    /// The caller can then execute the remaining actions from [`poll_action`](Self::poll_action)
     /// and drop the state machine.
     #[must_use]
     pub fn is_done(&self) -> bool {
@@ -709,8 +709,9 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
         if is_short(&first) { first.0 } else { layouts.find(is_short).unwrap_or(first).0 }
     }
 
-    /// Returns the number of acks received and the number required for each layout, the old layout
-    /// first. Call this after the write has succeeded.
+    /// Returns the number of acks received and the number required in each cluster layout. There
+    /// are two layouts during a membership change, and the old one comes first. Call this after the
+    /// write has succeeded.
     pub fn tallies(&self) -> impl Iterator<Item = (usize, usize)> {
         self.quorums.iter().map(|(layout, quorum)| (self.acked(layout), quorum.w()))
     }

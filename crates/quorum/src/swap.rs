@@ -109,9 +109,9 @@ enum Answer<V, P> {
 }
 
 impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
-    /// Starts a conditional write or a read on all `owners` of a key. The first version that it
-    /// requests will be greater than `above`. `jitter` is an arbitrary seed for the retry delays,
-    /// which keeps competing coordinators from retrying in lockstep.
+    /// Starts a conditional write or a read on all `owners` of a key. If `above` is set, the
+    /// operation uses only versions greater than it. `jitter` is an arbitrary seed for the retry
+    /// delays, which keeps competing coordinators from retrying in lockstep.
     ///
     /// The operation fails if it has not finished after `timeout`. Owners that have not stored the
     /// record after twice that time are reported with [`SwapAction::Lacking`].
@@ -195,9 +195,9 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
     /// operation restarts from its prepare phase with a new version, and reads the current record
     /// again.
     ///
-    /// `floor` is the write floor (minimum accepted version) of the new owners. An attempt with a
-    /// version below it may have taken effect and then been deleted and purged, so its outcome
-    /// cannot always be determined.
+    /// `floor` is the minimum version that the new owners accept. The outcome of an earlier attempt
+    /// with a lower version cannot always be determined, because its record may have been stored,
+    /// deleted and purged since.
     ///
     /// # Panics
     /// If `owners` contains a duplicate.
@@ -278,8 +278,8 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
     /// those that are down get no further requests and are no longer waited for. Otherwise they are
     /// treated like any other owner, because the failure detector may be wrong.
     ///
-    /// Without this call, a round in which the responsive owners disagree waits for an unresponsive
-    /// owner until the deadline.
+    /// Without this call, a round in which the responsive owners disagree waits until the deadline
+    /// for any owner that does not respond.
     pub fn set_down(&mut self, is_down: impl Fn(&I) -> bool, now: Instant) {
         let owners = self.owners.iter().map(|(owner, _)| owner);
         let down: Vec<I> = owners.clone().filter(|owner| is_down(owner)).cloned().collect();
@@ -303,14 +303,14 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
     /// Forces the key's current record to be written back to the owners before the client gets its
     /// reply, even if the owners already agree on it.
     ///
-    /// Call this if the driver has altered a record before reporting it in an event, for example by
+    /// Call this if you have altered a record before reporting it in an event, for example by
     /// treating an expired value as deleted. The altered record is the one that is written back.
     /// Otherwise other requests could still see the unaltered one.
     pub fn write_in_any_case(&mut self) {
         self.must_write = true;
     }
 
-    /// Returns the next action; `None` until another event has been handled.
+    /// Returns the next action for the caller to execute, or `None` if no action is pending.
     pub fn poll_action(&mut self) -> Option<SwapAction<I, V, P>> {
         self.actions.pop_front()
     }

@@ -9,7 +9,7 @@ use crate::receipt::PutReceipt;
 /// to earlier phases are ignored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Round {
-    /// The version query of an atomic write.
+    /// The first phase of an atomic write, which asks the replicas for their current versions.
     Asking,
     /// The first attempt, with the write's initial version.
     First,
@@ -46,7 +46,7 @@ pub enum Failure {
     Unknown,
 }
 
-/// An event that the driver reports to a running [`Put`](crate::Put).
+/// An event that the caller reports to a running [`Put`](crate::Put).
 ///
 /// Further variants may be added.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,7 +76,7 @@ pub enum PutEvent<I, V> {
         from: I,
         /// The phase of the [`PutAction::Send`].
         round: Round,
-        /// The write floor, which the next version must exceed.
+        /// The node's write floor (minimum accepted version), which the next version must exceed.
         by: V,
     },
     /// `from` has durably stored the record, but does not count toward the quorum because it is
@@ -135,8 +135,8 @@ pub enum PutEvent<I, V> {
     TimerFired,
 }
 
-/// An action that the driver of a [`Put`](crate::Put) must execute. Actions must be executed in
-/// order.
+/// An I/O action that a [`Put`](crate::Put) asks its caller (the driver) to execute. Actions must
+/// be executed in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PutAction<I, V> {
     /// Send the record to `to`, with the version for `round`. Report the result as

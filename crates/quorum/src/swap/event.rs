@@ -8,7 +8,7 @@ use crate::error::PutError;
 #[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Goal<V> {
-    /// Write if the condition holds.
+    /// Write a new record if the key's current value meets the condition.
     Write {
         /// The condition that the key's current value must meet.
         condition: Condition<V>,
@@ -18,9 +18,10 @@ pub enum Goal<V> {
     /// Resolve an unfinished conditional write by writing the key's current record back under a
     /// newer version.
     ///
-    /// The unfinished write may have left a promise (as in Paxos) on some owners, which makes them
-    /// reject the current record at its existing version. If too many owners are recovering for the
-    /// rest to form a majority, the operation can still succeed once all owners have responded.
+    /// The unfinished write may have left a promise (as in Paxos) on some owners, which makes those
+    /// owners reject the current record at its existing version. If too many owners are recovering
+    /// for the rest to form a majority, the operation can still succeed once all owners have
+    /// responded.
     Settle,
 }
 
@@ -71,7 +72,7 @@ pub struct ReplicaRecord<V, P> {
 }
 
 impl<V, P> ReplicaRecord<V, P> {
-    /// The list of replaced versions for a new record that overwrites this one: this record's
+    /// Returns the versions that a new record replaces if it overwrites this one: this record's
     /// version, followed by the versions in [`over`](Self::over).
     pub fn replaced(self) -> impl Iterator<Item = V> {
         iter::once(self.version).chain(self.over)
@@ -102,7 +103,7 @@ pub enum SwapRecord<V, P> {
     },
 }
 
-/// An event that the driver reports to a running [`Swap`](crate::Swap).
+/// An event that the caller reports to a running [`Swap`](crate::Swap).
 #[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SwapEvent<I, V, P> {
@@ -119,19 +120,22 @@ pub enum SwapEvent<I, V, P> {
         from: I,
         /// The round number from the [`SwapAction::Ask`].
         round: u32,
-        /// Whether the owner counts toward quorums. This is false while it is recovering.
+        /// Whether the owner counts toward quorums. This is false while it is recovering from data
+        /// loss.
         votes: bool,
         /// The owner's current record for the key, if any.
         found: Option<ReplicaRecord<V, P>>,
     },
-    /// The condition *failed* on `from`, so that owner did not promise to reject older writes. The
-    /// variant's name refers to the record that the owner holds, not to the condition.
+    /// The write's condition is not met on the replica `from`, so that replica only reports its
+    /// current record and makes no Paxos promise. Despite the variant's name, the condition does
+    /// *not* hold.
     Holds {
         /// The owner that responded.
         from: I,
         /// The round number from the [`SwapAction::Ask`].
         round: u32,
-        /// Whether the owner counts toward quorums. This is false while it is recovering.
+        /// Whether the owner counts toward quorums. This is false while it is recovering from data
+        /// loss.
         votes: bool,
         /// The owner's current record for the key, if any.
         found: Option<ReplicaRecord<V, P>>,
@@ -142,7 +146,8 @@ pub enum SwapEvent<I, V, P> {
         from: I,
         /// The round number from the [`SwapAction::Write`].
         round: u32,
-        /// Whether the owner counts toward quorums. This is false while it is recovering.
+        /// Whether the owner counts toward quorums. This is false while it is recovering from data
+        /// loss.
         votes: bool,
     },
     /// `from` rejected the version as too old: it has a newer record, has promised a newer version
@@ -175,15 +180,15 @@ pub enum SwapEvent<I, V, P> {
     TimerFired,
 }
 
-/// An action that the driver of a [`Swap`](crate::Swap) must execute. Actions must be executed in
-/// order.
+/// An I/O action that a [`Swap`](crate::Swap) asks its caller (the driver) to execute. Actions must
+/// be executed in order.
 #[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SwapAction<I, V, P> {
     /// Issue a version greater than `above`. Report the result as [`SwapEvent::Issued`] or
     /// [`SwapEvent::NotIssued`].
     Issue {
-        /// The greatest version that any owner reported.
+        /// The greatest version that any owner reported, or `None` if there is no lower bound.
         above: Option<V>,
     },
     /// Ask an owner to promise to reject writes of this key that are older than `version`. Report
@@ -192,7 +197,7 @@ pub enum SwapAction<I, V, P> {
     Ask {
         /// The owner to send the request to.
         to: I,
-        /// The round number, to be passed back with the result.
+        /// The number of the current protocol round, to be passed back with the result.
         round: u32,
         /// The proposed version. The owner is asked to reject writes that are older than this.
         version: V,
@@ -206,7 +211,7 @@ pub enum SwapAction<I, V, P> {
     Write {
         /// The owner to send the record to.
         to: I,
-        /// The round number, to be passed back with the result.
+        /// The number of the current protocol round, to be passed back with the result.
         round: u32,
         /// The record to store.
         record: SwapRecord<V, P>,
@@ -229,7 +234,7 @@ pub enum SwapAction<I, V, P> {
 /// The result of a [`Swap`](crate::Swap) that reached a majority.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SwapReceipt<I, V, P> {
-    /// Whether the record was written, or which record was found.
+    /// The outcome: either the write took effect, or this holds the key's current record.
     pub outcome: SwapOutcome<V, P>,
     /// The owners whose responses formed the majority.
     pub acks: Vec<I>,
