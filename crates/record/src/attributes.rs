@@ -165,7 +165,7 @@ impl Record {
         self.expires_ms.is_some() && self.expiry_ms().is_some_and(|expiry_ms| expiry_ms <= wall_ms)
     }
 
-    /// Whether the record is a value that never expires and has no attributes other than an
+    /// Whether the record holds a value that never expires and has no attributes other than an
     /// optional media type.
     #[must_use]
     pub fn is_plain_value(&self) -> bool {
@@ -192,7 +192,7 @@ impl Record {
         Self { expires_ms, value: Some(bytes.into()), ..self }
     }
 
-    /// Decodes the record's attributes. They are empty if the record has none.
+    /// Decodes the record's attributes. Returns empty attributes if the record has none.
     #[must_use]
     pub fn attributes(&self) -> Attributes {
         self.split().map(|(attributes, _)| attributes).unwrap_or_default()

@@ -30,7 +30,8 @@ pub struct HybridClock {
 /// The reason why a [`HybridClock`] could not issue or observe a timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClockError {
-    /// The next timestamp would exceed the persisted ceiling. Reserve a higher ceiling and retry.
+    /// The next timestamp would exceed the clock's ceiling, the persisted upper bound on its
+    /// timestamps. Persist a higher ceiling and retry.
     #[error("the clock has reached its persisted ceiling")]
     CeilingReached,
     /// An observed timestamp is ahead of the wall clock by more than the maximum clock skew.
@@ -107,8 +108,9 @@ impl HybridClock {
         (self.ceiling < ahead(LEASE_MS / 2)).then(|| ahead(LEASE_MS))
     }
 
-    /// Reports that `ceiling` has been persisted, which allows the clock to issue versions up to
-    /// it. A ceiling below the current one is ignored.
+    /// Reports that the caller has persisted `ceiling` as the upper bound on the clock's
+    /// timestamps, which allows the clock to issue versions up to that bound. A ceiling below the
+    /// current one is ignored.
     pub fn reserved(&mut self, ceiling: Timestamp) {
         self.ceiling = self.ceiling.max(ceiling);
     }

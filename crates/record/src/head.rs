@@ -16,7 +16,8 @@ pub struct RecordHead<'a> {
     /// cluster has written the unchanged value back internally; see
     /// [`Record::name`](crate::Record::name).
     pub name: Option<Version>,
-    /// The time at which the value expires, in milliseconds since the Unix epoch, if it has one.
+    /// The time at which the value expires, in milliseconds since the Unix epoch, or `None` if it
+    /// never expires.
     pub expiry_ms: Option<u64>,
 }
 

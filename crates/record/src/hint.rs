@@ -40,7 +40,8 @@ impl HintKind {
     pub const REQUIRED: Self = Self::Owed;
 }
 
-/// The position of a hint in the on-disk hint queue. Positions are ordered by time of writing.
+/// The position of a hint in the on-disk hint queue. Positions are ordered by the time at which the
+/// hints were written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct HintPlace {
     /// The number of the segment file.

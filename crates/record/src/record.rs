@@ -27,7 +27,7 @@ pub struct Record {
     ///
     /// Use [`expiry_ms`](Self::expiry_ms) to get the time without the flag.
     pub expires_ms: Option<u64>,
-    /// The value; `None` in a tombstone.
+    /// The value, or `None` if the record is a tombstone.
     pub value: Option<Bytes>,
 }
 
@@ -61,12 +61,13 @@ impl Record {
         Self { version, expires_ms: None, value: None }
     }
 
-    /// Creates a synthetic tombstone that supersedes every record older than `horizon` and no other
-    /// record.
+    /// Creates a synthetic tombstone that supersedes exactly those records that are older than
+    /// `horizon`.
     ///
     /// It stands in for tombstones that have been purged. If a replica has received every
-    /// acknowledged write older than `horizon` but has no record of a key, any such value of that
-    /// key must have been deleted. The replica then responds to reads with this tombstone.
+    /// acknowledged write older than `horizon` but has no record of a key, any value that was
+    /// written to the key before `horizon` must have been deleted. The replica then responds to
+    /// reads with this tombstone.
     #[must_use]
     pub fn buried(horizon: Timestamp) -> Self {
         Self::tombstone(Version::buried(horizon))

@@ -1,23 +1,24 @@
 //! Set reconciliation: finding the difference between two sets without transferring either set.
 
 /// An element of a [`Sketch`]. It represents one record by its key's token, its timestamp, and a
-/// hash of everything else.
+/// hash of its other fields.
 ///
 /// Symbols can represent any set of (key hash, version) pairs. In that case, set `fingerprint` to
 /// zero, or to a hash of any data that the version does not determine.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Symbol {
-    /// The token of the key.
+    /// The token (hash) of the record's key.
     pub token: u64,
-    /// The bits of the version's timestamp; greater is newer.
+    /// The record's timestamp as a raw integer. Newer records have greater values.
     pub timestamp: u64,
-    /// Distinguishes records with the same key and timestamp. The lowest bit is set for a
-    /// tombstone.
+    /// A hash that distinguishes records with the same key and timestamp. The lowest bit is set for
+    /// a tombstone.
     pub fingerprint: u32,
 }
 
 impl Symbol {
-    /// Creates the symbol for a record from its [digest hash](crate::Stamp::digest_hash).
+    /// Creates the element that represents a record in a [`Sketch`], from its [digest
+    /// hash](crate::Stamp::digest_hash).
     #[must_use]
     pub fn hashed(token: u64, timestamp: u64, digest_hash: u64, is_tombstone: bool) -> Self {
         let upper = u32::try_from(digest_hash >> u32::BITS).expect("half of the bits");

@@ -7,7 +7,7 @@ use crate::{MAX_NODE_ID_BYTES, NodeId};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timestamp(u64);
 
-/// Identifies who issued a version: a node id and that node's incarnation number.
+/// Identifies the node that issued a version: a node id and that node's incarnation number.
 ///
 /// A node that loses its disk takes a new incarnation number, so it cannot issue the same version
 /// twice.
@@ -27,7 +27,7 @@ pub struct Writer {
 pub struct Version {
     /// The time of the write, according to the writer's hybrid clock.
     pub timestamp: Timestamp,
-    /// The node that wrote it.
+    /// The node that issued this version.
     pub writer: Writer,
 }
 

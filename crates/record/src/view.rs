@@ -11,7 +11,7 @@ pub struct RecordView<'a> {
     /// The expiry time and attribute flag, packed as in
     /// [`Record::expires_ms`](crate::Record::expires_ms).
     pub expires_ms: Option<u64>,
-    /// The value; `None` in a tombstone.
+    /// The value, or `None` if the record is a tombstone.
     pub value: Option<&'a [u8]>,
 }
 
