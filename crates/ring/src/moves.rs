@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 /// A token range whose owners, or the order of its owners, differ between two rings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Move<I> {
-    /// The affected tokens. The range never wraps around.
+    /// The range of tokens (key hashes) whose owners change. The range never wraps around.
     pub range: RangeInclusive<u64>,
     /// The owners on the old ring, in preference order.
     pub before: Vec<I>,

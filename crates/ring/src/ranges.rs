@@ -10,8 +10,8 @@ const TOKENS: f64 = 18_446_744_073_709_551_616.0;
 /// Token ranges are inclusive and never wrap around: an arc that crosses token 0 is returned as two
 /// ranges.
 impl<I: AsRef<[u8]>> Ring<I> {
-    /// Iterates over the arcs of the ring and their owners, in token order. The arcs cover every
-    /// token exactly once.
+    /// Iterates over the arcs of the ring (the token ranges between adjacent virtual nodes) and
+    /// their owners, in token order. The arcs cover every token exactly once.
     pub fn arcs(&self) -> impl Iterator<Item = (RangeInclusive<u64>, Preference<'_, I>)> {
         let owners = |vnode| Preference::new(self, vnode, self.owners());
         self.circle.arcs().map(move |(vnode, range)| (range, owners(vnode)))

@@ -10,10 +10,10 @@ use std::fmt;
 /// The maximum number of nodes on a ring.
 pub const MAX_NODES: usize = 1_024;
 
-/// The maximum number of vnodes for a node of weight 1.
+/// The maximum number of virtual nodes (vnodes) for a node of weight 1.
 pub const MAX_VNODES: u32 = 4_096;
 
-/// The maximum total number of vnodes on a ring, after weights are applied.
+/// The maximum total number of virtual nodes (vnodes) on a ring, after weights are applied.
 ///
 /// Each vnode takes 28 to 32 bytes. A ring at this limit takes 112 MiB, and a ring of ten nodes
 /// with 256 vnodes each takes 78 KiB.
@@ -212,7 +212,7 @@ impl<I> Ring<I> {
         &self.nodes
     }
 
-    /// The number of vnodes for a node of weight 1.
+    /// The number of virtual nodes (vnodes) for a node of weight 1.
     pub fn vnodes(&self) -> u32 {
         self.vnodes
     }
