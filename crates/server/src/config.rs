@@ -49,7 +49,7 @@ pub const MIN_SECRET_CHARS: usize = 32;
 const OPEN_TO_CLIENTS: &str = "anyone who can reach a node can read and write all data under /kv; to require client tokens, set client_auth \
     to \"token\"";
 
-/// The contents of a `nodes.json`, with defaults applied.
+/// The contents of a `nodes.json` configuration file, with defaults applied.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct ClusterConfig {
@@ -92,8 +92,8 @@ pub struct ClusterConfig {
     pub max_in_flight: usize,
     /// The maximum number of open client connections.
     pub max_connections: usize,
-    /// The maximum number of promises that a node stores. A promise is a replica's commitment, made
-    /// for a conditional write, to reject older writes of a key.
+    /// The maximum number of Paxos promises that a node stores. A promise is a replica's
+    /// commitment, made for a conditional write, to reject older writes of a key.
     pub max_promises: usize,
     /// How far a version's timestamp may be ahead of a node's clock, in milliseconds.
     pub max_clock_skew_ms: u64,
@@ -239,7 +239,7 @@ impl ClusterConfig {
         load::fields(path.as_ref())
     }
 
-    /// Parses the text of a `nodes.json`. Paths in it are relative to the working directory.
+    /// Parses the text of a `nodes.json` file. Paths in it are relative to the working directory.
     ///
     /// # Errors
     /// See [`load`](Self::load).
@@ -309,8 +309,8 @@ impl ClusterConfig {
         values::check_local(addr)
     }
 
-    /// Checks for mistakes that can only be corrected before the cluster has data. `source` is the path to show in
-    /// errors.
+    /// Checks a new cluster's configuration for mistakes that cannot be corrected once the cluster
+    /// holds data. `source` is the path to show in errors.
     ///
     /// # Errors
     /// [`ConfigErrors`] lists zone names that differ only in letter case, spaces or Unicode form, and zone names with

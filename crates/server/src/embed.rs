@@ -51,9 +51,9 @@ impl EmbeddedNode {
         .await
     }
 
-    /// Starts a node like [`start`](Self::start), but with full control over its options. `options`
-    /// builds them, and is called again whenever the node restarts itself with a new incarnation
-    /// number.
+    /// Starts a node like [`start`](Self::start), but with full control over its options. The
+    /// `options` closure is called at startup, and again whenever the node restarts itself with a
+    /// new incarnation number.
     ///
     /// # Errors
     /// [`ServeError`] if it cannot start.
@@ -79,23 +79,25 @@ impl EmbeddedNode {
         Ok(node)
     }
 
-    /// The address that the node listens on; `None` while it is not running.
+    /// Returns the address that the node listens on, or `None` if the node is not running.
     #[must_use]
     pub fn addr(&self) -> Option<SocketAddr> {
         self.running.borrow().as_ref().map(|running| running.addr)
     }
 
-    /// Executes a command. Returns `None`, and starts nothing, if the node has ended or is restarting.
+    /// Starts executing a command on behalf of `principal`, and returns a future for the reply.
+    /// Returns `None` without executing the command if the node has stopped or is restarting.
     pub fn execute(&self, principal: &Principal, command: Command) -> Option<PendingReply> {
         self.with_handle(|handle| handle.execute(principal, command).detached())
     }
 
-    /// Reads the state of the node; `None` while it is not running. See [`Handle::inspect`].
+    /// Calls `inspect` with the node's state and returns the result, or `None` if the node is not
+    /// running. See [`Handle::inspect`].
     pub fn inspect<T>(&self, inspect: impl FnOnce(&Node) -> T) -> Option<T> {
         self.with_handle(|handle| handle.inspect(inspect))
     }
 
-    /// Drains the requests in progress, and stops the node.
+    /// Waits for the requests in progress to finish, and then stops the node.
     ///
     /// # Errors
     /// [`ServeError`] if the node had already failed, or did not shut down cleanly.

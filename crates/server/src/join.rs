@@ -46,16 +46,16 @@ impl JoinInfo {
         Some(Self { founding, fingerprint, epoch: Epoch::clone(&state.epoch), required_auth })
     }
 
-    /// Which kinds of callers (clients, operators) must authenticate to the member. `None` if the
-    /// member's release is too old to report this, or if the information was loaded from disk with
-    /// [`kept`](Self::kept).
+    /// Which kinds of callers (clients, operators) must authenticate to the cluster member that
+    /// supplied this information. `None` if that member's release is too old to report this, or if
+    /// the information was loaded from disk with [`kept`](Self::kept).
     #[must_use]
     pub const fn required_auth(&self) -> Option<RequiredAuth> {
         self.required_auth
     }
 
-    /// Loads the copy that a node saved in its data directory, so that it can restart without
-    /// contacting a member. Returns `None` if there is no valid copy.
+    /// Loads the join information that a node saved in its data directory, so that it can restart
+    /// without contacting a member. Returns `None` if there is no valid copy.
     #[must_use]
     pub fn kept(data_dir: &Path) -> Option<Self> {
         Self::from_json(&serde_json::from_slice(&fs::read(data_dir.join(FILE)).ok()?).ok()?)

@@ -14,7 +14,7 @@ use std::{
     time::Duration,
 };
 
-/// The size of a node's log queue, enough for about 2,000 lines.
+/// The size of a node's log queue in bytes, enough for about 2,000 lines.
 pub const MAX_QUEUED_BYTES: usize = 256 << 10;
 
 /// The delay before retrying a write that returned `WouldBlock`.
@@ -22,7 +22,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(10);
 
 static DROPPED_LINES: AtomicU64 = AtomicU64::new(0);
 
-/// The number of lines dropped by all queues in this process.
+/// The number of log lines dropped by all log queues in this process.
 #[must_use]
 pub fn dropped_lines() -> u64 {
     DROPPED_LINES.load(Relaxed)
@@ -71,8 +71,8 @@ impl LogQueue {
         self.0.lock().dropped
     }
 
-    /// Waits until all queued lines have been written. `patience` is a timeout: the call gives up
-    /// if the queue makes no progress for that long. Returns whether the queue was emptied.
+    /// Waits until all queued lines have been written. The call times out if no line is written for
+    /// the duration `patience`. Returns whether the queue was emptied.
     pub fn flush(&self, patience: Duration) -> bool {
         let mut state = self.0.lock();
         while state.is_writing || !state.lines.is_empty() {

@@ -76,11 +76,11 @@ pub enum ServeError {
 pub enum Ended {
     /// The `shutdown` future completed.
     Stopped,
-    /// The node's data is older than its peers remember, for example because an old copy was
-    /// restored. The string describes the evidence.
+    /// The node has lost recent writes that its peers know it once had, for example because its
+    /// data directory was replaced with an old copy. The string describes the evidence.
     ///
-    /// Run the node again. It then starts a new incarnation, which does not count toward quorums
-    /// until it has been rebuilt from its peers.
+    /// Run the node again. It then starts with a new incarnation number, and does not count toward
+    /// quorums until it has been rebuilt from its peers.
     ToBeginAnew(String),
 }
 

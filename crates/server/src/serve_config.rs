@@ -17,7 +17,7 @@ pub struct ServeConfig {
     /// Overrides the listening address in the configuration. Port 0 selects a free port.
     pub listen: Option<SocketAddr>,
     /// The address that this node advertises to its peers. It is required for a node that the
-    /// configuration does not list, and overrides the address of one that it does list.
+    /// configuration does not list, and overrides the configured address of a listed node.
     pub join_as: Option<Address>,
     /// Overrides this node's `peer_addr` in the configuration.
     pub peer_addr: Option<Address>,
@@ -29,7 +29,7 @@ pub struct ServeConfig {
     /// addresses of the others from it, so it finds a cluster whose nodes have all moved.
     pub member: Option<String>,
     /// The cluster description that was [fetched](JoinInfo::fetch) from a member. It
-    /// [completes](JoinInfo::complete) the configuration of a joining node.
+    /// [supplies](JoinInfo::complete) the node list and quorum sizes of a joining node.
     pub join: Option<JoinInfo>,
     /// Whether the cluster currently requires clients and operators to authenticate. The node fails
     /// to start if its own configuration is less strict.
@@ -37,8 +37,8 @@ pub struct ServeConfig {
     /// The value is saved in the data directory for later starts. If this is `None`, the node uses
     /// [`JoinInfo::required_auth`], or else the saved value.
     pub required_auth: Option<RequiredAuth>,
-    /// The certificates from [`ClusterConfig::load_tls`]. If `None`, they are loaded once at
-    /// startup.
+    /// The certificates from [`ClusterConfig::load_tls`]. If `None`, the node loads them itself,
+    /// once, at startup.
     pub tls: Option<Tls>,
     /// Tokens and secrets that can be replaced while the node runs. If `None`, those in the
     /// configuration are used.

@@ -31,8 +31,8 @@ pub trait Backend: Send + Sync + 'static {
     /// Coordinates a client's request.
     fn client(&self, request: ClientRequest) -> oneshot::Receiver<ClientReply>;
 
-    /// Like [`client`](Self::client), with a trace id for the log lines of all nodes that take
-    /// part. The default implementation ignores the id.
+    /// Coordinates a client's request like [`client`](Self::client), and attaches a trace id that
+    /// appears in the logs of all nodes involved. The default implementation ignores the id.
     fn client_in_trace(
         &self,
         request: ClientRequest,
@@ -41,7 +41,7 @@ pub trait Backend: Send + Sync + 'static {
         self.client(request)
     }
 
-    /// Whether the cluster has been upgraded far enough to support [conditional
+    /// Whether the cluster has been upgraded to a feature level that supports [conditional
     /// writes](Self::client_if).
     fn has_conditions(&self) -> bool {
         false
@@ -57,8 +57,8 @@ pub trait Backend: Send + Sync + 'static {
         oneshot::channel().1
     }
 
-    /// Whether the cluster has been upgraded far enough to support values with an expiry time or a
-    /// media type.
+    /// Whether the cluster has been upgraded to a feature level that supports values with an expiry
+    /// time or a media type.
     fn has_expiry(&self) -> bool {
         false
     }
@@ -90,7 +90,8 @@ pub trait Backend: Send + Sync + 'static {
         }
     }
 
-    /// Completes when the key may have changed, or when the request times out.
+    /// Starts a long poll. The returned channel receives a value when the key may have changed, or
+    /// when the request times out.
     fn wait_for_change(&self, request: WaitRequest) -> oneshot::Receiver<()> {
         let _ = request;
         oneshot::channel().1
@@ -106,10 +107,10 @@ pub trait Backend: Send + Sync + 'static {
     fn local(&self, request: quorate_node::Request) -> oneshot::Receiver<quorate_node::Response>;
 
     /// Returns up to `limit` of this node's keys after `after`, in token order and including
-    /// tombstones. The values are not used and may be left empty.
+    /// tombstones. The implementation may leave the values empty, because the caller ignores them.
     ///
     /// # Errors
-    /// A [`Refusal`] if the node cannot list them now.
+    /// A [`Refusal`] if the node cannot list its keys at the moment.
     fn keys(&self, after: Option<Key>, limit: usize) -> Result<KeysPage, Refusal>;
 
     /// Returns the given status page as a JSON object.
@@ -149,7 +150,8 @@ pub trait Backend: Send + Sync + 'static {
     /// another node of the cluster.
     fn declare_gone(&self, node: NodeId);
 
-    /// Schedules anti-entropy with all other replicas, and returns how many there are.
+    /// Schedules anti-entropy (comparison and repair of records) with all other replicas, and
+    /// returns the number of those replicas.
     fn compare_replicas(&self) -> usize {
         0
     }
@@ -169,7 +171,8 @@ pub trait Backend: Send + Sync + 'static {
         receiver
     }
 
-    /// The members that clients should use instead, if this node is not a member.
+    /// If this node is not a member of the cluster, returns the members that clients should use
+    /// instead. Returns `None` otherwise.
     fn elsewhere(&self) -> Option<Elsewhere> {
         None
     }
@@ -193,7 +196,7 @@ pub trait Backend: Send + Sync + 'static {
         Err("this application does not support layout changes".to_owned())
     }
 
-    /// Aborts the layout change with the given epoch.
+    /// Aborts the membership change with the given epoch number.
     ///
     /// # Errors
     /// A message for the operator if the change cannot be aborted.
@@ -219,20 +222,22 @@ pub trait Backend: Send + Sync + 'static {
         self.settings().quorum
     }
 
-    /// The old and new owners of keys while a layout change is in progress, which are reported in
-    /// the receipts of requests. The weak reference stays valid until that change ends.
+    /// Returns the old and new owners of keys during a membership change, or `None` if no change is
+    /// in progress. The server uses them to describe a request's quorum in its response. The weak
+    /// reference stays valid until the change ends.
     fn layout_change(&self) -> Option<Weak<Placement>> {
         None
     }
 
-    /// The currently valid tokens, or `None` to use those in the [`settings`](Self::settings).
+    /// Returns the access tokens that are currently valid, or `None` if the server should use those
+    /// in the [`settings`](Self::settings).
     fn access(&self) -> Option<Arc<Access>> {
         None
     }
 
-    /// Whether the node is about to stop. While it is, `/ready` returns `503` and every connection
-    /// closes after its next response, so that load balancers move traffic away before the listener
-    /// closes.
+    /// Whether the node is about to stop. During that time, `/ready` returns `503` and every
+    /// connection closes after its next response, so that load balancers move traffic away before
+    /// the listener closes.
     fn is_stopping(&self) -> bool {
         false
     }

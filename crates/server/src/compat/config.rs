@@ -12,7 +12,8 @@ use crate::config::{
 };
 use crate::http::ClientToken;
 
-/// The contents of a `nodes.json` that uses only IP addresses, with defaults applied.
+/// The contents of a `nodes.json` configuration file that uses only IP addresses, with defaults
+/// applied.
 ///
 /// Undocumented fields have the same meaning as in [`ClusterConfig`].
 #[deprecated = "use `ClusterConfig`, which supports host names, restricted tokens and all newer settings"]
@@ -73,7 +74,7 @@ impl Config {
         ClusterConfig::load(path)?.try_into()
     }
 
-    /// Parses the text of a `nodes.json`. Paths in it are relative to the working directory.
+    /// Parses the text of a `nodes.json` file. Paths in it are relative to the working directory.
     ///
     /// # Errors
     /// See [`load`](Self::load).

@@ -15,8 +15,9 @@ impl EmbeddedNode {
         self.inspect(|node| node.can_read(replicas)).unwrap_or(false)
     }
 
-    /// Starts a request; see [`execute`](Self::execute). If the node stops before it replies, the
-    /// returned channel is closed without a value.
+    /// Starts a request like [`execute`](Self::execute), and returns a channel for the reply, or
+    /// `None` if the node is not running. If the node stops before it replies, the channel is
+    /// closed without a value.
     #[must_use]
     #[deprecated = "use `execute`"]
     pub fn request(&self, mut request: ClientRequest) -> Option<oneshot::Receiver<ClientReply>> {

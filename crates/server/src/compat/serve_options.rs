@@ -19,7 +19,8 @@ pub struct ServeOptions {
     pub data_dir: PathBuf,
     /// Overrides the listening address in the configuration.
     pub listen: Option<SocketAddr>,
-    /// The certificates from [`Config::load_tls`]. If `None`, they are loaded once at startup.
+    /// The certificates from [`Config::load_tls`]. If `None`, the node loads them itself, once, at
+    /// startup.
     pub tls: Option<Tls>,
     /// The number of threads that handle requests; at least 1.
     pub threads: usize,

@@ -37,19 +37,21 @@ impl ClusterNode {
         }
     }
 
-    /// Returns the address that peers connect to: `peer_addr`, or else `addr`.
+    /// Returns the address that peers connect to: `peer_addr` if it is set, and otherwise `addr`.
     #[must_use]
     pub fn dialled(&self) -> &Address {
         self.peer_addr.as_ref().unwrap_or(&self.addr)
     }
 
-    /// Returns the address that clients connect to: `client_addr`, or else `addr`.
+    /// Returns the address that clients connect to: `client_addr` if it is set, and otherwise
+    /// `addr`.
     #[must_use]
     pub fn served_at(&self) -> &Address {
         self.client_addr.as_ref().unwrap_or(&self.addr)
     }
 
-    /// Returns the address that operators connect to: `admin_addr`, or else `addr`.
+    /// Returns the address that operators connect to: `admin_addr` if it is set, and otherwise
+    /// `addr`.
     #[must_use]
     pub fn operated_at(&self) -> &Address {
         self.admin_addr.as_ref().unwrap_or(&self.addr)

@@ -68,8 +68,9 @@ pub fn shown_record(key: &Key, record: &Record) -> Map<String, Value> {
     json::shown_record(key, record)
 }
 
-/// Scans the stream made of `pieces`. Returns the index of the first ambiguous request, if any, and
-/// the number of requests whose headers were parsed completely.
+/// Scans a stream of HTTP requests that arrives in the chunks `pieces`. Returns the index of the
+/// first request that HTTP parsers could interpret in different ways, if any, and the number of
+/// requests whose headers were parsed completely.
 pub fn scan<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> (Option<u64>, u64) {
     connection::scan(pieces)
 }

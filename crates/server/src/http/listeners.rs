@@ -6,12 +6,13 @@ use super::admit::Class;
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Listeners {
-    /// Serves clients, and also peers and operators unless they have their own listener.
+    /// The main listener. It serves clients, and also peers and operators unless they have their
+    /// own listeners.
     pub main: TcpListener,
-    /// A separate listener for the other nodes.
+    /// A separate listener for the other nodes, or `None` if they use the main listener.
     pub peers: Option<TcpListener>,
-    /// A separate listener for operators and monitoring. It also serves the client API, because the
-    /// web UI uses both.
+    /// A separate listener for operators and monitoring, or `None` if they use the main listener.
+    /// It also serves the client API, which the web UI needs.
     pub operators: Option<TcpListener>,
     /// Whether the caller holds no other file descriptor for these sockets. If so, shutdown may
     /// disable them permanently before closing them.

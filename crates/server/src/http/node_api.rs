@@ -117,7 +117,8 @@ impl Elsewhere {
 #[non_exhaustive]
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct NodeChanges {
-    /// The epoch that the change was planned against, or `None` for the current epoch.
+    /// The epoch (version number) of the layout that the change was planned against, or `None` for
+    /// the current layout.
     pub on_epoch: Option<u64>,
     /// The nodes to add.
     pub add: Vec<NodeId>,
@@ -125,19 +126,20 @@ pub struct NodeChanges {
     pub remove: Vec<NodeId>,
     /// The nodes to remove whose data is permanently lost.
     pub lost: Vec<NodeId>,
-    /// New weights of nodes.
+    /// The new weight of each node whose weight changes.
     pub weights: Vec<(NodeId, f64)>,
-    /// New zones of nodes. An empty string clears the zone.
+    /// The new zone of each node whose zone changes. An empty string clears the zone.
     pub zones: Vec<(NodeId, String)>,
-    /// The new replication factor: the number of nodes that own each key.
+    /// The new replication factor: the number of nodes that own each key. `None` leaves it
+    /// unchanged.
     pub n: Option<usize>,
     /// The new read quorum. Defaults to a majority if only `n` changes.
     pub r: Option<usize>,
     /// The new write quorum. Defaults to a majority if only `n` changes.
     pub w: Option<usize>,
-    /// Apply the change even if the remaining nodes are not a majority.
+    /// Whether to apply the change even if the remaining nodes are not a majority.
     pub is_forced: bool,
-    /// Dry run: only report which data would move.
+    /// Whether this is a dry run, which only reports the data that would move.
     pub is_plan: bool,
 }
 
@@ -166,7 +168,7 @@ pub enum DebugPage {
     },
     /// `/debug/peers`: the state of each peer.
     Peers,
-    /// `/admin/status`: this node and its peers in one page.
+    /// `/admin/status`: the status of this node and its peers.
     Status,
     /// `/admin/convergence`: which of this node's ranges are in sync with each peer.
     Convergence,

@@ -11,8 +11,8 @@ use quorate_transport::Tls;
 /// The settings of a node's HTTP interface.
 #[derive(Clone)]
 pub struct HttpSettings {
-    /// This node's id. It appears in a write's receipt if this node, as the coordinator, stores a
-    /// hint for a replica.
+    /// This node's id. It appears in the response to a write if this node, as the coordinator,
+    /// stores a hint for a replica.
     pub node: NodeId,
     /// All nodes of the cluster, including this one. A request whose `hint_for` parameter names any
     /// other node is rejected.
@@ -21,7 +21,7 @@ pub struct HttpSettings {
     pub quorum: Quorum,
     /// The default timeout, for requests that do not specify one.
     pub timeout: Duration,
-    /// The maximum size of a value.
+    /// The maximum size of a value, in bytes.
     pub max_value_bytes: usize,
     /// The maximum number of concurrent client and peer requests. Further ones get `503`.
     pub max_in_flight: usize,
@@ -68,8 +68,8 @@ pub struct HttpLimits {
     /// How long a write may be blocked because the client is not reading the response.
     pub write_timeout: Duration,
     /// How long the body of a rejected request is drained, so that the client receives the error
-    /// response. A connection that is being closed to make room gets the same time to finish,
-    /// unless new connections are waiting to be accepted.
+    /// response. A connection that is being closed to make room for a new one gets the same time to
+    /// finish, unless new connections are waiting to be accepted.
     pub linger: Duration,
     /// The maximum number of bytes drained from the body of a rejected request.
     pub linger_bytes: usize,

@@ -44,12 +44,15 @@ pub(crate) struct Description {
 }
 
 impl JoinInfo {
-    /// Returns the description that a node with the data directory `dir` starts with: the [saved](Self::kept) one, or else one
-    /// [fetched](Self::fetch) from `member`. Returns `None` if that fails but the directory has its own layout, as it does after
-    /// a restore.
+    /// Returns the cluster description that a joining node needs at startup. This is the copy
+    /// [saved](Self::kept) in the data directory `dir` if there is one, and is otherwise
+    /// [fetched](Self::fetch) from `member`.
+    ///
+    /// Returns `None` if the request to `member` fails but `dir` already contains the cluster's
+    /// layout, as it does after a restore.
     ///
     /// # Errors
-    /// [`JoinError`].
+    /// [`JoinError`] if the description is needed and cannot be fetched.
     pub async fn for_start(
         dir: &Path,
         member: &str,
@@ -73,7 +76,8 @@ impl JoinInfo {
     /// authenticated with the secret, operator token or certificate that `config` has for node `id`.
     ///
     /// # Errors
-    /// [`JoinError`].
+    /// [`JoinError`] if the settings are invalid, the request fails, or the member does not support
+    /// joining.
     pub async fn fetch(
         member: &str,
         id: NodeId,
