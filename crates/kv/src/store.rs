@@ -81,7 +81,7 @@ pub enum StoreError {
     /// The value is larger than 8 MiB.
     #[error("the value has {bytes} bytes, and the limit is {MAX_VALUE_BYTES}")]
     ValueTooLong {
-        /// The length of the value.
+        /// The length of the value, in bytes.
         bytes: usize,
     },
     /// The record on the disk is damaged. Writing the key again repairs it.
@@ -113,7 +113,7 @@ impl Store {
     /// not be present.
     ///
     /// # Errors
-    /// [`OpenError`].
+    /// [`OpenError`] if the directory is in use, belongs to a cluster node, or cannot be accessed.
     pub fn open(dir: impl AsRef<Path>) -> Result<Self, OpenError> {
         let dir = dir.as_ref();
         let lock = lock_dir(dir)?;
@@ -155,10 +155,10 @@ impl Store {
         self.inner.write(&key, Some(Bytes::copy_from_slice(value)))
     }
 
-    /// Reads the value of a key; `None` if the key is absent.
+    /// Reads the value of a key. Returns `None` if the key is absent.
     ///
     /// # Errors
-    /// [`StoreError`].
+    /// [`StoreError`] if the key is invalid or its record cannot be read.
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>, StoreError> {
         let found = self.inner.engine.get(&to_key(key.as_ref())?)?;
         Ok(found.and_then(|record| record.value))
@@ -172,7 +172,7 @@ impl Store {
         self.inner.write(&to_key(key.as_ref())?, None)
     }
 
-    /// Iterates over all keys with their values, unsorted.
+    /// Iterates over all keys and their values, in no particular order.
     ///
     /// This is not a snapshot: writes may run concurrently. A key that exists throughout the
     /// iteration is returned exactly once, with one of the values it had during that time.
@@ -278,7 +278,7 @@ impl Clock {
     }
 }
 
-/// The iterator of [`Store::iter`].
+/// The iterator returned by [`Store::iter`].
 pub struct Iter<'a> {
     store: &'a Store,
     after: Option<Key>,

@@ -16,8 +16,8 @@ use super::{StartError, error::Cause};
 
 /// The configuration of an embedded node and its cluster.
 ///
-/// The nodes that a cluster is created with must all be given the same list of nodes. Every node,
-/// including any that joins later, needs the same secret.
+/// A cluster's initial nodes must all be given the same list of nodes. Every node, including any
+/// that joins later, needs the same secret.
 #[derive(Clone, Debug)]
 pub struct Config {
     id: String,
@@ -43,8 +43,8 @@ impl Config {
     }
 
     /// Configures the node `id` as one of a cluster's initial nodes. `nodes` lists the id and
-    /// address of every initial node; after nodes were added or removed, it may list the current
-    /// ones instead. Each key has up to three replicas.
+    /// address of every initial node; if nodes have been added or removed since, it may list the
+    /// current nodes instead. Each key has up to three replicas.
     #[must_use]
     pub fn new<I: Into<String>, A: Into<String>>(
         id: impl Into<String>,
@@ -92,8 +92,9 @@ impl Config {
         Self { secret: Some(Secret::new(text)), ..self }
     }
 
-    /// Makes [`Consistency::Atomic`](crate::Consistency::Atomic) the default of all requests. A key is linearizable if all
-    /// clients use that level for it. Reads and writes then need a majority of the replicas, and take a little longer.
+    /// Makes [`Consistency::Atomic`](crate::Consistency::Atomic) the default for all requests. A
+    /// key is linearizable if all clients use that level for it. Reads and writes then need a
+    /// majority of the replicas, and take a little longer.
     #[must_use]
     pub fn atomic(self) -> Self {
         Self { is_atomic: true, ..self }

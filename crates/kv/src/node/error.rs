@@ -35,12 +35,12 @@ pub enum NodeError {
     /// The key is empty or longer than 1,024 bytes.
     #[error(transparent)]
     Key(#[from] KeyError),
-    /// The value exceeds the limit of the cluster.
+    /// The value exceeds the cluster's size limit.
     #[error("the value has {bytes} bytes, and the limit is {limit_bytes}")]
     ValueTooLong {
-        /// The length of the value.
+        /// The length of the value, in bytes.
         bytes: usize,
-        /// The maximum length.
+        /// The maximum length of a value, in bytes.
         limit_bytes: usize,
     },
     /// The request timed out because too few replicas were available. Nothing was written. The

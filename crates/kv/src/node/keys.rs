@@ -7,8 +7,8 @@ use quorate_record::Key;
 
 use super::{Node, NodeError};
 
-/// The stream of [`ListedKey`](crate::ListedKey)s that [`Node::list`] returns. It has the methods of
-/// [`quorate_client::KeyStream`], and ends after the first [`NodeError`].
+/// The stream of [`ListedKey`](crate::ListedKey) items that [`Node::list`] returns. It has the
+/// methods of [`quorate_client::KeyStream`], and ends after the first [`NodeError`].
 pub type KeyStream<'a> = quorate_client::KeyStream<'a, Node>;
 
 impl Node {

@@ -44,7 +44,7 @@ impl Node {
     /// Starts a node, and waits until it listens for its peers. The data directory `dir` is created if it does not exist.
     ///
     /// # Errors
-    /// [`StartError`].
+    /// [`StartError`] if the node cannot start.
     pub async fn start(dir: impl AsRef<Path>, config: Config) -> Result<Self, StartError> {
         let dir = dir.as_ref();
         let options = config.resolve(dir).await?;
@@ -55,13 +55,15 @@ impl Node {
         Ok(Self { node, is_atomic: config.is_atomic })
     }
 
-    /// The address at which peers, HTTP clients and the `quorate` command reach this node; `None` while it is not running.
+    /// Returns the address at which peers, HTTP clients and the `quorate` command reach this node,
+    /// or `None` if the node is not running.
     #[must_use]
     pub fn addr(&self) -> Option<SocketAddr> {
         self.node.addr()
     }
 
-    /// Waits for open requests to finish, and stops the node. Dropping the node does the same in the background.
+    /// Waits for requests in progress to finish, and stops the node. Dropping the node does the
+    /// same in the background.
     ///
     /// # Errors
     /// [`StartError::Node`] if the node had already failed.

@@ -33,9 +33,9 @@ pub struct Found {
 pub struct FoundContent {
     /// The value and its version.
     pub found: Found,
-    /// When the value expires, in milliseconds since the Unix epoch.
+    /// When the value expires, in milliseconds since the Unix epoch, or `None` if it never expires.
     pub expires_ms: Option<u64>,
-    /// The media type that the value was written with.
+    /// The media type that the value was written with, if any.
     pub media_type: Option<MediaType>,
 }
 
@@ -52,7 +52,7 @@ pub enum Change {
 }
 
 impl Node {
-    /// Reads the value of a key; `None` if the key is absent.
+    /// Reads the value of a key. Returns `None` if the key is absent.
     ///
     /// # Errors
     /// [`NodeError`], but never [`NodeError::Indeterminate`].
@@ -65,7 +65,7 @@ impl Node {
     /// version, expiry time and media type.
     ///
     /// # Errors
-    /// Like [`get`](Self::get).
+    /// The same as for [`get`](Self::get).
     pub async fn get_content(
         &self,
         key: impl AsRef<[u8]>,
@@ -81,7 +81,8 @@ impl Node {
     /// Intermediate values may be skipped. To follow a key, call this again with the version that it returned.
     ///
     /// # Errors
-    /// Like [`get`](Self::get). [`NodeError::Unavailable`] is returned only when the timeout has passed.
+    /// The same as for [`get`](Self::get). [`NodeError::Unavailable`] is returned only when the
+    /// timeout has passed.
     pub async fn wait_for_change(
         &self,
         key: impl AsRef<[u8]>,

@@ -13,7 +13,7 @@ use super::{Node, NodeError, execute::to_key};
 pub struct Written {
     /// The version of the write.
     pub version: Version,
-    /// When the value expires, in milliseconds since the Unix epoch.
+    /// When the value expires, in milliseconds since the Unix epoch, or `None` if it never expires.
     pub expires_ms: Option<u64>,
 }
 
@@ -25,7 +25,7 @@ pub enum Conditional {
     Written(Written),
     /// The condition did not hold, and nothing was written.
     Refused {
-        /// The version of the current value; `None` if the key is absent.
+        /// The version of the key's current value, or `None` if the key is absent.
         current: Option<Version>,
     },
 }
@@ -34,7 +34,7 @@ impl Node {
     /// Writes a value, and returns its version.
     ///
     /// # Errors
-    /// [`NodeError`].
+    /// [`NodeError`] if the write fails.
     pub async fn put(
         &self,
         key: impl AsRef<[u8]>,
@@ -48,7 +48,7 @@ impl Node {
     /// a time to live and a media type.
     ///
     /// # Errors
-    /// [`NodeError`].
+    /// [`NodeError`] if the write fails.
     pub async fn put_content(
         &self,
         key: impl AsRef<[u8]>,
@@ -61,7 +61,7 @@ impl Node {
     /// Deletes a key, whether or not it exists, and returns the version of the delete.
     ///
     /// # Errors
-    /// [`NodeError`].
+    /// [`NodeError`] if the delete fails.
     pub async fn delete(&self, key: impl AsRef<[u8]>) -> Result<Version, NodeError> {
         Ok(self.delete_with(key, &PutOptions::default()).await?.version)
     }
@@ -69,7 +69,7 @@ impl Node {
     /// Deletes a key like [`delete`](Self::delete), but takes options.
     ///
     /// # Errors
-    /// [`NodeError`].
+    /// [`NodeError`] if the delete fails.
     pub async fn delete_with(
         &self,
         key: impl AsRef<[u8]>,
@@ -94,10 +94,11 @@ impl Node {
         self.write_if(put(key, &value.into())?, Some(Condition::Absent), options).await
     }
 
-    /// Writes a value if the current one has the version `expected`. See also [`create`](Self::create).
+    /// Writes a value only if the key's current value has the version `expected`. See also
+    /// [`create`](Self::create).
     ///
     /// # Errors
-    /// Like [`create`](Self::create).
+    /// The same as for [`create`](Self::create).
     pub async fn replace(
         &self,
         key: impl AsRef<[u8]>,
@@ -112,7 +113,7 @@ impl Node {
     /// Deletes a key if its value has the version `expected`. See also [`create`](Self::create).
     ///
     /// # Errors
-    /// Like [`create`](Self::create).
+    /// The same as for [`create`](Self::create).
     pub async fn delete_if(
         &self,
         key: impl AsRef<[u8]>,
