@@ -30,11 +30,12 @@ pub struct BatchResult {
     /// The version that was read or written. If a condition failed, this is the key's current
     /// version.
     pub version: Option<Version>,
-    /// The value that was read.
+    /// The value that was read, or `None` if the operation was not a read that found one.
     pub value: Option<Bytes>,
-    /// The media type that the value was written with.
+    /// The media type that the value was written with, if any.
     pub media_type: Option<MediaType>,
-    /// The time at which the value expires, in milliseconds since the Unix epoch.
+    /// The time at which the value expires, in milliseconds since the Unix epoch, or `None` if it
+    /// never expires.
     pub expires_ms: Option<u64>,
     /// The error description, if the operation failed.
     pub detail: Option<String>,
@@ -43,19 +44,19 @@ pub struct BatchResult {
 }
 
 impl BatchItem {
-    /// Reads a value.
+    /// Creates an operation that reads the value of `key`.
     #[must_use]
     pub fn get(key: &[u8]) -> Self {
         Self::new("get", key)
     }
 
-    /// Deletes a key.
+    /// Creates an operation that deletes `key`.
     #[must_use]
     pub fn delete(key: &[u8]) -> Self {
         Self::new("delete", key)
     }
 
-    /// Writes a value.
+    /// Creates an operation that writes `content` to `key`.
     pub fn put(key: &[u8], content: impl Into<Content>) -> Self {
         let Content { value, expiry, media_type } = content.into();
         let item = Self::new("put", key).with("value", STANDARD.encode(value));

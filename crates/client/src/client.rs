@@ -122,8 +122,8 @@ impl Client {
         Ok(Self { members, options, quorums: Quorums::default() })
     }
 
-    /// Sets the consistency level and quorums of all reads, writes, batches and waits. The options
-    /// of a call override them field by field.
+    /// Sets the default consistency level and quorums for all of this client's requests. Any option
+    /// that is set on an individual call overrides the corresponding default.
     ///
     /// Nodes reject a conditional write unless these settings allow atomic consistency with
     /// majority quorums.
@@ -141,7 +141,8 @@ impl Client {
         Self { quorums, ..self }
     }
 
-    /// The settings from [`with_quorums`](Self::with_quorums).
+    /// Returns the default consistency level and quorums that were set with
+    /// [`with_quorums`](Self::with_quorums).
     #[must_use]
     pub const fn quorums(&self) -> Quorums {
         self.quorums
@@ -375,7 +376,8 @@ impl Client {
     }
 
     /// Returns one page of the keys stored locally on the node at `addr`, including deleted keys.
-    /// Pages follow ring order, starting after the key `after`.
+    /// Pages are ordered by key hash. The page starts after the key `after`, or at the beginning if
+    /// that is `None`.
     ///
     /// If the cluster has a secret, this call requires it as the
     /// [`operator_token`](ClientOptions::operator_token).

@@ -37,11 +37,12 @@ pub(crate) enum Expiry {
 #[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FoundContent {
-    /// The value, its version and the receipt.
+    /// The value, its version and a summary of the quorum that served the read.
     pub found: Found,
-    /// The time at which the value expires, in milliseconds since the Unix epoch.
+    /// The time at which the value expires, in milliseconds since the Unix epoch, or `None` if it
+    /// never expires.
     pub expires_ms: Option<u64>,
-    /// The media type that the value was written with.
+    /// The media type that the value was written with, if any.
     pub media_type: Option<MediaType>,
 }
 

@@ -11,7 +11,8 @@ pub enum ClientError {
     Indeterminate {
         /// A description of the failure.
         detail: String,
-        /// How close the write came to its quorum, if the node reported that.
+        /// The number of acknowledgements that the write received and needed, or `None` if the node
+        /// did not report them.
         acks: Option<Acks>,
     },
     /// The write succeeded, but it asked to [wait for all
@@ -26,7 +27,8 @@ pub enum ClientError {
     Rejected {
         /// A description of the failure.
         detail: String,
-        /// How close the write came to its quorum, if the node reported that.
+        /// The number of acknowledgements that the write received and needed, or `None` if the node
+        /// did not report them.
         acks: Option<Acks>,
     },
     /// No node could be reached, or too few replicas responded to a read. No data was changed.
@@ -34,7 +36,8 @@ pub enum ClientError {
     Unavailable {
         /// A description of the failure.
         detail: String,
-        /// How close the read came to its quorum, if the node reported that.
+        /// The number of responses that the read received and needed, or `None` if the node did not
+        /// report them.
         acks: Option<Acks>,
     },
     /// No response arrived within the timeout. No data was changed: a write that times out after it

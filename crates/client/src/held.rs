@@ -15,7 +15,7 @@ pub struct HeldKeys {
     /// The keys on this page, in no particular order.
     pub keys: Vec<(Key, HeldKey)>,
     /// The key to pass as `after` to get the next page, or `None` if this is the last page. It is
-    /// this page's last key in ring order.
+    /// this page's last key in key hash order.
     pub next: Option<Key>,
 }
 

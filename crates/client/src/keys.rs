@@ -68,7 +68,7 @@ pub trait PageSource {
 #[doc(hidden)]
 pub struct KeyPage {
     pub keys: Vec<(Key, Version)>,
-    /// The key after which the next page starts; `None` on the last page.
+    /// The key after which the next page starts, or `None` if this is the last page.
     pub next: Option<Key>,
     pub is_complete: bool,
     pub unreached: Vec<String>,
@@ -141,7 +141,7 @@ impl<'a, S: PageSource> KeyStream<'a, S> {
         self.is_complete
     }
 
-    /// The ids of the nodes that failed to respond for any page so far.
+    /// The ids of the nodes that have failed to respond to at least one page request so far.
     pub fn unreached(&self) -> impl Iterator<Item = &str> {
         self.unreached.iter().map(String::as_str)
     }
