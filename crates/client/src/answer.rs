@@ -67,7 +67,8 @@ impl CallFailure {
         Self { error, retriable, is_node_failure: true, retry_after: None, members: Vec::new() }
     }
 
-    fn of(answer: &HttpAnswer, kind: CallKind, after: Duration) -> Self {
+    /// Creates the failure for a response with an unexpected status.
+    pub(crate) fn of(answer: &HttpAnswer, kind: CallKind, after: Duration) -> Self {
         let problem = serde_json::from_slice::<Value>(&answer.body).unwrap_or_default();
         let number = |field: &str| problem.get(field).and_then(Value::as_u64);
         let acks = number("needed").zip(number("acked"));

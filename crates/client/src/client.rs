@@ -491,6 +491,10 @@ impl Client {
         self.options.timeout
     }
 
+    pub(crate) const fn members(&self) -> &Arc<Members> {
+        &self.members
+    }
+
     pub(crate) fn client_call(&self, method: Method, target: String, body: Bytes) -> HttpCall {
         let token = self.options.token.clone();
         HttpCall { token, ..HttpCall::new(method, target, body) }
@@ -647,7 +651,7 @@ fn halfway(deadline: Instant) -> Instant {
 
 /// Returns a random duration between half of `backoff` and `backoff`. The randomness comes from
 /// `RandomState`, which is good enough for jitter and avoids a dependency.
-fn jittered(backoff: Duration) -> Duration {
+pub(crate) fn jittered(backoff: Duration) -> Duration {
     let share = RandomState::new().build_hasher().finish() % 1024;
     backoff / 2 + (backoff / 2).mul_f64(share as f64 / 1024.0)
 }

@@ -84,6 +84,14 @@ impl Client {
     pub fn list(&self, prefix: &[u8]) -> KeyStream<'_> {
         KeyStream::new(self, prefix)
     }
+
+    pub(crate) async fn fetch_page(&self, target: String) -> Result<KeyPage, ClientError> {
+        let call = self.client_call(Method::GET, target, Bytes::new());
+        let timeout = PAGE_TIMEOUT.max(self.timeout());
+        let answer = self.call(&call, CallKind::Read, Some(timeout)).await?;
+        read(&answer.body)
+            .ok_or_else(|| ClientError::BadAnswer { detail: "expected a list of keys".into() })
+    }
 }
 
 impl PageSource for Client {
@@ -94,16 +102,17 @@ impl PageSource for Client {
         prefix: Bytes,
         after: Option<Key>,
     ) -> Result<KeyPage, ClientError> {
-        let mut target = format!("/keys?prefix={}", percent_encode(&prefix, NON_ALPHANUMERIC));
-        if let Some(after) = after {
-            target += &format!("&after={}", percent_encode(after.as_bytes(), NON_ALPHANUMERIC));
-        }
-        let call = self.client_call(Method::GET, target, Bytes::new());
-        let timeout = PAGE_TIMEOUT.max(self.timeout());
-        let answer = self.call(&call, CallKind::Read, Some(timeout)).await?;
-        read(&answer.body)
-            .ok_or_else(|| ClientError::BadAnswer { detail: "expected a list of keys".into() })
+        self.fetch_page(target(&prefix, after.as_ref())).await
     }
+}
+
+/// The path and query of the page that starts after `after`.
+pub(crate) fn target(prefix: &[u8], after: Option<&Key>) -> String {
+    let mut target = format!("/keys?prefix={}", percent_encode(prefix, NON_ALPHANUMERIC));
+    if let Some(after) = after {
+        target += &format!("&after={}", percent_encode(after.as_bytes(), NON_ALPHANUMERIC));
+    }
+    target
 }
 
 impl<'a, S: PageSource> KeyStream<'a, S> {
@@ -199,7 +208,7 @@ fn read(body: &[u8]) -> Option<KeyPage> {
 
 /// Reads a key from the JSON field `name` or `{name}_base64`. Returns `Some(None)` if neither field
 /// exists, and `None` if the field is malformed.
-fn key(object: &Map<String, Value>, name: &str) -> Option<Option<Key>> {
+pub(crate) fn key(object: &Map<String, Value>, name: &str) -> Option<Option<Key>> {
     let bytes = match (object.get(name), object.get(&format!("{name}_base64"))) {
         (Some(text), _) => text.as_str()?.as_bytes().to_vec(),
         (None, Some(text)) => STANDARD.decode(text.as_str()?).ok()?,

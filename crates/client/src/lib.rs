@@ -47,6 +47,7 @@ mod target;
 #[cfg(feature = "tls")]
 mod tls;
 mod wait;
+mod watch;
 
 pub use batch::{BatchItem, BatchResult};
 pub use client::{Client, Conditional, Found, Written};
@@ -59,6 +60,10 @@ pub use options::{ClientOptions, Consistency, GetOptions, PutOptions, Quorums, R
 #[cfg(feature = "tls")]
 pub use tls::{ClientTls, ClientTlsError};
 pub use wait::Change;
+pub use watch::{
+    FeedChange, FeedItem, Position, PositionError, WatchError, WatchEvent, WatchSource, WatchStart,
+    WatchStream,
+};
 
 /// Compiles the example in the README.
 #[cfg(doctest)]

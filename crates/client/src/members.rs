@@ -146,7 +146,17 @@ impl Members {
     /// Schedules the next discovery for at most a second from now. It runs after the first
     /// successful call from then on.
     pub(crate) fn ask_soon(&self) {
-        let soon = millis(self.since.elapsed() + ASK_SOON);
+        self.ask_within(ASK_SOON);
+    }
+
+    /// Starts a discovery in the background, unless discovery is disabled.
+    pub(crate) fn learn_now(self: &Arc<Self>) {
+        self.ask_within(Duration::ZERO);
+        self.learn_if_due();
+    }
+
+    fn ask_within(&self, delay: Duration) {
+        let soon = millis(self.since.elapsed() + delay);
         let sooner = |due: u64| (due != u64::MAX && due > soon).then_some(soon);
         let _ = self.due_ms.fetch_update(Ordering::Relaxed, Ordering::Relaxed, sooner);
     }

@@ -6,7 +6,8 @@ use std::{
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::{
-    Method, StatusCode,
+    Method, Response, StatusCode,
+    body::Incoming,
     client::conn::http1::SendRequest,
     header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue},
 };
@@ -159,6 +160,21 @@ impl Pool {
                 body: body.to_bytes(),
             });
         }
+    }
+
+    /// Sends a request on a connection of its own, and returns the response without reading its
+    /// body. Dropping the response closes the connection.
+    pub(crate) async fn stream(
+        &self,
+        call: &HttpCall,
+        headers: HeaderMap,
+    ) -> Result<Response<Incoming>, ConnectionError> {
+        let HttpCall { method, target, body, token, .. } = call;
+        let mut request =
+            self.node.request(method.clone(), target, body.clone(), token.as_ref())?;
+        request.headers_mut().extend(headers);
+        let response = self.connect().await?.send_request(request).await;
+        response.map_err(|error| self.node.broken("dropped the connection", &error))
     }
 
     async fn reuse(&self) -> Option<SendRequest<Full<Bytes>>> {

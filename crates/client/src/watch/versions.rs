@@ -1,0 +1,196 @@
+//! The versions that a watch has delivered, which decide whether an event is news.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+    ops::Bound,
+};
+
+use quorate_record::{Key, Version};
+
+use super::{FeedChange, WatchEvent};
+use crate::KeyPage;
+
+/// The number of keys in each of the two generations of recent changes.
+const GENERATION_KEYS: usize = 50_000;
+/// How long an expired key stays in the table of existing keys. It allows for clock skew.
+const EXPIRY_MARGIN_MS: u64 = 60_000;
+
+/// The last delivered version of recently changed keys, and optionally of all existing keys.
+pub(super) struct Versions {
+    recent: BTreeMap<Key, (Version, Kind)>,
+    /// The previous generation of `recent`, which is discarded when `recent` is full again.
+    older: BTreeMap<Key, (Version, Kind)>,
+    /// The keys that the application believes to exist, if the watch lists keys.
+    existing: Option<BTreeMap<Key, Existing>>,
+}
+
+/// Orders the events of one version.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Kind {
+    /// A listing lacked the key. If the version shows up again, the listing had only missed it.
+    Vanished,
+    Put,
+    Deleted,
+}
+
+#[derive(Clone, Copy)]
+struct Existing {
+    version: Version,
+    expires_ms: Option<u64>,
+}
+
+impl Versions {
+    pub(super) fn new(tracks_existing: bool) -> Self {
+        let existing = tracks_existing.then(BTreeMap::new);
+        Self { recent: BTreeMap::new(), older: BTreeMap::new(), existing }
+    }
+
+    /// Returns the event for a change, unless the change is a duplicate or outdated.
+    pub(super) fn changed(&mut self, change: FeedChange) -> Option<WatchEvent> {
+        let FeedChange { key, version, is_deleted, expires_ms } = change;
+        let kind = if is_deleted { Kind::Deleted } else { Kind::Put };
+        if self.delivered(&key) >= Some((version, kind)) {
+            return None;
+        }
+        // The key may share a large buffer, which the tables must not keep alive.
+        let key = key.detached();
+        match &mut self.existing {
+            Some(existing) if is_deleted => _ = existing.remove(&key),
+            Some(existing) => _ = existing.insert(key.clone(), Existing { version, expires_ms }),
+            None => {}
+        }
+        self.remember(key.clone(), version, kind);
+        Some(match is_deleted {
+            true => WatchEvent::Deleted { key, version: Some(version) },
+            false => WatchEvent::Put { key, version, expires_ms },
+        })
+    }
+
+    /// Returns the differences between the known keys and a complete page that starts after
+    /// `after`. The page wins even if its versions are older: the cluster may have been restored.
+    pub(super) fn listed(&mut self, after: Option<&Key>, page: &KeyPage) -> Vec<WatchEvent> {
+        let existing = self.existing.get_or_insert_default();
+        let listed: BTreeSet<&Key> = page.keys.iter().map(|(key, _)| key).collect();
+        let vanished: Vec<(Key, Version)> = existing
+            .range((after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded))
+            .take_while(|(key, _)| page.next.as_ref().is_none_or(|last| *key <= last))
+            .filter(|(key, _)| !listed.contains(key))
+            .map(|(key, known)| (key.clone(), known.version))
+            .collect();
+        let mut events = Vec::new();
+        for &(ref key, version) in &page.keys {
+            if existing.get(key).is_none_or(|known| known.version != version) {
+                let key = key.detached();
+                existing.insert(key.clone(), Existing { version, expires_ms: None });
+                events.push(WatchEvent::Put { key, version, expires_ms: None });
+            }
+        }
+        for (key, _) in &vanished {
+            existing.remove(key);
+        }
+        for (key, version) in vanished {
+            self.remember(key.clone(), version, Kind::Vanished);
+            events.push(WatchEvent::Deleted { key, version: None });
+        }
+        events
+    }
+
+    fn delivered(&self, key: &Key) -> Option<(Version, Kind)> {
+        let existing = self.existing.as_ref().and_then(|existing| existing.get(key));
+        let recent = || self.recent.get(key).or_else(|| self.older.get(key)).copied();
+        existing.map(|known| (known.version, Kind::Put)).or_else(recent)
+    }
+
+    fn remember(&mut self, key: Key, version: Version, kind: Kind) {
+        self.recent.insert(key, (version, kind));
+        if self.recent.len() < GENERATION_KEYS {
+            return;
+        }
+        self.older = mem::take(&mut self.recent);
+        // Expiry sends no event, so expired keys would accumulate. The version of a write tells the
+        // cluster's time, which the local clock may not.
+        let cutoff_ms = version.timestamp.wall_ms().saturating_sub(EXPIRY_MARGIN_MS);
+        if let Some(existing) = &mut self.existing {
+            existing.retain(|_, known| known.expires_ms.is_none_or(|ms| ms >= cutoff_ms));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_record::Timestamp;
+
+    use super::*;
+
+    fn key(name: &str) -> Key {
+        Key::new(name.to_owned()).unwrap()
+    }
+
+    fn version(ms: u64) -> Version {
+        let version: Version = "0000000000000001-n1.1".parse().unwrap();
+        Version { timestamp: Timestamp::from_wall_ms(ms), ..version }
+    }
+
+    fn put(name: &str, ms: u64) -> FeedChange {
+        FeedChange { key: key(name), version: version(ms), is_deleted: false, expires_ms: None }
+    }
+
+    fn page(keys: &[(&str, u64)], next: Option<&str>) -> KeyPage {
+        let keys = keys.iter().map(|&(name, ms)| (key(name), version(ms))).collect();
+        KeyPage { keys, next: next.map(key), is_complete: true, unreached: Vec::new() }
+    }
+
+    /// Changes one generation's worth of other keys.
+    fn fill(versions: &mut Versions, round: u64) {
+        for i in 0..GENERATION_KEYS {
+            versions
+                .changed(FeedChange { is_deleted: true, ..put(&format!("{round}/{i}"), round) });
+        }
+    }
+
+    #[test]
+    fn a_key_is_remembered_for_at_least_one_generation_and_at_most_two() {
+        let mut versions = Versions::new(false);
+        assert!(versions.changed(put("k", 2)).is_some());
+        fill(&mut versions, 1);
+        assert_eq!(versions.changed(put("k", 1)), None);
+        fill(&mut versions, 2);
+        assert!(versions.recent.len() + versions.older.len() <= 2 * GENERATION_KEYS);
+        assert!(versions.changed(put("k", 1)).is_some());
+    }
+
+    #[test]
+    fn existing_keys_are_remembered_until_they_expire() {
+        let mut versions = Versions::new(true);
+        versions.changed(put("forever", 2));
+        versions.changed(FeedChange { expires_ms: Some(10), ..put("expired", 2) });
+        versions.changed(FeedChange { expires_ms: Some(500_000), ..put("later", 2) });
+        fill(&mut versions, 100_000);
+        fill(&mut versions, 100_001);
+        assert_eq!(versions.changed(put("forever", 1)), None);
+        let existing: Vec<_> = versions.existing.unwrap().into_keys().collect();
+        assert_eq!(existing, [key("forever"), key("later")]);
+    }
+
+    #[test]
+    fn a_page_is_compared_only_with_the_keys_in_its_range() {
+        let mut versions = Versions::new(true);
+        versions.listed(None, &page(&[("a", 1), ("b", 1), ("c", 5), ("d", 1)], None));
+        let vanished = |name| WatchEvent::Deleted { key: key(name), version: None };
+        assert_eq!(versions.listed(None, &page(&[("a", 1)], Some("b"))), [vanished("b")]);
+        let restored = WatchEvent::Put { key: key("c"), version: version(3), expires_ms: None };
+        let events = versions.listed(Some(&key("b")), &page(&[("c", 3)], None));
+        assert_eq!(events, [restored, vanished("d")]);
+        assert!(versions.changed(put("c", 4)).is_some());
+    }
+
+    #[test]
+    fn a_vanished_key_returns_with_its_version_but_not_with_an_older_one() {
+        let mut versions = Versions::new(true);
+        versions.changed(put("k", 2));
+        versions.listed(None, &page(&[], None));
+        assert_eq!(versions.changed(put("k", 1)), None);
+        assert!(versions.changed(put("k", 2)).is_some());
+    }
+}
