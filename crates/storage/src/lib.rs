@@ -65,9 +65,10 @@ pub use recovery::{Damage, Frame, OpenError, Recovery};
 pub use segments::SegmentInfo;
 pub use store::{
     Applied, Attachments, BUCKETS, BackupError, BackupInfo, Bounds, CompactError,
-    DEFAULT_MAX_PROMISES, ExpiredValues, MAX_NOTES_BYTES, PromiseSurvey, Recovered, Restored,
-    Scanned, ScrubPosition, Scrubbed, SnapshotError, SnapshotInfo, Step, Store, StoreOptions,
-    StoreStats, StoredKey, UnfulfilledPromise, VerifiedBackup, remove_unfinished_backups, restore,
+    DEFAULT_MAX_PROMISES, ExpiredValues, LogMark, MAX_NOTES_BYTES, PromiseSurvey, Recovered,
+    Restored, Scanned, ScrubPosition, Scrubbed, SnapshotError, SnapshotInfo, Step, Store,
+    StoreOptions, StoreStats, StoredChanges, StoredKey, UnfulfilledPromise, VerifiedBackup,
+    remove_unfinished_backups, restore,
 };
 
 /// Compiles the example in the README.

@@ -4,6 +4,7 @@
 
 mod backup;
 mod cache;
+mod changes;
 mod compaction;
 mod list;
 mod maintenance;
@@ -46,6 +47,7 @@ use crate::read::ReadError;
 use crate::recovery::OpenError;
 
 pub use self::backup::{Attachments, BackupError, BackupInfo, Restored, VerifiedBackup, restore};
+pub use self::changes::{LogMark, StoredChanges};
 pub use self::compaction::{CompactError, Step};
 pub use self::list::StoredKey;
 pub(crate) use self::open::random;

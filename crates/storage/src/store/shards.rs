@@ -90,6 +90,8 @@ pub(crate) struct Account {
     pub(crate) usage: Usage,
     /// All frames up to this sequence number have been applied to the index.
     pub(crate) applied_seq: u64,
+    /// The address of that frame, if it was written since the store was opened.
+    pub(crate) applied_place: Option<LogAddress>,
     /// The bytes logged since the last snapshot.
     pub(crate) bytes_since_snapshot: u64,
     /// The bytes logged since the store was opened.
@@ -826,6 +828,7 @@ impl Shards {
         }
         if let Ok(last_seq) = progress.outcome {
             account.applied_seq = last_seq;
+            account.applied_place = frames.last().map(|frame| frame.place);
             let bytes: u64 = progress.frames.iter().map(|frame| u64::from(frame.bytes)).sum();
             account.bytes_since_snapshot += bytes;
             account.logged_bytes += bytes;

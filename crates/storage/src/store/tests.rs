@@ -9,6 +9,7 @@ use crate::fault::{Crash, Fault, FaultFs, FaultKind, last_frame};
 use crate::log::{LogOptions, SyncPolicy};
 use crate::queue::LogAddress;
 
+mod changes;
 mod compaction;
 mod cost;
 mod damage;
