@@ -6,7 +6,7 @@ info:
   description: |
     Every node serves the same API. docs/reference/http.md describes authentication, headers and errors, with examples.
 
-    This document omits `/internal/stream`, the connection between two nodes, and `/watch`, which returns 501.
+    This document omits `/internal/stream`, the connection between two nodes.
     Every path that supports GET also supports HEAD. Unsupported methods return 405, and malformed requests 408, 411 or 501.
 
     `scripts/openapi` tests this document against running nodes with Schemathesis.
@@ -212,6 +212,32 @@ paths:
         "401": {$ref: "#/components/responses/Unauthorized"}
         "403": {$ref: "#/components/responses/Forbidden"}
         "413": {$ref: "#/components/responses/TooLarge"}
+        "414": {$ref: "#/components/responses/TooLong"}
+        "421": {$ref: "#/components/responses/OtherHost"}
+        "431": {$ref: "#/components/responses/HeadTooLong"}
+        "503": {$ref: "#/components/responses/Busy"}
+  /watch:
+    get:
+      operationId: watchKeys
+      tags: [values]
+      summary: Follow the changes of the keys with a prefix
+      security: [{clientToken: []}]
+      parameters:
+        - {name: prefix, in: query, description: Report only keys with this prefix. Internal keys are reported only under their own prefix., schema: {type: string, maxLength: 1024}}
+        - {name: after, in: query, description: Resume after the event with this id., schema: {type: string, maxLength: 4096}}
+        - {name: Last-Event-ID, in: header, description: Resume after the event with this id. It takes precedence over `after`., schema: {type: string, maxLength: 4096}}
+      responses:
+        "200":
+          description: An endless stream of server-sent events. The data of a change has `key` or `key_base64`, `version`, `deleted` and optionally `expires_ms`. A `position` event only has an id, and `gone` ends the stream.
+          content:
+            text/event-stream: {schema: {type: string}}
+        "400": {$ref: "#/components/responses/BadRequest"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "410":
+          description: Changes after this position are no longer stored. Start a new watch, and list the keys again.
+          content:
+            application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}
         "414": {$ref: "#/components/responses/TooLong"}
         "421": {$ref: "#/components/responses/OtherHost"}
         "431": {$ref: "#/components/responses/HeadTooLong"}
@@ -872,7 +898,7 @@ components:
       description: The body is larger than `limit_bytes`.
       content: {application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}}
     TooLong:
-      description: The path and query exceed 4 KiB (8 KiB for `/keys`).
+      description: The path and query exceed 4 KiB (8 KiB for `/keys` and `/watch`).
       content: {application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}}
     HeadTooLong:
       description: The headers exceed 64 lines or 16 KiB.

@@ -44,6 +44,7 @@ mod overload;
 mod ownership;
 mod page;
 mod plans;
+mod prefix_watch;
 mod processes;
 mod proxies;
 mod refusals;

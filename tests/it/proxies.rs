@@ -21,6 +21,8 @@ use quorate_tests::{
 use rustix::process::Signal;
 use tempfile::TempDir;
 
+use crate::prefix_watch::Events;
+
 const GUIDE: &str = include_str!("../../docs/proxies.md");
 /// A test of the server checks that this document has every route.
 const OPENAPI: &str = include_str!("../../docs/reference/openapi.yaml");
@@ -189,6 +191,12 @@ fn a_proxy_forwards_every_client_route_and_no_other() {
                 let reply = proxy.call(&method, path, "");
                 assert_eq!(reply.status, 404, "{kind:?} {method} {path}");
                 assert!(!reply.text().contains("detail"), "{kind:?} forwards {method} {path}");
+                continue;
+            }
+            if path == "/watch" {
+                let mut events = Events::open(proxy.addr, "watched", "");
+                cluster.node("n1").put("watched", "x").expect_status(204);
+                assert_eq!(events.change_of("watched")["deleted"], false, "{kind:?}");
                 continue;
             }
             let (query, body) = match (&*method, path) {

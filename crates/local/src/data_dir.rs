@@ -49,7 +49,7 @@ impl Lane {
             StoreOp::SaveLevels { .. }
             | StoreOp::SaveLayout { .. }
             | StoreOp::SaveClusterId { .. } => Self::Files,
-            StoreOp::ListKeys { .. } => Self::Scan,
+            StoreOp::ListKeys { .. } | StoreOp::ReadLog { .. } => Self::Scan,
             StoreOp::Forget { .. } => Self::Bulk,
             _ => Self::Inline,
         }

@@ -9,7 +9,7 @@ use quorate_storage::{
     Applied, Bounds, Completion, LogError, ReadError, Store, StoreCapacity, StoredKey,
 };
 
-use crate::Local;
+use crate::{Local, changes::read_log};
 
 impl Local {
     /// Executes an operation on the store or the hint queue, and ignores any other. Returns `None`
@@ -79,6 +79,9 @@ impl Local {
                         Err(Refusal::Damaged)
                     }
                 })
+            }
+            StoreOp::ReadLog { prefix, start, since, limit } => {
+                StoreResult::Log(read_log(store, &prefix, start, since, limit))
             }
             StoreOp::ListPromises { after, limit } => {
                 StoreResult::Promises(store.list_promises(after, limit))

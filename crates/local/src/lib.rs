@@ -3,6 +3,7 @@
 //! The server runs this on real files, and the simulator on simulated ones.
 
 mod backup;
+mod changes;
 mod compat;
 mod data_dir;
 mod execute;

@@ -38,6 +38,7 @@ mod testing;
 mod trace;
 mod usage;
 mod waits;
+mod watch;
 
 pub use anti_entropy::Comparison;
 pub use api::*;
@@ -71,3 +72,6 @@ pub use request::{Operation, RequestRules};
 pub use store::{StoreOp, StoreResult};
 pub use trace::TraceId;
 pub use usage::Usage;
+pub use watch::{
+    ChangeBatch, KeyChange, LogChanges, LogCursor, LogPage, LogRead, LogStart, WatchPosition,
+};

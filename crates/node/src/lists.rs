@@ -87,9 +87,7 @@ impl ListRequest {
 
     /// The internal prefix that hides `key` from this list, if any.
     fn hidden_prefix(&self, key: &Key) -> Option<&'static [u8]> {
-        let hides =
-            |hidden: &&[u8]| key.as_bytes().starts_with(hidden) && !self.prefix.starts_with(hidden);
-        HIDDEN_PREFIXES.into_iter().find(hides)
+        hidden_prefix(&self.prefix, key)
     }
 
     /// Moves a cursor that is among hidden keys to the last possible key of their range.
@@ -100,6 +98,12 @@ impl ListRequest {
             self.after = Some(Key::new(last).expect("it has the maximum length of a key"));
         }
     }
+}
+
+/// The internal prefix that hides `key` from a list or a watch of `prefix`, if any.
+pub(crate) fn hidden_prefix(prefix: &[u8], key: &Key) -> Option<&'static [u8]> {
+    let hides = |hidden: &&[u8]| key.as_bytes().starts_with(hidden) && !prefix.starts_with(hidden);
+    HIDDEN_PREFIXES.into_iter().find(hides)
 }
 
 impl KeyListEntry {

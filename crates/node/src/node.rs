@@ -48,6 +48,7 @@ use crate::{
     request::{Polls, Startup},
     routing::{Internal, Origin, Routing, Timer},
     waits::Waits,
+    watch::{LogReads, Streams},
 };
 
 /// Builds the [`Context`] for a part. It is a macro because a method would borrow the parts as well.
@@ -103,6 +104,8 @@ pub struct Node {
     adoptions: Adoptions,
     lists: Lists,
     waits: Waits,
+    streams: Streams,
+    log_reads: LogReads,
     layout: ClusterLayout,
     /// The earliest timer of the parts. It is cached until they run again.
     parts_wake: OnceLock<Option<Instant>>,
@@ -173,6 +176,8 @@ impl Node {
             adoptions: Adoptions::default(),
             lists: Lists::default(),
             waits: Waits::default(),
+            streams: Streams::default(),
+            log_reads: LogReads::default(),
             layout: ClusterLayout::default(),
             environment: Environment {
                 id,
@@ -271,6 +276,11 @@ impl Node {
     fn completed(&mut self, id: u64, result: StoreResult, now: Now) -> bool {
         let changed = self.environment.routing.end_change(id);
         let concerns_one_request = self.stored(id, result, now);
+        if !self.log_reads.is_empty()
+            && let Some(key) = &changed
+        {
+            self.log_reads.stored(key, context!(self, now));
+        }
         let watched = changed.filter(|key| self.waits.is_watched(key));
         if let Some(key) = &watched {
             self.waits.stored(key, context!(self, now));
@@ -353,6 +363,8 @@ impl Node {
                         self.run_poll(request, step, now);
                     }
                 }
+                Timer::Stream(id) => self.streams.timer_fired(id, context!(self, now)),
+                Timer::LogRead(id) => self.log_reads.timer_fired(id, context!(self, now)),
                 Timer::Call(id) => self.end_call(id, Err(Failure::Unknown), now),
             }
         }

@@ -12,7 +12,7 @@ use quorate_record::{Digest, Key, NodeId, Record, Stamp, Timestamp, Version};
 
 pub use self::standing::Standing;
 pub(crate) use self::standing::incarnations_digest;
-use crate::{KeyListEntry, Level, PutOutcome, Refusal, Usage};
+use crate::{KeyListEntry, Level, LogChanges, LogRead, PutOutcome, Refusal, Usage};
 
 /// The maximum size of the records in a [`PeerRequest::Merge`] or [`PeerResponse::Fetched`], unless there is only one.
 pub const MAX_BATCH_BYTES: usize = 1024 * 1024;
@@ -211,6 +211,8 @@ pub enum PeerRequest {
         /// How long to wait.
         timeout: Duration,
     },
+    /// Reads the node's log, for a prefix watch. The response is [`PeerResponse::Log`].
+    ReadLog(Box<LogRead>),
     /// Requests the node's disk usage. The response is [`PeerResponse::Usage`].
     Usage {
         /// The sender's own usage, if it is waiting to join.
@@ -295,6 +297,8 @@ pub enum PeerResponse {
     },
     /// The watched key may have changed.
     Changed,
+    /// A part of the node's log.
+    Log(Box<LogChanges>),
     /// The node's disk usage.
     Usage(Usage),
     /// The node rejected the request and will not execute it.

@@ -55,6 +55,7 @@ pub(crate) enum Waiter {
     Layout,
     List { id: u64 },
     Wait { id: u64 },
+    Log { stream: u64 },
     Usage { id: u64 },
     Nothing,
 }
@@ -63,7 +64,12 @@ impl Waiter {
     /// Whether the call fails as soon as its peer is marked down, because the client's request can finish without that peer.
     /// Calls that may be needed for a quorum keep waiting: the peer may only be slow.
     pub(crate) fn fails_when_peer_is_down(self) -> bool {
-        matches!(self, Self::List { .. } | Self::Wait { .. } | Self::ReadRepair { .. })
+        matches!(self, Self::List { .. } | Self::ReadRepair { .. }) || self.is_watch()
+    }
+
+    /// Whether the peer delays its response until something changes.
+    pub(crate) fn is_watch(self) -> bool {
+        matches!(self, Self::Wait { .. } | Self::Log { .. })
     }
 }
 
@@ -153,6 +159,10 @@ pub(crate) enum StoreWaiter {
     Keys {
         origin: Origin,
     },
+    /// A part of the log for a coordinator.
+    Log {
+        id: u64,
+    },
     PromiseAdopted {
         from: NodeId,
         page: u64,
@@ -178,6 +188,8 @@ pub(crate) enum Timer {
     Queued(u64),
     Held(u64),
     Poll(u64),
+    Stream(u64),
+    LogRead(u64),
     Call(u64),
 }
 
@@ -322,7 +334,7 @@ impl Routing {
         self.calls.insert(id, Call { to, waiter, sent: now, format, value_bytes, deadline: None });
         // A watch lasts for seconds and costs the peer nothing. Without status requests, a slow peer would look down.
         let has_room = to == self.id
-            || matches!(waiter, Waiter::Wait { .. })
+            || waiter.is_watch()
             || self.add_in_flight(to, value_bytes)
             || matches!(waiter, Waiter::Status);
         if !has_room || (format != WireFormat::Base && !self.has_levels) {
@@ -393,7 +405,7 @@ impl Routing {
         let call = self.calls.remove(&id)?;
         call.deadline.into_iter().for_each(|at| self.clear_timer(at, Timer::Call(id)));
         if let Some(calls) = self.peers.get_mut(call.to)
-            && !matches!(call.waiter, Waiter::Wait { .. })
+            && !call.waiter.is_watch()
         {
             calls.requests -= 1;
             calls.value_bytes -= call.value_bytes;

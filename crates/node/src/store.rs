@@ -6,7 +6,8 @@ use bytes::Bytes;
 use quorate_record::{Hint, HintPlace, HintsFound, Key, NodeId, Record, Stamp, Timestamp, Version};
 
 use crate::{
-    ClusterId, KeyListEntry, Levels, Notes, PeerResponse, PromiseTable, PutOutcome, Refusal,
+    ClusterId, KeyListEntry, Levels, LogPage, LogStart, Notes, PeerResponse, PromiseTable,
+    PutOutcome, Refusal,
 };
 
 /// An operation on the node's data directory. `quorate-local` executes all of them.
@@ -98,6 +99,17 @@ pub enum StoreOp {
         /// Continue after this key.
         after: Option<Key>,
         /// The maximum number of keys.
+        limit: usize,
+    },
+    /// Reads a part of the log, for a prefix watch. The result is [`StoreResult::Log`].
+    ReadLog {
+        /// The prefix of the keys.
+        prefix: Bytes,
+        /// Where to start.
+        start: LogStart,
+        /// The timestamp for [`LogStart::Since`].
+        since: Timestamp,
+        /// The maximum number of records.
         limit: usize,
     },
     /// Records a promise, for a conditional write, to reject records of a key that are older than a
@@ -259,6 +271,8 @@ pub enum StoreResult {
     PromiseTable(Box<PromiseTable>),
     /// A page of keys, and whether more follow.
     Keys(Result<(Vec<KeyListEntry>, bool), Refusal>),
+    /// A part of the log.
+    Log(Result<LogPage, Refusal>),
     /// `true` if all records in the ranges are gone, and stay gone after a crash.
     Forgotten(Result<bool, Refusal>),
 }

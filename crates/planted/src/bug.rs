@@ -276,6 +276,12 @@ bugs! {
         "A write that is being synced when a long poll starts to wait does not wake that poll.";
     WatchIgnoresNewer, "watch-ignores-newer",
         "A replica keeps a long poll waiting although it already holds a newer record.";
+    WatchResumesAtEnd, "watch-resumes-at-end",
+        "A prefix watch that resumes on another node starts at the ends of the logs instead of at its position.";
+    WatchReportsKeyOnce, "watch-reports-key-once",
+        "A prefix watch suppresses every change of a key that it has recently reported, even a newer one.";
+    WatchIgnoresGaps, "watch-ignores-gaps",
+        "A prefix watch continues although compaction has removed purged tombstones that it has not reported.";
     PollEndsEarly, "poll-ends-early",
         "A long poll returns the result of its second read, even if the key is unchanged and the wait is not over.";
     PollIgnoresExpiry, "poll-ignores-expiry",

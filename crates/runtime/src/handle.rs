@@ -30,7 +30,7 @@ pub struct Handle(pub(crate) Arc<Driver>);
 #[derive(Clone)]
 pub struct WeakHandle(Weak<Driver>);
 
-/// A future for the reply to a command. Dropping it cancels a long poll, but other commands run to
+/// A future for the reply to a command. Dropping it cancels a long poll or a watch, but other commands run to
 /// completion.
 #[must_use = "the command runs anyway, but its reply is lost"]
 pub struct PendingReply {
@@ -52,7 +52,7 @@ impl Handle {
         if !principal.allows(command.scope()) {
             return Reply::from(Rejection::Forbidden).into();
         }
-        let is_poll = matches!(command, Command::Poll(_));
+        let is_poll = matches!(command, Command::Poll(_) | Command::Watch(_));
         let (request, receiver) = self.0.submit(command);
         let poll = is_poll.then(|| (Arc::downgrade(&self.0), request));
         PendingReply { receiver, poll, is_detached: false }
@@ -126,7 +126,7 @@ impl Handle {
         self.0.blocking(move |data_dir| backups::write(data_dir, &name)).await
     }
 
-    /// Ends all long polls, because the node will stop soon. Other commands are still executed.
+    /// Ends all long polls and watches, because the node will stop soon. Other commands are still executed.
     pub fn announce_stop(&self) {
         self.0.report(Input::Stopping);
     }

@@ -11,8 +11,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_layout::{EpochAnswer, Letter, Question};
 use quorate_node::{
-    Condition, KeyListEntry, Level, PeerMessage, PeerRequest, PeerResponse, PutOutcome, Refusal,
-    Usage, WireFormat,
+    Condition, KeyListEntry, Level, LogChanges, LogCursor, LogPage, LogRead, LogStart, PeerMessage,
+    PeerRequest, PeerResponse, PutOutcome, Refusal, Usage, WireFormat,
 };
 use quorate_record::{
     Key, Record, Timestamp, Version, decode_version, encode_version, max_value_bytes,
@@ -44,6 +44,7 @@ mod request {
     pub(super) const USAGE: u16 = 8;
     /// A layout message with its own tag, because earlier releases could not decode it under `LAYOUT`.
     pub(super) const RESTORED: u16 = 9;
+    pub(super) const READ_LOG: u16 = 10;
 }
 
 mod response {
@@ -59,6 +60,7 @@ mod response {
     pub(super) const KEYS: u16 = 9;
     pub(super) const STORED: u16 = 10;
     pub(super) const USAGE: u16 = 11;
+    pub(super) const LOG: u16 = 12;
     pub(super) const REFUSED: u16 = 0xffff;
 }
 
@@ -132,6 +134,10 @@ fn encode_request(body: &PeerRequest, out: &mut Vec<u8>) {
             out.extend(request::USAGE.to_le_bytes());
             put_option(own.as_ref(), out, put_usage);
         }
+        PeerRequest::ReadLog(read) => {
+            out.extend(request::READ_LOG.to_le_bytes());
+            put_log_read(read, out);
+        }
         _ => unreachable!("a node sends no unknown request"),
     }
 }
@@ -188,6 +194,10 @@ fn encode_response(body: &PeerResponse, out: &mut Vec<u8>) {
             let count = u32::try_from(keys.len()).expect("a page is short");
             out.extend(count.to_le_bytes());
             keys.iter().for_each(|key| put_listed(key, out));
+        }
+        PeerResponse::Log(changes) => {
+            out.extend(response::LOG.to_le_bytes());
+            put_log_changes(changes, out);
         }
         PeerResponse::Uncounted(body) => {
             out.extend(response::UNCOUNTED.to_le_bytes());
@@ -272,6 +282,39 @@ fn put_outcome(outcome: &PutOutcome, out: &mut Vec<u8>) {
     }
 }
 
+fn put_log_read(read: &LogRead, out: &mut Vec<u8>) {
+    out.extend(u16::try_from(read.prefix.len()).expect("prefixes are short").to_le_bytes());
+    out.extend_from_slice(&read.prefix);
+    match &read.start {
+        LogStart::End => out.push(0),
+        LogStart::Since => out.push(1),
+        LogStart::After(cursor) => {
+            out.push(2);
+            put_cursor(cursor, out);
+        }
+    }
+    out.extend(read.incarnation.to_le_bytes());
+    out.extend(read.since.bits().to_le_bytes());
+    out.extend(u32::try_from(read.wait.as_millis()).unwrap_or(u32::MAX).to_le_bytes());
+}
+
+fn put_log_changes(changes: &LogChanges, out: &mut Vec<u8>) {
+    let LogChanges { page, incarnation, floor, horizon, .. } = changes;
+    out.extend(incarnation.to_le_bytes());
+    out.extend(floor.bits().to_le_bytes());
+    out.extend(horizon.bits().to_le_bytes());
+    put_cursor(&page.next, out);
+    out.extend([page.is_end, page.has_skipped, page.has_lost].map(u8::from));
+    out.extend(u32::try_from(page.records.len()).expect("a page is short").to_le_bytes());
+    page.records.iter().for_each(|record| put_listed(record, out));
+}
+
+fn put_cursor(cursor: &LogCursor, out: &mut Vec<u8>) {
+    out.extend(cursor.seq.to_le_bytes());
+    out.extend(cursor.offset.to_le_bytes());
+    out.extend(cursor.checksum.to_le_bytes());
+}
+
 fn put_usage(usage: &Usage, out: &mut Vec<u8>) {
     let Usage { free_bytes, held_bytes, received_bytes, since_ms, .. } = usage;
     for number in [free_bytes, held_bytes, received_bytes, since_ms] {
@@ -333,6 +376,7 @@ fn parse_request(input: &mut Cursor<'_>) -> Option<PeerMessage> {
             PeerRequest::Watch { key, above, timeout }
         }
         request::USAGE => PeerRequest::Usage { own: input.option(read_usage)? },
+        request::READ_LOG => PeerRequest::ReadLog(Box::new(read_log_read(input)?)),
         _ => PeerRequest::Unknown,
     };
     Some(PeerMessage::Request { id, time_left, body })
@@ -380,6 +424,7 @@ fn parse_response_body(input: &mut Cursor<'_>, may_not_count: bool) -> Option<Pe
             }
             PeerResponse::Keys { keys, has_more, horizon }
         }
+        response::LOG => PeerResponse::Log(Box::new(read_log_changes(input)?)),
         response::UNCOUNTED if may_not_count => {
             PeerResponse::Uncounted(Box::new(parse_response_body(input, false)?))
         }
@@ -442,6 +487,38 @@ fn read_outcome(input: &mut Cursor<'_>) -> Option<PutOutcome> {
         [3] => PutOutcome::Below(Timestamp::from_bits(input.u64()?)),
         _ => return None,
     })
+}
+
+fn read_log_read(input: &mut Cursor<'_>) -> Option<LogRead> {
+    let len = u16::from_le_bytes(input.array()?);
+    let prefix = input.slice(usize::from(len)).map(|it| input.share(it))?;
+    let start = match input.array()? {
+        [0] => LogStart::End,
+        [1] => LogStart::Since,
+        [2] => LogStart::After(read_cursor(input)?),
+        _ => return None,
+    };
+    let incarnation = u32::from_le_bytes(input.array()?);
+    let mut read = LogRead::new(prefix, start, Timestamp::from_bits(input.u64()?));
+    read.incarnation = incarnation;
+    read.wait = Duration::from_millis(u32::from_le_bytes(input.array()?).into());
+    Some(read)
+}
+
+fn read_log_changes(input: &mut Cursor<'_>) -> Option<LogChanges> {
+    let incarnation = u32::from_le_bytes(input.array()?);
+    let (floor, horizon) = (Timestamp::from_bits(input.u64()?), Timestamp::from_bits(input.u64()?));
+    let mut page = LogPage::new(read_cursor(input)?);
+    [page.is_end, page.has_skipped, page.has_lost] = input.array()?.map(|flag| flag != 0);
+    for _ in 0..input.length()? {
+        page.records.push(read_listed(input)?);
+    }
+    Some(LogChanges::new(page, incarnation, floor, horizon))
+}
+
+fn read_cursor(input: &mut Cursor<'_>) -> Option<LogCursor> {
+    let (seq, offset) = (input.u64()?, u32::from_le_bytes(input.array()?));
+    Some(LogCursor { seq, offset, checksum: u32::from_le_bytes(input.array()?) })
 }
 
 fn read_usage(input: &mut Cursor<'_>) -> Option<Usage> {

@@ -7,7 +7,7 @@ use quorate_layout::LayoutChange;
 use quorate_quorum::Condition;
 use quorate_record::{Key, MediaType, NodeId, Version};
 
-use crate::{MAX_LISTED, PeerRequest, RequestOptions};
+use crate::{ChangeBatch, MAX_LISTED, PeerRequest, RequestOptions, WatchPosition};
 
 /// A request from a client or an operator. Any command can end in [`Reply::Rejected`](crate::Reply::Rejected).
 #[non_exhaustive]
@@ -21,6 +21,8 @@ pub enum Command {
     Poll(PollCommand),
     /// Lists keys by prefix.
     List(ListCommand),
+    /// Returns the next changes of the keys with a prefix.
+    Watch(WatchCommand),
     /// Executes a peer request on this replica alone. The reply is [`Reply::Replica`](crate::Reply::Replica).
     Replica(PeerRequest),
     /// Finishes a rolling upgrade by raising all nodes to the newest feature level. This cannot be
@@ -56,7 +58,7 @@ pub enum Command {
 }
 
 name_variants! {
-    Command: Read, Write, Poll, List, Replica, FinishUpgrade, ChangeLayout, ForceLayout, AbortLayoutChange, CollectUsage,
+    Command: Read, Write, Poll, List, Watch, Replica, FinishUpgrade, ChangeLayout, ForceLayout, AbortLayoutChange, CollectUsage,
     CompareReplicas, DeclareGone, DeclareTime,
 }
 
@@ -130,6 +132,34 @@ pub struct ListCommand {
     pub options: RequestOptions,
 }
 
+/// A request for the next changes of a prefix watch. The reply is [`Reply::Changes`](crate::Reply::Changes), which is empty if
+/// nothing has changed for a few seconds. [`Input::Cancel`](crate::Input::Cancel) ends the wait.
+#[non_exhaustive]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WatchCommand {
+    /// The prefix of the keys. Internal keys are hidden as in a list.
+    pub prefix: Bytes,
+    /// Continue after this position. With `None`, the watch starts now, and the reply has only its position.
+    pub after: Option<WatchPosition>,
+    /// The [`ChangeBatch::stream`] of the previous reply from this node. It saves work and avoids repeated changes.
+    pub stream: Option<u64>,
+    /// The timeout, which limits the wait for enough nodes when a watch starts or resumes.
+    pub options: RequestOptions,
+}
+
+impl WatchCommand {
+    /// Starts a watch of the keys with this prefix.
+    #[must_use]
+    pub fn new(prefix: Bytes) -> Self {
+        Self { prefix, after: None, stream: None, options: RequestOptions::default() }
+    }
+
+    /// Turns this into the request for the changes after `batch`.
+    pub fn continue_after(&mut self, batch: &ChangeBatch) {
+        (self.after, self.stream) = (Some(batch.position.clone()), Some(batch.stream));
+    }
+}
+
 impl Command {
     /// Returns the request options of a client command, or `None` for an operator command.
     #[must_use]
@@ -138,6 +168,7 @@ impl Command {
             Self::Read(read) | Self::Poll(PollCommand { read, .. }) => Some(&read.options),
             Self::Write(write) => Some(&write.options),
             Self::List(list) => Some(&list.options),
+            Self::Watch(watch) => Some(&watch.options),
             _ => None,
         }
     }
@@ -148,6 +179,7 @@ impl Command {
             Self::Read(read) | Self::Poll(PollCommand { read, .. }) => Some(&mut read.options),
             Self::Write(write) => Some(&mut write.options),
             Self::List(list) => Some(&mut list.options),
+            Self::Watch(watch) => Some(&mut watch.options),
             _ => None,
         }
     }
@@ -160,6 +192,7 @@ impl Command {
             Self::Read(read) | Self::Poll(PollCommand { read, .. }) => Scope::ReadKey(&read.key),
             Self::Write(write) => Scope::WriteKey(&write.key),
             Self::List(list) => Scope::ReadPrefix(&list.prefix),
+            Self::Watch(watch) => Scope::ReadPrefix(&watch.prefix),
             _ => Scope::Cluster,
         }
     }

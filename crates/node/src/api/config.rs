@@ -63,6 +63,10 @@ pub struct RequestSettings {
     pub timeout: Duration,
     /// The maximum size of a value, in bytes.
     pub max_value_bytes: usize,
+    /// While a prefix watch reads this node's log, and for this long afterwards, the cluster purges no
+    /// tombstones or expired values that are younger than this. A position lags up to 100 s behind
+    /// the clock, so the default of 7 minutes keeps it valid for at least 5.
+    pub watch_retention: Duration,
 }
 
 impl NodeConfig {
@@ -97,6 +101,11 @@ impl RequestSettings {
     /// value size limit that records support.
     #[must_use]
     pub const fn new(quorum: Quorum) -> Self {
-        Self { quorum, timeout: Duration::from_millis(800), max_value_bytes: MAX_VALUE_BYTES }
+        Self {
+            quorum,
+            timeout: Duration::from_millis(800),
+            max_value_bytes: MAX_VALUE_BYTES,
+            watch_retention: Duration::from_secs(7 * 60),
+        }
     }
 }

@@ -137,6 +137,16 @@ limits! {
     /// The number of required hints that wait for the eviction of best-effort hints. Further ones
     /// are rejected.
     HintsAwaitingSpace, hints_awaiting_space = 1_024, 1;
+    /// The number of prefix watches that this node coordinates. Further ones are rejected.
+    WatchStreams, watch_streams = 64, 1;
+    /// The number of reads of this node's log, for the prefix watches of all coordinators, that are
+    /// pending in the store or wait for a write. Further ones are rejected, and retried later.
+    LogReads, log_reads = 4_096, 1;
+    /// The number of changes in one response to the coordinator of a prefix watch.
+    ChangesPerPage, changes_per_page = 512, 1;
+    /// The number of keys after which a prefix watch forgets the older half of the versions that it
+    /// has reported. Their other owners may then report them again.
+    RecentChanges, recent_changes = 2_048, 1;
 }
 
 impl Limits {

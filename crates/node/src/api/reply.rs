@@ -6,7 +6,7 @@ use quorate_layout::{ChangeError, Placement};
 use quorate_quorum::{GetError, GetReceipt, PutError, PutReceipt};
 use quorate_record::{MediaType, NodeId, Record, Version};
 
-use crate::{KeyList, Level, PeerResponse, Refusal, UpgradeError};
+use crate::{ChangeBatch, KeyList, Level, PeerResponse, Refusal, UpgradeError};
 
 /// The reply to a [`Command`](crate::Command).
 #[non_exhaustive]
@@ -34,6 +34,8 @@ pub enum Reply {
     },
     /// A page of keys.
     Listed(KeyList),
+    /// The next changes of a prefix watch.
+    Changes(ChangeBatch),
     /// The response of this replica.
     Replica(PeerResponse),
     /// The result of finishing an upgrade: the feature level that all nodes have reached.
@@ -123,10 +125,26 @@ pub enum Rejection {
     /// The limit of concurrent long polls is reached.
     #[error("too many long polls are open")]
     TooManyPolls,
-    /// A long poll was ended because the node is stopping.
+    /// The limit of concurrent prefix watches is reached.
+    #[error("too many watches are open")]
+    TooManyWatches,
+    /// A prefix watch cannot read the logs of enough nodes. Its position stays valid.
+    #[error(
+        "fewer than {needed} replicas of some keys are up and run a release that supports watches"
+    )]
+    TooFewLogs {
+        /// The number of owners of each key that a watch needs.
+        needed: usize,
+    },
+    /// Changes after the position of a prefix watch are no longer stored.
+    #[error(
+        "changes after this position are no longer stored; start a new watch and list the keys again"
+    )]
+    PositionGone,
+    /// A long poll or a watch was ended because the node is stopping.
     #[error("this node is stopping; retry on another one")]
     Stopping,
-    /// A long poll was [cancelled](crate::Input::Cancel).
+    /// A long poll or a watch was [cancelled](crate::Input::Cancel).
     #[error("the request was cancelled")]
     Cancelled,
     /// The node cannot execute the command now.
@@ -146,6 +164,8 @@ pub enum Feature {
     Lists,
     /// Long polls.
     Polls,
+    /// Prefix watches.
+    Watches,
 }
 
 impl Feature {
@@ -154,7 +174,7 @@ impl Feature {
     pub const fn level(self) -> Level {
         match self {
             Self::Conditions => Level::PROMISES,
-            Self::Expiry | Self::Lists | Self::Polls => Level::EXPIRY,
+            Self::Expiry | Self::Lists | Self::Polls | Self::Watches => Level::EXPIRY,
         }
     }
 }
@@ -166,6 +186,7 @@ impl fmt::Display for Feature {
             Self::Expiry => "values that expire",
             Self::Lists => "key lists",
             Self::Polls => "long polls",
+            Self::Watches => "watches",
         })
     }
 }

@@ -140,7 +140,8 @@ impl TryFrom<PeerRequest> for ExtensionRequest {
             }
             PeerRequest::Watch { key, above, timeout } => Self::Watch { key, above, timeout },
             PeerRequest::Usage { own } => Self::Usage { own },
-            PeerRequest::Unknown => Self::Unknown,
+            // A driver of the former API treats later messages as the release that had this API did.
+            PeerRequest::ReadLog(_) | PeerRequest::Unknown => Self::Unknown,
             other => return Err(other),
         })
     }
@@ -186,7 +187,7 @@ impl TryFrom<PeerResponse> for ExtensionResponse {
             PeerResponse::Usage(usage) => Self::Usage(usage),
             PeerResponse::Unsupported => Self::Unsupported,
             PeerResponse::Refused(why) => Self::Refused(why),
-            PeerResponse::Unknown => Self::Unknown,
+            PeerResponse::Log(_) | PeerResponse::Unknown => Self::Unknown,
             PeerResponse::ConditionFailed(record) => Self::Holds(record),
             PeerResponse::Changed => Self::Stored,
             PeerResponse::Uncounted(body) => {

@@ -34,6 +34,12 @@ impl Node {
         self.polls.len()
     }
 
+    /// How many prefix watches this node coordinates.
+    #[must_use]
+    pub fn open_watches(&self) -> usize {
+        self.streams.len()
+    }
+
     /// Returns whether the command is on the fast path.
     pub(super) fn command(&mut self, request: u64, mut command: Command, now: Now) -> bool {
         if let Some(options) = command.options() {
@@ -76,11 +82,17 @@ impl Node {
                 self.start_poll(request, poll, now)?;
                 None
             }
-            Command::List(_) if !self.environment.epoch.is_member => {
+            Command::List(_) | Command::Watch(_) if !self.environment.epoch.is_member => {
                 return Err(Rejection::NotAMember);
             }
             Command::List(list) => {
                 self.start_list(request, rules.list(list)?, now);
+                None
+            }
+            Command::Watch(watch) => {
+                rules.check_watch(&watch)?;
+                let timeout = rules.time_left(&watch.options)?;
+                self.streams.command(request, watch, timeout, context!(self, now))?;
                 None
             }
             Command::Replica(body) => {
@@ -262,11 +274,13 @@ impl Node {
             return self.environment.routing.reply(request, Rejection::Cancelled.into());
         }
         self.polls.cancel(request, cx);
+        self.streams.cancel(request, cx);
         self.waits.finish(request, cx);
     }
 
     pub(super) fn stop_polls(&mut self, now: Now) {
         let cx = context!(self, now);
+        self.streams.stop(cx);
         for request in self.polls.stop(cx) {
             self.waits.finish(request, cx);
         }

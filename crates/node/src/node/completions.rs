@@ -10,6 +10,7 @@ use crate::{
     promises::{self, adoption},
     replica,
     routing::StoreWaiter,
+    watch::Bounds,
 };
 
 impl Node {
@@ -131,6 +132,14 @@ impl Node {
             }
             (StoreWaiter::Keys { origin }, StoreResult::Keys(found)) => {
                 self.lists.found(origin, found, self.incarnations.purge_horizon(), cx);
+            }
+            (StoreWaiter::Log { id }, StoreResult::Log(page)) => {
+                let bounds = Bounds {
+                    write_floor: self.incarnations.durable_floor(),
+                    oldest_hint: self.handoff.oldest_hint(),
+                    horizon: self.incarnations.purge_horizon(),
+                };
+                self.log_reads.page_read(id, page, bounds, cx);
             }
             (StoreWaiter::Layout, StoreResult::Written(outcome)) => {
                 self.layout.persisted(outcome.into_result().is_ok(), now.instant);

@@ -38,7 +38,7 @@ impl Node {
     pub(super) fn end_call(&mut self, id: u64, outcome: Result<PeerResponse, Failure>, now: Now) {
         let Some(call) = self.environment.routing.end_call(id) else { return };
         let Call { to, waiter, sent, .. } = call;
-        if outcome.is_ok() && !matches!(waiter, Waiter::Wait { .. }) {
+        if outcome.is_ok() && !waiter.is_watch() {
             let took = now.instant.saturating_duration_since(sent);
             self.environment.routing.add_call_time(to, took);
         }
@@ -81,6 +81,9 @@ impl Node {
                 self.adoption_progressed(to, progress, now);
             }
             Waiter::Wait { id } => self.waits.finish(id, context!(self, now)),
+            Waiter::Log { stream } => {
+                self.streams.responded(stream, to, outcome, context!(self, now))
+            }
             Waiter::Usage { id } => {
                 self.layout.usages.answered(id, to, outcome.ok(), context!(self, now));
             }

@@ -243,6 +243,7 @@ impl Node {
             PeerRequest::Watch { key, above, timeout } => {
                 self.waits.watch(origin, key, above, timeout, cx);
             }
+            PeerRequest::ReadLog(read) => self.log_reads.serve(origin, *read, cx),
             PeerRequest::ListPromises { after } => adoption::serve_page(origin, after, cx),
             PeerRequest::Promise { key, .. }
             | PeerRequest::PromiseToSettle { key, .. }
@@ -293,8 +294,10 @@ impl Node {
     /// Reports the write floor once it is durable. The report is lowered to the oldest hint that this node may still deliver.
     pub(super) fn report_floor(&mut self, origin: Origin, now: Now) {
         let floor = self.incarnations.durable_floor();
+        let retention = self.environment.requests.watch_retention;
         let least = self.handoff.oldest_hint().map_or(floor, |oldest| oldest.min(floor));
         let cx = context!(self, now);
+        let least = self.log_reads.limit_report(least, retention, cx);
         cx.respond(origin, PeerResponse::Floor(purge::limit_report(least, origin, cx)));
     }
 }

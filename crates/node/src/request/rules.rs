@@ -8,7 +8,7 @@ use super::{KeyRequest, Operation, WriteExtras};
 use crate::{
     Command, Consistency, Expiry, Feature, Level, ListCommand, ListRequest, MAX_LISTED,
     PeerRequest, PollCommand, ReadCommand, Refusal, Rejection, Replicas, RequestOptions,
-    RequestSettings, WriteCommand,
+    RequestSettings, WatchCommand, WriteCommand,
 };
 
 /// The default timeout of a list, which may have to scan all keys.
@@ -63,6 +63,7 @@ impl RequestRules {
             Command::Write(write) => self.check_write(write, unix_ms).map(drop),
             Command::Poll(poll) => self.check_poll(poll),
             Command::List(list) => self.check_list(list).map(drop),
+            Command::Watch(watch) => self.check_watch(watch),
             Command::Replica(body) => self.check_replica(body),
             _ => command.options().map_or(Ok(()), |options| self.quorum(options, false).map(drop)),
         }
@@ -225,6 +226,12 @@ impl RequestRules {
         self.require(Feature::Polls)
     }
 
+    pub(crate) fn check_watch(&self, watch: &WatchCommand) -> Result<(), Rejection> {
+        self.quorum(&watch.options, false)?;
+        check_prefix(&watch.prefix)?;
+        self.require(Feature::Watches)
+    }
+
     pub(crate) fn check_replica(&self, body: &PeerRequest) -> Result<(), Rejection> {
         match body {
             // The field also marks a record that has a type.
@@ -237,15 +244,20 @@ impl RequestRules {
 
     fn check_list(&self, list: &ListCommand) -> Result<Quorum, Rejection> {
         let quorum = self.quorum(&list.options, false)?;
-        if list.prefix.len() > quorate_record::MAX_KEY_BYTES {
-            return Err(Rejection::invalid("prefix", "longer than any key"));
-        }
+        check_prefix(&list.prefix)?;
         if !(1..=MAX_LISTED).contains(&list.limit) {
             return Err(Rejection::invalid("limit", format!("must be 1 to {MAX_LISTED}")));
         }
         self.require(Feature::Lists)?;
         Ok(quorum)
     }
+}
+
+fn check_prefix(prefix: &[u8]) -> Result<(), Rejection> {
+    if prefix.len() > quorate_record::MAX_KEY_BYTES {
+        return Err(Rejection::invalid("prefix", "longer than any key"));
+    }
+    Ok(())
 }
 
 fn check_duration(option: &'static str, duration: Duration) -> Result<(), Rejection> {

@@ -80,10 +80,11 @@ impl Startup {
         self.held.remove(&id).map(|held| held.release(now))
     }
 
-    /// Drops a command if it is a held long poll, and returns whether it was.
+    /// Drops a command if it is a held long poll or watch, and returns whether it was.
     pub(crate) fn cancel_poll(&mut self, request: u64, cx: &mut Context<'_>) -> bool {
-        let is_it =
-            |held: &Held| held.request == request && matches!(held.command, Command::Poll(_));
+        let is_it = |held: &Held| {
+            held.request == request && matches!(held.command, Command::Poll(_) | Command::Watch(_))
+        };
         let Some((&id, held)) = self.held.iter().find(|(_, held)| is_it(held)) else {
             return false;
         };

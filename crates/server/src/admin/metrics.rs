@@ -116,6 +116,7 @@ fn gauges(view: &View<'_>, registry: &mut Registry) {
         "Client requests waiting for admission",
         view.node.queued_requests() as u64,
     );
+    add("open_watches", "Prefix watches that this node serves", view.node.open_watches() as u64);
     add(
         "admitted_requests",
         "Current limit on concurrent client requests",

@@ -171,8 +171,9 @@ pub(super) fn check_head(
     needs_known_host: bool,
 ) -> Result<(), Problem> {
     let uri_bytes = parts.uri.path_and_query().map_or(0, |path| path.as_str().len());
-    // A list request can contain two keys: the prefix and the pagination cursor.
-    let max_bytes = if parts.uri.path() == "/keys" { 2 * MAX_URI_BYTES } else { MAX_URI_BYTES };
+    // A list request can contain two keys: the prefix and the pagination cursor. A watch has a prefix and a position.
+    let is_long = matches!(parts.uri.path(), "/keys" | "/watch");
+    let max_bytes = if is_long { 2 * MAX_URI_BYTES } else { MAX_URI_BYTES };
     if uri_bytes > max_bytes {
         let detail = format!("the path and query are longer than {max_bytes} bytes");
         return Err(Problem::new(StatusCode::URI_TOO_LONG, detail));

@@ -108,7 +108,7 @@ pub(super) fn rejection(rejection: &Rejection) -> Problem {
         Rejection::ValueTooLarge { limit_bytes, .. } => Problem::too_large(*limit_bytes),
         Rejection::Forbidden => Problem::new(StatusCode::FORBIDDEN, detail),
         Rejection::NotAMember => Problem::unavailable(detail).field("reason", "not_a_member"),
-        Rejection::TooManyPolls => Problem::overloaded(detail),
+        Rejection::TooManyPolls | Rejection::TooManyWatches => Problem::overloaded(detail),
         Rejection::Refused(why) => refusal(why),
         _ => Problem::unavailable(detail),
     }

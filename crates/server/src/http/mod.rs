@@ -48,6 +48,9 @@ mod throttle;
 mod trace;
 mod usual;
 mod value;
+mod watch;
+
+pub use watch::{event_id, parse_event_id};
 
 pub use answer::Answer;
 pub(crate) use connection::{bare_socket, listen_backlog, serve_node};

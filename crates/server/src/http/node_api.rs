@@ -21,6 +21,11 @@ pub(crate) trait NodeApi: Send + Sync + 'static {
 
     fn rules(&self) -> RequestRules;
 
+    /// Whether the node executes [`Command::Watch`].
+    fn has_watches(&self) -> bool {
+        false
+    }
+
     /// Up to `limit` of this replica's keys after `after`, in token order and including tombstones.
     fn keys(&self, after: Option<Key>, limit: usize) -> Result<KeysPage, Refusal>;
 

@@ -11,7 +11,7 @@ use hyper::{
     http::request::Parts,
 };
 use quorate_node::{Command, Rejection};
-use quorate_runtime::{Budget, Principal, SMALL_VALUE_BYTES, Share};
+use quorate_runtime::{Budget, Held, Principal, SMALL_VALUE_BYTES, Share};
 use tokio::time::{Instant, sleep_until};
 
 use super::{
@@ -27,7 +27,7 @@ use super::{
     lists, operator, page,
     problem::Problem,
     throttle::Throttle,
-    trace,
+    trace, watch,
 };
 
 /// The state that all connections share.
@@ -35,7 +35,7 @@ pub(super) struct Service {
     node: Arc<dyn NodeApi>,
     hosts: Hosts,
     requests: Budget,
-    polls: Budget,
+    polls: Arc<Budget>,
     body_bytes: Budget,
     answer_bytes: Arc<Budget>,
     log: Throttle,
@@ -76,6 +76,7 @@ enum Route<'a> {
     Kv { raw_key: &'a str },
     Batch,
     KeyList,
+    Watch,
     Health,
     Ready,
     Metrics,
@@ -126,7 +127,7 @@ static PATHS: [(&str, Route<'static>); 29] = [
     ("/internal/node", Route::Node),
     ("/batch", Route::Batch),
     ("/keys", Route::KeyList),
-    ("/watch", Route::Planned("/watch")),
+    ("/watch", Route::Watch),
 ];
 
 impl Service {
@@ -135,7 +136,7 @@ impl Service {
         Self {
             hosts: Hosts::new(&settings.allowed_hosts),
             requests: Budget::new(settings.max_in_flight),
-            polls: Budget::new(max_polls(settings.max_connections)),
+            polls: Arc::new(Budget::new(max_polls(settings.max_connections))),
             body_bytes: Budget::new(settings.limits.max_body_bytes_in_flight),
             answer_bytes: Arc::new(Budget::new(settings.limits.max_answer_bytes_in_flight)),
             log: Throttle::default(),
@@ -147,6 +148,10 @@ impl Service {
 
     pub(super) fn node(&self) -> &dyn NodeApi {
         &*self.node
+    }
+
+    pub(super) fn shared_node(&self) -> Arc<dyn NodeApi> {
+        Arc::clone(&self.node)
     }
 
     pub(super) fn settings(&self) -> &HttpSettings {
@@ -173,6 +178,11 @@ impl Service {
     /// Takes one of the slots for long polls, or fails with `503`.
     pub(super) fn poll_place(&self) -> Result<Share<&Budget>, Problem> {
         self.polls.take(1).ok_or_else(|| failure::rejection(&Rejection::TooManyPolls))
+    }
+
+    /// Takes one of the slots for long polls for the duration of a watch, or fails with `503`.
+    pub(super) fn watch_place(&self) -> Result<Held, Problem> {
+        self.polls.hold(1).ok_or_else(|| failure::rejection(&Rejection::TooManyWatches))
     }
 
     pub(super) async fn ignore(&self, upload: &mut Upload) -> Result<(), Problem> {
@@ -308,13 +318,16 @@ impl Service {
         }
         let raw_key = if let Route::Kv { raw_key } = route { Some(raw_key) } else { None };
         match route {
-            Route::Batch | Route::KeyList | Route::Cluster => {
+            Route::Batch | Route::KeyList | Route::Watch | Route::Cluster => {
                 admit::admit_client(parts, &access)?;
             }
             _ => admit::admit(class, raw_key, parts, &access, has_tls)?,
         }
         if let Route::Planned(what) = route {
             return Err(Problem::not_yet(what));
+        }
+        if route == Route::Watch && !self.node.has_watches() {
+            return Err(Problem::not_yet("/watch"));
         }
         let methods = route.methods();
         if !methods.split(", ").any(|method| method == parts.method.as_str()) {
@@ -360,6 +373,10 @@ impl Service {
                 self.check_member()?;
                 let answer = lists::call(self, &self.client(parts), parts).await?;
                 self.with_room(answer)
+            }
+            Route::Watch => {
+                self.check_member()?;
+                watch::call(self, parts).await
             }
             Route::Cluster => operator::cluster(self, query),
             Route::Overview => operator::overview(self, query),
@@ -511,11 +528,10 @@ impl<'a> Route<'a> {
         if let Some(raw_key) = path.strip_prefix("/kv/") {
             return Some(Self::Kv { raw_key });
         }
-        let is_below =
-            |planned: &str| path.strip_prefix(planned).is_some_and(|rest| rest.starts_with('/'));
-        let found = PATHS.iter().find(|(known, route)| {
-            *known == path || (*route == Route::Planned("/watch") && is_below(known))
-        });
+        if path.starts_with("/watch/") {
+            return Some(Self::Planned("a path below /watch"));
+        }
+        let found = PATHS.iter().find(|(known, _)| *known == path);
         found.map(|(_, route)| route.clone())
     }
 
@@ -526,7 +542,8 @@ impl<'a> Route<'a> {
             | Self::Batch
             | Self::KeyList
             | Self::Cluster
-            | Self::Planned("/watch") => Class::Client,
+            | Self::Watch
+            | Self::Planned(_) => Class::Client,
             Self::Put | Self::Get | Self::Keys | Self::Join => Class::Peer,
             Self::Node => Class::Discovery,
             Self::Stream => Class::Stream,
@@ -538,8 +555,7 @@ impl<'a> Route<'a> {
             | Self::Gone
             | Self::Clock
             | Self::FinishUpgrade
-            | Self::Layout
-            | Self::Planned(_) => Class::Operator,
+            | Self::Layout => Class::Operator,
         }
     }
 
@@ -547,6 +563,7 @@ impl<'a> Route<'a> {
         match self {
             Self::Index => "GET, HEAD, OPTIONS",
             Self::Kv { .. } => "GET, HEAD, PUT, DELETE",
+            Self::Watch => "GET",
             Self::Batch
             | Self::Put
             | Self::Get

@@ -124,6 +124,36 @@ fn a_promise_to_settle_is_an_ordinary_promise_with_one_more_byte() {
     assert_eq!(decode(&encoded(&to_settle)), Some(Ok(to_settle)));
 }
 
+#[test]
+fn the_messages_of_prefix_watches_have_fixed_bytes() {
+    let (at, cursor) = (Timestamp::from_bits, LogCursor { seq: 1, offset: 2, checksum: 3 });
+    let mut read = LogRead::new("c".into(), LogStart::After(cursor), at(5));
+    (read.incarnation, read.wait) = (4, Duration::from_millis(6));
+    let body = PeerRequest::ReadLog(Box::new(read));
+    let request = PeerMessage::Request { id: 7, time_left: Duration::ZERO, body };
+    let mut page = LogPage::new(cursor);
+    (page.is_end, page.has_lost) = (true, true);
+    let response = |page| {
+        let body = PeerResponse::Log(Box::new(LogChanges::new(page, 4, at(5), at(6))));
+        PeerMessage::Response { id: 7, fence: 2, format: WireFormat::Tagged, body }
+    };
+    let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>();
+    let cursor = "0100000000000000 02000000 03000000";
+    let expected = format!("0a00 010063 02 {cursor} 04000000 0500000000000000 06000000");
+    assert_eq!(hex(&encoded(&request)[17..]).concat(), expected.replace(' ', ""));
+    let expected =
+        format!("0c00 04000000 0500000000000000 0600000000000000 {cursor} 010001 00000000");
+    assert_eq!(hex(&encoded(&response(page.clone()))[13..]).concat(), expected.replace(' ', ""));
+
+    page.records.push(KeyListEntry::new(Key::new("cat").unwrap(), version(9), None, None));
+    for message in [request, response(page)] {
+        #[expect(deprecated, reason = "the former API must not fail on later messages")]
+        let former = crate::decode_extension(&encoded(&message));
+        assert!(matches!(former, Some(Ok(_))));
+        assert_eq!(decode(&encoded(&message)), Some(Ok(message)));
+    }
+}
+
 const FIRST_GOLDEN: u32 = 1_663_182_784;
 const ALL_GOLDEN: u32 = 2_750_537_153;
 

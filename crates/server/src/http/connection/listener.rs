@@ -2,6 +2,7 @@ use std::{convert::Infallible, io, pin::pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use http_body_util::Either;
 use hyper::{
     Request, StatusCode, body::Incoming, server::conn::http1, service::service_fn,
     upgrade::Upgraded,
@@ -29,6 +30,7 @@ use crate::http::{
     listeners::Scope,
     routes::{Arrival, Service},
     usual::Usual,
+    watch::take_events,
 };
 
 /// The maximum size of a request line and its headers.
@@ -294,11 +296,15 @@ async fn serve_connection(
             if let Some(held) = answer.extensions_mut().remove() {
                 findings.hold(held);
             }
+            // A stream does not count as answered, so its connection is never idle.
+            if let Some(events) = take_events(&mut answer) {
+                return Ok(answer.map(|_| Either::Right(events)));
+            }
             findings.answered();
             if answer.status() == StatusCode::SWITCHING_PROTOCOLS {
                 findings.end_http();
             }
-            Ok::<_, Infallible>(answer)
+            Ok::<_, Infallible>(answer.map(Either::Left))
         }
     });
     let connection = http1::Builder::new()

@@ -1,0 +1,252 @@
+//! The replica's side of prefix watches: reads pages of the log for coordinators, and waits for writes at its end.
+
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use quorate_record::{Key, Timestamp};
+
+use super::position::low_bits;
+use crate::{
+    Capacity, KeyListEntry, PeerResponse, Refusal, RequestRules, StoreOp,
+    context::Context,
+    routing::{Origin, StoreWaiter, Timer},
+};
+
+/// The longest time from issuing a version to its acknowledgement: the longest timeout, and room for clock differences.
+const MAX_WRITE_MS: u64 = 90_000;
+
+const _: () = assert!(RequestRules::MAX_DURATION.as_millis() < MAX_WRITE_MS as u128);
+
+/// The last frame of a node's log that a watch has read. Only the store interprets it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LogCursor {
+    /// The frame's sequence number.
+    pub seq: u64,
+    /// The frame's offset in its segment, or 0 if it is not known.
+    pub offset: u32,
+    /// The frame's checksum.
+    pub checksum: u32,
+}
+
+/// Where a read of a node's log starts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LogStart {
+    /// At the end, for a new watch.
+    End,
+    /// After a cursor. If the log does not contain it, the read starts like [`Self::Since`].
+    After(LogCursor),
+    /// Before the first record whose timestamp is at least that of the request.
+    Since,
+}
+
+/// A coordinator's request for the next changes in a node's log.
+#[non_exhaustive]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogRead {
+    /// The prefix of the keys.
+    pub prefix: Bytes,
+    /// Where to start.
+    pub start: LogStart,
+    /// The low 32 bits of the incarnation to which the cursor in `start` belongs.
+    pub incarnation: u32,
+    /// The watch has reported all changes with an earlier timestamp.
+    pub since: Timestamp,
+    /// How long to wait for a change at the end of the log.
+    pub wait: Duration,
+}
+
+/// A part of a node's log.
+#[non_exhaustive]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LogPage {
+    /// The records with the requested prefix, in the order of the log.
+    pub records: Vec<KeyListEntry>,
+    /// Where to continue.
+    pub next: LogCursor,
+    /// Whether all writes that completed before the read began have been read.
+    pub is_end: bool,
+    /// Whether frames were skipped. That omits the last record of a key only if it was purged.
+    pub has_skipped: bool,
+    /// Whether frames were lost, because the log is damaged or is not the one that the cursor belongs to.
+    pub has_lost: bool,
+}
+
+/// The response to a [`LogRead`].
+#[non_exhaustive]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LogChanges {
+    /// The changes.
+    pub page: LogPage,
+    /// The low 32 bits of the node's incarnation.
+    pub incarnation: u32,
+    /// The node expects no more writes below this timestamp, and holds no hint below it.
+    pub floor: Timestamp,
+    /// The node's purge horizon.
+    pub horizon: Timestamp,
+}
+
+impl LogRead {
+    /// A read that does not wait.
+    #[must_use]
+    pub const fn new(prefix: Bytes, start: LogStart, since: Timestamp) -> Self {
+        Self { prefix, start, incarnation: 0, since, wait: Duration::ZERO }
+    }
+}
+
+impl LogPage {
+    /// An empty page that ends at `next`.
+    #[must_use]
+    pub fn new(next: LogCursor) -> Self {
+        Self { next, ..Self::default() }
+    }
+}
+
+impl LogChanges {
+    /// Creates a response from its fields.
+    #[must_use]
+    pub const fn new(
+        page: LogPage,
+        incarnation: u32,
+        floor: Timestamp,
+        horizon: Timestamp,
+    ) -> Self {
+        Self { page, incarnation, floor, horizon }
+    }
+}
+
+/// The state of the other parts that goes into a response.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Bounds {
+    pub(crate) write_floor: Timestamp,
+    pub(crate) oldest_hint: Option<Timestamp>,
+    pub(crate) horizon: Timestamp,
+}
+
+/// The reads of this node's log that are pending in the store, or wait for a write.
+#[derive(Debug, Default)]
+pub(crate) struct LogReads {
+    open: BTreeMap<u64, OpenRead>,
+    last_request: Option<Instant>,
+}
+
+#[derive(Debug)]
+struct OpenRead {
+    origin: Origin,
+    read: LogRead,
+    until: Instant,
+    /// Whether the cursor of the request belongs to another incarnation.
+    has_lost: bool,
+    is_waiting: bool,
+}
+
+impl LogReads {
+    pub(crate) fn serve(&mut self, origin: Origin, mut read: LogRead, cx: &mut Context<'_>) {
+        self.last_request = Some(cx.now.instant);
+        if cx.is_full(Capacity::LogReads, self.open.len()) {
+            return cx.respond(origin, PeerResponse::Refused(Refusal::Overloaded));
+        }
+        let has_lost =
+            matches!(read.start, LogStart::After(_)) && read.incarnation != incarnation(cx);
+        if has_lost {
+            read.start = LogStart::Since;
+        }
+        let (id, until) =
+            (cx.fresh_id(), cx.now.instant + read.wait.min(RequestRules::MAX_DURATION));
+        let open = OpenRead { origin, read, until, has_lost, is_waiting: false };
+        open.read_store(id, cx);
+        self.open.insert(id, open);
+    }
+
+    /// Responds with the page that the store has read, or waits for a write if there is nothing to report.
+    pub(crate) fn page_read(
+        &mut self,
+        id: u64,
+        page: Result<LogPage, Refusal>,
+        bounds: Bounds,
+        cx: &mut Context<'_>,
+    ) {
+        let Some(mut open) = self.open.remove(&id) else { return };
+        let mut page = match page {
+            Ok(page) => page,
+            Err(why) => return cx.respond(open.origin, PeerResponse::Refused(why)),
+        };
+        cx.note_usage(Capacity::ChangesPerPage, page.records.len());
+        page.has_lost |= open.has_lost;
+        // The records that a layout change moves here are not changes. The previous owners report those that arrive late.
+        page.records.retain(|record| {
+            record.version.timestamp >= open.read.since
+                || !cx.is_new_owner(quorate_ring::token(record.key.as_bytes()))
+        });
+        let has_news = !page.records.is_empty() || page.has_skipped || page.has_lost;
+        if page.is_end && !has_news && open.until > cx.now.instant {
+            (open.read.start, open.is_waiting) = (LogStart::After(page.next), true);
+            cx.set_timer(open.until, Timer::LogRead(id));
+            self.open.insert(id, open);
+            return;
+        }
+        let settled_ms = cx.clock().agreed_ms(cx.now).saturating_sub(MAX_WRITE_MS);
+        let floor = bounds.write_floor.max(Timestamp::from_wall_ms(settled_ms));
+        let floor = bounds.oldest_hint.map_or(floor, |oldest| oldest.min(floor));
+        let changes = LogChanges::new(page, incarnation(cx), floor, bounds.horizon);
+        cx.respond(open.origin, PeerResponse::Log(Box::new(changes)));
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.open.is_empty()
+    }
+
+    /// Ends the waits for a key that the store may have changed. This includes reads that are pending in the store, which may
+    /// have missed the write.
+    pub(crate) fn stored(&mut self, key: &Key, cx: &mut Context<'_>) {
+        for (&id, open) in &mut self.open {
+            if key.as_bytes().starts_with(&open.read.prefix) {
+                open.end_wait(id, cx);
+            }
+        }
+    }
+
+    pub(crate) fn timer_fired(&mut self, id: u64, cx: &mut Context<'_>) {
+        if let Some(open) = self.open.get_mut(&id) {
+            open.end_wait(id, cx);
+        }
+    }
+
+    /// Lowers this node's report in a purge round while it is being watched. Purging is the only thing that removes the last
+    /// change of a key from the log, so this keeps the positions of disconnected watchers valid.
+    pub(crate) fn limit_report(
+        &self,
+        report: Timestamp,
+        retention: Duration,
+        cx: &Context<'_>,
+    ) -> Timestamp {
+        if self.last_request.is_none_or(|last| last + retention <= cx.now.instant) {
+            return report;
+        }
+        let retention_ms = u64::try_from(retention.as_millis()).unwrap_or(u64::MAX);
+        let kept_ms = cx.clock().agreed_ms(cx.now).saturating_sub(retention_ms);
+        report.min(Timestamp::from_wall_ms(kept_ms))
+    }
+}
+
+impl OpenRead {
+    fn read_store(&self, id: u64, cx: &mut Context<'_>) {
+        let LogRead { prefix, start, since, .. } = self.read.clone();
+        let op = StoreOp::ReadLog { prefix, start, since, limit: cx.limits.changes_per_page };
+        cx.store(op, StoreWaiter::Log { id });
+    }
+
+    fn end_wait(&mut self, id: u64, cx: &mut Context<'_>) {
+        if std::mem::take(&mut self.is_waiting) {
+            cx.clear_timer(self.until, Timer::LogRead(id));
+            self.read_store(id, cx);
+        }
+        self.until = cx.now.instant;
+    }
+}
+
+fn incarnation(cx: &Context<'_>) -> u32 {
+    low_bits(cx.clock().writer().incarnation)
+}
