@@ -64,6 +64,9 @@ pub(crate) enum Command {
     },
     /// Run clusters whose nodes join, leave and are replaced.
     Layouts {
+        /// Add clients that watch prefixes.
+        #[arg(long)]
+        watchers: bool,
         /// A half-open range of seeds, such as 0..100.
         #[arg(long, value_parser = parse_seeds, default_value = "0..100")]
         seeds: Range<u64>,

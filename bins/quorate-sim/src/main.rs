@@ -76,9 +76,10 @@ fn dispatch(command: Command) -> Result<bool> {
             }
             Ok(true)
         }
-        Command::Layouts { seeds, jobs, mix, log } => {
-            Ok(layouts::run(seeds, mix, jobs.get().into(), |seed| {
-                quorate_simulator::run_elastic(seed, log)
+        Command::Layouts { seeds, jobs, mix, log, watchers } => {
+            Ok(layouts::run(seeds, mix, jobs.get().into(), |seed| match watchers {
+                true => quorate_simulator::run_elastic_watched(seed, log),
+                false => quorate_simulator::run_elastic(seed, log),
             }))
         }
         Command::Restores { seeds, jobs, log } => {

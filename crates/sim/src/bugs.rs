@@ -64,6 +64,9 @@ pub fn known(bug: Bug) -> (Profile, u64) {
 
 fn setting(bug: Bug) -> Setting {
     match bug {
+        Bug::WatchResumesAtEnd => Setting::Profile("watches", 0),
+        Bug::WatchReportsKeyOnce => Setting::Profile("positions", 0),
+        Bug::WatchIgnoresGaps => Setting::Profile("positions", 63),
         Bug::NoSecondRound => Setting::Profile("clock", 0),
         Bug::OldRoundCounts => Setting::Profile("clock", 64),
         Bug::AckCountedTwice => Setting::Profile("default", 0),

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use self::{clients::Clients, faults::Faults, operator::Operator};
 pub use self::{mix::ElasticMix, restores::run_restore};
-use crate::{Random, World, limits, name};
+use crate::{Random, World, limits, name, watchers::Watchers};
 
 /// The number of machines, including those that are not members of the cluster.
 const MACHINES: usize = 6;
@@ -24,6 +24,9 @@ const STEPS: u32 = 320;
 const MAX_SETTLING: Duration = Duration::from_secs(120);
 /// By this time after the last change, nodes have begun to remove the records that they no longer own.
 const UNTIL_CLEANUP: Duration = Duration::from_secs(7);
+
+/// The retentions of runs with watchers. They are short enough that all tombstones are purged in the end.
+const RETENTIONS: [Duration; 2] = [Duration::ZERO, Duration::from_secs(30)];
 
 /// The result of [`run_elastic`].
 #[non_exhaustive]
@@ -42,6 +45,16 @@ pub struct ElasticReport {
 /// Runs a cluster of three to six nodes through changes of its layout. Consecutive seeds stress different rules.
 #[must_use]
 pub fn run_elastic(seed: u64, is_logged: bool) -> (ElasticReport, World) {
+    run(seed, is_logged, false)
+}
+
+/// Like [`run_elastic`], with clients that watch prefixes.
+#[must_use]
+pub fn run_elastic_watched(seed: u64, is_logged: bool) -> (ElasticReport, World) {
+    run(seed, is_logged, true)
+}
+
+fn run(seed: u64, is_logged: bool, has_watchers: bool) -> (ElasticReport, World) {
     let mix = ElasticMix::of(seed);
     let mut random = Random::stream(seed, "elastic");
     let mut world = World::before_start(mix.options(seed, &mut random));
@@ -57,12 +70,14 @@ pub fn run_elastic(seed: u64, is_logged: bool) -> (ElasticReport, World) {
     if has_small_limits {
         limits::shrink_capacities(seed, &mut world);
     }
+    let watchers = has_watchers.then(|| Watchers::new(seed, &RETENTIONS, &mut world));
     world.change_layouts(3 + random.index(3), 3);
     world.set_join_option(seed.is_multiple_of(3));
     (0..MACHINES).for_each(|node| start(&mut world, node));
     let mut clients = Clients::new(seed, mix, clients::TIMEOUT);
     settle(&mut world, &mut clients);
 
+    clients.watchers = watchers.unwrap_or_default();
     let (mut faults, mut operator) =
         (Faults::begin(seed, mix, &mut world), Operator::new(seed, mix));
     for _ in 0..STEPS {
@@ -75,11 +90,19 @@ pub fn run_elastic(seed: u64, is_logged: bool) -> (ElasticReport, World) {
         run_for(&mut world, &mut clients, STEP);
     }
     let (over_at, lost_disks) = (faults.over_at(), faults.end(&mut world));
+    if has_watchers {
+        (0..STEPS).for_each(|_| run_for(&mut world, &mut clients, STEP));
+        clients.watchers.pause();
+    }
     settle(&mut world, &mut clients);
     check_unblocked(&mut world, &mut clients, over_at);
     if has_small_limits {
         run_for(&mut world, &mut clients, UNTIL_CLEANUP);
         settle(&mut world, &mut clients);
+    }
+    if has_watchers {
+        settle(&mut world, &mut clients);
+        clients.watchers.check(&mut world);
     }
     (0..MACHINES).for_each(|node| world.count_what_it_did(node));
     (ElasticReport { lost_disks, ..report(&mut world, &clients) }, world)
@@ -87,6 +110,7 @@ pub fn run_elastic(seed: u64, is_logged: bool) -> (ElasticReport, World) {
 
 /// Advances time by `span`, then checks the replies and the nodes' states.
 fn run_for(world: &mut World, clients: &mut Clients, span: Duration) {
+    clients.watchers.act(world);
     world.run_for(span);
     clients.take_results(world);
     audit::check(world, clients);

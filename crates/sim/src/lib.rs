@@ -67,12 +67,13 @@ mod swaps;
 mod trace;
 mod undelivered;
 mod value;
+mod watchers;
 mod workload;
 mod world;
 
 pub use compat::*;
 pub use coverage::Coverage;
-pub use elastic::{ElasticMix, ElasticReport, run_elastic, run_restore};
+pub use elastic::{ElasticMix, ElasticReport, run_elastic, run_elastic_watched, run_restore};
 pub use fault::{Family, Fault};
 pub use limits::capacity_names;
 pub use liveness::{run_liveness, run_liveness_with};

@@ -10,6 +10,10 @@ use crate::{Coverage, Random, World, process::Process};
 /// The chance that a capacity is shrunk. If all were, the first queue to fill would shield the others from the load.
 const SHRUNK: f64 = 0.5;
 
+/// The capacities of prefix watches. They have their own random stream, so that they do not affect runs without watchers.
+const OF_WATCHES: [Capacity; 4] =
+    [Capacity::WatchStreams, Capacity::LogReads, Capacity::ChangesPerPage, Capacity::RecentChanges];
+
 /// The coverage names of the node's capacities, followed by those of the store.
 static NAMES: LazyLock<Vec<String>> = LazyLock::new(|| {
     let of_node = Capacity::ALL.iter().map(|capacity| format!("full: {capacity:?}"));
@@ -25,8 +29,10 @@ pub fn capacity_names() -> impl Iterator<Item = &'static str> {
 pub(crate) fn shrink_capacities(seed: u64, world: &mut World) {
     let mut random = Random::stream(seed, "capacities");
     world.config.has_slow_sweeps = true;
+    let mut of_watches = Random::stream(seed, "watch capacities");
     for &capacity in Capacity::ALL {
-        if let Some(limit) = draw(&format!("{capacity:?}"), capacity.minimum(), &mut random) {
+        let random = if OF_WATCHES.contains(&capacity) { &mut of_watches } else { &mut random };
+        if let Some(limit) = draw(&format!("{capacity:?}"), capacity.minimum(), random) {
             world.config.limits.set(capacity, limit);
         }
     }

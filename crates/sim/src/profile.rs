@@ -501,6 +501,30 @@ impl Profile {
                     &[LATE, FEATURES, &[(Fault::Kill, 0.0, 8.0)]].concat(),
                 )
             },
+            Self {
+                keys: 10..=150,
+                operations: 400..=800,
+                sloppy: 0.6,
+                swarm: 0.6,
+                ..Self::of(
+                    "watches",
+                    "prefix watches that resume on other nodes, with sloppy quorums, crashes and small limits",
+                    &[NETWORK, PARTITION, PROCESS, CLOCK, DISK],
+                )
+            },
+            Self {
+                nodes: &[3, 3, 4, 5],
+                keys: 8..=60,
+                operations: 400..=800,
+                atomic: 0.5,
+                swarm: 0.6,
+                timeout: Duration::from_secs(2),
+                ..Self::of_few_keys(
+                    "positions",
+                    "prefix watches that resume while disks are lost, values expire and tombstones are purged",
+                    &[LATE, FEATURES, &[(Fault::Kill, 0.0, 8.0), (Fault::PowerLoss, 0.0, 8.0)]].concat(),
+                )
+            },
         ]
     }
 
@@ -518,6 +542,8 @@ impl Profile {
             "upgrade" => Settings { level: Level::OLDEST, finishes_upgrade: true, ..default },
             "polls" | "leases" => Settings { stresses_polls: true, ..default },
             "queues" | "tables" => Settings { has_small_limits: true, ..default },
+            "watches" => Settings { has_watchers: true, has_small_limits: true, ..default },
+            "positions" => Settings { has_watchers: true, ..default },
             _ => default,
         }
     }

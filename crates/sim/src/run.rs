@@ -19,6 +19,7 @@ use crate::{
     network::micros,
     operator::Operator,
     options,
+    watchers::Watchers,
     workload::Workload,
 };
 
@@ -90,6 +91,7 @@ pub(crate) struct Run {
     pub(crate) nemesis: Nemesis,
     workload: Workload,
     operator: Operator,
+    watchers: Watchers,
     has_small_limits: bool,
     /// The time at which all replicas were found to have converged.
     settled_us: Option<u64>,
@@ -125,6 +127,13 @@ impl Run {
         if scenario.has_conditions() {
             world.shrink_promise_tables(2..=2 * scenario.keys);
         }
+        let mut watchers = Watchers::default();
+        if settings.has_watchers {
+            // A run that waits for its tombstones to be purged cannot have the default retention.
+            let long = world.config.requests.watch_retention;
+            let long = if scenario.forgets { Duration::from_secs(20) } else { long };
+            watchers = Watchers::new(scenario.seed, &[Duration::ZERO, long], &mut world);
+        }
         if !scenario.begins_in_part() {
             world.start_all(0..scenario.nodes);
         }
@@ -137,6 +146,7 @@ impl Run {
             world,
             nemesis,
             workload,
+            watchers,
             settled_us: None,
             clocks: ClockHistory::default(),
             armed,
@@ -151,6 +161,7 @@ impl Run {
                 self.nemesis.next_us(),
                 self.workload.next_us(),
                 self.operator.next_us(),
+                self.watchers.next_us(),
             ];
             let Some(next_us) = next.into_iter().flatten().min() else { break };
             if self.nemesis.next_us() == Some(next_us) {
@@ -162,6 +173,9 @@ impl Run {
             } else if self.operator.next_us() == Some(next_us) {
                 self.world.run_until_us(next_us);
                 self.operator.act(&mut self.world);
+            } else if self.watchers.next_us() == Some(next_us) {
+                self.world.run_until_us(next_us);
+                self.watchers.act(&mut self.world);
             } else {
                 self.world.step();
             }
@@ -178,7 +192,9 @@ impl Run {
 
     pub(crate) fn deliver_results(&mut self) {
         for result in self.world.take_results() {
-            if !self.operator.take_result(&result, &mut self.world) {
+            if !self.operator.take_result(&result, &mut self.world)
+                && !self.watchers.take_result(&result, &mut self.world)
+            {
                 self.workload.take_result(&result, &mut self.world);
             }
         }
@@ -247,6 +263,7 @@ impl Run {
         self.settled_us = Some(micros(self.world.now()));
         self.world.count_healed();
         self.check_quiet(round);
+        self.watchers.check(&mut self.world);
     }
 
     /// Checks that anti-entropy moves no records between equal replicas, in any of several rounds.

@@ -18,6 +18,8 @@ pub struct Settings {
     pub has_small_limits: bool,
     /// Whether there are always long polls, and writers often pause. A late poll is noticed only if no further write wakes it.
     pub stresses_polls: bool,
+    /// Whether clients watch prefixes.
+    pub has_watchers: bool,
 }
 
 /// Which nodes use the fast path for plain reads and writes.
@@ -41,6 +43,7 @@ impl Default for Settings {
             fast_path: FastPath::default(),
             has_small_limits: false,
             stresses_polls: false,
+            has_watchers: false,
         }
     }
 }

@@ -197,7 +197,9 @@ impl World {
     }
 
     fn found(&mut self, founding: Layout) {
+        let retention = self.config.requests.watch_retention;
         self.config.requests = ClusterConfig::new(founding.clone()).requests;
+        self.config.requests.watch_retention = retention;
         self.layouts = Layouts::new(founding.clone());
         self.config.founding = founding;
     }

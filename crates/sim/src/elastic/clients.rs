@@ -10,6 +10,7 @@ use quorate_record::{Key, Version};
 use super::{ElasticMix, MACHINES, happens};
 use crate::{
     CommandResult, Deadline, Fault, Profile, Random, Scenario, World, swaps::Swaps, value::Values,
+    watchers::Watchers,
 };
 
 /// The number of keys for ordinary requests. It is large enough that a missed write is not overwritten before it is
@@ -26,6 +27,7 @@ pub(super) struct Clients {
     open: BTreeMap<u64, OpenRequest>,
     pub(super) swaps: Swaps,
     pub(super) values: Values,
+    pub(super) watchers: Watchers,
     succeeded: u64,
     failed: u64,
 }
@@ -78,6 +80,7 @@ impl Clients {
             open: BTreeMap::new(),
             swaps: Swaps::new(&scenario),
             values: Values::default(),
+            watchers: Watchers::default(),
             succeeded: 0,
             failed: 0,
         }
@@ -179,6 +182,9 @@ impl Clients {
 
     pub(super) fn take_results(&mut self, world: &mut World) {
         for result in world.take_results() {
+            if self.watchers.take_result(&result, world) {
+                continue;
+            }
             world.check_accepted_as_valid(&result);
             // A value that expires vanishes without a delete.
             if let Some(key) =

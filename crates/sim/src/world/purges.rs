@@ -18,6 +18,8 @@ pub(super) struct Purges {
     expiries: BTreeMap<(Key, Version), u64>,
     /// The purge horizon of each node when it was last checked.
     judged: BTreeMap<usize, Timestamp>,
+    /// The greatest version of each key that was on its way to a store.
+    newest: BTreeMap<Key, Version>,
 }
 
 /// The purge horizon that a node's responses rely on; zero while it does not count toward quorums.
@@ -37,6 +39,8 @@ impl World {
         floor: Timestamp,
     ) {
         let version = record.version;
+        let newest = self.purges.newest.entry(key.clone()).or_insert(version);
+        *newest = version.max(*newest);
         if record.is_tombstone() && !version.is_buried() {
             let deleted = self.purges.deleted.entry(key.clone()).or_insert(version);
             *deleted = version.max(*deleted);
@@ -74,6 +78,16 @@ impl World {
     /// Stops requiring the acknowledged writes of the keys that `is_kept` does not select.
     pub(crate) fn retain_acknowledged(&mut self, is_kept: impl Fn(&Key) -> bool) {
         self.purges.acknowledged.retain(|key, _| is_kept(key));
+    }
+
+    /// The greatest version of each key that was on its way to a store.
+    pub(crate) fn newest_versions(&self) -> BTreeMap<Key, Version> {
+        self.purges.newest.clone()
+    }
+
+    /// The greatest acknowledged version of a key.
+    pub(crate) fn last_acknowledged(&self, key: &Key) -> Option<Version> {
+        self.purges.acknowledged.get(key).map(|(version, _)| *version)
     }
 
     /// The greatest tombstone version of a key, whether or not the delete was acknowledged.

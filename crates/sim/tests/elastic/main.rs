@@ -1,6 +1,6 @@
 //! Tests that clusters keep their guarantees while the layout changes.
 
-use quorate_simulator::{run_elastic, run_restore};
+use quorate_simulator::{run_elastic, run_elastic_watched, run_restore};
 
 /// Two seeds of each mix; `quorate-sim layouts` runs more.
 #[test]
@@ -14,6 +14,18 @@ fn nodes_join_leave_and_are_replaced_while_clients_are_served() {
         lost_disks += report.lost_disks;
     }
     assert!(epochs > 50 && succeeded > 500 && lost_disks > 5, "{epochs} {succeeded} {lost_disks}");
+}
+
+/// `quorate-sim layouts --watchers` runs more seeds.
+#[test]
+fn watchers_are_told_the_last_changes_while_the_layout_changes() {
+    let mut told = 0;
+    for seed in 0..8 {
+        let (report, mut world) = run_elastic_watched(seed, false);
+        assert_eq!(report.violations, [""; 0], "seed {seed}");
+        told += world.coverage().of("state: watcher told everything");
+    }
+    assert!(told > 8, "{told}");
 }
 
 /// `quorate-sim restores` runs more seeds.

@@ -43,10 +43,10 @@ fn seeds_reach_every_input_and_command() {
     let variants = [Input::VARIANTS, Command::VARIANTS].concat();
     assert!(EXCEPTIONS.iter().all(|name| variants.contains(name)));
     let wanted = variants.into_iter().filter(|it| !EXCEPTIONS.contains(it) && coverage.of(it) == 0);
-    assert_eq!(missing(wanted.collect(), &["polls", "upgrade", "queues"]), [""; 0]);
+    assert_eq!(missing(wanted.collect(), &["polls", "upgrade", "queues", "watches"]), [""; 0]);
 }
 
 #[test]
 fn seeds_reach_every_capacity() {
-    assert_eq!(missing(capacity_names().collect(), &["queues", "tables"]), [""; 0]);
+    assert_eq!(missing(capacity_names().collect(), &["queues", "tables", "watches"]), [""; 0]);
 }

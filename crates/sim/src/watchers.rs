@@ -1,0 +1,218 @@
+//! Clients that watch a prefix, and the invariant `told`: the last change of each key reaches each watcher.
+//!
+//! Watchers disconnect, pause and resume on other nodes. One that is told that its position is gone starts again, and is then
+//! owed only later changes.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use quorate_node::{Command, KeyChange, Rejection, Reply, WatchCommand};
+use quorate_record::{Key, Timestamp, Version};
+
+use crate::{CommandResult, Deadline, Random, World};
+
+/// The prefixes of the watchers. The last two select some keys of the layout runs and of the other runs.
+const PREFIXES: [&str; 4] = ["", "", "plain1", "key1"];
+
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The longest time between two batches, as documented for keep-alives.
+const KEEP_ALIVE: Duration = Duration::from_secs(5);
+
+/// How long a watcher may take to catch up after the replicas have converged.
+const CATCH_UP: Duration = Duration::from_secs(120);
+
+/// The watchers of a run. The default has none.
+#[derive(Default)]
+pub(crate) struct Watchers {
+    watchers: Vec<Watcher>,
+    is_active: bool,
+    /// Whether purging is delayed for longer than the run, so that only lost data can invalidate a position.
+    is_retained: bool,
+    /// The incarnation in which each node was first seen.
+    incarnations: BTreeMap<usize, u64>,
+    /// Whether a node has purged something or started a new incarnation.
+    may_be_gone: bool,
+}
+
+struct Watcher {
+    random: Random,
+    command: WatchCommand,
+    node: usize,
+    request: Option<u64>,
+    /// When to send the next command, or to cancel the open one.
+    next_us: Option<u64>,
+    /// The newest version of each key that was on its way to any store when the watch began.
+    before: BTreeMap<Key, Version>,
+    /// The reported versions of each key, and whether they are deletes.
+    told: BTreeMap<Key, BTreeSet<(Version, bool)>>,
+}
+
+impl Watchers {
+    /// Creates watchers, and sets the retention of the nodes to one of `retentions`. Call it before any node starts.
+    pub(crate) fn new(seed: u64, retentions: &[Duration], world: &mut World) -> Self {
+        let retention = *Random::stream(seed, "watch retention").pick(retentions);
+        world.config.requests.watch_retention = retention;
+        let watcher = |(number, prefix): (usize, &'static str)| {
+            let mut random = Random::stream(seed, &format!("watcher {number}"));
+            let mut command = WatchCommand::new(prefix.into());
+            command.options.timeout = Some(TIMEOUT);
+            let (node, next_us) = (random.index(world.nodes()), Some(random.below(1_000_000)));
+            let (before, told) = (BTreeMap::new(), BTreeMap::new());
+            Watcher { random, command, node, request: None, next_us, before, told }
+        };
+        let watchers = PREFIXES.into_iter().enumerate().map(watcher).collect();
+        let is_retained = retention > Duration::from_secs(300);
+        Self { watchers, is_active: true, is_retained, ..Self::default() }
+    }
+
+    pub(crate) fn next_us(&self) -> Option<u64> {
+        self.watchers.iter().filter(|_| self.is_active).filter_map(|it| it.next_us).min()
+    }
+
+    /// Sends and cancels the commands that are due.
+    pub(crate) fn act(&mut self, world: &mut World) {
+        let now_us = world.now_us();
+        let is_due =
+            |it: &&mut Watcher| self.is_active && it.next_us.is_some_and(|at| at <= now_us);
+        for watcher in self.watchers.iter_mut().filter(is_due) {
+            watcher.next_us = None;
+            if let Some(request) = watcher.request {
+                world.cancel(request);
+                continue;
+            }
+            watcher.submit(world);
+            if watcher.random.chance(0.05) {
+                watcher.next_us = Some(now_us + watcher.random.below(500_000));
+            }
+        }
+    }
+
+    /// Sends no more commands until [`check`](Self::check).
+    pub(crate) fn pause(&mut self) {
+        self.is_active = false;
+    }
+
+    /// Processes the result of a command. Returns whether it was a watcher's.
+    pub(crate) fn take_result(&mut self, result: &CommandResult, world: &mut World) -> bool {
+        let is_its = |watcher: &Watcher| watcher.request == Some(result.request);
+        let Some(number) = self.watchers.iter().position(is_its) else { return false };
+        self.note_losses(world);
+        world.check_accepted_as_valid(result);
+        let watcher = &mut self.watchers[number];
+        watcher.request = None;
+        let mut pause_us = 100_000;
+        match &result.reply {
+            // The connection breaks before the client has received the batch.
+            Ok(Reply::Changes(_)) if self.is_active && watcher.random.chance(0.02) => {}
+            Ok(Reply::Changes(batch)) => {
+                if watcher.command.after.is_none() {
+                    (watcher.before, watcher.told) = (world.newest_versions(), BTreeMap::new());
+                }
+                batch.changes.iter().for_each(|change| watcher.note(change, world));
+                watcher.command.continue_after(batch);
+                if !self.is_active || watcher.random.chance(0.95) {
+                    watcher.next_us = Some(world.now_us());
+                    return true;
+                }
+                pause_us = *watcher.random.pick(&[0, 300_000, 2_000_000, 10_000_000]);
+            }
+            Ok(Reply::Rejected(Rejection::PositionGone)) => {
+                if self.is_retained && !self.may_be_gone {
+                    world.breaks(format!(
+                        "[told] #{} is gone, but nothing was lost",
+                        result.request
+                    ));
+                }
+                world.coverage().count("state: watch position gone");
+                watcher.command.after = None;
+            }
+            _ => {}
+        }
+        (watcher.node, watcher.command.stream) = (watcher.random.index(world.nodes()), None);
+        watcher.next_us = Some(world.now_us() + pause_us);
+        true
+    }
+
+    fn note_losses(&mut self, world: &World) {
+        for node in 0..world.nodes() {
+            let Some(incarnation) = world.node(node).map(|it| it.writer().incarnation) else {
+                continue;
+            };
+            self.may_be_gone |= world.horizon(node) > Timestamp::ZERO
+                || *self.incarnations.entry(node).or_insert(incarnation) != incarnation;
+        }
+    }
+
+    /// Lets each watcher catch up, and checks `told`. The replicas must have converged, and no other command may be open.
+    pub(crate) fn check(&mut self, world: &mut World) {
+        self.pause();
+        for number in 0..self.watchers.len() {
+            let until = world.now() + CATCH_UP;
+            while world.broken().is_empty() {
+                let watcher = &mut self.watchers[number];
+                if watcher.command.after.is_none() {
+                    break;
+                }
+                let Some(untold) = watcher.untold(world) else {
+                    world.coverage().count("state: watcher told everything");
+                    break;
+                };
+                if world.now() >= until {
+                    let what =
+                        format!("[told] watcher {number} misses {} of {}", untold.1, untold.0);
+                    return world.breaks_about(&untold.0, what);
+                }
+                if watcher.request.is_none() {
+                    watcher.submit(world);
+                }
+                world.run_for(Duration::from_millis(20));
+                for result in world.take_results() {
+                    self.take_result(&result, world);
+                }
+            }
+        }
+    }
+}
+
+impl Watcher {
+    fn submit(&mut self, world: &mut World) {
+        let (command, deadline) = (Command::Watch(self.command.clone()), Deadline::after(TIMEOUT));
+        let wait = KEEP_ALIVE - TIMEOUT;
+        self.request =
+            Some(world.submit_with_deadline(self.node, command, deadline.with_wait(wait)));
+    }
+
+    fn note(&mut self, change: &KeyChange, world: &mut World) {
+        let KeyChange { key, version, is_deleted, .. } = change;
+        if !key.as_bytes().starts_with(&self.command.prefix) {
+            world.breaks_about(key, format!("[told] {key} is reported outside of its prefix"));
+        }
+        self.told.entry(key.clone()).or_default().insert((*version, *is_deleted));
+    }
+
+    /// A change since the start of the watch that has not been reported: the record that the owners hold, or else the last
+    /// acknowledged write, which has been purged.
+    fn untold(&self, world: &World) -> Option<(Key, Version)> {
+        let keys = world.newest_versions().into_keys();
+        keys.filter(|key| key.as_bytes().starts_with(&self.command.prefix)).find_map(|key| {
+            let is_new = |version: &Version| Some(version) > self.before.get(&key);
+            let mut told = self.told.get(&key).into_iter().flatten();
+            let missed = match world.record(world.owners_of(&key)[0], &key) {
+                Some(record) if record.version.is_buried() || !is_new(&record.version) => None,
+                Some(record) => {
+                    let is_deleted = record.is_tombstone();
+                    let last = if is_deleted { record.version } else { record.name() };
+                    (!told.any(|it| *it == (last, is_deleted))).then_some(last)
+                }
+                None => {
+                    let last = world.last_acknowledged(&key).filter(is_new);
+                    last.filter(|last| !told.any(|(version, _)| version >= last))
+                }
+            };
+            missed.map(|version| (key, version))
+        })
+    }
+}
