@@ -8,9 +8,12 @@ pub use bytes::Bytes;
 #[cfg(feature = "node")]
 pub use node::{
     Change, Conditional, Config, Found, FoundContent, KeyStream, Node, NodeError, StartError,
-    Written,
+    WatchStream, Written,
 };
 #[cfg(feature = "node")]
-pub use quorate_client::{Consistency, Content, GetOptions, ListedKey, PutOptions, Replicas};
+pub use quorate_client::{
+    Consistency, Content, GetOptions, ListedKey, Position, PutOptions, Replicas, WatchError,
+    WatchEvent,
+};
 pub use quorate_record::{Key, KeyError, MediaType, NodeId, Version};
 pub use store::{Iter, OpenError, Store, StoreError};

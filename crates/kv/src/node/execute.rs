@@ -18,8 +18,8 @@ const RETRY_TIME: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Node {
-    /// Executes a command with retries, and returns its reply. A failed condition counts as a
-    /// reply, not as an error. The timeout in the command's options applies to all attempts
+    /// Executes a command with retries, and returns its reply. A failed condition and a lost
+    /// watch position count as replies, not as errors. The timeout in the command's options applies to all attempts
     /// together.
     pub(super) async fn execute(&self, command: Command) -> Result<Reply, NodeError> {
         let timeout = command.options().and_then(|options| options.timeout);
@@ -66,6 +66,7 @@ impl Node {
             Ok(Reply::Listed(page)) if page.is_overloaded => {
                 Err(unavailable("the nodes are too busy to list their keys"))
             }
+            Ok(reply @ Reply::Rejected(Rejection::PositionGone)) => Ok(reply),
             Ok(Reply::Rejected(rejection)) => Err(rejected(rejection)),
             Ok(reply) => Ok(reply),
             Err(stopped) if is_write => Err(NodeError::Indeterminate(stopped.into())),

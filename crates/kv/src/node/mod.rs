@@ -5,6 +5,7 @@ mod error;
 mod execute;
 mod keys;
 mod reads;
+mod watch;
 mod writes;
 
 use std::{net::SocketAddr, path::Path};
@@ -15,6 +16,7 @@ pub use keys::KeyStream;
 use quorate_server::{EmbeddedNode, ServeError, local::Local};
 use quorate_storage::RealFs;
 pub use reads::{Change, Found, FoundContent};
+pub use watch::WatchStream;
 pub use writes::{Conditional, Written};
 
 /// An embedded node of a cluster. It stores its share of the keys, and coordinates the application's requests.

@@ -9,3 +9,5 @@ mod node;
 #[cfg(feature = "node")]
 mod requests;
 mod store;
+#[cfg(feature = "node")]
+mod watch;
