@@ -7,3 +7,4 @@ mod connection;
 mod discovery;
 mod retries;
 mod server;
+mod watch;

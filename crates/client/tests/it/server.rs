@@ -5,12 +5,19 @@ use std::{
     future::pending,
     io,
     net::SocketAddr,
+    pin::Pin,
     sync::{Arc, Mutex},
+    task::{Context, Poll},
 };
 
 use bytes::Bytes;
-use http_body_util::{BodyExt, Full};
-use hyper::{Request, Response, body::Incoming, server::conn::http1, service::service_fn};
+use http_body_util::{BodyExt, Either, Full};
+use hyper::{
+    Request, Response,
+    body::{Body, Frame, Incoming},
+    server::conn::http1,
+    service::service_fn,
+};
 use hyper_util::rt::TokioIo;
 use tokio::{net::TcpListener, task::JoinHandle};
 
@@ -32,6 +39,10 @@ pub(crate) enum Reply {
     AskLater,
     /// Answer, then close the connection.
     LastOne(u16),
+    /// Send an event stream, and end it.
+    Events(String),
+    /// Send the start of an event stream, and keep it open.
+    OpenEvents(String),
     /// Close the connection instead of answering.
     Break,
     /// Never answer.
@@ -94,9 +105,10 @@ impl Drop for Server {
 async fn answer(
     script: Arc<Mutex<Script>>,
     request: Request<Incoming>,
-) -> io::Result<Response<Full<Bytes>>> {
-    let condition =
-        ["if-match", "if-none-match"].iter().find_map(|name| request.headers().get(*name));
+) -> io::Result<Response<Either<Full<Bytes>, Endless>>> {
+    let condition = ["if-match", "if-none-match", "last-event-id"]
+        .iter()
+        .find_map(|name| request.headers().get(*name));
     let condition = condition.map(|value| format!(" {}", value.to_str().unwrap()));
     let asked = format!("{} {}{}", request.method(), request.uri(), condition.unwrap_or_default());
     let body = request.into_body().collect().await.unwrap().to_bytes();
@@ -119,10 +131,34 @@ async fn answer(
             .status(503)
             .header("Retry-After", u64::MAX)
             .body(r#"{"outcome":"rejected"}"#),
+        Reply::Events(text) => return Ok(events(Either::Left(Full::from(text)))),
+        Reply::OpenEvents(text) => return Ok(events(Either::Right(Endless(Some(text.into()))))),
         Reply::Break => return Err(io::ErrorKind::ConnectionAborted.into()),
         Reply::Hang => pending().await,
     };
-    Ok(response.unwrap().map(|body| Full::from(Bytes::from_static(body.as_bytes()))))
+    Ok(response.unwrap().map(|body| Either::Left(Full::from(body))))
+}
+
+fn events<B>(body: B) -> Response<B> {
+    Response::builder()
+        .header("Content-Type", "text/event-stream; charset=utf-8")
+        .body(body)
+        .unwrap()
+}
+
+/// A body that stays open after its bytes.
+struct Endless(Option<Bytes>);
+
+impl Body for Endless {
+    type Data = Bytes;
+    type Error = io::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+    ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+        self.0.take().map_or(Poll::Pending, |bytes| Poll::Ready(Some(Ok(Frame::data(bytes)))))
+    }
 }
 
 fn decided(status: u16) -> hyper::http::response::Builder {
