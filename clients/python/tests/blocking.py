@@ -5,13 +5,43 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Any
 
-from quorate_kv import AsyncClient, Client, ListedKey, Value, Written
+from quorate_kv import AsyncClient, AsyncWatch, Client, ListedKey, Value, WatchEvent, Written
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
     from types import TracebackType
 
     from typing_extensions import Self
+
+
+class BlockingWatch:
+    """An `AsyncWatch` with the interface of a `Watch`."""
+
+    def __init__(self, watch: AsyncWatch, loop: asyncio.AbstractEventLoop) -> None:
+        """Wrap a watch that runs on `loop`."""
+        self._watch = watch
+        self._loop = loop
+
+    @property
+    def position(self) -> str | None:
+        """The position."""
+        return self._watch.position
+
+    def __enter__(self) -> Self:
+        """Start the watch."""
+        self._loop.run_until_complete(self._watch.__aenter__())
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        """End the watch."""
+        self._loop.run_until_complete(self._watch.__aexit__())
+
+    def __next__(self) -> WatchEvent:
+        """Wait for an event."""
+        try:
+            return self._loop.run_until_complete(anext(self._watch))
+        except StopAsyncIteration:
+            raise StopIteration from None
 
 
 class Blocking:
@@ -50,6 +80,14 @@ class Blocking:
         """Wait."""
         return self._loop.run_until_complete(self._client.wait_for_change(key, known, **options))
 
+    def watch(self, prefix: str | bytes = b"", *, after: str | None = None) -> BlockingWatch:
+        """Watch."""
+        return BlockingWatch(self._client.watch(prefix, after=after), self._loop)
+
+    def list_and_watch(self, prefix: str | bytes = b"") -> BlockingWatch:
+        """List and watch."""
+        return BlockingWatch(self._client.list_and_watch(prefix), self._loop)
+
     def __enter__(self) -> Self:
         """Begin."""
         self._loop.run_until_complete(self._client.__aenter__())
@@ -60,6 +98,7 @@ class Blocking:
     ) -> None:
         """End."""
         self._loop.run_until_complete(self._client.__aexit__(kind, error, trace))
+        self._loop.run_until_complete(self._loop.shutdown_asyncgens())
         self._loop.close()
 
 

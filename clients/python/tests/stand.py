@@ -23,6 +23,7 @@ DONE = answer(204, headers=RECEIPT).replace(b"Content-Length: 0\r\n", b"")
 FOUND = answer(200, "meow", RECEIPT)
 HANG_UP = b""
 SILENCE = None
+END = b"<end>"
 
 
 class Stand:
@@ -34,6 +35,9 @@ class Stand:
         self.requests = 0
         self.head = b""
         self.says = says
+        self.script: list[bytes] = []
+        """Responses that are used first, one for each request. `END` after one closes its connection."""
+        self.heads: list[bytes] = []
         self.connections: list[socket.socket] = []
         self._listener = socket.create_server(("127.0.0.1", 0))
         self.addr = f"127.0.0.1:{self._listener.getsockname()[1]}"
@@ -57,6 +61,13 @@ class Stand:
                 stream.read(length)
                 self.head = head
                 self.requests += 1
+                self.heads.append(head)
+                if self.script:
+                    response = self.script.pop(0)
+                    client.sendall(response.removesuffix(END))
+                    if response.endswith(END):
+                        break
+                    continue
                 if self.says is SILENCE:
                     continue
                 if self.says == HANG_UP:

@@ -11,10 +11,12 @@ b'meow'
 
 from quorate_kv._aio import AsyncClient
 from quorate_kv._answer import Value, Written
+from quorate_kv._changes import WatchEvent
 from quorate_kv._client import Client
 from quorate_kv._errors import (
     BadAnswerError,
     ConditionError,
+    GoneError,
     IndeterminateError,
     LackingError,
     QuorateError,
@@ -23,13 +25,16 @@ from quorate_kv._errors import (
 )
 from quorate_kv._keys import ListedKey
 from quorate_kv._request import Consistency, Replicas
+from quorate_kv._watch import AsyncWatch, Watch
 
 __all__ = [
     "AsyncClient",
+    "AsyncWatch",
     "BadAnswerError",
     "Client",
     "ConditionError",
     "Consistency",
+    "GoneError",
     "IndeterminateError",
     "LackingError",
     "ListedKey",
@@ -38,5 +43,7 @@ __all__ = [
     "Replicas",
     "UnavailableError",
     "Value",
+    "Watch",
+    "WatchEvent",
     "Written",
 ]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime, timedelta, timezone
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any
@@ -93,8 +93,13 @@ class Answer:
     @staticmethod
     def of(response: httpcore.Response) -> Answer:
         """Convert a response that has been read completely."""
+        return replace(Answer.head_of(response), body=response.content)
+
+    @staticmethod
+    def head_of(response: httpcore.Response) -> Answer:
+        """Convert the status and the headers of a response, without its body."""
         headers = {name.decode("latin-1").lower(): value.decode("latin-1") for name, value in response.headers}
-        return Answer(response.status, headers, response.content)
+        return Answer(response.status, headers, b"")
 
     def header(self, name: str) -> str:
         """Return a header that every successful response has, or raise `BadAnswerError`."""

@@ -56,6 +56,21 @@ class Nodes:
             self.headers["Authorization"] = f"Bearer {token}"
         self._tls = tls
 
+    def request(self, at: int, call: Call, target: bytes) -> dict[str, Any]:
+        """Return a request to the node with the index `at`, as arguments for httpcore."""
+        address = self.addresses[at]
+        return {
+            "method": call.method,
+            "url": httpcore.URL(scheme=self.scheme, host=address.host, port=address.port, target=target),
+            "content": call.body if call.method == "PUT" else None,
+            "headers": {"Host": str(address), **self.headers, **call.headers},
+        }
+
+    def failed(self, at: int) -> None:
+        """Make later calls start with another node than the one with the index `at`."""
+        if self.first == at:
+            self.first = (at + 1) % len(self.addresses)
+
     def pool_options(self) -> dict[str, Any]:
         """Return the options for a connection pool of httpcore."""
         return {
@@ -109,15 +124,8 @@ class Attempts:
             # Give a read half the remaining time, to leave time for another node. A write cannot be retried once it is
             # sent, so it gets all the time.
             deadline = now + (deadline - now) / 2
-        address = addresses[self._at]
-        request = {
-            "method": call.method,
-            "url": httpcore.URL(scheme=self._nodes.scheme, host=address.host, port=address.port, target=target),
-            "content": call.body if call.method == "PUT" else None,
-            "headers": {"Host": str(address), **self._nodes.headers, **call.headers},
-        }
         hosts = [addresses[(self._at + 1 + i) % len(addresses)].host for i in range(untried)]
-        return request, Limits(deadline, self._deadline, hosts)
+        return self._nodes.request(self._at, call, target), Limits(deadline, self._deadline, hosts)
 
     def answered(self, answer: Answer) -> float | None:
         """Handle a response: return `None` on success, or else the seconds to wait before retrying.
@@ -139,8 +147,8 @@ class Attempts:
 
     def _after(self, failure: Failure) -> float:
         count = len(self._nodes.addresses)
-        if failure.is_nodes and self._nodes.first == self._at:
-            self._nodes.first = (self._at + 1) % count
+        if failure.is_nodes:
+            self._nodes.failed(self._at)
         self._at = (self._at + 1) % count
         self._failed += 1
         if not failure.may_repeat or self._failed > self._nodes.retries or monotonic() >= self._deadline:

@@ -17,6 +17,8 @@ from quorate_kv._process import PerProcess
 from quorate_kv._request import Call, Consistency, Options, Replicas, headers_of_write, target
 from quorate_kv._update import Conflicts, Update
 from quorate_kv._wait import Wait
+from quorate_kv._watch import Watch
+from quorate_kv._watcher import Watcher
 
 if TYPE_CHECKING:
     import ssl
@@ -187,6 +189,29 @@ class Client:
             if wait.is_over(answer):
                 return answer.value()
 
+    def watch(self, prefix: str | bytes = b"", *, after: str | None = None) -> Watch:
+        """Follow the changes to the keys that start with `prefix`, from now on or from the position `after`.
+
+        The watch starts when its `with` block is entered. That raises `UnavailableError` if no node starts
+        the stream, and `RefusedError` with status 501 if the nodes are too old. After that, the watch resumes on
+        another node whenever one fails. It raises `GoneError` if its position is too old.
+
+        The last change of every key is reported, but earlier ones may be skipped. Duplicate and outdated events are
+        dropped for the 50,000 to 100,000 most recently changed keys. A late event of any other key is delivered.
+        """
+        watcher = Watcher(self._nodes, self._timeout, prefix, after=after, lists=False)
+        return Watch(watcher, self._open_pool, self._call)
+
+    def list_and_watch(self, prefix: str | bytes = b"") -> Watch:
+        """Report every key that starts with `prefix` as a `put`, then `synced`, and then the changes, without a gap.
+
+        Unlike `watch`, it never raises `GoneError`. It lists the keys again instead, and reports the differences,
+        followed by another `synced`. Keys that have vanished are reported as `deleted`. It keeps every existing key
+        with the prefix in memory, without its value.
+        """
+        watcher = Watcher(self._nodes, self._timeout, prefix, after=None, lists=True)
+        return Watch(watcher, self._open_pool, self._call)
+
     def close(self) -> None:
         """Close all connections."""
         self._is_closed = True
@@ -202,15 +227,19 @@ class Client:
         """Close all connections."""
         self.close()
 
-    def _call(self, call: Call) -> Answer:
+    def _open_pool(self) -> httpcore.ConnectionPool:
         if self._is_closed:
             raise RuntimeError("the client is closed")
+        return self._pool.get()
+
+    def _call(self, call: Call) -> Answer:
+        pool = self._open_pool()
         attempts = Attempts(self._nodes, call)
         while True:
             request, limits = attempts.request()
             try:
                 with limited(limits):
-                    answer = Answer.of(self._pool.get().request(**request))
+                    answer = Answer.of(pool.request(**request))
             except TRANSPORT_ERRORS as error:
                 pause: float | None = attempts.broken(error)
             else:

@@ -54,5 +54,9 @@ class RefusedError(QuorateError):
         self.status = status
 
 
+class GoneError(QuorateError):
+    """The cluster no longer has the changes after the position of a watch. List the keys again."""
+
+
 class BadAnswerError(QuorateError):
     """The response is not a valid Quorate response. The address may belong to another server."""

@@ -54,15 +54,15 @@ class Pages:
         """Parse a page, advance the cursor and return the page's keys."""
         try:
             page = json.loads(answer.body)
-            keys = [ListedKey(_key(listed, "key") or b"", listed["version"]) for listed in page["keys"]]
-            self._after = _key(page, "next")
+            keys = [ListedKey(key_field(listed, "key") or b"", listed["version"]) for listed in page["keys"]]
+            self._after = key_field(page, "next")
         except (ValueError, KeyError, TypeError) as error:
             raise BadAnswerError("the answer is no list of keys") from error
         self.is_over = self._after is None
         return keys
 
 
-def _key(fields: dict[str, Any], name: str) -> bytes | None:
+def key_field(fields: dict[str, Any], name: str) -> bytes | None:
     """Return the key in the field `name`, or in its `_base64` variant; `None` if both are missing."""
     if name in fields:
         return str(fields[name]).encode()
