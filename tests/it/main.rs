@@ -58,3 +58,4 @@ mod tls;
 mod transfer;
 mod upgrade;
 mod waits;
+mod watchers;

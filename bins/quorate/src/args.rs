@@ -53,6 +53,11 @@ pub(crate) enum Command {
     ///
     /// Exits with 1 if too few nodes respond for a complete list.
     List(ListArgs),
+    /// Print the changes to the keys with a prefix until you press Ctrl-C.
+    ///
+    /// Each line has `put` or `delete`, a tab and the key. The last change of every key is printed, but earlier ones
+    /// may be skipped, and expiry prints nothing. If a node fails, the command continues at another one.
+    Watch(WatchArgs),
     /// Show the state of all nodes.
     Status(StatusArgs),
     /// Check whether one node is ready, and exit with 1 if it is not. Intended for container health checks.
@@ -140,6 +145,7 @@ pub(crate) mod tests {
         ("get", "wait if-none-match verbose NODE token"),
         ("delete", "yes verbose NODE token if-match"),
         ("list", "versions null NODE token"),
+        ("watch", "versions null NODE token"),
         ("status", "json check OPERATOR"),
         ("probe", "NODE"),
         ("converge", "wait timeout OPERATOR"),

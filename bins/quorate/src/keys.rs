@@ -2,7 +2,7 @@
 
 use std::{
     ffi::OsStr,
-    io::{self, ErrorKind, IsTerminal, Write},
+    io::{self, IsTerminal},
     os::unix::ffi::OsStrExt,
     process::ExitCode,
     time::Duration,
@@ -18,7 +18,7 @@ use crate::{
     data::connect,
     escape,
     nodes::{Nodes, block_on},
-    terminal::{note, reads_yes},
+    terminal::{note, reads_yes, write},
 };
 
 /// The maximum number of items in a batch request.
@@ -87,15 +87,6 @@ async fn print_values(nodes: &Nodes, keys: &[ListedKey], format: Format) -> Resu
         }
     }
     Ok(true)
-}
-
-/// Writes to stdout, and returns whether it is still open.
-fn write(bytes: &[u8]) -> Result<bool> {
-    let mut stdout = io::stdout().lock();
-    match stdout.write_all(bytes).and_then(|()| stdout.flush()) {
-        Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(false),
-        written => written.map(|()| true).context("cannot write to stdout"),
-    }
 }
 
 /// The output format of `list`.

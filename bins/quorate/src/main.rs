@@ -15,6 +15,7 @@ mod environment;
 mod escape;
 mod files;
 mod gone;
+mod help;
 mod keys;
 mod layout;
 mod log;
@@ -29,6 +30,7 @@ mod terminal;
 mod tls;
 mod transfer;
 mod upgrade;
+mod watch;
 
 use std::{env, ffi::OsString, process::ExitCode};
 
@@ -59,7 +61,7 @@ impl std::fmt::Display for Usage {
 
 fn main() -> ExitCode {
     let line = spelling::normalise(env::args_os());
-    let matches = environment::apply(Cli::command()).get_matches_from(&line);
+    let matches = environment::apply(help::with_sections(Cli::command())).get_matches_from(&line);
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let Ok(_log) = log::start(cli.log) else {
         terminal::note("quorate: cannot start the logging thread\n");
@@ -83,6 +85,7 @@ fn run(cli: Cli, line: &[OsString]) -> Result<ExitCode> {
             None => data::delete(&args),
         },
         Command::List(args) => keys::list(&args),
+        Command::Watch(args) => watch::run(args),
         Command::Status(args) => status::run(&args),
         Command::Probe(args) => probe::run(args),
         Command::Bench(args) => bench::run(&args),

@@ -28,12 +28,15 @@ pub(crate) fn variable(name: &str) -> Option<OsString> {
 
 /// Writes a command's result to stdout. A closed pipe, as with `| head`, is not an error.
 pub(crate) fn print(text: impl AsRef<[u8]>) -> Result<()> {
+    write(text.as_ref()).map(drop)
+}
+
+/// Writes to stdout, and returns whether it is still open.
+pub(crate) fn write(bytes: &[u8]) -> Result<bool> {
     let mut stdout = io::stdout().lock();
-    match stdout.write_all(text.as_ref()).and_then(|()| stdout.flush()) {
-        Err(error) if error.kind() != ErrorKind::BrokenPipe => {
-            Err(error).context("cannot write to stdout")
-        }
-        _ => Ok(()),
+    match stdout.write_all(bytes).and_then(|()| stdout.flush()) {
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(false),
+        written => written.map(|()| true).context("cannot write to stdout"),
     }
 }
 

@@ -3,7 +3,7 @@
 use std::{ffi::OsString, time::Duration};
 
 use clap::Args;
-use quorate_client::{Consistency, Replicas};
+use quorate_client::{Consistency, Position, Replicas};
 use quorate_record::Version;
 use quorate_server::config::parse_duration;
 
@@ -92,6 +92,29 @@ pub(crate) struct ListArgs {
     /// values are escaped, unless -0 is given and stdout is not a terminal.
     #[arg(long, env = "QUORATE_LIST_VALUES", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) values: bool,
+    /// End each entry with a zero byte instead of a newline, for keys that contain newlines.
+    #[arg(short = '0', long, env = "QUORATE_NULL", value_parser = clap::builder::FalseyValueParser::new())]
+    pub(crate) null: bool,
+    #[command(flatten)]
+    pub(crate) client: ClientArgs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct WatchArgs {
+    /// Watch only keys with this prefix. Default: all keys.
+    pub(crate) prefix: Option<OsString>,
+    /// First print the existing keys as puts. If the position is lost later, list again and print the differences.
+    #[arg(long, env = "QUORATE_WATCH_LIST", value_parser = clap::builder::FalseyValueParser::new())]
+    pub(crate) list: bool,
+    /// Resume from a position that an earlier watch of the same prefix has printed. Exit with 1 if it is too old.
+    #[arg(long, env = "QUORATE_WATCH_AFTER", value_name = "POSITION", allow_hyphen_values = true)]
+    pub(crate) after: Option<Position>,
+    /// Print each change as one line of JSON, with its version, expiry time and position.
+    #[arg(long, env = "QUORATE_WATCH_JSON", value_parser = clap::builder::FalseyValueParser::new())]
+    pub(crate) json: bool,
+    /// Add a tab and the version after each key.
+    #[arg(long, env = "QUORATE_VERSIONS", value_parser = clap::builder::FalseyValueParser::new())]
+    pub(crate) versions: bool,
     /// End each entry with a zero byte instead of a newline, for keys that contain newlines.
     #[arg(short = '0', long, env = "QUORATE_NULL", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) null: bool,
