@@ -13,7 +13,8 @@ use std::{
 
 use quorate_client::{Client, ClientOptions, WatchEvent};
 use quorate_tests::{
-    Cluster, Node, PATIENCE, eventually, eventually_some, program, run, run_in, signal, skip,
+    Cluster, Node, PATIENCE, eventually, eventually_some, program, remove_folder, run, run_in,
+    signal, skip,
 };
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -194,6 +195,23 @@ fn the_command_lists_follows_and_resumes_where_it_was_interrupted() {
     let expected = json!({"key_base64": "ay//", "version": version, "deleted": false, "expires_ms": expires_ms});
     assert_eq!(line, expected);
     assert_eq!(run(&["watch", "--list", "--after", position]).code, Some(2));
+}
+
+#[test]
+fn a_lost_position_ends_the_command_unless_it_may_list_again() {
+    let mut cluster = cluster(1);
+    write(cluster.node("n1"), "PUT", "k/lost");
+    let listing = Watch::start(&cluster, &["k/", "--list", "--versions"], || None);
+    let mut plain = Watch::start(&cluster, &["k/"], || None);
+    cluster.kill("n1");
+    remove_folder(cluster.node("n1").data_dir());
+    cluster.start("n1");
+    write(cluster.node("n1"), "PUT", "k/new");
+    assert_eq!(listing.line_with("delete"), "delete\tk/lost\t-\n");
+    listing.line_with("put\tk/new");
+    assert_eq!(plain.exit_code(), Some(1));
+    let stderr = plain.stderr();
+    assert!(stderr.contains("start again with --list") && !stderr.contains("--after"), "{stderr}");
 }
 
 #[test]

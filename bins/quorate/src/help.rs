@@ -2,8 +2,8 @@
 
 use clap::Command;
 
-/// Lists `watch` under a heading of its own. Scripts read the `Commands` section of the help, so that section keeps the
-/// commands of the last release. Man pages and completions have one list of all commands.
+/// Lists `watch` under a heading of its own. The tests of the last release require its `Commands` section to have no
+/// further entries. Man pages and completions have one list of all commands.
 pub(crate) fn with_sections(command: Command) -> Command {
     let (header, literal) =
         (*command.get_styles().get_header(), *command.get_styles().get_literal());
