@@ -67,6 +67,7 @@ fn no_command_panics_if_its_output_is_closed_or_on_a_full_disk() {
         // The next test has the commands that run until they are stopped.
         &["serve", "--id", "n1", "--config", "nowhere"],
         &["cluster", "--config", "nowhere"],
+        &["watch", "--after", "nowhere"],
         &["completions", "bash"],
         &["help"],
         &["--help"],

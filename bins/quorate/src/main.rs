@@ -15,7 +15,6 @@ mod environment;
 mod escape;
 mod files;
 mod gone;
-mod help;
 mod keys;
 mod layout;
 mod log;
@@ -61,7 +60,7 @@ impl std::fmt::Display for Usage {
 
 fn main() -> ExitCode {
     let line = spelling::normalise(env::args_os());
-    let matches = environment::apply(help::with_sections(Cli::command())).get_matches_from(&line);
+    let matches = environment::apply(Cli::command()).get_matches_from(&line);
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let Ok(_log) = log::start(cli.log) else {
         terminal::note("quorate: cannot start the logging thread\n");
