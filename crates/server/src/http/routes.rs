@@ -36,6 +36,7 @@ pub(super) struct Service {
     hosts: Hosts,
     requests: Budget,
     polls: Arc<Budget>,
+    watches: Arc<Budget>,
     body_bytes: Budget,
     answer_bytes: Arc<Budget>,
     log: Throttle,
@@ -46,6 +47,10 @@ pub(super) struct Service {
 /// The maximum number of connections that are reserved for requests other than long polls. Below
 /// this cap, a quarter of the connections is reserved.
 const MAX_RESERVED_CONNECTIONS: usize = 256;
+
+/// The maximum number of watch responses. The node's own limit does not bound their memory, because it forgets a watch whose
+/// client has stopped reading, while the connection still holds a batch.
+const MAX_WATCHES: usize = 64;
 
 /// The size up to which responses do not count against the memory budget. The connection limit
 /// already bounds the memory that they can use.
@@ -137,6 +142,7 @@ impl Service {
             hosts: Hosts::new(&settings.allowed_hosts),
             requests: Budget::new(settings.max_in_flight),
             polls: Arc::new(Budget::new(max_polls(settings.max_connections))),
+            watches: Arc::new(Budget::new(MAX_WATCHES)),
             body_bytes: Budget::new(settings.limits.max_body_bytes_in_flight),
             answer_bytes: Arc::new(Budget::new(settings.limits.max_answer_bytes_in_flight)),
             log: Throttle::default(),
@@ -180,9 +186,10 @@ impl Service {
         self.polls.take(1).ok_or_else(|| failure::rejection(&Rejection::TooManyPolls))
     }
 
-    /// Takes one of the slots for long polls for the duration of a watch, or fails with `503`.
-    pub(super) fn watch_place(&self) -> Result<Held, Problem> {
-        self.polls.hold(1).ok_or_else(|| failure::rejection(&Rejection::TooManyWatches))
+    /// Takes a slot for a watch and one for a long poll, or fails with `503`.
+    pub(super) fn watch_place(&self) -> Result<(Held, Held), Problem> {
+        let slots = self.watches.hold(1).zip(self.polls.hold(1));
+        slots.ok_or_else(|| failure::rejection(&Rejection::TooManyWatches))
     }
 
     pub(super) async fn ignore(&self, upload: &mut Upload) -> Result<(), Problem> {

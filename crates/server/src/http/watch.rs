@@ -39,7 +39,7 @@ struct Watch {
     /// The request, whose token is checked again for every batch.
     parts: Parts,
     command: WatchCommand,
-    _place: Held,
+    _place: (Held, Held),
 }
 
 #[derive(Serialize)]
