@@ -123,6 +123,15 @@ def test_memory_is_bounded_except_for_existing_keys(monkeypatch: pytest.MonkeyPa
     assert [event.key for event in versions.end_listing()] == [b"forever"] * lists
 
 
+@pytest.mark.parametrize("lists", [False, True])
+def test_a_value_that_is_stored_again_is_news_only_if_it_undoes_another_change(*, lists: bool) -> None:
+    versions = _changes.Versions(tracks_existing=lists)
+    events = [data("k", 1), data("k", 1, order=version(3)), data("k", 2), data("k", 4)]
+    events += [data("k", 1, order=version(5)), data("k", 4)]
+    delivered = [news.version for event in events if (news := versions.changed(event))]
+    assert delivered == [version(1), version(4), version(1)]
+
+
 def test_a_listing_overrides_earlier_events() -> None:
     versions = _changes.Versions(tracks_existing=True)
     versions.changed(data("restored", 5))

@@ -96,6 +96,8 @@ pub struct FeedItem {
 pub struct FeedChange {
     pub key: Key,
     pub version: Version,
+    /// Orders the changes of the key. It is later than `version` if the value was stored again.
+    pub order: Version,
     pub is_deleted: bool,
     pub expires_ms: Option<u64>,
 }

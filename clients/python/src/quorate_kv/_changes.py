@@ -52,13 +52,15 @@ class _Rank(NamedTuple):
     node: str
     incarnation: int
     kind: int
+    version: str
 
     @staticmethod
-    def of(version: str, kind: int) -> _Rank:
-        match = _VERSION.fullmatch(version)
-        if not match:
+    def of(version: str, kind: int, order: str | None = None) -> _Rank:
+        """Rank an event by its `order`, which it has if its value was stored again, or else by its version."""
+        match = _VERSION.fullmatch(version if order is None else order)
+        if not match or not _VERSION.fullmatch(version):
             raise BadAnswerError("the response has an invalid version")
-        return _Rank(int(match[1], 16), match[2], int(match[3], 16), kind)
+        return _Rank(int(match[1], 16), match[2], int(match[3], 16), kind, version)
 
 
 class Versions:
@@ -77,7 +79,7 @@ class Versions:
         try:
             fields = json.loads(data)
             key, version, is_deleted = key_field(fields, "key"), fields["version"], fields["deleted"]
-            rank = _Rank.of(version, _DELETED if is_deleted else _PUT)
+            rank = _Rank.of(version, _DELETED if is_deleted else _PUT, fields.get("order"))
             expires_ms = fields.get("expires_ms")
             expires = None if expires_ms is None else _EPOCH + timedelta(milliseconds=min(expires_ms, _LAST_MS))
         except (ValueError, KeyError, TypeError, AttributeError, OverflowError, RecursionError) as error:
@@ -92,6 +94,8 @@ class Versions:
         elif self._tracks_existing:
             self._existing[key] = (rank, expires_ms)
         self._remember(key, rank)
+        if delivered is not None and (delivered.version, delivered.kind) == (version, rank.kind):
+            return None
         return WatchEvent(kind="deleted" if is_deleted else "put", key=key, version=version, expires=expires)
 
     def start_listing(self) -> None:
@@ -102,7 +106,7 @@ class Versions:
         """Return the event for a listed key, if it differs. An older version counts: the cluster may be restored."""
         key, rank = bytes(listed), _Rank.of(listed.version, _PUT)
         self._unlisted.discard(key)
-        if key in self._existing and self._existing[key][0] == rank:
+        if key in self._existing and self._existing[key][0].version == listed.version:
             return None
         self._existing[key] = (rank, None)
         return WatchEvent(kind="put", key=key, version=listed.version)

@@ -232,9 +232,11 @@ fn item(event: &Event) -> Result<FeedItem, WatchError> {
 
 fn change(data: &str) -> Option<FeedChange> {
     let fields: Map<String, Value> = serde_json::from_str(data).ok()?;
+    let version = fields.get("version")?;
     Some(FeedChange {
         key: keys::key(&fields, "key")??,
-        version: fields.get("version")?.as_str()?.parse().ok()?,
+        version: version.as_str()?.parse().ok()?,
+        order: fields.get("order").unwrap_or(version).as_str()?.parse().ok()?,
         is_deleted: fields.get("deleted")?.as_bool()?,
         expires_ms: match fields.get("expires_ms") {
             Some(ms) => Some(ms.as_u64()?),

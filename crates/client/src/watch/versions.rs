@@ -18,9 +18,9 @@ const EXPIRY_MARGIN_MS: u64 = 60_000;
 
 /// The last delivered version of recently changed keys, and optionally of all existing keys.
 pub(super) struct Versions {
-    recent: BTreeMap<Key, (Version, Kind)>,
+    recent: BTreeMap<Key, Delivered>,
     /// The previous generation of `recent`, which is discarded when `recent` is full again.
-    older: BTreeMap<Key, (Version, Kind)>,
+    older: BTreeMap<Key, Delivered>,
     /// The keys that the application believes to exist, if the watch lists keys.
     existing: Option<BTreeMap<Key, Existing>>,
 }
@@ -35,8 +35,16 @@ enum Kind {
 }
 
 #[derive(Clone, Copy)]
-struct Existing {
+struct Delivered {
+    /// The order of a listed key is not known, so its version is used, which is never later.
+    order: Version,
+    kind: Kind,
     version: Version,
+}
+
+#[derive(Clone, Copy)]
+struct Existing {
+    last: Delivered,
     expires_ms: Option<u64>,
 }
 
@@ -48,19 +56,23 @@ impl Versions {
 
     /// Returns the event for a change, unless the change is a duplicate or outdated.
     pub(super) fn changed(&mut self, change: FeedChange) -> Option<WatchEvent> {
-        let FeedChange { key, version, is_deleted, expires_ms } = change;
+        let FeedChange { key, version, order, is_deleted, expires_ms } = change;
         let kind = if is_deleted { Kind::Deleted } else { Kind::Put };
-        if self.delivered(&key) >= Some((version, kind)) {
+        let (previous, last) = (self.delivered(&key), Delivered { order, kind, version });
+        if previous.is_some_and(|it| (it.order, it.kind) >= (order, kind)) {
             return None;
         }
         // The key may share a large buffer, which the tables must not keep alive.
         let key = key.detached();
         match &mut self.existing {
             Some(existing) if is_deleted => _ = existing.remove(&key),
-            Some(existing) => _ = existing.insert(key.clone(), Existing { version, expires_ms }),
+            Some(existing) => _ = existing.insert(key.clone(), Existing { last, expires_ms }),
             None => {}
         }
-        self.remember(key.clone(), version, kind);
+        self.remember(key.clone(), last);
+        if previous.is_some_and(|it| (it.version, it.kind) == (version, kind)) {
+            return None;
+        }
         Some(match is_deleted {
             true => WatchEvent::Deleted { key, version: Some(version) },
             false => WatchEvent::Put { key, version, expires_ms },
@@ -72,45 +84,46 @@ impl Versions {
     pub(super) fn listed(&mut self, after: Option<&Key>, page: &KeyPage) -> Vec<WatchEvent> {
         let existing = self.existing.get_or_insert_default();
         let listed: BTreeSet<&Key> = page.keys.iter().map(|(key, _)| key).collect();
-        let vanished: Vec<(Key, Version)> = existing
+        let vanished: Vec<(Key, Delivered)> = existing
             .range((after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded))
             .take_while(|(key, _)| page.next.as_ref().is_none_or(|last| *key <= last))
             .filter(|(key, _)| !listed.contains(key))
-            .map(|(key, known)| (key.clone(), known.version))
+            .map(|(key, known)| (key.clone(), known.last))
             .collect();
         let mut events = Vec::new();
         for &(ref key, version) in &page.keys {
-            if existing.get(key).is_none_or(|known| known.version != version) {
+            if existing.get(key).is_none_or(|known| known.last.version != version) {
                 let key = key.detached();
-                existing.insert(key.clone(), Existing { version, expires_ms: None });
+                let last = Delivered { order: version, kind: Kind::Put, version };
+                existing.insert(key.clone(), Existing { last, expires_ms: None });
                 events.push(WatchEvent::Put { key, version, expires_ms: None });
             }
         }
         for (key, _) in &vanished {
             existing.remove(key);
         }
-        for (key, version) in vanished {
-            self.remember(key.clone(), version, Kind::Vanished);
+        for (key, last) in vanished {
+            self.remember(key.clone(), Delivered { kind: Kind::Vanished, ..last });
             events.push(WatchEvent::Deleted { key, version: None });
         }
         events
     }
 
-    fn delivered(&self, key: &Key) -> Option<(Version, Kind)> {
+    fn delivered(&self, key: &Key) -> Option<Delivered> {
         let existing = self.existing.as_ref().and_then(|existing| existing.get(key));
         let recent = || self.recent.get(key).or_else(|| self.older.get(key)).copied();
-        existing.map(|known| (known.version, Kind::Put)).or_else(recent)
+        existing.map(|known| known.last).or_else(recent)
     }
 
-    fn remember(&mut self, key: Key, version: Version, kind: Kind) {
-        self.recent.insert(key, (version, kind));
+    fn remember(&mut self, key: Key, last: Delivered) {
+        self.recent.insert(key, last);
         if self.recent.len() < GENERATION_KEYS {
             return;
         }
         self.older = mem::take(&mut self.recent);
         // Expiry sends no event, so expired keys would accumulate. The version of a write tells the
         // cluster's time, which the local clock may not.
-        let cutoff_ms = version.timestamp.wall_ms().saturating_sub(EXPIRY_MARGIN_MS);
+        let cutoff_ms = last.order.timestamp.wall_ms().saturating_sub(EXPIRY_MARGIN_MS);
         if let Some(existing) = &mut self.existing {
             existing.retain(|_, known| known.expires_ms.is_none_or(|ms| ms >= cutoff_ms));
         }
@@ -133,7 +146,8 @@ mod tests {
     }
 
     fn put(name: &str, ms: u64) -> FeedChange {
-        FeedChange { key: key(name), version: version(ms), is_deleted: false, expires_ms: None }
+        let version = version(ms);
+        FeedChange { key: key(name), version, order: version, is_deleted: false, expires_ms: None }
     }
 
     fn page(keys: &[(&str, u64)], next: Option<&str>) -> KeyPage {
@@ -158,6 +172,21 @@ mod tests {
         fill(&mut versions, 2);
         assert!(versions.recent.len() + versions.older.len() <= 2 * GENERATION_KEYS);
         assert!(versions.changed(put("k", 1)).is_some());
+    }
+
+    #[test]
+    fn a_value_that_is_stored_again_is_news_only_if_it_undoes_another_change() {
+        for tracks_existing in [false, true] {
+            let mut versions = Versions::new(tracks_existing);
+            let again = |order| FeedChange { order: version(order), ..put("k", 1) };
+            assert!(versions.changed(put("k", 1)).is_some());
+            assert_eq!(versions.changed(again(3)), None);
+            assert_eq!(versions.changed(put("k", 2)), None);
+            assert!(versions.changed(put("k", 4)).is_some());
+            let undone = WatchEvent::Put { key: key("k"), version: version(1), expires_ms: None };
+            assert_eq!(versions.changed(again(5)), Some(undone));
+            assert_eq!(versions.changed(put("k", 4)), None);
+        }
     }
 
     #[test]

@@ -97,8 +97,8 @@ impl WatchSource for Node {
             self.next_batch(feed).await?;
         }
         let change = feed.changes.next().map(|change| {
-            let KeyChange { key, version, is_deleted, expires_ms, .. } = change;
-            FeedChange { key, version, is_deleted, expires_ms }
+            let KeyChange { key, version, order, is_deleted, expires_ms, .. } = change;
+            FeedChange { key, version, order, is_deleted, expires_ms }
         });
         Ok(Some(FeedItem { change, position: feed.position() }))
     }

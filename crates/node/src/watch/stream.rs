@@ -45,7 +45,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(250);
 #[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ChangeBatch {
-    /// The changes. They may repeat earlier ones, and those of a key may be out of version order.
+    /// The changes. They may repeat earlier ones, and those of a key may be out of order.
     pub changes: Vec<KeyChange>,
     /// The position after these changes.
     pub position: WatchPosition,
@@ -61,6 +61,8 @@ pub struct KeyChange {
     pub key: Key,
     /// The version that clients see.
     pub version: Version,
+    /// Orders the changes of the key. It is later than `version` if the value was stored again, which may undo a failed write.
+    pub order: Version,
     /// Whether the key was deleted.
     pub is_deleted: bool,
     /// When the value expires, in milliseconds since the Unix epoch. Expiry itself is not reported.
@@ -286,8 +288,8 @@ impl Stream {
         // The key shares memory with the whole response.
         let key = key.detached();
         self.recent[0].insert(key.clone(), version);
-        let (version, is_deleted) = (name.unwrap_or(version), name.is_none());
-        self.changes.push(KeyChange { key, version, is_deleted, expires_ms: expiry_ms });
+        let (order, version, is_deleted) = (version, name.unwrap_or(version), name.is_none());
+        self.changes.push(KeyChange { key, version, order, is_deleted, expires_ms: expiry_ms });
     }
 
     fn start_pass(&mut self) {

@@ -102,6 +102,18 @@ fn a_change_is_reported_once_for_all_owners_and_internal_keys_are_hidden() {
 }
 
 #[test]
+fn a_value_that_is_stored_again_keeps_its_version_and_gets_a_later_order() {
+    let mut case = Case::open();
+    case.next().unwrap();
+    let mut changes = page(&[("cat", 2), ("cat", 3)]);
+    changes.page.records[1].name = Some(version(1));
+    case.respond("n1", changes);
+    let Some((_, Reply::Changes(batch))) = case.surroundings.replies().pop() else { panic!() };
+    let reported: Vec<_> = batch.changes.iter().map(|it| (it.version, it.order)).collect();
+    assert_eq!(reported, [(version(2), version(2)), (version(1), version(3))]);
+}
+
+#[test]
 fn a_watch_starts_with_two_of_three_owners_and_later_reads_the_third_by_timestamp() {
     let mut case = Case::new();
     case.respond("n1", page(&[]));

@@ -47,6 +47,8 @@ struct ShownChange {
     #[serde(flatten)]
     key: ShownKey,
     version: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    order: Option<String>,
     deleted: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     expires_ms: Option<u64>,
@@ -136,6 +138,7 @@ fn write_batch(batch: &ChangeBatch, out: &mut Vec<u8>) {
         let shown = ShownChange {
             key: ShownKey::new(&change.key),
             version: change.version.to_string(),
+            order: (change.order != change.version).then(|| change.order.to_string()),
             deleted: change.is_deleted,
             expires_ms: change.expires_ms,
         };
