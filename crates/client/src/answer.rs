@@ -158,7 +158,7 @@ impl HttpAnswer {
 
     fn text(&self, header: &str) -> Result<&str, ClientError> {
         let value = self.headers.get(header).and_then(|value| value.to_str().ok());
-        value.ok_or_else(|| ClientError::BadAnswer { detail: format!("missing header {header}") })
+        value.ok_or_else(|| ClientError::BadAnswer { detail: format!("no header {header}") })
     }
 }
 

@@ -265,7 +265,7 @@ impl OpenConnection {
                     if unsent.is_some() {
                         *progress = SendState::NotSent;
                     }
-                    return Err((node.broken("dropped the connection", error.error()), unsent));
+                    return Err((node.broken("broke off the connection", error.error()), unsent));
                 }
             };
             let (head, body) = response.into_parts();
@@ -275,9 +275,10 @@ impl OpenConnection {
                     headers: head.headers,
                     body: body.to_bytes(),
                 }),
-                Err(error) => {
-                    Err((node.broken("dropped the connection during its response", &*error), None))
-                }
+                Err(error) => Err((
+                    node.broken("broke off the connection during its response", &*error),
+                    None,
+                )),
             }
         });
         let mut ticks = 0;

@@ -146,12 +146,12 @@ impl Pool {
                         request = unsent;
                         continue;
                     }
-                    None => return Err(node.broken("dropped the connection", error.error())),
+                    None => return Err(node.broken("broke off the connection", error.error())),
                 },
             };
             let (head, body) = response.into_parts();
             let body = Limited::new(body, MAX_ANSWER_BYTES).collect().await.map_err(|error| {
-                node.broken("dropped the connection during its response", &*error)
+                node.broken("broke off the connection during its response", &*error)
             })?;
             self.keep(sender);
             return Ok(HttpAnswer {
@@ -174,7 +174,7 @@ impl Pool {
             self.node.request(method.clone(), target, body.clone(), token.as_ref())?;
         request.headers_mut().extend(headers);
         let response = self.connect().await?.send_request(request).await;
-        response.map_err(|error| self.node.broken("dropped the connection", &error))
+        response.map_err(|error| self.node.broken("broke off the connection", &error))
     }
 
     async fn reuse(&self) -> Option<SendRequest<Full<Bytes>>> {

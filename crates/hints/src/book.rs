@@ -296,8 +296,7 @@ impl HintBook {
         let Some((target, known)) = self.delivering(batch) else { return };
         let sent = known.handoff.end();
         if outcomes.len() != sent.len() {
-            let error =
-                format!("returned results for {} of {} records", outcomes.len(), sent.len());
+            let error = format!("answered {} of {} records", outcomes.len(), sent.len());
             known.handoff.failed(target, error, false, now);
             return self.end_delivery(target, &sent);
         }

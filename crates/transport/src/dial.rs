@@ -68,7 +68,7 @@ pub enum DialError {
     },
     /// The TLS handshake failed: the nodes have incompatible TLS settings, or one rejected the
     /// other's certificate.
-    #[error("the TLS handshake with {addr} failed: {source}")]
+    #[error("no TLS with {addr}: the handshake failed: {source}")]
     Tls {
         /// The peer's address.
         addr: SocketAddr,

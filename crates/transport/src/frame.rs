@@ -24,7 +24,7 @@ pub(crate) const LENGTH_BYTES: usize = 4;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     /// The frame's length is zero or greater than [`MAX_FRAME_BYTES`].
-    #[error("invalid frame length {len_bytes}: must be 1 to {MAX_FRAME_BYTES} bytes")]
+    #[error("a frame of {len_bytes} bytes; the length must be 1 to {MAX_FRAME_BYTES}")]
     BadLength {
         /// The length in the frame header.
         len_bytes: u32,
@@ -39,7 +39,7 @@ pub enum FrameError {
     },
     /// The frame's authentication tag is invalid: frames were modified, replayed, reordered or
     /// dropped in transit. This occurs only on connections authenticated with a cluster secret.
-    #[error("frame authentication failed: a frame was modified, replayed, reordered or dropped")]
+    #[error("a frame's seal is wrong: a frame was modified, replayed, reordered or dropped")]
     BadSeal,
 }
 

@@ -118,7 +118,9 @@ pub enum HandshakeError {
     },
     /// The local node has a cluster secret, but the remote node did not offer to prove that it
     /// knows it.
-    #[error("node {is} sent no proof of the cluster secret; give it the same secret as node {of}")]
+    #[error(
+        "node {is} does not prove that it knows the cluster secret; give it the same secret as node {of}"
+    )]
     NoProof {
         /// The remote node.
         is: NodeId,
@@ -137,7 +139,7 @@ pub enum HandshakeError {
     },
     /// The remote node presented no TLS certificate, or one that is not valid for its node id.
     #[error(
-        "node {is} presented no certificate for its id; node {of} requires one from the cluster's \
+        "node {is} shows no certificate that names it; node {of} requires one from the cluster's \
          CA with the DNS name {is}"
     )]
     NoCertificate {

@@ -92,7 +92,7 @@ pub enum StreamEnd {
     #[error("ended without a close frame: the peer was killed, or the connection was interrupted")]
     NoFarewell,
     /// The peer sent an invalid frame.
-    #[error("the peer sent a bad frame: {0}")]
+    #[error("the peer sent garbage: {0}")]
     BadFrame(#[from] FrameError),
     /// A frame did not contain a valid message.
     #[error("the peer sent a bad message: {0}")]
@@ -466,8 +466,8 @@ mod tests {
     #[tokio::test]
     async fn messages_before_garbage_are_delivered_and_the_reason_is_given() {
         for (garbage, says) in [
-            (&[0u8; 8][..], "invalid frame length 0:"),
-            (b"GET / HTTP/1.1\r\n", "invalid frame length 542393671:"),
+            (&[0u8; 8][..], "a frame of 0 bytes;"),
+            (b"GET / HTTP/1.1\r\n", "a frame of 542393671 bytes;"),
             (b"\x01\0\0\0\0\0\0\0\0", "a frame's CRC is"),
         ] {
             let (stream, mut there) = stream(StreamOptions::default());

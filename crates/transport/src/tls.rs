@@ -64,7 +64,7 @@ pub enum TlsProblem {
     )]
     NotPrivate,
     /// The file does not contain the expected PEM data.
-    #[error("is not a valid {what} in PEM format: {detail}")]
+    #[error("is invalid: there is no {what} in PEM format ({detail})")]
     Malformed {
         /// What the file should contain.
         what: &'static str,

@@ -91,7 +91,7 @@ async fn a_read_distinguishes_a_value_an_empty_value_and_an_absent_key() {
 async fn a_success_without_a_version_is_a_bad_answer() {
     let server = Server::start([Reply::Problem(204, "")]).await;
     let outcome = client(&server).put(b"cat", "", &PutOptions::default()).await;
-    let detail = "missing header quorate-version".into();
+    let detail = "no header quorate-version".into();
     assert_eq!(outcome, Err(ClientError::BadAnswer { detail }));
 }
 

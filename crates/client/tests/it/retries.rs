@@ -58,7 +58,7 @@ async fn the_number_of_retries_is_limited() {
 #[tokio::test]
 async fn an_indeterminate_write_is_retried_only_if_the_option_allows_it() {
     for (reply, says) in
-        [(Reply::Problem(503, INDETERMINATE), "late"), (Reply::Break, "dropped the connection")]
+        [(Reply::Problem(503, INDETERMINATE), "late"), (Reply::Break, "broke off the connection")]
     {
         let server = Server::start([reply.clone(), Reply::Decided(204, "")]).await;
         let client = Client::new([server.addr], long_timeout()).unwrap();

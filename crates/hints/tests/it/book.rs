@@ -624,7 +624,7 @@ fn an_answer_with_the_wrong_number_of_outcomes_is_a_failure() {
     driver.delivered(1, &[Handed::Taken]);
     assert_eq!(driver.book.stats(0).count, 2);
     let stats = driver.book.targets(0).next().unwrap();
-    assert_eq!(stats.last_error.as_deref(), Some("returned results for 1 of 2 records"));
+    assert_eq!(stats.last_error.as_deref(), Some("answered 1 of 2 records"));
 }
 
 #[test]

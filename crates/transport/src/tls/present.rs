@@ -173,7 +173,7 @@ impl Ends {
         let key_der = private_key(key).map_err(at(TlsFile::Key, key))?;
 
         let bad_ca = |error: &dyn fmt::Display| {
-            let problem = malformed("CA certificate", error);
+            let problem = malformed("certificate of a CA", error);
             TlsError { file: TlsFile::Ca, path: ca.clone(), problem }
         };
         let servers =
@@ -285,7 +285,7 @@ fn dns_name(node: NodeId) -> Option<DnsName<'static>> {
 fn roots(path: &Path) -> Result<RootCertStore, TlsProblem> {
     let mut roots = RootCertStore::empty();
     for cert in certificates(path)? {
-        roots.add(cert).map_err(|error| malformed("CA certificate", &error))?;
+        roots.add(cert).map_err(|error| malformed("certificate of a CA", &error))?;
     }
     Ok(roots)
 }

@@ -104,7 +104,7 @@ async fn a_dialer_that_offers_no_proof_is_refused() {
     let listener = Listener::trusting(knows(A)).await;
     match dial_n2(listener.addr, &Trust::Anyone).await.unwrap_err() {
         DialError::Refused { status: 401, detail, .. } => {
-            assert!(detail.contains("node n1 sent no proof of the cluster secret"), "{detail}");
+            assert!(detail.contains("node n1 does not prove that it knows"), "{detail}");
         }
         error => panic!("{error}"),
     }
@@ -312,7 +312,7 @@ async fn replayed_moved_left_out_and_changed_frames_end_the_stream() {
     for (what, change, good) in cases {
         let (got, end) = ends_after(change).await;
         assert_eq!(got, good, "{what}: {end}");
-        assert!(end.to_string().contains("frame authentication failed"), "{what}: {end}");
+        assert!(end.to_string().contains("a frame's seal is wrong"), "{what}: {end}");
     }
 }
 

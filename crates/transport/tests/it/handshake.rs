@@ -86,10 +86,7 @@ async fn garbage_after_the_upgrade_ends_the_connection_with_a_reason() {
     socket.write_all(b"GET /health HTTP/1.1\r\n\r\n").await.unwrap();
     let end = soon(listener.stream().await.run(|messages| panic!("{messages:?}"))).await;
     assert!(matches!(end, StreamEnd::BadFrame(_)), "{end}");
-    assert!(
-        end.to_string().starts_with("the peer sent a bad frame: invalid frame length"),
-        "{end}"
-    );
+    assert!(end.to_string().starts_with("the peer sent garbage: a frame of"), "{end}");
     let mut rest = Vec::new();
     // Reset or closed, as what was left unread decides; either way it is over.
     let _ = soon(socket.read_to_end(&mut rest)).await;

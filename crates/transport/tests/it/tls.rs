@@ -157,7 +157,7 @@ async fn the_certificate_of_another_authority_is_refused_by_both_ends() {
     files.ca = other.folder.path().join("both");
     fs::write(&files.ca, both.concat()).unwrap();
     let refusal = listener.refusal(Tls::load(files, id("n1")).unwrap(), None).await;
-    assert!(refusal.contains("the TLS handshake with") && refusal.contains("alert"), "{refusal}");
+    assert!(refusal.contains("no TLS with") && refusal.contains("alert"), "{refusal}");
 }
 
 #[tokio::test]
@@ -165,7 +165,7 @@ async fn a_certificate_names_the_node_that_shows_it() {
     let ca = Ca::new();
     let listener = Listener::of_n2(ca.of("n2"), None).await;
     let refusal = listener.refusal(ca.of("n3"), None).await;
-    assert!(refusal.contains("node n1 presented no certificate for its id"), "{refusal}");
+    assert!(refusal.contains("node n1 shows no certificate that names it"), "{refusal}");
 
     let n1_listens = Tls::load(ca.files(&["n1"], |_| ()), id("n1")).unwrap();
     let listener = Listener::of_n2(n1_listens, None).await;
@@ -235,8 +235,8 @@ async fn a_node_finds_fault_with_its_own_files_before_others_do() {
     fs::set_permissions(&exposed.key, fs::Permissions::from_mode(0o644)).unwrap();
     for (files, file, says) in [
         (TlsFiles { cert: "nowhere".into(), ..of_n1() }, TlsFile::Cert, "cannot be read"),
-        (TlsFiles { cert: of_n1().key, ..of_n1() }, TlsFile::Cert, "is not a valid certificate"),
-        (TlsFiles { ca: of_n1().key, ..of_n1() }, TlsFile::Ca, "is not a valid certificate"),
+        (TlsFiles { cert: of_n1().key, ..of_n1() }, TlsFile::Cert, "is no certificate"),
+        (TlsFiles { ca: of_n1().key, ..of_n1() }, TlsFile::Ca, "is no certificate"),
         (
             TlsFiles { ca: other.files(&["n1"], |_| ()).ca, ..of_n1() },
             TlsFile::Cert,
