@@ -112,7 +112,7 @@ pub enum WatchStart {
 
 impl Client {
     /// Watches the keys that start with `prefix`. An empty prefix watches all keys. The stream
-    /// covers every write that is acknowledged after this call has returned.
+    /// covers every write that starts after this call has returned.
     ///
     /// ```no_run
     /// use quorate_client::{Client, ClientOptions, WatchEvent};

@@ -67,7 +67,7 @@ class Watch(_BaseWatch):
         self._chunks: Iterator[bytes] = iter(())
 
     def __enter__(self) -> Self:
-        """Start the watch. It covers every write that is acknowledged after this."""
+        """Start the watch. It covers every write that starts after this."""
         while not (self._is_started or self._is_closed):
             self._step()
         return self
@@ -155,7 +155,7 @@ class AsyncWatch(_BaseWatch):
         self._task: asyncio.Task[object] | None = None
 
     async def __aenter__(self) -> Self:
-        """Start the watch. It covers every write that is acknowledged after this."""
+        """Start the watch. It covers every write that starts after this."""
         try:
             while not (self._is_started or self._is_closed):
                 await self._step()
