@@ -24,8 +24,11 @@ fn faultless(finished: &Finished) -> Value {
     assert_eq!(count(&report["total"]["done"]), done);
     let seconds: Vec<_> = report["seconds"].as_array().unwrap().iter().collect();
     let in_time: u64 = seconds.iter().map(|second| count(&second["done"])).sum();
-    // Each of the six connections may have an operation in progress at the start and at the end.
-    assert!(in_time.abs_diff(done) <= 6, "{in_time} {done}");
+    // Each of the six connections may have an operation in progress at the start and at the end. In an open loop, any number
+    // may be waiting for a connection.
+    if report["setup"]["rate"].is_null() {
+        assert!(in_time.abs_diff(done) <= 6, "{in_time} {done}");
+    }
     for field in ["failed", "absent"] {
         assert_eq!(report["total"][field], 0, "{field}");
     }
