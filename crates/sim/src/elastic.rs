@@ -143,12 +143,15 @@ fn check_unblocked(world: &mut World, clients: &mut Clients, over_at: Duration) 
     }
 }
 
-/// Sends an atomic read, or a conditional write, for each key that such requests use. Returns whether all succeed.
+/// Sends an atomic read, or a conditional write, for each key that such requests use. Returns whether all succeed. They are
+/// sent one at a time, because a node with small limits may admit one request and have no room to queue another.
 fn are_served(world: &mut World, clients: &mut Clients, is_write: bool) -> bool {
     let ((_, failed), until) = (clients.counts(), world.now() + MAX_SETTLING);
-    clients.use_atomic_keys(world, is_write);
-    while !clients.are_answered() && world.now() < until {
-        run_for(world, clients, STEP);
+    for key in Clients::atomic_keys() {
+        clients.use_atomic_key(world, key, is_write);
+        while !clients.are_answered() && world.now() < until {
+            run_for(world, clients, STEP);
+        }
     }
     clients.are_answered() && clients.counts().1 == failed
 }

@@ -97,7 +97,7 @@ impl Clients {
     }
 
     pub(super) fn keys(&self) -> impl Iterator<Item = Key> {
-        self.acknowledged.keys().cloned().chain((0..SWAPPED_KEYS).map(Swaps::key))
+        self.acknowledged.keys().cloned().chain(Self::atomic_keys())
     }
 
     pub(super) fn are_answered(&self) -> bool {
@@ -140,19 +140,21 @@ impl Clients {
         }
     }
 
-    /// Sends a request for each key of the atomic workload to one member: a read, or a write on the condition that the
-    /// key is unchanged since a client last saw it.
-    pub(super) fn use_atomic_keys(&mut self, world: &mut World, is_write: bool) {
+    /// The keys of the atomic workload.
+    pub(super) fn atomic_keys() -> impl Iterator<Item = Key> {
+        (0..SWAPPED_KEYS).map(Swaps::key)
+    }
+
+    /// Sends a read to a member, or a write on the condition that the key is unchanged since a client last saw it.
+    pub(super) fn use_atomic_key(&mut self, world: &mut World, key: Key, is_write: bool) {
         let node = *self.random.pick(&world.members());
-        for key in (0..SWAPPED_KEYS).map(Swaps::key) {
-            if is_write {
-                let (value, bytes) = self.values.make(&key, 8);
-                let mut write = WriteCommand::new(key, Some(bytes));
-                write.condition = Some(self.swaps.condition(&write.key));
-                self.swaps.submit_write((0, node), value, write, world);
-            } else {
-                self.swaps.submit_read((0, node), key, world);
-            }
+        if is_write {
+            let (value, bytes) = self.values.make(&key, 8);
+            let mut write = WriteCommand::new(key, Some(bytes));
+            write.condition = Some(self.swaps.condition(&write.key));
+            self.swaps.submit_write((0, node), value, write, world);
+        } else {
+            self.swaps.submit_read((0, node), key, world);
         }
     }
 
