@@ -5,17 +5,19 @@ use std::{
     thread,
 };
 
-use quorate_client::{Client, ClientOptions, GetOptions, PutOptions};
+use quorate_client::{Client, ClientError, ClientOptions, GetOptions, PutOptions};
 use quorate_tests::{Cluster, Node, PATIENCE, eventually, run};
 
 const CLIENTS: usize = 4;
 const KEYS_OF_A_CLIENT: usize = 100;
 const DELETED: usize = 50;
 
-/// Writes increasing numbers and reads each back until `stop` is set. Returns the last number of each key.
+/// Writes increasing numbers and reads each back until `stop` is set. Returns the last number of each key. A write is
+/// repeated only if it was in progress at the node that the test kills, whose address is `killed`.
 async fn count_up(
     client: &Client,
     name: usize,
+    killed: &str,
     stop: &AtomicBool,
     requests: &AtomicUsize,
 ) -> Vec<usize> {
@@ -26,7 +28,14 @@ async fn count_up(
         }
         let key = count % KEYS_OF_A_CLIENT;
         let path = format!("client{name}/{key}");
-        let put = client.put(path.as_bytes(), count.to_string(), &PutOptions::default()).await;
+        let options = PutOptions::default();
+        let write = || client.put(path.as_bytes(), count.to_string(), &options);
+        let put = match write().await {
+            Err(ClientError::Indeterminate { detail, .. }) if detail.starts_with(killed) => {
+                write().await
+            }
+            put => put,
+        };
         put.unwrap_or_else(|error| panic!("PUT {path} {count}: {error}"));
         acknowledged[key] = count;
         let got = client.get(path.as_bytes(), &GetOptions::default()).await;
@@ -77,6 +86,7 @@ fn nodes_join_leave_and_are_replaced_and_no_request_fails() {
         cluster.node("n2").delete(format!("deleted/{i}")).expect_status(204);
     }
     let addrs = ["n2", "n3"].map(|id| cluster.node(id).addr().to_string());
+    let killed = &cluster.node("n1").addr().to_string();
     let (stop, requests) = (AtomicBool::new(false), AtomicUsize::new(0));
     let acknowledged: Vec<Vec<usize>> = thread::scope(|scope| {
         let clients: Vec<_> = (0..CLIENTS)
@@ -86,7 +96,7 @@ fn nodes_join_leave_and_are_replaced_and_no_request_fails() {
                 scope.spawn(move || {
                     let runtime = tokio::runtime::Builder::new_current_thread();
                     let runtime = { runtime }.enable_all().build().expect("a runtime");
-                    runtime.block_on(count_up(&client, name, stop, requests))
+                    runtime.block_on(count_up(&client, name, killed, stop, requests))
                 })
             })
             .collect();
