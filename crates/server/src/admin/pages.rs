@@ -29,7 +29,7 @@ pub(crate) struct View<'a> {
     pub(crate) node: &'a Node,
     pub(crate) data_dir: &'a DataDir,
     pub(crate) links: &'a PeerLinks,
-    /// Only for what does not lock the node, which is locked already.
+    /// The node is already locked, so calling a method that locks it would deadlock.
     pub(crate) handle: &'a Handle,
     pub(crate) scrub: ScrubStatus,
     pub(crate) config: &'a ClusterConfig,
