@@ -282,6 +282,28 @@ bugs! {
         "A prefix watch suppresses every change of a key that it has recently reported, even a newer one.";
     WatchIgnoresGaps, "watch-ignores-gaps",
         "A prefix watch continues although compaction has removed purged tombstones that it has not reported.";
+    IssuerIgnoresItsSet, "issuer-ignores-its-set",
+        "A node issues a dot without the sibling set that has its earlier dots, as a coordinator that is no owner would.";
+    DotsOutliveDisk, "dots-outlive-disk",
+        "A node's dots from before and after the loss of its disk count as those of one writer.";
+    DotBeforeMerge, "dot-before-merge",
+        "A new dot is added to the client's context before that context is merged into the sibling set.";
+    PlainVersionsAreDots, "plain-versions-are-dots",
+        "A node's dot covers the ordinary writes that the node has coordinated.";
+    IssuerForgetsHorizon, "issuer-forgets-horizon",
+        "The owner that issues a dot does not raise the base of the sibling set to its purge horizon.";
+    CoveredByBaseIsAck, "covered-by-base-is-ack",
+        "A replica acknowledges a dot below its write floor if the base of its sibling set covers that dot.";
+    BelowNamesFloorAlone, "below-names-floor-alone",
+        "A replica that rejects a write below its floor reports only the floor, and not the greater version that it holds.";
+    StoreKeepsGreaterSet, "store-keeps-greater-set",
+        "The store keeps the greater of two sibling sets instead of merging them.";
+    HintKeepsGreaterSet, "hint-keeps-greater-set",
+        "The hint queue keeps the greater of two sibling sets instead of merging them.";
+    ReadKeepsGreaterSet, "read-keeps-greater-set",
+        "A read returns the greatest of the replicas' sibling sets instead of merging them.";
+    SetsMoveOneWay, "sets-move-one-way",
+        "Anti-entropy sends the greater of two sibling sets to the other replica, and does not send the merged set back.";
     PollEndsEarly, "poll-ends-early",
         "A long poll returns the result of its second read, even if the key is unchanged and the wait is not over.";
     PollIgnoresExpiry, "poll-ignores-expiry",

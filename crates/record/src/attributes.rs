@@ -10,14 +10,14 @@ use bytes::Bytes;
 
 use crate::{
     MAX_MEDIA_TYPE_BYTES, MAX_NODE_ID_BYTES, MAX_VALUE_BYTES, MediaType, Record, RecordView,
-    Version, codec,
+    SiblingSet, Version, codec, siblings,
 };
 
 /// The bit in [`Record::expires_ms`] that is set if the value is prefixed with attributes.
 const HAS_ATTRIBUTES: u64 = 1 << 63;
 /// The bits of [`Record::expires_ms`] that hold the expiry time when attributes are present. A time
 /// of 0 means that the value never expires.
-const TIME_BITS: u64 = (1 << 48) - 1;
+pub(crate) const TIME_BITS: u64 = (1 << 48) - 1;
 
 /// The maximum encoded size of a value's [`Attributes`], in bytes.
 pub const MAX_ATTRIBUTE_BYTES: usize = 720;
@@ -58,7 +58,7 @@ pub struct Attributes {
 }
 
 impl Attributes {
-    fn encode(&self, out: &mut Vec<u8>) {
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         let over = &self.over[..self.over.len().min(MAX_REPLACED)];
         let flags = [
             (self.name.is_some(), flag::NAME),
@@ -93,7 +93,7 @@ impl Attributes {
     }
 
     /// Decodes the attributes at the start of `bytes`, and returns them with their encoded length.
-    fn decode(bytes: &[u8]) -> Option<(Self, usize)> {
+    pub(crate) fn decode(bytes: &[u8]) -> Option<(Self, usize)> {
         let (&flags, mut rest) = bytes.split_first()?;
         let mut attributes = Self::default();
         // Returns `Some(None)` at the list terminator, and `None` for malformed input.
@@ -159,6 +159,13 @@ impl Record {
         self.value.as_ref().and_then(|_| expiry_ms(self.expires_ms))
     }
 
+    /// Whether the value is small enough to be stored and sent. A merge of large sibling sets may
+    /// not be.
+    #[must_use]
+    pub fn is_within_limit(&self) -> bool {
+        self.value.as_ref().is_none_or(|value| value.len() <= max_value_bytes(self.expires_ms))
+    }
+
     /// Whether the value has expired at `wall_ms`, in milliseconds since the Unix epoch.
     #[must_use]
     pub fn has_expired(&self, wall_ms: u64) -> bool {
@@ -217,9 +224,13 @@ impl Record {
     }
 
     /// Converts the record to the form that clients see, like [`as_written`](Self::as_written), and
-    /// also returns the value's media type.
+    /// also returns the value's media type. A sibling set becomes its newest value.
     #[must_use]
     pub fn into_written(self) -> (Self, Option<MediaType>) {
+        if self.is_sibling_set() {
+            let newest = siblings::decode_set(&self).map(SiblingSet::into_newest);
+            return newest.unwrap_or(Self::tombstone(self.version)).into_written();
+        }
         let Some((attributes, value)) = self.split() else { return (self, None) };
         let Attributes { name, media_type, .. } = attributes;
         let (version, expires_ms) = (name.unwrap_or(self.version), self.expiry_ms());

@@ -1,10 +1,13 @@
 //! The data model of a leaderless replicated store: keys, records, versions, a hybrid logical
-//! clock, and last-write-wins merging.
+//! clock, and merging by last write wins or by sibling sets.
 //!
 //! A [`Record`] is one version of a key: either a value or a tombstone. The records of a key are
 //! totally ordered, and merging two records keeps the greater one. Replicas that have received the
 //! same writes therefore hold the same bytes, whatever the order of arrival (a join semilattice;
 //! Shapiro et al., "Conflict-free Replicated Data Types", 2011).
+//!
+//! A [`SiblingSet`] keeps concurrent values instead of choosing one. It is stored as a record too,
+//! and merges with ordinary records.
 //!
 //! Versions are issued by a [`HybridClock`] (Kulkarni et al., "Logical Physical Clocks", 2014),
 //! which never goes backward, even across restarts.
@@ -44,6 +47,7 @@ mod key;
 mod media_type;
 mod node_id;
 mod record;
+mod siblings;
 mod sketch;
 mod version;
 mod view;
@@ -61,6 +65,7 @@ pub use key::{Key, KeyError, MAX_KEY_BYTES};
 pub use media_type::{MAX_MEDIA_TYPE_BYTES, MediaType};
 pub use node_id::{MAX_NODE_ID_BYTES, NodeId, NodeIdError};
 pub use record::{MAX_VALUE_BYTES, Record, Stamp};
+pub use siblings::{CausalContext, ContextError, MAX_SIBLINGS, Sibling, SiblingSet};
 pub use sketch::{Cell, Difference, Sketch, Symbol};
 pub use version::{Timestamp, Version, VersionError, Writer};
 pub use view::RecordView;

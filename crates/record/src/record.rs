@@ -3,7 +3,7 @@ use std::cmp::Ordering;
 use bytes::Bytes;
 use twox_hash::XxHash3_64;
 
-use crate::{Timestamp, Version};
+use crate::{Timestamp, Version, siblings::is_empty_set};
 
 /// The hard limit on the size of a value, in bytes. A node's configured limit cannot exceed it.
 pub const MAX_VALUE_BYTES: usize = 8 * 1024 * 1024;
@@ -17,6 +17,9 @@ const TOMBSTONE_HASH: u64 = 0;
 /// the content itself (the value and the expiry time). The last two only break ties between
 /// different records with the same version, which a correct writer never produces. They guarantee
 /// that all nodes pick the same winner even then.
+///
+/// A record can also store a [`SiblingSet`](crate::SiblingSet). Such a record does not replace all
+/// lesser ones, so use [`merge`](Self::merge) and [`includes`](Self::includes) instead of the order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
     /// The version, which orders the records of a key.
@@ -73,17 +76,19 @@ impl Record {
         Self::tombstone(Version::buried(horizon))
     }
 
-    /// Whether this record is a tombstone, which marks the key as deleted.
+    /// Whether this record marks the key as deleted: it is a tombstone, or a sibling set without
+    /// values.
     #[must_use]
     pub fn is_tombstone(&self) -> bool {
-        self.value.is_none()
+        self.value.is_none() || is_empty_set(self.version, self.expires_ms)
     }
 
-    /// Returns the greater of the two records (last write wins). Merging is commutative,
-    /// associative and idempotent.
+    /// Returns the greater of the two records (last write wins), or merges them as
+    /// [sibling sets](crate::SiblingSet::merge) if the greater one is such a set. Merging is
+    /// commutative, associative and idempotent.
     #[must_use]
     pub fn merge(self, other: Self) -> Self {
-        self.max(other)
+        self.merge_siblings(&other).unwrap_or_else(|| self.max(other))
     }
 
     /// A hash of the record's content: the 64-bit XXH3 hash of the value, or 0 for a tombstone.

@@ -110,6 +110,25 @@ impl Version {
         Self { timestamp: horizon, writer: Writer { node, incarnation: NO_LIFE } }
     }
 
+    /// Returns the version with which this one's writer adds a value to a
+    /// [`SiblingSet`](crate::SiblingSet): its *dot*.
+    ///
+    /// Dots have the top bit of the incarnation set, so they count as those of another writer. A
+    /// node has seen all of its earlier dots of a key, but not all ordinary writes that it has
+    /// coordinated.
+    #[must_use]
+    pub const fn to_dot(mut self) -> Self {
+        self.writer.incarnation |= DOT;
+        self
+    }
+
+    /// Whether this is a [dot](Self::to_dot). The version of every sibling set is one, and that of
+    /// an ordinary record is not, unless its writer has chosen an incarnation of 2^63 or more.
+    #[must_use]
+    pub const fn is_dot(&self) -> bool {
+        self.writer.incarnation & DOT != 0
+    }
+
     /// Whether this is a synthetic version from [`Version::buried`], which stands in for a purged
     /// tombstone, as opposed to a version issued by a node.
     #[must_use]
@@ -122,6 +141,8 @@ impl Version {
 const MAX_TEXT_BYTES: usize = 16 + 1 + MAX_NODE_ID_BYTES + 1 + 16;
 /// The node id that sorts before all others.
 const LEAST_NAME: &str = "-";
+/// The bit of an incarnation that marks a dot.
+const DOT: u64 = 1 << 63;
 /// A reserved incarnation number that no real node uses.
 const NO_LIFE: u64 = 0;
 

@@ -1,4 +1,4 @@
-use crate::{Stamp, Version, record::content_hash};
+use crate::{Stamp, Version, record::content_hash, siblings::is_empty_set};
 
 /// A record and its key, borrowed from their encoded bytes. Used to scan logs and snapshots without
 /// copying.
@@ -16,10 +16,10 @@ pub struct RecordView<'a> {
 }
 
 impl RecordView<'_> {
-    /// Whether this record is a tombstone, which marks the key as deleted.
+    /// Whether this record [marks the key as deleted](crate::Record::is_tombstone).
     #[must_use]
     pub const fn is_tombstone(&self) -> bool {
-        self.value.is_none()
+        self.value.is_none() || is_empty_set(self.version, self.expires_ms)
     }
 
     /// Computes the record's [content hash](crate::Record::content_hash). This reads the whole

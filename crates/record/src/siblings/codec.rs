@@ -1,0 +1,79 @@
+//! The form of a sibling set in a record.
+//!
+//! The record looks like a value with attributes, whose client-visible version is that of the
+//! newest sibling. Listings and polls can therefore treat it like any other record.
+
+use super::{
+    SiblingSet,
+    history::{History, put_version, take_version},
+};
+use crate::{Attributes, Record, Version, attributes::TIME_BITS};
+
+/// The flags in [`Record::expires_ms`] of a set with values. The top bit announces attributes.
+const SET: u64 = 0xc000 << 48;
+/// The flags of a set without values, which counts as a tombstone.
+const EMPTY_SET: u64 = 0xe000 << 48;
+
+pub(super) const fn is_set(version: Version, expires_ms: Option<u64>) -> bool {
+    let Some(bits) = expires_ms else { return false };
+    matches!(bits & !TIME_BITS, SET | EMPTY_SET) && version.is_dot()
+}
+
+pub(crate) const fn is_empty_set(version: Version, expires_ms: Option<u64>) -> bool {
+    matches!(expires_ms, Some(EMPTY_SET)) && version.is_dot()
+}
+
+pub(super) fn encode(set: &SiblingSet) -> Record {
+    let SiblingSet { version, history, values } = set;
+    let value_bytes: usize = values.iter().flat_map(|it| &it.value).map(|it| it.len()).sum();
+    let mut bytes =
+        Vec::with_capacity(value_bytes + 40 * (2 + history.latest.len() + values.len()));
+    Attributes { name: values.last().map(Record::name), ..Attributes::default() }
+        .encode(&mut bytes);
+    history.encode(&mut bytes);
+    for Record { version, expires_ms, value } in values {
+        put_version(version, &mut bytes);
+        bytes.push(u8::from(expires_ms.is_some()));
+        bytes.extend(expires_ms.iter().flat_map(|bits| bits.to_le_bytes()));
+        let value = value.as_deref().unwrap_or_default();
+        bytes.extend(u32::try_from(value.len()).expect("values are below 4 GiB").to_le_bytes());
+        bytes.extend_from_slice(value);
+    }
+    // The record as a whole expires with the last of its values.
+    let last_expiry = values.iter().try_fold(0, |last, it| Some(it.expiry_ms()?.max(last)));
+    let bits = match last_expiry {
+        _ if values.is_empty() => EMPTY_SET,
+        Some(expiry_ms) => SET | expiry_ms.clamp(1, TIME_BITS),
+        None => SET,
+    };
+    Record { version: *version, expires_ms: Some(bits), value: Some(bytes.into()) }
+}
+
+/// Returns `None` if the record is not a well-formed set. Its values share memory with the record.
+pub(crate) fn decode(record: &Record) -> Option<SiblingSet> {
+    let bytes = record.value.as_ref().filter(|_| record.is_sibling_set())?;
+    let mut input = &bytes[Attributes::decode(bytes)?.1..];
+    let history = History::decode(&mut input)?;
+    let mut values: Vec<Record> = Vec::new();
+    while !input.is_empty() {
+        let version = take_version(&mut input)?;
+        let expires_ms = match input.split_off_first()? {
+            0 => None,
+            1 => Some(u64::from_le_bytes(take(&mut input)?)),
+            _ => return None,
+        };
+        let len = usize::try_from(u32::from_le_bytes(take(&mut input)?)).ok()?;
+        let value = Some(bytes.slice_ref(input.split_off(..len)?));
+        let is_next = values.last().is_none_or(|last| last.version < version);
+        if !is_next || !history.covers(version) || is_set(version, expires_ms) {
+            return None;
+        }
+        values.push(Record { version, expires_ms, value });
+    }
+    let version = record.version;
+    (history.greatest() <= version).then_some(SiblingSet { version, history, values })
+}
+
+fn take<const N: usize>(input: &mut &[u8]) -> Option<[u8; N]> {
+    input.split_off(..N)?.try_into().ok()
+}

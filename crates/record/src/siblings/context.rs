@@ -1,0 +1,116 @@
+//! The context that a client gets from a read and sends back with a write.
+
+use std::{cmp::Reverse, fmt, str::FromStr};
+
+use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+use twox_hash::XxHash3_64;
+
+use super::history::{History, put_version};
+use crate::{Key, Version};
+
+/// The text form of the context that has seen nothing.
+const NONE: &str = "none";
+
+/// The first byte of a context, which allows other forms in later releases.
+const FORMAT: u8 = 1;
+
+/// The values of one key that a client has seen. A write with this context replaces exactly those.
+///
+/// The text form is opaque base64url, or `none` for the [default](Self::default), which has seen
+/// nothing. It includes a checksum of its content and its key.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CausalContext {
+    history: History,
+    checksum: [u8; 4],
+}
+
+/// The error for a string that is not a [`CausalContext`].
+#[non_exhaustive]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("a context must be `none`, or the unchanged context from a read of the key's siblings")]
+pub struct ContextError;
+
+impl CausalContext {
+    /// The maximum length of the text form.
+    pub const MAX_TEXT_BYTES: usize = 2048;
+
+    /// If the history is too long, the context leaves out the oldest writers, starting with those
+    /// that have no value left. It then replaces less, which never loses a value.
+    pub(super) fn new(key: &Key, history: &History, has_value: impl Fn(&Version) -> bool) -> Self {
+        if *history == History::default() {
+            return Self::default();
+        }
+        let mut dots = history.latest.clone();
+        dots.sort_by_cached_key(|dot| Reverse((has_value(dot), *dot)));
+        let mut context = Self { history: History::up_to(history.base), checksum: [0; 4] };
+        let mut bytes = context.to_bytes();
+        for dot in dots {
+            put_version(&dot, &mut bytes);
+            if bytes.len() > Self::MAX_TEXT_BYTES / 4 * 3 {
+                break;
+            }
+            context.history.add(dot);
+        }
+        Self { checksum: checksum(key, &context.history), ..context }
+    }
+
+    /// Whether the context came from a read of `key` and is intact, or has seen nothing. A context
+    /// of another key would replace values that the client has not seen.
+    #[must_use]
+    pub fn is_for(&self, key: &Key) -> bool {
+        *self == Self::default() || self.checksum == checksum(key, &self.history)
+    }
+
+    /// The greatest version that the context has seen.
+    #[must_use]
+    pub fn version(&self) -> Version {
+        self.history.greatest()
+    }
+
+    pub(super) const fn history(&self) -> &History {
+        &self.history
+    }
+
+    fn to_bytes(&self) -> Vec<u8> {
+        let mut bytes = vec![FORMAT];
+        bytes.extend(self.checksum);
+        self.history.encode(&mut bytes);
+        bytes
+    }
+
+    fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        let (&checksum, mut input) = bytes.strip_prefix(&[FORMAT])?.split_first_chunk()?;
+        let history = History::decode(&mut input)?;
+        input.is_empty().then_some(Self { history, checksum })
+    }
+}
+
+fn checksum(key: &Key, history: &History) -> [u8; 4] {
+    let mut bytes = Vec::new();
+    history.encode(&mut bytes);
+    bytes.extend_from_slice(key.as_bytes());
+    let [a, b, c, d, ..] = XxHash3_64::oneshot(&bytes).to_le_bytes();
+    [a, b, c, d]
+}
+
+impl fmt::Display for CausalContext {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if *self == Self::default() {
+            return f.write_str(NONE);
+        }
+        f.write_str(&URL_SAFE_NO_PAD.encode(self.to_bytes()))
+    }
+}
+
+impl FromStr for CausalContext {
+    type Err = ContextError;
+
+    fn from_str(text: &str) -> Result<Self, ContextError> {
+        if text == NONE {
+            return Ok(Self::default());
+        }
+        let text = Some(text).filter(|text| text.len() <= Self::MAX_TEXT_BYTES);
+        let bytes = text.and_then(|text| URL_SAFE_NO_PAD.decode(text).ok());
+        bytes.and_then(|bytes| Self::from_bytes(&bytes)).ok_or(ContextError)
+    }
+}
