@@ -21,7 +21,7 @@ const MAX_AWAITING_SPACE: usize = 1024;
 
 /// The state machine that stores, delivers and drops the hints of a node.
 ///
-/// A `HintBook` keeps one hint per target and key, holding the newest record offered. Once a
+/// A `HintBook` keeps one hint per target and key, holding the merge of the records offered. Once a
 /// *required* hint (one that a write quorum may depend on) has been offered for that target and
 /// key, the stored hint stays required until that record or a newer one is delivered. Otherwise a
 /// best-effort hint could replace a required one and then expire, losing an acknowledged write.
@@ -188,7 +188,7 @@ impl HintBook {
             && durable
         {
             self.mark_changed(target, &key);
-            self.oldest.add(Some(held.record.version.timestamp));
+            self.oldest.add(Some(held.record.oldest_timestamp()));
             let known = self.target(target);
             known.oldest_added_ms = known.oldest_added_ms.min(held.added_ms);
             planted!(OwedHintDropped, held.kind = HintKind::BEST_EFFORT);
@@ -389,9 +389,9 @@ impl HintBook {
     pub fn oldest_version(&self) -> Option<Timestamp> {
         let queued = self.oldest.version.filter(|_| self.totals.count > 0);
         let pairs = self.targets.values().flat_map(|known| known.pairs.values());
-        let active = pairs.flat_map(Pair::all).map(|held| held.record.version.timestamp);
+        let active = pairs.flat_map(Pair::all).map(|held| held.record.oldest_timestamp());
         let awaiting_space =
-            self.awaiting_space.iter().map(|waiting| waiting.held.record.version.timestamp);
+            self.awaiting_space.iter().map(|waiting| waiting.held.record.oldest_timestamp());
         active.chain(awaiting_space).chain(queued).min()
     }
 
@@ -428,14 +428,17 @@ impl HintBook {
             return self.refuse(offer, HintRefusal::SwitchedOff);
         }
         let joined = pair.joined(held.clone());
-        if !self.has_space(joined.bytes) {
+        if !joined.record.is_within_limit() {
+            return self.refuse(offer, HintRefusal::Full);
+        }
+        if !self.has_space(joined.frame_bytes()) {
             let may_wait = held.kind == HintKind::REQUIRED
                 && self.awaiting_space.len() < self.max_awaiting_space;
             if !may_wait || !self.sweep.may_find() {
                 return self.refuse(offer, HintRefusal::Full);
             }
             self.change(target, key, |pair| pair.awaiting_space += 1);
-            let (key, bytes) = (key.clone(), joined.bytes);
+            let (key, bytes) = (key.clone(), joined.frame_bytes());
             return self.awaiting_space.push_back(AwaitingSpace {
                 offer,
                 target,
@@ -449,7 +452,7 @@ impl HintBook {
         }
         let id = self.take_id();
         let by = joined.record.version;
-        let superseded = joined.record > held.record;
+        let superseded = joined.record != held.record;
         let hint = joined.to_hint(target, key);
         self.change(target, key, |pair| pair.begin(id, joined));
         self.persisting.insert(id, (target, key.clone()));

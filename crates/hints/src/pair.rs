@@ -10,16 +10,14 @@ use crate::Offer;
 /// hint log of `quorate-storage`.
 #[must_use]
 pub fn hint_bytes(hint: &Hint) -> u64 {
-    const FRAME_HEADER_BYTES: usize = 24;
-    /// The encoded size of a hint's fixed-width fields, excluding the expiry time and the value's
-    /// length.
-    const FIXED_BYTES: usize = 8 + 1 + 1 + (8 + 8 + 1) + 2 + 1 + 1;
-    let Record { version, expires_ms, value } = &hint.record;
-    let names = hint.target.as_str().len() + version.writer.node.as_str().len();
+    Held::from(hint).frame_bytes()
+}
+
+/// The part of a hint's size that depends on its record.
+fn record_bytes(Record { version, expires_ms, value }: &Record) -> u64 {
     let value = value.as_ref().map_or(0, |value| 4 + value.len());
     let expiry = if expires_ms.is_some() { 8 } else { 0 };
-    let len = FRAME_HEADER_BYTES + FIXED_BYTES + names + hint.key.as_bytes().len() + expiry + value;
-    len.next_multiple_of(8) as u64
+    (version.writer.node.as_str().len() + expiry + value) as u64
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,21 +25,35 @@ pub(crate) struct Held {
     pub(crate) record: Record,
     pub(crate) kind: HintKind,
     pub(crate) added_ms: u64,
-    pub(crate) bytes: u64,
+    /// The size of the hint's frame without padding.
+    bytes: u64,
 }
 
 impl Held {
-    /// Whether this hint makes `other` redundant: its record is at least as new, and it is required
-    /// if `other` is.
-    fn covers(&self, other: &Self) -> bool {
-        self.kind >= other.kind && self.record >= other.record
+    pub(crate) const fn frame_bytes(&self) -> u64 {
+        self.bytes.next_multiple_of(8)
     }
 
-    /// Merges two hints. The result has the newer record, and is required if either hint is.
+    /// Whether this hint makes `other` redundant: its record includes the other, and it is required
+    /// if `other` is.
+    fn covers(&self, other: &Self) -> bool {
+        self.kind >= other.kind && self.record.includes(&other.record)
+    }
+
+    /// Merges two hints. The result has the merged record, and is required if either hint is.
     pub(crate) fn join(self, other: Self) -> Self {
         let kind = self.kind.max(other.kind);
-        let record = if self.record >= other.record { self } else { other };
-        Self { kind, ..record }
+        let mut merged = self.record.merge_siblings(&other.record);
+        planted!(HintKeepsGreaterSet, merged = None);
+        let joined = match merged {
+            None if self.record >= other.record => self,
+            None => other,
+            Some(record) => {
+                let bytes = self.bytes - record_bytes(&self.record) + record_bytes(&record);
+                Self { record, kind, added_ms: self.added_ms.max(other.added_ms), bytes }
+            }
+        };
+        Self { kind, ..joined }
     }
 
     pub(crate) fn to_hint(&self, target: NodeId, key: &Key) -> Hint {
@@ -52,11 +64,16 @@ impl Held {
 
 impl From<&Hint> for Held {
     fn from(hint: &Hint) -> Self {
+        const FRAME_HEADER_BYTES: usize = 24;
+        /// The encoded size of a hint's fixed-width fields, excluding the expiry time and the
+        /// value's length.
+        const FIXED_BYTES: usize = 8 + 1 + 1 + (8 + 8 + 1) + 2 + 1 + 1;
+        let names = hint.target.as_str().len() + hint.key.as_bytes().len();
         Self {
             record: hint.record.clone(),
             kind: hint.kind,
             added_ms: hint.added_ms,
-            bytes: hint_bytes(hint),
+            bytes: (FRAME_HEADER_BYTES + FIXED_BYTES + names) as u64 + record_bytes(&hint.record),
         }
     }
 }
@@ -99,11 +116,11 @@ impl Pair {
     }
 
     pub(crate) fn durable_bytes(&self) -> u64 {
-        self.durable.as_ref().map_or(0, |held| held.bytes)
+        self.durable.as_ref().map_or(0, Held::frame_bytes)
     }
 
     pub(crate) fn pending_bytes(&self) -> u64 {
-        self.pending.iter().map(|(_, held)| held.bytes).sum()
+        self.pending.iter().map(|(_, held)| held.frame_bytes()).sum()
     }
 
     /// All known hints of the pair: durable, pending and offered.
@@ -161,8 +178,8 @@ impl Pair {
     /// be changed.
     pub(crate) fn taken(&mut self, taken: &Record) -> Option<Version> {
         let pending = self.pending.len();
-        let was_durable = self.durable.take_if(|held| held.record <= *taken).is_some();
-        self.pending.retain(|(_, held)| held.record > *taken);
+        let was_durable = self.durable.take_if(|held| taken.includes(&held.record)).is_some();
+        self.pending.retain(|(_, held)| !taken.includes(&held.record));
         let mut left = self.durable.iter().chain(self.pending.iter().map(|(_, held)| held));
         let queued = left.any(|held| held.record.version <= taken.version);
         let changed = was_durable || self.pending.len() < pending;

@@ -3,6 +3,7 @@
 #[cfg(test)]
 mod tests;
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
@@ -119,7 +120,7 @@ pub enum GetAction<I, P> {
 
 /// The state machine of one quorum read, including read repair.
 ///
-/// The read returns the greatest payload among the responses. Any payload wins over a missing
+/// The read returns the greatest payload among the responses, or their [merge](Self::merging). Any payload wins over a missing
 /// record.
 ///
 /// It starts with as few requests as the quorum needs. It sends one more when the hedge timer
@@ -134,6 +135,7 @@ pub enum GetAction<I, P> {
 pub struct Get<I, P> {
     quorums: Quorums,
     options: ReadOptions,
+    merge: fn(&P, &P) -> Option<P>,
     replicas: Vec<(I, Layouts)>,
     most_repairs: usize,
     candidates: VecDeque<Candidate<I>>, // nodes not yet contacted, next first
@@ -245,6 +247,7 @@ impl<I: Clone + Ord, P: Clone + Ord> Get<I, P> {
             most_repairs: quorums.first().n().max(replicas.len()) - 1,
             quorums,
             options,
+            merge: |_, _| None,
             waiting: Vec::with_capacity(replicas.len()),
             answers: Vec::with_capacity(replicas.len()),
             replicas,
@@ -260,6 +263,13 @@ impl<I: Clone + Ord, P: Clone + Ord> Get<I, P> {
         };
         get.settle(now);
         get
+    }
+
+    /// Makes the read merge payloads that do not replace each other, instead of choosing the
+    /// greatest. `merge` returns `None` for two payloads whose merge is the greater one.
+    #[must_use]
+    pub fn merging(self, merge: fn(&P, &P) -> Option<P>) -> Self {
+        Self { merge, ..self }
     }
 
     /// Handles an event. Late, duplicate and unexpected events are ignored.
@@ -347,9 +357,9 @@ impl<I: Clone + Ord, P: Clone + Ord> Get<I, P> {
         }
         if self.replied && !self.closed && self.waiting.is_empty() {
             self.closed = true;
-            let greatest = self.answers.iter().filter_map(|(_, found)| found.as_ref()).max();
-            if let Some(greatest) = greatest.cloned().filter(|_| !buggify!(SkipRepair)) {
-                self.send_repairs(&greatest);
+            let merged = self.merged(self.answers.iter());
+            if let Some(merged) = merged.filter(|_| !buggify!(SkipRepair)) {
+                self.send_repairs(&merged);
             }
         }
         self.arm();
@@ -362,7 +372,7 @@ impl<I: Clone + Ord, P: Clone + Ord> Get<I, P> {
             |(layout, quorum): (InLayout, Quorum)| self.counted(layout).count() >= quorum.r();
         if self.read.is_none() && self.quorums.iter().all(has_quorum) {
             let from = self.all_counted().map(|(node, _)| node.clone()).collect();
-            let found = self.all_counted().map(|(_, found)| found).max().cloned().flatten();
+            let found = self.merged(self.all_counted());
             self.read = Some(Read { from, found });
         }
         if let Some(winner) = self.written_back().cloned() {
@@ -384,6 +394,24 @@ impl<I: Clone + Ord, P: Clone + Ord> Get<I, P> {
             let (needed, answered) = self.shortfall();
             self.reply(Err(GetError::TooFewReplicas { needed, answered }));
         }
+    }
+
+    fn merged<'a>(&self, answers: impl Iterator<Item = &'a (I, Option<P>)>) -> Option<P>
+    where
+        Self: 'a,
+    {
+        let payloads = answers.filter_map(|(_, found)| found.as_ref()).map(Cow::Borrowed);
+        let merge = |one: Cow<'a, P>, other: Cow<'a, P>| {
+            (self.merge)(&one, &other).map_or_else(|| one.max(other), Cow::Owned)
+        };
+        payloads.reduce(merge).map(Cow::into_owned)
+    }
+
+    /// Whether a node that has responded with `found` holds `payload`, or something that replaces it.
+    fn holds(&self, found: Option<&P>, payload: &P) -> bool {
+        found.is_some_and(|found| {
+            (self.merge)(found, payload).map_or_else(|| found >= payload, |merged| merged == *found)
+        })
     }
 
     /// The layouts in which a node is an owner; `None` for a fallback.
@@ -446,7 +474,7 @@ impl<I: Clone + Ord, P: Clone + Ord> Get<I, P> {
     /// not been sent a repair yet.
     fn stale(&self, payload: &P) -> Vec<I> {
         let holds_less = |(node, found): &&(I, Option<P>)| {
-            self.layouts_of(node).is_some() && found.as_ref() < Some(payload)
+            self.layouts_of(node).is_some() && !self.holds(found.as_ref(), payload)
         };
         let stale = self.answers.iter().filter(holds_less).map(|(node, _)| node);
         let stale = stale.filter(|node| !self.repairs.contains_key(node)).cloned();
@@ -494,7 +522,7 @@ impl<I: Clone + Ord, P: Clone + Ord> Get<I, P> {
         let holders = self
             .answers
             .iter()
-            .filter(|(node, found)| found.as_ref() >= Some(winner) && self.is_in(node, layout));
+            .filter(|(node, found)| self.holds(found.as_ref(), winner) && self.is_in(node, layout));
         let done = |(node, state): &(&I, &RepairState)| {
             planted!(RepairNotAwaited, return self.is_in(node, layout));
             **state == RepairState::Done && self.is_in(node, layout)
@@ -525,7 +553,7 @@ impl<I: Clone + Ord, P: Clone + Ord> Get<I, P> {
         let (repaired, sloppy) = if let Some(winner) = self.written_back() {
             let done = self.repairs.iter().filter(|(_, state)| **state == RepairState::Done);
             let holds = |(node, found): &(I, Option<P>)| {
-                is_fallback(node) && found.as_ref() >= Some(winner)
+                is_fallback(node) && self.holds(found.as_ref(), winner)
             };
             (done.map(|(node, _)| node.clone()).collect(), self.answers.iter().any(holds))
         } else {

@@ -337,6 +337,12 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
         self.settle(now);
     }
 
+    /// Notes that a node has stored the record although it reports [`PutEvent::Superseded`],
+    /// because it has merged the record into a newer one. Call this before reporting that event.
+    pub const fn note_merged(&mut self) {
+        self.may_be_stored = true;
+    }
+
     /// Returns the next action for the caller to execute, or `None` if no action is pending.
     pub fn poll_action(&mut self) -> Option<PutAction<I, V>> {
         self.actions.pop_front()

@@ -48,6 +48,7 @@ pub struct Swap<I, V, P> {
     /// below this may have taken effect and then been deleted and purged, leaving no trace.
     floor: Option<V>,
     goal: Goal<V>,
+    merge: Merge<V, P>,
     step: Step<V, P>,
     /// The number of the current round of requests. Responses carry the number of their round, so
     /// that stale ones can be ignored.
@@ -85,6 +86,8 @@ pub struct Swap<I, V, P> {
     closed: bool,
     actions: VecDeque<SwapAction<I, V, P>>,
 }
+
+type Merge<V, P> = fn(&ReplicaRecord<V, P>, &ReplicaRecord<V, P>) -> Option<ReplicaRecord<V, P>>;
 
 #[derive(Clone, Debug)]
 enum Step<V, P> {
@@ -176,6 +179,7 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
             wake_at: None,
             deadline: now + timeout,
             end: now + timeout + timeout,
+            merge: |_, _| None,
             replied: false,
             closed: false,
             actions: VecDeque::new(),
@@ -319,6 +323,13 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
     #[must_use]
     pub const fn is_done(&self) -> bool {
         self.replied && self.closed
+    }
+
+    /// Makes the swap merge records that do not replace each other, instead of choosing the one
+    /// with the greatest version. `merge` returns `None` for two records whose merge is that one.
+    #[must_use]
+    pub fn merging(self, merge: Merge<V, P>) -> Self {
+        Self { merge, ..self }
     }
 
     fn answered(&mut self, from: I, round: u32, votes: bool, answer: Answer<V, P>) {
@@ -552,7 +563,10 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
     fn decide(&mut self, promised: &[(I, Option<ReplicaRecord<V, P>>)]) {
         let Some(version) = self.version.clone() else { return };
         let greatest = promised.iter().filter_map(|(_, found)| found.as_ref());
-        let greatest = greatest.max_by(|one, other| one.version.cmp(&other.version)).cloned();
+        let greatest = greatest.cloned().reduce(|one, other| {
+            let greater = if one.version > other.version { &one } else { &other };
+            (self.merge)(&one, &other).unwrap_or_else(|| greater.clone())
+        });
         let at = greatest.as_ref().map(|found| &found.version);
         let is_same = |found: &Option<ReplicaRecord<V, P>>| match found {
             Some(found) => Some(&found.version) == at,

@@ -268,7 +268,9 @@ impl HintLog {
     pub fn find(&self, key: &Key) -> Result<Option<Record>, ReadError> {
         self.read_stable(|state| state.held.candidates(None, key)).map(|hints| {
             let of_key = hints.into_iter().filter(|hint| hint.key == *key);
-            of_key.map(|hint| hint.record).max()
+            of_key.map(|hint| hint.record).reduce(|one, other| {
+                one.merge_siblings(&other).filter(Record::is_within_limit).unwrap_or(one.max(other))
+            })
         })
     }
 

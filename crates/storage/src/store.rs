@@ -34,7 +34,7 @@ use quorate_record::{Digest, Key, Record, Sketch, Stamp, Timestamp, Version, enc
 
 use self::compaction::{Compaction, Threshold};
 use self::maintenance::Maintenance;
-use self::shards::{Arrival, Shards, encode_promise};
+use self::shards::{Arrival, Incoming, Outcome, Shards, encode_promise};
 pub(crate) use self::shards::{Notes, decode_promise};
 use self::snapshots::Snapshots;
 use crate::capacity::{Capacities, StoreCapacity};
@@ -88,8 +88,15 @@ pub struct Bounds {
 }
 
 impl Bounds {
-    fn refuse(self, timestamp: Timestamp, is_absent: bool) -> bool {
-        timestamp < self.floor || (is_absent && timestamp < self.horizon)
+    /// The result for a record that is too old.
+    fn rejection(self, timestamp: Timestamp, is_absent: bool) -> Option<Applied> {
+        let is_too_old = timestamp < self.floor || (is_absent && timestamp < self.horizon);
+        is_too_old.then(|| Applied::Below(self.floor.max(self.horizon)))
+    }
+
+    /// A record that an atomic read has found is already stored on some replica, so the floor does not apply to it.
+    fn for_arrival(self, arrival: Arrival) -> Self {
+        if arrival == Arrival::WriteBack { Self { floor: Timestamp::ZERO, ..self } } else { self }
     }
 }
 
@@ -199,6 +206,11 @@ impl Store {
     /// Stores a record unless the key already has a newer one. The result arrives through [`Self::take_completions`]
     /// with this `id`.
     ///
+    /// If the newer of the two is a [sibling set](quorate_record::SiblingSet), the store reads its record and keeps
+    /// the merge of both. The result is [`Applied::Superseded`] if that merge differs from `record`. If the stored
+    /// record is damaged, it is [`LogError::Exhausted`] with a cause of the kind [`io::ErrorKind::InvalidData`]; see
+    /// [`Self::repair`].
+    ///
     /// # Errors
     /// [`LogError`] if the record was not accepted. No completion follows.
     pub fn apply(&self, id: u64, key: Key, record: Record) -> Result<(), LogError> {
@@ -257,6 +269,15 @@ impl Store {
         self.apply_from(Arrival::WriteBack, bounds, id, key, record)
     }
 
+    /// Stores a record like [`Self::apply`], even if it would have to be merged with a damaged one. The values that
+    /// only the damaged record had are lost, so `record` should be the merge of all other replicas.
+    ///
+    /// # Errors
+    /// See [`Self::apply`].
+    pub fn repair(&self, id: u64, key: &Key, record: &Record) -> Result<(), LogError> {
+        self.apply_from(Arrival::Repair, Bounds::default(), id, key, record)
+    }
+
     fn apply_from(
         &self,
         arrival: Arrival,
@@ -265,14 +286,16 @@ impl Store {
         key: &Key,
         record: &Record,
     ) -> Result<(), LogError> {
-        let Core { shards, log, .. } = &*self.core;
-        let token = self.token(key);
+        let (shards, token) = (&self.core.shards, self.token(key));
         let entry = shards
             .entry(token, key.as_bytes(), &record.stamp(), record.is_tombstone())
             .map_err(too_many_writers)?;
-        shards.apply(id, (key, entry, record.expiry_ms()), bounds, arrival, |tag| {
-            log.submit_with(KIND_RECORD, tag, |buf| encode_record(key, record, buf))
-        })
+        let submit = |tag| self.core.submit_record(key, record, tag);
+        if shards.apply(id, (key, record, entry), bounds, arrival, submit)? == Outcome::NeedsMerge {
+            let (key, record) = (key.clone(), record.clone());
+            self.core.merge_siblings(vec![Incoming { id, key, record, entry, bounds, arrival }]);
+        }
+        Ok(())
     }
 
     /// Persists a clock ceiling: an upper bound on the timestamps that the node issues, which is
@@ -417,8 +440,9 @@ impl Store {
     }
 
     /// Appends the results of all writes that have completed since the previous call to the vector
-    /// `out`.
+    /// `out`. This also queues the merges of sibling sets that have waited for those writes.
     pub fn take_completions(&self, out: &mut Vec<Completion<Applied>>) {
+        self.core.merge_waiting();
         self.core.shards.take_completions(out);
     }
 
@@ -674,7 +698,8 @@ impl Store {
     /// # Panics
     /// If the log has its own threads.
     pub fn turn(&self, now: Duration) -> Option<Duration> {
-        self.core.log.turn(now)
+        let again = self.core.log.turn(now);
+        if self.core.merge_waiting() { Some(now) } else { again }
     }
 
     /// Syncs everything written so far, regardless of the sync policy.
@@ -717,6 +742,20 @@ impl Store {
 impl Core {
     fn position(&self, key: &[u8]) -> Position {
         self.shards.secret.position((self.options.token_of)(key), key)
+    }
+
+    fn submit_record(&self, key: &Key, record: &Record, tag: u64) -> Result<Ticket, LogError> {
+        self.log.submit_with(KIND_RECORD, tag, |buf| encode_record(key, record, buf))
+    }
+
+    /// Merges the records that have waited for a write of their key. Returns whether there were any.
+    fn merge_waiting(&self) -> bool {
+        self.shards.take_waiting().map(|batch| self.merge_siblings(batch)).count() > 0
+    }
+
+    fn merge_siblings(&self, batch: Vec<Incoming>) {
+        let submit = |key: &Key, record: &Record, tag| self.submit_record(key, record, tag);
+        self.shards.merge_siblings(batch, |key| self.get(key), submit);
     }
 
     fn submit_notes(&self, notes: &Notes, tag: u64) -> Result<Ticket, LogError> {

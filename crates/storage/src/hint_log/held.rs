@@ -153,7 +153,7 @@ impl Held {
             count: 1,
             bytes: bytes.into(),
             oldest_added_ms: hint.added_ms,
-            oldest_version: hint.record.version.timestamp,
+            oldest_version: hint.record.oldest_timestamp(),
         });
         self.live_bytes += u64::from(bytes);
         let hash = self.hash(&hint.key);

@@ -264,9 +264,13 @@ impl Removal {
 }
 
 /// Whether the stored hint `held` wins over `added`. For equal records, a required hint wins: a best-effort hint may
-/// be rewritten just as it becomes required, and that stale copy must not replace it.
+/// be rewritten just as it becomes required, and that stale copy must not replace it. The caller merges
+/// sibling sets, so a set that is added replaces any hint that does not include it.
 pub(crate) fn supersedes(held: &Hint, added: &Hint) -> bool {
-    (&held.record, held.kind) > (&added.record, added.kind)
+    match held.record == added.record {
+        true => held.kind > added.kind,
+        false => held.record.includes(&added.record),
+    }
 }
 
 pub(crate) fn slot(hint: &Hint) -> Slot {

@@ -126,6 +126,18 @@ impl Entry {
         self.size & TOMBSTONE != 0
     }
 
+    /// Whether the record has the version of a sibling set.
+    pub(crate) fn is_sibling_set(&self, writers: &Writers) -> bool {
+        self.version(writers).is_dot()
+    }
+
+    /// Whether this and `other` are different sibling sets with the same version.
+    pub(crate) fn is_variant_of(&self, other: &Self, writers: &Writers) -> bool {
+        (self.timestamp, self.writer) == (other.timestamp, other.writer)
+            && self.content != other.content
+            && self.is_sibling_set(writers)
+    }
+
     /// Whether the record's frame is known to be unreadable. Its version still takes part in comparisons.
     pub(crate) fn is_damaged(&self) -> bool {
         self.size & DAMAGED != 0

@@ -140,12 +140,13 @@ impl Shard {
 
     /// Inserts an entry unless its position already has a newer record. Of two equal records, the one later in the
     /// log wins, so the result does not depend on the order of calls. A damaged entry is always replaced by an equal
-    /// one.
+    /// one. Of two sibling sets with the same version, the later one in the log includes the other.
     ///
     /// # Panics
     /// If the entry belongs to another shard.
     pub(crate) fn merge(&mut self, entry: Entry, writers: &Writers) -> Merged {
         self.put_unless(entry, writers, |old| match old.order(&entry, writers) {
+            _ if old.is_variant_of(&entry, writers) => old.place() > entry.place(),
             Ordering::Greater => true,
             Ordering::Equal => !old.is_damaged() && old.place() > entry.place(),
             Ordering::Less => false,

@@ -11,6 +11,7 @@ mod notes;
 mod part;
 mod prefetch;
 mod promises;
+mod siblings;
 
 use std::collections::BTreeSet;
 use std::ops::{Bound, RangeInclusive};
@@ -18,7 +19,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use quorate_planted::planted;
-use quorate_record::{Key, Stamp, Timestamp, Version};
+use quorate_record::{Key, Record, Stamp, Timestamp, Version};
 
 use self::added::Added;
 pub(crate) use self::expiries::Expiry;
@@ -28,6 +29,7 @@ pub(crate) use self::notes::Notes;
 use self::part::{Cause, Part, Settled, Verdict};
 use self::promises::Promise;
 pub(crate) use self::promises::{decode_promise, encode_promise};
+pub(crate) use self::siblings::Incoming;
 use super::ExpiredValues;
 use super::promises::{PromiseSurvey, UnfulfilledPromise};
 use super::usage::Usage;
@@ -54,6 +56,17 @@ pub(crate) enum Arrival {
     WriteBack,
     /// Another replica, through a hint, read repair or anti-entropy.
     Merge,
+    /// The merge of all other replicas, which replaces a damaged record.
+    Repair,
+}
+
+/// The result of [`Shards::apply`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    /// A completion follows.
+    Accepted,
+    /// Nothing was done, because the record needs [`Shards::merge_siblings`].
+    NeedsMerge,
 }
 
 /// Batches with at least this many frames are grouped by shard, so that each shard is locked once.
@@ -80,6 +93,9 @@ pub(crate) struct Shards {
     pub(crate) capacities: Capacities,
     /// Whether a write below the floor is rejected even if the key has a newer record, as conditional writes require.
     is_floor_first: AtomicBool,
+    /// The records that must be merged, and wait for a write of their key to complete.
+    waiting: Mutex<Vec<Incoming>>,
+    has_waiting: AtomicBool,
     ready: Mutex<Vec<Completion<Applied>>>,
     on_progress: Box<dyn Fn() + Send + Sync>,
 }
@@ -130,6 +146,8 @@ impl Shards {
             promise_count: AtomicUsize::new(0),
             capacities: Capacities::new(),
             is_floor_first: AtomicBool::new(false),
+            waiting: Mutex::default(),
+            has_waiting: AtomicBool::new(false),
             ready: Mutex::default(),
             on_progress,
         }
@@ -228,48 +246,55 @@ impl Shards {
     }
 
     /// Compares a record with the key's durable record and its writes in flight. If it is the newest and is within
-    /// `bounds`, calls `submit` with a tag to write it. `expiry_ms` is the time at which its value expires.
+    /// `bounds`, calls `submit` with a tag to write it.
     ///
     /// # Errors
     /// Any error from `submit`.
     pub(crate) fn apply(
         &self,
         id: u64,
-        (key, entry, expiry_ms): (&Key, Entry, Option<u64>),
+        (key, record, entry): (&Key, &Record, Entry),
         bounds: Bounds,
         arrival: Arrival,
         submit: impl FnOnce(u64) -> Result<Ticket, LogError>,
-    ) -> Result<(), LogError> {
+    ) -> Result<Outcome, LogError> {
         let number = shard_of(entry.token());
         let mut part = self.part(number);
         let verdict = part.judge(&entry, &self.writers);
+        let needs_merge = match verdict {
+            Verdict::Answer(answer) | Verdict::Wait(_, answer) => {
+                matches!(answer, Applied::Superseded(by) if by.is_dot())
+            }
+            Verdict::Write { .. } => record.is_sibling_set(),
+        };
+        if needs_merge {
+            return Ok(Outcome::NeedsMerge);
+        }
         if let Some(refusal) = self.refusal(&mut part, &entry, &verdict, bounds, arrival) {
             drop(part);
             self.ready().push(Completion { id, outcome: refusal });
             (self.on_progress)();
-            return Ok(());
+            return Ok(Outcome::Accepted);
         }
-        // A record that an atomic read has found is already stored on some replica, so the floor does not apply to
-        // it.
-        let floor = if arrival == Arrival::WriteBack { Timestamp::ZERO } else { bounds.floor };
-        let bounds = Bounds { floor, ..bounds };
-        match verdict {
-            Verdict::Answer(answer) => {
-                drop(part);
-                self.complete(id, answer);
+        let answer = match verdict {
+            Verdict::Answer(answer) => Some(answer),
+            Verdict::Wait(write, answer) => {
+                part.wait(write, id, answer);
+                return Ok(Outcome::Accepted);
             }
-            Verdict::Wait(write, answer) => part.wait(write, id, answer),
-            Verdict::Write { is_absent } if bounds.refuse(entry.timestamp(), is_absent) => {
-                drop(part);
-                self.complete(id, Applied::Below(bounds.floor.max(bounds.horizon)));
+            Verdict::Write { is_absent } => {
+                bounds.for_arrival(arrival).rejection(entry.timestamp(), is_absent)
             }
-            Verdict::Write { .. } => {
-                // Submit under the lock, so that the result cannot arrive before the write is recorded.
-                submit(number as u64)?;
-                part.record_submitted(id, key.as_bytes(), entry, expiry_ms);
-            }
+        };
+        if let Some(answer) = answer {
+            drop(part);
+            self.complete(id, answer);
+        } else {
+            // Submit under the lock, so that the result cannot arrive before the write is recorded.
+            submit(number as u64)?;
+            part.record_submitted(Cause::Applied(id), key.as_bytes(), entry, record.expiry_ms());
         }
-        Ok(())
+        Ok(Outcome::Accepted)
     }
 
     /// Checks a record against its key's conditional-write promise and the write floor, regardless
@@ -315,8 +340,8 @@ impl Shards {
             }
         });
         match (promised, arrival) {
-            (Some(_), Arrival::Merge) if greater => None,
-            (Some(_), Arrival::Merge) => {
+            (Some(_), Arrival::Merge | Arrival::Repair) if greater => None,
+            (Some(_), Arrival::Merge | Arrival::Repair) => {
                 part.promises.get_in_the_way(entry.position());
                 Some(Err(LogError::Busy { queued_bytes: 0 }))
             }
@@ -325,7 +350,10 @@ impl Shards {
             }
             // The retried write gets a version above this timestamp, and is acknowledged even by replicas that have a
             // newer record.
-            (None, _) if is_late => Some(Ok(Applied::Below(bounds.floor.max(held(part))))),
+            (None, _) if is_late => {
+                planted!(BelowNamesFloorAlone, return Some(Ok(Applied::Below(bounds.floor))));
+                Some(Ok(Applied::Below(bounds.floor.max(held(part)))))
+            }
             (None, Arrival::WriteBack) if greater && entry.timestamp() < bounds.floor => {
                 Some(Ok(Applied::Below(held(part))))
             }
@@ -560,6 +588,10 @@ impl Shards {
                 return Ok(false);
             }
         });
+        // Of two sets with the same version, the later one in the log wins, so a copy must not follow a merge.
+        if entry.is_sibling_set(&self.writers) && part.is_writing(position) {
+            return Ok(false);
+        }
         submit(number as u64)?;
         self.moves.submitted(entry.bytes());
         part.submitted(entry, Cause::Moved(place));

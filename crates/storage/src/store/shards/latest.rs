@@ -49,7 +49,7 @@ impl<T: Ord + Clone> Latest<T> {
         }
         match cause {
             Cause::Applied(id) => settled.complete(id, Applied::Stored),
-            Cause::Moved(_) | Cause::Promised(_) | Cause::PromiseMoved => {
+            Cause::Merged | Cause::Moved(_) | Cause::Promised(_) | Cause::PromiseMoved => {
                 moves.settle(u64::from(settled.written.bytes), settled.error);
             }
         }

@@ -51,6 +51,8 @@ struct Write {
 pub(super) enum Cause {
     /// A write request with this id.
     Applied(u64),
+    /// A merge of sibling sets. Its requests are the waiters of the write.
+    Merged,
     /// A compaction copy of the frame at this address.
     Moved(LogAddress),
     /// A conditional write's request for a promise, with this id.
@@ -116,10 +118,16 @@ impl Part {
         in_flight.or_else(|| self.index.get(position))
     }
 
+    /// Whether a new record for a position is in flight.
+    pub(super) fn is_writing(&self, position: Position) -> bool {
+        self.greatest_in_flight(position).is_some()
+    }
+
     /// Returns the number of the write in flight with the newest record for a position.
     fn greatest_in_flight(&self, position: Position) -> Option<u64> {
         let Write { entry, cause, .. } = self.in_flight.front()?;
-        let is_oldest = matches!(cause, Cause::Applied(_)) && entry.position() == position;
+        let is_oldest =
+            matches!(cause, Cause::Applied(_) | Cause::Merged) && entry.position() == position;
         self.greatest.get(&position).copied().or(is_oldest.then_some(self.oldest))
     }
 
@@ -160,22 +168,24 @@ impl Part {
         });
     }
 
-    /// Records that the write request `id` has been submitted to the log.
+    /// Records that a new record has been submitted to the log, and returns the number of that write.
     pub(super) fn record_submitted(
         &mut self,
-        id: u64,
+        cause: Cause,
         key: &[u8],
         entry: Entry,
         expiry_ms: Option<u64>,
-    ) {
+    ) -> u64 {
+        let number = self.oldest + self.in_flight.len() as u64;
         if self.in_flight.is_empty() {
             self.in_flight.clear(); // resets to the first slot, which is most likely in the CPU cache
         } else {
-            self.greatest.insert(entry.position(), self.oldest + self.in_flight.len() as u64);
+            self.greatest.insert(entry.position(), number);
         }
         self.keys.extend(key);
-        let (cause, key_bytes) = (Cause::Applied(id), key.len());
+        let key_bytes = key.len();
         self.in_flight.push_back(Write { entry, cause, key_bytes, expiry_ms, waiters: None });
+        number
     }
 
     pub(super) fn settle(
@@ -192,7 +202,7 @@ impl Part {
         let (place, bytes) = (settled.written.place, u64::from(settled.written.bytes));
         let is_written = settled.error.is_none();
         match cause {
-            Cause::Applied(id) => {
+            Cause::Applied(_) | Cause::Merged => {
                 if self.greatest.get(&entry.position()) == Some(&number) {
                     self.greatest.remove(&entry.position());
                 }
@@ -201,7 +211,9 @@ impl Part {
                     expiry_ms.into_iter().for_each(|at_ms| self.expires(&entry, at_ms));
                 }
                 self.keys.drain(..key_bytes);
-                settled.complete(id, Applied::Stored);
+                if let Cause::Applied(id) = cause {
+                    settled.complete(id, Applied::Stored);
+                }
                 let waiters = waiters.map(|waiters| *waiters).unwrap_or_default();
                 waiters.into_iter().for_each(|(id, answer)| settled.complete(id, answer));
             }
