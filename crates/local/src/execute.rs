@@ -1,5 +1,7 @@
 //! Executes operations on the store and on the hint queue.
 
+use std::io::ErrorKind;
+
 use quorate_node::{
     GroupSketch, KeyListEntry, OpenPromise, PeerResponse, PromiseTable, PutOutcome, Refusal,
     StoreOp, StoreResult,
@@ -27,6 +29,7 @@ impl Local {
             StoreOp::WriteBack { key, record, floor, horizon } => {
                 store.write_back(Bounds { floor, horizon }, id, &key, &record)
             }
+            StoreOp::Repair { key, record } => store.repair(id, &key, &record),
             StoreOp::Promise { key, version, floor } => store.promise(id, &key, &version, floor),
             StoreOp::AdoptPromise { key, version } => store.adopt_promise(id, &key, &version),
             StoreOp::ReserveClock { ceiling } => store.reserve_clock(id, ceiling),
@@ -171,6 +174,7 @@ fn hint_read_error(error: ReadError) -> Refusal {
 fn refusal(error: &LogError) -> Refusal {
     match error {
         LogError::NoSpace => Refusal::DiskFull,
+        LogError::Exhausted { cause } if cause.kind() == ErrorKind::InvalidData => Refusal::Damaged,
         LogError::Busy { .. } | LogError::Exhausted { .. } => Refusal::Overloaded,
         LogError::TooLarge { .. } => Refusal::Malformed,
         LogError::Poisoned { .. } | LogError::Closed => Refusal::LogFailed,

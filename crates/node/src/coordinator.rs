@@ -1,7 +1,9 @@
 //! Coordinates client requests: sends them to the replicas, feeds the responses to the [`Put`](quorate_quorum::Put) and
 //! [`Get`](quorate_quorum::Get) state machines, and replies.
 
+mod expiry;
 mod hedge;
+mod issue;
 mod read;
 mod swap;
 mod version_wait;
@@ -20,13 +22,17 @@ use quorate_ring::Ring;
 
 use self::{
     hedge::HedgePolicy,
+    issue::Issue,
     read::Read,
     swap::{QueuedSwap, RunningSwap},
     version_wait::VersionWait,
     wait_for_owners::OwnersWait,
     write::Write,
 };
-pub(crate) use self::{read::HandedOverRead, write::HandedOverWrite};
+pub(crate) use self::{
+    read::HandedOverRead,
+    write::{HandedOverWrite, is_too_far_ahead},
+};
 use crate::{
     Expiry, Limits, Operation, Refusal, Reply,
     context::Context,
@@ -45,6 +51,8 @@ const MAX_EXPIRY_MS: u64 = (1 << 48) - 1;
 pub(crate) struct Coordinator {
     writes: IdMap<Box<Write>>,
     reads: IdMap<Box<Read>>,
+    /// Writes with a context that wait for their dot.
+    issues: IdMap<Box<Issue>>,
     /// Writes that have met their quorum and whose clients wait for all owners.
     owners_waits: IdMap<OwnersWait>,
     version_waits: VecDeque<VersionWait>,
@@ -86,7 +94,8 @@ impl Coordinator {
 
     /// The number of open requests, including those that are still finishing after their reply.
     pub(crate) fn open_requests(&self) -> usize {
-        let (running, waiting) = (self.writes.len() + self.reads.len(), self.version_waits.len());
+        let (running, waiting) =
+            (self.writes.len() + self.reads.len() + self.issues.len(), self.version_waits.len());
         running + waiting + self.owners_waits.len() + self.swaps.len() + self.swap_waits.len()
     }
 
@@ -94,6 +103,7 @@ impl Coordinator {
     pub(crate) fn client_request_of(&self, waiter: Waiter) -> Option<u64> {
         match waiter {
             Waiter::Write { id, .. } => self.writes.get(&id).map(|write| write.request),
+            Waiter::Issue { id } => self.issues.get(&id).map(|issue| issue.request),
             Waiter::Read { id } => self.reads.get(&id).map(|read| read.request),
             _ => None,
         }
@@ -104,6 +114,9 @@ impl Coordinator {
         if let Err(why) = resolve_ttl(&mut body, cx) {
             cx.counters.refused_clock_ahead += 1;
             return self.reply(request, why, cx);
+        }
+        if let Some(context) = body.extras.as_mut().and_then(|extras| extras.context.take()) {
+            return self.start_issue(request, body, context, cx);
         }
         let has_condition = body.extras.as_ref().is_some_and(|extras| extras.condition.is_some());
         match body.operation {
@@ -143,6 +156,9 @@ impl Coordinator {
             if let VersionWait::First { body, .. } = wait {
                 body.quorum = resize.quorum(body.quorum);
             }
+        }
+        for id in sorted(self.issues.keys()) {
+            self.relocate_issue(id, resize, cx);
         }
         for id in sorted(self.writes.keys()) {
             self.relocate_write(id, resize, cx);

@@ -79,8 +79,12 @@ impl Level {
     pub const EXPIRY: Self = Self(3);
     /// The first level with layout changes.
     pub const LAYOUTS: Self = Self(3);
+    /// The first level with writes that keep concurrent values as siblings.
+    pub const SIBLINGS: Self = Self(4);
+    /// The first level at which a coordinator forwards writes to another one.
+    pub const FORWARDING: Self = Self(4);
     /// The newest level that this release supports.
-    pub const NEWEST: Self = Self(3);
+    pub const NEWEST: Self = Self(4);
 
     /// The level with this number, at least [`OLDEST`](Self::OLDEST).
     #[must_use]

@@ -6,8 +6,11 @@
 //! The coordinator also hides internal keys, so peers of any release can serve its pages. If a page ends among them, it
 //! requests the rest from the end of their range. That bounds the cost at one more round for each hidden prefix.
 
+mod siblings;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
+    mem,
     time::{Duration, Instant},
 };
 
@@ -16,6 +19,7 @@ use quorate_planted::planted;
 use quorate_quorum::Failure;
 use quorate_record::{Key, MAX_KEY_BYTES, NodeId, Timestamp, Version};
 
+use self::siblings::DisputedKey;
 use crate::{
     Capacity, PeerRequest, PeerResponse, Refusal, Reply, StoreOp,
     context::Context,
@@ -148,6 +152,9 @@ struct List {
     pages: BTreeMap<NodeId, Page>,
     /// Whether a healthy node rejected the request or missed the deadline.
     has_busy_node: bool,
+    /// The keys that are read once all pages have arrived, and the number of pending reads.
+    disputed: Vec<DisputedKey>,
+    reads_due: usize,
 }
 
 /// One node's response.
@@ -188,7 +195,17 @@ impl Lists {
             cx.call_within(time_left, node, body, Waiter::List { id });
         }
         let (pages, has_busy_node) = (BTreeMap::new(), false);
-        let list = List { request, query, deadline, earlier, waiting, pages, has_busy_node };
+        let list = List {
+            request,
+            query,
+            deadline,
+            earlier,
+            waiting,
+            pages,
+            has_busy_node,
+            disputed: Vec::new(),
+            reads_due: 0,
+        };
         match list.waiting.is_empty() {
             true => self.finish(list, cx),
             false => _ = self.open.insert(id, list),
@@ -250,7 +267,28 @@ impl Lists {
             }
             Ok(_) => {}
         }
-        if list.waiting.is_empty()
+        if list.waiting.is_empty() {
+            list.read_disputed(id, cx);
+            self.finish_if_complete(id, cx);
+        }
+    }
+
+    /// A read of the disputed key with this index has ended.
+    pub(crate) fn key_read(
+        &mut self,
+        id: u64,
+        key: usize,
+        response: Option<PeerResponse>,
+        cx: &mut Context<'_>,
+    ) {
+        let Some(list) = self.open.get_mut(&id) else { return };
+        list.disputed[key].responded(response);
+        list.reads_due -= 1;
+        self.finish_if_complete(id, cx);
+    }
+
+    fn finish_if_complete(&mut self, id: u64, cx: &mut Context<'_>) {
+        if self.open.get(&id).is_some_and(|list| list.reads_due == 0)
             && let Some(list) = self.open.remove(&id)
         {
             self.finish(list, cx);
@@ -334,24 +372,55 @@ impl KeyList {
     }
 }
 
+/// The entries of each key, by node.
+type Held<'a> = BTreeMap<&'a Key, BTreeMap<&'a NodeId, &'a KeyListEntry>>;
+
 impl List {
-    fn merge(self, cx: &Context<'_>) -> KeyList {
-        let Self { query, pages, has_busy_node, .. } = self;
+    /// Returns the last key that the pages cover, unless they cover all, and their entries up to there.
+    fn held(&self) -> (Option<Key>, Held<'_>) {
         // A node with more keys may hold any key after the last one of its page, so the result ends there.
-        let ends = pages.values().filter(|page| page.has_more);
+        let ends = self.pages.values().filter(|page| page.has_more);
         let mut end = ends.filter_map(|page| page.keys.last()).map(|last| &last.key).min().cloned();
         planted!(PageEndIgnored, end = None);
-        let mut held: BTreeMap<&Key, BTreeMap<&NodeId, &KeyListEntry>> = BTreeMap::new();
-        for (node, page) in &pages {
+        let mut held = Held::new();
+        for (node, page) in &self.pages {
             let within =
                 page.keys.iter().take_while(|it| end.as_ref().is_none_or(|end| it.key <= *end));
             within.for_each(|it| _ = held.entry(&it.key).or_default().insert(node, it));
         }
+        held.retain(|key, _| self.query.hidden_prefix(key).is_none());
+        (end, held)
+    }
+
+    fn read_disputed(&mut self, id: u64, cx: &mut Context<'_>) {
+        if !self.pages.values().flat_map(|page| &page.keys).any(|it| it.version.is_dot()) {
+            return;
+        }
+        let mut held = self.held().1;
+        held.iter_mut().for_each(|(key, by_node)| by_node.retain(|node, _| cx.owns(**node, key)));
+        self.disputed = siblings::disputed(held);
+        let time_left = self.deadline.saturating_duration_since(cx.now.instant);
+        for (key, disputed) in self.disputed.iter().enumerate() {
+            for &owner in &disputed.owners {
+                let body =
+                    PeerRequest::Get { key: disputed.key.clone(), from_hints: false, known: None };
+                cx.call_within(time_left, owner, body, Waiter::ListRead { id, key });
+                self.reads_due += 1;
+            }
+        }
+    }
+
+    fn merge(mut self, cx: &Context<'_>) -> KeyList {
+        let mut has_read_all = true;
+        for disputed in mem::take(&mut self.disputed) {
+            has_read_all &= disputed.correct(&mut self.pages);
+        }
+        let (end, held) = self.held();
+        let (query, pages) = (&self.query, &self.pages);
         let mut keys = Vec::with_capacity(held.len().min(query.limit));
-        let mut next = end.clone();
-        held.retain(|key, _| query.hidden_prefix(key).is_none());
+        let mut next = end;
         for (key, by_node) in held {
-            let Some(version) = present(key, &by_node, &pages, cx) else { continue };
+            let Some(version) = present(key, &by_node, pages, cx) else { continue };
             if keys.len() == query.limit {
                 next = keys.last().map(|(key, _): &(Key, Version)| key.clone());
                 break;
@@ -361,8 +430,10 @@ impl List {
         let members = cx.peers.iter().map(|(peer, _)| peer).chain([cx.id]);
         let mut unreached: Vec<NodeId> = members.filter(|it| !pages.contains_key(it)).collect();
         unreached.sort_unstable();
-        let is_complete = unreached.is_empty() || covers(&pages, query.replicas, cx);
-        KeyList { keys, next, is_complete, unreached, is_overloaded: has_busy_node && !is_complete }
+        let is_complete =
+            has_read_all && (unreached.is_empty() || covers(pages, query.replicas, cx));
+        let is_overloaded = !has_read_all || (self.has_busy_node && !is_complete);
+        KeyList { keys, next, is_complete, unreached, is_overloaded }
     }
 }
 

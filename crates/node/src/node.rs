@@ -37,6 +37,7 @@ use crate::{
     handoff::{Handoff, HintWaiter},
     incarnation::Incarnations,
     instances::Instances,
+    issuer::Issuer,
     layout::ClusterLayout,
     level::ClusterLevel,
     lists::Lists,
@@ -93,6 +94,7 @@ pub struct Node {
     pub(crate) fast: FastPath,
     coordinator: Coordinator,
     replica: Replica,
+    issuer: Issuer,
     incarnations: Incarnations,
     pub(crate) instances: Instances,
     handoff: Handoff,
@@ -166,6 +168,7 @@ impl Node {
             readable: Mutex::default(),
             coordinator: Coordinator::new(&limits),
             replica: Replica::default(),
+            issuer: Issuer::default(),
             instances: Instances::default(),
             handoff: Handoff::new(id, &options, &limits, &hints, now),
             anti_entropy: AntiEntropy::new(id, &ring, &options, limits.exchanges, start),
@@ -275,6 +278,11 @@ impl Node {
     /// Returns whether the result concerns one client request and nothing else.
     fn completed(&mut self, id: u64, result: StoreResult, now: Now) -> bool {
         let changed = self.environment.routing.end_change(id);
+        if let (Some(key), StoreResult::Written(PutOutcome::Refused(Refusal::Damaged))) =
+            (&changed, &result)
+        {
+            self.repair.add([quorate_ring::token(key.as_bytes())], context!(self, now));
+        }
         let concerns_one_request = self.stored(id, result, now);
         if !self.log_reads.is_empty()
             && let Some(key) = &changed
@@ -299,6 +307,7 @@ impl Node {
             while let Some((request, body)) = self.admission.next(context!(self, now)) {
                 self.coordinate(now, |it, cx| it.start(request, body, cx));
             }
+            self.issuer.run(context!(self, now));
             self.run_membership(now);
             self.run_instances(now);
             self.handoff.run(context!(self, now));

@@ -12,7 +12,10 @@ use quorate_record::{Digest, Key, NodeId, Record, Stamp, Timestamp, Version};
 
 pub use self::standing::Standing;
 pub(crate) use self::standing::incarnations_digest;
-use crate::{KeyListEntry, Level, LogChanges, LogRead, PutOutcome, Refusal, Usage};
+use crate::{
+    KeyListEntry, Level, LogChanges, LogRead, PutOutcome, Refusal, SiblingOverflow, SiblingWrite,
+    Usage,
+};
 
 /// The maximum size of the records in a [`PeerRequest::Merge`] or [`PeerResponse::Fetched`], unless there is only one.
 pub const MAX_BATCH_BYTES: usize = 1024 * 1024;
@@ -213,6 +216,9 @@ pub enum PeerRequest {
     },
     /// Reads the node's log, for a prefix watch. The response is [`PeerResponse::Log`].
     ReadLog(Box<LogRead>),
+    /// Adds a write with a context to the node's sibling set of a key. The response is [`PeerResponse::Issued`] or
+    /// [`PeerResponse::TooManySiblings`]. The request is not idempotent.
+    Issue(Box<SiblingWrite>),
     /// Requests the node's disk usage. The response is [`PeerResponse::Usage`].
     Usage {
         /// The sender's own usage, if it is waiting to join.
@@ -299,6 +305,10 @@ pub enum PeerResponse {
     Changed,
     /// A part of the node's log.
     Log(Box<LogChanges>),
+    /// The node has durably stored this sibling set. Its version is the dot of the write.
+    Issued(Record),
+    /// The write was rejected, because the sibling set would exceed a limit.
+    TooManySiblings(SiblingOverflow),
     /// The node's disk usage.
     Usage(Usage),
     /// The node rejected the request and will not execute it.
@@ -336,8 +346,10 @@ impl PeerMessage {
     #[must_use]
     pub fn overload_substitute(&self) -> Option<Self> {
         let Self::Response { id, format, body, .. } = self else { return None };
-        let may_be_write =
-            matches!(body.counted(), PeerResponse::Put(_) | PeerResponse::Refused(_));
+        let may_be_write = matches!(
+            body.counted(),
+            PeerResponse::Put(_) | PeerResponse::Issued(_) | PeerResponse::Refused(_)
+        );
         let body = PeerResponse::Refused(Refusal::Overloaded);
         (!may_be_write).then_some(Self::Response { id: *id, fence: 0, format: *format, body })
     }
@@ -377,6 +389,7 @@ impl PeerRequest {
                 Self::Promise { .. }
                     | Self::PromiseToSettle { .. }
                     | Self::WriteBack { .. }
+                    | Self::Issue(_)
                     | Self::ListKeys { .. }
             )
     }
@@ -385,7 +398,17 @@ impl PeerRequest {
         match self {
             Self::Put { record, .. } | Self::WriteBack { record, .. } => value_bytes(record),
             Self::Merge { records } => all_value_bytes(records),
+            Self::Issue(write) => write.value.as_ref().map_or(0, Bytes::len),
             _ => 0,
+        }
+    }
+
+    /// Whether the records can be sent. A merge of large sibling sets may be too large.
+    pub(crate) fn is_within_limit(&self) -> bool {
+        match self {
+            Self::Put { record, .. } | Self::WriteBack { record, .. } => record.is_within_limit(),
+            Self::Merge { records } => records.iter().all(|(_, record)| record.is_within_limit()),
+            _ => true,
         }
     }
 }
@@ -415,6 +438,7 @@ impl PeerResponse {
         match self.counted() {
             Self::Found(Some(record))
             | Self::Promised(Some(record))
+            | Self::Issued(record)
             | Self::ConditionFailed(Some(record)) => value_bytes(record),
             Self::Fetched(records) => all_value_bytes(records),
             _ => 0,

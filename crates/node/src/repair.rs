@@ -5,13 +5,18 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
+    mem,
     time::{Duration, Instant},
 };
 
 use quorate_quorum::Failure;
 use quorate_record::{Key, NodeId, Record};
 
-use crate::{Capacity, PeerRequest, PeerResponse, PutOutcome, context::Context, routing::Waiter};
+use crate::{
+    Capacity, PeerRequest, PeerResponse, PutOutcome, Refusal, StoreOp,
+    context::Context,
+    routing::{StoreWaiter, Waiter},
+};
 
 /// A token that no owner had is not requested again for this long.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
@@ -30,10 +35,16 @@ pub(crate) struct Repair {
 }
 
 /// A repair in progress.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Debug, Default)]
 struct Requested {
     responses_due: usize,
     is_repaired: bool,
+    /// The other owners that have not returned their records.
+    missing: usize,
+    /// The merge of the records that have been returned.
+    fetched: BTreeMap<Key, Record>,
+    /// Whether the store has rejected a record because it would have to merge that with the damaged one.
+    needs_merge: bool,
 }
 
 impl Repair {
@@ -108,15 +119,17 @@ impl Repair {
         while !cx.load.is_overloaded
             && let Some(token) = self.next(cx)
         {
-            let owners = cx.owners(token).into_iter();
-            let others: Vec<NodeId> =
-                owners.filter(|&owner| owner != cx.id && cx.peers.is_up(owner)).collect();
+            let mut others = cx.owners(token);
+            others.retain(|&owner| owner != cx.id);
+            let missing = others.iter().filter(|owner| !cx.is_lost(**owner)).count();
+            others.retain(|&owner| cx.peers.is_up(owner));
             if others.is_empty() {
                 self.miss(token, cx);
                 continue;
             }
             cx.counters.heals += 1;
-            let requested = Requested { responses_due: others.len(), is_repaired: false };
+            let requested =
+                Requested { responses_due: others.len(), missing, ..Requested::default() };
             self.requested.insert(token, requested);
             for peer in others {
                 let body = PeerRequest::Fetch { tokens: vec![token] };
@@ -137,6 +150,9 @@ impl Repair {
             Ok(PeerResponse::Fetched(records)) => {
                 let is_it = |(key, _): &(Key, Record)| quorate_ring::token(key.as_bytes()) == token;
                 let records: Vec<_> = records.into_iter().filter(is_it).collect();
+                if let Some(requested) = self.requested.get_mut(&token) {
+                    requested.add(&records);
+                }
                 if !records.is_empty() {
                     let (body, waiter) = (PeerRequest::Merge { records }, Waiter::Repair { token });
                     return cx.call_within(RESPONSE_TIMEOUT, cx.id, body, waiter);
@@ -145,18 +161,51 @@ impl Repair {
             Ok(PeerResponse::Merged(outcomes)) => {
                 if let Some(requested) = self.requested.get_mut(&token) {
                     requested.is_repaired |= outcomes.contains(&PutOutcome::Stored);
+                    requested.needs_merge |=
+                        outcomes.contains(&PutOutcome::Refused(Refusal::Damaged));
                 }
             }
             Ok(_) | Err(Failure::Refused | Failure::Unknown) => {}
         }
+        self.step_ended(token, cx);
+    }
+
+    /// Handles the result of replacing a damaged sibling set.
+    pub(crate) fn replaced(&mut self, token: u64, outcome: &PutOutcome, cx: &mut Context<'_>) {
+        if let Some(requested) = self.requested.get_mut(&token) {
+            requested.is_repaired |=
+                matches!(outcome, PutOutcome::Stored | PutOutcome::Superseded(_));
+        }
+        self.step_ended(token, cx);
+    }
+
+    fn step_ended(&mut self, token: u64, cx: &mut Context<'_>) {
         let Some(requested) = self.requested.get_mut(&token) else { return };
         requested.responses_due -= 1;
+        // Only all other owners together are sure to have every value of a sibling set that was acknowledged here.
+        if requested.responses_due == 0 && requested.needs_merge && requested.missing == 0 {
+            for (key, record) in mem::take(&mut requested.fetched) {
+                requested.responses_due += 1;
+                cx.store(StoreOp::Repair { key, record }, StoreWaiter::Repair { token });
+            }
+        }
         if requested.responses_due == 0 {
             let is_repaired = requested.is_repaired;
             self.requested.remove(&token);
             if !is_repaired {
                 self.miss(token, cx);
             }
+        }
+    }
+}
+
+impl Requested {
+    /// Notes the response of an owner.
+    fn add(&mut self, records: &[(Key, Record)]) {
+        self.missing = self.missing.saturating_sub(1);
+        for (key, record) in records.iter().cloned() {
+            let known = self.fetched.remove(&key);
+            self.fetched.insert(key, known.into_iter().fold(record, Record::merge));
         }
     }
 }

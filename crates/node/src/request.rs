@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_quorum::{Condition, Quorum};
-use quorate_record::{Attributes, Key, MediaType, Record, Version};
+use quorate_record::{Attributes, CausalContext, Key, MediaType, Record, Version};
 
 pub use self::rules::RequestRules;
 pub(crate) use self::{
@@ -54,15 +54,20 @@ pub enum Operation {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct WriteExtras {
     pub(crate) condition: Option<Condition<Version>>,
+    pub(crate) context: Option<CausalContext>,
     /// The coordinator turns a TTL into a time when it starts the write.
     pub(crate) expiry: Option<Expiry>,
     pub(crate) media_type: Option<MediaType>,
 }
 
 impl WriteExtras {
+    pub(crate) fn is_empty(&self) -> bool {
+        matches!(self, Self { condition: None, context: None, expiry: None, media_type: None })
+    }
+
     /// Whether there is a media type and nothing else.
     pub(crate) fn is_type_only(&self) -> bool {
-        matches!(self, Self { condition: None, expiry: None, media_type: Some(_) })
+        matches!(self, Self { condition: None, context: None, expiry: None, media_type: Some(_) })
     }
 
     pub(crate) fn expires_ms(&self) -> Option<u64> {

@@ -40,6 +40,7 @@ pub(crate) enum Origin {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Waiter {
     Write { id: u64, round: Round },
+    Issue { id: u64 },
     Read { id: u64 },
     ReadRepair { id: u64 },
     WaitForOwners { id: u64 },
@@ -54,6 +55,7 @@ pub(crate) enum Waiter {
     Promises,
     Layout,
     List { id: u64 },
+    ListRead { id: u64, key: usize },
     Wait { id: u64 },
     Log { stream: u64 },
     Usage { id: u64 },
@@ -64,7 +66,8 @@ impl Waiter {
     /// Whether the call fails as soon as its peer is marked down, because the client's request can finish without that peer.
     /// Calls that may be needed for a quorum keep waiting: the peer may only be slow.
     pub(crate) fn fails_when_peer_is_down(self) -> bool {
-        matches!(self, Self::List { .. } | Self::ReadRepair { .. }) || self.is_watch()
+        matches!(self, Self::List { .. } | Self::ListRead { .. } | Self::ReadRepair { .. })
+            || self.is_watch()
     }
 
     /// Whether the peer delays its response until something changes.
@@ -146,6 +149,17 @@ pub(crate) enum StoreWaiter {
     WriteBack {
         origin: Origin,
         votes: bool,
+    },
+    /// The read with which an issuer starts.
+    IssuerRead {
+        key: Key,
+    },
+    IssuerWrite {
+        key: Key,
+    },
+    /// The replacement of a damaged sibling set.
+    Repair {
+        token: u64,
     },
     PromiseList {
         origin: Origin,
@@ -337,7 +351,8 @@ impl Routing {
             || waiter.is_watch()
             || self.add_in_flight(to, value_bytes)
             || matches!(waiter, Waiter::Status);
-        if !has_room || (format != WireFormat::Base && !self.has_levels) {
+        if !has_room || !body.is_within_limit() || (format != WireFormat::Base && !self.has_levels)
+        {
             self.report(Internal::Unsent { call: id });
         } else if to == self.id {
             self.report(Internal::Request { call: id, body });
@@ -417,7 +432,10 @@ impl Routing {
     /// the parts have to end.
     pub(crate) fn begin_epoch(&mut self) -> Vec<u64> {
         let is_lasting = |waiter: &Waiter| {
-            matches!(waiter, Waiter::Status | Waiter::RaiseLevel { .. } | Waiter::Layout)
+            matches!(
+                waiter,
+                Waiter::Status | Waiter::RaiseLevel { .. } | Waiter::Layout | Waiter::Issue { .. }
+            )
         };
         let ended = self.calls.iter().filter(|(_, call)| !is_lasting(&call.waiter));
         let mut ended: Vec<u64> = ended.map(|(&id, _)| id).collect();
@@ -435,6 +453,8 @@ impl Routing {
                         | PeerResponse::Pong { .. }
                         | PeerResponse::Layout(_)
                         | PeerResponse::Level(_)
+                        | PeerResponse::Issued(_)
+                        | PeerResponse::TooManySiblings(_)
                 ),
             }
         });
@@ -452,6 +472,7 @@ impl Routing {
         self.store_waiters.insert(id, waiter);
         if let StoreOp::Write { key, .. }
         | StoreOp::Merge { key, .. }
+        | StoreOp::Repair { key, .. }
         | StoreOp::WriteBack { key, .. } = &op
         {
             self.note_change(id, key);

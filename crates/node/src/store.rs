@@ -48,6 +48,14 @@ pub enum StoreOp {
         /// If the key is absent, a record below this timestamp is rejected.
         horizon: Timestamp,
     },
+    /// Replaces a damaged record that cannot be merged, because it or the new one is a sibling set.
+    /// The result is [`StoreResult::Written`].
+    Repair {
+        /// The key.
+        key: Key,
+        /// The merge of the records of all other owners.
+        record: Record,
+    },
     /// Reads a key. The result is [`PeerResponse::Found`], or [`PeerResponse::Version`] if the store holds `known`.
     ///
     /// A record that cannot be read is [`Refusal::Damaged`], never absent: it may be newer than what other replicas hold.

@@ -6,6 +6,8 @@
 //! A receiver decodes an unknown tag as [`PeerRequest::Unknown`], and skips any bytes after the
 //! fields that it knows. Later releases can therefore add both messages and fields.
 
+mod siblings;
+
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -45,6 +47,7 @@ mod request {
     /// A layout message with its own tag, because earlier releases could not decode it under `LAYOUT`.
     pub(super) const RESTORED: u16 = 9;
     pub(super) const READ_LOG: u16 = 10;
+    pub(super) const ISSUE: u16 = 11;
 }
 
 mod response {
@@ -61,6 +64,8 @@ mod response {
     pub(super) const STORED: u16 = 10;
     pub(super) const USAGE: u16 = 11;
     pub(super) const LOG: u16 = 12;
+    pub(super) const ISSUED: u16 = 13;
+    pub(super) const TOO_MANY_SIBLINGS: u16 = 14;
     pub(super) const REFUSED: u16 = 0xffff;
 }
 
@@ -138,6 +143,10 @@ fn encode_request(body: &PeerRequest, out: &mut Vec<u8>) {
             out.extend(request::READ_LOG.to_le_bytes());
             put_log_read(read, out);
         }
+        PeerRequest::Issue(write) => {
+            out.extend(request::ISSUE.to_le_bytes());
+            siblings::put_write(write, out);
+        }
         _ => unreachable!("a node sends no unknown request"),
     }
 }
@@ -198,6 +207,14 @@ fn encode_response(body: &PeerResponse, out: &mut Vec<u8>) {
         PeerResponse::Log(changes) => {
             out.extend(response::LOG.to_le_bytes());
             put_log_changes(changes, out);
+        }
+        PeerResponse::Issued(record) => {
+            out.extend(response::ISSUED.to_le_bytes());
+            put_record(record, out);
+        }
+        PeerResponse::TooManySiblings(overflow) => {
+            out.extend(response::TOO_MANY_SIBLINGS.to_le_bytes());
+            siblings::put_overflow(overflow, out);
         }
         PeerResponse::Uncounted(body) => {
             out.extend(response::UNCOUNTED.to_le_bytes());
@@ -377,6 +394,7 @@ fn parse_request(input: &mut Cursor<'_>) -> Option<PeerMessage> {
         }
         request::USAGE => PeerRequest::Usage { own: input.option(read_usage)? },
         request::READ_LOG => PeerRequest::ReadLog(Box::new(read_log_read(input)?)),
+        request::ISSUE => PeerRequest::Issue(Box::new(siblings::read_write(input)?)),
         _ => PeerRequest::Unknown,
     };
     Some(PeerMessage::Request { id, time_left, body })
@@ -425,6 +443,10 @@ fn parse_response_body(input: &mut Cursor<'_>, may_not_count: bool) -> Option<Pe
             PeerResponse::Keys { keys, has_more, horizon }
         }
         response::LOG => PeerResponse::Log(Box::new(read_log_changes(input)?)),
+        response::ISSUED => PeerResponse::Issued(read_record(input)?),
+        response::TOO_MANY_SIBLINGS => {
+            PeerResponse::TooManySiblings(siblings::read_overflow(input)?)
+        }
         response::UNCOUNTED if may_not_count => {
             PeerResponse::Uncounted(Box::new(parse_response_body(input, false)?))
         }

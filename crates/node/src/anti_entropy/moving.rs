@@ -1,5 +1,7 @@
 //! Moves the differing records of an exchange from one side to the other.
 
+use std::{collections::BTreeSet, mem};
+
 use quorate_antientropy::{ExchangeEvent, Limits};
 use quorate_hints::GENTLE_WINDOW;
 use quorate_planted::planted;
@@ -17,6 +19,37 @@ fn has_its_data(cx: &Context<'_>) -> bool {
     cx.is_voting && cx.is_filled()
 }
 
+/// The sibling sets that the receiver has merged with its own values. They are sent back after all records have moved, so
+/// that both sides end up with the merge.
+#[derive(Debug, Default)]
+pub(super) struct MergedSets {
+    tokens: BTreeSet<u64>,
+    /// The direction in which the records have moved, once the sets are being sent back.
+    first_direction: Option<Direction>,
+}
+
+impl MergedSets {
+    fn note(&mut self, sent: Option<&SentRequest>, outcomes: &[PutOutcome]) {
+        planted!(SetsMoveOneWay, return);
+        let Some(SentRequest { body: PeerRequest::Merge { records }, .. }) = sent else { return };
+        for ((key, record), outcome) in records.iter().zip(outcomes) {
+            let is_merged = record.is_sibling_set() && matches!(outcome, PutOutcome::Superseded(_));
+            if is_merged && self.first_direction.is_none() {
+                self.tokens.insert(quorate_ring::token(key.as_bytes()));
+            }
+        }
+    }
+}
+
+impl Direction {
+    const fn reversed(self) -> Self {
+        match self {
+            Self::Pull => Self::Push,
+            Self::Push => Self::Pull,
+        }
+    }
+}
+
 impl Running {
     pub(super) fn move_records(
         &mut self,
@@ -26,8 +59,8 @@ impl Running {
         cx: &mut Context<'_>,
     ) {
         tokens.sort_unstable(); // in the order of the responses
-        let (tokens, records, left) = (tokens.into(), 0, 0);
-        self.step = Step::Move { direction, tokens, records, left, began: cx.now.instant };
+        let (tokens, records, left, sets) = (tokens.into(), 0, 0, MergedSets::default());
+        self.step = Step::Move { direction, tokens, records, left, began: cx.now.instant, sets };
         self.fetch_next(limits, cx);
     }
 
@@ -36,11 +69,18 @@ impl Running {
         let is_gentle = has_its_data(cx) && !cx.load.pause.is_zero();
         let max = if is_gentle { GENTLE_WINDOW } else { MAX_ITEMS };
         let max = limits.max_records.min(max);
-        let Step::Move { direction, tokens, records, left, began } = &mut self.step else { return };
+        let Step::Move { direction, tokens, records, left, began, sets } = &mut self.step else {
+            return;
+        };
         *began = cx.now.instant;
+        if tokens.is_empty() && !sets.tokens.is_empty() {
+            sets.first_direction = Some(*direction);
+            *tokens = mem::take(&mut sets.tokens).into_iter().collect();
+            *direction = direction.reversed();
+        }
         if tokens.is_empty() {
             let (records, left) = (*records, *left);
-            let event = match direction {
+            let event = match sets.first_direction.unwrap_or(*direction) {
                 Direction::Pull => ExchangeEvent::Pulled { records, left },
                 Direction::Push => ExchangeEvent::Pushed { records, left },
             };
@@ -119,8 +159,11 @@ impl Running {
         if let Some(why) = refusals().next() {
             self.error = Some(format!("{}: a record was refused: {why}", self.peer));
         }
-        self.asked = None;
-        let Step::Move { direction, records, left, began, .. } = &mut self.step else { return };
+        let sent = self.asked.take();
+        let Step::Move { direction, records, left, began, sets, .. } = &mut self.step else {
+            return;
+        };
+        sets.note(sent.as_ref(), outcomes);
         *records += count - refused;
         *left += refused;
         let source = if *direction == Direction::Pull { self.peer } else { cx.id };

@@ -5,7 +5,7 @@ use std::{collections::VecDeque, ops::RangeInclusive, sync::Arc, time::Instant};
 use quorate_antientropy::{Differing, ExchangeEvent, Listing, Overview, Ranges, SketchExchange};
 use quorate_record::{Digest, NodeId, Stamp, Timestamp};
 
-use super::{MAX_WAIT, MAX_WAITS, MIN_WAIT, Question, RESPONSE_TIMEOUT};
+use super::{MAX_WAIT, MAX_WAITS, MIN_WAIT, Question, RESPONSE_TIMEOUT, moving::MergedSets};
 use crate::{
     PeerRequest, PeerResponse, StoreOp,
     context::Context,
@@ -78,6 +78,7 @@ pub(super) enum Step {
         left: usize,
         /// When the latest batch began.
         began: Instant,
+        sets: MergedSets,
     },
 }
 

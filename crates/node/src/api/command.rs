@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_layout::LayoutChange;
 use quorate_quorum::Condition;
-use quorate_record::{Key, MediaType, NodeId, Version};
+use quorate_record::{CausalContext, Key, MediaType, NodeId, Version};
 
 use crate::{ChangeBatch, MAX_LISTED, PeerRequest, RequestOptions, WatchPosition};
 
@@ -68,6 +68,8 @@ name_variants! {
 pub struct ReadCommand {
     /// The key.
     pub key: Key,
+    /// Whether to return [all values](crate::ReadReply::siblings) of the key, and their context.
+    pub siblings: bool,
     /// The consistency and the timeout.
     pub options: RequestOptions,
 }
@@ -83,6 +85,10 @@ pub struct WriteCommand {
     pub value: Option<Bytes>,
     /// The write takes effect only if the current value meets this condition.
     pub condition: Option<Condition<Version>>,
+    /// The write replaces only the values that this context has seen, and keeps the others as
+    /// siblings. Without a context, it replaces everything older. A context cannot be combined with
+    /// a condition or an expiry.
+    pub context: Option<CausalContext>,
     /// When the value expires.
     pub expiry: Option<Expiry>,
     /// The media type of the value. It is discarded until the cluster has been upgraded to
@@ -216,7 +222,7 @@ impl ReadCommand {
     /// A read with the default options.
     #[must_use]
     pub fn new(key: Key) -> Self {
-        Self { key, options: RequestOptions::default() }
+        Self { key, siblings: false, options: RequestOptions::default() }
     }
 }
 
@@ -228,6 +234,7 @@ impl WriteCommand {
             key,
             value,
             condition: None,
+            context: None,
             expiry: None,
             media_type: None,
             wait_for_owners: false,

@@ -137,6 +137,9 @@ limits! {
     /// The number of required hints that wait for the eviction of best-effort hints. Further ones
     /// are rejected.
     HintsAwaitingSpace, hints_awaiting_space = 1_024, 1;
+    /// The number of writes with a context that this node, as an owner, is adding to sibling sets or
+    /// has queued. Further ones are rejected, and their coordinators try another owner.
+    SiblingWrites, sibling_writes = 4_096, 1;
     /// The number of prefix watches that this node coordinates. Further ones are rejected.
     WatchStreams, watch_streams = 64, 1;
     /// The number of reads of this node's log, for the prefix watches of all coordinators, that are

@@ -4,9 +4,9 @@ use std::fmt;
 
 use quorate_layout::{ChangeError, Placement};
 use quorate_quorum::{GetError, GetReceipt, PutError, PutReceipt};
-use quorate_record::{MediaType, NodeId, Record, Version};
+use quorate_record::{CausalContext, Key, MediaType, NodeId, Record, Sibling, SiblingSet, Version};
 
-use crate::{ChangeBatch, KeyList, Level, PeerResponse, Refusal, UpgradeError};
+use crate::{ChangeBatch, KeyList, Level, PeerResponse, Refusal, SiblingOverflow, UpgradeError};
 
 /// The reply to a [`Command`](crate::Command).
 #[non_exhaustive]
@@ -56,12 +56,26 @@ pub enum Reply {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadReply {
     /// The record that was read, which may be a tombstone, and the replicas that responded. The
-    /// record is in its client-visible form, without attributes.
+    /// record is in its client-visible form, without attributes. Of several values, it is the newest.
     pub receipt: GetReceipt<NodeId, Record>,
     /// The media type of the value.
     pub media_type: Option<MediaType>,
+    /// The number of values if the key has more than one, and otherwise 0.
+    pub sibling_count: usize,
+    /// All values, if the command has [asked for them](crate::ReadCommand::siblings).
+    pub siblings: Option<Box<Siblings>>,
     /// The key's old and new owners, if a layout change is currently moving the key.
     pub changing_owners: Option<Box<ChangingOwners>>,
+}
+
+/// The concurrent values of a key.
+#[non_exhaustive]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Siblings {
+    /// The values, newest first. There are none if the key is absent.
+    pub values: Vec<Sibling>,
+    /// The [context](crate::WriteCommand::context) with which a write replaces these values.
+    pub context: CausalContext,
 }
 
 /// The result of a write.
@@ -106,6 +120,9 @@ pub enum Rejection {
         /// The limit.
         limit_bytes: usize,
     },
+    /// A write with a context would leave too many values in the key, or too many bytes of them.
+    #[error(transparent)]
+    TooManySiblings(SiblingOverflow),
     /// The command uses a feature that requires a cluster upgrade.
     #[error("{0} need a finished upgrade: upgrade all nodes, then run `quorate upgrade finish`")]
     NeedsUpgrade(Feature),
@@ -166,6 +183,8 @@ pub enum Feature {
     Polls,
     /// Prefix watches.
     Watches,
+    /// Writes with a context.
+    Siblings,
 }
 
 impl Feature {
@@ -175,6 +194,7 @@ impl Feature {
         match self {
             Self::Conditions => Level::PROMISES,
             Self::Expiry | Self::Lists | Self::Polls | Self::Watches => Level::EXPIRY,
+            Self::Siblings => Level::SIBLINGS,
         }
     }
 }
@@ -187,6 +207,7 @@ impl fmt::Display for Feature {
             Self::Lists => "key lists",
             Self::Polls => "long polls",
             Self::Watches => "watches",
+            Self::Siblings => "writes with a context",
         })
     }
 }
@@ -213,17 +234,28 @@ impl ReadReply {
     /// The reply to a read that has found the record in `receipt`.
     #[must_use]
     pub const fn new(receipt: GetReceipt<NodeId, Record>) -> Self {
-        Self { receipt, media_type: None, changing_owners: None }
+        Self { receipt, media_type: None, sibling_count: 0, siblings: None, changing_owners: None }
     }
 
     /// Converts the stored record to its client-visible form by stripping its attributes, and sets
-    /// `media_type` from them.
+    /// `media_type` from them. Of a sibling set, it keeps the newest value.
     pub fn decode_attributes(&mut self) {
         if let Some(stored) = self.receipt.found.take_if(|record| record.expires_ms.is_some()) {
+            if stored.is_sibling_set() {
+                let values = SiblingSet::from(&stored).len();
+                self.sibling_count = if values > 1 { values } else { 0 };
+            }
             let (written, media_type) = stored.into_written();
             self.receipt.found = Some(written);
             self.media_type = media_type.or(self.media_type.take());
         }
+    }
+
+    /// Sets `siblings` from the record of `key`, which must still be in its stored form.
+    pub(crate) fn list_siblings(&mut self, key: &Key) {
+        let set = self.receipt.found.as_ref().map(SiblingSet::from).unwrap_or_default();
+        let (values, context) = (set.siblings().collect(), set.context(key));
+        self.siblings = Some(Box::new(Siblings { values, context }));
     }
 }
 

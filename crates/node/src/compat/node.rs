@@ -419,7 +419,7 @@ fn resolve(
     let extras = details.map(|WriteDetails { condition, expires_ms, media_type }| {
         let expiry = expires_ms.map(Expiry::AtMs);
         let media_type = media_type.filter(|_| level >= Level::EXPIRY);
-        Box::new(WriteExtras { condition, expiry, media_type })
+        Box::new(WriteExtras { condition, context: None, expiry, media_type })
     });
     let needs_level = extras.as_ref().is_some_and(|extras| {
         (extras.condition.is_some() && level < Level::PROMISES)

@@ -95,6 +95,10 @@ pub(super) fn request(op: StoreOp, has_promises: bool) -> StoreRequest {
         StoreOp::Merge { key, record, horizon } => {
             StoreRequest::Apply { key, record, floor: Timestamp::ZERO, horizon }
         }
+        // The legacy store cannot replace a damaged set, which then stays damaged.
+        StoreOp::Repair { key, record } => {
+            StoreRequest::Apply { key, record, floor: Timestamp::ZERO, horizon: Timestamp::ZERO }
+        }
         StoreOp::Write { key, record, floor, horizon } => {
             // A store with promises treats a record without a floor as a merge.
             let floor = floor.max(Timestamp::from_bits(has_promises.into()));

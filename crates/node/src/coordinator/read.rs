@@ -11,7 +11,11 @@ use quorate_quorum::{
 };
 use quorate_record::{Key, NodeId, Record, Version};
 
-use super::{Coordinator, Report, participants, patience, replace_timer, was_sent};
+use super::{
+    Coordinator, Report,
+    expiry::{first_expiry_ms, without_expired},
+    participants, patience, replace_timer, was_sent,
+};
 use crate::{
     Capacity, PeerRequest, PeerResponse, PutOutcome, ReadReply, Refusal, Reply, RequestFailure,
     context::Context,
@@ -371,7 +375,9 @@ impl Coordinator {
                 }
                 // Delete the expired value. Otherwise a coordinator whose clock is behind would return it again.
                 GetAction::Reply(Ok(receipt))
-                    if deletes_expired && has_expired(&receipt, cx) == Some(true) =>
+                    if deletes_expired
+                        && has_expired(&receipt, cx) == Some(true)
+                        && !receipt.found.as_ref().is_some_and(Record::is_sibling_set) =>
                 {
                     let time_left = read.deadline.saturating_duration_since(now);
                     read.has_replied = true;
@@ -401,7 +407,7 @@ impl Coordinator {
                                 receipt.repaired.retain(|node| !read.absent.contains(node));
                             }
                             if has_expired(&receipt, cx) == Some(true) {
-                                receipt.found = None;
+                                receipt.found = receipt.found.as_ref().and_then(without_expired);
                             }
                             let changing_owners = cx.changing_owners(&read.key);
                             Reply::Read(ReadReply { changing_owners, ..ReadReply::new(receipt) })
@@ -423,9 +429,9 @@ impl Coordinator {
     }
 }
 
-/// Whether the value that a read has found has expired; `None` if that depends on which clock is right.
+/// Whether a value that a read has found has expired; `None` if that depends on which clock is right.
 fn has_expired(receipt: &GetReceipt<NodeId, Record>, cx: &Context<'_>) -> Option<bool> {
-    match receipt.found.as_ref().and_then(Record::expiry_ms) {
+    match receipt.found.as_ref().and_then(first_expiry_ms) {
         None => Some(false),
         expiry_ms => cx.unix_time(receipt.r).has_expired(expiry_ms),
     }
@@ -461,6 +467,10 @@ impl Read {
             timeout: time_left,
         };
         let get = Get::start_in(owners, |&node| cx.is_down(node), options, began);
+        let get = get.merging(|one: &Record, other| {
+            planted!(ReadKeepsGreaterSet, return None);
+            one.merge_siblings(other)
+        });
         Self {
             request,
             key,

@@ -10,15 +10,22 @@ use std::{
 
 use quorate_planted::planted;
 use quorate_quorum::{
-    Failure, GetError, GetReceipt, Goal, Owners, PutError, PutReceipt, Quorum, ReplicaRecord,
-    Round, Swap, SwapAction, SwapError, SwapEvent, SwapOutcome, SwapReceipt, SwapRecord,
+    Failure, GetError, GetReceipt, Goal, Outcome, Owners, PutError, PutReceipt, Quorum,
+    ReplicaRecord, Round, Swap, SwapAction, SwapError, SwapEvent, SwapOutcome, SwapReceipt,
+    SwapRecord,
 };
 use quorate_record::{
-    Attributes, Hint, HintKind, Key, MAX_REPLACED, NodeId, Record, Timestamp, Version,
+    Attributes, Hint, HintKind, Key, MAX_REPLACED, NodeId, Record, SiblingSet, Timestamp, Version,
 };
 
 use super::{
-    Coordinator, Report, participants, read::Read, replace_timer, version_wait::VersionWait, write,
+    Coordinator, Report,
+    expiry::{first_expiry_ms, without_expired},
+    participants,
+    read::Read,
+    replace_timer,
+    version_wait::VersionWait,
+    write,
 };
 use crate::{
     Operation, PeerRequest, PeerResponse, PutOutcome, ReadReply, Refusal, Reply, RequestFailure,
@@ -58,6 +65,8 @@ pub(super) struct RunningSwap {
     swap: Swap<NodeId, Version, Record>,
     /// The record that was sent last.
     sent: Option<Record>,
+    /// Whether the client's value or tombstone has been sent.
+    has_sent_new: bool,
     /// The next version has to exceed this.
     exceed: Timestamp,
     began: Instant,
@@ -139,7 +148,8 @@ impl Coordinator {
         let owners = owners(&key, cx);
         let id = cx.fresh_id();
         let jitter = quorate_ring::token(cx.id.as_str().as_bytes()) ^ id;
-        let swap = Swap::start_in(owners, goal, above, jitter, timeout, now);
+        let swap = Swap::start_in(owners, goal, above, jitter, timeout, now)
+            .merging(|one, other| Record::merge_siblings(&one.payload, &other.payload).map(found));
         let swapping = RunningSwap {
             purpose,
             key,
@@ -147,6 +157,7 @@ impl Coordinator {
             extras,
             swap,
             sent: None,
+            has_sent_new: false,
             exceed: Timestamp::ZERO,
             began: now,
             began_at: cx.unix_time(Quorum::majority(cx.ring.owners())),
@@ -255,14 +266,14 @@ impl Coordinator {
     /// Whether a value had expired when the request began.
     fn has_expired(&self, id: u64, record: &Record) -> bool {
         let swapping = self.swaps.get(&id);
-        swapping.and_then(|it| it.began_at.has_expired(record.expiry_ms())) == Some(true)
+        swapping.and_then(|it| it.began_at.has_expired(first_expiry_ms(record))) == Some(true)
     }
 
     /// Whether the outcome of a client's request would depend on which clock is right. A replica that settles a key has no
     /// outcome to report, and keeps such a value.
     fn is_expiry_disputed(&self, id: u64, record: &Record) -> bool {
         let swapping = self.swaps.get(&id).filter(|it| it.purpose != Purpose::Replica);
-        swapping.is_some_and(|it| it.began_at.has_expired(record.expiry_ms()).is_none())
+        swapping.is_some_and(|it| it.began_at.has_expired(first_expiry_ms(record)).is_none())
     }
 
     /// Interprets a replica's record. An expired value is rewritten as a tombstone: otherwise a coordinator whose clock is behind
@@ -270,6 +281,9 @@ impl Coordinator {
     fn seen(&mut self, id: u64, record: Record) -> ReplicaRecord<Version, Record> {
         if !self.has_expired(id, &record) {
             return found(record);
+        }
+        if let Some(rest) = without_expired(&record) {
+            return found(rest);
         }
         let payload = Record::tombstone(record.version);
         let deleted = ReplicaRecord { name: None, is_held: false, payload, ..found(record) };
@@ -294,6 +308,14 @@ impl Coordinator {
         };
         match response {
             PeerResponse::Put(PutOutcome::Stored) => SwapEvent::Stored { from, round, votes },
+            // The replica has merged the record into a sibling set.
+            PeerResponse::Put(PutOutcome::Superseded(by)) if by.is_dot() => {
+                let sent = self.swaps.get(&id).and_then(|swapping| swapping.sent.as_ref());
+                match sent.is_some_and(Record::is_sibling_set) {
+                    true => SwapEvent::Stored { from, round, votes },
+                    false => SwapEvent::Failed { from, round, is_certain: false },
+                }
+            }
             PeerResponse::Put(PutOutcome::Superseded(by)) => SwapEvent::Below { from, round, by },
             PeerResponse::Put(PutOutcome::Below(at)) => {
                 SwapEvent::Below { from, round, by: Version::buried(at) }
@@ -386,6 +408,7 @@ impl Coordinator {
                     swapping.calls.push(cx.call(time_left, to, body, waiter));
                 }
                 SwapAction::Write { to, round, record } => {
+                    swapping.has_sent_new |= matches!(record, SwapRecord::New { .. });
                     let record = swapping.record(record);
                     swapping.sent = Some(record.clone());
                     let body =
@@ -485,6 +508,12 @@ impl RunningSwap {
                 }
                 None => Record::tombstone(version),
             },
+            // An ordinary record would replace the concurrent values that this majority lacks.
+            SwapRecord::Again { version, found: Some(found) } if found.payload.is_sibling_set() => {
+                let mut set = SiblingSet::from(&found.payload);
+                set.raise_version(version);
+                set.to_record()
+            }
             SwapRecord::Again { version, found: Some(found) } if found.name.is_some() => {
                 let mut attributes = Attributes::default();
                 attributes.name = found.name;
@@ -540,9 +569,22 @@ fn written(
             let changing_owners = cx.changing_owners(&swapping.key);
             Reply::Written(WriteReply { receipt, expires_ms, changing_owners })
         }
+        // Writing a sibling set again does not replace an earlier attempt, so that may still appear.
+        Ok(SwapReceipt { needed, .. })
+            if swapping.has_sent_new
+                && swapping.sent.as_ref().is_some_and(Record::is_sibling_set) =>
+        {
+            let error =
+                PutError::TooFewReplicas { needed, acked: 0, outcome: Outcome::Indeterminate };
+            let failure = RequestFailure::new(error, None, true);
+            Reply::WriteFailed { failure, version: None, is_conditional: true }
+        }
         Ok(SwapReceipt {
             outcome: SwapOutcome::Refused(found) | SwapOutcome::Read(found), ..
-        }) => Reply::ConditionFailed { current: found.and_then(|found| found.name) },
+        }) => {
+            let found = found.filter(|found| found.name.is_some());
+            Reply::ConditionFailed { current: found.map(|found| found.payload.name()) }
+        }
         Err(SwapError { error, name }) => {
             let failure = swapping.failure(error);
             Reply::WriteFailed { failure, version: name, is_conditional: true }

@@ -1,9 +1,14 @@
 //! Coordinates unconditional writes.
 
-use std::time::{Duration, Instant};
+use std::{
+    mem,
+    time::{Duration, Instant},
+};
 
 use quorate_planted::planted;
-use quorate_quorum::{Failure, Put, PutAction, PutError, PutEvent, PutReceipt, Quorum, Round};
+use quorate_quorum::{
+    Failure, Outcome, Put, PutAction, PutError, PutEvent, PutReceipt, Quorum, Round,
+};
 use quorate_record::{Hint, HintKind, Key, NodeId, Record, Timestamp, Version};
 
 use super::{
@@ -11,7 +16,7 @@ use super::{
     version_wait::VersionWait, was_sent,
 };
 use crate::{
-    PeerRequest, PeerResponse, PutOutcome, Refusal, Reply, RequestFailure, WriteReply,
+    Operation, PeerRequest, PeerResponse, PutOutcome, Refusal, Reply, RequestFailure, WriteReply,
     context::Context,
     handoff::HintWaiter,
     quorums::Resize,
@@ -60,7 +65,7 @@ impl Coordinator {
     pub(super) fn start_write(
         &mut self,
         request: u64,
-        body: KeyRequest,
+        mut body: KeyRequest,
         deadline: Instant,
         cx: &mut Context<'_>,
     ) {
@@ -79,8 +84,22 @@ impl Coordinator {
             },
         };
         cx.counters.writes += 1;
-        let KeyRequest { key, operation, quorum, wait_for_owners, extras, .. } = body;
-        let record = record_of(operation, version, extras.as_deref());
+        let operation = mem::replace(&mut body.operation, Operation::Delete);
+        let record = record_of(operation, version, body.extras.as_deref());
+        self.write_record(request, KeyRequest { atomic, ..body }, record, deadline, cx);
+    }
+
+    /// Sends the record of a write to the owners.
+    pub(super) fn write_record(
+        &mut self,
+        request: u64,
+        body: KeyRequest,
+        record: Record,
+        deadline: Instant,
+        cx: &mut Context<'_>,
+    ) {
+        let KeyRequest { key, quorum, atomic, wait_for_owners, .. } = body;
+        let version = record.version;
         let (now, timeout) = (cx.now.instant, deadline.saturating_duration_since(cx.now.instant));
         let owners = participants(&key, quorum, true, cx);
         let is_down = |node: &NodeId| cx.is_down(*node);
@@ -251,6 +270,7 @@ impl Coordinator {
         cx: &mut Context<'_>,
     ) {
         if let Some(mut write) = self.writes.remove(&id) {
+            let event = write.interpret(event);
             write.put.handle(event, cx.now.instant);
             self.run_write(id, write, cx);
         }
@@ -350,8 +370,9 @@ impl Coordinator {
         receipt: PutReceipt<NodeId, Version>,
         cx: &mut Context<'_>,
     ) {
-        let (expires_ms, changing_owners) =
-            (write.record.expiry_ms(), cx.changing_owners(&write.key));
+        // The expiry of a set is that of other values.
+        let expires_ms = write.record.expiry_ms().filter(|_| !write.record.is_sibling_set());
+        let changing_owners = cx.changing_owners(&write.key);
         let written = WriteReply { receipt, expires_ms, changing_owners };
         if write.wait_for_owners && !written.receipt.lacking.is_empty() {
             let deadline = write.end - write.timeout;
@@ -369,7 +390,32 @@ impl Coordinator {
 }
 
 impl Write {
-    fn failed(&self, error: PutError) -> Reply {
+    /// Adapts an event to sibling sets. A replica merges a record into a newer set, so the record is stored there. And a set
+    /// keeps its version: only its issuer could give the value another dot.
+    fn interpret(&mut self, event: PutEvent<NodeId, Version>) -> PutEvent<NodeId, Version> {
+        match event {
+            PutEvent::Superseded { from, round, .. } if self.record.is_sibling_set() => {
+                PutEvent::Stored { from, round }
+            }
+            PutEvent::Below { from, round, .. } if self.record.is_sibling_set() => {
+                PutEvent::Failed { from, round, failure: Failure::Refused }
+            }
+            PutEvent::Superseded { by, .. } if by.is_dot() => {
+                self.put.note_merged();
+                event
+            }
+            event => event,
+        }
+    }
+
+    fn failed(&self, mut error: PutError) -> Reply {
+        if self.record.is_sibling_set() {
+            // The issuer has stored it.
+            let (PutError::TimedOut { outcome, .. }
+            | PutError::TooFewReplicas { outcome, .. }
+            | PutError::ClockTooFar { outcome, .. }) = &mut error;
+            *outcome = Outcome::Indeterminate;
+        }
         let is_contended =
             matches!(error, PutError::TooFewReplicas { .. }) && self.put.is_contended();
         let failure = RequestFailure::new(error, self.reason.clone(), is_contended);
@@ -388,7 +434,7 @@ fn observe_floor(floor: Timestamp, cx: &mut Context<'_>) {
 ///
 /// Such a write must not start. Only this node would hold the record, and it would hide the writes that the others acknowledge
 /// until their clocks catch up.
-pub(super) fn is_too_far_ahead(key: &Key, quorum: Quorum, cx: &Context<'_>) -> bool {
+pub(crate) fn is_too_far_ahead(key: &Key, quorum: Quorum, cx: &Context<'_>) -> bool {
     if cx.clock().is_accepted_by_all(cx.now) {
         return false;
     }

@@ -7,7 +7,7 @@ use quorate_record::{Key, NodeId, Version};
 use super::Node;
 use crate::{
     Command, ListRequest, Now, PeerRequest, PollCommand, Rejection, Reply, RequestOptions,
-    RequestRules, Scope,
+    RequestRules, Scope, SiblingCounts,
     context::Environment,
     request::{KeyRequest, PollStep, StepWaiter},
     routing::Origin,
@@ -32,6 +32,13 @@ impl Node {
     #[must_use]
     pub fn open_polls(&self) -> usize {
         self.polls.len()
+    }
+
+    /// How many values the writes with a context have left in their keys, for the writes that this node has executed as
+    /// an owner.
+    #[must_use]
+    pub const fn sibling_counts(&self) -> &SiblingCounts {
+        self.issuer.counts()
     }
 
     /// How many prefix watches this node coordinates.
@@ -71,6 +78,11 @@ impl Node {
         let rules = self.rules();
         if let Some(options) = command.options().filter(|it| it.needs_ready_cluster) {
             self.check_ready(&command, options, now)?;
+        }
+        if let Command::Read(read) | Command::Poll(PollCommand { read, .. }) = &command
+            && read.siblings
+        {
+            self.environment.routing.delivery(request).siblings_of = Some(read.key.clone());
         }
         let reply = match command {
             Command::Read(read) => return Ok(self.submit(request, rules.read(read)?, now)),

@@ -1,6 +1,6 @@
 //! Routes the results of the local store to the parts that wait for them.
 
-use quorate_record::Timestamp;
+use quorate_record::{Key, Timestamp};
 
 use super::Node;
 use crate::{
@@ -61,12 +61,24 @@ impl Node {
                 let horizon = self.incarnations.purge_horizon_at(token, cx);
                 promises::promise_read(&request, held, horizon, cx);
             }
+            (StoreWaiter::IssuerRead { key }, StoreResult::Read(held)) => {
+                self.issuer_read(key, held, now);
+            }
+            (StoreWaiter::IssuerWrite { key }, StoreResult::Written(outcome)) => {
+                self.issuer.key_stored(key, &outcome, cx);
+            }
+            (StoreWaiter::Repair { token }, StoreResult::Written(outcome)) => {
+                self.repair.replaced(token, &outcome, cx);
+            }
             (StoreWaiter::Merge { batch, place }, StoreResult::Written(outcome)) => {
                 self.replica.merged(batch, place, outcome, cx);
             }
             (StoreWaiter::Ceiling { ceiling }, StoreResult::Written(outcome)) => {
                 let outcome = outcome.into_result();
                 self.environment.clock.reserved(ceiling, outcome.is_ok());
+                if let Err(why) = &outcome {
+                    self.issuer.refuse_waiting(why, context!(self, now));
+                }
                 self.coordinate(now, |it, cx| match outcome {
                     Ok(()) => it.resume_writes(cx),
                     Err(why) => it.refuse_waiting(&why, cx),
@@ -149,6 +161,16 @@ impl Node {
             }
             (waiter, reply) => panic!("the store answered {waiter:?} with {reply:?}"),
         }
+    }
+
+    fn issuer_read(&mut self, key: Key, held: PeerResponse, now: Now) {
+        let settings = self.environment.requests;
+        let cx = context!(self, now);
+        if held == PeerResponse::Refused(Refusal::Damaged) {
+            self.repair.add([quorate_ring::token(key.as_bytes())], cx);
+        }
+        let status = self.incarnations.replica_status(&key, Timestamp::ZERO, cx);
+        self.issuer.key_read(key, held, status, &settings, cx);
     }
 
     fn state_saved(

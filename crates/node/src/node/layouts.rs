@@ -254,7 +254,8 @@ impl Node {
                     | Waiter::WaitForOwners { .. }
                     | Waiter::Promise { .. }
                     | Waiter::SwapWrite { .. }
-                    | Waiter::List { .. },
+                    | Waiter::List { .. }
+                    | Waiter::ListRead { .. },
                 ) => drop(self.environment.routing.end_call(id)),
                 _ => self.end_call(id, Err(Failure::Unknown), now),
             }

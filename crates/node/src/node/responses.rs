@@ -46,6 +46,9 @@ impl Node {
             Waiter::Write { id, round } => {
                 self.coordinate(now, |it, cx| it.write_responded(id, to, round, outcome, cx));
             }
+            Waiter::Issue { id } => {
+                self.coordinate(now, |it, cx| it.issuer_responded(id, outcome, cx));
+            }
             Waiter::Read { id } => {
                 self.coordinate(now, |it, cx| it.read_responded(id, to, sent, outcome, cx));
             }
@@ -92,6 +95,9 @@ impl Node {
                 let is_voting =
                     if to == cx.id { cx.is_voting } else { !self.incarnations.is_recovering(to) };
                 self.lists.answered(id, to, is_voting, outcome, cx);
+            }
+            Waiter::ListRead { id, key } => {
+                self.lists.key_read(id, key, outcome.ok(), context!(self, now));
             }
             Waiter::Layout => match outcome {
                 Ok(PeerResponse::Layout(letter)) => self.layout.answered(to, *letter, now.instant),

@@ -88,16 +88,25 @@ impl Node {
             || self.environment.peers.state(from).is_some()
     }
 
-    /// Whether a message is valid in any epoch, as those about layouts, levels and disk usage are.
+    /// Whether a message is valid in any epoch, as those about layouts, levels and disk usage are. So is the request for a
+    /// dot, which cannot be repeated in a new epoch and counts toward no quorum.
     fn is_valid_in_any_epoch(&self, message: &PeerMessage) -> bool {
         match message {
             PeerMessage::Request { body, .. } => matches!(
                 body,
-                PeerRequest::Layout(_) | PeerRequest::RaiseLevel { .. } | PeerRequest::Usage { .. }
+                PeerRequest::Layout(_)
+                    | PeerRequest::RaiseLevel { .. }
+                    | PeerRequest::Usage { .. }
+                    | PeerRequest::Issue(_)
             ),
             PeerMessage::Response { id, .. } => matches!(
                 self.environment.routing.call_with(*id).map(|call| call.waiter),
-                Some(Waiter::Layout | Waiter::RaiseLevel { .. } | Waiter::Usage { .. })
+                Some(
+                    Waiter::Layout
+                        | Waiter::RaiseLevel { .. }
+                        | Waiter::Usage { .. }
+                        | Waiter::Issue { .. }
+                )
             ),
         }
     }
@@ -244,6 +253,9 @@ impl Node {
                 self.waits.watch(origin, key, above, timeout, cx);
             }
             PeerRequest::ReadLog(read) => self.log_reads.serve(origin, *read, cx),
+            PeerRequest::Issue(write) if cx.level >= Level::SIBLINGS => {
+                self.issuer.serve(origin, *write, cx);
+            }
             PeerRequest::ListPromises { after } => adoption::serve_page(origin, after, cx),
             PeerRequest::Promise { key, .. }
             | PeerRequest::PromiseToSettle { key, .. }
@@ -272,6 +284,7 @@ impl Node {
             PeerRequest::Promise { .. }
             | PeerRequest::PromiseToSettle { .. }
             | PeerRequest::WriteBack { .. }
+            | PeerRequest::Issue(_)
             | PeerRequest::Unknown => cx.respond(origin, PeerResponse::Unsupported),
         }
     }

@@ -135,7 +135,7 @@ fn alone() -> RequestOptions {
 }
 
 fn read() -> ReadCommand {
-    ReadCommand { key: key("cat"), options: alone() }
+    ReadCommand { key: key("cat"), siblings: false, options: alone() }
 }
 
 fn write(value: Option<&'static str>) -> WriteCommand {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quorate_quorum::{Condition, Quorum, QuorumError};
+use quorate_record::CausalContext;
 
 use super::{KeyRequest, Operation, WriteExtras};
 use crate::{
@@ -143,7 +144,7 @@ impl RequestRules {
     }
 
     pub(crate) fn read(&self, read: ReadCommand) -> Result<KeyRequest, Rejection> {
-        let ReadCommand { key, options } = read;
+        let ReadCommand { key, options, .. } = read;
         Ok(KeyRequest {
             key,
             operation: Operation::Get,
@@ -161,12 +162,22 @@ impl RequestRules {
         unix_ms: impl FnOnce() -> u64,
     ) -> Result<KeyRequest, Rejection> {
         let quorum = self.check_write(&write, unix_ms)?;
-        let WriteCommand { key, value, condition, expiry, media_type, wait_for_owners, options } =
-            write;
-        let atomic = condition.is_some() || options.consistency == Some(Consistency::Atomic);
+        let WriteCommand {
+            key,
+            value,
+            condition,
+            context,
+            expiry,
+            media_type,
+            wait_for_owners,
+            options,
+        } = write;
+        // With a context, `consistency=atomic` only selects strict majorities.
+        let is_atomic = options.consistency == Some(Consistency::Atomic) && context.is_none();
+        let atomic = condition.is_some() || is_atomic;
         // Releases without types ignore them, and so does a cluster that may be downgraded to one.
         let media_type = media_type.filter(|_| value.is_some() && self.level >= Level::EXPIRY);
-        let has_extras = condition.is_some() || expiry.is_some() || media_type.is_some();
+        let extras = WriteExtras { condition, context, expiry, media_type };
         Ok(KeyRequest {
             key,
             operation: value.map_or(Operation::Delete, Operation::Put),
@@ -174,7 +185,7 @@ impl RequestRules {
             atomic,
             wait_for_owners,
             timeout: self.time_left(&options)?,
-            extras: has_extras.then(|| Box::new(WriteExtras { condition, expiry, media_type })),
+            extras: (!extras.is_empty()).then(|| Box::new(extras)),
         })
     }
 
@@ -199,6 +210,10 @@ impl RequestRules {
             (write.value.as_ref().map_or(0, |value| value.len()), self.settings.max_value_bytes);
         if bytes > limit_bytes {
             return Err(Rejection::ValueTooLarge { bytes, limit_bytes });
+        }
+        if let Some(context) = &write.context {
+            check_context(context, write)?;
+            self.require(Feature::Siblings)?;
         }
         if let Some(expiry) = write.expiry {
             check_expiry(expiry, write.value.is_some(), unix_ms)?;
@@ -234,6 +249,9 @@ impl RequestRules {
 
     pub(crate) fn check_replica(&self, body: &PeerRequest) -> Result<(), Rejection> {
         match body {
+            PeerRequest::Put { record, .. } if record.is_sibling_set() => {
+                self.require(Feature::Siblings)
+            }
             // The field also marks a record that has a type.
             PeerRequest::Put { record, .. } if record.expires_ms.is_some() => {
                 self.require(Feature::Expiry)
@@ -251,6 +269,19 @@ impl RequestRules {
         self.require(Feature::Lists)?;
         Ok(quorum)
     }
+}
+
+fn check_context(context: &CausalContext, write: &WriteCommand) -> Result<(), Rejection> {
+    let reason = if write.condition.is_some() {
+        "a write cannot have both a context and a condition"
+    } else if write.expiry.is_some() {
+        "a write with a context cannot expire"
+    } else if !context.is_for(&write.key) {
+        "the context is damaged, or comes from a read of another key"
+    } else {
+        return Ok(());
+    };
+    Err(Rejection::invalid("context", reason))
 }
 
 fn check_prefix(prefix: &[u8]) -> Result<(), Rejection> {

@@ -1,5 +1,7 @@
 //! Delivers the replies to commands.
 
+use quorate_record::Key;
+
 use super::{Internal, Routing};
 use crate::{Output, Reply, TraceId, request::StepWaiter};
 
@@ -12,6 +14,8 @@ pub(crate) struct Delivery {
     pub(crate) waiter: Option<StepWaiter>,
     /// A read returns its record as it is stored.
     pub(crate) keeps_attributes: bool,
+    /// A read of this key returns all of its values.
+    pub(crate) siblings_of: Option<Key>,
 }
 
 impl Routing {
@@ -43,8 +47,11 @@ impl Routing {
         let delivery = if self.has_deliveries() { self.deliveries.remove(&request) } else { None };
         let mut reply = Box::new(reply);
         if let Reply::Read(read) = &mut *reply
-            && !delivery.is_some_and(|it| it.keeps_attributes)
+            && !delivery.as_ref().is_some_and(|it| it.keeps_attributes)
         {
+            if let Some(key) = delivery.and_then(|it| it.siblings_of) {
+                read.list_siblings(&key);
+            }
             read.decode_attributes();
         }
         self.output(Output::Reply { request, reply });

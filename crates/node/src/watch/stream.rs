@@ -62,6 +62,7 @@ pub struct KeyChange {
     /// The version that clients see.
     pub version: Version,
     /// Orders the changes of the key. It is later than `version` if the value was stored again, which may undo a failed write.
+    /// If it [is a dot](Version::is_dot), a later change with the same `order` is not a duplicate.
     pub order: Version,
     /// Whether the key was deleted.
     pub is_deleted: bool,
@@ -279,7 +280,9 @@ impl Stream {
                 return;
             }
         });
-        if reported.any(|it| *it >= version) || hidden_prefix(&self.prefix, &key).is_some() {
+        // A merge can change a sibling set without changing its version.
+        let is_known = |it: &Version| *it > version || (*it == version && !version.is_dot());
+        if reported.any(is_known) || hidden_prefix(&self.prefix, &key).is_some() {
             return;
         }
         if cx.is_full(Capacity::RecentChanges, self.recent[0].len()) {
