@@ -1,1 +1,161 @@
+use quorate_quorum::Quorum;
 
+use super::*;
+use crate::{
+    Output, PeerMessage, WireFormat,
+    testing::{MS, START_MS, Surroundings, id, key, record},
+};
+
+const VOTING: ReplicaStatus =
+    ReplicaStatus { votes: true, write_floor: Timestamp::ZERO, purge_horizon: Timestamp::ZERO };
+
+/// The issuer on one of three owners, whose store holds one key.
+struct Case {
+    surroundings: Surroundings,
+    issuer: Issuer,
+    settings: RequestSettings,
+    status: ReplicaStatus,
+    stored: Option<Record>,
+}
+
+impl Case {
+    fn new() -> Self {
+        let settings = RequestSettings::new(Quorum::new(3, 2, 2, true).unwrap());
+        let (surroundings, issuer) = (Surroundings::new(3), Issuer::default());
+        Self { surroundings, issuer, settings, status: VOTING, stored: None }
+    }
+
+    fn submit(&mut self, context: CausalContext, value: Option<&str>) {
+        let origin = Origin::Peer { node: id("n2"), via: 1, id: 2, format: WireFormat::Tagged };
+        let value = value.map(|value| value.to_owned().into());
+        let write = SiblingWrite::new(key("cart"), context, value, MS * 100);
+        self.issuer.serve(origin, write, &mut self.surroundings.context());
+    }
+
+    fn add(&mut self, value: &str) {
+        self.submit(CausalContext::default(), Some(value));
+    }
+
+    /// Executes store operations until the issuer is idle. Returns the responses, and the number of writes.
+    fn run(&mut self, outcome: &PutOutcome) -> (Vec<PeerResponse>, usize) {
+        let (mut responses, mut writes) = (Vec::new(), 0);
+        loop {
+            self.issuer.run(&mut self.surroundings.context());
+            let outputs = self.surroundings.actions();
+            if outputs.is_empty() {
+                assert!(self.issuer.keys.is_empty() && self.issuer.open == 0);
+                return (responses, writes);
+            }
+            let cx = &mut self.surroundings.context();
+            for output in outputs {
+                match output {
+                    Output::Store { op: StoreOp::Get { key, .. }, .. } => {
+                        let held = PeerResponse::Found(self.stored.clone());
+                        self.issuer.key_read(key, held, self.status, &self.settings, cx);
+                    }
+                    Output::Store { op: StoreOp::Write { key, record, .. }, .. } => {
+                        writes += 1;
+                        self.stored = Some(record);
+                        self.issuer.key_stored(key, outcome, cx);
+                    }
+                    Output::Respond { envelope, .. } => {
+                        let PeerMessage::Response { body, .. } = envelope.message else { continue };
+                        responses.push(body);
+                    }
+                    other => panic!("{other:?}"),
+                }
+            }
+        }
+    }
+
+    fn responses(&mut self) -> Vec<PeerResponse> {
+        self.run(&PutOutcome::Stored).0
+    }
+
+    fn set(&self) -> SiblingSet {
+        self.stored.as_ref().map(SiblingSet::from).unwrap_or_default()
+    }
+}
+
+fn values(response: &PeerResponse) -> Vec<Bytes> {
+    let PeerResponse::Issued(record) = response else { panic!("{response:?}") };
+    SiblingSet::from(record).siblings().map(|sibling| sibling.value).collect()
+}
+
+#[test]
+fn waiting_writes_share_one_store_write_and_each_gets_its_own_dot() {
+    let mut case = Case::new();
+    case.stored = Some(record(5));
+    case.add("a");
+    case.submit(case.set().context(&key("cart")), Some("b"));
+    let (responses, writes) = case.run(&PutOutcome::Stored);
+    assert_eq!(writes, 1);
+    assert_eq!(responses.iter().map(values).collect::<Vec<_>>(), [["a", "value"], ["b", "a"]]);
+    assert_eq!(case.issuer.counts().writes, BTreeMap::from([(2, 2)]));
+}
+
+#[test]
+fn a_full_key_rejects_new_values_until_a_client_resolves_it() {
+    let mut case = Case::new();
+    (0..=MAX_SIBLINGS).for_each(|_| case.add("x"));
+    let limit_bytes = case.settings.max_value_bytes / 3;
+    let overflow = SiblingOverflow::new(MAX_SIBLINGS + 1, MAX_SIBLINGS + 1, limit_bytes);
+    assert!(case.responses().contains(&PeerResponse::TooManySiblings(overflow)));
+    assert_eq!((case.set().len(), case.issuer.counts().rejected), (MAX_SIBLINGS, 1));
+    case.submit(case.set().context(&key("cart")), Some("all"));
+    assert_eq!(values(&case.responses()[0]), ["all"]);
+}
+
+#[test]
+fn the_values_may_have_a_third_of_the_size_limit_and_a_delete_is_always_accepted() {
+    let mut case = Case::new();
+    case.settings.max_value_bytes = 12;
+    case.add("abcd");
+    case.add("e");
+    assert_eq!(case.responses()[0], PeerResponse::TooManySiblings(SiblingOverflow::new(2, 5, 4)));
+    case.settings.max_value_bytes = 3;
+    case.submit(CausalContext::default(), None);
+    assert_eq!(values(&case.responses()[0]), ["abcd"]);
+}
+
+#[test]
+fn a_write_is_rejected_if_this_node_may_lack_its_own_dots_or_cannot_store_it() {
+    let refused = |why| vec![PeerResponse::Refused(why)];
+    let mut case = Case::new();
+    case.status.votes = false;
+    case.add("a");
+    assert_eq!(case.run(&PutOutcome::Stored), (refused(Refusal::Overloaded), 0));
+    case.status.votes = true;
+    case.add("a");
+    assert_eq!(case.run(&PutOutcome::Refused(Refusal::DiskFull)), (refused(Refusal::DiskFull), 1));
+}
+
+#[test]
+fn writes_beyond_the_queue_limit_or_their_timeout_are_rejected() {
+    let mut case = Case::new();
+    case.surroundings.limits().sibling_writes = 1;
+    case.add("a");
+    case.add("b");
+    case.surroundings.pass(MS * 100);
+    let refused = [Refusal::Overloaded, Refusal::TooLate].map(PeerResponse::Refused);
+    assert_eq!(case.run(&PutOutcome::Stored), (refused.to_vec(), 0));
+}
+
+#[test]
+fn a_context_from_the_far_future_is_rejected() {
+    let mut case = Case::new();
+    case.submit(SiblingSet::from(&record(3_600_000)).context(&key("cart")), Some("a"));
+    assert_eq!(case.responses(), [PeerResponse::Refused(Refusal::TooFarAhead)]);
+}
+
+#[test]
+fn a_dot_is_above_the_write_floor_and_its_set_covers_what_was_purged() {
+    let mut case = Case::new();
+    case.status.write_floor = Timestamp::from_wall_ms(START_MS + 9);
+    case.status.purge_horizon = Timestamp::from_wall_ms(START_MS + 7);
+    case.add("a");
+    case.responses();
+    assert!(case.set().version().timestamp > case.status.write_floor);
+    let stored = case.stored.unwrap();
+    assert!(stored.includes(&record(6)) && !stored.includes(&record(8)));
+}

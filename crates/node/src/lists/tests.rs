@@ -1,7 +1,9 @@
+use quorate_record::{CausalContext, Record, SiblingSet};
+
 use super::*;
 use crate::{
     Limits,
-    testing::{START_MS, Surroundings, id, key, version},
+    testing::{START_MS, Surroundings, id, key, record, version},
 };
 
 fn listed(name: &str, at: u64) -> KeyListEntry {
@@ -46,6 +48,39 @@ fn the_greatest_record_of_each_key_decides() {
     ]);
     assert_eq!(found.keys, [(key("b"), version(3))]);
     assert!(found.is_complete && found.next.is_none());
+}
+
+#[test]
+fn a_key_whose_sibling_sets_differ_is_read_from_its_owners() {
+    // The delete has not seen the value.
+    let [live, deleted] =
+        [("n1", record(1)), ("n2", Record::tombstone(version(2)))].map(|(node, mut record)| {
+            let mut set = SiblingSet::default();
+            record.version.writer.node = id(node);
+            set.write(&CausalContext::default(), record);
+            set.to_record()
+        });
+    let entry = |set: &Record| {
+        KeyListEntry::new(key("a"), set.version, (!set.is_tombstone()).then(|| set.name()), None)
+    };
+    for is_readable in [true, false] {
+        let (mut surroundings, mut lists) = (Surroundings::new(2), Lists::default());
+        let cx = &mut surroundings.context();
+        lists.start(7, ListRequest::new(Bytes::new(), 2, Duration::from_secs(1)), cx);
+        let list = *lists.open.keys().next().unwrap();
+        lists.answered(list, id("n1"), true, page(vec![entry(&live)], false), cx);
+        lists.answered(list, id("n2"), true, page(vec![entry(&deleted)], false), cx);
+        lists.key_read(list, 0, Some(PeerResponse::Found(Some(live.clone()))), cx);
+        lists.key_read(
+            list,
+            0,
+            is_readable.then(|| PeerResponse::Found(Some(deleted.clone()))),
+            cx,
+        );
+        let Some((7, Reply::Listed(found))) = surroundings.replies().pop() else { panic!() };
+        assert_eq!(found.keys, [(key("a"), live.version)]);
+        assert_eq!((found.is_complete, found.is_overloaded), (is_readable, !is_readable));
+    }
 }
 
 #[test]

@@ -28,9 +28,10 @@ impl History {
         self.latest.iter().copied().fold(self.base, Version::max)
     }
 
-    pub(super) fn covers(&self, mut version: Version) -> bool {
-        planted!(PlainVersionsAreDots, version = version.to_dot());
-        version <= self.base || self.find(version).is_ok_and(|at| version <= self.latest[at])
+    pub(super) fn covers(&self, version: Version) -> bool {
+        let mut dot = version;
+        planted!(PlainVersionsAreDots, dot = version.to_dot());
+        version <= self.base || self.find(dot).is_ok_and(|at| version <= self.latest[at])
     }
 
     pub(super) fn add(&mut self, dot: Version) {

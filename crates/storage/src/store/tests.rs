@@ -16,6 +16,7 @@ mod damage;
 mod expiries;
 mod list;
 mod promises;
+mod siblings;
 mod snapshots;
 mod tombstones;
 

@@ -1,4 +1,5 @@
-use quorate_record::{NodeId, Writer};
+use quorate_node::{SiblingOverflow, SiblingWrite};
+use quorate_record::{CausalContext, MediaType, NodeId, Writer};
 
 use super::*;
 
@@ -173,5 +174,30 @@ fn what_later_versions_add_is_unknown_or_skipped() {
             PeerMessage::Request { body: PeerRequest::Unknown, .. }
                 | PeerMessage::Response { body: PeerResponse::Unknown, .. }
         ));
+    }
+}
+
+#[test]
+fn the_messages_of_writes_with_a_context_have_fixed_bytes() {
+    let (key, timeout) = (Key::new("c").unwrap(), Duration::from_millis(6));
+    let mut write = SiblingWrite::new(key, CausalContext::default(), Some("v".into()), timeout);
+    write.media_type = MediaType::new("a/b");
+    let body = PeerRequest::Issue(Box::new(write));
+    let request = PeerMessage::Request { id: 7, time_left: Duration::ZERO, body };
+    let response =
+        |body| PeerMessage::Response { id: 7, fence: 2, format: WireFormat::Tagged, body };
+    let issued = response(PeerResponse::Issued(Record::tombstone(version(5))));
+    let overflow = response(PeerResponse::TooManySiblings(SiblingOverflow::new(1, 2, 3)));
+    for (message, header_bytes, expected) in [
+        (request, 17, "0b00 010063 040000006e6f6e65 010100000076 0103000000612f62 06000000"),
+        (issued, 13, "0d00 13 0500000000000000 0100000000000000 026e31 00 00"),
+        (overflow, 13, "0e00 01000000 02000000 03000000"),
+    ] {
+        let bytes = encoded(&message);
+        let hex: String = bytes[header_bytes..].iter().map(|byte| format!("{byte:02x}")).collect();
+        assert_eq!(hex, expected.replace(' ', ""));
+        assert_eq!(decode(&bytes), Some(Ok(message)));
+        (1..bytes.len())
+            .for_each(|len| assert!(matches!(decode(&bytes.slice(..len)), Some(Err(_)))));
     }
 }
