@@ -228,7 +228,7 @@ paths:
         - {name: Last-Event-ID, in: header, description: Resume after the event with this id. It takes precedence over `after`., schema: {type: string, maxLength: 4096}}
       responses:
         "200":
-          description: An endless stream of server-sent events. The data of a change has `key` or `key_base64`, `version`, `deleted`, and optionally `expires_ms` and `order`. A `position` event only has an id, and `gone` ends the stream.
+          description: An endless stream of server-sent events. The data of a change has `key` or `key_base64`, `version`, `deleted`, and optionally `expires_ms`, `order` and `siblings`. A `position` event only has an id, and `gone` ends the stream.
           content:
             text/event-stream: {schema: {type: string}}
         "400": {$ref: "#/components/responses/BadRequest"}

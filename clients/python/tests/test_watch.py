@@ -132,6 +132,13 @@ def test_a_value_that_is_stored_again_is_news_only_if_it_undoes_another_change(*
     assert delivered == [version(1), version(4), version(1)]
 
 
+def test_a_key_with_siblings_is_news_unless_its_order_is_older() -> None:
+    versions = _changes.Versions(tracks_existing=True)
+    merged = data("k", 1, order=version(3), siblings=True)
+    events = [data("k", 3, deleted=True, siblings=True), merged, merged, data("k", 2, siblings=True)]
+    assert [news.kind for event in events if (news := versions.changed(event))] == ["deleted", "put", "put"]
+
+
 def test_a_listing_overrides_earlier_events() -> None:
     versions = _changes.Versions(tracks_existing=True)
     versions.changed(data("restored", 5))

@@ -80,21 +80,22 @@ class Versions:
             fields = json.loads(data)
             key, version, is_deleted = key_field(fields, "key"), fields["version"], fields["deleted"]
             rank = _Rank.of(version, _DELETED if is_deleted else _PUT, fields.get("order"))
-            expires_ms = fields.get("expires_ms")
+            expires_ms, has_siblings = fields.get("expires_ms"), fields.get("siblings") is True
             expires = None if expires_ms is None else _EPOCH + timedelta(milliseconds=min(expires_ms, _LAST_MS))
         except (ValueError, KeyError, TypeError, AttributeError, OverflowError, RecursionError) as error:
             raise BadAnswerError("an event is not a valid change") from error
         if not key or not isinstance(is_deleted, bool):
             raise BadAnswerError("an event is not a valid change")
         delivered = self._existing[key][0] if key in self._existing else self._recent.get(key, self._older.get(key))
-        if delivered is not None and delivered >= rank:
+        # Merging changes a key with siblings without changing its order or its newest value.
+        if delivered is not None and (delivered[:3] > rank[:3] if has_siblings else delivered >= rank):
             return None
         if is_deleted:
             self._existing.pop(key, None)
         elif self._tracks_existing:
             self._existing[key] = (rank, expires_ms)
         self._remember(key, rank)
-        if delivered is not None and (delivered.version, delivered.kind) == (version, rank.kind):
+        if delivered is not None and not has_siblings and (delivered.version, delivered.kind) == (version, rank.kind):
             return None
         return WatchEvent(kind="deleted" if is_deleted else "put", key=key, version=version, expires=expires)
 

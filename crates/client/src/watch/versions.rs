@@ -59,7 +59,13 @@ impl Versions {
         let FeedChange { key, version, order, is_deleted, expires_ms } = change;
         let kind = if is_deleted { Kind::Deleted } else { Kind::Put };
         let (previous, last) = (self.delivered(&key), Delivered { order, kind, version });
-        if previous.is_some_and(|it| (it.order, it.kind) >= (order, kind)) {
+        // Merging changes a sibling set without changing its order or its newest value.
+        let has_siblings = order.is_dot();
+        let is_known = |it: Delivered| match has_siblings {
+            true => it.order > order,
+            false => (it.order, it.kind) >= (order, kind),
+        };
+        if previous.is_some_and(is_known) {
             return None;
         }
         // The key may share a large buffer, which the tables must not keep alive.
@@ -70,7 +76,7 @@ impl Versions {
             None => {}
         }
         self.remember(key.clone(), last);
-        if previous.is_some_and(|it| (it.version, it.kind) == (version, kind)) {
+        if !has_siblings && previous.is_some_and(|it| (it.version, it.kind) == (version, kind)) {
             return None;
         }
         Some(match is_deleted {
@@ -187,6 +193,15 @@ mod tests {
             assert_eq!(versions.changed(again(5)), Some(undone));
             assert_eq!(versions.changed(put("k", 4)), None);
         }
+    }
+
+    #[test]
+    fn a_sibling_set_with_the_latest_order_is_always_news() {
+        let mut versions = Versions::new(true);
+        let set = |ms| FeedChange { order: version(ms).to_dot(), ..put("k", 1) };
+        assert!(versions.changed(FeedChange { is_deleted: true, ..set(3) }).is_some());
+        assert!(versions.changed(set(3)).is_some() && versions.changed(set(3)).is_some());
+        assert_eq!(versions.changed(set(2)), None);
     }
 
     #[test]

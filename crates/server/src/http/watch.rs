@@ -52,6 +52,9 @@ struct ShownChange {
     deleted: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     expires_ms: Option<u64>,
+    /// Whether a later event with the same order may report another change.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    siblings: bool,
 }
 
 pub(super) async fn call(service: &Service, parts: &Parts) -> Result<Answer, Problem> {
@@ -141,6 +144,7 @@ fn write_batch(batch: &ChangeBatch, out: &mut Vec<u8>) {
             order: (change.order != change.version).then(|| change.order.to_string()),
             deleted: change.is_deleted,
             expires_ms: change.expires_ms,
+            siblings: change.order.is_dot(),
         };
         out.extend(b"data: ");
         serde_json::to_writer(&mut *out, &shown).expect("the fields have string names");
