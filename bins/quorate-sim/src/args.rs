@@ -67,6 +67,9 @@ pub(crate) enum Command {
         /// Add clients that watch prefixes.
         #[arg(long)]
         watchers: bool,
+        /// Add clients that write with contexts, and for a third of the seeds also clients that watch prefixes.
+        #[arg(long, conflicts_with = "watchers")]
+        siblings: bool,
         /// A half-open range of seeds, such as 0..100.
         #[arg(long, value_parser = parse_seeds, default_value = "0..100")]
         seeds: Range<u64>,

@@ -76,8 +76,9 @@ fn dispatch(command: Command) -> Result<bool> {
             }
             Ok(true)
         }
-        Command::Layouts { seeds, jobs, mix, log, watchers } => {
+        Command::Layouts { seeds, jobs, mix, log, watchers, siblings } => {
             Ok(layouts::run(seeds, mix, jobs.get().into(), |seed| match watchers {
+                _ if siblings => quorate_simulator::run_elastic_with_siblings(seed, log),
                 true => quorate_simulator::run_elastic_watched(seed, log),
                 false => quorate_simulator::run_elastic(seed, log),
             }))

@@ -3,7 +3,7 @@
 use quorate_node::{
     Command, PeerMessage, PeerRequest, PeerResponse, PutOutcome, Reply, RequestOptions,
 };
-use quorate_record::{Key, Record};
+use quorate_record::{Key, Record, SiblingSet};
 
 pub(crate) fn describe_command(command: &Command) -> String {
     let action = match command {
@@ -22,6 +22,8 @@ pub(crate) fn describe_command(command: &Command) -> String {
                 Some(value) => format!("put {key} ({} bytes)", value.len()),
                 None => format!("delete {key}"),
             };
+            let action = action
+                + &option("after", write.context.as_ref().map(|it| it.version().to_string()));
             action + &option("if", write.condition.as_ref()) + &option("expiry", write.expiry)
         }
         other => return format!("{other:?}"),
@@ -72,6 +74,11 @@ pub(crate) fn describe_key(key: &Key) -> String {
 
 pub(crate) fn describe_record(record: &Record) -> String {
     match &record.value {
+        Some(_) if record.is_sibling_set() => {
+            let set = SiblingSet::from(record);
+            let values: Vec<_> = set.siblings().map(|sibling| sibling.value).collect();
+            format!("{} {values:?}", record.version)
+        }
         Some(value) => format!("{} ({} bytes)", record.version, value.len()),
         None => format!("{} (deleted)", record.version),
     }
@@ -89,6 +96,9 @@ fn describe_body(body: &PeerRequest) -> String {
             let known = known.map_or(String::new(), |known| format!(" unless {}", known.version));
             format!("get {}{hints}{known}", describe_key(key))
         }
+        PeerRequest::Issue(write) => {
+            format!("issue {} {:?}", describe_key(&write.key), write.value)
+        }
         PeerRequest::Merge { records } => format!("merge {}", describe_records(records)),
         PeerRequest::Digests { spans } => format!("digests of {} spans", spans.len()),
         PeerRequest::Overview { .. } => "overview".to_owned(),
@@ -105,6 +115,7 @@ fn describe_response(body: &PeerResponse) -> String {
     match body {
         PeerResponse::Pong { .. } => "pong".to_owned(),
         PeerResponse::Put(outcome) => describe_outcome(outcome),
+        PeerResponse::Issued(record) => format!("issued {}", describe_record(record)),
         PeerResponse::Found(None) => "found nothing".to_owned(),
         PeerResponse::Found(Some(record)) => format!("found {}", describe_record(record)),
         PeerResponse::Merged(outcomes) => {

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use self::{clients::Clients, faults::Faults, operator::Operator};
 pub use self::{mix::ElasticMix, restores::run_restore};
-use crate::{Random, World, limits, name, watchers::Watchers};
+use crate::{Random, Settings, World, carts::Carts, limits, name, watchers::Watchers};
 
 /// The number of machines, including those that are not members of the cluster.
 const MACHINES: usize = 6;
@@ -45,16 +45,24 @@ pub struct ElasticReport {
 /// Runs a cluster of three to six nodes through changes of its layout. Consecutive seeds stress different rules.
 #[must_use]
 pub fn run_elastic(seed: u64, is_logged: bool) -> (ElasticReport, World) {
-    run(seed, is_logged, false)
+    run(seed, is_logged, Settings::default())
 }
 
 /// Like [`run_elastic`], with clients that watch prefixes.
 #[must_use]
 pub fn run_elastic_watched(seed: u64, is_logged: bool) -> (ElasticReport, World) {
-    run(seed, is_logged, true)
+    run(seed, is_logged, Settings { has_watchers: true, ..Settings::default() })
 }
 
-fn run(seed: u64, is_logged: bool, has_watchers: bool) -> (ElasticReport, World) {
+/// Like [`run_elastic`], with clients that write with contexts. A third of the seeds also has clients that watch prefixes.
+#[must_use]
+pub fn run_elastic_with_siblings(seed: u64, is_logged: bool) -> (ElasticReport, World) {
+    let has_watchers = Random::stream(seed, "watchers").below(3) == 0;
+    run(seed, is_logged, Settings { has_watchers, has_siblings: true, ..Settings::default() })
+}
+
+fn run(seed: u64, is_logged: bool, settings: Settings) -> (ElasticReport, World) {
+    let Settings { has_watchers, has_siblings, .. } = settings;
     let mix = ElasticMix::of(seed);
     let mut random = Random::stream(seed, "elastic");
     let mut world = World::before_start(mix.options(seed, &mut random));
@@ -78,6 +86,9 @@ fn run(seed: u64, is_logged: bool, has_watchers: bool) -> (ElasticReport, World)
     settle(&mut world, &mut clients);
 
     clients.watchers = watchers.unwrap_or_default();
+    if has_siblings {
+        clients.carts = Carts::new(seed, &world);
+    }
     let (mut faults, mut operator) =
         (Faults::begin(seed, mix, &mut world), Operator::new(seed, mix));
     for _ in 0..STEPS {
@@ -89,6 +100,7 @@ fn run(seed: u64, is_logged: bool, has_watchers: bool) -> (ElasticReport, World)
         clients.step(&mut world);
         run_for(&mut world, &mut clients, STEP);
     }
+    clients.carts.stop();
     let (over_at, lost_disks) = (faults.over_at(), faults.end(&mut world));
     if has_watchers {
         (0..STEPS).for_each(|_| run_for(&mut world, &mut clients, STEP));
@@ -111,6 +123,7 @@ fn run(seed: u64, is_logged: bool, has_watchers: bool) -> (ElasticReport, World)
 /// Advances time by `span`, then checks the replies and the nodes' states.
 fn run_for(world: &mut World, clients: &mut Clients, span: Duration) {
     clients.watchers.act(world);
+    clients.carts.act(world);
     world.run_for(span);
     clients.take_results(world);
     audit::check(world, clients);

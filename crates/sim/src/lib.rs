@@ -38,6 +38,7 @@
 
 #[cfg(feature = "planted-bugs")]
 pub mod bugs;
+mod carts;
 pub mod check;
 mod clock;
 mod compat;
@@ -73,7 +74,10 @@ mod world;
 
 pub use compat::*;
 pub use coverage::Coverage;
-pub use elastic::{ElasticMix, ElasticReport, run_elastic, run_elastic_watched, run_restore};
+pub use elastic::{
+    ElasticMix, ElasticReport, run_elastic, run_elastic_watched, run_elastic_with_siblings,
+    run_restore,
+};
 pub use fault::{Family, Fault};
 pub use limits::capacity_names;
 pub use liveness::{run_liveness, run_liveness_with};

@@ -14,6 +14,9 @@ const SHRUNK: f64 = 0.5;
 const OF_WATCHES: [Capacity; 4] =
     [Capacity::WatchStreams, Capacity::LogReads, Capacity::ChangesPerPage, Capacity::RecentChanges];
 
+/// The capacity of writes with a context, which has its own random stream for the same reason.
+const OF_SIBLINGS: Capacity = Capacity::SiblingWrites;
+
 /// The coverage names of the node's capacities, followed by those of the store.
 static NAMES: LazyLock<Vec<String>> = LazyLock::new(|| {
     let of_node = Capacity::ALL.iter().map(|capacity| format!("full: {capacity:?}"));
@@ -30,8 +33,13 @@ pub(crate) fn shrink_capacities(seed: u64, world: &mut World) {
     let mut random = Random::stream(seed, "capacities");
     world.config.has_slow_sweeps = true;
     let mut of_watches = Random::stream(seed, "watch capacities");
+    let mut of_siblings = Random::stream(seed, "sibling capacities");
     for &capacity in Capacity::ALL {
-        let random = if OF_WATCHES.contains(&capacity) { &mut of_watches } else { &mut random };
+        let random = match capacity {
+            OF_SIBLINGS => &mut of_siblings,
+            _ if OF_WATCHES.contains(&capacity) => &mut of_watches,
+            _ => &mut random,
+        };
         if let Some(limit) = draw(&format!("{capacity:?}"), capacity.minimum(), random) {
             world.config.limits.set(capacity, limit);
         }

@@ -525,6 +525,30 @@ impl Profile {
                     &[LATE, FEATURES, &[(Fault::Kill, 0.0, 8.0), (Fault::PowerLoss, 0.0, 8.0)]].concat(),
                 )
             },
+            Self {
+                nodes: &[3, 3, 4, 5, 5],
+                keys: 2..=8,
+                operations: 200..=500,
+                forgets: true,
+                rot: 0.1,
+                ..Self::of(
+                    "siblings",
+                    "writes with contexts among plain, conditional and expiring writes, under all faults and with lost disks",
+                    &[&every[..], &[LOSS]].concat(),
+                )
+            },
+            Self {
+                nodes: &[3, 4, 5],
+                keys: 2..=8,
+                operations: 200..=500,
+                forgets: true,
+                swarm: 0.7,
+                ..Self::of(
+                    "carts",
+                    "writes with contexts under partitions and crashes, with small limits and prefix watches",
+                    &[NETWORK, PARTITION, PROCESS],
+                )
+            },
         ]
     }
 
@@ -544,6 +568,13 @@ impl Profile {
             "queues" | "tables" => Settings { has_small_limits: true, ..default },
             "watches" => Settings { has_watchers: true, has_small_limits: true, ..default },
             "positions" => Settings { has_watchers: true, ..default },
+            "siblings" => Settings { has_siblings: true, ..default },
+            "carts" => Settings {
+                has_siblings: true,
+                has_watchers: true,
+                has_small_limits: true,
+                ..default
+            },
             _ => default,
         }
     }

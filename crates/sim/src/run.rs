@@ -6,11 +6,12 @@ use std::{
 };
 
 use quorate_planted::Armed;
-use quorate_quorum::Repair;
+use quorate_quorum::{Quorum, Repair};
 use quorate_record::{Key, NodeId, Record, Version};
 
 use crate::{
     Coverage, Fault, Loss, Random, Scenario, Settings, Told, World,
+    carts::{Carts, Tolerance, is_cart},
     check::{self, Last, Violation},
     describe::{describe_key, describe_record},
     expiries::{ClockHistory, LONGEST_TTL_MS},
@@ -92,6 +93,7 @@ pub(crate) struct Run {
     workload: Workload,
     operator: Operator,
     watchers: Watchers,
+    carts: Carts,
     has_small_limits: bool,
     /// The time at which all replicas were found to have converged.
     settled_us: Option<u64>,
@@ -143,6 +145,10 @@ impl Run {
             operator: Operator::new(scenario, settings),
             has_small_limits: settings.has_small_limits,
             scenario: scenario.clone(),
+            carts: match settings.has_siblings {
+                true => Carts::new(scenario.seed, &world),
+                false => Carts::default(),
+            },
             world,
             nemesis,
             workload,
@@ -162,6 +168,7 @@ impl Run {
                 self.workload.next_us(),
                 self.operator.next_us(),
                 self.watchers.next_us(),
+                self.carts.next_us(),
             ];
             let Some(next_us) = next.into_iter().flatten().min() else { break };
             if self.nemesis.next_us() == Some(next_us) {
@@ -176,11 +183,15 @@ impl Run {
             } else if self.watchers.next_us() == Some(next_us) {
                 self.world.run_until_us(next_us);
                 self.watchers.act(&mut self.world);
+            } else if self.carts.next_us() == Some(next_us) {
+                self.world.run_until_us(next_us);
+                self.carts.act(&mut self.world);
             } else {
                 self.world.step();
             }
             self.deliver_results();
         }
+        self.carts.stop();
     }
 
     /// Disables all injection sites for rare behavior, and adds their hit counts to the coverage.
@@ -194,6 +205,7 @@ impl Run {
         for result in self.world.take_results() {
             if !self.operator.take_result(&result, &mut self.world)
                 && !self.watchers.take_result(&result, &mut self.world)
+                && self.carts.take_result(&result, &mut self.world).is_none()
             {
                 self.workload.take_result(&result, &mut self.world);
             }
@@ -283,9 +295,11 @@ impl Run {
         // If a replica has permanently lost its newest record, every exchange in either direction offers it an older
         // one, which it rejects.
         let in_vain = self.lost_for_good(&self.dumps()).len() * 8 * QUIET_ROUNDS;
-        // Owners purge a record at different times. Until the last one has, it offers the record to the others.
+        // Owners purge a record at different times. Until the last one has, it offers the record to the others. If that
+        // is an expired value, they make it a tombstone, which moves like a rewritten record and is purged in turn.
         let may_be_purged = self.may_be_purged();
-        let purged = versions.values().filter(|record| may_be_purged(record)).count();
+        let purged = versions.values().filter(|record| may_be_purged(record));
+        let purged: usize = purged.map(|record| if record.is_tombstone() { 1 } else { 3 }).sum();
         if moved > ((in_vain + 2 * rewritten + purged) * self.world.nodes()) as u64 {
             let what = format!("anti-entropy moves {moved} records between equal replicas");
             self.world.breaks(format!("[settled] {what}"));
@@ -446,9 +460,11 @@ impl Run {
         if !self.has_small_limits {
             self.workload.check_polls(&mut self.world);
         }
+        let tolerance = self.tolerance();
+        self.carts.judge(tolerance, &mut self.world);
         let dumps = self.dumps();
         let mut last: BTreeMap<Key, Last> = BTreeMap::new();
-        for (key, record) in dumps.values().flatten() {
+        for (key, record) in dumps.values().flatten().filter(|(key, _)| !is_cart(key)) {
             let value = self.workload.value_of(key, record);
             let held = Last { version: record.version, value };
             let known = last.entry(key.clone()).or_insert(held);
@@ -497,6 +513,17 @@ impl Run {
         let (swapped, swap_tables) = self.workload.swaps.judge(&self.clocks, self.world.coverage());
         let violations = violations.chain(swapped).collect();
         self.report(violations, tables.into_values().chain(swap_tables).collect())
+    }
+
+    fn tolerance(&self) -> Tolerance {
+        let Scenario { owners, rotten, .. } = self.scenario;
+        let lost = rotten + usize::from(self.scenario.loses_disks());
+        match (rotten, lost) {
+            (0, 0) => Tolerance::AllWrites,
+            (0, _) => Tolerance::Majorities,
+            _ if lost < Quorum::majority(owners) => Tolerance::MajoritiesInTheEnd,
+            _ => Tolerance::Nothing,
+        }
     }
 
     /// Builds the report. `violations` are added to those that the world has detected.

@@ -20,6 +20,8 @@ pub struct Settings {
     pub stresses_polls: bool,
     /// Whether clients watch prefixes.
     pub has_watchers: bool,
+    /// Whether further clients write with contexts, among other writes of the same keys.
+    pub has_siblings: bool,
 }
 
 /// Which nodes use the fast path for plain reads and writes.
@@ -44,6 +46,7 @@ impl Default for Settings {
             has_small_limits: false,
             stresses_polls: false,
             has_watchers: false,
+            has_siblings: false,
         }
     }
 }

@@ -48,6 +48,8 @@ struct Watcher {
     before: BTreeMap<Key, Version>,
     /// The reported versions of each key, and whether they are deletes.
     told: BTreeMap<Key, BTreeSet<(Version, bool)>>,
+    /// The last change of each key among those with the greatest order. A sibling set can change without a new order.
+    last: BTreeMap<Key, KeyChange>,
 }
 
 impl Watchers {
@@ -60,8 +62,8 @@ impl Watchers {
             let mut command = WatchCommand::new(prefix.into());
             command.options.timeout = Some(TIMEOUT);
             let (node, next_us) = (random.index(world.nodes()), Some(random.below(1_000_000)));
-            let (before, told) = (BTreeMap::new(), BTreeMap::new());
-            Watcher { random, command, node, request: None, next_us, before, told }
+            let (before, told, last) = Default::default();
+            Watcher { random, command, node, request: None, next_us, before, told, last }
         };
         let watchers = PREFIXES.into_iter().enumerate().map(watcher).collect();
         let is_retained = retention > Duration::from_secs(300);
@@ -110,6 +112,7 @@ impl Watchers {
             Ok(Reply::Changes(batch)) => {
                 if watcher.command.after.is_none() {
                     (watcher.before, watcher.told) = (world.newest_versions(), BTreeMap::new());
+                    watcher.last.clear();
                 }
                 batch.changes.iter().for_each(|change| watcher.note(change, world));
                 watcher.command.continue_after(batch);
@@ -191,6 +194,9 @@ impl Watcher {
             world.breaks_about(key, format!("[told] {key} is reported outside of its prefix"));
         }
         self.told.entry(key.clone()).or_default().insert((*version, *is_deleted));
+        if self.last.get(key).is_none_or(|last| last.order <= change.order) {
+            self.last.insert(key.clone(), change.clone());
+        }
     }
 
     /// A change since the start of the watch that has not been reported: the record that the owners hold, or else the last
@@ -205,11 +211,22 @@ impl Watcher {
                 Some(record) => {
                     let is_deleted = record.is_tombstone();
                     let last = if is_deleted { record.version } else { record.name() };
-                    (!told.any(|it| *it == (last, is_deleted))).then_some(last)
+                    let is_outdated = |it: &KeyChange| {
+                        it.order == record.version
+                            && (it.version, it.is_deleted) != (last, is_deleted)
+                    };
+                    let is_told = told.any(|it| *it == (last, is_deleted))
+                        && !(record.is_sibling_set()
+                            && self.last.get(&key).is_some_and(is_outdated));
+                    (!is_told).then_some(last)
                 }
                 None => {
                     let last = world.last_acknowledged(&key).filter(is_new);
-                    last.filter(|last| !told.any(|(version, _)| version >= last))
+                    // The version of a sibling set can be greater than those of its values.
+                    let order = self.last.get(&key).map(|it| it.order).filter(Version::is_dot);
+                    last.filter(|last| {
+                        !told.any(|(version, _)| version >= last) && order < Some(*last)
+                    })
                 }
             };
             missed.map(|version| (key, version))

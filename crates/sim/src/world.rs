@@ -13,6 +13,7 @@ mod handshakes;
 pub(crate) mod layouts;
 mod nodes;
 mod owed;
+mod plain_writes;
 mod promises;
 mod purges;
 mod startup;
@@ -41,7 +42,7 @@ use self::{
     purges::Purges,
     startup::ClusterConfig,
 };
-pub(crate) use self::{clocks::CATCH_UP, wires::HoldsBack};
+pub(crate) use self::{clocks::CATCH_UP, plain_writes::PlainWrite, wires::HoldsBack};
 use crate::{
     Coverage, FileOptions, NetworkOptions, Random, Trace,
     machine::Machine,
@@ -121,6 +122,7 @@ pub struct World {
     broken: Vec<String>,
     pub(crate) broken_keys: BTreeSet<Key>,
     purges: Purges,
+    plain_writes: BTreeMap<Key, BTreeMap<Version, PlainWrite>>,
     /// Requests between nodes that match this filter stay in the network until the filter changes.
     pub(crate) holds_back: Option<HoldsBack>,
     /// Whether the network never duplicates a request to store a client's write. Atomic requests rely on that (decision
@@ -181,6 +183,7 @@ impl World {
             broken: Vec::new(),
             broken_keys: BTreeSet::new(),
             purges: Purges::default(),
+            plain_writes: BTreeMap::new(),
             holds_back: None,
             writes_arrive_once: false,
             at_this_time: 0,

@@ -6,7 +6,7 @@ use quorate_quorum::Quorum;
 use quorate_record::{Key, Version};
 
 use super::{Clients, MACHINES, clients::is_atomic};
-use crate::{World, name};
+use crate::{World, carts::is_cart, name};
 
 /// Checks the invariants that must hold at every moment.
 pub(super) fn check(world: &mut World, clients: &Clients) {
@@ -108,7 +108,11 @@ pub(super) fn unsettled(world: &World, clients: &Clients) -> Option<String> {
     }
     clients.keys().find_map(|key| {
         let owners = world.owners_of(&key).into_iter();
-        let held: BTreeSet<_> = owners.map(|owner| world.version(owner, &key)).collect();
+        // Sibling sets with the same version can differ.
+        let content =
+            |owner| is_cart(&key).then(|| Some(world.record(owner, &key)?.content_hash()));
+        let held: BTreeSet<_> =
+            owners.map(|owner| (world.version(owner, &key), content(owner))).collect();
         (held.len() > 1).then(|| format!("[converged] owners differ in {key}: {held:?}"))
     })
 }

@@ -9,7 +9,10 @@ use quorate_record::{Key, Version};
 
 use super::{ElasticMix, MACHINES, happens};
 use crate::{
-    CommandResult, Deadline, Fault, Profile, Random, Scenario, World, swaps::Swaps, value::Values,
+    CommandResult, Deadline, Fault, Profile, Random, Scenario, World,
+    carts::{Carts, Tolerance},
+    swaps::Swaps,
+    value::Values,
     watchers::Watchers,
 };
 
@@ -28,6 +31,7 @@ pub(super) struct Clients {
     pub(super) swaps: Swaps,
     pub(super) values: Values,
     pub(super) watchers: Watchers,
+    pub(super) carts: Carts,
     succeeded: u64,
     failed: u64,
 }
@@ -81,6 +85,7 @@ impl Clients {
             swaps: Swaps::new(&scenario),
             values: Values::default(),
             watchers: Watchers::default(),
+            carts: Carts::default(),
             succeeded: 0,
             failed: 0,
         }
@@ -97,11 +102,15 @@ impl Clients {
     }
 
     pub(super) fn keys(&self) -> impl Iterator<Item = Key> {
-        self.acknowledged.keys().cloned().chain(Self::atomic_keys())
+        self.acknowledged
+            .keys()
+            .cloned()
+            .chain(Self::atomic_keys())
+            .chain(self.carts.keys().cloned())
     }
 
     pub(super) fn are_answered(&self) -> bool {
-        self.open.is_empty() && self.swaps.are_answered()
+        self.open.is_empty() && self.swaps.are_answered() && self.carts.are_answered()
     }
 
     /// How many requests have succeeded, and how many failed.
@@ -197,7 +206,10 @@ impl Clients {
             }
             let has_succeeded = match self.swaps.take_result(&result, world, &self.values) {
                 Some((_, has_succeeded)) => has_succeeded,
-                None => self.check_result(&result, world),
+                None => match self.carts.take_result(&result, world) {
+                    Some(has_succeeded) => has_succeeded,
+                    None => self.check_result(&result, world),
+                },
             };
             *(if has_succeeded { &mut self.succeeded } else { &mut self.failed }) += 1;
         }
@@ -249,6 +261,12 @@ impl Clients {
         let (violations, tables) = self.swaps.judge(&world.clock_history(), world.coverage());
         tables.into_iter().for_each(|table| world.remark(|| table));
         violations.into_iter().for_each(|what| world.breaks(what));
+        // The final records are meaningful only if the cluster has converged.
+        if world.broken().is_empty() {
+            let tolerance =
+                if self.mix.loses_disks() { Tolerance::Majorities } else { Tolerance::AllWrites };
+            self.carts.judge(tolerance, world);
+        }
     }
 }
 

@@ -6,6 +6,7 @@ pub(crate) mod floors;
 pub(crate) mod machines;
 pub(crate) mod promises;
 pub(crate) mod purges;
+pub(crate) mod siblings;
 pub(crate) mod votes;
 
 use std::time::Duration;
@@ -202,6 +203,12 @@ mod tests {
             purges::horizon_rises_during_a_recovery,
             purges::old_copy_has_a_deleted_value,
             purges::writes_arrive_after_a_purge_round,
+            siblings::base_passes_a_lost_dot,
+            siblings::dots_follow_plain_writes,
+            siblings::greater_set_lacks_a_value,
+            siblings::issuer_forgets_a_dot,
+            siblings::old_copy_meets_a_new_set,
+            siblings::slow_write_follows_a_dot,
             votes::owner_forgets_an_ack,
             votes::purge_during_a_vote,
             votes::second_disk_is_lost,

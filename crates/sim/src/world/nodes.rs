@@ -66,6 +66,7 @@ impl World {
 
     fn execute(&mut self, node: usize, process: &mut Process, output: Output) {
         self.note_undelivered(node, &output);
+        self.note_plain_write(&output);
         match output {
             Output::Send { to, envelope } => {
                 let connection = self.number_of(to).and_then(|to| self.network.dialled(node, to));

@@ -3,11 +3,11 @@
 use quorate_node::{
     Envelope, Input, Output, PeerMessage, PeerRequest, PeerResponse, PutOutcome, StoreOp,
 };
-use quorate_record::{Key, NodeId, Version};
+use quorate_record::{Hint, Key, NodeId, Version};
 use quorate_storage::ReadError;
 
 use super::{World, name};
-use crate::machine::Machine;
+use crate::{carts::is_cart, machine::Machine, process::Process};
 
 impl World {
     /// Records a request to keep a hint.
@@ -68,6 +68,23 @@ impl World {
         {
             let node = name(node);
             let what = format!("[hints] {node} gives up {key} {owed}, which it owes to {target}");
+            self.breaks_about(key, what);
+        }
+    }
+
+    /// Checks that a hint for a key with siblings includes the acknowledged hint that it replaces.
+    pub(super) fn check_hint_merged(&mut self, node: usize, process: &Process, hint: &Hint) {
+        let Hint { target, key, record, .. } = hint;
+        let owed = self.machines[node].owes.get(&(*target, key.clone())).filter(|_| is_cart(key));
+        if let Some(owed) = owed
+            && let Ok(Some(held)) = process.hint_log().get(*target, key)
+            && held.record.version == *owed
+            && !record.includes(&held.record)
+        {
+            let what = format!(
+                "[hints] {} overwrites {key} {owed}, which it owes to {target}",
+                name(node)
+            );
             self.breaks_about(key, what);
         }
     }

@@ -77,6 +77,7 @@ impl World {
             StoreOp::Promise { key, version, .. } | StoreOp::AdoptPromise { key, version } => {
                 self.machines[node].promising.insert(id, (key.clone(), *version));
             }
+            StoreOp::PersistHint { hint } => self.check_hint_merged(node, process, hint),
             StoreOp::ForgetHint { target, key, version } => {
                 self.note_hint_forgotten(node, *target, key, *version);
             }

@@ -189,12 +189,13 @@ impl World {
     /// Sends a message over a connection.
     pub(super) fn transmit(&mut self, number: u64, way: Way, envelope: &Envelope) {
         let mut passages = self.network.send(number, way, self.now_us);
-        if self.writes_arrive_once
-            && matches!(
-                envelope.message,
-                PeerMessage::Request { body: PeerRequest::Put { .. }, .. }
-            )
-        {
+        let arrives_once = match &envelope.message {
+            PeerMessage::Request { body: PeerRequest::Put { .. }, .. } => self.writes_arrive_once,
+            // TCP never repeats a message, and this one is not idempotent.
+            PeerMessage::Request { body: PeerRequest::Issue(_), .. } => true,
+            _ => false,
+        };
+        if arrives_once {
             passages[1..].fill(None);
         }
         if passages[0].is_none() {

@@ -1,6 +1,6 @@
 //! Tests that clusters keep their guarantees while the layout changes.
 
-use quorate_simulator::{run_elastic, run_elastic_watched, run_restore};
+use quorate_simulator::{run_elastic, run_elastic_watched, run_elastic_with_siblings, run_restore};
 
 /// Two seeds of each mix; `quorate-sim layouts` runs more.
 #[test]
@@ -45,4 +45,16 @@ fn seeds_that_once_failed_are_silent() {
     ] {
         assert_eq!(run_elastic(seed, false).0.violations, [""; 0], "seed {seed}: {what}");
     }
+}
+
+/// `quorate-sim layouts --siblings` runs more seeds.
+#[test]
+fn siblings_are_kept_while_the_layout_changes() {
+    let mut reads = 0;
+    for seed in 0..4 {
+        let (report, mut world) = run_elastic_with_siblings(seed, false);
+        assert_eq!(report.violations, [""; 0], "seed {seed}");
+        reads += world.coverage().of("state: siblings read");
+    }
+    assert!(reads > 10, "{reads}");
 }

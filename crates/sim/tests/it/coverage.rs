@@ -48,5 +48,8 @@ fn seeds_reach_every_input_and_command() {
 
 #[test]
 fn seeds_reach_every_capacity() {
-    assert_eq!(missing(capacity_names().collect(), &["queues", "tables", "watches"]), [""; 0]);
+    assert_eq!(
+        missing(capacity_names().collect(), &["queues", "tables", "watches", "carts"]),
+        [""; 0]
+    );
 }
