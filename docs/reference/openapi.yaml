@@ -34,10 +34,12 @@ paths:
         - {$ref: "#/components/parameters/consistency"}
         - {$ref: "#/components/parameters/timeout_ms"}
         - {$ref: "#/components/parameters/wait_ms"}
+        - {$ref: "#/components/parameters/siblings"}
         - {$ref: "#/components/parameters/ifNoneMatch"}
         - {$ref: "#/components/parameters/ifMatch"}
       responses:
         "200": {$ref: "#/components/responses/Value"}
+        "300": {$ref: "#/components/responses/Siblings"}
         "304": {$ref: "#/components/responses/NotModified"}
         "400": {$ref: "#/components/responses/BadRequest"}
         "401": {$ref: "#/components/responses/Unauthorized"}
@@ -61,10 +63,12 @@ paths:
         - {$ref: "#/components/parameters/consistency"}
         - {$ref: "#/components/parameters/timeout_ms"}
         - {$ref: "#/components/parameters/wait_ms"}
+        - {$ref: "#/components/parameters/siblings"}
         - {$ref: "#/components/parameters/ifNoneMatch"}
         - {$ref: "#/components/parameters/ifMatch"}
       responses:
         "200": {$ref: "#/components/responses/Value"}
+        "300": {$ref: "#/components/responses/Siblings"}
         "304": {$ref: "#/components/responses/NotModified"}
         "400": {$ref: "#/components/responses/BadRequest"}
         "401": {$ref: "#/components/responses/Unauthorized"}
@@ -92,6 +96,8 @@ paths:
         - {$ref: "#/components/parameters/expires_ms"}
         - {$ref: "#/components/parameters/writeIfMatch"}
         - {$ref: "#/components/parameters/writeIfNoneMatch"}
+        - {$ref: "#/components/parameters/context"}
+        - {$ref: "#/components/parameters/writeSiblings"}
       requestBody:
         description: The value, from 0 to `max_value_bytes` bytes. Its `Content-Type` is stored with it.
         required: true
@@ -102,6 +108,7 @@ paths:
         "400": {$ref: "#/components/responses/BadRequest"}
         "401": {$ref: "#/components/responses/Unauthorized"}
         "403": {$ref: "#/components/responses/Forbidden"}
+        "409": {$ref: "#/components/responses/TooManySiblings"}
         "412": {$ref: "#/components/responses/ConditionFailed"}
         "413": {$ref: "#/components/responses/TooLarge"}
         "414": {$ref: "#/components/responses/TooLong"}
@@ -123,11 +130,14 @@ paths:
         - {$ref: "#/components/parameters/wait"}
         - {$ref: "#/components/parameters/writeIfMatch"}
         - {$ref: "#/components/parameters/writeIfNoneMatch"}
+        - {$ref: "#/components/parameters/context"}
+        - {$ref: "#/components/parameters/writeSiblings"}
       responses:
         "204": {$ref: "#/components/responses/Written"}
         "400": {$ref: "#/components/responses/BadRequest"}
         "401": {$ref: "#/components/responses/Unauthorized"}
         "403": {$ref: "#/components/responses/Forbidden"}
+        "409": {$ref: "#/components/responses/TooManySiblings"}
         "412": {$ref: "#/components/responses/ConditionFailed"}
         "413": {$ref: "#/components/responses/TooLarge"}
         "414": {$ref: "#/components/responses/TooLong"}
@@ -148,6 +158,7 @@ paths:
         - {$ref: "#/components/parameters/sloppy"}
         - {$ref: "#/components/parameters/consistency"}
         - {$ref: "#/components/parameters/timeout_ms"}
+        - {$ref: "#/components/parameters/siblings"}
       requestBody:
         required: true
         content:
@@ -838,6 +849,9 @@ components:
     wait_ms: {name: wait_ms, in: query, description: 'Long poll: wait up to this many milliseconds for the version to differ from `If-None-Match`.', schema: {type: integer, minimum: 1, maximum: 60000}}
     expires_ms: {name: expires_ms, in: query, description: "Instead of `ttl_ms`: when the value expires, in milliseconds since the Unix epoch; up to ten years ahead. A time in seconds is rejected.", schema: {type: integer, minimum: 100000000000}}
     ttl_ms: {name: ttl_ms, in: query, description: The time to live in milliseconds., schema: {type: integer, minimum: 1, maximum: 315360000000}}
+    siblings: {name: siblings, in: query, description: Read all values of a key and a context., schema: {$ref: "#/components/schemas/Flag"}}
+    writeSiblings: {name: siblings, in: query, description: 'Reject the write unless it has a `Quorate-Context`.', schema: {$ref: "#/components/schemas/Flag"}}
+    context: {name: Quorate-Context, in: header, description: 'Replace only the values that this context has seen. It cannot be combined with a condition or an expiry.', schema: {$ref: "#/components/schemas/Context"}}
     ifNoneMatch: {name: If-None-Match, in: header, description: '304 if the value has one of these ETags, which may be weak or unquoted.', schema: {type: string}}
     ifMatch: {name: If-Match, in: header, description: '412 if the value has none of these ETags. Quotes are optional; 400 if all are weak.', schema: {type: string}}
     writeIfMatch: {name: If-Match, in: header, description: 'Write only if the value has one of these ETags, or with `*` if the key has any value. Quotes are optional; 400 if all are weak.', schema: {type: string}}
@@ -846,6 +860,8 @@ components:
   headers:
     Version: {description: The version of the value., schema: {type: string, pattern: "^[0-9a-f]{16}-[A-Za-z0-9._-]{1,32}\\.[0-9a-f]+$"}}
     Expires: {description: 'The expiry time in Unix milliseconds, if the value has one.', schema: {type: integer}}
+    Context: {description: 'With `siblings=true`: the context for a write that replaces the values in this response.', schema: {$ref: "#/components/schemas/Context"}}
+    SiblingCount: {description: 'The number of values, if the key has several.', schema: {type: integer, minimum: 2}}
     Receipt: {description: 'The nodes that took part in the request: `w=2/3 acks=n1,n3 hinted=n2@n1 quorum=strict`.', schema: {type: string}}
 
   responses:
@@ -856,7 +872,26 @@ components:
         Quorate-Version: {$ref: "#/components/headers/Version"}
         Quorate-Receipt: {$ref: "#/components/headers/Receipt"}
         Quorate-Expires: {$ref: "#/components/headers/Expires"}
+        Quorate-Context: {$ref: "#/components/headers/Context"}
+        Quorate-Siblings: {$ref: "#/components/headers/SiblingCount"}
       content: {"*/*": {schema: {type: string, format: binary}}}
+    Siblings:
+      description: With `siblings=true`, the values of a key that has several.
+      headers:
+        ETag: {description: 'The version of the newest value, with quotes.', schema: {type: string}}
+        Quorate-Version: {$ref: "#/components/headers/Version"}
+        Quorate-Receipt: {$ref: "#/components/headers/Receipt"}
+        Quorate-Context: {$ref: "#/components/headers/Context"}
+        Quorate-Siblings: {$ref: "#/components/headers/SiblingCount"}
+      content:
+        application/json:
+          schema:
+            type: object
+            required: [siblings]
+            properties: {siblings: {$ref: "#/components/schemas/Siblings"}}
+    TooManySiblings:
+      description: A write with a context would leave too many values, or too many bytes of them. Nothing was written.
+      content: {application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}}
     NotModified:
       description: The value has one of the versions in `If-None-Match`.
       headers:
@@ -881,6 +916,8 @@ components:
       content: {application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}}
     NoValue:
       description: The key has no value on a read quorum of replicas.
+      headers:
+        Quorate-Context: {$ref: "#/components/headers/Context"}
       content: {application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}}
     Exists:
       description: A backup with this name already exists.
@@ -924,6 +961,19 @@ components:
   schemas:
     NodeId: {type: string, pattern: "^[A-Za-z0-9._-]{1,32}$"}
     Flag: {enum: ["true", "yes", "on", "1", "false", "no", "off", "0"]}
+    Context: {type: string, description: 'Opaque text from a read with `siblings=true`, or `none` for a client that has seen nothing.', pattern: "^[A-Za-z0-9_-]+$"}
+    Siblings:
+      description: The values of a key, newest first.
+      type: array
+      minItems: 2
+      items:
+        type: object
+        required: [version, value]
+        properties:
+          version: {type: string}
+          value: {type: string, contentEncoding: base64}
+          expires_ms: {type: integer}
+          content_type: {type: string}
     Replicas:
       description: A number up to `n`, or `one`, `quorum` or `all`.
       oneOf: [{type: integer, minimum: 1, maximum: 1024}, {enum: [one, quorum, all]}]
@@ -947,7 +997,7 @@ components:
         reason: {type: string, description: "`not_a_member` from a node that is not in the cluster."}
         members: {type: array, items: {type: string}, description: Addresses to use instead of a node that is not in the cluster.}
     Item:
-      description: Requires `key` or `key_base64`. A put also requires `value`, and may have `content_type` and either `ttl_ms` or `expires_ms`. Only writes may have conditions.
+      description: Requires `key` or `key_base64`. A put also requires `value`, and may have `content_type` and either `ttl_ms` or `expires_ms`. Only writes may have conditions or a context.
       type: object
       required: [op]
       additionalProperties: false
@@ -961,6 +1011,7 @@ components:
         expires_ms: {type: integer, minimum: 100000000000}
         ttl_ms: {type: integer, minimum: 1, maximum: 315360000000}
         content_type: {type: string, maxLength: 255}
+        context: {$ref: "#/components/schemas/Context"}
     Result:
       description: The status that a single request would have returned. A failed item also has the fields of an error response.
       type: object
@@ -971,6 +1022,9 @@ components:
         value: {type: string, contentEncoding: base64}
         expires_ms: {type: integer}
         content_type: {type: string}
+        sibling_count: {type: integer, minimum: 2}
+        context: {$ref: "#/components/schemas/Context"}
+        siblings: {$ref: "#/components/schemas/Siblings"}
     Page: {type: object, description: Diagnostic data. Later releases may add fields.}
     Cluster:
       type: object

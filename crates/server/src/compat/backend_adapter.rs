@@ -81,6 +81,10 @@ impl BackendAdapter {
     }
 
     fn read_request(&self, read: ReadCommand) -> Result<ClientRequest, Rejection> {
+        if read.siblings {
+            // A backend returns one record, and no context.
+            return Err(Rejection::NeedsUpgrade(Feature::Siblings));
+        }
         let rules = self.rules();
         Ok(ClientRequest {
             key: read.key,

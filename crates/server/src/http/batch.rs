@@ -12,9 +12,7 @@ use hyper::{
     header::{HeaderMap, HeaderValue, IF_MATCH, IF_NONE_MATCH},
     http::request::Parts,
 };
-use quorate_node::{
-    Command, ReadCommand, ReadReply, RequestOptions, Scope, WriteCommand, WriteReply,
-};
+use quorate_node::{Command, ReadCommand, ReadReply, Scope, WriteCommand, WriteReply};
 use quorate_runtime::{Budget, Held, Principal, Share};
 use serde::{
     Deserialize, Deserializer, Serialize,
@@ -28,9 +26,11 @@ use super::{
     body::Upload,
     conditions,
     failure::{self, Submitted, Success},
-    json, params,
+    json,
+    params::{self, KeyParams},
     problem::Problem,
     routes::{FREE_ANSWER_BYTES, Service, no_room},
+    siblings::{self, SiblingForm},
     trace, value,
 };
 
@@ -89,6 +89,7 @@ struct ItemForm {
     ttl_ms: Option<u64>,
     expires_ms: Option<u64>,
     content_type: Option<String>,
+    context: Option<String>,
 }
 
 #[derive(Clone, Copy, Deserialize, PartialEq, Eq)]
@@ -124,6 +125,12 @@ struct RecordForm {
     expires_ms: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     content_type: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    context: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    sibling_count: Option<usize>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    siblings: Vec<SiblingForm>,
 }
 
 /// Tracks the memory of the values in a response. It is reserved before each value is encoded.
@@ -196,7 +203,7 @@ pub(super) async fn call(
     // items.
     let mut received = service.collect(upload, MAX_BYTES).await?;
     let form: Form = json::parse(&mem::take(&mut received.bytes))?;
-    let items = form.items.into_iter().map(|item| item.command(service, params.options));
+    let items = form.items.into_iter().map(|item| item.command(service, &params));
     let items: Vec<Command> = items.collect::<Result<_, _>>()?;
     let key = |item| match Command::scope(item) {
         Scope::ReadKey(key) | Scope::WriteKey(key) => Some(key),
@@ -236,7 +243,7 @@ fn response(results: Vec<ItemResult>, memory: ValueMemory) -> Answer {
 }
 
 impl ItemForm {
-    fn command(self, service: &Service, options: RequestOptions) -> Result<Command, Problem> {
+    fn command(self, service: &Service, params: &KeyParams) -> Result<Command, Problem> {
         let Self {
             op,
             key,
@@ -247,6 +254,7 @@ impl ItemForm {
             ttl_ms,
             expires_ms,
             content_type,
+            context,
         } = self;
         let key = json::key(["key", "key_base64"], key, key_base64)?
             .ok_or_else(|| Problem::bad("key", "missing"))?;
@@ -273,13 +281,17 @@ impl ItemForm {
             return Err(Problem::bad(name, "allowed only in a put"));
         }
         if op == Op::Get {
+            if context.is_some() {
+                return Err(Problem::bad("context", "allowed only in a put or a delete"));
+            }
             let mut read = ReadCommand::new(key);
-            read.options = options;
+            (read.options, read.siblings) = (params.options, params.siblings);
             return Ok(Command::Read(read));
         }
 
         let mut write = WriteCommand::new(key, value);
-        (write.options, write.expiry) = (options, expiry);
+        (write.options, write.expiry) = (params.options, expiry);
+        write.context = context.map(|text| siblings::context("context", &text)).transpose()?;
         write.media_type = value::media_type(content_type.as_deref(), service)?;
         write.condition = conditions::of_write(&headers)?;
         let command = Command::Write(write);
@@ -344,19 +356,25 @@ fn shown(success: Success, memory: &mut ValueMemory) -> Result<(StatusCode, Reco
                 RecordForm { version, expires_ms, ..RecordForm::default() },
             ))
         }
-        Success::Read(ReadReply { receipt, media_type, .. }) => {
+        Success::Read(ReadReply { receipt, media_type, sibling_count, siblings, .. }) => {
             let expires_ms = receipt.found.as_ref().and_then(|record| record.expires_ms);
             let version = receipt.found.as_ref().map(|record| record.version.to_string());
+            let context = siblings.as_ref().map(|all| all.context.to_string());
+            let form = RecordForm { version, context, ..RecordForm::default() };
             let Some(value) = receipt.found.and_then(|record| record.value) else {
-                return Ok((
-                    StatusCode::NOT_FOUND,
-                    RecordForm { version, ..RecordForm::default() },
-                ));
+                return Ok((StatusCode::NOT_FOUND, form));
             };
+            if let Some(all) = siblings.filter(|all| all.values.len() > 1) {
+                memory.reserve(all.values.iter().map(|sibling| sibling.value.len()).sum())?;
+                let siblings = all.values.iter().map(SiblingForm::from).collect();
+                return Ok((StatusCode::MULTIPLE_CHOICES, RecordForm { siblings, ..form }));
+            }
             memory.reserve(value.len())?;
             let value = Some(STANDARD.encode(value));
             let content_type = media_type.map(|it| it.as_str().to_owned());
-            Ok((StatusCode::OK, RecordForm { version, value, expires_ms, content_type }))
+            let sibling_count = (sibling_count > 1).then_some(sibling_count);
+            let form = RecordForm { value, expires_ms, content_type, sibling_count, ..form };
+            Ok((StatusCode::OK, form))
         }
     }
 }

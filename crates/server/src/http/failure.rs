@@ -107,6 +107,7 @@ pub(super) fn rejection(rejection: &Rejection) -> Problem {
         Rejection::Invalid { option, .. } => Problem::bad(option, detail),
         Rejection::ValueTooLarge { limit_bytes, .. } => Problem::too_large(*limit_bytes),
         Rejection::Forbidden => Problem::new(StatusCode::FORBIDDEN, detail),
+        Rejection::TooManySiblings { .. } => Problem::new(StatusCode::CONFLICT, detail),
         Rejection::NotAMember => Problem::unavailable(detail).field("reason", "not_a_member"),
         Rejection::TooManyPolls | Rejection::TooManyWatches => Problem::overloaded(detail),
         Rejection::Refused(why) => refusal(why),

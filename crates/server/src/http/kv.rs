@@ -27,7 +27,7 @@ use super::{
     problem::Problem,
     receipt,
     routes::Service,
-    trace, value,
+    siblings, trace, value,
 };
 
 const RESOURCE_POLICY: HeaderName = HeaderName::from_static("cross-origin-resource-policy");
@@ -39,7 +39,7 @@ const RESOURCE_POLICY: HeaderName = HeaderName::from_static("cross-origin-resour
 /// `400` or `415`.
 pub(super) fn command(raw_key: &str, parts: &Parts, service: &Service) -> Result<Command, Problem> {
     let headers = &parts.headers;
-    let KeyParams { mut options, wait_for_owners, expiry, poll_wait } =
+    let KeyParams { mut options, wait_for_owners, expiry, poll_wait, siblings } =
         params::of_key(parts.uri.query().unwrap_or_default())?;
     options.trace = trace::of(headers);
     let key = key_path::key(raw_key)?;
@@ -53,6 +53,7 @@ pub(super) fn command(raw_key: &str, parts: &Parts, service: &Service) -> Result
         let mut write = WriteCommand::new(key, is_put.then(Bytes::new));
         (write.options, write.wait_for_owners, write.expiry) = (options, wait_for_owners, expiry);
         write.condition = conditions::of_write(headers)?;
+        write.context = siblings::context_of_write(headers, siblings)?;
         if is_put {
             write.media_type = value::media_type(value::content_type(headers)?, service)?;
         }
@@ -66,7 +67,7 @@ pub(super) fn command(raw_key: &str, parts: &Parts, service: &Service) -> Result
         }
         conditions::validate_read(headers)?;
         let mut read = ReadCommand::new(key);
-        read.options = options;
+        (read.options, read.siblings) = (options, siblings);
         match poll_wait {
             Some(wait) => Command::Poll(PollCommand::new(read, conditions::known(headers), wait)),
             None => Command::Read(read),
@@ -170,11 +171,22 @@ fn read_response(read: ReadReply, request: &HeaderMap) -> Result<Answer, Problem
         version.as_ref().map(|[(_, etag), _]| conditions::check(request, etag.as_bytes()));
     let expires = found.as_ref().and_then(|record| record.expires_ms);
     let headers = version.into_iter().flatten().chain([proof]).chain(value::expires(expires));
+    let headers = headers.chain(siblings::count_header(read.sibling_count));
+    // A 304 or 412 has no context, because it could cover values that the client has not seen.
+    let context = read.siblings.as_ref().map(|all| siblings::context_header(&all.context));
     let Some(value) = found.and_then(|record| record.value) else {
-        return Err(Problem::new(StatusCode::NOT_FOUND, "no value under this key").headers(headers));
+        let problem = Problem::new(StatusCode::NOT_FOUND, "no value under this key");
+        return Err(problem.headers(headers.chain(context)));
     };
     match precondition.unwrap_or(Precondition::Holds) {
-        Precondition::Holds => Ok(value_response(value, read.media_type.as_ref(), headers)),
+        Precondition::Holds => match read.siblings.filter(|all| all.values.len() > 1) {
+            Some(all) => {
+                let mut response = siblings::response(&all.values);
+                add_headers(&mut response, headers.chain(context));
+                Ok(response)
+            }
+            None => Ok(value_response(value, read.media_type.as_ref(), headers.chain(context))),
+        },
         Precondition::NotModified => {
             let mut response = answer::empty(StatusCode::NOT_MODIFIED);
             add_headers(&mut response, headers);

@@ -42,6 +42,7 @@ mod problem;
 mod receipt;
 mod routes;
 mod settings;
+mod siblings;
 #[cfg(test)]
 mod tests;
 mod throttle;

@@ -19,6 +19,8 @@ pub(super) struct KeyParams {
     pub(super) expiry: Option<Expiry>,
     /// How long a read waits for a change.
     pub(super) poll_wait: Option<Duration>,
+    /// Whether a read returns all values and a context, and a write must have a context.
+    pub(super) siblings: bool,
 }
 
 /// Parses the query of a request for a key.
@@ -36,8 +38,9 @@ pub(super) fn of_key(query: &str) -> Result<KeyParams, Problem> {
         "ttl_ms",
         "expires_ms",
         "wait_ms",
+        "siblings",
     ];
-    let [r, w, sloppy, timeout, consistency, wait, ttl_ms, expires_ms, poll_wait] =
+    let [r, w, sloppy, timeout, consistency, wait, ttl_ms, expires_ms, poll_wait, siblings] =
         named(query, names)?;
     let mut options = RequestOptions::default();
     options.r = r.map(|text| replicas("r", &text)).transpose()?;
@@ -55,6 +58,7 @@ pub(super) fn of_key(query: &str) -> Result<KeyParams, Problem> {
         wait_for_owners: wait.is_some(),
         expiry: value::expiry(ttl_ms, expires_ms)?,
         poll_wait: poll_wait.map(|text| duration("wait_ms", &text)).transpose()?,
+        siblings: siblings.map_or(Ok(false), |text| flag("siblings", &text))?,
     })
 }
 
@@ -191,6 +195,7 @@ mod tests {
             ("ttl_ms=60s", "ttl_ms"),
             ("expires_ms=5&ttl_ms=5", "expires_ms"),
             ("wait", "wait"),
+            ("siblings=all", "siblings"),
             ("&r=1", ""),
         ] {
             let problem = of_key(query).unwrap_err();

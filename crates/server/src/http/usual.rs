@@ -158,11 +158,12 @@ fn head_of(key: &Key, method: Method) -> Parts {
     request.expect("it was one before").into_parts().0
 }
 
-/// Whether a result can use the preformatted headers: a write, or a read that found a value small enough to need no
-/// memory reservation. In both cases the value must have no expiry.
+/// Whether a result can use the preformatted headers: a write, or a read that found a single value small enough to
+/// need no memory reservation. In both cases the value must have no expiry.
 fn has_usual_fields(success: &Success) -> bool {
     match success {
         Success::Written(written) => written.expires_ms.is_none(),
+        Success::Read(read) if read.sibling_count > 1 => false,
         Success::Read(read) => read.receipt.found.as_ref().is_some_and(|record| {
             let value = record.value.as_ref().filter(|_| record.expires_ms.is_none());
             value.is_some_and(|value| value.len() <= FREE_ANSWER_BYTES)

@@ -1,0 +1,96 @@
+//! Siblings: the context of a write, and the headers and JSON that show a key's concurrent values.
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use hyper::{
+    StatusCode,
+    header::{HeaderMap, HeaderName, HeaderValue},
+};
+use quorate_record::{CausalContext, Sibling};
+use serde::Serialize;
+
+use super::{Answer, answer, problem::Problem};
+
+const QUORATE_CONTEXT: HeaderName = HeaderName::from_static("quorate-context");
+const QUORATE_SIBLINGS: HeaderName = HeaderName::from_static("quorate-siblings");
+
+/// The buffer space to reserve for the JSON of a typical sibling, excluding its value.
+const SIBLING_BYTES: usize = 128;
+
+#[derive(Serialize)]
+struct Body {
+    siblings: Vec<SiblingForm>,
+}
+
+/// One of several values, in the body of a `300` or in the result of a batch item.
+#[derive(Serialize)]
+pub(super) struct SiblingForm {
+    version: String,
+    value: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expires_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    content_type: Option<String>,
+}
+
+impl From<&Sibling> for SiblingForm {
+    fn from(sibling: &Sibling) -> Self {
+        Self {
+            version: sibling.version.to_string(),
+            value: STANDARD.encode(&sibling.value),
+            expires_ms: sibling.expires_ms,
+            content_type: sibling.media_type.as_ref().map(|it| it.as_str().to_owned()),
+        }
+    }
+}
+
+/// Parses the `Quorate-Context` header of a write.
+///
+/// `is_required` is set by `siblings=true`. Clients send that parameter with a context, because an
+/// earlier release rejects an unknown parameter, but would ignore the header and replace all values.
+///
+/// # Errors
+/// `400` if the header is malformed, repeated, or required and missing.
+pub(super) fn context_of_write(
+    headers: &HeaderMap,
+    is_required: bool,
+) -> Result<Option<CausalContext>, Problem> {
+    let name = QUORATE_CONTEXT;
+    let mut lines = headers.get_all(&name).iter();
+    match (lines.next(), lines.next()) {
+        (None, _) if is_required => {
+            let detail = "a write with siblings=true needs a Quorate-Context header";
+            Err(Problem::bad("siblings", detail))
+        }
+        (None, _) => Ok(None),
+        (Some(line), None) => {
+            context(name.as_str(), &String::from_utf8_lossy(line.as_bytes())).map(Some)
+        }
+        (Some(_), Some(_)) => Err(Problem::bad(name.as_str(), "given more than once")),
+    }
+}
+
+/// Parses the context in the header or field `name`.
+///
+/// # Errors
+/// `400` if it is malformed.
+pub(super) fn context(name: &str, text: &str) -> Result<CausalContext, Problem> {
+    text.parse::<CausalContext>().map_err(|error| Problem::bad(name, error.to_string()))
+}
+
+/// The `Quorate-Context` header of a response.
+pub(super) fn context_header(context: &CausalContext) -> (HeaderName, HeaderValue) {
+    (QUORATE_CONTEXT, HeaderValue::try_from(context.to_string()).expect("a context is base64url"))
+}
+
+/// The `Quorate-Siblings` header, if the key has several values.
+pub(super) fn count_header(count: usize) -> Option<(HeaderName, HeaderValue)> {
+    (count > 1).then(|| (QUORATE_SIBLINGS, HeaderValue::from(count)))
+}
+
+/// A `300` response with all values of a key.
+pub(super) fn response(values: &[Sibling]) -> Answer {
+    let body = Body { siblings: values.iter().map(SiblingForm::from).collect() };
+    let capacity = body.siblings.iter().map(|it| it.value.len() + SIBLING_BYTES).sum();
+    let body = answer::json_line_with_capacity(&body, capacity);
+    answer::with_body(StatusCode::MULTIPLE_CHOICES, Some("application/json"), body)
+}
