@@ -131,7 +131,10 @@ impl HttpAnswer {
             && kind == CallKind::Read
             && self.headers.contains_key("quorate-receipt");
         let done = self.status == StatusCode::OK || self.status == StatusCode::NO_CONTENT;
-        if done || absent { Ok(self) } else { Err(CallFailure::of(&self, kind, after)) }
+        let several = self.status == StatusCode::MULTIPLE_CHOICES
+            && kind == CallKind::Read
+            && self.headers.contains_key("quorate-context");
+        if done || absent || several { Ok(self) } else { Err(CallFailure::of(&self, kind, after)) }
     }
 
     /// Whether the response came through a proxy. A client that was given a proxy's address must
@@ -156,7 +159,7 @@ impl HttpAnswer {
         self.text("quorate-receipt").map(str::to_owned)
     }
 
-    fn text(&self, header: &str) -> Result<&str, ClientError> {
+    pub(crate) fn text(&self, header: &str) -> Result<&str, ClientError> {
         let value = self.headers.get(header).and_then(|value| value.to_str().ok());
         value.ok_or_else(|| ClientError::BadAnswer { detail: format!("no header {header}") })
     }

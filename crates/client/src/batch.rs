@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use hyper::Method;
-use quorate_record::{MediaType, Version};
+use quorate_record::{CausalContext, MediaType, Sibling, Version};
 use serde_json::{Map, Value};
 
 use crate::{
     Client, ClientError, Content, PutOptions, answer::CallKind, client::check, content::Expiry,
+    siblings, target,
 };
 
 /// One operation in a [batch](Client::batch).
@@ -41,6 +42,13 @@ pub struct BatchResult {
     pub detail: Option<String>,
     /// Whether the operation is a write that failed but may still have taken effect.
     pub is_indeterminate: bool,
+    /// The number of values that a read found. If it is more than 1, the key has siblings.
+    pub sibling_count: usize,
+    /// For a read in [`Client::batch_with_siblings`], all values of the key, newest first.
+    pub siblings: Vec<Sibling>,
+    /// For a read in [`Client::batch_with_siblings`], the context for a write that replaces
+    /// `siblings`.
+    pub context: Option<CausalContext>,
 }
 
 impl BatchItem {
@@ -78,6 +86,13 @@ impl BatchItem {
         self.with("if_match", version.to_string())
     }
 
+    /// Makes the write replace only the values that `context` has seen, as
+    /// [`Client::put_with_context`] does.
+    #[must_use]
+    pub fn with_context(self, context: &CausalContext) -> Self {
+        self.with("context", context.to_string())
+    }
+
     fn new(op: &str, key: &[u8]) -> Self {
         let item = Self { key: key.to_vec(), fields: Map::new(), is_write: op != "get" };
         item.with("op", op).with("key_base64", STANDARD.encode(key))
@@ -104,12 +119,35 @@ impl Client {
         items: impl IntoIterator<Item = BatchItem>,
         options: &PutOptions,
     ) -> Result<Vec<BatchResult>, ClientError> {
-        let items: Vec<BatchItem> = items.into_iter().collect();
+        let target = target::of_batch(options, self.quorums());
+        self.send_batch(target, items.into_iter().collect(), options).await
+    }
+
+    /// Runs a [`batch`](Self::batch) in which each read returns all
+    /// [`siblings`](BatchResult::siblings) and a [`context`](BatchResult::context). A read that finds
+    /// several values has status 300 and no [`value`](BatchResult::value).
+    ///
+    /// # Errors
+    /// [`ClientError`], as for [`batch`](Self::batch).
+    pub async fn batch_with_siblings(
+        &self,
+        items: impl IntoIterator<Item = BatchItem>,
+        options: &PutOptions,
+    ) -> Result<Vec<BatchResult>, ClientError> {
+        let target = siblings::with_siblings(target::of_batch(options, self.quorums()));
+        self.send_batch(target, items.into_iter().collect(), options).await
+    }
+
+    async fn send_batch(
+        &self,
+        target: String,
+        items: Vec<BatchItem>,
+        options: &PutOptions,
+    ) -> Result<Vec<BatchResult>, ClientError> {
         items.iter().try_for_each(|item| check(&item.key))?;
         let is_write = items.iter().any(|item| item.is_write);
         let count = items.len();
         let items: Vec<Value> = items.into_iter().map(|item| item.fields.into()).collect();
-        let target = crate::target::of_batch(options, self.quorums());
         let body =
             serde_json::to_vec(&BTreeMap::from([("items", items)])).expect("all keys are text");
         let call = self.client_call(Method::POST, target, body.into());
@@ -130,6 +168,16 @@ fn result(result: &Value) -> Option<BatchResult> {
     let text = |name: &str| result.get(name).and_then(Value::as_str);
     let status = u16::try_from(result.get("status")?.as_u64()?).ok()?;
     let value = text("value").map(|text| STANDARD.decode(text)).transpose().ok()?;
+    let context = text("context").map(str::parse::<CausalContext>).transpose().ok()?;
+    let siblings = match result.get("siblings") {
+        Some(several) => siblings::from_json(several)?,
+        None if context.is_some() => siblings::sibling_from_json(result).into_iter().collect(),
+        None => Vec::new(),
+    };
+    let sibling_count = match result.get("sibling_count") {
+        Some(count) => usize::try_from(count.as_u64()?).ok()?,
+        None => siblings.len().max(value.is_some().into()),
+    };
     Some(BatchResult {
         status,
         version: text("version").or_else(|| text("current")).and_then(|text| text.parse().ok()),
@@ -138,6 +186,9 @@ fn result(result: &Value) -> Option<BatchResult> {
         expires_ms: result.get("expires_ms").and_then(Value::as_u64),
         detail: text("detail").or_else(|| text("title")).map(str::to_owned),
         is_indeterminate: text("outcome") == Some("indeterminate"),
+        sibling_count,
+        siblings,
+        context,
     })
 }
 

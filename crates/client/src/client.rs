@@ -29,8 +29,8 @@ const UPGRADE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for a backup. The node responds only after it has copied its whole store.
 const BACKUP_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 /// The initial retry delay, before jitter. It doubles with each retry, up to [`MAX_BACKOFF`].
-const MIN_BACKOFF: Duration = Duration::from_millis(10);
-const MAX_BACKOFF: Duration = Duration::from_millis(500);
+pub(crate) const MIN_BACKOFF: Duration = Duration::from_millis(10);
+pub(crate) const MAX_BACKOFF: Duration = Duration::from_millis(500);
 
 /// A client for one Quorate cluster.
 ///
@@ -435,7 +435,7 @@ impl Client {
         Ok(Conditional::Refused { current: has_value.then(|| answer.version()).transpose()? })
     }
 
-    fn write_call(
+    pub(crate) fn write_call(
         &self,
         method: Method,
         key: &[u8],
@@ -512,7 +512,8 @@ impl Client {
         let mut at = known.first(call.place);
         // Never retry an indeterminate conditional write: its condition could fail on the value
         // from the first attempt.
-        let may_repeat = self.options.retry_indeterminate && call.condition.is_none();
+        let may_repeat = call.retries_indeterminate
+            || (self.options.retry_indeterminate && call.condition.is_none());
         let mut indeterminate = None;
         let mut backoff = MIN_BACKOFF;
         let mut attempts = 0;

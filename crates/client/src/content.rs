@@ -44,6 +44,9 @@ pub struct FoundContent {
     pub expires_ms: Option<u64>,
     /// The media type that the value was written with, if any.
     pub media_type: Option<MediaType>,
+    /// The number of values that the key has. If it is more than 1, `found` is the newest, and
+    /// [`Client::get_siblings`](crate::Client::get_siblings) returns all of them.
+    pub sibling_count: usize,
 }
 
 impl Content {
@@ -115,7 +118,8 @@ impl FoundContent {
         let is_default = |text: &&str| *text != "application/octet-stream";
         let media_type = text(CONTENT_TYPE.as_str()).filter(is_default).and_then(MediaType::new);
         let expires_ms = text("quorate-expires").and_then(|ms| ms.parse().ok());
-        Self { found, expires_ms, media_type }
+        let sibling_count = text("quorate-siblings").and_then(|it| it.parse().ok()).unwrap_or(1);
+        Self { found, expires_ms, media_type, sibling_count }
     }
 }
 

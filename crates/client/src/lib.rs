@@ -42,6 +42,7 @@ mod node;
 mod options;
 mod pool;
 mod resolver;
+mod siblings;
 mod socket;
 mod target;
 #[cfg(feature = "tls")]
@@ -57,6 +58,8 @@ pub use error::{Acks, AddressError, ClientError};
 pub use held::{HeldKey, HeldKeys};
 pub use keys::{KeyPage, KeyStream, ListedKey, PageSource};
 pub use options::{ClientOptions, Consistency, GetOptions, PutOptions, Quorums, Replicas, Token};
+pub use quorate_record::{CausalContext, Sibling};
+pub use siblings::Siblings;
 #[cfg(feature = "tls")]
 pub use tls::{ClientTls, ClientTlsError};
 pub use wait::Change;

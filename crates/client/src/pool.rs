@@ -23,6 +23,8 @@ use crate::{
 /// close them, which would make a write indeterminate.
 const MAX_IDLE: Duration = Duration::from_secs(5);
 
+const QUORATE_CONTEXT: HeaderName = HeaderName::from_static("quorate-context");
+
 /// One node and the idle connections to it.
 pub(crate) struct Pool {
     node: Endpoint,
@@ -47,6 +49,10 @@ pub(crate) struct HttpCall {
     pub(crate) condition: Option<(HeaderName, HeaderValue)>,
     /// The `Content-Type` header, if any.
     pub(crate) media_type: Option<HeaderValue>,
+    /// The `Quorate-Context` header, if any.
+    pub(crate) context: Option<HeaderValue>,
+    /// Whether to retry after an unknown outcome, whatever the client's options say.
+    pub(crate) retries_indeterminate: bool,
     /// The ring token of the request's key, if it has a key. Used to route the request to an owner.
     pub(crate) place: Option<u64>,
     /// For a long poll, the time at which the wait ends. Each attempt computes its `wait_ms` from
@@ -63,6 +69,8 @@ impl HttpCall {
             token: None,
             condition: None,
             media_type: None,
+            context: None,
+            retries_indeterminate: false,
             place: None,
             poll_until: None,
         }
@@ -128,6 +136,7 @@ impl Pool {
         )?;
         request.headers_mut().extend(call.condition.clone());
         request.headers_mut().extend(call.media_type.clone().map(|value| (CONTENT_TYPE, value)));
+        request.headers_mut().extend(call.context.clone().map(|value| (QUORATE_CONTEXT, value)));
         loop {
             let (mut sender, fresh) = match self.reuse().await {
                 Some(sender) => (sender, false),

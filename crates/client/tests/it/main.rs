@@ -7,4 +7,5 @@ mod connection;
 mod discovery;
 mod retries;
 mod server;
+mod siblings;
 mod watch;

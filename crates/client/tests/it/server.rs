@@ -29,6 +29,8 @@ pub(crate) const RECEIPT: &str = "w=2/3 acks=n1,n3 quorum=strict";
 pub(crate) enum Reply {
     /// Answer with a version and a receipt.
     Decided(u16, &'static str),
+    /// Respond like [`Decided`](Self::Decided), with the context `none`.
+    WithContext(u16, &'static str),
     /// Answer with a version alone.
     Versioned(u16),
     /// Answer without them, as for a problem.
@@ -106,7 +108,7 @@ async fn answer(
     script: Arc<Mutex<Script>>,
     request: Request<Incoming>,
 ) -> io::Result<Response<Either<Full<Bytes>, Endless>>> {
-    let condition = ["if-match", "if-none-match", "last-event-id"]
+    let condition = ["if-match", "if-none-match", "last-event-id", "quorate-context"]
         .iter()
         .find_map(|name| request.headers().get(*name));
     let condition = condition.map(|value| format!(" {}", value.to_str().unwrap()));
@@ -119,6 +121,9 @@ async fn answer(
     };
     let response = match reply {
         Reply::Decided(status, body) => decided(status).body(body),
+        Reply::WithContext(status, body) => {
+            decided(status).header("Quorate-Context", "none").body(body)
+        }
         Reply::Versioned(status) => {
             Response::builder().status(status).header("Quorate-Version", VERSION).body("{}")
         }

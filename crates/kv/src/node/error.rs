@@ -67,4 +67,8 @@ pub enum NodeError {
         /// The owners that did not acknowledge the write.
         owners: Vec<NodeId>,
     },
+    /// A write with a context would leave too many values, or too many bytes of them. Nothing was
+    /// written. Read the key, merge its values and write again, as [`Node::merge`](crate::Node::merge) does.
+    #[error("{0}")]
+    TooManySiblings(String),
 }

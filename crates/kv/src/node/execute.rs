@@ -14,8 +14,8 @@ use tokio::time::{Instant, sleep};
 use super::{Node, NodeError, error::Cause};
 
 /// How long a request without a timeout is retried, for example while a new cluster is starting.
-const RETRY_TIME: Duration = Duration::from_secs(10);
-const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+pub(super) const RETRY_TIME: Duration = Duration::from_secs(10);
+pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Node {
     /// Executes a command with retries, and returns its reply. A failed condition and a lost
@@ -124,6 +124,7 @@ fn rejected(rejection: Rejection) -> NodeError {
         Rejection::ValueTooLarge { bytes, limit_bytes } => {
             NodeError::ValueTooLong { bytes, limit_bytes }
         }
+        Rejection::TooManySiblings { .. } => NodeError::TooManySiblings(rejection.to_string()),
         Rejection::Invalid { .. } | Rejection::NeedsUpgrade(_) => {
             NodeError::BadRequest(rejection.to_string())
         }

@@ -5,6 +5,7 @@ mod error;
 mod execute;
 mod keys;
 mod reads;
+mod siblings;
 mod watch;
 mod writes;
 
@@ -16,6 +17,7 @@ pub use keys::KeyStream;
 use quorate_server::{EmbeddedNode, ServeError, local::Local};
 use quorate_storage::RealFs;
 pub use reads::{Change, Found, FoundContent};
+pub use siblings::Siblings;
 pub use watch::WatchStream;
 pub use writes::{Conditional, Written};
 

@@ -37,6 +37,9 @@ pub struct FoundContent {
     pub expires_ms: Option<u64>,
     /// The media type that the value was written with, if any.
     pub media_type: Option<MediaType>,
+    /// The number of values that the key has. If it is more than 1, `found` is the newest, and
+    /// [`Node::get_siblings`] returns all of them.
+    pub sibling_count: usize,
 }
 
 /// The result of [`Node::wait_for_change`].
@@ -115,7 +118,7 @@ impl Node {
     }
 }
 
-fn read_reply(reply: Reply) -> ReadReply {
+pub(super) fn read_reply(reply: Reply) -> ReadReply {
     let Reply::Read(reply) = reply else { unreachable!("a successful read has a read reply") };
     reply
 }
@@ -123,5 +126,6 @@ fn read_reply(reply: Reply) -> ReadReply {
 fn content(reply: ReadReply) -> Option<FoundContent> {
     let record = reply.receipt.found?;
     let found = Found { value: record.value?, version: record.version };
-    Some(FoundContent { found, expires_ms: record.expires_ms, media_type: reply.media_type })
+    let (media_type, sibling_count) = (reply.media_type, reply.sibling_count.max(1));
+    Some(FoundContent { found, expires_ms: record.expires_ms, media_type, sibling_count })
 }

@@ -124,7 +124,11 @@ impl Node {
         self.write_if(WriteCommand::new(to_key(key)?, None), Some(condition), options).await
     }
 
-    async fn write(&self, write: WriteCommand, options: &PutOptions) -> Result<Written, NodeError> {
+    pub(super) async fn write(
+        &self,
+        write: WriteCommand,
+        options: &PutOptions,
+    ) -> Result<Written, NodeError> {
         match self.write_if(write, None, options).await? {
             Conditional::Written(written) => Ok(written),
             Conditional::Refused { .. } => unreachable!("the write has no condition"),
@@ -152,7 +156,7 @@ impl Node {
     }
 }
 
-fn put(key: impl AsRef<[u8]>, content: &Content) -> Result<WriteCommand, NodeError> {
+pub(super) fn put(key: impl AsRef<[u8]>, content: &Content) -> Result<WriteCommand, NodeError> {
     let mut write = WriteCommand::new(to_key(key)?, Some(content.value().clone()));
     write.expiry = content.ttl_ms().map(Expiry::AfterMs).or(content.expires_ms().map(Expiry::AtMs));
     if let Some(text) = content.media_type() {

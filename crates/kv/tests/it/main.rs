@@ -8,6 +8,8 @@ mod clusters;
 mod node;
 #[cfg(feature = "node")]
 mod requests;
+#[cfg(feature = "node")]
+mod siblings;
 mod store;
 #[cfg(feature = "node")]
 mod watch;

@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 const LONG: Duration = Duration::from_secs(60);
 
-async fn start() -> (Node, TempDir) {
+pub(crate) async fn start() -> (Node, TempDir) {
     let dir = tempfile::tempdir().unwrap();
     (Node::start(&dir, Config::single()).await.unwrap(), dir)
 }
