@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Any
 
-from quorate_kv import AsyncClient, AsyncWatch, Client, ListedKey, Value, WatchEvent, Written
+from quorate_kv import AsyncClient, AsyncWatch, Client, ListedKey, Siblings, Value, WatchEvent, Written
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -55,6 +55,14 @@ class Blocking:
     def get(self, key: str | bytes, **options: Any) -> Value | None:  # noqa: ANN401
         """Read."""
         return self._loop.run_until_complete(self._client.get(key, **options))
+
+    def get_siblings(self, key: str | bytes, **options: Any) -> Siblings:  # noqa: ANN401
+        """Read all values."""
+        return self._loop.run_until_complete(self._client.get_siblings(key, **options))
+
+    def merge(self, key: str, function: Callable[[list[Value]], str | bytes | None], **options: Any) -> Written:  # noqa: ANN401
+        """Merge."""
+        return self._loop.run_until_complete(self._client.merge(key, function, **options))
 
     def put(self, key: str | bytes, value: str | bytes, **options: Any) -> Written:  # noqa: ANN401
         """Write."""

@@ -21,10 +21,12 @@ from quorate_kv._errors import (
     LackingError,
     QuorateError,
     RefusedError,
+    TooManySiblingsError,
     UnavailableError,
 )
 from quorate_kv._keys import ListedKey
 from quorate_kv._request import Consistency, Replicas
+from quorate_kv._siblings import Siblings
 from quorate_kv._watch import AsyncWatch, Watch
 
 __all__ = [
@@ -41,6 +43,8 @@ __all__ = [
     "QuorateError",
     "RefusedError",
     "Replicas",
+    "Siblings",
+    "TooManySiblingsError",
     "UnavailableError",
     "Value",
     "Watch",

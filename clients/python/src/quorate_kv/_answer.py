@@ -15,6 +15,7 @@ from quorate_kv._errors import (
     LackingError,
     QuorateError,
     RefusedError,
+    TooManySiblingsError,
     UnavailableError,
 )
 
@@ -30,6 +31,13 @@ _SHOWN_CHARS = 200
 _CLIENT_ERROR = 4
 _SERVER_ERROR = 5
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
+ANY_BYTES = "application/octet-stream"
+"""The content type of a value that was stored without one."""
+
+
+def to_datetime(unix_ms: str | int | None) -> datetime | None:
+    """Convert an optional time in milliseconds since the Unix epoch."""
+    return None if unix_ms is None else _EPOCH + timedelta(milliseconds=int(unix_ms))
 
 
 class Value(bytes):
@@ -40,14 +48,18 @@ class Value(bytes):
     content_type: str
     expires: datetime | None
     """When the value expires; `None` unless it was written with a `ttl`."""
+    sibling_count: int
+    """The number of values that the key has. If it is more than 1, `get_siblings` returns all of them."""
 
     def __new__(
         cls,
         value: bytes = b"",
         version: str = "",
         receipt: str = "",
-        content_type: str = "application/octet-stream",
+        content_type: str = ANY_BYTES,
         expires: datetime | None = None,
+        *,
+        sibling_count: int = 1,
     ) -> Self:
         """Create a value from its bytes and the metadata in the response."""
         self = super().__new__(cls, value)
@@ -55,6 +67,7 @@ class Value(bytes):
         self.receipt = receipt
         self.content_type = content_type
         self.expires = expires
+        self.sibling_count = sibling_count
         return self
 
 
@@ -112,13 +125,13 @@ class Answer:
         """Return the value from a read response, or `None` if the key has no value."""
         if self.status == HTTPStatus.NOT_FOUND:
             return None
-        expires = self.headers.get("quorate-expires")
         return Value(
             self.body,
             self.header("quorate-version"),
             self.header("quorate-receipt"),
-            self.headers.get("content-type", "application/octet-stream"),
-            None if expires is None else _EPOCH + timedelta(milliseconds=int(expires)),
+            self.headers.get("content-type", ANY_BYTES),
+            to_datetime(self.headers.get("quorate-expires")),
+            sibling_count=int(self.headers.get("quorate-siblings", 1)),
         )
 
     def written(self) -> Written:
@@ -130,7 +143,8 @@ class Answer:
         # A 404 without a receipt comes from a proxy, and does not mean that the key is missing.
         is_absent = self.status == HTTPStatus.NOT_FOUND and not call.is_write and "quorate-receipt" in self.headers
         is_unchanged = self.status == HTTPStatus.NOT_MODIFIED and "If-None-Match" in call.headers
-        if self.status in (HTTPStatus.OK, HTTPStatus.NO_CONTENT) or is_absent or is_unchanged:
+        has_siblings = self.status == HTTPStatus.MULTIPLE_CHOICES and "quorate-context" in self.headers
+        if self.status in (HTTPStatus.OK, HTTPStatus.NO_CONTENT) or is_absent or is_unchanged or has_siblings:
             return None
         problem = self._problem()
         detail = str(problem.get("detail") or problem.get("title") or self._text())
@@ -139,6 +153,8 @@ class Answer:
             error: QuorateError = RefusedError(f"{self.status}: {detail}", status=self.status)
             if self.status == HTTPStatus.PRECONDITION_FAILED and "current" in problem:
                 error = ConditionError(detail, current=problem["current"])
+            elif self.status == HTTPStatus.CONFLICT and "Quorate-Context" in call.headers:
+                error = TooManySiblingsError(detail)
             return Failure(error, may_repeat=False, is_nodes=False)
         if kind != _SERVER_ERROR:
             return Failure(BadAnswerError(f"the answer has status {self.status}"), may_repeat=False)

@@ -105,6 +105,7 @@ class Attempts:
         self._deadline = monotonic() + call.timeout
         self._at = nodes.first
         self._failed = 0
+        self._indeterminate: IndeterminateError | None = None
 
     def request(self) -> tuple[dict[str, Any], Limits]:
         """Return the next request as arguments for httpcore, and its time limits."""
@@ -151,12 +152,17 @@ class Attempts:
             self._nodes.failed(self._at)
         self._at = (self._at + 1) % count
         self._failed += 1
-        if not failure.may_repeat or self._failed > self._nodes.retries or monotonic() >= self._deadline:
-            raise failure.error
+        may_repeat = failure.may_repeat
+        if isinstance(failure.error, IndeterminateError):
+            self._indeterminate, may_repeat = failure.error, self._call.may_resend
+        # If any attempt has an unknown outcome, so has the call.
+        error = self._indeterminate or failure.error
+        if not may_repeat or self._failed > self._nodes.retries or monotonic() >= self._deadline:
+            raise error
         if self._failed < count:
             return 0.0
         pause = min(_FIRST_PAUSE_S * 2**self._failed, _LONGEST_PAUSE_S)
         pause = max(pause * random.uniform(0.5, 1), failure.retry_after)  # noqa: S311
         if monotonic() + pause >= self._deadline:
-            raise failure.error
+            raise error
         return pause

@@ -10,11 +10,12 @@ import httpcore
 from quorate_kv._answer import Answer, Value, Written
 from quorate_kv._arguments import check_seconds, to_bytes
 from quorate_kv._attempts import TRANSPORT_ERRORS, Attempts, Nodes
-from quorate_kv._errors import ConditionError, UnavailableError
+from quorate_kv._errors import ConditionError, TooManySiblingsError, UnavailableError
 from quorate_kv._keys import ListedKey, Pages
 from quorate_kv._network import Backend, limited
 from quorate_kv._process import PerProcess
 from quorate_kv._request import Call, Consistency, Options, Replicas, headers_of_write, target
+from quorate_kv._siblings import Merge, Siblings, read_siblings
 from quorate_kv._update import Conflicts, Update
 from quorate_kv._wait import Wait
 from quorate_kv._watch import Watch
@@ -69,9 +70,22 @@ class Client:
         consistency: Consistency | None = None,
         timeout: float | None = None,
     ) -> Value | None:
-        """Return the value of a key, or `None` if it has no value."""
+        """Return the value of a key, or `None` if it has no value. If it has siblings, return the newest."""
         options = Options(r=r, sloppy=sloppy, consistency=consistency, timeout=timeout)
         return self._call(Call("GET", target(key, options), timeout or self._timeout)).value()
+
+    def get_siblings(
+        self,
+        key: str | bytes,
+        *,
+        r: Replicas | None = None,
+        sloppy: bool | None = None,
+        consistency: Consistency | None = None,
+        timeout: float | None = None,
+    ) -> Siblings:
+        """Return all values of a key, and the context for a write that replaces them."""
+        options = Options(r=r, sloppy=sloppy, consistency=consistency, timeout=timeout, siblings=True)
+        return read_siblings(self._call(Call("GET", target(key, options), timeout or self._timeout)))
 
     def put(
         self,
@@ -80,6 +94,7 @@ class Client:
         *,
         if_absent: bool = False,
         if_match: str | None = None,
+        context: str | None = None,
         ttl: float | None = None,
         content_type: str | None = None,
         w: Replicas | None = None,
@@ -93,13 +108,22 @@ class Client:
         With `if_absent`, the write succeeds only if the key has no value. With `if_match`, it succeeds only if the
         current value has that version. A failed condition raises `ConditionError`.
 
+        With a `context` from `get_siblings`, the value replaces only the values that were read, and any others remain
+        as its siblings. The context `"none"` has seen nothing. Too many siblings raise `TooManySiblingsError`.
+
         With `ttl`, the value expires after that many seconds. With `wait_for_owners`, the call returns only when every
         owner of the key has this value or a newer one.
         """
         options = Options(
-            w=w, sloppy=sloppy, consistency=consistency, wait_for_owners=wait_for_owners, timeout=timeout, ttl=ttl
+            w=w,
+            sloppy=sloppy,
+            consistency=consistency,
+            wait_for_owners=wait_for_owners,
+            timeout=timeout,
+            ttl=ttl,
+            siblings=context is not None,
         )
-        headers = headers_of_write(if_absent=if_absent, if_match=if_match, content_type=content_type)
+        headers = headers_of_write(if_absent=if_absent, if_match=if_match, content_type=content_type, context=context)
         body = to_bytes("value", value)
         return self._call(Call("PUT", target(key, options), timeout or self._timeout, body, headers)).written()
 
@@ -108,6 +132,7 @@ class Client:
         key: str | bytes,
         *,
         if_match: str | None = None,
+        context: str | None = None,
         w: Replicas | None = None,
         sloppy: bool | None = None,
         consistency: Consistency | None = None,
@@ -117,12 +142,18 @@ class Client:
         """Delete a key. Deleting a missing key is not an error.
 
         With `if_match`, the key is deleted only if its value has that version; otherwise the call raises
-        `ConditionError`.
+        `ConditionError`. With a `context` from `get_siblings`, only the values that were read are deleted.
         """
-        options = Options(w=w, sloppy=sloppy, consistency=consistency, wait_for_owners=wait_for_owners, timeout=timeout)
-        return self._call(
-            Call("DELETE", target(key, options), timeout or self._timeout, headers=headers_of_write(if_match=if_match))
-        ).written()
+        options = Options(
+            w=w,
+            sloppy=sloppy,
+            consistency=consistency,
+            wait_for_owners=wait_for_owners,
+            timeout=timeout,
+            siblings=context is not None,
+        )
+        headers = headers_of_write(if_match=if_match, context=context)
+        return self._call(Call("DELETE", target(key, options), timeout or self._timeout, headers=headers)).written()
 
     def update(
         self,
@@ -154,6 +185,40 @@ class Client:
             try:
                 return self._call(write).written()
             except ConditionError as error:
+                time.sleep(conflicts.pause(error))
+
+    def merge(
+        self,
+        key: str | bytes,
+        function: Callable[[list[Value]], str | bytes | None],
+        *,
+        content_type: str | None = None,
+        r: Replicas | None = None,
+        w: Replicas | None = None,
+        sloppy: bool | None = None,
+        consistency: Consistency | None = None,
+        timeout: float = 10.0,
+    ) -> Written:
+        """Read all values of a key, and replace them with `function(values)`. A result of `None` deletes them.
+
+        Values that other clients write in the meantime remain as siblings. `function` receives the values newest first,
+        and must tolerate duplicates and values that are already included in another one. `content_type` defaults to
+        that of the newest value.
+
+        If the key has too many siblings for the write, the call reads again and calls `function` again, or raises
+        `TooManySiblingsError` if there is no time left. If the outcome of the write is unknown, the same write is sent
+        to the next node, without another call of `function`. The call takes at most `timeout` seconds, plus the
+        duration of the last call to `function`.
+        """
+        merge = Merge(key, Options(w=w, sloppy=sloppy, consistency=consistency, siblings=True), content_type)
+        conflicts = Conflicts(timeout, self._timeout)
+        while True:
+            old = self.get_siblings(key, r=r, sloppy=sloppy, consistency=consistency, timeout=conflicts.timeout())
+            remaining = conflicts.timeout()
+            write = merge.write(old, function(list(old.values)), remaining, self._timeout)
+            try:
+                return self._call(write).written()
+            except TooManySiblingsError as error:
                 time.sleep(conflicts.pause(error))
 
     def keys(

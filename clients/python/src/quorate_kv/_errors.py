@@ -54,6 +54,13 @@ class RefusedError(QuorateError):
         self.status = status
 
 
+class TooManySiblingsError(QuorateError):
+    """A write with a context would leave too many values, or too many bytes of them. Nothing was written.
+
+    Read the key, merge its values and write again, as `merge` does.
+    """
+
+
 class GoneError(QuorateError):
     """The cluster no longer has the changes after the position of a watch. List the keys again."""
 

@@ -35,6 +35,8 @@ class Call:
     headers: dict[str, str] = field(default_factory=dict)
     poll_until: float | None = None
     """For a long poll: the `time.monotonic()` at which the wait ends. Each attempt asks for the time that remains."""
+    may_resend: bool = False
+    """Whether to retry a write after an unknown outcome."""
 
     @property
     def is_write(self) -> bool:
@@ -54,6 +56,9 @@ class Options:
     timeout: float | None = None
     ttl: float | None = None
     expires_ms: int | None = None
+    siblings: bool = False
+    """Makes a read return all values. Every write with a context sets it too, because a node of an earlier release
+    rejects the parameter, but would ignore the context and replace all values."""
 
     def __post_init__(self) -> None:
         """Check the types."""
@@ -82,6 +87,7 @@ class Options:
             "wait": "owners" if self.wait_for_owners else None,
             "ttl_ms": None if self.ttl is None else round(self.ttl * 1000),
             "expires_ms": self.expires_ms,
+            "siblings": "true" if self.siblings else None,
         }
         return urlencode({name: value for name, value in given.items() if value is not None})
 
@@ -101,9 +107,9 @@ def target(key: str | bytes, options: Options) -> bytes:
 
 
 def headers_of_write(
-    *, if_absent: bool = False, if_match: str | None = None, content_type: str | None = None
+    *, if_absent: bool = False, if_match: str | None = None, content_type: str | None = None, context: str | None = None
 ) -> dict[str, str]:
-    """Return the headers for a write's condition and content type."""
+    """Return the headers for a write's condition, content type and context."""
     check_flag("if_absent", if_absent)
     headers = {}
     if if_absent:
@@ -112,6 +118,8 @@ def headers_of_write(
         headers["If-Match"] = tag("if_match", if_match)
     if content_type is not None:
         headers["Content-Type"] = header_value("content_type", content_type)
+    if context is not None:
+        headers["Quorate-Context"] = header_value("context", context)
     return headers
 
 

@@ -12,7 +12,7 @@ from quorate_kv._request import Call, Options, headers_of_write, target
 
 if TYPE_CHECKING:
     from quorate_kv._answer import Value
-    from quorate_kv._errors import ConditionError
+    from quorate_kv._errors import QuorateError
 
 _FIRST_PAUSE_S = 0.002
 _MAX_PAUSE_S = 0.2
@@ -44,7 +44,7 @@ class Update:
 
 
 class Conflicts:
-    """The deadline and backoff of one update that conflicts with other clients' writes."""
+    """The deadline and backoff of one update or merge that conflicts with other clients' writes."""
 
     def __init__(self, timeout: float, client_timeout: float) -> None:
         """Start the update's timeout. A `timeout` of 0 means a single attempt, using the client's timeout."""
@@ -62,7 +62,7 @@ class Conflicts:
         remaining = max(self._deadline - monotonic(), 0.001)
         return remaining if remaining < self._client_timeout else None
 
-    def pause(self, error: ConditionError) -> float:
+    def pause(self, error: QuorateError) -> float:
         """Return the seconds to wait before the next attempt, or raise `error` if there is no time for one."""
         self._pause = min(2 * self._pause, _MAX_PAUSE_S)
         pause = random.uniform(0, self._pause)  # noqa: S311
