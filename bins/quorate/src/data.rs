@@ -18,6 +18,7 @@ use crate::{
     args::{ClientArgs, DeleteArgs, KeyArgs, PutArgs},
     escape,
     nodes::{Nodes, block_on},
+    siblings,
     terminal::{note, print},
 };
 
@@ -40,10 +41,14 @@ pub(crate) fn put(args: PutArgs) -> Result<ExitCode> {
     let options = PutOptions { wait_for_owners, timeout, ..PutOptions::default() };
     let (bytes, client) = (key.as_bytes(), &nodes.client);
     let call = async {
-        let outcome = match args.if_match {
-            Some(version) => client.replace(bytes, &version, value, &options).await,
-            None if args.if_absent => client.create(bytes, value, &options).await,
-            None => client.put(bytes, value, &options).await.map(Conditional::Written),
+        let outcome = match (args.if_match, &args.context) {
+            (Some(version), _) => client.replace(bytes, &version, value, &options).await,
+            (_, Some(context)) => client
+                .put_with_context(bytes, context, value, &options)
+                .await
+                .map(Conditional::Written),
+            _ if args.if_absent => client.create(bytes, value, &options).await,
+            _ => client.put(bytes, value, &options).await.map(Conditional::Written),
         };
         done(nodes.explain(outcome).await?)
     };
@@ -55,6 +60,9 @@ pub(crate) fn put(args: PutArgs) -> Result<ExitCode> {
 /// Prints a value.
 pub(crate) fn get(args: &KeyArgs) -> Result<ExitCode> {
     let (key, nodes) = (key(&args.key)?, connect(&args.client, args.consistency, args.r, args.w)?);
+    if args.siblings {
+        return block_on(siblings::get(&nodes, &key, args)).with_context(|| format!("get {key}"));
+    }
     let options = GetOptions::default();
     let call = async {
         let Some(wait) = args.wait else {
@@ -64,10 +72,15 @@ pub(crate) fn get(args: &KeyArgs) -> Result<ExitCode> {
         nodes.explain(nodes.wait_for_content(key.as_bytes(), known, wait).await).await
     };
     let found = block_on(call).with_context(|| format!("get {key}"))?;
-    let Some(FoundContent { found, expires_ms, media_type, .. }) = found else {
+    let Some(FoundContent { found, expires_ms, media_type, sibling_count, .. }) = found else {
         return Ok(ExitCode::FAILURE);
     };
     show(args.verbose, &Written { version: found.version, receipt: found.receipt });
+    if sibling_count > 1 {
+        note(&format!(
+            "this is the newest of {sibling_count} values; --siblings prints all of them\n"
+        ));
+    }
     if args.json {
         let mut entry = Entry::new(key, Some(found.value), found.version.timestamp);
         (entry.expires_ms, entry.media_type) = (expires_ms, media_type);
@@ -89,9 +102,12 @@ pub(crate) fn delete(args: &DeleteArgs) -> Result<ExitCode> {
     let options = PutOptions::default();
     let (bytes, client) = (key.as_bytes(), &nodes.client);
     let call = async {
-        let outcome = match if_match {
-            Some(version) => client.delete_if(bytes, version, &options).await,
-            None => client.delete(bytes, &options).await.map(Conditional::Written),
+        let outcome = match (if_match, &args.context) {
+            (Some(version), _) => client.delete_if(bytes, version, &options).await,
+            (_, Some(context)) => {
+                client.delete_with_context(bytes, context, &options).await.map(Conditional::Written)
+            }
+            _ => client.delete(bytes, &options).await.map(Conditional::Written),
         };
         done(nodes.explain(outcome).await?)
     };

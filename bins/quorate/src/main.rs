@@ -22,6 +22,7 @@ mod manual;
 mod nodes;
 mod probe;
 mod serve;
+mod siblings;
 mod signals;
 mod spelling;
 mod status;

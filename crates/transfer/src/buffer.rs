@@ -90,7 +90,8 @@ impl Buffer {
 pub(crate) fn memory(entry: &Entry) -> usize {
     let value = entry.value_bytes();
     let media_type = entry.media_type.as_ref().map_or(0, |it| it.as_str().len());
-    size_of::<(Id, Entry)>() * 3 / 2 + entry.key.as_bytes().len() + value + media_type
+    let fixed = size_of::<(Id, Entry)>() * 3 / 2 + size_of_val(&entry.older[..]);
+    fixed + entry.key.as_bytes().len() + value + media_type
 }
 
 #[cfg(test)]

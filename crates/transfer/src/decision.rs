@@ -12,13 +12,17 @@ use crate::{
 /// time, the cluster's clock may merely be ahead of ours.
 const CLOCK_MARGIN_MS: u64 = 1_000;
 
-/// The value that the cluster has for an entry's key.
+/// The value that the cluster has for an entry's key. If it has several, `version` and `expires_ms`
+/// are those of the newest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Current {
     pub(crate) version: Version,
     pub(crate) expires_ms: Option<u64>,
     /// Whether its bytes, content type and expiry equal the entry's.
     pub(crate) equals_entry: bool,
+    /// Whether it consists of some of the entry's siblings, but not all of them.
+    pub(crate) is_part_of_entry: bool,
+    pub(crate) has_siblings: bool,
     pub(crate) digest: u64,
 }
 
@@ -67,6 +71,9 @@ pub(crate) struct Facts<'a> {
 impl Facts<'_> {
     pub(crate) fn decide(&self, policy: Policy) -> (Action, Outcome) {
         let Policy::Merge { started } = policy else { return self.overwrite() };
+        if self.is_unfinished() {
+            return self.apply();
+        }
         let is_from_this_run = |at: Timestamp| started.is_some_and(|started| at > started);
         let held = self.current.map(|current| current.version.timestamp);
         let imported = self.noted.and_then(|noted| match noted.state {
@@ -84,6 +91,13 @@ impl Facts<'_> {
         (action, if imported.is_some_and(is_from_this_run) { Outcome::Duplicate } else { outcome })
     }
 
+    /// Whether an import was interrupted after it had written some of this entry's siblings.
+    fn is_unfinished(&self) -> bool {
+        let intent = self.noted.and_then(|noted| noted.intent);
+        intent.is_some_and(|intent| intent.at == self.entry.written())
+            && self.current.is_some_and(|current| current.is_part_of_entry)
+    }
+
     /// The time of the key's tombstone, unless an import may have written that, or an atomic read
     /// of an expired value.
     fn deleted_by_client(&self) -> Option<Timestamp> {
@@ -92,9 +106,11 @@ impl Facts<'_> {
     }
 
     /// The ledger's record with the outcome of an interrupted import's intent filled in. The intent
-    /// was stored no later than `stored`.
+    /// was stored no later than `stored`. It stays in the record if its write is unfinished.
     pub(crate) fn recovered(&self, stored: Timestamp) -> Option<Noted> {
-        let Some(intent) = self.noted?.intent else { return self.noted };
+        let Some(intent) = self.noted?.intent.filter(|_| !self.is_unfinished()) else {
+            return self.noted;
+        };
         let noted = Noted { intent: None, ..self.noted? };
         let at = noted.at.max(intent.at);
         let held = self.current.map(|current| current.version.timestamp);
@@ -224,7 +240,15 @@ mod tests {
     fn current(at_ms: u64, equals_entry: bool) -> Option<Current> {
         let version: Version = "0000000000000001-n1.1".parse().unwrap();
         let version = Version { timestamp: Timestamp::from_wall_ms(at_ms), ..version };
-        Some(Current { version, expires_ms: None, equals_entry, digest: 7 })
+        let (is_part_of_entry, has_siblings) = (false, false);
+        Some(Current {
+            version,
+            expires_ms: None,
+            equals_entry,
+            is_part_of_entry,
+            has_siblings,
+            digest: 7,
+        })
     }
 
     fn facts(entry: &Entry, noted: Option<Noted>, current: Option<Current>) -> Facts<'_> {
@@ -328,6 +352,20 @@ mod tests {
             let found = Facts { deleted, ..facts(&next, Some(intended), current) };
             let recovered = Facts { noted: found.recovered(stored), ..found };
             assert_eq!(recovered.decide(MERGE).0, expected, "{found:?}");
+        }
+    }
+
+    #[test]
+    fn some_of_an_entrys_siblings_are_completed_only_after_an_interruption() {
+        let entry = entry(6, None);
+        let part = current(300, false).map(|it| Current { is_part_of_entry: true, ..it });
+        let intended = facts(&entry, None, None).noted_as_intended();
+        for (noted, expected) in
+            [(Some(intended), Action::Put), (noted(6, IMPORTED, None), Action::Skip)]
+        {
+            let found = facts(&entry, noted, part);
+            let recovered = Facts { noted: found.recovered(Timestamp::from_wall_ms(200)), ..found };
+            assert_eq!(recovered.decide(MERGE).0, expected, "{noted:?}");
         }
     }
 

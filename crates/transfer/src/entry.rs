@@ -1,11 +1,23 @@
-use std::time::{SystemTime, UNIX_EPOCH};
+mod siblings;
+
+use std::{
+    collections::BTreeSet,
+    time::{SystemTime, UNIX_EPOCH},
+};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use quorate_client::Content;
-use quorate_record::{Key, KeyError, MAX_VALUE_BYTES, MediaType, Timestamp, Version, VersionError};
+use quorate_record::{
+    Key, KeyError, MAX_SIBLINGS, MAX_VALUE_BYTES, MediaType, Sibling, Timestamp, Version,
+    VersionError,
+};
 use serde::{Deserialize, Serialize};
 use twox_hash::XxHash3_64;
+
+use self::siblings::SiblingForm;
+pub use self::siblings::siblings_to_json;
+pub(crate) use self::siblings::{sibling_digest, siblings_from_json};
 
 /// A key's value or deletion at a point in time, as read from an export or another store.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,6 +35,8 @@ pub struct Entry {
     pub expires_ms: Option<u64>,
     /// The value's media type.
     pub media_type: Option<MediaType>,
+    /// The key's other values, newest first, if it has siblings.
+    pub(crate) older: Vec<Sibling>,
 }
 
 /// The write time that orders the entries of a key. It includes nanoseconds, because a timestamp
@@ -73,9 +87,17 @@ pub enum EntryError {
     /// The value, whose length in bytes is given, is larger than any cluster accepts.
     #[error("a value of {0} bytes exceeds the limit of {MAX_VALUE_BYTES}")]
     TooLarge(usize),
+    /// The `siblings` field is invalid for the given reason.
+    #[error("{0}")]
+    Siblings(&'static str),
+    /// The key has this many different values, which is more than writes can produce.
+    #[error(
+        "{0} different siblings exceed the limit of {MAX_SIBLINGS}; merge some of them in the input"
+    )]
+    TooManySiblings(usize),
 }
 
-#[derive(Deserialize, Serialize)]
+#[derive(Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 struct Line<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -92,13 +114,25 @@ struct Line<'a> {
     expires_ms: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     content_type: Option<String>,
+    /// All values of a key that has several, in place of the fields of a single value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    siblings: Option<Vec<SiblingForm>>,
 }
 
 impl Entry {
     /// Creates an entry written at time `at`. A `value` of `None` represents a deletion.
     #[must_use]
     pub fn new(key: Key, value: Option<Bytes>, at: Timestamp) -> Self {
-        Self { key, value, at, at_ns: 0, expires_ms: None, media_type: None }
+        Self { key, value, at, at_ns: 0, expires_ms: None, media_type: None, older: Vec::new() }
+    }
+
+    /// Creates an entry from a key's values, newest first. Returns it with the version of the
+    /// newest, or `None` if there are no values.
+    pub(crate) fn of_siblings(key: Key, values: Vec<Sibling>) -> Option<(Self, Version)> {
+        let mut values = values.into_iter();
+        let Sibling { version, value, media_type, expires_ms, .. } = values.next()?;
+        let entry = Self::new(key, Some(value), version.timestamp);
+        Some((Self { expires_ms, media_type, older: values.collect(), ..entry }, version))
     }
 
     /// Formats the entry as a line of an export, including the trailing newline.
@@ -124,25 +158,33 @@ impl Entry {
         self.expires_ms.is_some() || self.media_type.is_some()
     }
 
+    /// The size of all values together.
     pub(crate) fn value_bytes(&self) -> usize {
-        self.value.as_ref().map_or(0, Bytes::len)
+        let older: usize = self.older.iter().map(|sibling| sibling.value.len()).sum();
+        self.value.as_ref().map_or(0, Bytes::len) + older
     }
 
-    /// The [`digest`] of the value; `None` if the entry is a deletion or has expired.
+    /// The [`digest`] of each value.
+    pub(crate) fn digests(&self) -> BTreeSet<u64> {
+        let newest =
+            self.value.iter().map(|it| digest(it, self.media_type.as_ref(), self.expires_ms));
+        newest.chain(self.older.iter().map(sibling_digest)).collect()
+    }
+
+    /// The [`combined_digest`] of the values; `None` if the entry is a deletion or has expired.
     pub(crate) fn digest(&self, now_ms: u64) -> Option<u64> {
-        let value = self.value.as_ref().filter(|_| !self.has_expired(now_ms))?;
-        Some(digest(value, self.media_type.as_ref(), self.expires_ms))
+        let is_live = self.value.is_some() && !self.has_expired(now_ms);
+        is_live.then(|| combined_digest(&self.digests()))
     }
 
     /// The value with its type and expiry.
     pub(crate) fn content(&self) -> Content {
-        let content = Content::new(self.value.clone().unwrap_or_default());
-        let content = self.media_type.iter().fold(content, |it, text| it.with_type(text.as_str()));
-        self.expires_ms.into_iter().fold(content, Content::expiring_at)
+        content(self.value.clone().unwrap_or_default(), self.media_type.as_ref(), self.expires_ms)
     }
 
     /// Parses one line of an export. A line without a `version` is treated as older than any other
-    /// write.
+    /// write. If it has `siblings`, the entry keeps all different ones, and its public fields
+    /// describe the newest.
     ///
     /// # Errors
     /// [`EntryError`] if the line is malformed or a field is invalid.
@@ -150,28 +192,44 @@ impl Entry {
         let line: Line<'_> =
             serde_json::from_slice(line).map_err(|error| EntryError::Json(error.to_string()))?;
         let key = bytes("key", line.key, line.key_base64)?;
-        let value = bytes("value", line.value, line.value_base64)?;
-        if value.len() > MAX_VALUE_BYTES {
-            return Err(EntryError::TooLarge(value.len()));
+        if let Some(forms) = line.siblings {
+            let texts = [&line.value, &line.value_base64, &line.content_type];
+            if texts.iter().any(|it| it.is_some())
+                || line.version.is_some()
+                || line.expires_ms.is_some()
+            {
+                return Err(EntryError::Siblings("only the key can be given beside siblings"));
+            }
+            let entry = Self::of_siblings(Key::new(key)?, siblings::importable(forms)?);
+            return Ok(entry.ok_or(EntryError::Siblings("siblings is empty"))?.0);
         }
+        let value = value(line.value, line.value_base64)?;
         let version = line.version.map(|text| text.parse::<Version>()).transpose()?;
         let at = version.map_or(Timestamp::ZERO, |version| version.timestamp);
-        let media_type = line.content_type.map(|text| MediaType::new(&text).ok_or(text));
-        let media_type = media_type.transpose().map_err(EntryError::MediaType)?;
-        let value = Some(value.into());
-        Ok(Self {
-            key: Key::new(key)?,
-            value,
-            at,
-            at_ns: 0,
-            expires_ms: line.expires_ms,
-            media_type,
-        })
+        let (expires_ms, media_type) = (line.expires_ms, media_type(line.content_type)?);
+        Ok(Self { expires_ms, media_type, ..Self::new(Key::new(key)?, Some(value), at) })
     }
 }
 
+/// Builds the content of a write.
+pub(crate) fn content(
+    value: Bytes,
+    media_type: Option<&MediaType>,
+    expires_ms: Option<u64>,
+) -> Content {
+    let content = Content::new(value);
+    let content = media_type.into_iter().fold(content, |it, text| it.with_type(text.as_str()));
+    expires_ms.into_iter().fold(content, Content::expiring_at)
+}
+
+/// Combines the digests of a key's values. The result for a single value is its own digest.
+pub(crate) fn combined_digest(digests: &BTreeSet<u64>) -> u64 {
+    let combine = |all, next: u64| XxHash3_64::oneshot_with_seed(all, &next.to_be_bytes()).max(2);
+    digests.iter().copied().reduce(combine).unwrap_or_default()
+}
+
 /// The media type that a read returns. It cannot distinguish the default type from none.
-pub(crate) fn served_type(media_type: Option<&MediaType>) -> &str {
+fn served_type(media_type: Option<&MediaType>) -> &str {
     media_type.map_or("application/octet-stream", MediaType::as_str)
 }
 
@@ -192,11 +250,17 @@ pub(crate) fn now_ms() -> u64 {
 /// Serializes an entry and its version as a line of JSON, including the trailing newline.
 pub(crate) fn line(entry: &Entry, version: &Version) -> Vec<u8> {
     let (key, key_base64) = text(entry.key.as_bytes());
-    let (value, value_base64) = text(entry.value.as_deref().unwrap_or_default());
-    let version = Some(version.to_string().into());
-    let expires_ms = entry.expires_ms;
-    let content_type = entry.media_type.as_ref().map(|it| it.as_str().to_owned());
-    let line = Line { key, key_base64, value, value_base64, version, expires_ms, content_type };
+    let mut line = Line { key, key_base64, ..Line::default() };
+    if entry.older.is_empty() {
+        (line.value, line.value_base64) = text(entry.value.as_deref().unwrap_or_default());
+        (line.version, line.expires_ms) = (Some(version.to_string().into()), entry.expires_ms);
+        line.content_type = entry.media_type.as_ref().map(|it| it.as_str().to_owned());
+    } else {
+        let mut newest = Sibling::new(*version, entry.value.clone().unwrap_or_default());
+        (newest.media_type, newest.expires_ms) = (entry.media_type.clone(), entry.expires_ms);
+        line.siblings =
+            Some([&newest].into_iter().chain(&entry.older).map(SiblingForm::from).collect());
+    }
     let mut line = serde_json::to_vec(&line).expect("texts can be written as JSON");
     line.push(b'\n');
     line
@@ -209,6 +273,17 @@ fn text(bytes: &[u8]) -> (Option<String>, Option<String>) {
         Ok(text) => (Some(text.to_owned()), None),
         Err(_) => (None, Some(STANDARD.encode(bytes))),
     }
+}
+
+fn value(text: Option<String>, base64: Option<String>) -> Result<Bytes, EntryError> {
+    match bytes("value", text, base64)? {
+        value if value.len() > MAX_VALUE_BYTES => Err(EntryError::TooLarge(value.len())),
+        value => Ok(value.into()),
+    }
+}
+
+fn media_type(text: Option<String>) -> Result<Option<MediaType>, EntryError> {
+    text.map(|text| MediaType::new(&text).ok_or(EntryError::MediaType(text))).transpose()
 }
 
 fn bytes(

@@ -46,6 +46,9 @@ pub enum TransferError {
         "{0} has an expiry or a content type, which the cluster cannot store before `quorate upgrade finish`"
     )]
     NeedsUpgrade(String),
+    /// The named key has siblings, which the cluster cannot store yet.
+    #[error("{0} has siblings, which the cluster cannot store before `quorate upgrade finish`")]
+    SiblingsNeedUpgrade(String),
 }
 
 pub(crate) fn failed(doing: &str, key: &dyn fmt::Display, source: ClientError) -> TransferError {

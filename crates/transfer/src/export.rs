@@ -1,4 +1,8 @@
-use std::{collections::BTreeMap, io, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    sync::Arc,
+};
 
 use quorate_client::{
     BatchItem, BatchResult, Client, ClientError, Consistency, HeldKey, KeyStream,
@@ -10,7 +14,7 @@ use crate::{
     Entry, TransferError, entry,
     error::failed,
     ledger,
-    patience::{at_once, batch, groups, patiently, strict_get},
+    patience::{at_once, batch, groups, patiently, read_values},
 };
 
 /// The prefix of the keys that Quorate reserves for its own features. Lists hide them, but they
@@ -23,7 +27,7 @@ const LISTED_AT_ONCE: usize = 1_000;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Exported {
-    /// The number of values exported.
+    /// The number of lines exported. A key with siblings counts once.
     pub values: u64,
     /// The number of bytes of output.
     pub bytes: u64,
@@ -38,8 +42,9 @@ struct Source {
     has_more: bool,
 }
 
-/// Keys in token order, each with the newest version found on any node.
-type Held = BTreeMap<(u64, Key), HeldKey>;
+/// The keys for which any node has a value, in token order. A newer tombstone on another node does
+/// not rule a key out, because a delete with a context leaves concurrent values.
+type Held = BTreeSet<(u64, Key)>;
 
 /// Exports all keys that start with `prefix` as lines of JSON. Calls `sink` with each chunk of
 /// lines and the running totals.
@@ -94,8 +99,10 @@ pub async fn export(
             Held::new()
         };
         let complete = std::mem::replace(&mut held, later);
-        let live = complete.into_iter().filter(|(_, held)| !held.is_deleted);
-        let keys = live.map(|((_, key), _)| key).filter(|key| key.as_bytes().starts_with(prefix));
+        let keys = complete
+            .into_iter()
+            .map(|(_, key)| key)
+            .filter(|key| key.as_bytes().starts_with(prefix));
         write_lines(client, keys.collect(), &mut done, &mut sink).await?;
     }
     Ok(done)
@@ -176,12 +183,8 @@ fn reach_of(sources: &[Source]) -> u64 {
 }
 
 fn add(held: &mut Held, keys: Vec<(Key, HeldKey)>) {
-    for (key, newer) in keys {
-        let known = held.entry((token(key.as_bytes()), key)).or_insert(newer);
-        if newer.version > known.version {
-            *known = newer;
-        }
-    }
+    let live = keys.into_iter().filter(|(_, held)| !held.is_deleted);
+    held.extend(live.map(|(key, _)| (token(key.as_bytes()), key)));
 }
 
 /// Reads the values of `keys`, and passes them to `sink` as lines, in the same order.
@@ -213,26 +216,16 @@ async fn write_lines(
     Ok(())
 }
 
-/// Serializes a key's value; `None` if it has no value. If the batched read failed (`read` is
-/// `None`), reads the key individually.
+/// Serializes a key's values; `None` if it has none. `read` is the result of the batched read,
+/// unless that failed.
 async fn line(
     client: &Client,
     key: &Key,
     read: Option<BatchResult>,
 ) -> Result<Option<Vec<u8>>, TransferError> {
-    let found = match read {
-        Some(it) => it.value.zip(it.version).map(|found| (found, it.expires_ms, it.media_type)),
-        None => {
-            let options = strict_get();
-            let found = patiently(|| client.get_content(key.as_bytes(), &options)).await;
-            let found = found.map_err(|source| failed("read", key, source))?;
-            found.map(|it| ((it.found.value, it.found.version), it.expires_ms, it.media_type))
-        }
-    };
-    Ok(found.map(|((value, version), expires_ms, media_type)| {
-        let entry = Entry::new(key.clone(), Some(value), version.timestamp);
-        entry::line(&Entry { expires_ms, media_type, ..entry }, &version)
-    }))
+    let values = read_values(client, key, read, Consistency::Quorum).await?;
+    let entry = Entry::of_siblings(key.clone(), values);
+    Ok(entry.map(|(entry, version)| entry::line(&entry, &version)))
 }
 
 impl Source {

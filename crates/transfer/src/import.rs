@@ -10,7 +10,7 @@ use crate::{
     entry::now_ms,
     ledger::{self, Id, Noted, StoredPart},
     patience::{at_once, groups},
-    probe::{Extremes, Probe},
+    probe::{Extremes, Probe, require_siblings},
     spool::Spool,
     writer::{Job, Writer, Writes},
 };
@@ -35,6 +35,8 @@ pub struct Import {
     spool: Spool,
     extremes: Extremes,
     probe: Option<Probe>,
+    /// Whether the cluster is known to accept writes with a context.
+    accepts_siblings: bool,
     done: Imported,
 }
 
@@ -112,7 +114,16 @@ impl Import {
     #[must_use]
     pub fn with_options(client: Arc<Client>, options: ImportOptions) -> Self {
         let (buffer, spool, extremes, done) = Default::default();
-        Self { client, options, buffer, spool, extremes, probe: None, done }
+        Self {
+            client,
+            options,
+            buffer,
+            spool,
+            extremes,
+            probe: None,
+            accepts_siblings: false,
+            done,
+        }
     }
 
     /// Marks the start of the import: unless it overwrites, it replaces no value that clients write
@@ -142,8 +153,9 @@ impl Import {
     /// # Errors
     /// [`TransferError`] if a request fails or the record of earlier imports is corrupt. It is safe
     /// to restart the import from the beginning.
-    pub async fn add(&mut self, entry: Entry) -> Result<(), TransferError> {
+    pub async fn add(&mut self, mut entry: Entry) -> Result<(), TransferError> {
         self.start().await?;
+        entry.older.retain(|sibling| sibling.expires_ms.is_none_or(|ms| ms > now_ms()));
         if !entry.key.as_bytes().starts_with(&self.options.prefix) {
             self.done.outside_prefix += 1;
         } else if entry.key.as_bytes().starts_with(ledger::PREFIX.as_bytes()) {
@@ -155,6 +167,10 @@ impl Import {
             }
             self.spool.insert(entry).map_err(TransferError::Spool)?;
         } else {
+            if !entry.older.is_empty() && !self.accepts_siblings {
+                require_siblings(&self.client, &entry.key).await?;
+                self.accepts_siblings = true;
+            }
             if self.is_degraded() && entry.has_attributes() && !entry.has_expired(now_ms()) {
                 self.require_upgrade(&entry).await?;
             }

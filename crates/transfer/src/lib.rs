@@ -1,6 +1,6 @@
 //! Exports and imports the data of a whole cluster.
 //!
-//! [`export`] writes each value as a line of JSON, and [`Import`] loads such lines into a cluster
+//! [`export`] writes each key as a line of JSON, and [`Import`] loads such lines into a cluster
 //! of any size. [`Reference`] reads the data directories of mini-dynamo, the Go store whose API
 //! Quorate implements.
 //!
@@ -40,7 +40,7 @@ mod spool;
 mod writer;
 
 pub use backup::BackupLine;
-pub use entry::{Entry, EntryError};
+pub use entry::{Entry, EntryError, siblings_to_json};
 pub use error::TransferError;
 pub use export::{Exported, export, export_listed};
 pub use import::{Import, ImportOptions, Imported};

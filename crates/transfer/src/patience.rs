@@ -6,16 +6,17 @@ use std::time::Duration;
 use quorate_client::{
     BatchItem, BatchResult, Client, ClientError, Consistency, GetOptions, PutOptions,
 };
+use quorate_record::{Key, Sibling};
 use tokio::{task::JoinSet, time::sleep};
 
-use crate::TransferError;
+use crate::{TransferError, error::failed};
 
 /// The maximum number of concurrent calls.
 const AT_ONCE: usize = 32;
 /// The maximum number of requests in a batch.
 const BATCH_ITEMS: usize = 64;
 /// The timeout of a batch, or of a request for a value that may be large.
-pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_secs(2);
 const ATTEMPTS: u32 = 12;
@@ -54,6 +55,10 @@ pub(crate) fn needs_upgrade(error: &ClientError) -> bool {
 /// consistency is weaker.
 pub(crate) fn strict_get() -> GetOptions {
     GetOptions { consistency: Some(Consistency::Quorum), ..GetOptions::default() }
+}
+
+pub(crate) fn read_options(consistency: Consistency) -> GetOptions {
+    GetOptions { consistency: Some(consistency), timeout: Some(CALL_TIMEOUT), ..Default::default() }
 }
 
 pub(crate) fn write_options(consistency: Consistency) -> PutOptions {
@@ -114,4 +119,38 @@ pub(crate) async fn batch(
         Ok(results) => results.into_iter().map(succeeded).collect(),
         Err(_) => vec![None; count],
     }
+}
+
+/// Returns all values of a key, newest first. It uses the result of a `batched` read if that has
+/// them, and otherwise reads the key.
+pub(crate) async fn read_values(
+    client: &Client,
+    key: &Key,
+    batched: Option<BatchResult>,
+    consistency: Consistency,
+) -> Result<Vec<Sibling>, TransferError> {
+    let (bytes, options) = (key.as_bytes(), read_options(consistency));
+    let read_error = |source| failed("read", key, source);
+    // Start with a plain read, because nodes of earlier releases reject a read of siblings.
+    let (count, newest, media_type, expires_ms) = match batched {
+        Some(it) => (it.sibling_count, it.version.zip(it.value), it.media_type, it.expires_ms),
+        None => {
+            let found = patiently(|| client.get_content(bytes, &options)).await;
+            let Some(it) = found.map_err(read_error)? else { return Ok(Vec::new()) };
+            (
+                it.sibling_count,
+                Some((it.found.version, it.found.value)),
+                it.media_type,
+                it.expires_ms,
+            )
+        }
+    };
+    if count > 1 {
+        let all = patiently(|| client.get_siblings(bytes, &options)).await;
+        return Ok(all.map_err(read_error)?.values);
+    }
+    let Some((version, value)) = newest else { return Ok(Vec::new()) };
+    let mut only = Sibling::new(version, value);
+    (only.media_type, only.expires_ms) = (media_type, expires_ms);
+    Ok(vec![only])
 }

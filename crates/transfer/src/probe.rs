@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_client::{Client, ClientError, Consistency, Content};
-use quorate_record::{Key, Timestamp, Version};
+use quorate_record::{CausalContext, Key, Timestamp, Version};
 
 use crate::{
     Entry, TransferError,
@@ -46,6 +46,20 @@ impl Probe {
     }
 }
 
+/// Checks that the cluster accepts writes with a context. `key` is an entry that needs them.
+pub(crate) async fn require_siblings(client: &Client, key: &Key) -> Result<(), TransferError> {
+    let (target, options) = (probe_key(), write_options(Consistency::Quorum));
+    let none = CausalContext::default();
+    let needs_siblings = || TransferError::SiblingsNeedUpgrade(key.to_string());
+    match patiently(|| client.delete_with_context(target.as_bytes(), &none, &options)).await {
+        Ok(_) => Ok(()),
+        Err(error) if needs_upgrade(&error) => Err(needs_siblings()),
+        // A release without siblings.
+        Err(ClientError::BadRequest { status: 400, .. }) => Err(needs_siblings()),
+        Err(source) => Err(failed("write", &target, source)),
+    }
+}
+
 /// The entries of an input that a cluster is most likely to reject.
 #[derive(Debug, Default)]
 pub(crate) struct Extremes {
@@ -53,6 +67,7 @@ pub(crate) struct Extremes {
     latest: Option<(u64, Key)>,
     /// A key with an expiry or a content type.
     with_attributes: Option<Key>,
+    with_siblings: Option<Key>,
 }
 
 impl Extremes {
@@ -63,6 +78,9 @@ impl Extremes {
         if entry.expires_ms > self.latest.as_ref().map(|(ms, _)| *ms) {
             self.latest = entry.expires_ms.map(|ms| (ms, entry.key.clone()));
         }
+        if !entry.older.is_empty() {
+            self.with_siblings.get_or_insert_with(|| entry.key.clone());
+        }
         if entry.has_attributes() {
             self.with_attributes.get_or_insert_with(|| entry.key.clone());
         }
@@ -70,6 +88,9 @@ impl Extremes {
 
     /// Checks that the cluster would accept these entries, with writes whose condition is false.
     pub(crate) async fn check(&self, client: &Client, probe: Probe) -> Result<(), TransferError> {
+        if let Some(key) = &self.with_siblings {
+            require_siblings(client, key).await?;
+        }
         if !probe.is_upgraded {
             let key = self.with_attributes.as_ref();
             return key.map_or(Ok(()), |key| Err(TransferError::NeedsUpgrade(key.to_string())));

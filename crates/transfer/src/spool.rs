@@ -17,7 +17,7 @@ use quorate_record::{Key, MediaType, Timestamp};
 use crate::{
     Entry,
     buffer::{BATCH_BYTES, BATCH_ENTRIES, Buffer, memory},
-    entry::{Rank, WrittenAt},
+    entry::{Rank, WrittenAt, siblings_from_json, siblings_to_json},
     ledger::Id,
 };
 
@@ -28,6 +28,7 @@ const HEAD_BYTES: usize = 6 * 8;
 
 const HAS_VALUE: u8 = 1;
 const HAS_EXPIRY: u8 = 2;
+const HAS_SIBLINGS: u8 = 4;
 
 pub(crate) struct Spool {
     run_bytes: usize,
@@ -122,13 +123,20 @@ fn write_entry(output: &mut impl Write, id: Id, entry: &Entry) -> io::Result<()>
     let mut fields = Vec::new();
     let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
     fields.put_u8(
-        flag(entry.value.is_some(), HAS_VALUE) | flag(entry.expires_ms.is_some(), HAS_EXPIRY),
+        flag(entry.value.is_some(), HAS_VALUE)
+            | flag(entry.expires_ms.is_some(), HAS_EXPIRY)
+            | flag(!entry.older.is_empty(), HAS_SIBLINGS),
     );
     fields.put_u64(entry.expires_ms.unwrap_or(0));
     let media_type = entry.media_type.as_ref().map_or("", MediaType::as_str);
     for field in [entry.key.as_bytes(), media_type.as_bytes()] {
         fields.put_u16(u16::try_from(field.len()).expect("keys and media types are short"));
         fields.put_slice(field);
+    }
+    if !entry.older.is_empty() {
+        let older = siblings_to_json(&entry.older);
+        fields.put_u64(older.len() as u64);
+        fields.put_slice(older.as_bytes());
     }
     let Rank { at, is_live } = entry.rank();
     let body_bytes = (fields.len() + value.len()) as u64;
@@ -165,22 +173,31 @@ fn read_entry(file: &File, head: &Head) -> io::Result<Entry> {
     };
     let key = Key::new(field()).map_err(io::Error::other)?;
     let media_type = MediaType::new(&String::from_utf8_lossy(&field()));
+    let mut older = Vec::new();
+    if flags & HAS_SIBLINGS != 0 {
+        let len = usize::try_from(body.get_u64()).map_err(io::Error::other)?;
+        older = siblings_from_json(&body.split_to(len)).map_err(io::Error::other)?;
+    }
     let WrittenAt { timestamp: at, ns: at_ns } = head.rank.0.at;
     let value = (flags & HAS_VALUE != 0).then_some(body);
     let expires_ms = (flags & HAS_EXPIRY != 0).then_some(expires_ms);
-    Ok(Entry { key, value, at, at_ns, expires_ms, media_type })
+    Ok(Entry { key, value, at, at_ns, expires_ms, media_type, older })
 }
 
 #[cfg(test)]
 mod tests {
     use std::{collections::BTreeMap, os::unix::fs::MetadataExt};
 
+    use quorate_record::Sibling;
+
     use super::*;
 
     fn entry(number: u64) -> Entry {
         let key = Key::new((number % 20_000).to_string()).unwrap();
         let value = (!number.is_multiple_of(7)).then(|| number.to_string().into());
+        let older = || Sibling::new("0000000000000001-n1.1".parse().unwrap(), "older".into());
         Entry {
+            older: number.is_multiple_of(13).then(older).into_iter().collect(),
             at_ns: number % 2,
             expires_ms: number.is_multiple_of(5).then_some(u64::MAX - number),
             media_type: MediaType::new("text/csv").filter(|_| number.is_multiple_of(11)),

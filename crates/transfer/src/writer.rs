@@ -1,21 +1,21 @@
 //! Reads the keys of entries, and carries out the [decisions](crate::decision) about them.
 
-use std::sync::Arc;
+mod siblings;
 
-use bytes::Bytes;
+use std::{collections::BTreeSet, sync::Arc};
+
 use quorate_client::{
-    BatchItem, BatchResult, Client, ClientError, Conditional, Consistency, Content, GetOptions,
-    PutOptions,
+    BatchItem, Client, ClientError, Conditional, Consistency, Content, PutOptions,
 };
-use quorate_record::{MediaType, Timestamp, Version};
+use quorate_record::{Sibling, Timestamp, Version};
 
 use crate::{
     Entry, TransferError,
     decision::{Action, Current, Facts, Outcome, Policy},
-    entry::{digest, now_ms, served_type},
+    entry::{combined_digest, now_ms, sibling_digest},
     error::failed,
     ledger::{Id, Noted, State},
-    patience::{CALL_TIMEOUT, batch, patiently, write_options},
+    patience::{batch, patiently, read_values, write_options},
 };
 
 /// Larger values are written individually, so that a batch of the others fits in one request.
@@ -105,7 +105,7 @@ impl Writer {
     }
 
     /// Imports a group of entries with one batched read and one batched write. Large values,
-    /// deletions and items that failed in a batch are handled individually.
+    /// siblings, deletions and items that failed in a batch are handled individually.
     pub(crate) async fn import(self, group: Vec<Job>) -> Result<Vec<Handled>, TransferError> {
         let (mut handled, mut grouped, mut single) = (Vec::new(), Vec::new(), Vec::new());
         for (state, job) in self.read_all(&group).await?.into_iter().zip(group) {
@@ -119,6 +119,9 @@ impl Writer {
                     handled.push(Handled { id: pending.job.id, outcome, noted: None });
                 }
                 Action::Delete if current.is_none() => handled.push(pending.done(State::Deleted)),
+                _ if self.involves_siblings(&pending) => {
+                    handled.push(self.write_siblings(pending).await?);
+                }
                 Action::Put if is_small => grouped.push(pending),
                 Action::Put | Action::Delete => single.push(pending),
             }
@@ -202,16 +205,24 @@ impl Writer {
         let reads = batch(&self.client, jobs.iter().map(item).collect(), Consistency::Quorum).await;
         let mut states = Vec::new();
         for (mut read, job) in reads.into_iter().zip(jobs) {
-            let mut current = None;
             if read.is_none() {
-                current = self.read(job, Consistency::Quorum).await?;
+                let current = self.read(job, Consistency::Quorum).await?;
                 if current.is_none() {
                     // The client returns the version of a tombstone only from a batch.
                     let again = batch(&self.client, vec![item(job)], Consistency::Quorum).await;
                     read = again.into_iter().next().flatten();
                 }
+                if read.is_none() {
+                    states.push(KeyState { current, deleted: None });
+                    continue;
+                }
             }
-            states.push(read.map_or(KeyState { current, deleted: None }, |it| job.state_of(it)));
+            let version = read.as_ref().and_then(|read| read.version);
+            let values =
+                read_values(&self.client, &job.entry.key, read, Consistency::Quorum).await?;
+            let current = job.compare(&values);
+            let deleted = version.filter(|_| current.is_none()).map(|version| version.timestamp);
+            states.push(KeyState { current, deleted });
         }
         Ok(states)
     }
@@ -221,12 +232,7 @@ impl Writer {
         job: &Job,
         consistency: Consistency,
     ) -> Result<Option<Current>, TransferError> {
-        let (key, consistency) = (&job.entry.key, Some(consistency));
-        let options = GetOptions { consistency, timeout: Some(CALL_TIMEOUT), ..Default::default() };
-        let found = patiently(|| self.client.get_content(key.as_bytes(), &options)).await;
-        let found = found.map_err(|source| failed("read", key, source))?;
-        Ok(found
-            .map(|it| job.compare(it.found.version, &it.found.value, it.media_type, it.expires_ms)))
+        Ok(job.compare(&read_values(&self.client, &job.entry.key, None, consistency).await?))
     }
 
     fn skipped(&self, job: &Job, current: Option<Current>, outcome: Outcome) -> Handled {
@@ -260,26 +266,19 @@ impl Job {
         Facts { entry: &self.entry, noted: self.noted, current, deleted, now_ms: now_ms() }
     }
 
-    fn state_of(&self, read: BatchResult) -> KeyState {
-        let Some(version) = read.version else { return KeyState::default() };
-        let current =
-            read.value.map(|it| self.compare(version, &it, read.media_type, read.expires_ms));
-        KeyState { current, deleted: current.is_none().then_some(version.timestamp) }
-    }
-
-    /// Compares a value that was read with the entry.
-    fn compare(
-        &self,
-        version: Version,
-        value: &Bytes,
-        media_type: Option<MediaType>,
-        expires_ms: Option<u64>,
-    ) -> Current {
-        let equals_entry = self.entry.value.as_ref() == Some(value)
-            && self.entry.expires_ms == expires_ms
-            && served_type(self.entry.media_type.as_ref()) == served_type(media_type.as_ref());
-        let digest = digest(value, media_type.as_ref(), expires_ms);
-        Current { version, expires_ms, equals_entry, digest }
+    /// Compares the values that were read, newest first, with the entry; `None` if there are none.
+    fn compare(&self, values: &[Sibling]) -> Option<Current> {
+        let Sibling { version, expires_ms, .. } = *values.first()?;
+        let held: BTreeSet<_> = values.iter().map(sibling_digest).collect();
+        let wanted = self.entry.digests();
+        Some(Current {
+            version,
+            expires_ms,
+            equals_entry: held == wanted,
+            is_part_of_entry: held != wanted && held.is_subset(&wanted),
+            has_siblings: values.len() > 1,
+            digest: combined_digest(&held),
+        })
     }
 }
 

@@ -3,7 +3,7 @@
 use std::{ffi::OsString, time::Duration};
 
 use clap::Args;
-use quorate_client::{Consistency, Position, Replicas};
+use quorate_client::{CausalContext, Consistency, Position, Replicas};
 use quorate_record::Version;
 use quorate_server::config::parse_duration;
 
@@ -22,6 +22,10 @@ pub(crate) struct PutArgs {
     /// Write only if the current value has this version or ETag, with or without quotes. Otherwise exit with 1.
     #[arg(long, env = "QUORATE_IF_MATCH", value_parser = strong_etag, value_name = "VERSION", conflicts_with = "wait_owners")]
     pub(crate) if_match: Option<Version>,
+    /// Replace only the values that this context from `get --siblings` has seen, and keep all others as siblings. The
+    /// context `none` has seen nothing.
+    #[arg(long, env = "QUORATE_PUT_CONTEXT", value_parser = context, allow_hyphen_values = true, conflicts_with_all = ["if_absent", "if_match", "ttl"])]
+    pub(crate) context: Option<CausalContext>,
     /// Expire the value after this duration, such as 60s.
     #[arg(long, env = "QUORATE_TTL", value_parser = parse_duration, value_name = "TIME")]
     pub(crate) ttl: Option<Duration>,
@@ -79,6 +83,9 @@ pub(crate) struct DeleteArgs {
     /// Delete only if the current value has this version or ETag, with or without quotes. Otherwise exit with 1.
     #[arg(long, env = "QUORATE_IF_MATCH", value_parser = strong_etag, value_name = "VERSION")]
     pub(crate) if_match: Option<Version>,
+    /// Delete only the values that this context from `get --siblings` has seen.
+    #[arg(long, env = "QUORATE_DELETE_CONTEXT", value_parser = context, allow_hyphen_values = true, conflicts_with_all = ["if_match", "prefix"])]
+    pub(crate) context: Option<CausalContext>,
 }
 
 #[derive(Debug, Args)]
@@ -136,6 +143,10 @@ pub(crate) struct KeyArgs {
     /// export`.
     #[arg(long, env = "QUORATE_GET_JSON", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) json: bool,
+    /// Print all values of the key, and the context for `put --context`, as one line of JSON. A key without a value is
+    /// not an error.
+    #[arg(long, env = "QUORATE_GET_SIBLINGS", value_parser = clap::builder::FalseyValueParser::new())]
+    pub(crate) siblings: bool,
     /// The consistency level: eventual, quorum or atomic. Default: the cluster's quorums.
     #[arg(long, env = "QUORATE_GET_CONSISTENCY", value_parser = consistency, value_name = "LEVEL")]
     pub(crate) consistency: Option<Consistency>,
@@ -167,6 +178,11 @@ fn strong_etag(text: &str) -> Result<Version, String> {
         return Err("a weak ETag never matches; use the Quorate-Version header instead".to_owned());
     }
     etag(text)
+}
+
+/// Parses a context. One that was cut out of a response header often ends with a carriage return.
+fn context(text: &str) -> Result<CausalContext, String> {
+    text.trim().parse::<CausalContext>().map_err(|error| error.to_string())
 }
 
 pub(super) fn replicas(text: &str) -> Result<Replicas, String> {

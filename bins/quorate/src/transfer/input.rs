@@ -26,6 +26,14 @@ pub(super) struct Entries<'a> {
     is_empty: bool,
 }
 
+/// The innermost JSON object or array around a position in an entry.
+#[derive(Clone, Copy)]
+enum Place {
+    Entry,
+    List,
+    Sibling,
+}
+
 impl<'a> Entries<'a> {
     /// `name` identifies the input in errors.
     pub(super) fn new(input: impl Read + 'a, name: &'a str) -> Result<Self> {
@@ -89,12 +97,13 @@ impl<'a> Entries<'a> {
         }
     }
 
-    /// Reads up to the closing brace. Entries have no nested objects or multi-line strings, so this also stops at the
-    /// first sign of one, and the parser reports it.
+    /// Reads up to the closing brace. Entries have no multi-line strings, and no nesting other than a list of
+    /// siblings. This also stops at the first sign of anything else, and the parser reports it.
     fn read_object(&mut self) -> Result<Vec<u8>> {
         let (name, line) = (self.name, self.line);
         self.input.consume(1);
         let (mut object, mut in_string, mut is_escaped) = (vec![b'{'], false, false);
+        let mut place = Place::Entry;
         loop {
             let rest = self.input.fill_buf().with_context(|| format!("cannot read {name}"))?;
             if rest.is_empty() {
@@ -107,7 +116,12 @@ impl<'a> Entries<'a> {
                     _ if is_escaped => is_escaped = false,
                     b'\\' if in_string => is_escaped = true,
                     b'"' => in_string = !in_string,
-                    b'}' | b'{' | b'[' if !in_string => return true,
+                    b'}' | b'{' | b'[' | b']' if !in_string => match (place, byte) {
+                        (Place::Entry, b'[') | (Place::Sibling, b'}') => place = Place::List,
+                        (Place::List, b'{') => place = Place::Sibling,
+                        (Place::List, b']') => place = Place::Entry,
+                        _ => return true,
+                    },
                     _ => {}
                 }
                 false
@@ -191,7 +205,7 @@ mod tests {
     use super::*;
 
     const A: &str = r#"{"key":"a","value":"}\"{\\"}"#;
-    const B: &str = r#"{"key":"b","value":"[,]"}"#;
+    const B: &str = r#"{"key":"b","siblings":[{"value":"[,]","version":"0000000000000002-n1.1"},{"value":"}","version":"0000000000000001-n1.1"}]}"#;
     const HEADER: &str = r#"{"backup_began_ms":7}"#;
     const TRAILER: &str = r#"{"backup_values":1}"#;
 
