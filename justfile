@@ -53,6 +53,10 @@ demo-anti-entropy:
 demo-restart:
     scripts/demo-restart
 
+# Demo: a shopping cart keeps the changes from both sides of a partition
+demo-cart:
+    scripts/demo-cart
+
 # Run all tests
 test *args:
     cargo test --workspace "$@"
