@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Check the links of all Markdown files, and run the shell examples of the README and the tutorial.
+"""Check the links of all Markdown files, and run the shell examples of the README and the tutorials.
 
 Usage: QUORATE_BIN=path/to/quorate check-docs.py [links] [examples]; without arguments, both checks run.
 
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 ROOT = Path(__file__).resolve().parents[1]
-PAGES_WITH_EXAMPLES = ("README.md", "docs/getting-started.md")
+PAGES_WITH_EXAMPLES = ("README.md", "docs/getting-started.md", "docs/siblings.md")
 DOCUMENTED_PORTS = range(9001, 9005)
 TIMEOUT_SECONDS = 120
 

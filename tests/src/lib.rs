@@ -45,3 +45,8 @@ pub use wait::{PATIENCE, eventually, eventually_some, now, signal};
 #[cfg(doctest)]
 #[doc = include_str!("../../README.md")]
 pub struct Readme;
+
+/// Compiles the example in the page on siblings.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/siblings.md")]
+pub struct SiblingsPage;
