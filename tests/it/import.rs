@@ -25,13 +25,13 @@ fn finish(mut child: Child, input: &str) -> Finished {
     child.wait_with_output().unwrap().into()
 }
 
-fn try_import(cluster: &Cluster, options: &[&str], input: &str) -> Finished {
+pub(crate) fn try_import(cluster: &Cluster, options: &[&str], input: &str) -> Finished {
     finish(spawn(cluster, &[&["import", "-"], options].concat()), input)
 }
 
 /// Imports from a pipe, and returns the counts of the summary.
 #[track_caller]
-fn import(cluster: &Cluster, options: &[&str], input: &str) -> String {
+pub(crate) fn import(cluster: &Cluster, options: &[&str], input: &str) -> String {
     counts(&try_import(cluster, options, input))
 }
 

@@ -5,6 +5,7 @@
 mod anti_entropy;
 mod backup;
 mod bench;
+mod cart;
 mod clocks;
 mod cluster_backup;
 mod cluster_command;
@@ -52,6 +53,7 @@ mod restores;
 mod scripts;
 mod secrets;
 mod separate_addrs;
+mod siblings;
 mod signals;
 mod status;
 mod tls;

@@ -47,7 +47,7 @@ async fn count_up(
 }
 
 /// Ends the clients, even if the test panics.
-struct StopOnDrop<'a>(&'a AtomicBool);
+pub(crate) struct StopOnDrop<'a>(pub(crate) &'a AtomicBool);
 
 impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {

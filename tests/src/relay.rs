@@ -1,16 +1,23 @@
 use std::{
     io,
     net::{Shutdown, SocketAddr, TcpListener, TcpStream},
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, PoisonError, Weak},
     thread,
 };
 
 /// A TCP proxy on loopback whose target can be changed. It simulates an address being taken over by
-/// another process.
+/// another process, or a network partition.
 #[derive(Debug)]
 pub struct Relay {
     addr: SocketAddr,
-    target: Arc<Mutex<Option<SocketAddr>>>,
+    state: Arc<Mutex<State>>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    target: Option<SocketAddr>,
+    /// The accepted connections that are still being forwarded.
+    connections: Vec<Weak<TcpStream>>,
 }
 
 impl Relay {
@@ -22,13 +29,14 @@ impl Relay {
     pub fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
         let addr = listener.local_addr().expect("a listener has an address");
-        let target = Arc::new(Mutex::new(None));
-        let relay = Self { addr, target: Arc::clone(&target) };
+        let state = Arc::new(Mutex::new(State::default()));
+        let relay = Self { addr, state: Arc::clone(&state) };
         thread::spawn(move || {
             for from in listener.incoming().flatten() {
-                let target: Option<SocketAddr> =
-                    *target.lock().unwrap_or_else(PoisonError::into_inner);
-                if let Some(Ok(to)) = target.map(TcpStream::connect) {
+                let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
+                if let Some(Ok(to)) = state.target.map(TcpStream::connect) {
+                    let (from, to) = (Arc::new(from), Arc::new(to));
+                    state.connections.push(Arc::downgrade(&from));
                     forward(&from, &to);
                     forward(&to, &from);
                 }
@@ -45,15 +53,24 @@ impl Relay {
 
     /// Forwards new connections to `target`. Existing connections are unaffected.
     pub fn forward_to(&self, target: SocketAddr) {
-        *self.target.lock().unwrap_or_else(PoisonError::into_inner) = Some(target);
+        self.state.lock().unwrap_or_else(PoisonError::into_inner).target = Some(target);
+    }
+
+    /// Closes all connections, including new ones until a target is set again.
+    pub fn disconnect(&self) {
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        state.target = None;
+        for connection in state.connections.drain(..).filter_map(|it| it.upgrade()) {
+            let _ = connection.shutdown(Shutdown::Both);
+        }
     }
 }
 
 /// Spawns a thread that copies bytes from `from` to `to` until either is closed.
-fn forward(from: &TcpStream, to: &TcpStream) {
-    let (Ok(mut from), Ok(mut to)) = (from.try_clone(), to.try_clone()) else { return };
+fn forward(from: &Arc<TcpStream>, to: &Arc<TcpStream>) {
+    let (from, to) = (Arc::clone(from), Arc::clone(to));
     thread::spawn(move || {
-        let _ = io::copy(&mut from, &mut to);
+        let _ = io::copy(&mut &*from, &mut &*to);
         let _ = to.shutdown(Shutdown::Write);
         let _ = from.shutdown(Shutdown::Read);
     });
