@@ -125,11 +125,14 @@ fn invalid_requests_and_writes_beyond_the_limits_change_nothing() {
     let cluster = start(Cluster::of(1).field("max_value_bytes", 4096));
     let node = cluster.node("n1");
     let none = "Quorate-Context: none";
+    node.put("other", "v").expect_status(204);
+    let foreign = format!("Quorate-Context: {}", context(node, "other"));
     let long = format!("Quorate-Context: {}", "A".repeat(CausalContext::MAX_TEXT_BYTES + 1));
     for (key, headers, cause) in [
         ("k", &["Quorate-Context: ?"][..], "context"),
         ("k", &["Quorate-Context:"], "context"),
         ("k", &[&long], "context"),
+        ("k", &[&foreign], "another key"),
         ("k", &[none, none], "more than once"),
         ("k", &[none, "If-None-Match: *"], "condition"),
         ("k?ttl_ms=1000", &[none], "expir"),
@@ -151,6 +154,7 @@ fn invalid_requests_and_writes_beyond_the_limits_change_nothing() {
         write(node, "PUT", key, &context(node, key), &large).expect_status(204);
     }
     let metrics = node.request("GET", "/metrics", "").text();
+    assert!(metrics.contains("quorate_sibling_rejections_total 2\n"), "{metrics}");
     for (bound, count) in [("1.0", 5), ("2.0", 6), ("32.0", 36)] {
         let line = format!("quorate_siblings_bucket{{le=\"{bound}\"}} {count}\n");
         assert!(metrics.contains(&line), "{line}{metrics}");

@@ -12,6 +12,7 @@ use prometheus_client::{
 };
 use quorate_histogram::Histogram;
 use quorate_membership::PeerState;
+use quorate_node::SiblingCounts;
 
 use crate::{
     admin::host::Host,
@@ -35,6 +36,8 @@ pub(crate) fn text(view: &View<'_>, host: &Host) -> String {
     gauges(view, &mut registry);
     peers(view, &mut registry);
     times(view, &mut registry);
+    let help = "Values that a key has after a write with a context";
+    registry.register("siblings", help, Siblings(view.node.sibling_counts().clone()));
     disk(host, &mut registry);
     let mut text = String::new();
     encode_registry(&mut text, &process(view, host)).expect("writing into memory cannot fail");
@@ -66,6 +69,11 @@ fn counters(view: &View<'_>, registry: &mut Registry) {
         done.refused_clock_ahead,
     );
     add("overload_refusals", "Client requests rejected due to overload", done.refused_overloaded);
+    add(
+        "sibling_rejections",
+        "Writes with a context rejected for too many siblings",
+        view.node.sibling_counts().rejected,
+    );
     add(
         "peer_overloads",
         "Requests not sent because too many were in flight to the peer",
@@ -273,6 +281,27 @@ fn times(view: &View<'_>, registry: &mut Registry) {
     let syncs = syncs.map(|(log, times)| (Log { log }, times));
     let help = "Duration of disk syncs, by log";
     registry.register("sync_seconds", help, Seconds(syncs.into()));
+}
+
+/// The histogram of the number of values that writes with a context have left.
+#[derive(Debug)]
+struct Siblings(SiblingCounts);
+
+impl EncodeMetric for Siblings {
+    fn encode(&self, mut encoder: MetricEncoder<'_>) -> Result<(), std::fmt::Error> {
+        let mut buckets = [1.0, 2.0, 4.0, 8.0, 16.0, 32.0, f64::MAX].map(|bound| (bound, 0));
+        let mut sum = 0.0;
+        for (&values, &writes) in &self.0.writes {
+            let values = values as f64;
+            buckets[buckets.partition_point(|(bound, _)| *bound < values)].1 += writes;
+            sum += values * writes as f64;
+        }
+        encoder.encode_histogram::<NoLabelSet>(sum, self.0.writes.values().sum(), &buckets, None)
+    }
+
+    fn metric_type(&self) -> MetricType {
+        MetricType::Histogram
+    }
 }
 
 #[cfg(test)]
