@@ -27,6 +27,8 @@ pub(crate) struct PromiseRequest {
     pub(crate) condition: Option<Condition<Version>>,
     pub(crate) votes: bool,
     pub(crate) floor: Timestamp,
+    /// Whether the coordinator is an owner that settles the key.
+    pub(crate) is_to_settle: bool,
 }
 
 /// Converts a record to the form that a conditional write inspects.
@@ -54,7 +56,15 @@ pub(crate) fn promise(
         return cx.respond(origin, PeerResponse::Refused(why));
     }
     let ReplicaStatus { votes, write_floor: floor, .. } = status;
-    let request = Box::new(PromiseRequest { origin, key, version, condition, votes, floor });
+    let request = Box::new(PromiseRequest {
+        origin,
+        key,
+        version,
+        condition,
+        votes,
+        floor,
+        is_to_settle: false,
+    });
     if request.condition.is_some() {
         let read = StoreOp::Get { key: request.key.clone(), known: None };
         cx.store(read, StoreWaiter::Condition { request });
@@ -81,7 +91,8 @@ pub(crate) fn promise_to_settle(
     }
     // Adoption ignores the record that is held. `promise_read` rejects the version if that record is greater.
     let promise = StoreOp::AdoptPromise { key: key.clone(), version };
-    let request = PromiseRequest { origin, key, version, condition: None, votes, floor };
+    let request =
+        PromiseRequest { origin, key, version, condition: None, votes, floor, is_to_settle: true };
     cx.store(promise, StoreWaiter::Promise { request: Box::new(request) });
 }
 
@@ -143,6 +154,11 @@ pub(crate) fn promise_read(
             cx.respond(request.origin, below);
         }
         PeerResponse::Found(held) => respond(request, PeerResponse::Promised(held), cx),
+        // The promise may be what blocks the repair of the record. So this replica takes part like one that has lost its disk,
+        // whose response is used only if too few owners vote.
+        PeerResponse::Refused(Refusal::Damaged) if request.is_to_settle => {
+            cx.respond(request.origin, PeerResponse::Promised(None).uncounted());
+        }
         PeerResponse::Refused(why) => refuse(request, why, cx),
         _ => refuse(request, Refusal::Malformed, cx),
     }
