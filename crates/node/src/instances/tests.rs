@@ -1,0 +1,87 @@
+use super::*;
+use crate::testing::{MS, Surroundings, id};
+
+fn process(number: u64) -> Process {
+    Process::new(Instance::new(number), None)
+}
+
+/// What n1 knows after it has accepted the process 5 of n2, to which it is connected.
+fn instances(surroundings: &mut Surroundings) -> Instances {
+    let mut instances = Instances::default();
+    instances.identify(process(1), ClusterId::confirmed(1));
+    instances.arrived(1, id("n2"), process(5), true, &surroundings.context());
+    assert!(instances.run(&surroundings.context()).is_some());
+    assert_eq!(instances.poll_verdict(), Some(Verdict::Accepted { connection: 1 }));
+    instances
+}
+
+#[test]
+fn a_second_process_is_refused_once_the_first_has_answered() {
+    let mut surroundings = Surroundings::new(3);
+    let mut instances = instances(&mut surroundings);
+    surroundings.pass(MS * 10);
+    instances.arrived(2, id("n2"), process(6), false, &surroundings.context());
+    assert!(
+        instances.run(&surroundings.context()).is_some_and(|changes| changes.must_notify_peers)
+    );
+    assert_eq!(instances.poll_verdict(), None);
+    instances.answered(id("n2"), surroundings.now.instant);
+    instances.run(&surroundings.context());
+    let refused = Verdict::Refused { connection: 2, rival: process(5) };
+    assert_eq!(instances.poll_verdict(), Some(refused));
+}
+
+#[test]
+fn a_change_of_the_accepted_processes_is_told_until_every_resting_peer_was_pinged() {
+    let mut surroundings = Surroundings::new(20);
+    let mut instances = instances(&mut surroundings);
+    let body = PeerRequest::Status { wall_ms: 0, incarnation: 1, progress: 0 };
+    let ping = PeerMessage::Request { id: 1, time_left: MS, body };
+    let mut has_claims_after = |time| {
+        surroundings.pass(time);
+        let cx = surroundings.context();
+        instances.facts_before(&ping, cx.peers, cx.now.instant).unwrap().claims.is_some()
+    };
+    assert!(has_claims_after(MS));
+    assert!(has_claims_after(MS * 7_500), "the longest time between two pings");
+}
+
+#[test]
+fn a_node_of_which_a_peer_has_accepted_another_process_is_disputed() {
+    let mut surroundings = Surroundings::new(3);
+    let mut instances = instances(&mut surroundings);
+    let claims = Some(vec![Claim::new(id("n2"), process(6))]);
+    let facts = Facts { number: 1, claims, ..Facts::default() };
+    instances.told(id("n3"), facts, &surroundings.context());
+    let changes = instances.run(&surroundings.context()).expect("there is a new claim");
+    assert_eq!(changes.disputed, [id("n2")].into());
+}
+
+#[test]
+fn a_rejected_process_is_disputed_until_that_peer_accepts_it() {
+    let mut surroundings = Surroundings::new(3);
+    let mut instances = instances(&mut surroundings);
+    let cx = &surroundings.context();
+    instances.told(id("n2"), Facts { rival: Some(process(9)), ..Facts::default() }, cx);
+    let claims = Some(vec![Claim::new(id("n1"), instances.own.unwrap())]);
+    for (peer, is_disputed) in [("n3", true), ("n2", false)] {
+        instances.told(
+            id(peer),
+            Facts { number: 1, claims: claims.clone(), ..Facts::default() },
+            cx,
+        );
+        assert_eq!(instances.run(cx).unwrap().disputed.contains(&id("n1")), is_disputed);
+    }
+}
+
+#[test]
+fn a_process_that_was_refused_is_told_when_a_peer_accepts_it_again() {
+    let mut surroundings = Surroundings::new(3);
+    let mut instances = instances(&mut surroundings);
+    let refusal = Facts { rival: Some(process(9)), ..Facts::default() };
+    let cx = &surroundings.context();
+    assert!(!instances.told(id("n2"), refusal, cx).is_accepted_again);
+    assert_eq!(instances.rival(id("n1")), Some((id("n2"), process(9))));
+    assert!(instances.told(id("n2"), Facts::default(), cx).is_accepted_again);
+    assert!(!instances.told(id("n2"), Facts::default(), cx).is_accepted_again);
+}
