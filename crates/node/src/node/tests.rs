@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_quorum::Condition;
-use quorate_record::{Record, Writer};
+use quorate_record::{CausalContext, Record, SiblingSet, Writer};
 use quorate_ring::{Ring, RingNode};
 
 use super::*;
@@ -132,6 +132,16 @@ impl Case {
 fn alone() -> RequestOptions {
     let one = Some(Replicas::Count(1));
     RequestOptions { r: one, w: one, timeout: Some(LONG), ..RequestOptions::default() }
+}
+
+#[test]
+fn a_poll_waits_while_its_key_is_a_sibling_set_without_values() {
+    let (mut case, mut set) = (Case::new(1), SiblingSet::default());
+    set.write(&CausalContext::default(), Record::tombstone(version(1)));
+    case.stored = Some(set.to_record());
+    case.command(1, poll(Condition::Absent, LONG));
+    case.pass(MS * 500);
+    assert_eq!(case.reply(1), None);
 }
 
 fn read() -> ReadCommand {
