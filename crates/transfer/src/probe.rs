@@ -46,6 +46,34 @@ impl Probe {
     }
 }
 
+/// Checks that the siblings of the entry `key` may have this many bytes, with a value that is
+/// deleted again. A rejection during the import would leave the key with only some of them.
+async fn check_sibling_bytes(
+    client: &Client,
+    key: &Key,
+    bytes: usize,
+) -> Result<(), TransferError> {
+    let (target, options) = (probe_key(), write_options(Consistency::Quorum));
+    let (target, none, value) =
+        (target.as_bytes(), CausalContext::default(), Content::new(vec![0; bytes]));
+    let written = patiently(|| async {
+        client.delete(target, &options).await?;
+        client.put_with_context(target, &none, value.clone(), &options).await?;
+        client.delete(target, &options).await
+    });
+    written.await.map(drop).map_err(|source| rejection(key, source))
+}
+
+/// The error for a write that has tested whether the cluster accepts the entry `key`.
+fn rejection(key: &Key, source: ClientError) -> TransferError {
+    match source {
+        ClientError::TooLarge { .. } | ClientError::BadRequest { .. } => {
+            TransferError::Unacceptable { key: key.to_string(), source }
+        }
+        _ => failed("validate", key, source),
+    }
+}
+
 /// Checks that the cluster accepts writes with a context. `key` is an entry that needs them.
 pub(crate) async fn require_siblings(client: &Client, key: &Key) -> Result<(), TransferError> {
     let (target, options) = (probe_key(), write_options(Consistency::Quorum));
@@ -67,7 +95,8 @@ pub(crate) struct Extremes {
     latest: Option<(u64, Key)>,
     /// A key with an expiry or a content type.
     with_attributes: Option<Key>,
-    with_siblings: Option<Key>,
+    /// The key whose siblings have the most bytes.
+    with_siblings: Option<(usize, Key)>,
 }
 
 impl Extremes {
@@ -79,7 +108,9 @@ impl Extremes {
             self.latest = entry.expires_ms.map(|ms| (ms, entry.key.clone()));
         }
         if !entry.older.is_empty() {
-            self.with_siblings.get_or_insert_with(|| entry.key.clone());
+            let values = entry.older.iter().map(|it| &it.value).chain(&entry.value);
+            let bytes = values.map(|value| value.len()).sum();
+            self.with_siblings = self.with_siblings.take().max(Some((bytes, entry.key.clone())));
         }
         if entry.has_attributes() {
             self.with_attributes.get_or_insert_with(|| entry.key.clone());
@@ -88,8 +119,9 @@ impl Extremes {
 
     /// Checks that the cluster would accept these entries, with writes whose condition is false.
     pub(crate) async fn check(&self, client: &Client, probe: Probe) -> Result<(), TransferError> {
-        if let Some(key) = &self.with_siblings {
+        if let Some((bytes, key)) = &self.with_siblings {
             require_siblings(client, key).await?;
+            check_sibling_bytes(client, key, *bytes).await?;
         }
         if !probe.is_upgraded {
             let key = self.with_attributes.as_ref();
@@ -101,12 +133,7 @@ impl Extremes {
         let (target, options) = (probe_key(), write_options(Consistency::Atomic));
         for (key, content) in largest.chain(latest) {
             let write = || client.replace(target.as_bytes(), &never, content.clone(), &options);
-            patiently(write).await.map_err(|source| match source {
-                ClientError::TooLarge { .. } | ClientError::BadRequest { .. } => {
-                    TransferError::Unacceptable { key: key.to_string(), source }
-                }
-                _ => failed("validate", key, source),
-            })?;
+            patiently(write).await.map_err(|source| rejection(key, source))?;
         }
         Ok(())
     }

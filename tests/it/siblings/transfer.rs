@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use quorate_tests::Cluster;
+use quorate_tests::{Cluster, run_in};
 use serde_json::{Value, json};
 
 use super::{add, context, read, send, start, values, write};
@@ -81,6 +81,11 @@ fn an_import_that_failed_between_two_siblings_is_completed_by_the_next() {
     let mut cluster = start(Cluster::of(1).field("max_value_bytes", 4096));
     let [a, b, c] = ["a", "b", "c"].map(|letter| letter.repeat(1500));
     let input = line("k", &[&c, &b, &a], 1);
+    // Only --overwrite and --dry-run check the input in advance.
+    fs::write(cluster.folder().join("large.jsonl"), &input).unwrap();
+    let checked = run_in(cluster.folder(), &["import", "--overwrite", "large.jsonl"], &[]);
+    assert!(checked.code != Some(0) && checked.stderr.contains("4500 bytes"), "{checked:?}");
+    cluster.node("n1").get("k").expect_status(404);
     let failed = try_import(&cluster, &[], &input);
     assert!(
         failed.stderr.contains("cannot import k") && failed.stderr.contains("409"),
