@@ -57,9 +57,9 @@ async def measure(ports: list[int], rate: int, seconds: int) -> bool:
     took = time.monotonic() - start
     await asyncio.wait([watcher], timeout=LAST_EVENT_WITHIN_SECONDS)
     request.close()
-    print(f"{keys / took:.0f} writes/s, {keys - len(events)} events missing")
+    sys.stdout.write(f"{keys / took:.0f} writes/s, {keys - len(events)} events missing\n")
     if delays := sorted(1000 * (at - acks[key]) for key, at in events.items()):
-        print(f"p50 {delays[len(delays) // 2]:.1f} ms, p99 {delays[len(delays) * 99 // 100]:.1f} ms")
+        sys.stdout.write(f"p50 {delays[len(delays) // 2]:.1f} ms, p99 {delays[len(delays) * 99 // 100]:.1f} ms\n")
     return len(events) == keys
 
 
