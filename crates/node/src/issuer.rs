@@ -2,6 +2,9 @@
 //!
 //! A dot covers all earlier dots of its writer. So the issuer starts from its own durable record, which has seen them all,
 //! and runs one such update of a key at a time. Writes that arrive meanwhile share the next one.
+//!
+//! Whenever the store may have lost some of those dots, the issuer continues as a new writer. That includes every start,
+//! because a node cannot always tell that a power failure or an old copy of its files has cost it the end of its log.
 
 #[cfg(test)]
 mod tests;
@@ -15,19 +18,23 @@ use std::{
 use bytes::Bytes;
 use quorate_planted::planted;
 use quorate_record::{
-    Attributes, CausalContext, Key, MAX_SIBLINGS, MediaType, Record, SiblingSet, Timestamp, Version,
+    Attributes, CausalContext, Key, MAX_SIBLINGS, MediaType, Record, SiblingSet, Timestamp,
+    Version, Writer,
 };
 
 use crate::{
-    Capacity, PeerResponse, PutOutcome, Refusal, RequestSettings, StoreOp,
+    Capacity, MAX_BATCH_BYTES, PeerResponse, PutOutcome, Refusal, RequestSettings, StoreOp,
     context::Context,
     coordinator::is_too_far_ahead,
+    peer::value_bytes,
     replica::{self, ReplicaStatus},
     routing::{Origin, StoreWaiter},
 };
 
-/// The limit on the writers that a set remembers. Only forged contexts reach it, because each purge round lets the set
-/// forget the writers before it.
+/// A set with more writers per owner than this causes a purge round, after which it forgets the earlier ones.
+const USUAL_WRITERS: usize = 4;
+
+/// A context may not take a set beyond this many writers. Only forged contexts would.
 const MAX_WRITERS: usize = 1_024;
 
 /// A write with a context, as a coordinator sends it to an owner.
@@ -106,6 +113,9 @@ pub(crate) struct Issuer {
     ready: BTreeSet<Key>,
     /// The number of writes in `keys`.
     open: usize,
+    /// The writer of this node's dots; `None` until it issues the next one.
+    writer: Option<Writer>,
+    wants_purge_round: bool,
     counts: SiblingCounts,
 }
 
@@ -126,6 +136,16 @@ struct Waiting {
 impl Issuer {
     pub(crate) const fn counts(&self) -> &SiblingCounts {
         &self.counts
+    }
+
+    /// Makes later dots those of a new writer, because the store may lose earlier ones.
+    pub(crate) fn change_writer(&mut self) {
+        self.writer = None;
+    }
+
+    /// Whether a set has had many writers since the last call.
+    pub(crate) fn take_wants_purge_round(&mut self) -> bool {
+        mem::take(&mut self.wants_purge_round)
     }
 
     /// Queues a coordinator's request.
@@ -178,9 +198,12 @@ impl Issuer {
         let Some(queue) = self.keys.get_mut(&key) else { return };
         // N owners that were separated can then always merge their sets into one record.
         let limit_bytes = settings.max_value_bytes / cx.ring.owners();
+        let mut batch_bytes = 0;
         for waiting in mem::take(&mut queue.waiting) {
-            let version = match next_version(&waiting, cx) {
-                Ok(Some(version)) => version,
+            // Each write gets its own copy of the set.
+            let has_room = batch_bytes < MAX_BATCH_BYTES;
+            let version = match if has_room { next_version(&waiting, &set, cx) } else { Ok(None) } {
+                Ok(Some(version)) => with_writer(version, &mut self.writer),
                 Ok(None) => {
                     queue.waiting.push(waiting);
                     continue;
@@ -197,9 +220,11 @@ impl Issuer {
             planted!(IssuerForgetsHorizon, horizon = Timestamp::ZERO);
             // Otherwise a late hint could bring back a value whose tombstone has been purged.
             next.raise_base(horizon);
-            match check_limits(&next, &waiting.write, limit_bytes, cx.unix_ms()) {
-                Ok(values) => {
-                    queue.storing.push((waiting.origin, next.to_record(), values));
+            match check_limits(&next, &waiting.write, limit_bytes) {
+                Ok(record) => {
+                    self.wants_purge_round |= next.writers() > USUAL_WRITERS * cx.ring.owners();
+                    batch_bytes += value_bytes(&record);
+                    queue.storing.push((waiting.origin, record, next.len()));
                     set = next;
                 }
                 Err(overflow) => {
@@ -276,35 +301,47 @@ fn starting_set(
     if cx.observe_version(least).is_err() || is_too_far_ahead(key, settings.quorum, cx) {
         return Err(Refusal::ClockAhead);
     }
+    // Readers get no context for an expired value, so no write would replace it.
+    if cx.unix_time(settings.quorum.w()).has_expired(set.first_expiry_ms()) == Some(true) {
+        set.remove_expired(u64::MAX);
+    }
     planted!(IssuerIgnoresItsSet, set = SiblingSet::default());
     Ok(set)
 }
 
-/// Issues the version of a write. Returns `None` if the clock has to persist its ceiling first.
-fn next_version(waiting: &Waiting, cx: &mut Context<'_>) -> Result<Option<Version>, Refusal> {
+/// Issues the version of a write to `set`. Returns `None` if the clock has to persist its ceiling first.
+fn next_version(
+    waiting: &Waiting,
+    set: &SiblingSet,
+    cx: &mut Context<'_>,
+) -> Result<Option<Version>, Refusal> {
+    let context = &waiting.write.context;
     if waiting.until <= cx.now.instant {
         return Err(Refusal::TooLate);
     }
-    let seen = waiting.write.context.version().timestamp;
-    cx.observe_version(seen).map_err(|_| Refusal::TooFarAhead)?;
-    let mut version = cx.issue_version();
-    planted!(DotsOutliveDisk, version.iter_mut().for_each(|it| it.writer.incarnation = 1));
-    Ok(version)
+    if set.writers() > MAX_WRITERS && !set.covers(context) {
+        return Err(Refusal::Malformed);
+    }
+    cx.observe_version(context.version().timestamp).map_err(|_| Refusal::TooFarAhead)?;
+    Ok(cx.issue_version())
 }
 
-/// Returns the number of values that a write has left in `set`. A delete adds none, so only a limit on writers applies to it.
+/// Gives a version the issuer's writer. A new writer is named after the timestamp of its first dot, which is unique.
+fn with_writer(version: Version, writer: &mut Option<Writer>) -> Version {
+    let mut new = Writer { incarnation: version.timestamp.bits(), ..version.writer };
+    planted!(DotsOutliveDisk, new.incarnation = 1);
+    Version { writer: *writer.get_or_insert(new), ..version }
+}
+
+/// Returns the record of the set that a write has produced. A delete adds no value, so it only has to fit into a record.
 fn check_limits(
     set: &SiblingSet,
     write: &SiblingWrite,
     limit_bytes: usize,
-    unix_ms: u64,
-) -> Result<usize, SiblingOverflow> {
-    let live = set.siblings().filter(|it| it.expires_ms.is_none_or(|at_ms| at_ms > unix_ms));
-    let (values, bytes) =
-        live.fold((0, 0), |(values, bytes), it| (values + 1, bytes + it.value.len()));
-    let is_too_large = write.value.is_some() && (values > MAX_SIBLINGS || bytes > limit_bytes);
-    match is_too_large || set.writers() > MAX_WRITERS {
-        true => Err(SiblingOverflow { values, bytes, limit_bytes }),
-        false => Ok(values),
-    }
+) -> Result<Record, SiblingOverflow> {
+    let (values, bytes) = (set.len(), set.siblings().map(|sibling| sibling.value.len()).sum());
+    let is_within_limits =
+        write.value.is_none() || (values <= MAX_SIBLINGS && bytes <= limit_bytes);
+    let record = is_within_limits.then(|| set.to_record()).filter(Record::is_within_limit);
+    record.ok_or(SiblingOverflow { values, bytes, limit_bytes })
 }

@@ -154,6 +154,13 @@ impl SiblingSet {
         CausalContext::new(key, &self.history, has_value)
     }
 
+    /// Whether the set knows of every write that `context` has seen.
+    #[must_use]
+    pub fn covers(&self, context: &CausalContext) -> bool {
+        let History { base, latest } = context.history();
+        *base <= self.history.base && latest.iter().all(|dot| self.history.covers(*dot))
+    }
+
     /// Keeps each value that both sets have, or that one has and the other does not cover. Merging
     /// is commutative, associative and idempotent.
     #[must_use]

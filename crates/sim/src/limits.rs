@@ -14,8 +14,8 @@ const SHRUNK: f64 = 0.5;
 const OF_WATCHES: [Capacity; 4] =
     [Capacity::WatchStreams, Capacity::LogReads, Capacity::ChangesPerPage, Capacity::RecentChanges];
 
-/// The capacity of writes with a context, which has its own random stream for the same reason.
-const OF_SIBLINGS: Capacity = Capacity::SiblingWrites;
+/// The capacities of writes with a context, which have their own random stream for the same reason.
+const OF_SIBLINGS: [Capacity; 2] = [Capacity::SiblingWrites, Capacity::SiblingBytes];
 
 /// The coverage names of the node's capacities, followed by those of the store.
 static NAMES: LazyLock<Vec<String>> = LazyLock::new(|| {
@@ -36,7 +36,7 @@ pub(crate) fn shrink_capacities(seed: u64, world: &mut World) {
     let mut of_siblings = Random::stream(seed, "sibling capacities");
     for &capacity in Capacity::ALL {
         let random = match capacity {
-            OF_SIBLINGS => &mut of_siblings,
+            _ if OF_SIBLINGS.contains(&capacity) => &mut of_siblings,
             _ if OF_WATCHES.contains(&capacity) => &mut of_watches,
             _ => &mut random,
         };

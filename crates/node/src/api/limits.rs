@@ -140,6 +140,10 @@ limits! {
     /// The number of writes with a context that this node, as an owner, is adding to sibling sets or
     /// has queued. Further ones are rejected, and their coordinators try another owner.
     SiblingWrites, sibling_writes = 4_096, 1;
+    /// The total size in bytes of the large sibling sets that this node is replicating as a
+    /// coordinator. A small write can produce a large set, which the front end has not counted.
+    /// Further writes of large sets fail with an unknown outcome.
+    SiblingBytes, sibling_bytes = 64 << 20, 1;
     /// The number of prefix watches that this node coordinates. Further ones are rejected.
     WatchStreams, watch_streams = 64, 1;
     /// The number of reads of this node's log, for the prefix watches of all coordinators, that are

@@ -6,12 +6,13 @@
 use std::{collections::VecDeque, time::Instant};
 
 use quorate_quorum::{Failure, Outcome, PutError};
-use quorate_record::{CausalContext, NodeId};
+use quorate_record::{CausalContext, NodeId, Record};
 
 use super::{Coordinator, Report, write::certainty};
 use crate::{
-    Operation, PeerRequest, PeerResponse, Refusal, Rejection, Reply, RequestFailure, SiblingWrite,
-    context::Context, quorums::Resize, request::KeyRequest, routing::Waiter,
+    Capacity, Operation, PeerRequest, PeerResponse, Refusal, Rejection, Reply, RequestFailure,
+    SiblingWrite, context::Context, peer::value_bytes, quorums::Resize, request::KeyRequest,
+    routing::Waiter,
 };
 
 #[derive(Debug)]
@@ -55,6 +56,10 @@ impl Coordinator {
     ) {
         let Some(mut issue) = self.issues.remove(&id) else { return };
         let failure = match outcome {
+            Ok(PeerResponse::Issued(record)) if !self.has_room_for(&record, cx) => {
+                issue.reason = Some(Refusal::Overloaded);
+                Failure::Unknown
+            }
             Ok(PeerResponse::Issued(record)) => {
                 return self.write_record(issue.request, issue.body, record, issue.deadline, cx);
             }
@@ -70,6 +75,13 @@ impl Coordinator {
             Failure::Refused => self.try_next_owner(issue, cx),
             Failure::Unknown => self.fail_issue(*issue, Outcome::Indeterminate, cx),
         }
+    }
+
+    /// Whether another set may be replicated. Small ones are bounded by the limit on requests.
+    fn has_room_for(&self, set: &Record, cx: &mut Context<'_>) -> bool {
+        let used = || self.writes.values().map(|write| write.sibling_bytes()).sum();
+        value_bytes(set) <= cx.limits.sibling_bytes / cx.options.max_requests.max(1)
+            || !cx.is_full(Capacity::SiblingBytes, used())
     }
 
     fn try_next_owner(&mut self, mut issue: Box<Issue>, cx: &mut Context<'_>) {

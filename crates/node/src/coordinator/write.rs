@@ -19,6 +19,7 @@ use crate::{
     Operation, PeerRequest, PeerResponse, PutOutcome, Refusal, Reply, RequestFailure, WriteReply,
     context::Context,
     handoff::HintWaiter,
+    peer::value_bytes,
     quorums::Resize,
     request::{KeyRequest, record_of},
     routing::{Timer, Waiter},
@@ -390,6 +391,11 @@ impl Coordinator {
 }
 
 impl Write {
+    /// The size of the record, if it is a sibling set.
+    pub(super) fn sibling_bytes(&self) -> usize {
+        if self.record.is_sibling_set() { value_bytes(&self.record) } else { 0 }
+    }
+
     /// Adapts an event to sibling sets. A replica merges a record into a newer set, so the record is stored there. And a set
     /// keeps its version: only its issuer could give the value another dot.
     fn interpret(&mut self, event: PutEvent<NodeId, Version>) -> PutEvent<NodeId, Version> {

@@ -3,7 +3,7 @@ use quorate_quorum::Quorum;
 use super::*;
 use crate::{
     Output, PeerMessage, WireFormat,
-    testing::{MS, START_MS, Surroundings, id, key, record},
+    testing::{MS, START_MS, Surroundings, id, key, record, version},
 };
 
 const VOTING: ReplicaStatus =
@@ -158,4 +158,50 @@ fn a_dot_is_above_the_write_floor_and_its_set_covers_what_was_purged() {
     assert!(case.set().version().timestamp > case.status.write_floor);
     let stored = case.stored.unwrap();
     assert!(stored.includes(&record(6)) && !stored.includes(&record(8)));
+}
+
+#[test]
+fn a_restarted_issuer_does_not_cover_a_dot_that_its_store_has_lost() {
+    let mut case = Case::new();
+    case.add("a");
+    case.responses();
+    let lost = case.stored.take().unwrap();
+    case.issuer = Issuer::default();
+    case.add("b");
+    case.responses();
+    assert_eq!(SiblingSet::from(&lost).merge(case.set()).len(), 2);
+}
+
+#[test]
+fn a_set_with_many_writers_asks_for_a_purge_round_and_forgets_them_after_it() {
+    let mut case = Case::new();
+    for _ in 0..=3 * USUAL_WRITERS {
+        assert!(!case.issuer.take_wants_purge_round());
+        case.issuer.change_writer();
+        case.submit(CausalContext::default(), None);
+        case.responses();
+    }
+    assert!(case.issuer.take_wants_purge_round());
+    case.status.purge_horizon = case.set().version().timestamp.next();
+    case.add("a");
+    case.responses();
+    assert_eq!((case.set().writers(), case.issuer.take_wants_purge_round()), (1, false));
+}
+
+#[test]
+fn large_sets_are_copied_for_one_write_at_a_time() {
+    let mut case = Case::new();
+    case.stored = Some(Record::live(version(1), vec![0; MAX_BATCH_BYTES]));
+    (0..3).for_each(|_| case.submit(CausalContext::default(), None));
+    assert_eq!(case.run(&PutOutcome::Stored).1, 3);
+}
+
+#[test]
+fn an_expired_value_is_dropped_and_does_not_count_toward_the_limits() {
+    let mut case = Case::new();
+    ["n2", "n3"].iter().for_each(|peer| case.surroundings.hear_wall_clock(peer));
+    case.settings.max_value_bytes = 3;
+    case.stored = Some(Record { expires_ms: Some(START_MS - 1), ..record(1) });
+    case.add("a");
+    assert_eq!(values(&case.responses()[0]), ["a"]);
 }

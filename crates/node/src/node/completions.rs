@@ -68,6 +68,7 @@ impl Node {
                 self.issuer.key_stored(key, &outcome, cx);
             }
             (StoreWaiter::Repair { token }, StoreResult::Written(outcome)) => {
+                self.issuer.change_writer();
                 self.repair.replaced(token, &outcome, cx);
             }
             (StoreWaiter::Merge { batch, place }, StoreResult::Written(outcome)) => {
@@ -92,6 +93,7 @@ impl Node {
                 self.incarnations.frames_counted(peer, frames, cx);
             }
             (StoreWaiter::TombstoneCount, StoreResult::Counted(count)) => {
+                let count = count + u64::from(self.issuer.take_wants_purge_round());
                 self.purge.counted(count, self.incarnations.durable_horizon(), cx);
             }
             (StoreWaiter::TombstonesDropped, StoreResult::Purged { next }) => {

@@ -261,6 +261,7 @@ impl Node {
             }
         }
         self.replica.begin_epoch();
+        self.issuer.change_writer();
         self.adoptions.begin_epoch();
         self.layout.usages.begin_epoch(now.instant);
         self.purge.give_up(now.instant);

@@ -29,9 +29,13 @@ impl History {
     }
 
     pub(super) fn covers(&self, version: Version) -> bool {
-        let mut dot = version;
-        planted!(PlainVersionsAreDots, dot = version.to_dot());
-        version <= self.base || self.find(dot).is_ok_and(|at| version <= self.latest[at])
+        planted!(PlainVersionsAreDots, {
+            let is_later = |dot: &Version| dot.writer.node == version.writer.node && *dot > version;
+            if !version.is_dot() && self.latest.iter().any(is_later) {
+                return true;
+            }
+        });
+        version <= self.base || self.find(version).is_ok_and(|at| version <= self.latest[at])
     }
 
     pub(super) fn add(&mut self, dot: Version) {

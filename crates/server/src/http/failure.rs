@@ -11,7 +11,8 @@ use quorate_runtime::{PendingReply, Principal, Stopped};
 
 use super::{problem::Problem, receipt, routes::Service};
 
-pub(super) const NO_MATCH: &str = "the value's version is not among those in If-Match";
+pub(super) const NO_MATCH: &str =
+    "the value's version is not among those in If-Match, or the key has siblings";
 
 /// The reply to a read or a write that has succeeded.
 pub(super) enum Success {

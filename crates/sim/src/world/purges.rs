@@ -22,6 +22,27 @@ pub(super) struct Purges {
     newest: BTreeMap<Key, Version>,
 }
 
+impl Purges {
+    /// Records that a store holds a sibling set. Two sets with values can merge into one that has none, or only an expiring one.
+    pub(super) fn note_merged(&mut self, key: &Key, record: Option<&Record>) {
+        if let Some(set) = record.filter(|record| record.is_sibling_set()) {
+            self.note_end(key, set);
+        }
+    }
+
+    /// Records a delete or an expiry.
+    fn note_end(&mut self, key: &Key, record: &Record) {
+        let version = record.version;
+        if record.is_tombstone() && !version.is_buried() {
+            let deleted = self.deleted.entry(key.clone()).or_insert(version);
+            *deleted = version.max(*deleted);
+        }
+        if let Some(expiry_ms) = record.expiry_ms() {
+            self.expiries.insert((key.clone(), version), expiry_ms);
+        }
+    }
+}
+
 /// The purge horizon that a node's responses rely on; zero while it does not count toward quorums.
 fn horizon_of(process: &Process) -> Timestamp {
     if process.node.is_settled() { process.store().horizon() } else { Timestamp::ZERO }
@@ -41,13 +62,7 @@ impl World {
         let version = record.version;
         let newest = self.purges.newest.entry(key.clone()).or_insert(version);
         *newest = version.max(*newest);
-        if record.is_tombstone() && !version.is_buried() {
-            let deleted = self.purges.deleted.entry(key.clone()).or_insert(version);
-            *deleted = version.max(*deleted);
-        }
-        if let Some(expiry_ms) = record.expiry_ms() {
-            self.purges.expiries.insert((key.clone(), version), expiry_ms);
-        }
+        self.purges.note_end(key, record);
         if process.node.is_settled()
             || version.writer != process.node.writer()
             || version.timestamp < floor

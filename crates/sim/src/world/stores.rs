@@ -77,6 +77,9 @@ impl World {
             StoreOp::Promise { key, version, .. } | StoreOp::AdoptPromise { key, version } => {
                 self.machines[node].promising.insert(id, (key.clone(), *version));
             }
+            StoreOp::WriteBack { key, record, .. } if record.is_sibling_set() => {
+                self.machines[node].applying.insert(id, (key.clone(), record.version, None));
+            }
             StoreOp::PersistHint { hint } => self.check_hint_merged(node, process, hint),
             StoreOp::ForgetHint { target, key, version } => {
                 self.note_hint_forgotten(node, *target, key, *version);
@@ -189,7 +192,10 @@ impl World {
         }
         let before = machine.answered_for.get(&key).copied();
         let held = match process.store().get(&key) {
-            Ok(record) => record.map(|record| record.version),
+            Ok(record) => {
+                self.purges.note_merged(&key, record.as_ref());
+                record.map(|record| record.version)
+            }
             // The disk has failed, or this is the first read of the record since its frame was corrupted.
             Err(ReadError::Io(_)) => before.max(Some(answered)),
             Err(_) if machine.damaged => before.max(Some(answered)),

@@ -51,7 +51,8 @@ fn seeds_that_once_failed_are_silent() {
 #[test]
 fn siblings_are_kept_while_the_layout_changes() {
     let mut reads = 0;
-    for seed in 0..4 {
+    // In 1,219, two sets merge into an empty one. In 1,903, peers reject restarted nodes and then accept them.
+    for seed in [0, 1, 1_219, 1_903] {
         let (report, mut world) = run_elastic_with_siblings(seed, false);
         assert_eq!(report.violations, [""; 0], "seed {seed}");
         reads += world.coverage().of("state: siblings read");
