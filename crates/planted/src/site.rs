@@ -89,6 +89,8 @@ sites! {
         "A node pings its peers as rarely as it would in a cluster of a hundred nodes.";
     QueueClient, "client made to wait its turn", 0.75,
         "A coordinator briefly queues a request although it could start it immediately.";
+    CoordinateLocally, "preferred coordinator ignored", 0.5,
+        "A node coordinates a request for a contended key itself, and competes with the key's preferred coordinator.";
 }
 
 impl fmt::Display for Site {

@@ -2,9 +2,9 @@
 //!
 //! The protocol is CASPaxos (Rystsov 2018), with versions as ballots. The coordinator picks a new
 //! version and asks all owners to *promise* to reject anything older. Once a majority has promised,
-//! the newest record in their responses is the current one. If it meets the condition, the new
-//! record is sent to all owners with the promised version. The write succeeds when a majority has
-//! stored it.
+//! the newest record in their responses is the current one. A function of that record, such as a
+//! condition, decides on the new record, which is sent to all owners with the promised version. The
+//! write succeeds when a majority has stored it.
 //!
 //! A write that fails to reach a majority may still be stored on some owners. It is therefore never
 //! resent without first reading the current record. If that record does not show whether the
@@ -39,7 +39,7 @@ const MOST_TRIES: u32 = 10;
 const FIRST_WAIT: Duration = Duration::from_millis(2);
 
 /// The state machine of a conditional write (compare-and-swap), using the CASPaxos protocol. It can
-/// also run a linearizable read; see [`Goal`].
+/// also run a linearizable read, or apply any function to the current record; see [`Goal`].
 #[derive(Debug)]
 pub struct Swap<I, V, P> {
     owners: Vec<(I, Layouts)>,
@@ -56,6 +56,8 @@ pub struct Swap<I, V, P> {
     tries: u32,
     /// The most recently issued version.
     version: Option<V>,
+    /// The smallest of the versions that were reserved together with `version`.
+    first_reserved: Option<V>,
     /// The next version must be greater than this.
     above: Option<V>,
     /// Earlier attempts that may have been stored on some owner, as pairs of (record version,
@@ -96,9 +98,19 @@ enum Step<V, P> {
     /// Backing off before the next attempt, so that competing coordinators do not livelock.
     Pausing,
     Promising,
+    /// The caller is applying the function of an update.
+    Evaluating(Current<V, P>),
     Writing {
         then: SwapOutcome<V, P>,
     },
+}
+
+/// The current record of the key, according to a majority that has promised.
+#[derive(Clone, Debug)]
+struct Current<V, P> {
+    found: Option<ReplicaRecord<V, P>>,
+    /// Whether a majority holds it, so that no other record can appear in its place.
+    is_agreed: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -165,6 +177,7 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
             round: 0,
             tries: 0,
             version: None,
+            first_reserved: None,
             above: above.clone(),
             perhaps: Vec::new(),
             refused: Vec::new(),
@@ -217,7 +230,7 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
             self.closed = true; // anti-entropy delivers the record to replicas that lack it
             return;
         }
-        let is_open = matches!(self.step, Step::Promising | Step::Writing { .. });
+        let is_open = !matches!(self.step, Step::Issuing | Step::Pausing);
         if let (Step::Writing { then: SwapOutcome::Written { name } }, Some(version)) =
             (&self.step, &self.version)
         {
@@ -238,14 +251,15 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
     /// Handles an event. Late, duplicate and unexpected events are ignored.
     pub fn handle(&mut self, event: SwapEvent<I, V, P>, now: Instant) {
         match event {
-            SwapEvent::Issued { version } => {
-                if matches!(self.step, Step::Issuing) && !self.replied {
-                    // Start timing the attempt now: the wait for a version is no measure of how
-                    // long competing coordinators take.
-                    (self.version, self.tried_at) = (Some(version), now);
-                    self.ask();
+            SwapEvent::Issued { version } => return self.reserved(version.clone(), version, now),
+            SwapEvent::Reserved { first, last } => return self.reserved(first, last, now),
+            SwapEvent::Evaluated { round, is_changed } => {
+                if let Step::Evaluating(current) = &self.step
+                    && round == self.round
+                    && !self.replied
+                {
+                    self.conclude(current.clone(), is_changed);
                 }
-                return;
             }
             SwapEvent::NotIssued => {
                 if matches!(self.step, Step::Issuing) {
@@ -314,6 +328,19 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
         self.must_write = true;
     }
 
+    /// Moves the deadline to `deadline`, unless it is later already.
+    pub fn extend_deadline(&mut self, deadline: Instant) {
+        self.end += deadline.saturating_duration_since(self.deadline);
+        self.deadline = self.deadline.max(deadline);
+    }
+
+    /// The error that the operation would end in if it timed out now. Use it for a client that
+    /// stops waiting for an update before the others do.
+    #[must_use]
+    pub fn timeout_error(&self) -> SwapError<V> {
+        self.error(true)
+    }
+
     /// Returns the next action for the caller to execute, or `None` if no action is pending.
     pub fn poll_action(&mut self) -> Option<SwapAction<I, V, P>> {
         self.actions.pop_front()
@@ -330,6 +357,16 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
     #[must_use]
     pub fn merging(self, merge: Merge<V, P>) -> Self {
         Self { merge, ..self }
+    }
+
+    fn reserved(&mut self, first: V, last: V, now: Instant) {
+        if matches!(self.step, Step::Issuing) && !self.replied {
+            (self.first_reserved, self.version) = (Some(first), Some(last));
+            // Start timing the attempt now: the wait for a version is no measure of how long
+            // competing coordinators take.
+            self.tried_at = now;
+            self.ask();
+        }
     }
 
     fn answered(&mut self, from: I, round: u32, votes: bool, answer: Answer<V, P>) {
@@ -476,7 +513,7 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
     fn settle(&mut self, now: Instant) {
         if !self.replied {
             match self.step.clone() {
-                Step::Issuing | Step::Pausing => {}
+                Step::Issuing | Step::Pausing | Step::Evaluating(_) => {}
                 Step::Promising => self.decide_on_promises(now),
                 Step::Writing { then } => self.decide_on_write(then, now),
             }
@@ -577,16 +614,17 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
         let all_absent = promised.iter().all(|(_, found)| is_absent(found));
         let same = promised.iter().filter(|(_, found)| is_same(found)).map(|(node, _)| node);
         let agree = self.is_majority(same);
-        let again = SwapRecord::Again { version: version.clone(), found: greatest.clone() };
         let name = greatest.as_ref().and_then(|found| found.name.clone());
         let over = greatest.as_ref().map(|found| &found.over[..]).unwrap_or_default();
         let first = self.perhaps.iter().map(|(version, _)| version).min();
         let attempt =
             |it: &V| self.perhaps.iter().chain(&self.refused).find(|(version, _)| version == it);
-        if let Some((_, name)) = at.into_iter().chain(&name).chain(over).find_map(attempt).cloned()
-        {
+        let mut own = at.into_iter().chain(&name).chain(over).find_map(attempt).cloned();
+        planted!(UpdateAppliedTwice, own = None);
+        if let Some((_, name)) = own {
             // An earlier attempt of this write took effect, although it may have been overwritten
             // since.
+            let again = SwapRecord::Again { version, found: greatest };
             return self.write(again, SwapOutcome::Written { name });
         }
         // If the current record's history reaches back to before our first attempt, none of our
@@ -601,27 +639,47 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
         if first.is_some_and(|first| Some(first) < self.floor.as_ref() && is_older(first)) {
             return self.fail(false);
         }
-        let present = greatest.clone().filter(|found| found.name.is_some());
-        let is_met = match &self.goal {
-            Goal::Write { condition, .. } => condition.holds(name.as_ref()),
-            Goal::Read | Goal::Settle => false,
-        };
-        if is_met {
-            let over = greatest.into_iter().flat_map(ReplicaRecord::replaced).collect();
+        // Every write of an update must get a greater version than the value that it replaces.
+        if at >= self.first_reserved.as_ref() && matches!(self.goal, Goal::Update) {
+            self.is_contended = true;
+            self.waiting.clear();
+            return if self.tries >= MOST_TRIES { self.fail(false) } else { self.issue() };
+        }
+        let current = Current { found: greatest, is_agreed: agree || all_absent };
+        match &self.goal {
+            Goal::Update => {
+                let (round, found) = (self.round, current.found.clone());
+                self.actions.push_back(SwapAction::Evaluate { round, version, found });
+                self.step = Step::Evaluating(current);
+            }
+            Goal::Write { condition } => self.conclude(current, condition.holds(name.as_ref())),
+            Goal::Read | Goal::Settle => self.conclude(current, false),
+        }
+    }
+
+    /// Writes the new record if there is one. Otherwise replies with the current record, which a
+    /// majority must hold first.
+    fn conclude(&mut self, Current { found, is_agreed }: Current<V, P>, is_changed: bool) {
+        let Some(version) = self.version.clone() else { return };
+        if is_changed {
+            let over = found.into_iter().flat_map(ReplicaRecord::replaced).collect();
             let record = SwapRecord::New { version: version.clone(), over };
             return self.write(record, SwapOutcome::Written { name: version });
         }
         let then = match self.goal {
-            Goal::Write { .. } => SwapOutcome::Refused(present),
-            Goal::Read | Goal::Settle => SwapOutcome::Read(greatest),
+            Goal::Write { .. } => {
+                SwapOutcome::Refused(found.clone().filter(|it| it.name.is_some()))
+            }
+            Goal::Read | Goal::Settle | Goal::Update => SwapOutcome::Read(found.clone()),
         };
-        let mut is_settled = !self.must_write && (agree || all_absent);
+        let mut is_settled = !self.must_write && is_agreed;
         planted!(RefusedWithoutSettling, is_settled = true);
         if is_settled && self.perhaps.is_empty() && !matches!(self.goal, Goal::Settle) {
-            let acks = promised.iter().map(|(node, _)| node.clone()).collect();
+            let promised = self.counted().filter(|(.., it)| matches!(it, Answer::Promised(_)));
+            let acks = promised.map(|(node, ..)| node.clone()).collect();
             return self.succeed(then, acks);
         }
-        self.write(again, then);
+        self.write(SwapRecord::Again { version, found }, then);
     }
 
     /// Retries with a greater version after a pause.
@@ -675,6 +733,12 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
     }
 
     fn fail(&mut self, is_late: bool) {
+        self.reply(Err(self.error(is_late)));
+        self.waiting.clear();
+        self.closed = true;
+    }
+
+    fn error(&self, is_late: bool) -> SwapError<V> {
         let (needed, acked) = self.shortfall();
         let may_be_stored = self.may_be_stored || !self.waiting.is_empty();
         let sent = match &self.step {
@@ -693,9 +757,7 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
             true => PutError::TimedOut { needed, acked, outcome },
             false => PutError::TooFewReplicas { needed, acked, outcome },
         };
-        self.reply(Err(SwapError { error, name }));
-        self.waiting.clear();
-        self.closed = true;
+        SwapError { error, name }
     }
 
     fn reply(&mut self, result: Result<SwapReceipt<I, V, P>, SwapError<V>>) {

@@ -205,6 +205,10 @@ fn setting(bug: Bug) -> Setting {
         Bug::WatchIgnoresNewer => Setting::Path(FastPath::AllNodes, "polls", 2),
         Bug::PollEndsEarly => Setting::Path(FastPath::AllNodes, "polls", 0),
         Bug::PollIgnoresExpiry => Setting::Path(FastPath::AllNodes, "leases", 0),
+        Bug::UpdateAppliedTwice => Setting::Profile("updates", 0),
+        Bug::ForwardedTwice => Setting::Profile("updates", 0),
+        Bug::RepliedBeforeDurable => Setting::Profile("updates", 0),
+        Bug::ReadOnlyRoundUnsettled => Setting::Profile("updates", 0),
     }
 }
 

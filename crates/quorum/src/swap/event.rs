@@ -23,6 +23,13 @@ pub enum Goal<V> {
     /// for the rest to form a majority, the operation can still succeed once all owners have
     /// responded.
     Settle,
+    /// Apply a function to the current record. The caller evaluates it; see
+    /// [`SwapAction::Evaluate`].
+    ///
+    /// The outcome is [`SwapOutcome::Written`] with the `version` of the evaluation that took
+    /// effect, or [`SwapOutcome::Read`] if the last evaluation changed nothing. It is
+    /// [`SwapOutcome::Refused`] only if the caller has reported [`SwapEvent::Holds`].
+    Update,
 }
 
 /// The precondition of a conditional write.
@@ -111,6 +118,21 @@ pub enum SwapEvent<I, V, P> {
     Issued {
         /// The new version, which must be greater than the `above` in the request.
         version: V,
+    },
+    /// Like [`Issued`](Self::Issued), for an update that combines several writes and needs a version
+    /// for each. The record is promised and stored under `last`.
+    Reserved {
+        /// The smallest version, which must be greater than the `above` in the request.
+        first: V,
+        /// The greatest version.
+        last: V,
+    },
+    /// The caller has finished a [`SwapAction::Evaluate`].
+    Evaluated {
+        /// The round number from the action.
+        round: u32,
+        /// Whether the function has produced a new record.
+        is_changed: bool,
     },
     /// The clock cannot issue the version requested by [`SwapAction::Issue`].
     NotIssued,
@@ -205,6 +227,20 @@ pub enum SwapAction<I, V, P> {
         /// condition fails only reports its record, and does not promise to reject older writes.
         is_first: bool,
     },
+    /// Apply the function of a [`Goal::Update`] to the current record, and report
+    /// [`SwapEvent::Evaluated`], now or later. Keep the new record for [`SwapRecord::New`], and
+    /// reveal no result before [`SwapAction::Reply`].
+    ///
+    /// The action is repeated only if no earlier evaluation has taken effect so far. An earlier one
+    /// can still be the one that the reply names, so keep the results of each.
+    Evaluate {
+        /// The number of the current protocol round, to be passed back with the result.
+        round: u32,
+        /// The version of the new record. It also identifies this evaluation.
+        version: V,
+        /// The current record. It is older than all reserved versions.
+        found: Option<ReplicaRecord<V, P>>,
+    },
     /// Send a record to an owner for storing. Report the result as [`SwapEvent::Stored`],
     /// [`SwapEvent::Below`] or [`SwapEvent::Failed`]. If the owner holds a newer record, that is
     /// not an ack and must be reported as `Below`.
@@ -256,8 +292,8 @@ pub enum SwapOutcome<V, P> {
     /// The condition failed, and the client's record was not written. Contains the key's current
     /// record, if any.
     Refused(Option<ReplicaRecord<V, P>>),
-    /// The key's current record, if any. This is the outcome of [`Goal::Read`] and
-    /// [`Goal::Settle`].
+    /// The key's current record, if any. This is the outcome of [`Goal::Read`], of
+    /// [`Goal::Settle`], and of a [`Goal::Update`] that changed nothing.
     Read(Option<ReplicaRecord<V, P>>),
 }
 
