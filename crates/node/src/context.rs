@@ -223,6 +223,11 @@ impl Context<'_> {
         (moves || !self.owns_token(target, token)).then(|| self.owners(token))
     }
 
+    /// Whether this node may forward operations to the preferred coordinators of their keys.
+    pub(crate) fn can_forward(&self) -> bool {
+        self.level >= Level::FORWARDING && self.routing.can_forward
+    }
+
     /// This node's fence; see [`Standing::notes`](crate::Standing::notes).
     pub(crate) fn fence(&self) -> u32 {
         self.routing.fence()

@@ -1,17 +1,22 @@
 //! Coordinates client requests: sends them to the replicas, feeds the responses to the [`Put`](quorate_quorum::Put) and
 //! [`Get`](quorate_quorum::Get) state machines, and replies.
 
+mod contention;
 mod expiry;
+mod forward;
 mod hedge;
 mod issue;
+mod pending;
+mod queue;
 mod read;
+mod round;
 mod swap;
 mod version_wait;
 mod wait_for_owners;
 mod write;
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::VecDeque,
     time::{Duration, Instant},
 };
 
@@ -21,20 +26,23 @@ use quorate_record::{Hint, Key, NodeId};
 use quorate_ring::Ring;
 
 use self::{
+    forward::Forwarding,
     hedge::HedgePolicy,
     issue::Issue,
+    pending::PendingOperation,
+    queue::KeyQueues,
     read::Read,
-    swap::{QueuedSwap, RunningSwap},
+    swap::RunningSwap,
     version_wait::VersionWait,
     wait_for_owners::OwnersWait,
-    write::Write,
+    write::{Entry, Write},
 };
 pub(crate) use self::{
     read::HandedOverRead,
     write::{HandedOverWrite, is_too_far_ahead},
 };
 use crate::{
-    Expiry, Limits, Operation, Refusal, Reply,
+    Expiry, Limits, Operation, Refusal, Reply, RoundCounters,
     context::Context,
     handoff::HintWaiter,
     ids::IdMap,
@@ -56,12 +64,11 @@ pub(crate) struct Coordinator {
     /// Writes that have met their quorum and whose clients wait for all owners.
     owners_waits: IdMap<OwnersWait>,
     version_waits: VecDeque<VersionWait>,
-    /// Conditional writes, by id.
+    /// The runs of CASPaxos, by id.
     swaps: IdMap<Box<RunningSwap>>,
-    /// Conditional writes that wait for another one on the same key, by id. `swap_queues` has their order, with an entry for each
-    /// key that has a running one.
-    swap_waits: IdMap<QueuedSwap>,
-    swap_queues: BTreeMap<Key, VecDeque<u64>>,
+    queues: KeyQueues,
+    forwarding: Forwarding,
+    round_counters: RoundCounters,
     hedge: HedgePolicy,
     reports: VecDeque<Report>,
 }
@@ -94,9 +101,16 @@ impl Coordinator {
 
     /// The number of open requests, including those that are still finishing after their reply.
     pub(crate) fn open_requests(&self) -> usize {
-        let (running, waiting) =
-            (self.writes.len() + self.reads.len() + self.issues.len(), self.version_waits.len());
-        running + waiting + self.owners_waits.len() + self.swaps.len() + self.swap_waits.len()
+        let running = self.writes.len() + self.reads.len() + self.issues.len();
+        let waiting = self.version_waits.len();
+        // A running round is counted by its operations.
+        let swaps = self.swaps.len().saturating_sub(self.queues.rounds());
+        let operations = self.queues.len() + self.forwarding.len();
+        running + waiting + self.owners_waits.len() + swaps + operations
+    }
+
+    pub(crate) const fn round_counters(&self) -> RoundCounters {
+        self.round_counters
     }
 
     /// The id of the client request that a call belongs to.
@@ -105,6 +119,7 @@ impl Coordinator {
             Waiter::Write { id, .. } => self.writes.get(&id).map(|write| write.request),
             Waiter::Issue { id } => self.issues.get(&id).map(|issue| issue.request),
             Waiter::Read { id } => self.reads.get(&id).map(|read| read.request),
+            Waiter::Forward { id } => self.forwarding.request_of(id),
             _ => None,
         }
     }
@@ -118,15 +133,20 @@ impl Coordinator {
         if let Some(context) = body.extras.as_mut().and_then(|extras| extras.context.take()) {
             return self.start_issue(request, body, context, cx);
         }
-        let has_condition = body.extras.as_ref().is_some_and(|extras| extras.condition.is_some());
-        match body.operation {
-            Operation::Get => self.start_read(request, body, cx),
-            _ if has_condition => self.start_swap(request, body, cx),
-            _ => {
-                let deadline = cx.now.instant + body.timeout;
-                self.start_write(request, body, deadline, cx);
-            }
+        if body.operation == Operation::Get {
+            return self.start_read(request, body, cx);
         }
+        let extras = body.extras.as_ref();
+        let needs_round = extras.is_some_and(|it| it.condition.is_some() || it.update.is_some());
+        let may_join = !needs_round && forward::may_join_round(&body, cx);
+        if needs_round || (may_join && self.is_contended(&body.key, cx)) {
+            cx.counters.writes += 1;
+            return self.route(PendingOperation::of(request, body, cx.now.instant), cx);
+        }
+        let must_ask = may_join && !cx.owns(cx.id, &body.key);
+        let entry = if must_ask { Entry::MaybeContended } else { Entry::New };
+        let deadline = cx.now.instant + body.timeout;
+        self.start_write(request, body, deadline, entry, cx);
     }
 
     /// Counts a new read, which adds to the hedging budget.

@@ -34,3 +34,16 @@ pub struct Counters {
     /// Requests that were not sent to a peer because it had too many in flight.
     pub peer_overloads: u64,
 }
+
+/// Counts of the work in a node's key queues since it started. Updates, conditional writes and the atomic requests that contend
+/// with them wait in such a queue.
+#[non_exhaustive]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RoundCounters {
+    /// Rounds of CASPaxos that this node has started.
+    pub rounds: u64,
+    /// Operations in those rounds, including the ones that peers have forwarded.
+    pub operations: u64,
+    /// Operations that this node has forwarded to the preferred coordinator of their key.
+    pub forwarded: u64,
+}

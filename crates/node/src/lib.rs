@@ -21,6 +21,7 @@ mod level;
 mod lists;
 mod node;
 mod notes;
+mod operation;
 mod options;
 mod outcome;
 mod peer;
@@ -46,7 +47,7 @@ pub use api::*;
 pub use clock::ClockStatus;
 pub use cluster_id::ClusterId;
 pub use compat::*;
-pub use counters::Counters;
+pub use counters::{Counters, RoundCounters};
 pub use ids::{IdHasher, IdMap};
 #[expect(deprecated, reason = "the former name is exported too")]
 pub use incarnation::Recovery;
@@ -58,6 +59,7 @@ pub use level::{Level, Levels, UpgradeError};
 pub use lists::{KeyList, KeyListEntry, ListRequest, MAX_LISTED};
 pub use node::{Node, NotReady, PeerStatus, Reader};
 pub use notes::{Notes, NotesError};
+pub use operation::{Forward, KeyAction, KeyOperation, OperationOutcome, OperationResult};
 pub use options::NodeOptions;
 pub use outcome::{PutOutcome, Refusal};
 pub use peer::{

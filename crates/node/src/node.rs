@@ -248,7 +248,10 @@ impl Node {
             Input::Usage(usage) => return self.layout.usages.set_own(usage),
             Input::Woken => self.woken(now),
             Input::Lagged { by } => self.admission.lagged(by),
-            Input::Stopping => self.stop_polls(now),
+            Input::Stopping => {
+                self.coordinator.stop_accepting_forwards();
+                self.stop_polls(now);
+            }
         }
         if concerns_one_request { self.settle_request(now) } else { self.settle(now) }
     }
@@ -359,8 +362,8 @@ impl Node {
                     self.coordinate(now, |it, cx| it.version_too_late(id, cx));
                 }
                 Timer::Swap(id) => self.coordinate(now, |it, cx| it.swap_timer_fired(id, cx)),
-                Timer::SwapWait(id) => {
-                    self.coordinate(now, |it, cx| it.swap_waited_too_long(id, cx));
+                Timer::Operation(id) => {
+                    self.coordinate(now, |it, cx| it.operation_timed_out(id, cx));
                 }
                 Timer::Watch(id) => self.waits.end(id, context!(self, now)),
                 Timer::QueuedList(id) => self.lists.waited_too_long(id, context!(self, now)),

@@ -13,8 +13,8 @@ use quorate_record::{Digest, Key, NodeId, Record, Stamp, Timestamp, Version};
 pub use self::standing::Standing;
 pub(crate) use self::standing::incarnations_digest;
 use crate::{
-    KeyListEntry, Level, LogChanges, LogRead, PutOutcome, Refusal, SiblingOverflow, SiblingWrite,
-    Usage,
+    Forward, KeyListEntry, Level, LogChanges, LogRead, OperationOutcome, PutOutcome, Refusal,
+    SiblingOverflow, SiblingWrite, Usage,
 };
 
 /// The maximum size of the records in a [`PeerRequest::Merge`] or [`PeerResponse::Fetched`], unless there is only one.
@@ -224,6 +224,16 @@ pub enum PeerRequest {
         /// The sender's own usage, if it is waiting to join.
         own: Option<Usage>,
     },
+    /// Asks the preferred coordinator of a key to execute a client's operation. It must not be
+    /// delivered twice. The response is [`PeerResponse::Forwarded`], or else
+    /// [`PeerResponse::Declined`] or [`PeerResponse::Refused`] if the operation has no effect.
+    Forward(Box<Forward>),
+    /// The first step of an atomic write whose coordinator does not own the key. The response is
+    /// [`PeerResponse::Contended`], or else the same as to [`Version`](Self::Version).
+    VersionOrContended {
+        /// The key.
+        key: Key,
+    },
     /// A request from a later release. The response is [`PeerResponse::Unsupported`].
     Unknown,
 }
@@ -311,6 +321,14 @@ pub enum PeerResponse {
     TooManySiblings(SiblingOverflow),
     /// The node's disk usage.
     Usage(Usage),
+    /// The outcome of a forwarded operation.
+    Forwarded(Box<OperationOutcome>),
+    /// The sender of a forwarded operation should coordinate it: it is a write of a key that is no
+    /// longer contended, or a read of a large value.
+    Declined,
+    /// The key has recently had conditional writes or updates, so an atomic write should join their
+    /// queue.
+    Contended,
     /// The node rejected the request and will not execute it.
     Refused(Refusal),
     /// The node does not know the request.
@@ -348,7 +366,10 @@ impl PeerMessage {
         let Self::Response { id, format, body, .. } = self else { return None };
         let may_be_write = matches!(
             body.counted(),
-            PeerResponse::Put(_) | PeerResponse::Issued(_) | PeerResponse::Refused(_)
+            PeerResponse::Put(_)
+                | PeerResponse::Issued(_)
+                | PeerResponse::Forwarded(_)
+                | PeerResponse::Refused(_)
         );
         let body = PeerResponse::Refused(Refusal::Overloaded);
         (!may_be_write).then_some(Self::Response { id: *id, fence: 0, format: *format, body })
@@ -391,6 +412,7 @@ impl PeerRequest {
                     | Self::WriteBack { .. }
                     | Self::Issue(_)
                     | Self::ListKeys { .. }
+                    | Self::VersionOrContended { .. }
             )
     }
 
@@ -399,6 +421,7 @@ impl PeerRequest {
             Self::Put { record, .. } | Self::WriteBack { record, .. } => value_bytes(record),
             Self::Merge { records } => all_value_bytes(records),
             Self::Issue(write) => write.value.as_ref().map_or(0, Bytes::len),
+            Self::Forward(forward) => forward.operation.value_bytes(),
             _ => 0,
         }
     }
@@ -441,6 +464,7 @@ impl PeerResponse {
             | Self::Issued(record)
             | Self::ConditionFailed(Some(record)) => value_bytes(record),
             Self::Fetched(records) => all_value_bytes(records),
+            Self::Forwarded(outcome) => outcome.value_bytes(),
             _ => 0,
         }
     }

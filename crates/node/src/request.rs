@@ -16,7 +16,7 @@ pub(crate) use self::{
     polls::{PollStep, Polls},
     startup::Startup,
 };
-use crate::Expiry;
+use crate::{Expiry, Update};
 
 /// The kind of command that runs reads, writes or watches as its steps, and waits for their replies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,16 +58,30 @@ pub(crate) struct WriteExtras {
     /// The coordinator turns a TTL into a time when it starts the write.
     pub(crate) expiry: Option<Expiry>,
     pub(crate) media_type: Option<MediaType>,
+    /// Computes the new value from the current one. The request's own value is then empty.
+    pub(crate) update: Option<Update>,
 }
 
 impl WriteExtras {
     pub(crate) fn is_empty(&self) -> bool {
-        matches!(self, Self { condition: None, context: None, expiry: None, media_type: None })
+        matches!(
+            self,
+            Self { condition: None, context: None, expiry: None, media_type: None, update: None }
+        )
     }
 
     /// Whether there is a media type and nothing else.
     pub(crate) fn is_type_only(&self) -> bool {
-        matches!(self, Self { condition: None, context: None, expiry: None, media_type: Some(_) })
+        matches!(
+            self,
+            Self {
+                condition: None,
+                context: None,
+                expiry: None,
+                media_type: Some(_),
+                update: None
+            }
+        )
     }
 
     pub(crate) fn expires_ms(&self) -> Option<u64> {

@@ -52,6 +52,7 @@ pub(crate) enum Waiter {
     RaiseLevel { id: u64 },
     Promise { id: u64, round: u32 },
     SwapWrite { id: u64, round: u32 },
+    Forward { id: u64 },
     Promises,
     Layout,
     List { id: u64 },
@@ -63,11 +64,17 @@ pub(crate) enum Waiter {
 }
 
 impl Waiter {
-    /// Whether the call fails as soon as its peer is marked down, because the client's request can finish without that peer.
+    /// Whether the call fails as soon as its peer is marked down, because the client's request can finish without that peer,
+    /// or depends on it alone.
     /// Calls that may be needed for a quorum keep waiting: the peer may only be slow.
     pub(crate) fn fails_when_peer_is_down(self) -> bool {
-        matches!(self, Self::List { .. } | Self::ListRead { .. } | Self::ReadRepair { .. })
-            || self.is_watch()
+        matches!(
+            self,
+            Self::List { .. }
+                | Self::ListRead { .. }
+                | Self::ReadRepair { .. }
+                | Self::Forward { .. }
+        ) || self.is_watch()
     }
 
     /// Whether the peer delays its response until something changes.
@@ -195,7 +202,7 @@ pub(crate) enum Timer {
     WaitForOwners(u64),
     VersionWait(u64),
     Swap(u64),
-    SwapWait(u64),
+    Operation(u64),
     Watch(u64),
     QueuedList(u64),
     Clocks,
@@ -258,6 +265,8 @@ pub(crate) struct Routing {
     deliveries: IdMap<Delivery>,
     /// Whether the driver supports levels, and with them [`WireFormat::Tagged`].
     has_levels: bool,
+    /// Whether the driver can send [`PeerRequest::Forward`].
+    pub(crate) can_forward: bool,
     /// 1, plus the number of times that incarnations of peers were persisted since the start. Every response carries it.
     fence: u32,
     /// The nodes that several processes run as. Responses from and to them do not count toward quorums.
@@ -297,6 +306,7 @@ impl Routing {
             outputs: VecDeque::new(),
             deliveries: IdMap::default(),
             has_levels: false,
+            can_forward: true,
             fence: 1,
             disputed: BTreeSet::new(),
         }
@@ -434,7 +444,11 @@ impl Routing {
         let is_lasting = |waiter: &Waiter| {
             matches!(
                 waiter,
-                Waiter::Status | Waiter::RaiseLevel { .. } | Waiter::Layout | Waiter::Issue { .. }
+                Waiter::Status
+                    | Waiter::RaiseLevel { .. }
+                    | Waiter::Layout
+                    | Waiter::Issue { .. }
+                    | Waiter::Forward { .. }
             )
         };
         let ended = self.calls.iter().filter(|(_, call)| !is_lasting(&call.waiter));
@@ -455,6 +469,8 @@ impl Routing {
                         | PeerResponse::Level(_)
                         | PeerResponse::Issued(_)
                         | PeerResponse::TooManySiblings(_)
+                        | PeerResponse::Forwarded(_)
+                        | PeerResponse::Declined
                 ),
             }
         });

@@ -6,6 +6,7 @@
 //! A receiver decodes an unknown tag as [`PeerRequest::Unknown`], and skips any bytes after the
 //! fields that it knows. Later releases can therefore add both messages and fields.
 
+mod forward;
 mod siblings;
 
 use std::time::Duration;
@@ -48,6 +49,8 @@ mod request {
     pub(super) const RESTORED: u16 = 9;
     pub(super) const READ_LOG: u16 = 10;
     pub(super) const ISSUE: u16 = 11;
+    pub(super) const FORWARD: u16 = 13;
+    pub(super) const VERSION_OR_CONTENDED: u16 = 14;
 }
 
 mod response {
@@ -66,6 +69,10 @@ mod response {
     pub(super) const LOG: u16 = 12;
     pub(super) const ISSUED: u16 = 13;
     pub(super) const TOO_MANY_SIBLINGS: u16 = 14;
+    pub(super) const FORWARDED: u16 = 15;
+    pub(super) const DECLINED: u16 = 16;
+    pub(super) const CONTENDED: u16 = 17;
+    pub(super) const VERSION: u16 = 18;
     pub(super) const REFUSED: u16 = 0xffff;
 }
 
@@ -147,6 +154,15 @@ fn encode_request(body: &PeerRequest, out: &mut Vec<u8>) {
             out.extend(request::ISSUE.to_le_bytes());
             siblings::put_write(write, out);
         }
+
+        PeerRequest::Forward(forward) => {
+            out.extend(request::FORWARD.to_le_bytes());
+            forward::put_forward(forward, out);
+        }
+        PeerRequest::VersionOrContended { key } => {
+            out.extend(request::VERSION_OR_CONTENDED.to_le_bytes());
+            put_key(key, out);
+        }
         _ => unreachable!("a node sends no unknown request"),
     }
 }
@@ -215,6 +231,17 @@ fn encode_response(body: &PeerResponse, out: &mut Vec<u8>) {
         PeerResponse::TooManySiblings(overflow) => {
             out.extend(response::TOO_MANY_SIBLINGS.to_le_bytes());
             siblings::put_overflow(overflow, out);
+        }
+
+        PeerResponse::Forwarded(outcome) => {
+            out.extend(response::FORWARDED.to_le_bytes());
+            forward::put_outcome(outcome, out);
+        }
+        PeerResponse::Declined => out.extend(response::DECLINED.to_le_bytes()),
+        PeerResponse::Contended => out.extend(response::CONTENDED.to_le_bytes()),
+        PeerResponse::Version(held) => {
+            out.extend(response::VERSION.to_le_bytes());
+            put_option(held.as_ref(), out, put_version);
         }
         PeerResponse::Uncounted(body) => {
             out.extend(response::UNCOUNTED.to_le_bytes());
@@ -395,6 +422,8 @@ fn parse_request(input: &mut Cursor<'_>) -> Option<PeerMessage> {
         request::USAGE => PeerRequest::Usage { own: input.option(read_usage)? },
         request::READ_LOG => PeerRequest::ReadLog(Box::new(read_log_read(input)?)),
         request::ISSUE => PeerRequest::Issue(Box::new(siblings::read_write(input)?)),
+        request::FORWARD => PeerRequest::Forward(Box::new(forward::read_forward(input)?)),
+        request::VERSION_OR_CONTENDED => PeerRequest::VersionOrContended { key: read_key(input)? },
         _ => PeerRequest::Unknown,
     };
     Some(PeerMessage::Request { id, time_left, body })
@@ -447,6 +476,10 @@ fn parse_response_body(input: &mut Cursor<'_>, may_not_count: bool) -> Option<Pe
         response::TOO_MANY_SIBLINGS => {
             PeerResponse::TooManySiblings(siblings::read_overflow(input)?)
         }
+        response::FORWARDED => PeerResponse::Forwarded(Box::new(forward::read_outcome(input)?)),
+        response::DECLINED => PeerResponse::Declined,
+        response::CONTENDED => PeerResponse::Contended,
+        response::VERSION => PeerResponse::Version(input.option(read_version)?),
         response::UNCOUNTED if may_not_count => {
             PeerResponse::Uncounted(Box::new(parse_response_body(input, false)?))
         }

@@ -17,6 +17,8 @@ pub enum Command {
     Read(ReadCommand),
     /// Writes or deletes a key.
     Write(WriteCommand),
+    /// Changes the value of a key atomically.
+    Update(UpdateCommand),
     /// Reads a key as soon as it has changed.
     Poll(PollCommand),
     /// Lists keys by prefix.
@@ -58,8 +60,8 @@ pub enum Command {
 }
 
 name_variants! {
-    Command: Read, Write, Poll, List, Watch, Replica, FinishUpgrade, ChangeLayout, ForceLayout, AbortLayoutChange, CollectUsage,
-    CompareReplicas, DeclareGone, DeclareTime,
+    Command: Read, Write, Update, Poll, List, Watch, Replica, FinishUpgrade, ChangeLayout, ForceLayout, AbortLayoutChange,
+    CollectUsage, CompareReplicas, DeclareGone, DeclareTime,
 }
 
 /// A read. The reply is [`Reply::Read`](crate::Reply::Read) or [`Reply::ReadFailed`](crate::Reply::ReadFailed).
@@ -99,6 +101,34 @@ pub struct WriteCommand {
     pub wait_for_owners: bool,
     /// The consistency and the timeout.
     pub options: RequestOptions,
+}
+
+/// An atomic read-modify-write of one key. It is linearizable together with atomic and conditional requests, and is applied at
+/// most once. The reply is [`Reply::Updated`](crate::Reply::Updated), [`Reply::NotUpdated`](crate::Reply::NotUpdated),
+/// [`Reply::ConditionFailed`](crate::Reply::ConditionFailed) or [`Reply::WriteFailed`](crate::Reply::WriteFailed).
+#[non_exhaustive]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UpdateCommand {
+    /// The key.
+    pub key: Key,
+    /// The change.
+    pub update: Update,
+    /// The expiry that the [`Update`] sets; `None` for a value that never expires.
+    pub expiry: Option<Expiry>,
+    /// The update takes effect only if the current value meets this condition.
+    pub condition: Option<Condition<Version>>,
+    /// The timeout. The consistency is always atomic.
+    pub options: RequestOptions,
+}
+
+/// The change that an [`UpdateCommand`] makes. The value keeps its media type, and gets a new version.
+#[non_exhaustive]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Update {
+    /// Adds a number to a value that is a decimal integer. An absent key counts as 0. The expiry is set only if this creates the key.
+    Add(i64),
+    /// Sets the expiry of an existing value.
+    Expire,
 }
 
 /// When a value expires.
@@ -173,6 +203,7 @@ impl Command {
         match self {
             Self::Read(read) | Self::Poll(PollCommand { read, .. }) => Some(&read.options),
             Self::Write(write) => Some(&write.options),
+            Self::Update(update) => Some(&update.options),
             Self::List(list) => Some(&list.options),
             Self::Watch(watch) => Some(&watch.options),
             _ => None,
@@ -184,6 +215,7 @@ impl Command {
         match self {
             Self::Read(read) | Self::Poll(PollCommand { read, .. }) => Some(&mut read.options),
             Self::Write(write) => Some(&mut write.options),
+            Self::Update(update) => Some(&mut update.options),
             Self::List(list) => Some(&mut list.options),
             Self::Watch(watch) => Some(&mut watch.options),
             _ => None,
@@ -197,6 +229,7 @@ impl Command {
         match self {
             Self::Read(read) | Self::Poll(PollCommand { read, .. }) => Scope::ReadKey(&read.key),
             Self::Write(write) => Scope::WriteKey(&write.key),
+            Self::Update(update) => Scope::WriteKey(&update.key),
             Self::List(list) => Scope::ReadPrefix(&list.prefix),
             Self::Watch(watch) => Scope::ReadPrefix(&watch.prefix),
             _ => Scope::Cluster,
@@ -240,6 +273,21 @@ impl WriteCommand {
             wait_for_owners: false,
             options: RequestOptions::default(),
         }
+    }
+}
+
+impl UpdateCommand {
+    /// Adds `by` to a counter, with the default options.
+    #[must_use]
+    pub fn add(key: Key, by: i64) -> Self {
+        Self { update: Update::Add(by), ..Self::expire(key, None) }
+    }
+
+    /// Sets or removes the expiry of a value, with the default options.
+    #[must_use]
+    pub fn expire(key: Key, expiry: Option<Expiry>) -> Self {
+        let options = RequestOptions::default();
+        Self { key, update: Update::Expire, expiry, condition: None, options }
     }
 }
 

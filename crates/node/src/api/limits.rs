@@ -154,6 +154,14 @@ limits! {
     /// The number of keys after which a prefix watch forgets the older half of the versions that it
     /// has reported. Their other owners may then report them again.
     RecentChanges, recent_changes = 2_048, 1;
+    /// The number of updates, conditional writes and atomic requests of one key that are applied in
+    /// one round of CASPaxos. Further ones wait for the next round.
+    RoundOperations, round_operations = 256, 1;
+    /// The number of operations of one key that wait for a round. Further ones are rejected.
+    QueuedOperations, queued_operations = 4_096, 0;
+    /// The total size in bytes of the values that wait for a round, for all keys. A write that does
+    /// not fit is rejected.
+    QueuedOperationBytes, queued_operation_bytes = 32 << 20, 0;
 }
 
 impl Limits {

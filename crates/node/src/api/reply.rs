@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use bytes::Bytes;
 use quorate_layout::{ChangeError, Placement};
 use quorate_quorum::{GetError, GetReceipt, PutError, PutReceipt};
 use quorate_record::{CausalContext, Key, MediaType, NodeId, Record, Sibling, SiblingSet, Version};
@@ -18,6 +19,10 @@ pub enum Reply {
     ReadFailed(RequestFailure<GetError>),
     /// A write has succeeded.
     Written(WriteReply),
+    /// An update has succeeded.
+    Updated(UpdateReply),
+    /// An update does not apply to the current value, and nothing was written.
+    NotUpdated(UpdateError),
     /// The condition of a write did not hold, and nothing was written.
     ConditionFailed {
         /// The version of the current value; `None` if the key is absent.
@@ -27,9 +32,9 @@ pub enum Reply {
     WriteFailed {
         /// What the coordinator observed.
         failure: RequestFailure<PutError>,
-        /// For a conditional write: the version that its value has if it did take effect.
+        /// For a conditional write or an update: the version that its value has if it did take effect.
         version: Option<Version>,
-        /// Whether the write had a condition.
+        /// Whether the write had a condition, or was an update.
         is_conditional: bool,
     },
     /// A page of keys.
@@ -88,6 +93,34 @@ pub struct WriteReply {
     pub expires_ms: Option<u64>,
     /// The key's old and new owners, if a layout change is currently moving the key.
     pub changing_owners: Option<Box<ChangingOwners>>,
+}
+
+/// The result of an update.
+#[non_exhaustive]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UpdateReply {
+    /// The new version and expiry, and the replicas that acknowledged the write.
+    pub written: WriteReply,
+    /// The new value, if the update has computed one. After [`Update::Add`](crate::Update::Add) it is a decimal integer.
+    pub value: Option<Bytes>,
+}
+
+/// Why an update does not apply to the current value of its key.
+#[non_exhaustive]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum UpdateError {
+    /// The update needs a value, and the key has none.
+    #[error("no value under this key")]
+    NotFound,
+    /// The value is not the shortest decimal form of a signed 64-bit integer.
+    #[error("the value is not a decimal 64-bit integer")]
+    NotAnInteger,
+    /// The sum does not fit in a signed 64-bit integer.
+    #[error("the sum would overflow a signed 64-bit integer")]
+    Overflow,
+    /// The key has several concurrent values.
+    #[error("the key has several values; resolve its siblings first")]
+    Siblings,
 }
 
 /// The owners of a key in both layouts of a change. A request needs a quorum in each.
@@ -185,6 +218,8 @@ pub enum Feature {
     Watches,
     /// Writes with a context.
     Siblings,
+    /// Atomic updates.
+    Updates,
 }
 
 impl Feature {
@@ -192,7 +227,7 @@ impl Feature {
     #[must_use]
     pub const fn level(self) -> Level {
         match self {
-            Self::Conditions => Level::PROMISES,
+            Self::Conditions | Self::Updates => Level::PROMISES,
             Self::Expiry | Self::Lists | Self::Polls | Self::Watches => Level::EXPIRY,
             Self::Siblings => Level::SIBLINGS,
         }
@@ -208,6 +243,7 @@ impl fmt::Display for Feature {
             Self::Polls => "long polls",
             Self::Watches => "watches",
             Self::Siblings => "writes with a context",
+            Self::Updates => "atomic updates",
         })
     }
 }

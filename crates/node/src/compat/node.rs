@@ -75,6 +75,8 @@ impl Node {
     #[deprecated = "use `Node::start` with a `NodeConfig`"]
     pub fn extend(&mut self, levels: Levels) {
         self.start_levels(levels);
+        // `ExtensionMessage` cannot carry the requests.
+        self.environment.routing.can_forward = false;
     }
 
     /// Sets [`NodeConfig::layout`] and [`NodeConfig::addr`]. Call it after [`extend`](Self::extend) and before any event. The
@@ -419,7 +421,7 @@ fn resolve(
     let extras = details.map(|WriteDetails { condition, expires_ms, media_type }| {
         let expiry = expires_ms.map(Expiry::AtMs);
         let media_type = media_type.filter(|_| level >= Level::EXPIRY);
-        Box::new(WriteExtras { condition, context: None, expiry, media_type })
+        Box::new(WriteExtras { condition, expiry, media_type, ..WriteExtras::default() })
     });
     let needs_level = extras.as_ref().is_some_and(|extras| {
         (extras.condition.is_some() && level < Level::PROMISES)

@@ -141,7 +141,10 @@ impl TryFrom<PeerRequest> for ExtensionRequest {
             PeerRequest::Watch { key, above, timeout } => Self::Watch { key, above, timeout },
             PeerRequest::Usage { own } => Self::Usage { own },
             // A driver of the former API treats later messages as the release that had this API did.
-            PeerRequest::ReadLog(_) | PeerRequest::Unknown => Self::Unknown,
+            PeerRequest::ReadLog(_)
+            | PeerRequest::Forward(_)
+            | PeerRequest::VersionOrContended { .. }
+            | PeerRequest::Unknown => Self::Unknown,
             other => return Err(other),
         })
     }
@@ -187,7 +190,11 @@ impl TryFrom<PeerResponse> for ExtensionResponse {
             PeerResponse::Usage(usage) => Self::Usage(usage),
             PeerResponse::Unsupported => Self::Unsupported,
             PeerResponse::Refused(why) => Self::Refused(why),
-            PeerResponse::Log(_) | PeerResponse::Unknown => Self::Unknown,
+            PeerResponse::Log(_)
+            | PeerResponse::Forwarded(_)
+            | PeerResponse::Declined
+            | PeerResponse::Contended
+            | PeerResponse::Unknown => Self::Unknown,
             PeerResponse::ConditionFailed(record) => Self::Holds(record),
             PeerResponse::Changed => Self::Stored,
             PeerResponse::Uncounted(body) => {

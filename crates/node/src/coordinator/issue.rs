@@ -61,7 +61,14 @@ impl Coordinator {
                 Failure::Unknown
             }
             Ok(PeerResponse::Issued(record)) => {
-                return self.write_record(issue.request, issue.body, record, issue.deadline, cx);
+                return self.write_record(
+                    issue.request,
+                    issue.body,
+                    record,
+                    issue.deadline,
+                    None,
+                    cx,
+                );
             }
             Ok(PeerResponse::TooManySiblings(overflow)) => {
                 return self.reply(issue.request, Rejection::TooManySiblings(overflow), cx);

@@ -14,10 +14,13 @@ use quorate_record::{Key, NodeId, Record, Version};
 use super::{
     Coordinator, Report,
     expiry::{first_expiry_ms, without_expired},
-    participants, patience, replace_timer, was_sent,
+    participants, patience,
+    pending::{PendingOperation, Sender},
+    replace_timer, was_sent,
 };
 use crate::{
-    Capacity, PeerRequest, PeerResponse, PutOutcome, ReadReply, Refusal, Reply, RequestFailure,
+    Capacity, KeyAction, KeyOperation, PeerRequest, PeerResponse, PutOutcome, ReadReply, Refusal,
+    Reply, RequestFailure,
     context::Context,
     quorums::Resize,
     request::KeyRequest,
@@ -34,7 +37,7 @@ pub(super) struct Read {
     /// The client's quorum, and whether the read is atomic.
     quorum: (Quorum, bool),
     get: Get<NodeId, Record>,
-    /// The client has its reply, or will get it from a conditional write that has taken over.
+    /// The client has its reply, or will get it from the round that has taken over.
     has_replied: bool,
     timeout: Duration,
     deadline: Instant,
@@ -369,9 +372,8 @@ impl Coordinator {
                     replace_timer(read.timer.replace(at), at, Timer::Read(id), cx);
                 }
                 GetAction::Reply(Err(GetError::TooFewReplicas { .. })) if continues_as_swap => {
-                    let time_left = read.deadline.saturating_duration_since(now);
                     read.has_replied = true;
-                    self.read_by_swap(&read, time_left, cx);
+                    self.route(read.as_operation(), cx);
                 }
                 // Delete the expired value. Otherwise a coordinator whose clock is behind would return it again.
                 GetAction::Reply(Ok(receipt))
@@ -379,9 +381,8 @@ impl Coordinator {
                         && has_expired(&receipt, cx) == Some(true)
                         && !receipt.found.as_ref().is_some_and(Record::is_sibling_set) =>
                 {
-                    let time_left = read.deadline.saturating_duration_since(now);
                     read.has_replied = true;
-                    self.read_by_swap(&read, time_left, cx);
+                    self.route(read.as_operation(), cx);
                 }
                 GetAction::Reply(Ok(receipt)) if has_expired(&receipt, cx).is_none() => {
                     read.has_replied = true;
@@ -438,6 +439,17 @@ fn has_expired(receipt: &GetReceipt<NodeId, Record>, cx: &Context<'_>) -> Option
 }
 
 impl Read {
+    /// This atomic read as an operation of a round, which determines the current value despite promises.
+    fn as_operation(&self) -> PendingOperation {
+        PendingOperation {
+            sender: Sender::Client { request: self.request },
+            key: self.key.clone(),
+            operation: KeyOperation::new(KeyAction::Read),
+            began: self.deadline - self.timeout,
+            deadline: self.deadline,
+        }
+    }
+
     /// A read that started at `began`, and hedges after `hedge_after`.
     fn new(
         request: u64,

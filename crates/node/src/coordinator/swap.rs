@@ -1,40 +1,33 @@
-//! Coordinates conditional writes (compare-and-swap).
+//! Runs CASPaxos: sends the requests of a [`Swap`] to the owners, and feeds it their responses.
 //!
-//! Two other operations use the same protocol: an atomic read whose write-back is blocked by a promise, and a replica that
-//! settles an open promise.
+//! A swap runs for a [round](super::round) of client operations, or for this replica when it settles an open promise.
 
-use std::{
-    collections::VecDeque,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use quorate_planted::planted;
 use quorate_quorum::{
-    Failure, GetError, GetReceipt, Goal, Outcome, Owners, PutError, PutReceipt, Quorum,
-    ReplicaRecord, Round, Swap, SwapAction, SwapError, SwapEvent, SwapOutcome, SwapReceipt,
+    Failure, Goal, Owners, Quorum, ReplicaRecord, Swap, SwapAction, SwapError, SwapEvent,
     SwapRecord,
 };
 use quorate_record::{
-    Attributes, Hint, HintKind, Key, MAX_REPLACED, NodeId, Record, SiblingSet, Timestamp, Version,
+    Attributes, ClockError, Hint, HintKind, Key, MAX_REPLACED, NodeId, Record, SiblingSet,
+    Timestamp, Version,
 };
 
 use super::{
     Coordinator, Report,
     expiry::{first_expiry_ms, without_expired},
-    participants,
-    read::Read,
-    replace_timer,
+    participants, replace_timer,
+    round::Round,
     version_wait::VersionWait,
     write,
 };
 use crate::{
-    Operation, PeerRequest, PeerResponse, PutOutcome, ReadReply, Refusal, Reply, RequestFailure,
-    WriteReply,
+    OperationOutcome, PeerRequest, PeerResponse, PutOutcome, Refusal, RequestFailure,
     clock::UnixTime,
     context::Context,
     handoff::HintWaiter,
     promises::found,
-    request::{KeyRequest, WriteExtras},
     routing::{Timer, Waiter},
 };
 
@@ -44,32 +37,24 @@ const REPLACED_WITHIN_MS: u64 = 10_000;
 /// The timeout for settling a key.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The operation that a swap runs for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Purpose {
-    /// A client's conditional write.
-    Write(u64),
-    /// A client's atomic read.
-    Read(u64),
-    /// This node as a replica.
-    Replica,
+/// What a swap runs for.
+#[derive(Debug)]
+pub(super) enum Purpose {
+    /// The operations of clients.
+    Round(Round),
+    /// This node as a replica, which has made this promise.
+    Settle { promise: Version },
 }
 
 #[derive(Debug)]
 pub(super) struct RunningSwap {
-    purpose: Purpose,
-    key: Key,
-    /// The value to write; `None` for a delete.
-    value: Option<bytes::Bytes>,
-    extras: Box<WriteExtras>,
-    swap: Swap<NodeId, Version, Record>,
+    pub(super) purpose: Purpose,
+    pub(super) key: Key,
+    pub(super) swap: Swap<NodeId, Version, Record>,
     /// The record that was sent last.
     sent: Option<Record>,
-    /// Whether the client's value or tombstone has been sent.
-    has_sent_new: bool,
     /// The next version has to exceed this.
     exceed: Timestamp,
-    began: Instant,
     /// The Unix time at the start. Values that had expired by then count as deleted.
     began_at: UnixTime,
     end: Instant,
@@ -78,88 +63,36 @@ pub(super) struct RunningSwap {
     reason: Option<Refusal>,
 }
 
-/// A conditional write that waits for the reply to an earlier one on the same key. Run concurrently, they would only reject each
-/// other.
-#[derive(Debug)]
-pub(super) struct QueuedSwap {
-    request: u64,
-    body: KeyRequest,
-    deadline: Instant,
-}
-
 impl Coordinator {
-    /// Starts a conditional write, or queues it if this node is running another one on the same key.
-    pub(super) fn start_swap(&mut self, request: u64, body: KeyRequest, cx: &mut Context<'_>) {
-        let deadline = cx.now.instant + body.timeout;
-        if let Some(queue) = self.swap_queues.get_mut(&body.key) {
-            let id = cx.fresh_id();
-            queue.push_back(id);
-            cx.set_timer(deadline, Timer::SwapWait(id));
-            let waiting = QueuedSwap { request, body, deadline };
-            self.swap_waits.insert(id, waiting);
-            return;
-        }
-        self.swap_queues.insert(body.key.clone(), VecDeque::new());
-        self.begin_client_swap(request, body, deadline, cx);
+    /// Writes the current value of a key again, which fulfills this replica's open promise for it. Ends in [`Report::Settled`].
+    pub(crate) fn settle_key(&mut self, key: Key, promise: Version, cx: &mut Context<'_>) {
+        let (id, deadline) = (cx.fresh_id(), cx.now.instant + SETTLE_TIMEOUT);
+        self.begin_swap(id, key, Purpose::Settle { promise }, deadline, cx);
     }
 
-    fn begin_client_swap(
+    pub(super) fn begin_swap(
         &mut self,
-        request: u64,
-        body: KeyRequest,
+        id: u64,
+        key: Key,
+        purpose: Purpose,
         deadline: Instant,
         cx: &mut Context<'_>,
     ) {
-        cx.counters.writes += 1;
-        let KeyRequest { key, operation, extras, .. } = body;
-        let extras = extras.unwrap_or_default();
-        let value = match operation {
-            Operation::Put(value) => Some(value),
-            Operation::Delete | Operation::Get => None,
-        };
-        let condition = extras.condition.clone().expect("it has a condition");
-        let timeout = deadline.saturating_duration_since(cx.now.instant);
-        let asked = (Purpose::Write(request), key, value, extras);
-        self.begin_swap(asked, Goal::Write { condition }, None, timeout, cx);
-    }
-
-    /// Continues an atomic read as a swap, which determines the current value despite promises.
-    pub(super) fn read_by_swap(&mut self, read: &Read, time_left: Duration, cx: &mut Context<'_>) {
-        let purpose = Purpose::Read(read.request);
-        let asked = (purpose, read.key.clone(), None, Box::default());
-        self.begin_swap(asked, Goal::Read, None, time_left, cx);
-    }
-
-    /// Writes the current value of a key again, which fulfills this replica's open promise for it. Ends in [`Report::Settled`].
-    pub(crate) fn settle_key(&mut self, key: Key, promise: Version, cx: &mut Context<'_>) {
-        let asked = (Purpose::Replica, key, None, Box::default());
-        self.begin_swap(asked, Goal::Settle, Some(promise), SETTLE_TIMEOUT, cx);
-    }
-
-    fn begin_swap(
-        &mut self,
-        (purpose, key, value, extras): (Purpose, Key, Option<bytes::Bytes>, Box<WriteExtras>),
-        goal: Goal<Version>,
-        above: Option<Version>,
-        timeout: Duration,
-        cx: &mut Context<'_>,
-    ) {
         let now = cx.now.instant;
-        let owners = owners(&key, cx);
-        let id = cx.fresh_id();
+        let timeout = deadline.saturating_duration_since(now);
+        let (goal, above) = match purpose {
+            Purpose::Round(_) => (Goal::Update, None),
+            Purpose::Settle { promise } => (Goal::Settle, Some(promise)),
+        };
         let jitter = quorate_ring::token(cx.id.as_str().as_bytes()) ^ id;
-        let swap = Swap::start_in(owners, goal, above, jitter, timeout, now)
+        let swap = Swap::start_in(owners(&key, cx), goal, above, jitter, timeout, now)
             .merging(|one, other| Record::merge_siblings(&one.payload, &other.payload).map(found));
         let swapping = RunningSwap {
             purpose,
             key,
-            value,
-            extras,
             swap,
             sent: None,
-            has_sent_new: false,
             exceed: Timestamp::ZERO,
-            began: now,
             began_at: cx.unix_time(Quorum::majority(cx.ring.owners())),
             end: now + 2 * timeout,
             timer: None,
@@ -272,7 +205,7 @@ impl Coordinator {
     /// Whether the outcome of a client's request would depend on which clock is right. A replica that settles a key has no
     /// outcome to report, and keeps such a value.
     fn is_expiry_disputed(&self, id: u64, record: &Record) -> bool {
-        let swapping = self.swaps.get(&id).filter(|it| it.purpose != Purpose::Replica);
+        let swapping = self.swaps.get(&id).filter(|it| it.round().is_some());
         swapping.is_some_and(|it| it.began_at.has_expired(first_expiry_ms(record)).is_none())
     }
 
@@ -342,16 +275,6 @@ impl Coordinator {
         self.swap_event(id, SwapEvent::TimerFired, cx);
     }
 
-    /// Rejects a conditional write that is still queued at its deadline.
-    pub(crate) fn swap_waited_too_long(&mut self, id: u64, cx: &mut Context<'_>) {
-        if let Some(QueuedSwap { request, body, .. }) = self.swap_waits.remove(&id) {
-            if let Some(queue) = self.swap_queues.get_mut(&body.key) {
-                queue.retain(|waiting| *waiting != id);
-            }
-            self.reply(request, Refusal::Overloaded, cx);
-        }
-    }
-
     pub(super) fn swap_event(
         &mut self,
         id: u64,
@@ -373,17 +296,21 @@ impl Coordinator {
         }
     }
 
-    /// Gives a conditional write its next version.
+    /// Gives a swap the versions for its next attempt.
     pub(super) fn issue_swap_version(&mut self, id: u64, cx: &mut Context<'_>) {
         let Some(swapping) = self.swaps.get(&id) else { return };
-        let is_too_far = write::is_too_far_ahead(&swapping.key, majorities(cx), cx);
-        if is_too_far || cx.observe_version(swapping.exceed).is_err() {
-            self.note_swap_refusal(id, Refusal::ClockAhead);
-            return self.swap_event(id, SwapEvent::NotIssued, cx);
-        }
-        match cx.issue_version() {
-            Some(version) => self.swap_event(id, SwapEvent::Issued { version }, cx),
-            None => self.version_waits.push_back(VersionWait::Swap { swap: id }),
+        let is_too_far = write::is_too_far_ahead(&swapping.key, majorities(cx), cx)
+            || cx.observe_version(swapping.exceed).is_err();
+        let count = swapping.round().map_or(1, |round| round.capacity);
+        match (!is_too_far).then(|| reserve_versions(count, cx)) {
+            Some(Ok(Some((first, last)))) => {
+                self.swap_event(id, SwapEvent::Reserved { first, last }, cx)
+            }
+            Some(Ok(None)) => self.version_waits.push_back(VersionWait::Swap { swap: id }),
+            Some(Err(_)) | None => {
+                self.note_swap_refusal(id, Refusal::ClockAhead);
+                self.swap_event(id, SwapEvent::NotIssued, cx);
+            }
         }
     }
 
@@ -399,16 +326,23 @@ impl Coordinator {
                 }
                 SwapAction::Ask { to, round, version, is_first } => {
                     let key = swapping.key.clone();
-                    let condition = swapping.extras.condition.clone().filter(|_| is_first);
-                    let body = match swapping.purpose {
-                        Purpose::Replica => PeerRequest::PromiseToSettle { key, version },
-                        _ => PeerRequest::Promise { key, version, condition },
+                    let body = match swapping.round() {
+                        Some(Round { condition, .. }) => {
+                            let condition = condition.clone().filter(|_| is_first);
+                            PeerRequest::Promise { key, version, condition }
+                        }
+                        None => PeerRequest::PromiseToSettle { key, version },
                     };
                     let waiter = Waiter::Promise { id, round };
                     swapping.calls.push(cx.call(time_left, to, body, waiter));
                 }
+                SwapAction::Evaluate { round, version, found } => {
+                    let is_changed = self.evaluate_round(id, &mut swapping, version, found, cx);
+                    swapping
+                        .swap
+                        .handle(SwapEvent::Evaluated { round, is_changed }, cx.now.instant);
+                }
                 SwapAction::Write { to, round, record } => {
-                    swapping.has_sent_new |= matches!(record, SwapRecord::New { .. });
                     let record = swapping.record(record);
                     swapping.sent = Some(record.clone());
                     let body =
@@ -422,14 +356,21 @@ impl Coordinator {
                             (swapping.key.clone(), HintKind::BEST_EFFORT, cx.now.wall_ms);
                         let hint = Hint { target: node, key, record, kind, added_ms };
                         // No write has this id, so nothing waits for the outcome.
-                        let waiter = HintWaiter::Write { id, replica: node, round: Round::First };
+                        let round = quorate_quorum::Round::First;
+                        let waiter = HintWaiter::Write { id, replica: node, round };
                         self.reports.push_back(Report::KeepHint { hint, waiter });
                     }
                 }
                 SwapAction::SetTimer { at } => {
                     replace_timer(swapping.timer.replace(at), at, Timer::Swap(id), cx);
                 }
-                SwapAction::Reply(result) => self.reply_to_swap(&swapping, result, cx),
+                SwapAction::Reply(result) if swapping.round().is_some() => {
+                    self.end_round(&mut swapping, result, cx);
+                }
+                SwapAction::Reply(result) => {
+                    let (key, is_success) = (swapping.key.clone(), result.is_ok());
+                    self.reports.push_back(Report::Settled { key, is_success });
+                }
                 _ => {}
             }
         }
@@ -445,69 +386,37 @@ impl Coordinator {
             self.issue_swap_version(id, cx);
         }
     }
-
-    fn reply_to_swap(
-        &mut self,
-        swapping: &RunningSwap,
-        result: Result<SwapReceipt<NodeId, Version, Record>, SwapError<Version>>,
-        cx: &mut Context<'_>,
-    ) {
-        let now = cx.now.instant;
-        let is_for_client = swapping.purpose != Purpose::Replica;
-        match &result {
-            Ok(_) if is_for_client => {
-                let took = now.saturating_duration_since(swapping.began);
-                self.reports.push_back(Report::Succeeded { took });
-            }
-            Err(SwapError { error: PutError::TimedOut { .. }, .. }) if is_for_client => {
-                self.reports.push_back(Report::TimedOut);
-            }
-            _ => {}
-        }
-        match swapping.purpose {
-            Purpose::Replica => {
-                let (key, is_success) = (swapping.key.clone(), result.is_ok());
-                self.reports.push_back(Report::Settled { key, is_success });
-            }
-            Purpose::Read(request) => self.reply(request, read(result, swapping, cx), cx),
-            Purpose::Write(request) => {
-                self.reply(request, written(result, swapping, cx), cx);
-                self.start_next_swap(&swapping.key, cx);
-            }
-        }
-    }
-
-    /// Starts the oldest queued conditional write of a key.
-    fn start_next_swap(&mut self, key: &Key, cx: &mut Context<'_>) {
-        let Some(queue) = self.swap_queues.get_mut(key) else { return };
-        let Some(id) = queue.pop_front() else {
-            self.swap_queues.remove(key);
-            return;
-        };
-        if let Some(QueuedSwap { request, body, deadline }) = self.swap_waits.remove(&id) {
-            cx.clear_timer(deadline, Timer::SwapWait(id));
-            self.begin_client_swap(request, body, deadline, cx);
-        }
-    }
 }
 
 impl RunningSwap {
-    fn failure<E>(&self, error: E) -> RequestFailure<E> {
+    /// Lets the swap run until `deadline`, for an operation that has joined its round.
+    pub(super) fn extend_deadline(&mut self, deadline: Instant) {
+        self.swap.extend_deadline(deadline);
+        self.end = self.end.max(deadline);
+    }
+
+    /// The outcome of the operation `id` if the swap fails with `error`.
+    pub(super) fn failure_of(&self, id: u64, error: SwapError<Version>) -> OperationOutcome {
+        let SwapError { error, name } = self.round().map_or(error, |it| it.error_of(id, error));
         // An explicit refusal, such as a full disk, is the better explanation.
         let is_contended = self.swap.is_contended() && self.reason.is_none();
-        RequestFailure::new(error, self.reason.clone(), is_contended)
+        let failure = RequestFailure::new(error, self.reason.clone(), is_contended);
+        OperationOutcome::Failed { failure, version: name }
+    }
+
+    const fn round(&self) -> Option<&Round> {
+        match &self.purpose {
+            Purpose::Round(round) => Some(round),
+            Purpose::Settle { .. } => None,
+        }
     }
 
     fn record(&self, record: SwapRecord<Version, Record>) -> Record {
         match record {
-            SwapRecord::New { version, over } => match self.value.clone() {
-                Some(value) => {
-                    let mut attributes = Attributes::default();
-                    attributes.over = replaced(version, over);
-                    self.extras.describe(Record::live(version, value), attributes)
-                }
-                None => Record::tombstone(version),
-            },
+            SwapRecord::New { version, over } => {
+                let new = self.round().and_then(Round::record).expect("it was evaluated");
+                stored(new.clone(), version, None, over)
+            }
             // An ordinary record would replace the concurrent values that this majority lacks.
             SwapRecord::Again { version, found: Some(found) } if found.payload.is_sibling_set() => {
                 let mut set = SiblingSet::from(&found.payload);
@@ -515,19 +424,29 @@ impl RunningSwap {
                 set.to_record()
             }
             SwapRecord::Again { version, found: Some(found) } if found.name.is_some() => {
-                let mut attributes = Attributes::default();
-                attributes.name = found.name;
-                let (written, media_type) = found.payload.clone().into_written();
-                attributes.media_type = media_type;
-                attributes.over = replaced(version, found.replaced());
-                Record { version, ..written }.with_attributes(&attributes)
+                stored(found.payload.clone(), version, found.name, found.replaced())
             }
             SwapRecord::Again { version, .. } => Record::tombstone(version),
         }
     }
 }
 
-fn majorities(cx: &Context<'_>) -> Quorum {
+/// The content of `record` under the promised `version`, with the versions that it replaces. `name` is the client-visible version
+/// of a value that is written back unchanged.
+fn stored(
+    record: Record,
+    version: Version,
+    name: Option<Version>,
+    over: impl IntoIterator<Item = Version>,
+) -> Record {
+    let (written, media_type) = record.into_written();
+    let mut attributes = Attributes::default();
+    (attributes.name, attributes.media_type) = (name, media_type);
+    attributes.over = replaced(version, over);
+    Record { version, ..written }.with_attributes(&attributes)
+}
+
+pub(super) fn majorities(cx: &Context<'_>) -> Quorum {
     let (n, majority) = (cx.ring.owners(), Quorum::majority(cx.ring.owners()));
     Quorum::new(n, majority, majority, false).expect("a majority is a quorum")
 }
@@ -548,77 +467,13 @@ fn replaced(version: Version, by: impl IntoIterator<Item = Version>) -> Vec<Vers
     latest.into_iter().chain(others).collect()
 }
 
-fn written(
-    result: Result<SwapReceipt<NodeId, Version, Record>, SwapError<Version>>,
-    swapping: &RunningSwap,
-    cx: &Context<'_>,
-) -> Reply {
-    match result {
-        Ok(SwapReceipt { outcome: SwapOutcome::Written { name }, acks, needed, n }) => {
-            let receipt = PutReceipt {
-                version: name,
-                w: needed,
-                n,
-                acks,
-                hinted: Vec::new(),
-                sloppy: false,
-                lacking: Vec::new(),
-                round: Round::First,
-            };
-            let expires_ms = swapping.extras.expires_ms();
-            let changing_owners = cx.changing_owners(&swapping.key);
-            Reply::Written(WriteReply { receipt, expires_ms, changing_owners })
-        }
-        // Writing a sibling set again does not replace an earlier attempt, so that may still appear.
-        Ok(SwapReceipt { needed, .. })
-            if swapping.has_sent_new
-                && swapping.sent.as_ref().is_some_and(Record::is_sibling_set) =>
-        {
-            let error =
-                PutError::TooFewReplicas { needed, acked: 0, outcome: Outcome::Indeterminate };
-            let failure = RequestFailure::new(error, None, true);
-            Reply::WriteFailed { failure, version: None, is_conditional: true }
-        }
-        Ok(SwapReceipt {
-            outcome: SwapOutcome::Refused(found) | SwapOutcome::Read(found), ..
-        }) => {
-            let found = found.filter(|found| found.name.is_some());
-            Reply::ConditionFailed { current: found.map(|found| found.payload.name()) }
-        }
-        Err(SwapError { error, name }) => {
-            let failure = swapping.failure(error);
-            Reply::WriteFailed { failure, version: name, is_conditional: true }
-        }
-    }
-}
-
-fn read(
-    result: Result<SwapReceipt<NodeId, Version, Record>, SwapError<Version>>,
-    swapping: &RunningSwap,
-    cx: &Context<'_>,
-) -> Reply {
-    match result {
-        Ok(SwapReceipt { outcome, acks: from, needed: r, n }) => {
-            let found = match outcome {
-                SwapOutcome::Refused(found) | SwapOutcome::Read(found) => found,
-                SwapOutcome::Written { .. } => None,
-            };
-            let found = found.filter(|found| found.is_held).map(|found| found.payload);
-            let receipt = GetReceipt { found, r, n, from, repaired: Vec::new(), sloppy: false };
-            let changing_owners = cx.changing_owners(&swapping.key);
-            Reply::Read(ReadReply { changing_owners, ..ReadReply::new(receipt) })
-        }
-        Err(SwapError { error, .. }) => {
-            let error = match error {
-                PutError::TimedOut { needed, acked: answered, .. } => {
-                    GetError::TimedOut { needed, answered }
-                }
-                PutError::TooFewReplicas { needed, acked: answered, .. }
-                | PutError::ClockTooFar { needed, acked: answered, .. } => {
-                    GetError::TooFewReplicas { needed, answered }
-                }
-            };
-            Reply::ReadFailed(swapping.failure(error))
-        }
-    }
+/// Issues `count` consecutive versions, and returns the first and the last; `None` if the clock is not ready.
+fn reserve_versions(
+    count: usize,
+    cx: &mut Context<'_>,
+) -> Result<Option<(Version, Version)>, ClockError> {
+    let Some(first) = cx.issue_version() else { return Ok(None) };
+    let Some(between) = (count as u64).checked_sub(2) else { return Ok(Some((first, first))) };
+    cx.observe_version(Timestamp::from_bits(first.timestamp.bits().saturating_add(between)))?;
+    Ok(cx.issue_version().map(|last| (first, last)))
 }

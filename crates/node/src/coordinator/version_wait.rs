@@ -4,7 +4,7 @@ use std::{mem, time::Instant};
 
 use quorate_quorum::{PutEvent, SwapEvent};
 
-use super::Coordinator;
+use super::{Coordinator, write::Entry};
 use crate::{Refusal, context::Context, request::KeyRequest, routing::Timer};
 
 #[derive(Debug)]
@@ -13,7 +13,7 @@ pub(super) enum VersionWait {
     First { id: u64, request: u64, body: KeyRequest, deadline: Instant },
     /// A write that needs another version.
     Next { write: u64 },
-    /// A conditional write that needs a version.
+    /// A swap that needs versions.
     Swap { swap: u64 },
 }
 
@@ -50,7 +50,7 @@ impl Coordinator {
             match wait {
                 VersionWait::First { id, request, body, deadline } => {
                     cx.clear_timer(deadline, Timer::VersionWait(id));
-                    self.start_write(request, body, deadline, cx);
+                    self.start_write(request, body, deadline, Entry::New, cx);
                 }
                 VersionWait::Next { write } => self.issue_next_version(write, cx),
                 VersionWait::Swap { swap } => self.issue_swap_version(swap, cx),

@@ -12,8 +12,8 @@ use quorate_quorum::{
 use quorate_record::{Hint, HintKind, Key, NodeId, Record, Timestamp, Version};
 
 use super::{
-    Coordinator, Report, participants, patience, preference, replace_timer,
-    version_wait::VersionWait, was_sent,
+    Coordinator, Report, participants, patience, pending::PendingOperation, preference,
+    replace_timer, version_wait::VersionWait, was_sent,
 };
 use crate::{
     Operation, PeerRequest, PeerResponse, PutOutcome, Refusal, Reply, RequestFailure, WriteReply,
@@ -46,6 +46,18 @@ pub(super) struct Write {
     already_sent: Vec<NodeId>,
     /// Whether the fast path has already replied to the client.
     had_replied: bool,
+    /// The operation that replaces this write if an owner reports contention. `None` once the write has asked for its version.
+    as_operation: Option<Box<PendingOperation>>,
+}
+
+/// How a write has come to the coordinator.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Entry {
+    New,
+    /// It is a new atomic write, and only the owners know whether its key is contended.
+    MaybeContended,
+    /// The preferred coordinator has declined it.
+    Declined,
 }
 
 /// A write that the fast path hands over.
@@ -68,6 +80,7 @@ impl Coordinator {
         request: u64,
         mut body: KeyRequest,
         deadline: Instant,
+        entry: Entry,
         cx: &mut Context<'_>,
     ) {
         if is_too_far_ahead(&body.key, body.quorum, cx) {
@@ -84,10 +97,19 @@ impl Coordinator {
                 None => return self.wait_to_start(request, body, deadline, cx),
             },
         };
-        cx.counters.writes += 1;
+        cx.counters.writes += u64::from(entry != Entry::Declined);
+        let as_operation = (entry == Entry::MaybeContended)
+            .then(|| Box::new(PendingOperation::of(request, body.clone(), cx.now.instant)));
         let operation = mem::replace(&mut body.operation, Operation::Delete);
         let record = record_of(operation, version, body.extras.as_deref());
-        self.write_record(request, KeyRequest { atomic, ..body }, record, deadline, cx);
+        self.write_record(
+            request,
+            KeyRequest { atomic, ..body },
+            record,
+            deadline,
+            as_operation,
+            cx,
+        );
     }
 
     /// Sends the record of a write to the owners.
@@ -97,6 +119,7 @@ impl Coordinator {
         body: KeyRequest,
         record: Record,
         deadline: Instant,
+        as_operation: Option<Box<PendingOperation>>,
         cx: &mut Context<'_>,
     ) {
         let KeyRequest { key, quorum, atomic, wait_for_owners, .. } = body;
@@ -121,6 +144,7 @@ impl Coordinator {
             wait_for_owners,
             already_sent: Vec::new(),
             had_replied: false,
+            as_operation,
         };
         let id = cx.fresh_id();
         self.run_write(id, Box::new(write), cx);
@@ -160,6 +184,7 @@ impl Coordinator {
             wait_for_owners: false,
             already_sent: owners.into_iter().map(|(owner, _)| owner).collect(),
             had_replied: has_replied,
+            as_operation: None,
         };
         self.run_write(id, Box::new(write), cx);
     }
@@ -185,6 +210,11 @@ impl Coordinator {
         self.owner_responded(id, from, round, &outcome, cx);
         let event = match outcome {
             Ok(PeerResponse::Version(holds)) => PutEvent::Told { from, holds },
+            Ok(response @ (PeerResponse::Contended | PeerResponse::Unsupported))
+                if round == Round::Asking =>
+            {
+                return self.version_withheld(id, from, &response, cx);
+            }
             Ok(PeerResponse::Put(PutOutcome::Below(floor))) => {
                 observe_floor(floor, cx);
                 PutEvent::Below { from, round, by: Version::buried(floor) }
@@ -217,6 +247,27 @@ impl Coordinator {
             Err(failure) => PutEvent::Failed { from, round, failure },
         };
         self.write_event(id, event, cx);
+    }
+
+    /// Handles an owner that has not reported its version to an atomic write. If the key is contended and the write has not
+    /// chosen a version yet, it joins the key's queue. Otherwise the owner gets an ordinary request.
+    fn version_withheld(
+        &mut self,
+        id: u64,
+        from: NodeId,
+        response: &PeerResponse,
+        cx: &mut Context<'_>,
+    ) {
+        let Some(mut write) = self.writes.remove(&id) else { return };
+        if let Some(pending) = write.as_operation.take_if(|_| *response == PeerResponse::Contended)
+        {
+            write.release(id, cx);
+            return self.route(*pending, cx);
+        }
+        let (body, round) = (PeerRequest::Version { key: write.key.clone() }, Round::Asking);
+        let time_left = write.end.saturating_duration_since(cx.now.instant);
+        write.calls.push(cx.call(time_left, from, body, Waiter::Write { id, round }));
+        self.writes.insert(id, write);
     }
 
     fn refused(
@@ -309,6 +360,9 @@ impl Coordinator {
                 PutAction::Send { to, hint_for, round } => {
                     let (key, record) = (write.key.clone(), write.record.clone());
                     let body = match round {
+                        Round::Asking if write.as_operation.is_some() => {
+                            PeerRequest::VersionOrContended { key }
+                        }
                         Round::Asking => PeerRequest::Version { key },
                         _ => PeerRequest::Put { key, record, hint_for },
                     };
@@ -316,7 +370,7 @@ impl Coordinator {
                     write.calls.push(cx.call(time_left, to, body, Waiter::Write { id, round }));
                 }
                 PutAction::Restamp { above } => {
-                    write.exceed = above.timestamp;
+                    (write.exceed, write.as_operation) = (above.timestamp, None);
                     needs_version = true;
                 }
                 PutAction::KeepHint { replica, round } => {
@@ -334,6 +388,7 @@ impl Coordinator {
                     replace_timer(write.timer.replace(at), at, Timer::Write(id), cx);
                 }
                 PutAction::Reply(result) => {
+                    write.as_operation = None;
                     match &result {
                         Ok(_) => {
                             let began = write.end - 2 * write.timeout;
@@ -351,11 +406,7 @@ impl Coordinator {
             }
         }
         if write.put.is_done() {
-            write.calls.iter().for_each(|call| cx.drop_call(*call));
-            if let Some(at) = write.timer {
-                cx.clear_timer(at, Timer::Write(id));
-            }
-            return;
+            return write.release(id, cx);
         }
         self.writes.insert(id, write);
         if needs_version {
@@ -394,6 +445,14 @@ impl Write {
     /// The size of the record, if it is a sibling set.
     pub(super) fn sibling_bytes(&self) -> usize {
         if self.record.is_sibling_set() { value_bytes(&self.record) } else { 0 }
+    }
+
+    /// Drops the write's calls and its timer.
+    fn release(&self, id: u64, cx: &mut Context<'_>) {
+        self.calls.iter().for_each(|call| cx.drop_call(*call));
+        if let Some(at) = self.timer {
+            cx.clear_timer(at, Timer::Write(id));
+        }
     }
 
     /// Adapts an event to sibling sets. A replica merges a record into a newer set, so the record is stored there. And a set

@@ -53,7 +53,7 @@ impl Node {
             if options.trace.is_some() {
                 self.environment.routing.delivery(request).trace = options.trace;
             }
-            if self.startup.is_holding() && !self.has_started(now) {
+            if self.is_starting(now) {
                 let time_left = self.rules().timeout(options).saturating_sub(options.elapsed);
                 match self.startup.hold(request, command, time_left, context!(self, now)) {
                     Some(not_held) => command = not_held,
@@ -88,6 +88,10 @@ impl Node {
             Command::Read(read) => return Ok(self.submit(request, rules.read(read)?, now)),
             Command::Write(write) => {
                 let body = rules.write(write, || self.unix_ms(now))?;
+                return Ok(self.submit(request, body, now));
+            }
+            Command::Update(update) => {
+                let body = rules.update(update, || self.unix_ms(now))?;
                 return Ok(self.submit(request, body, now));
             }
             Command::Poll(poll) => {
@@ -200,6 +204,11 @@ impl Node {
                 && self.level.heard() == self.level.reached()
                 && self.can_read(quorum.r().max(quorum.w()))
                 && self.clock(now).expiry_ms.is_some())
+    }
+
+    /// Whether the node still holds the commands of clients.
+    pub(super) fn is_starting(&self, now: Now) -> bool {
+        self.startup.is_holding() && !self.has_started(now)
     }
 
     pub(super) fn run_startup(&mut self, now: Now) {

@@ -38,7 +38,7 @@ impl Node {
     pub(super) fn end_call(&mut self, id: u64, outcome: Result<PeerResponse, Failure>, now: Now) {
         let Some(call) = self.environment.routing.end_call(id) else { return };
         let Call { to, waiter, sent, .. } = call;
-        if outcome.is_ok() && !waiter.is_watch() {
+        if outcome.is_ok() && !waiter.is_watch() && !matches!(waiter, Waiter::Forward { .. }) {
             let took = now.instant.saturating_duration_since(sent);
             self.environment.routing.add_call_time(to, took);
         }
@@ -77,6 +77,9 @@ impl Node {
             }
             Waiter::SwapWrite { id, round } => {
                 self.coordinate(now, |it, cx| it.swap_write_responded(id, to, round, outcome, cx));
+            }
+            Waiter::Forward { id } => {
+                self.coordinate(now, |it, cx| it.forward_responded(id, to, outcome, cx));
             }
             Waiter::RaiseLevel { id } => self.level.confirmed(id, to, outcome, context!(self, now)),
             Waiter::Promises => {

@@ -89,7 +89,8 @@ impl Node {
     }
 
     /// Whether a message is valid in any epoch, as those about layouts, levels and disk usage are. So is the request for a
-    /// dot, which cannot be repeated in a new epoch and counts toward no quorum.
+    /// dot, which cannot be repeated in a new epoch and counts toward no quorum, and a forwarded operation, which the
+    /// receiver coordinates in its own epoch.
     fn is_valid_in_any_epoch(&self, message: &PeerMessage) -> bool {
         match message {
             PeerMessage::Request { body, .. } => matches!(
@@ -98,6 +99,7 @@ impl Node {
                     | PeerRequest::RaiseLevel { .. }
                     | PeerRequest::Usage { .. }
                     | PeerRequest::Issue(_)
+                    | PeerRequest::Forward(_)
             ),
             PeerMessage::Response { id, .. } => matches!(
                 self.environment.routing.call_with(*id).map(|call| call.waiter),
@@ -106,6 +108,7 @@ impl Node {
                         | Waiter::RaiseLevel { .. }
                         | Waiter::Usage { .. }
                         | Waiter::Issue { .. }
+                        | Waiter::Forward { .. }
                 )
             ),
         }
@@ -202,7 +205,10 @@ impl Node {
                 let votes = self.incarnations.votes_for(&key, cx);
                 replica::get(origin, key, known, votes, cx);
             }
-            PeerRequest::Version { key } => {
+            PeerRequest::VersionOrContended { key } if self.coordinator.is_contended(&key, cx) => {
+                cx.respond(origin, PeerResponse::Contended);
+            }
+            PeerRequest::Version { key } | PeerRequest::VersionOrContended { key } => {
                 let votes = self.incarnations.votes_for(&key, cx);
                 replica::version(origin, key, votes, cx);
             }
@@ -252,6 +258,10 @@ impl Node {
             PeerRequest::Watch { key, above, timeout } => {
                 self.waits.watch(origin, key, above, timeout, cx);
             }
+            PeerRequest::Forward(forward) => {
+                let is_starting = self.is_starting(now);
+                self.coordinate(now, |it, cx| it.serve_forward(origin, *forward, is_starting, cx));
+            }
             PeerRequest::ReadLog(read) => self.log_reads.serve(origin, *read, cx),
             PeerRequest::Issue(write) if cx.level >= Level::SIBLINGS => {
                 self.issuer.serve(origin, *write, cx);
@@ -273,6 +283,9 @@ impl Node {
                 cx.respond(origin, PeerResponse::Refused(Refusal::Overloaded));
             }
             PeerRequest::Promise { key, version, condition } if cx.has_promises => {
+                if matches!(origin, Origin::Peer { .. }) {
+                    self.coordinator.note_contention(&key, cx);
+                }
                 self.promises.count_request();
                 let status = self.incarnations.replica_status(&key, version.timestamp, cx);
                 promises::promise(origin, key, version, condition, status, cx);

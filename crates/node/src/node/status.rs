@@ -148,6 +148,12 @@ impl Node {
         self.fast.len() + self.coordinator.open_requests() + self.admission.queued()
     }
 
+    /// Counts of rounds and of forwarded operations.
+    #[must_use]
+    pub fn round_counters(&self) -> crate::RoundCounters {
+        self.coordinator.round_counters()
+    }
+
     /// The number of client requests that wait for admission.
     #[must_use]
     pub fn queued_requests(&self) -> usize {

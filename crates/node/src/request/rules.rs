@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use quorate_quorum::{Condition, Quorum, QuorumError};
-use quorate_record::CausalContext;
+use quorate_record::{CausalContext, Version};
 
 use super::{KeyRequest, Operation, WriteExtras};
 use crate::{
     Command, Consistency, Expiry, Feature, Level, ListCommand, ListRequest, MAX_LISTED,
     PeerRequest, PollCommand, ReadCommand, Refusal, Rejection, Replicas, RequestOptions,
-    RequestSettings, WatchCommand, WriteCommand,
+    RequestSettings, Update, UpdateCommand, WatchCommand, WriteCommand,
 };
 
 /// The default timeout of a list, which may have to scan all keys.
@@ -62,6 +63,7 @@ impl RequestRules {
     pub fn check(&self, command: &Command, unix_ms: impl FnOnce() -> u64) -> Result<(), Rejection> {
         match command {
             Command::Write(write) => self.check_write(write, unix_ms).map(drop),
+            Command::Update(update) => self.check_update(update, unix_ms).map(drop),
             Command::Poll(poll) => self.check_poll(poll),
             Command::List(list) => self.check_list(list).map(drop),
             Command::Watch(watch) => self.check_watch(watch),
@@ -177,7 +179,7 @@ impl RequestRules {
         let atomic = condition.is_some() || is_atomic;
         // Releases without types ignore them, and so does a cluster that may be downgraded to one.
         let media_type = media_type.filter(|_| value.is_some() && self.level >= Level::EXPIRY);
-        let extras = WriteExtras { condition, context, expiry, media_type };
+        let extras = WriteExtras { condition, context, expiry, media_type, update: None };
         Ok(KeyRequest {
             key,
             operation: value.map_or(Operation::Delete, Operation::Put),
@@ -186,6 +188,25 @@ impl RequestRules {
             wait_for_owners,
             timeout: self.time_left(&options)?,
             extras: (!extras.is_empty()).then(|| Box::new(extras)),
+        })
+    }
+
+    pub(crate) fn update(
+        &self,
+        command: UpdateCommand,
+        unix_ms: impl FnOnce() -> u64,
+    ) -> Result<KeyRequest, Rejection> {
+        let quorum = self.check_update(&command, unix_ms)?;
+        let UpdateCommand { key, update, expiry, condition, options } = command;
+        let extras = WriteExtras { condition, expiry, update: Some(update), ..Default::default() };
+        Ok(KeyRequest {
+            key,
+            operation: Operation::Put(Bytes::new()),
+            quorum,
+            atomic: true,
+            wait_for_owners: false,
+            timeout: self.time_left(&options)?,
+            extras: Some(Box::new(extras)),
         })
     }
 
@@ -223,13 +244,30 @@ impl RequestRules {
                 let reason = "a conditional write cannot wait for all owners";
                 return Err(Rejection::invalid("wait", reason));
             }
-            if matches!(condition, Condition::AnyOf(versions) if versions.len() > MAX_VERSIONS) {
-                let reason = format!("a condition can name at most {MAX_VERSIONS} versions");
-                return Err(Rejection::invalid("if-match", reason));
-            }
+            check_condition(condition)?;
             self.require(Feature::Conditions)?;
         }
         if write.expiry.is_some() {
+            self.require(Feature::Expiry)?;
+        }
+        Ok(quorum)
+    }
+
+    fn check_update(
+        &self,
+        command: &UpdateCommand,
+        unix_ms: impl FnOnce() -> u64,
+    ) -> Result<Quorum, Rejection> {
+        let quorum = self.quorum(&command.options, true).map_err(|rejection| match rejection {
+            Rejection::Invalid { option, reason } => {
+                Rejection::invalid(option, reason.replace("a conditional write", "an update"))
+            }
+            other => other,
+        })?;
+        command.expiry.map(|expiry| check_expiry(expiry, true, unix_ms)).transpose()?;
+        command.condition.as_ref().map(check_condition).transpose()?;
+        self.require(Feature::Updates)?;
+        if command.expiry.is_some() || command.update == Update::Expire {
             self.require(Feature::Expiry)?;
         }
         Ok(quorum)
@@ -282,6 +320,14 @@ fn check_context(context: &CausalContext, write: &WriteCommand) -> Result<(), Re
         return Ok(());
     };
     Err(Rejection::invalid("context", reason))
+}
+
+fn check_condition(condition: &Condition<Version>) -> Result<(), Rejection> {
+    if matches!(condition, Condition::AnyOf(versions) if versions.len() > MAX_VERSIONS) {
+        let reason = format!("a condition can name at most {MAX_VERSIONS} versions");
+        return Err(Rejection::invalid("if-match", reason));
+    }
+    Ok(())
 }
 
 fn check_prefix(prefix: &[u8]) -> Result<(), Rejection> {

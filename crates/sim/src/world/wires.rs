@@ -191,8 +191,10 @@ impl World {
         let mut passages = self.network.send(number, way, self.now_us);
         let arrives_once = match &envelope.message {
             PeerMessage::Request { body: PeerRequest::Put { .. }, .. } => self.writes_arrive_once,
-            // TCP never repeats a message, and this one is not idempotent.
-            PeerMessage::Request { body: PeerRequest::Issue(_), .. } => true,
+            // TCP never repeats a message, and these are not idempotent.
+            PeerMessage::Request {
+                body: PeerRequest::Issue(_) | PeerRequest::Forward(_), ..
+            } => true,
             _ => false,
         };
         if arrives_once {

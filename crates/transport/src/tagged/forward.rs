@@ -1,0 +1,193 @@
+//! The encoding of forwarded operations and of their outcomes.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_node::{
+    Forward, KeyAction, KeyOperation, OperationOutcome, OperationResult, RequestFailure, Update,
+    UpdateError,
+};
+use quorate_quorum::{Outcome, PutError};
+use quorate_record::{MAX_VALUE_BYTES, MediaType, NodeId};
+
+use super::{
+    put_condition, put_key, put_option, put_record, put_version, read_condition, read_key,
+    read_record, read_refusal, read_version,
+};
+use crate::{codec::refusal_code, cursor::Cursor};
+
+/// Records have 48 bits for the expiry.
+const MAX_EXPIRY_MS: u64 = (1 << 48) - 1;
+
+/// The errors of updates. The index is the code.
+const UPDATE_ERRORS: [UpdateError; 4] = [
+    UpdateError::NotFound,
+    UpdateError::NotAnInteger,
+    UpdateError::Overflow,
+    UpdateError::Siblings,
+];
+
+pub(super) fn put_forward(forward: &Forward, out: &mut Vec<u8>) {
+    let KeyOperation { action, condition, expires_ms, .. } = &forward.operation;
+    put_key(&forward.key, out);
+    out.extend(u32::try_from(forward.timeout.as_micros()).unwrap_or(u32::MAX).to_le_bytes());
+    out.extend(forward.deadline_ms.to_le_bytes());
+    put_condition(condition.as_ref(), out);
+    put_expiry(*expires_ms, out);
+    match action {
+        KeyAction::Read => out.push(0),
+        KeyAction::Put { value, media_type } => {
+            out.push(1);
+            put_option(media_type.as_ref(), out, |it, out| put_text(it.as_str(), out));
+            put_value(value, out);
+        }
+        KeyAction::Delete => out.push(2),
+        KeyAction::Update(Update::Add(by)) => {
+            out.push(3);
+            out.extend(by.to_le_bytes());
+        }
+        KeyAction::Update(Update::Expire) => out.push(4),
+        other => unreachable!("{other:?} has no bytes"),
+    }
+}
+
+pub(super) fn read_forward(input: &mut Cursor<'_>) -> Option<Forward> {
+    let key = read_key(input)?;
+    let timeout = Duration::from_micros(u32::from_le_bytes(input.array()?).into());
+    let (deadline_ms, condition) = (input.u64()?, read_condition(input)?);
+    let expires_ms = read_expiry(input)?;
+    let mut operation = KeyOperation::new(match input.array()? {
+        [0] => KeyAction::Read,
+        [1] => {
+            let media_type = input.option(|input| read_text(input, MediaType::new))?;
+            KeyAction::Put { value: read_value(input)?, media_type }
+        }
+        [2] => KeyAction::Delete,
+        [3] => KeyAction::Update(Update::Add(i64::from_le_bytes(input.array()?))),
+        [4] => KeyAction::Update(Update::Expire),
+        _ => return None,
+    });
+    (operation.condition, operation.expires_ms) = (condition, expires_ms);
+    Some(Forward::new(key, operation, timeout, deadline_ms))
+}
+
+pub(super) fn put_outcome(outcome: &OperationOutcome, out: &mut Vec<u8>) {
+    match outcome {
+        OperationOutcome::Decided { result, acks, needed, n } => {
+            out.push(0);
+            [*needed, *n, acks.len()].into_iter().for_each(|count| put_count(count, out));
+            acks.iter().for_each(|node| put_text(node.as_str(), out));
+            put_result(result, out);
+        }
+        OperationOutcome::Failed { failure, version } => {
+            let (code, needed, acked) = match failure.error {
+                PutError::TimedOut { needed, acked, .. } => (1, needed, acked),
+                PutError::TooFewReplicas { needed, acked, .. } => (2, needed, acked),
+                PutError::ClockTooFar { needed, acked, .. } => (3, needed, acked),
+            };
+            out.push(code);
+            [needed, acked].into_iter().for_each(|count| put_count(count, out));
+            out.push(u8::from(failure.error.outcome() == Outcome::Indeterminate));
+            put_option(failure.reason.as_ref(), out, |why, out| out.push(refusal_code(why)));
+            put_option(version.as_ref(), out, put_version);
+        }
+        other => unreachable!("{other:?} has no bytes"),
+    }
+}
+
+pub(super) fn read_outcome(input: &mut Cursor<'_>) -> Option<OperationOutcome> {
+    let ([code], needed) = (input.array()?, read_count(input)?);
+    if code == 0 {
+        let (n, count) = (read_count(input)?, read_count(input)?);
+        let acks = (0..count).map(|_| read_text(input, |text| NodeId::new(text).ok()));
+        let acks = acks.collect::<Option<_>>()?;
+        return Some(OperationOutcome::Decided { result: read_result(input)?, acks, needed, n });
+    }
+    let acked = read_count(input)?;
+    let outcome = if input.array()? == [0] { Outcome::Rejected } else { Outcome::Indeterminate };
+    let error = match code {
+        1 => PutError::TimedOut { needed, acked, outcome },
+        2 => PutError::TooFewReplicas { needed, acked, outcome },
+        3 => PutError::ClockTooFar { needed, acked, outcome },
+        _ => return None,
+    };
+    let failure = RequestFailure { error, reason: input.option(read_refusal)? };
+    Some(OperationOutcome::Failed { failure, version: input.option(read_version)? })
+}
+
+fn put_result(result: &OperationResult, out: &mut Vec<u8>) {
+    match result {
+        OperationResult::Read(record) => {
+            out.push(0);
+            put_option(record.as_ref(), out, put_record);
+        }
+        OperationResult::Written { version, expires_ms, value } => {
+            out.push(1);
+            put_version(version, out);
+            put_expiry(*expires_ms, out);
+            put_option(value.as_ref(), out, put_value);
+        }
+        OperationResult::ConditionFailed { current } => {
+            out.push(2);
+            put_option(current.as_ref(), out, put_version);
+        }
+        OperationResult::NotUpdated(error) => {
+            let code = (0..).zip(UPDATE_ERRORS).find(|(_, known)| known == error);
+            out.extend([3, code.expect("every error has a code").0]);
+        }
+        other => unreachable!("{other:?} has no bytes"),
+    }
+}
+
+fn read_result(input: &mut Cursor<'_>) -> Option<OperationResult> {
+    Some(match input.array()? {
+        [0] => OperationResult::Read(input.option(read_record)?),
+        [1] => {
+            let (version, expires_ms) = (read_version(input)?, read_expiry(input)?);
+            OperationResult::Written { version, expires_ms, value: input.option(read_value)? }
+        }
+        [2] => OperationResult::ConditionFailed { current: input.option(read_version)? },
+        [3] => {
+            let [code] = input.array()?;
+            OperationResult::NotUpdated(*UPDATE_ERRORS.get(usize::from(code))?)
+        }
+        _ => return None,
+    })
+}
+
+fn put_expiry(expires_ms: Option<u64>, out: &mut Vec<u8>) {
+    put_option(expires_ms.as_ref(), out, |at, out| out.extend(at.to_le_bytes()));
+}
+
+fn read_expiry(input: &mut Cursor<'_>) -> Option<Option<u64>> {
+    input.option(|input| input.u64().filter(|ms| *ms <= MAX_EXPIRY_MS))
+}
+
+fn put_value(value: &Bytes, out: &mut Vec<u8>) {
+    out.extend(u32::try_from(value.len()).expect("values are below 4 GiB").to_le_bytes());
+    out.extend_from_slice(value);
+}
+
+/// Reads a value, which shares memory with the frame.
+fn read_value(input: &mut Cursor<'_>) -> Option<Bytes> {
+    let value = input.sized().map(|value| input.share(value.rest))?;
+    (value.len() <= MAX_VALUE_BYTES).then_some(value)
+}
+
+fn put_text(text: &str, out: &mut Vec<u8>) {
+    out.push(u8::try_from(text.len()).expect("node ids and media types are short"));
+    out.extend_from_slice(text.as_bytes());
+}
+
+fn read_text<T>(input: &mut Cursor<'_>, parse: impl FnOnce(&str) -> Option<T>) -> Option<T> {
+    let [len] = input.array()?;
+    parse(str::from_utf8(input.slice(usize::from(len))?).ok()?)
+}
+
+fn put_count(count: usize, out: &mut Vec<u8>) {
+    out.extend(u16::try_from(count).expect("a key has few owners").to_le_bytes());
+}
+
+fn read_count(input: &mut Cursor<'_>) -> Option<usize> {
+    input.array().map(|bytes| u16::from_le_bytes(bytes).into())
+}
