@@ -58,6 +58,7 @@ mod signals;
 mod status;
 mod tls;
 mod transfer;
+mod updates;
 mod upgrade;
 mod waits;
 mod watchers;

@@ -55,6 +55,14 @@ fn counters(view: &View<'_>, registry: &mut Registry) {
     add("writes", "Client writes started, including deletes", done.writes);
     add("reads", "Client reads started", done.reads);
     add("second_rounds", "Writes retried with a new version", done.second_rounds);
+    let rounds = view.node.round_counters();
+    add("update_rounds", "Rounds started for updates and conditional writes", rounds.rounds);
+    add("update_round_operations", "Operations in those rounds", rounds.operations);
+    add(
+        "forwarded_operations",
+        "Operations sent to the preferred coordinator of their key",
+        rounds.forwarded,
+    );
     add("layout_received_bytes", "Bytes received in layout changes", view.node.moved_bytes());
     add("hedges", "Reads hedged to an additional replica", done.hedges);
     add("read_repairs", "Records sent to stale replicas by read repair", done.read_repairs);

@@ -12,7 +12,7 @@ use hyper::{
     header::{HeaderMap, HeaderValue, IF_MATCH, IF_NONE_MATCH},
     http::request::Parts,
 };
-use quorate_node::{Command, ReadCommand, ReadReply, Scope, WriteCommand, WriteReply};
+use quorate_node::{Command, ReadCommand, ReadReply, Scope, UpdateReply, WriteCommand, WriteReply};
 use quorate_runtime::{Budget, Held, Principal, Share};
 use serde::{
     Deserialize, Deserializer, Serialize,
@@ -31,7 +31,8 @@ use super::{
     problem::Problem,
     routes::{FREE_ANSWER_BYTES, Service, no_room},
     siblings::{self, SiblingForm},
-    trace, value,
+    trace, update,
+    value::{self, Ttl},
 };
 
 const MAX_ITEMS: usize = 256;
@@ -86,7 +87,8 @@ struct ItemForm {
     value: Option<String>,
     if_match: Option<String>,
     if_none_match: Option<String>,
-    ttl_ms: Option<u64>,
+    by: Option<i64>,
+    ttl_ms: Option<Ttl>,
     expires_ms: Option<u64>,
     content_type: Option<String>,
     context: Option<String>,
@@ -98,6 +100,8 @@ enum Op {
     Get,
     Put,
     Delete,
+    Add,
+    Expire,
 }
 
 #[derive(Serialize)]
@@ -189,6 +193,7 @@ pub(super) async fn call(
         .rules()
         .quorum(&params.options, false)
         .map_err(|why| failure::rejection(&why))?;
+    params.check_no_update()?;
     if params.wait_for_owners {
         return Err(Problem::bad("wait", "a batch cannot wait for all owners"));
     }
@@ -251,6 +256,7 @@ impl ItemForm {
             value,
             if_match,
             if_none_match,
+            by,
             ttl_ms,
             expires_ms,
             content_type,
@@ -262,39 +268,62 @@ impl ItemForm {
             (Op::Put, Some(value)) => Some(json::from_base64("value", &value)?.into()),
             (Op::Put, None) => return Err(Problem::bad("value", "missing")),
             (_, Some(_)) => return Err(Problem::bad("value", "allowed only in a put")),
-            (Op::Get | Op::Delete, None) => None,
+            (_, None) => None,
         };
         let mut headers = HeaderMap::new();
         for (name, text) in [(IF_MATCH, if_match), (IF_NONE_MATCH, if_none_match)] {
             let Some(text) = text else { continue };
             if op == Op::Get {
-                return Err(Problem::bad(name.as_str(), "allowed only in a put or a delete"));
+                return Err(Problem::bad(
+                    name.as_str(),
+                    "allowed only in a put or a delete, or in an add or an expire",
+                ));
             }
             let value = HeaderValue::try_from(text);
             let value =
                 value.map_err(|_| Problem::bad(name.as_str(), "not a valid header value"))?;
             headers.insert(name, value);
         }
-        let expiry = value::expiry(ttl_ms, expires_ms)?;
-        if op != Op::Put && (expiry.is_some() || content_type.is_some()) {
-            let name = expiry.map_or("content_type", value::name_of);
-            return Err(Problem::bad(name, "allowed only in a put"));
+        let (expiry, removes_expiry) = value::expiry(ttl_ms, expires_ms)?;
+        if let Some(expiry) = expiry.filter(|_| matches!(op, Op::Get | Op::Delete)) {
+            return Err(Problem::bad(
+                value::name_of(expiry),
+                "allowed only in a put, an add or an expire",
+            ));
+        }
+        if removes_expiry && op != Op::Expire {
+            return Err(Problem::bad("ttl_ms", "`none` is allowed only in an expire"));
+        }
+        if content_type.is_some() && op != Op::Put {
+            return Err(Problem::bad("content_type", "allowed only in a put"));
+        }
+        if by.is_some() != (op == Op::Add) {
+            return Err(Problem::bad(
+                "by",
+                if by.is_some() { "allowed only in an add" } else { "missing" },
+            ));
+        }
+        if context.is_some() && !matches!(op, Op::Put | Op::Delete) {
+            return Err(Problem::bad("context", "allowed only in a put or a delete"));
         }
         if op == Op::Get {
-            if context.is_some() {
-                return Err(Problem::bad("context", "allowed only in a put or a delete"));
-            }
             let mut read = ReadCommand::new(key);
             (read.options, read.siblings) = (params.options, params.siblings);
             return Ok(Command::Read(read));
         }
 
-        let mut write = WriteCommand::new(key, value);
-        (write.options, write.expiry) = (params.options, expiry);
-        write.context = context.map(|text| siblings::context("context", &text)).transpose()?;
-        write.media_type = value::media_type(content_type.as_deref(), service)?;
-        write.condition = conditions::of_write(&headers)?;
-        let command = Command::Write(write);
+        let command = if matches!(op, Op::Add | Op::Expire) {
+            let method = if op == Op::Add { Method::POST } else { Method::PATCH };
+            let params = KeyParams { expiry, removes_expiry, add: by, ..*params };
+            Command::Update(update::command(&method, key, params, &headers)?)
+        } else {
+            let mut write = WriteCommand::new(key, value);
+            (write.options, write.expiry) = (params.options, expiry);
+            write.context = context.map(|text| siblings::context("context", &text)).transpose()?;
+            write.media_type = value::media_type(content_type.as_deref(), service)?;
+            write.condition = conditions::of_write(&headers)?;
+            Command::Write(write)
+        };
         match service.node().check(&command) {
             Ok(()) => Ok(command),
             Err(why) => Err(failure::not_started(failure::rejection(&why), &command, service)),
@@ -317,6 +346,7 @@ fn start<'a>(
     let method = match &command {
         Command::Write(write) if write.value.is_some() => Method::PUT,
         Command::Write(_) => Method::DELETE,
+        Command::Update(command) => update::method(command),
         _ => Method::GET,
     };
     if let Some(options) = command.options_mut() {
@@ -355,6 +385,13 @@ fn shown(success: Success, memory: &mut ValueMemory) -> Result<(StatusCode, Reco
                 StatusCode::NO_CONTENT,
                 RecordForm { version, expires_ms, ..RecordForm::default() },
             ))
+        }
+        Success::Updated(UpdateReply { written, value, .. }) => {
+            let (status, record) = shown(Success::Written(written), memory)?;
+            // A number needs no reservation, and a lack of memory must not hide that the update has succeeded.
+            let value = value.map(|value| STANDARD.encode(value));
+            let status = if value.is_some() { StatusCode::OK } else { status };
+            Ok((status, RecordForm { value, ..record }))
         }
         Success::Read(ReadReply { receipt, media_type, sibling_count, siblings, .. }) => {
             let expires_ms = receipt.found.as_ref().and_then(|record| record.expires_ms);

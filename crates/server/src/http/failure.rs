@@ -3,13 +3,13 @@
 use hyper::StatusCode;
 use quorate_node::{
     Command, Condition, ReadReply, Refusal, Rejection, Reply, RequestFailure, RequestOptions,
-    WriteReply,
+    UpdateReply, WriteReply,
 };
 use quorate_quorum::{GetError, Outcome, PutError};
 use quorate_record::Version;
 use quorate_runtime::{PendingReply, Principal, Stopped};
 
-use super::{problem::Problem, receipt, routes::Service};
+use super::{problem::Problem, receipt, routes::Service, update};
 
 pub(super) const NO_MATCH: &str =
     "the value's version is not among those in If-Match, or the key has siblings";
@@ -18,6 +18,7 @@ pub(super) const NO_MATCH: &str =
 pub(super) enum Success {
     Read(ReadReply),
     Written(WriteReply),
+    Updated(UpdateReply),
 }
 
 /// A read or a write that the node is executing.
@@ -30,7 +31,8 @@ pub(super) struct Submitted {
 struct Summary {
     options: RequestOptions,
     is_write: bool,
-    has_condition: bool,
+    /// Whether it is atomic whatever its options say.
+    needs_majority: bool,
     needs_absence: bool,
 }
 
@@ -43,6 +45,7 @@ impl Submitted {
         match self.reply.await {
             Ok(Reply::Read(read)) if !self.request.is_write => Ok(Success::Read(read)),
             Ok(Reply::Written(written)) if self.request.is_write => Ok(Success::Written(written)),
+            Ok(Reply::Updated(updated)) if self.request.is_write => Ok(Success::Updated(updated)),
             Ok(reply) => Err(self.request.failed(reply, service)),
             Err(Stopped) if self.request.is_write => {
                 Err(with_outcome(Problem::failed(Stopped.to_string()), Outcome::Indeterminate))
@@ -56,12 +59,13 @@ impl Summary {
     fn of(command: &Command) -> Self {
         let (is_write, condition) = match command {
             Command::Write(write) => (true, write.condition.as_ref()),
+            Command::Update(update) => (true, update.condition.as_ref()),
             _ => (false, None),
         };
         Self {
             options: command.options().copied().unwrap_or_default(),
             is_write,
-            has_condition: condition.is_some(),
+            needs_majority: condition.is_some() || matches!(command, Command::Update(_)),
             needs_absence: matches!(condition, Some(Condition::Absent)),
         }
     }
@@ -75,6 +79,7 @@ impl Summary {
                 if is_conditional { problem.field("version", version) } else { problem }
             }
             Reply::ConditionFailed { current } => condition_failed(current, self.needs_absence),
+            Reply::NotUpdated(error) => update::not_updated(error),
             Reply::Rejected(why @ (Rejection::Invalid { .. } | Rejection::Forbidden)) => {
                 rejection(&why)
             }
@@ -85,7 +90,7 @@ impl Summary {
 
     /// Adds the response fields that tell the client that no replica has seen the request.
     fn not_started(&self, mut problem: Problem, service: &Service) -> Problem {
-        if let Ok(quorum) = service.node().rules().quorum(&self.options, self.has_condition) {
+        if let Ok(quorum) = service.node().rules().quorum(&self.options, self.needs_majority) {
             problem = with_acks(problem, if self.is_write { quorum.w() } else { quorum.r() }, 0);
         }
         if self.is_write { with_outcome(problem, Outcome::Rejected) } else { problem }

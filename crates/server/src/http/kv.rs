@@ -12,7 +12,7 @@ use hyper::{
     http::request::Parts,
 };
 use quorate_node::{
-    Command, PollCommand, ReadCommand, ReadReply, Rejection, WriteCommand, WriteReply,
+    Command, PollCommand, ReadCommand, ReadReply, Rejection, UpdateReply, WriteCommand, WriteReply,
 };
 use quorate_record::{MediaType, NodeId};
 use quorate_runtime::Principal;
@@ -27,7 +27,7 @@ use super::{
     problem::Problem,
     receipt,
     routes::Service,
-    siblings, trace, value,
+    siblings, trace, update, value,
 };
 
 const RESOURCE_POLICY: HeaderName = HeaderName::from_static("cross-origin-resource-policy");
@@ -39,12 +39,15 @@ const RESOURCE_POLICY: HeaderName = HeaderName::from_static("cross-origin-resour
 /// `400` or `415`.
 pub(super) fn command(raw_key: &str, parts: &Parts, service: &Service) -> Result<Command, Problem> {
     let headers = &parts.headers;
-    let KeyParams { mut options, wait_for_owners, expiry, poll_wait, siblings } =
-        params::of_key(parts.uri.query().unwrap_or_default())?;
-    options.trace = trace::of(headers);
+    let mut params = params::of_key(parts.uri.query().unwrap_or_default())?;
+    params.options.trace = trace::of(headers);
+    let KeyParams { options, wait_for_owners, expiry, poll_wait, siblings, .. } = params;
     let key = key_path::key(raw_key)?;
 
-    let command = if matches!(parts.method, Method::PUT | Method::DELETE) {
+    let command = if matches!(parts.method, Method::POST | Method::PATCH) {
+        Command::Update(update::command(&parts.method, key, params, headers)?)
+    } else if matches!(parts.method, Method::PUT | Method::DELETE) {
+        params.check_no_update()?;
         if poll_wait.is_some() {
             return Err(Problem::bad("wait_ms", "only a read can wait for a change"));
         }
@@ -59,8 +62,12 @@ pub(super) fn command(raw_key: &str, parts: &Parts, service: &Service) -> Result
         }
         Command::Write(write)
     } else {
+        params.check_no_update()?;
         if let Some(expiry) = expiry {
-            return Err(Problem::bad(value::name_of(expiry), "only a PUT can set an expiry"));
+            return Err(Problem::bad(
+                value::name_of(expiry),
+                "only a PUT can set an expiry, or a POST or PATCH that updates the key",
+            ));
         }
         if wait_for_owners {
             return Err(Problem::bad("wait", "only a write can wait for all owners"));
@@ -122,6 +129,7 @@ pub(super) fn response(
 ) -> Result<Answer, Problem> {
     match success {
         Success::Written(written) => write_response(&written, this, has_waited),
+        Success::Updated(updated) => update_response(updated, this),
         Success::Read(read) => read_response(read, headers),
     }
 }
@@ -160,6 +168,17 @@ fn write_response(written: &WriteReply, this: NodeId, has_waited: bool) -> Resul
     }
     let mut response = answer::empty(StatusCode::NO_CONTENT);
     add_headers(&mut response, headers.chain(value::expires(written.expires_ms)));
+    Ok(response)
+}
+
+/// The response to a write, with the new value as its body if the update has computed one.
+fn update_response(updated: UpdateReply, this: NodeId) -> Result<Answer, Problem> {
+    let mut response = write_response(&updated.written, this, false)?;
+    if let Some(value) = updated.value {
+        let text = HeaderValue::from_static("text/plain; charset=utf-8");
+        response.headers_mut().insert(CONTENT_TYPE, text);
+        (*response.status_mut(), *response.body_mut()) = (StatusCode::OK, value.into());
+    }
     Ok(response)
 }
 

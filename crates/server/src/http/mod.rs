@@ -47,6 +47,7 @@ mod siblings;
 mod tests;
 mod throttle;
 mod trace;
+mod update;
 mod usual;
 mod value;
 mod watch;

@@ -7,7 +7,7 @@ use quorate_node::{Consistency, Expiry, Replicas, RequestOptions};
 use super::{
     key_path,
     problem::{Problem, shortened},
-    value,
+    value::{self, Ttl},
 };
 
 /// The query parameters of a `/kv/{key}` request. The node validates their ranges and checks for
@@ -21,6 +21,26 @@ pub(super) struct KeyParams {
     pub(super) poll_wait: Option<Duration>,
     /// Whether a read returns all values and a context, and a write must have a context.
     pub(super) siblings: bool,
+    /// Whether the request has `ttl_ms=none`, which removes an expiry.
+    pub(super) removes_expiry: bool,
+    /// The number to add to a counter.
+    pub(super) add: Option<i64>,
+}
+
+impl KeyParams {
+    /// Rejects the parameters that only an update has.
+    pub(super) fn check_no_update(&self) -> Result<(), Problem> {
+        if self.add.is_some() {
+            return Err(Problem::bad("add", "allowed only in POST /kv/{key}"));
+        }
+        if self.removes_expiry {
+            return Err(Problem::bad(
+                "ttl_ms",
+                "must be a whole number of milliseconds; only a PATCH accepts `none`",
+            ));
+        }
+        Ok(())
+    }
 }
 
 /// Parses the query of a request for a key.
@@ -39,8 +59,9 @@ pub(super) fn of_key(query: &str) -> Result<KeyParams, Problem> {
         "expires_ms",
         "wait_ms",
         "siblings",
+        "add",
     ];
-    let [r, w, sloppy, timeout, consistency, wait, ttl_ms, expires_ms, poll_wait, siblings] =
+    let [r, w, sloppy, timeout, consistency, wait, ttl_ms, expires_ms, poll_wait, siblings, add] =
         named(query, names)?;
     let mut options = RequestOptions::default();
     options.r = r.map(|text| replicas("r", &text)).transpose()?;
@@ -51,12 +72,15 @@ pub(super) fn of_key(query: &str) -> Result<KeyParams, Problem> {
     if wait.as_ref().is_some_and(|text| text != b"owners") {
         return Err(Problem::bad("wait", "must be `owners`"));
     }
-    let ttl_ms = ttl_ms.map(|text| millis("ttl_ms", &text)).transpose()?;
+    let ttl = ttl_ms.map(|text| ttl(&text)).transpose()?;
     let expires_ms = expires_ms.map(|text| millis("expires_ms", &text)).transpose()?;
+    let (expiry, removes_expiry) = value::expiry(ttl, expires_ms)?;
     Ok(KeyParams {
         options,
         wait_for_owners: wait.is_some(),
-        expiry: value::expiry(ttl_ms, expires_ms)?,
+        expiry,
+        removes_expiry,
+        add: add.map(|text| integer("add", &text)).transpose()?,
         poll_wait: poll_wait.map(|text| duration("wait_ms", &text)).transpose()?,
         siblings: siblings.map_or(Ok(false), |text| flag("siblings", &text))?,
     })
@@ -123,6 +147,16 @@ pub(super) fn duration(name: &'static str, text: &[u8]) -> Result<Duration, Prob
 
 fn millis(name: &'static str, text: &[u8]) -> Result<u64, Problem> {
     number(text).ok_or_else(|| Problem::bad(name, "must be a whole number of milliseconds"))
+}
+
+fn ttl(text: &[u8]) -> Result<Ttl, Problem> {
+    if text == b"none" { Ok(Ttl::None) } else { millis("ttl_ms", text).map(Ttl::Ms) }
+}
+
+fn integer(name: &'static str, text: &[u8]) -> Result<i64, Problem> {
+    let text = std::str::from_utf8(text).ok().filter(|text| !text.starts_with('+'));
+    let number = text.and_then(|text| text.parse().ok());
+    number.ok_or_else(|| Problem::bad(name, "must be a signed 64-bit integer"))
 }
 
 fn level(text: &[u8]) -> Result<Consistency, Problem> {
@@ -194,6 +228,11 @@ mod tests {
             ("wait=all", "wait"),
             ("ttl_ms=60s", "ttl_ms"),
             ("expires_ms=5&ttl_ms=5", "expires_ms"),
+            ("expires_ms=5&ttl_ms=none", "expires_ms"),
+            ("add=", "add"),
+            ("add=1.0", "add"),
+            ("add=%2B1", "add"),
+            ("add=9223372036854775808", "add"),
             ("wait", "wait"),
             ("siblings=all", "siblings"),
             ("&r=1", ""),

@@ -569,7 +569,7 @@ impl<'a> Route<'a> {
     fn methods(&self) -> &'static str {
         match self {
             Self::Index => "GET, HEAD, OPTIONS",
-            Self::Kv { .. } => "GET, HEAD, PUT, DELETE",
+            Self::Kv { .. } => "GET, HEAD, PUT, DELETE, POST, PATCH",
             Self::Watch => "GET",
             Self::Batch
             | Self::Put

@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::{Answer, answer, problem::Problem};
 
-const QUORATE_CONTEXT: HeaderName = HeaderName::from_static("quorate-context");
+pub(super) const QUORATE_CONTEXT: HeaderName = HeaderName::from_static("quorate-context");
 const QUORATE_SIBLINGS: HeaderName = HeaderName::from_static("quorate-siblings");
 
 /// The buffer space to reserve for the JSON of a typical sibling, excluding its value.

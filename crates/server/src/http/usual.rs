@@ -164,6 +164,7 @@ fn has_usual_fields(success: &Success) -> bool {
     match success {
         Success::Written(written) => written.expires_ms.is_none(),
         Success::Read(read) if read.sibling_count > 1 => false,
+        Success::Updated(_) => false,
         Success::Read(read) => read.receipt.found.as_ref().is_some_and(|record| {
             let value = record.value.as_ref().filter(|_| record.expires_ms.is_none());
             value.is_some_and(|value| value.len() <= FREE_ANSWER_BYTES)
@@ -181,6 +182,7 @@ fn whole(success: Success, settings: &HttpSettings, findings: &Findings) -> Answ
             fields.extend_from_slice(COMMON_FIELDS);
             (StatusCode::NO_CONTENT, Bytes::new())
         }
+        Success::Updated(_) => unreachable!("an update does not take the fast path"),
         Success::Read(ReadReply { receipt, media_type, changing_owners: owners, .. }) => {
             if let Some(record) = &receipt.found {
                 add_version(&record.version, &mut fields);

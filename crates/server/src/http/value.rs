@@ -1,8 +1,14 @@
 //! The expiry and the media type of a value.
 
+use std::fmt;
+
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use quorate_node::{Expiry, Feature};
 use quorate_record::{MAX_MEDIA_TYPE_BYTES, MediaType};
+use serde::{
+    Deserialize, Deserializer,
+    de::{self, Unexpected, Visitor},
+};
 
 use super::{problem::Problem, routes::Service};
 
@@ -12,17 +18,55 @@ pub(super) const ANY_BYTES: &str = "application/octet-stream";
 /// The default `Content-Type` of curl and of HTML forms.
 const FORM: &str = "application/x-www-form-urlencoded";
 
-/// Converts the `ttl_ms` and `expires_ms` parameters or fields to an expiry.
+/// The `ttl_ms` parameter or field.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Ttl {
+    Ms(u64),
+    /// `none`, which removes an expiry.
+    None,
+}
+
+impl<'de> Deserialize<'de> for Ttl {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        struct NumberOrNone;
+
+        impl Visitor<'_> for NumberOrNone {
+            type Value = Ttl;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("u64 or \"none\"")
+            }
+
+            fn visit_u64<E>(self, ms: u64) -> Result<Ttl, E> {
+                Ok(Ttl::Ms(ms))
+            }
+
+            fn visit_str<E: de::Error>(self, text: &str) -> Result<Ttl, E> {
+                match text {
+                    "none" => Ok(Ttl::None),
+                    _ => Err(E::invalid_type(Unexpected::Str(text), &self)),
+                }
+            }
+        }
+
+        from.deserialize_any(NumberOrNone)
+    }
+}
+
+/// Converts the `ttl_ms` and `expires_ms` parameters or fields to an expiry. Also returns whether
+/// `ttl_ms` is `none`.
 ///
 /// # Errors
 /// `400` if both are given.
 pub(super) fn expiry(
-    ttl_ms: Option<u64>,
+    ttl: Option<Ttl>,
     expires_ms: Option<u64>,
-) -> Result<Option<Expiry>, Problem> {
-    match (ttl_ms, expires_ms) {
+) -> Result<(Option<Expiry>, bool), Problem> {
+    match (ttl, expires_ms) {
         (Some(_), Some(_)) => Err(Problem::bad("expires_ms", "cannot be combined with ttl_ms")),
-        _ => Ok(ttl_ms.map(Expiry::AfterMs).or(expires_ms.map(Expiry::AtMs))),
+        (Some(Ttl::Ms(ms)), None) => Ok((Some(Expiry::AfterMs(ms)), false)),
+        (Some(Ttl::None), None) => Ok((None, true)),
+        (None, _) => Ok((expires_ms.map(Expiry::AtMs), false)),
     }
 }
 

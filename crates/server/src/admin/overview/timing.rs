@@ -9,6 +9,7 @@ pub(crate) enum Operation {
     Get,
     Put,
     Delete,
+    Update,
 }
 
 /// The outcome of a request, derived from its HTTP status.
@@ -27,12 +28,13 @@ pub(crate) enum Outcome {
 pub(crate) struct RequestTimes([[SharedHistogram; Outcome::ALL.len()]; Operation::ALL.len()]);
 
 impl Operation {
-    pub(crate) const ALL: [Self; 3] = [Self::Get, Self::Put, Self::Delete];
+    pub(crate) const ALL: [Self; 4] = [Self::Get, Self::Put, Self::Delete, Self::Update];
 
     pub(crate) fn of(method: &Method) -> Self {
         match *method {
             Method::PUT => Self::Put,
             Method::DELETE => Self::Delete,
+            Method::POST | Method::PATCH => Self::Update,
             _ => Self::Get,
         }
     }
@@ -42,6 +44,7 @@ impl Operation {
             Self::Get => "get",
             Self::Put => "put",
             Self::Delete => "delete",
+            Self::Update => "update",
         }
     }
 }

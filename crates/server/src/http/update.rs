@@ -1,0 +1,68 @@
+//! Atomic updates: `POST /kv/{key}?add=N`, `PATCH /kv/{key}?ttl_ms=N`, and the same as batch items.
+
+use hyper::{Method, StatusCode, header::HeaderMap};
+use quorate_node::{Update, UpdateCommand, UpdateError};
+use quorate_record::Key;
+
+use super::{conditions, params::KeyParams, problem::Problem, siblings::QUORATE_CONTEXT};
+
+/// Builds the command for a `POST` or a `PATCH`. `headers` has its conditions.
+///
+/// # Errors
+/// `400` if a parameter is missing, or does not belong to the method.
+pub(super) fn command(
+    method: &Method,
+    key: Key,
+    params: KeyParams,
+    headers: &HeaderMap,
+) -> Result<UpdateCommand, Problem> {
+    let KeyParams { options, wait_for_owners, expiry, poll_wait, removes_expiry, add, .. } = params;
+    if wait_for_owners {
+        return Err(Problem::bad("wait", "an update cannot wait for all owners"));
+    }
+    if poll_wait.is_some() {
+        return Err(Problem::bad("wait_ms", "only a read can wait for a change"));
+    }
+    if headers.contains_key(QUORATE_CONTEXT) {
+        return Err(Problem::bad(QUORATE_CONTEXT.as_str(), "an update cannot have a context"));
+    }
+    let mut command = match (method, add) {
+        (&Method::POST, None) => {
+            return Err(Problem::bad("add", "a POST needs add=N; use PUT to store a value"));
+        }
+        (&Method::POST, Some(_)) if removes_expiry => {
+            return Err(Problem::bad("ttl_ms", "an add cannot remove an expiry"));
+        }
+        (&Method::POST, Some(by)) => UpdateCommand::add(key, by),
+        (_, Some(_)) => return Err(Problem::bad("add", "allowed only in POST /kv/{key}")),
+        (_, None) if expiry.is_none() && !removes_expiry => {
+            return Err(Problem::bad(
+                "ttl_ms",
+                "missing: set ttl_ms to a number or to none, or set expires_ms",
+            ));
+        }
+        (_, None) => UpdateCommand::expire(key, None),
+    };
+    (command.expiry, command.options) = (expiry, options);
+    command.condition = conditions::of_write(headers)?;
+    Ok(command)
+}
+
+/// The method of the single request for this update.
+pub(super) fn method(command: &UpdateCommand) -> Method {
+    if command.update == Update::Expire { Method::PATCH } else { Method::POST }
+}
+
+/// The error response for an update that does not apply to the key's value.
+pub(super) fn not_updated(error: UpdateError) -> Problem {
+    let reason = match error {
+        UpdateError::NotFound => return Problem::new(StatusCode::NOT_FOUND, error.to_string()),
+        UpdateError::NotAnInteger => Some("not_an_integer"),
+        UpdateError::Overflow => Some("overflow"),
+        UpdateError::Siblings => Some("siblings"),
+        _ => None,
+    };
+    Problem::new(StatusCode::CONFLICT, error.to_string())
+        .field("reason", reason)
+        .field("outcome", "rejected")
+}
