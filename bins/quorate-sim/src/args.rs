@@ -70,6 +70,9 @@ pub(crate) enum Command {
         /// Add clients that write with contexts, and for a third of the seeds also clients that watch prefixes.
         #[arg(long, conflicts_with = "watchers")]
         siblings: bool,
+        /// Send updates, conditional writes and atomic requests for hot keys.
+        #[arg(long, conflicts_with_all = ["watchers", "siblings"])]
+        updates: bool,
         /// A half-open range of seeds, such as 0..100.
         #[arg(long, value_parser = parse_seeds, default_value = "0..100")]
         seeds: Range<u64>,

@@ -76,10 +76,11 @@ fn dispatch(command: Command) -> Result<bool> {
             }
             Ok(true)
         }
-        Command::Layouts { seeds, jobs, mix, log, watchers, siblings } => {
+        Command::Layouts { seeds, jobs, mix, log, watchers, siblings, updates } => {
             Ok(layouts::run(seeds, mix, jobs.get().into(), |seed| match watchers {
                 _ if siblings => quorate_simulator::run_elastic_with_siblings(seed, log),
                 true => quorate_simulator::run_elastic_watched(seed, log),
+                false if updates => quorate_simulator::run_elastic_with_updates(seed, log),
                 false => quorate_simulator::run_elastic(seed, log),
             }))
         }

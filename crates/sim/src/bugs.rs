@@ -208,7 +208,7 @@ fn setting(bug: Bug) -> Setting {
         Bug::UpdateAppliedTwice => Setting::Profile("updates", 0),
         Bug::ForwardedTwice => Setting::Profile("updates", 0),
         Bug::RepliedBeforeDurable => Setting::Profile("updates", 0),
-        Bug::ReadOnlyRoundUnsettled => Setting::Profile("updates", 0),
+        Bug::ReadOnlyRoundUnsettled => Setting::Profile("updates", 64),
     }
 }
 

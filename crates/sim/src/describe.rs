@@ -26,6 +26,10 @@ pub(crate) fn describe_command(command: &Command) -> String {
                 + &option("after", write.context.as_ref().map(|it| it.version().to_string()));
             action + &option("if", write.condition.as_ref()) + &option("expiry", write.expiry)
         }
+        Command::Update(update) => {
+            let action = format!("{:?} {}", update.update, describe_key(&update.key));
+            action + &option("if", update.condition.as_ref()) + &option("expiry", update.expiry)
+        }
         other => return format!("{other:?}"),
     };
     action + &command.options().map(describe_options).unwrap_or_default()

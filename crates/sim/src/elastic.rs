@@ -45,23 +45,51 @@ pub struct ElasticReport {
 /// Runs a cluster of three to six nodes through changes of its layout. Consecutive seeds stress different rules.
 #[must_use]
 pub fn run_elastic(seed: u64, is_logged: bool) -> (ElasticReport, World) {
-    run(seed, is_logged, Settings::default())
+    run(seed, is_logged, Settings::default(), AtomicClients::Swaps)
 }
 
 /// Like [`run_elastic`], with clients that watch prefixes.
 #[must_use]
 pub fn run_elastic_watched(seed: u64, is_logged: bool) -> (ElasticReport, World) {
-    run(seed, is_logged, Settings { has_watchers: true, ..Settings::default() })
+    run(
+        seed,
+        is_logged,
+        Settings { has_watchers: true, ..Settings::default() },
+        AtomicClients::Swaps,
+    )
 }
 
 /// Like [`run_elastic`], with clients that write with contexts. A third of the seeds also has clients that watch prefixes.
 #[must_use]
 pub fn run_elastic_with_siblings(seed: u64, is_logged: bool) -> (ElasticReport, World) {
     let has_watchers = Random::stream(seed, "watchers").below(3) == 0;
-    run(seed, is_logged, Settings { has_watchers, has_siblings: true, ..Settings::default() })
+    run(
+        seed,
+        is_logged,
+        Settings { has_watchers, has_siblings: true, ..Settings::default() },
+        AtomicClients::Swaps,
+    )
 }
 
-fn run(seed: u64, is_logged: bool, settings: Settings) -> (ElasticReport, World) {
+/// Like [`run_elastic`], with clients that send updates, conditional writes and atomic requests for hot keys.
+#[must_use]
+pub fn run_elastic_with_updates(seed: u64, is_logged: bool) -> (ElasticReport, World) {
+    run(seed, is_logged, Settings::default(), AtomicClients::Updates)
+}
+
+/// The workload that sends the linearizable requests of a run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum AtomicClients {
+    Swaps,
+    Updates,
+}
+
+fn run(
+    seed: u64,
+    is_logged: bool,
+    settings: Settings,
+    atomic: AtomicClients,
+) -> (ElasticReport, World) {
     let Settings { has_watchers, has_siblings, .. } = settings;
     let mix = ElasticMix::of(seed);
     let mut random = Random::stream(seed, "elastic");
@@ -72,7 +100,9 @@ fn run(seed: u64, is_logged: bool, settings: Settings) -> (ElasticReport, World)
     }
     world.remark(|| format!("--- mix: {mix:?}"));
     // Large enough for the two keys with conditions, since no request may fail without a fault.
-    world.shrink_promise_tables(3..=4);
+    if atomic == AtomicClients::Swaps {
+        world.shrink_promise_tables(3..=4);
+    }
     let has_small_limits =
         mix != ElasticMix::Calm && Random::stream(seed, "small limits").chance(0.2);
     if has_small_limits {
@@ -83,6 +113,9 @@ fn run(seed: u64, is_logged: bool, settings: Settings) -> (ElasticReport, World)
     world.set_join_option(seed.is_multiple_of(3));
     (0..MACHINES).for_each(|node| start(&mut world, node));
     let mut clients = Clients::new(seed, mix, clients::TIMEOUT);
+    if atomic == AtomicClients::Updates {
+        clients.send_updates();
+    }
     settle(&mut world, &mut clients);
 
     clients.watchers = watchers.unwrap_or_default();

@@ -52,6 +52,11 @@ pub(crate) struct Span {
 }
 
 impl ClockHistory {
+    /// When nodes may begin to treat a value as expired, if no clock is far off.
+    pub(crate) fn span_of(&self, expires_ms: u64) -> Span {
+        Expiry::ByClocks(expires_ms).span(self)
+    }
+
     /// The first moment of `during_us` at which a majority of clocks was wrong.
     pub(crate) fn first_outage_us(&self, during_us: Range<u64>) -> Option<u64> {
         let overlaps = |it: &&Range<u64>| it.start <= during_us.end && during_us.start <= it.end;

@@ -182,6 +182,8 @@ faults! {
     /// The share of values that expire, in runs with conditional writes. They expire within 2 s, or within 45 s if
     /// clocks are far off.
     Expiry, Client, "value that expires";
+    /// The share of requests that go to hot keys with atomic updates, in runs with conditional writes.
+    Update, Client, "request for a key with updates";
     /// The chance that a client disconnects without waiting for the response.
     Cancel, Client, "client gone";
     /// The chance that a client retries a write with the same value through another node, if the outcome of the write

@@ -67,6 +67,7 @@ mod shrink;
 mod swaps;
 mod trace;
 mod undelivered;
+mod updates;
 mod value;
 mod watchers;
 mod workload;
@@ -76,7 +77,7 @@ pub use compat::*;
 pub use coverage::Coverage;
 pub use elastic::{
     ElasticMix, ElasticReport, run_elastic, run_elastic_watched, run_elastic_with_siblings,
-    run_restore,
+    run_elastic_with_updates, run_restore,
 };
 pub use fault::{Family, Fault};
 pub use limits::capacity_names;

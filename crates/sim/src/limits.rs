@@ -16,6 +16,9 @@ const OF_WATCHES: [Capacity; 4] =
 
 /// The capacities of writes with a context, which have their own random stream for the same reason.
 const OF_SIBLINGS: [Capacity; 2] = [Capacity::SiblingWrites, Capacity::SiblingBytes];
+/// The capacities of key queues, which have their own random stream too.
+const OF_ROUNDS: [Capacity; 3] =
+    [Capacity::RoundOperations, Capacity::QueuedOperations, Capacity::QueuedOperationBytes];
 
 /// The coverage names of the node's capacities, followed by those of the store.
 static NAMES: LazyLock<Vec<String>> = LazyLock::new(|| {
@@ -34,10 +37,12 @@ pub(crate) fn shrink_capacities(seed: u64, world: &mut World) {
     world.config.has_slow_sweeps = true;
     let mut of_watches = Random::stream(seed, "watch capacities");
     let mut of_siblings = Random::stream(seed, "sibling capacities");
+    let mut of_rounds = Random::stream(seed, "round capacities");
     for &capacity in Capacity::ALL {
         let random = match capacity {
             _ if OF_SIBLINGS.contains(&capacity) => &mut of_siblings,
             _ if OF_WATCHES.contains(&capacity) => &mut of_watches,
+            _ if OF_ROUNDS.contains(&capacity) => &mut of_rounds,
             _ => &mut random,
         };
         if let Some(limit) = draw(&format!("{capacity:?}"), capacity.minimum(), random) {

@@ -510,6 +510,7 @@ fn strikes(fault: Fault) -> bool {
             | SlowDisk
             | Cancel
             | Expiry
+            | Update
             | List
             | Retry
             | Condition

@@ -214,6 +214,11 @@ const POLLS: &[(Fault, f64, f64)] = &[
 ];
 const FEATURES: &[(Fault, f64, f64)] =
     &[(Fault::Condition, 0.2, 0.6), (Fault::Expiry, 0.2, 0.6), (Fault::List, 0.05, 0.3)];
+const UPDATES: &[(Fault, f64, f64)] =
+    &[(Fault::Update, 1.0, 1.0), (Fault::Condition, 0.05, 0.4), (Fault::Wipe, 0.0, 6.0)];
+/// Values that expire, and the clock faults under which each expires within a known time.
+const TTLS: &[(Fault, f64, f64)] =
+    &[(Fault::Expiry, 0.05, 0.6), (Fault::Offset, 0.0, 1_000.0), (Fault::Drift, 0.0, 500.0)];
 const CLIENT: &[(Fault, f64, f64)] = &[(Fault::Cancel, 0.0, 0.1), (Fault::Retry, 0.0, 0.5)];
 
 /// Injection sites to disable in runs without anti-entropy: those that lose a hint, which only anti-entropy could
@@ -549,6 +554,16 @@ impl Profile {
                     &[NETWORK, PARTITION, PROCESS],
                 )
             },
+            Self::of_updates(
+                "updates",
+                "updates, conditional writes and atomic requests for hot keys with TTLs, under network, process and disk faults",
+                TTLS,
+            ),
+            Self::of_updates(
+                "counters",
+                "the requests of the profile updates without TTLs, with all clock faults and small limits",
+                CLOCK,
+            ),
         ]
     }
 
@@ -565,7 +580,7 @@ impl Profile {
         match self.name {
             "upgrade" => Settings { level: Level::OLDEST, finishes_upgrade: true, ..default },
             "polls" | "leases" => Settings { stresses_polls: true, ..default },
-            "queues" | "tables" => Settings { has_small_limits: true, ..default },
+            "queues" | "tables" | "counters" => Settings { has_small_limits: true, ..default },
             "watches" => Settings { has_watchers: true, has_small_limits: true, ..default },
             "positions" => Settings { has_watchers: true, ..default },
             "siblings" => Settings { has_siblings: true, ..default },
@@ -585,7 +600,9 @@ impl Profile {
     pub fn reaches(&self) -> BTreeSet<&'static str> {
         let faults = self.faults.iter().filter(|(_, (_, most))| *most > 0.0);
         let has_sites = cfg!(feature = "buggify") && self.sites > 0.0;
-        let armed = |site: &&Site| has_sites && !self.without_sites.contains(site);
+        let is_reachable = |site: &Site| *site != Site::CoordinateLocally || self.atomic > 0.0;
+        let armed =
+            |site: &&Site| has_sites && is_reachable(site) && !self.without_sites.contains(site);
         let sites = Site::ALL.iter().filter(armed).map(|site| site.name());
         let rare = if self.name == Self::default().name { RARE } else { &[] };
         faults.map(|(fault, _)| fault.name()).chain(sites).chain(rare.iter().copied()).collect()
@@ -604,6 +621,18 @@ impl Profile {
             sloppy: 0.0,
             sites: 0.1,
             ..Self::of(name, about, families)
+        }
+    }
+
+    fn of_updates(name: &'static str, about: &'static str, clocks: &[(Fault, f64, f64)]) -> Self {
+        Self {
+            nodes: &[3, 3, 4, 5],
+            // The workload has its own keys. This number only sizes the promise tables.
+            keys: 4..=12,
+            operations: 300..=700,
+            atomic: 1.0,
+            sloppy: 0.0,
+            ..Self::of(name, about, &[UPDATES, NETWORK, PARTITION, PROCESS, DISK, clocks])
         }
     }
 

@@ -148,8 +148,12 @@ impl Scenario {
                 scenario.faults.insert(fault, share);
                 continue;
             }
-            if matches!(fault, Fault::Expiry | Fault::List) {
-                let stream = if fault == Fault::List { "lists" } else { "expiry" };
+            if matches!(fault, Fault::Expiry | Fault::List | Fault::Update) {
+                let stream = match fault {
+                    Fault::List => "lists",
+                    Fault::Update => "updates",
+                    _ => "expiry",
+                };
                 let share = least + (most - least) * Random::stream(seed, stream).fraction();
                 scenario.faults.insert(fault, share);
                 continue;

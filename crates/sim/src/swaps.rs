@@ -20,11 +20,12 @@ use crate::{
     network::micros,
     options,
     polls::KeyWrite,
+    updates::Updates,
     value::Values,
 };
 
 /// After this many steps a search is abandoned. [`Coverage::check_searches`] limits how often that may happen.
-const MAX_STEPS: u32 = 300_000;
+pub(crate) const MAX_STEPS: u32 = 300_000;
 
 /// The value id that stands for an absent key.
 pub(crate) const ABSENT: u64 = 0;
@@ -42,6 +43,8 @@ pub(crate) struct Swaps {
     expiries: Expiries,
     listing: BTreeMap<u64, (usize, ListCommand, u64)>,
     lists: Vec<Listing>,
+    /// The clients of updates, which have keys of their own.
+    updates: Updates,
 }
 
 #[derive(Clone, Debug)]
@@ -119,16 +122,22 @@ impl Swaps {
             expiries: Expiries::default(),
             listing: BTreeMap::new(),
             lists: Vec::new(),
+            updates: Updates::default(),
         }
+    }
+
+    /// Makes [`submit_any`](Self::submit_any) send only requests for keys with updates.
+    pub(crate) fn send_only_updates(&mut self) {
+        self.scenario.faults.extend([(Fault::Update, 1.0), (Fault::Condition, 0.2)]);
     }
 
     /// The key of a request that has no reply yet.
     pub(crate) fn key_of(&self, request: u64) -> Option<&Key> {
-        self.waiting.get(&request).map(|(_, key, _)| key)
+        self.waiting.get(&request).map(|(_, key, _)| key).or(self.updates.key_of(request))
     }
 
     pub(crate) fn are_answered(&self) -> bool {
-        self.waiting.is_empty() && self.listing.is_empty()
+        self.waiting.is_empty() && self.listing.is_empty() && self.updates.are_answered()
     }
 
     pub(crate) fn key(number: u64) -> Key {
@@ -145,6 +154,9 @@ impl Swaps {
         values: &mut Values,
     ) {
         let scenario = &self.scenario;
+        if scenario.of(Fault::Update) > 0.0 && random.chance(scenario.of(Fault::Update)) {
+            return self.updates.submit_any((client, node), scenario, world, random);
+        }
         if scenario.of(Fault::List) > 0.0 && random.chance(scenario.of(Fault::List)) {
             world.coverage().count(Fault::List.name());
             let mut list = ListCommand::new((*random.pick(&["", "key", "key1"])).into());
@@ -270,6 +282,9 @@ impl Swaps {
         world: &mut World,
         values: &Values,
     ) -> Option<(usize, bool)> {
+        if let Some(ended) = self.updates.take_result(result, world) {
+            return Some(ended);
+        }
         if let Some((client, command, start_us)) = self.listing.remove(&result.request) {
             let Ok(Reply::Listed(list)) = &result.reply else { return Some((client, false)) };
             let end_us = micros(result.at);
@@ -341,7 +356,8 @@ impl Swaps {
         clocks: &ClockHistory,
         coverage: &mut Coverage,
     ) -> (Vec<String>, Vec<String>) {
-        let (mut violations, mut tables) = (Vec::new(), Vec::new());
+        let (mut violations, mut tables): (Vec<_>, Vec<_>) =
+            self.updates.judge(clocks, coverage).into_iter().unzip();
         let expires = |key: &Key, value| self.expiries.has(key, value);
         for (key, what) in lists::judge(&self.lists, &self.ops, expires) {
             violations.push(what);
@@ -435,9 +451,9 @@ struct Search<'a> {
     steps: u32,
 }
 
-/// The result of a [`Search`].
+/// The result of a search for a linearization.
 #[derive(Debug, PartialEq, Eq)]
-enum Verdict {
+pub(crate) enum Verdict {
     Linearizable,
     /// No valid order exists. The text names the operation at which the longest valid prefix ends.
     Broken(String),

@@ -3,7 +3,8 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use quorate_node::{
-    Command, Operation, ReadCommand, ReadReply, Replicas, Reply, WriteCommand, WriteReply,
+    Command, Operation, ReadCommand, ReadReply, Replicas, Reply, UpdateReply, WriteCommand,
+    WriteReply,
 };
 use quorate_record::{Key, Version};
 
@@ -32,6 +33,8 @@ pub(super) struct Clients {
     pub(super) values: Values,
     pub(super) watchers: Watchers,
     pub(super) carts: Carts,
+    /// Whether the atomic requests are those of the update workload.
+    has_updates: bool,
     succeeded: u64,
     failed: u64,
 }
@@ -86,9 +89,16 @@ impl Clients {
             values: Values::default(),
             watchers: Watchers::default(),
             carts: Carts::default(),
+            has_updates: false,
             succeeded: 0,
             failed: 0,
         }
+    }
+
+    /// Replaces the conditional writes with bursts of requests for keys with updates.
+    pub(super) fn send_updates(&mut self) {
+        self.has_updates = true;
+        self.swaps.send_only_updates();
     }
 
     pub(super) fn acknowledged(&self) -> &BTreeMap<Key, Acknowledged> {
@@ -130,7 +140,14 @@ impl Clients {
         if !world.paused_for(node).is_zero() {
             return;
         }
-        if happens(&mut self.random, swaps) {
+        if self.has_updates {
+            for _ in 0..self.random.below(4) {
+                let node = self.random.index(MACHINES);
+                if world.paused_for(node).is_zero() {
+                    self.swaps.submit_any(0, node, world, &mut self.random, &mut self.values);
+                }
+            }
+        } else if happens(&mut self.random, swaps) {
             self.swaps.submit_any(0, node, world, &mut self.random, &mut self.values);
         }
         if happens(&mut self.random, ordinary) {
@@ -200,7 +217,8 @@ impl Clients {
             // A value that expires vanishes without a delete.
             if let Some(key) =
                 self.swaps.key_of(result.request).filter(|_| self.mix != ElasticMix::Expiry)
-                && let Ok(Reply::Written(written)) = &result.reply
+                && let Ok(Reply::Written(written) | Reply::Updated(UpdateReply { written, .. })) =
+                    &result.reply
             {
                 self.acknowledge(key.clone(), written.receipt.version, true);
             }

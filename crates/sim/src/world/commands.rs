@@ -2,7 +2,7 @@
 
 use std::{cmp::Reverse, time::Duration};
 
-use quorate_node::{Command, Input, Rejection, Reply, Scope};
+use quorate_node::{Command, Input, Rejection, Reply, Scope, UpdateReply};
 use quorate_record::Key;
 
 use super::{
@@ -207,7 +207,9 @@ impl World {
             self.breaks(format!("[answers] {id} replies to #{request} {late_us} µs late"));
         }
         self.count_reply(&reply);
-        if let (Reply::Written(written), Some(key)) = (&reply, written_key) {
+        if let (Reply::Written(written) | Reply::Updated(UpdateReply { written, .. }), Some(key)) =
+            (&reply, written_key)
+        {
             self.note_acknowledged(&key, written.receipt.version, &written.receipt.acks);
         }
         self.finish(request, Ok(reply));

@@ -11,6 +11,7 @@ impl World {
         let Some(process) = &self.machines[node].process else { return };
         crate::limits::count_full(process, &mut self.coverage);
         let (counters, hints) = (process.node.counters(), process.node.hints().stats(0));
+        let rounds = process.node.round_counters();
         let exchanged = process.node.anti_entropy();
         let moved = exchanged.map_or(0, |stats| stats.total_pulled + stats.total_pushed);
         let aborted = exchanged.map_or(0, |stats| stats.total_errors);
@@ -23,6 +24,8 @@ impl World {
             ("state: write refused for the clock", counters.refused_clock_ahead),
             ("state: read hedged", counters.hedges),
             ("state: version too far ahead refused", counters.refused_too_far_ahead),
+            ("state: operation forwarded", rounds.forwarded),
+            ("state: operation shared a round", rounds.operations - rounds.rounds),
             ("state: hint delivered", hints.delivered),
             ("state: hint expired", hints.expired),
             ("state: hint dropped for space", hints.evicted),
@@ -44,12 +47,13 @@ impl World {
     }
 
     pub(super) fn count_message(&mut self, message: &PeerMessage) {
-        if let PeerMessage::Response {
-            body: PeerResponse::Put(PutOutcome::Superseded(_)), ..
-        } = message
-        {
-            self.coverage.count("state: write superseded at a replica");
-        }
+        let PeerMessage::Response { body, .. } = message else { return };
+        self.coverage.count(match body {
+            PeerResponse::Put(PutOutcome::Superseded(_)) => "state: write superseded at a replica",
+            PeerResponse::Declined => "state: forwarded write declined",
+            PeerResponse::Contended => "state: contention reported to a node that is no owner",
+            _ => return,
+        });
     }
 
     pub(super) fn count_store_result(&mut self, result: &StoreResult) {

@@ -43,13 +43,16 @@ fn seeds_reach_every_input_and_command() {
     let variants = [Input::VARIANTS, Command::VARIANTS].concat();
     assert!(EXCEPTIONS.iter().all(|name| variants.contains(name)));
     let wanted = variants.into_iter().filter(|it| !EXCEPTIONS.contains(it) && coverage.of(it) == 0);
-    assert_eq!(missing(wanted.collect(), &["polls", "upgrade", "queues", "watches"]), [""; 0]);
+    assert_eq!(
+        missing(wanted.collect(), &["polls", "upgrade", "queues", "watches", "updates"]),
+        [""; 0]
+    );
 }
 
 #[test]
 fn seeds_reach_every_capacity() {
     assert_eq!(
-        missing(capacity_names().collect(), &["queues", "tables", "watches", "carts"]),
+        missing(capacity_names().collect(), &["queues", "tables", "watches", "carts", "counters"]),
         [""; 0]
     );
 }

@@ -83,6 +83,22 @@ async fn each_token_opens_what_it_is_for() {
 }
 
 #[tokio::test]
+async fn an_update_needs_a_token_that_may_write_its_key() {
+    let server = start().await;
+    let mut access = Access::default();
+    access.clients = Some(vec![
+        ClientToken::new("reader").read_only(),
+        ClientToken::new("app").with_key_prefix("app/"),
+    ]);
+    *server.backend.access.lock().unwrap() = Some(Arc::new(access));
+    for line in ["POST /kv/cat?add=1", "PATCH /kv/cat?ttl_ms=1"] {
+        for (token, status) in [("reader", 403), ("app", 403), ("other", 401)] {
+            assert_eq!(with_token(&server, line, token).await, status, "{line} with {token}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn an_operator_token_closes_operator_paths_also_without_a_secret() {
     let server = start().await;
     let mut access = Access::default();
