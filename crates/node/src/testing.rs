@@ -110,6 +110,12 @@ impl Surroundings {
         self.environment.has_promises = true;
     }
 
+    /// Enables conditional writes, and the level at which operations are forwarded.
+    pub(crate) fn enable_forwarding(&mut self) {
+        self.enable_conditions();
+        self.environment.level = Level::FORWARDING;
+    }
+
     /// A peer reports the same wall clock as this node has.
     pub(crate) fn hear_wall_clock(&mut self, peer: &str) {
         let (Environment { clock, peers, .. }, now) = (&mut self.environment, self.now);

@@ -272,3 +272,6 @@ fn lost_to_siblings(needed: usize) -> OperationOutcome {
     let error = PutError::TooFewReplicas { needed, acked: 0, outcome: Outcome::Indeterminate };
     OperationOutcome::Failed { failure: RequestFailure::new(error, None, true), version: None }
 }
+
+#[cfg(test)]
+mod tests;

@@ -323,3 +323,70 @@ fn lost_races_are_contention_and_unreachable_owners_are_not() {
         assert_eq!(swap.is_contended(), is_contended);
     }
 }
+
+/// An update that has reserved the versions 8 to 10, and to which two owners have reported `found`.
+fn update(found: [Option<Held>; 2], now: Instant) -> Machine {
+    let mut swap = Swap::start(&[1, 2, 3], Goal::Update, None, 7, TIMEOUT, now);
+    swap.handle(SwapEvent::Reserved { first: 8, last: 10 }, now);
+    actions(&mut swap);
+    handle(&mut swap, [1, 2].into_iter().zip(found).map(|(from, it)| promised(from, 1, it)), now);
+    swap
+}
+
+#[test]
+fn an_update_waits_for_its_evaluation_and_stores_under_the_greatest_reserved_version() {
+    let now = origin();
+    let mut swap = update([held(4, "old"), None], now);
+    let evaluate = SwapAction::Evaluate { round: 1, version: 10, found: held(4, "old") };
+    assert_eq!(actions(&mut swap), [evaluate]);
+    handle(
+        &mut swap,
+        [promised(3, 1, None), SwapEvent::Evaluated { round: 0, is_changed: true }],
+        now,
+    );
+    assert_eq!(actions(&mut swap), []);
+    swap.handle(SwapEvent::Evaluated { round: 1, is_changed: true }, now);
+    let record = SwapRecord::New { version: 10, over: vec![4] };
+    let writes = [1, 2, 3].map(|to| SwapAction::Write { to, round: 2, record: record.clone() });
+    assert_eq!(actions(&mut swap), writes);
+    assert_eq!(swap.timeout_error().error.outcome(), Outcome::Indeterminate);
+}
+
+#[test]
+fn an_update_restarts_unless_all_reserved_versions_exceed_the_record() {
+    let mut swap = update([held(9, "between"), held(9, "between")], origin());
+    assert_eq!(actions(&mut swap), [SwapAction::Issue { above: Some(9) }]);
+}
+
+#[test]
+fn an_update_that_changes_nothing_has_a_majority_hold_the_record_first() {
+    let now = origin();
+    for (other, writes) in [(held(4, "old"), 0), (None, 3)] {
+        let mut swap = update([held(4, "old"), other], now);
+        actions(&mut swap);
+        swap.handle(SwapEvent::Evaluated { round: 1, is_changed: false }, now);
+        handle(&mut swap, [stored(1, 2), stored(2, 2)], now);
+        assert_eq!(*outcome(&actions(&mut swap)[writes..]), SwapOutcome::Read(held(4, "old")));
+    }
+}
+
+#[test]
+fn an_update_that_finds_its_own_record_is_not_evaluated_again() {
+    let now = origin();
+    let mut swap = update([None, None], now);
+    let below = |from| SwapEvent::Below { from, round: 2, by: 20 };
+    handle(
+        &mut swap,
+        [SwapEvent::Evaluated { round: 1, is_changed: true }, stored(1, 2), below(2), below(3)],
+        now,
+    );
+    swap.handle(SwapEvent::TimerFired, now + TIMEOUT / 2);
+    swap.handle(SwapEvent::Reserved { first: 28, last: 30 }, now);
+    actions(&mut swap);
+    handle(
+        &mut swap,
+        [promised(1, 3, held(10, "new")), promised(2, 3, None), stored(1, 4), stored(2, 4)],
+        now,
+    );
+    assert_eq!(*outcome(&actions(&mut swap)[3..]), SwapOutcome::Written { name: 10 });
+}

@@ -191,3 +191,6 @@ fn put_count(count: usize, out: &mut Vec<u8>) {
 fn read_count(input: &mut Cursor<'_>) -> Option<usize> {
     input.array().map(|bytes| u16::from_le_bytes(bytes).into())
 }
+
+#[cfg(test)]
+mod tests;

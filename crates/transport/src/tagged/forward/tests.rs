@@ -1,0 +1,92 @@
+use quorate_node::{Condition, PeerMessage, PeerRequest, PeerResponse, Refusal, WireFormat};
+use quorate_record::{Key, Record, Version};
+
+use super::*;
+use crate::tagged::{decode, encode};
+
+fn messages() -> Vec<PeerMessage> {
+    let (key, version): (_, Version) =
+        (Key::new("c").unwrap(), "0000000000000009-n.1".parse().unwrap());
+    let put = KeyAction::Put { value: "meow".into(), media_type: MediaType::new("a/b") };
+    let actions = [
+        KeyAction::Update(Update::Add(-2)),
+        KeyAction::Update(Update::Expire),
+        KeyAction::Read,
+        put,
+        KeyAction::Delete,
+    ];
+    let forwards = actions.map(|action| {
+        let mut operation = KeyOperation::new(action);
+        (operation.condition, operation.expires_ms) = (Some(Condition::Present), Some(5));
+        PeerRequest::Forward(Box::new(Forward::new(
+            key.clone(),
+            operation,
+            Duration::from_micros(3),
+            4,
+        )))
+    });
+    let requests = forwards.into_iter().chain([PeerRequest::VersionOrContended { key }]);
+
+    let results = UPDATE_ERRORS.map(OperationResult::NotUpdated).into_iter().chain([
+        OperationResult::Read(Some(Record::live(version, "meow"))),
+        OperationResult::Written { version, expires_ms: Some(5), value: Some("1".into()) },
+        OperationResult::ConditionFailed { current: Some(version) },
+    ]);
+    let acks = vec![version.writer.node];
+    let decided = results.map(|result| OperationOutcome::Decided {
+        result,
+        acks: acks.clone(),
+        needed: 2,
+        n: 3,
+    });
+    let errors = [
+        PutError::TimedOut { needed: 2, acked: 1, outcome: Outcome::Indeterminate },
+        PutError::TooFewReplicas { needed: 2, acked: 1, outcome: Outcome::Rejected },
+        PutError::ClockTooFar { needed: 2, acked: 1, outcome: Outcome::Rejected },
+    ];
+    let failed = errors.map(|error| {
+        let failure = RequestFailure { error, reason: Some(Refusal::DiskFull) };
+        OperationOutcome::Failed { failure, version: Some(version) }
+    });
+    let responses = decided.chain(failed).map(|outcome| PeerResponse::Forwarded(Box::new(outcome)));
+    let responses = responses.chain([
+        PeerResponse::Declined,
+        PeerResponse::Contended,
+        PeerResponse::Version(Some(version)),
+    ]);
+
+    let request = |body| PeerMessage::Request { id: 7, time_left: Duration::ZERO, body };
+    let response =
+        |body| PeerMessage::Response { id: 7, fence: 2, format: WireFormat::Tagged, body };
+    requests.map(request).chain(responses.map(response)).collect()
+}
+
+fn encoded(message: &PeerMessage) -> Bytes {
+    let mut bytes = Vec::new();
+    encode(message, &mut bytes);
+    bytes.into()
+}
+
+#[test]
+fn decoding_inverts_encoding_and_a_truncated_message_is_an_error() {
+    for message in messages() {
+        let bytes = encoded(&message);
+        for len in 1..bytes.len() {
+            assert!(matches!(decode(&bytes.slice(..len)), Some(Err(_))), "{message:?} {len}");
+        }
+        #[expect(deprecated, reason = "the former API must not fail on later messages")]
+        let former = crate::decode_extension(&bytes);
+        assert!(matches!(former, Some(Ok(_))), "{message:?}");
+        assert_eq!(decode(&bytes), Some(Ok(message)));
+    }
+}
+
+#[test]
+fn the_messages_have_fixed_bytes() {
+    let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+    let all: Vec<Bytes> = messages().iter().map(encoded).collect();
+    let add = "0d00 010063 03000000 0400000000000000 02 010500000000000000 03 feffffffffffffff";
+    assert_eq!(hex(&all[0][17..]), add.replace(' ', ""));
+    assert_eq!(hex(&all[6][13..]), "0f00 00 0200 0300 0100 016e 0300".replace(' ', ""));
+    assert_eq!(crc32fast::hash(&all.concat()), 0, "{}", hex(&all.concat()));
+}
