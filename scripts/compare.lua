@@ -1,4 +1,4 @@
--- The wrk script that generates the load for compare.py. Each thread sends its requests to a different node.
+-- The wrk script that generates the load for compare.py and counter.py. Each thread sends its requests to a different node.
 -- Arguments: MIX KEYS VALUE_BYTES THREADS. Environment: ADDRESSES, FIELDS, PUT_FIELDS, QUERY, and PREFIX for new keys.
 
 local threads = 0
@@ -28,6 +28,8 @@ function request()
     number = number + step
     if mix == "load" then
         return string.format("PUT /kv/k%07d", number % keys) .. put_rest
+    elseif mix == "add" then
+        return "POST /kv/counter?add=1" .. fields .. "\r\n"
     elseif mix == "create" then
         return string.format("PUT /kv/%s-%07d", prefix, number) .. put_rest
     end
