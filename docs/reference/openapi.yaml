@@ -146,6 +146,58 @@ paths:
         "431": {$ref: "#/components/responses/HeadTooLong"}
         "503": {$ref: "#/components/responses/TooFewReplicas"}
         "504": {$ref: "#/components/responses/TooLate"}
+    post:
+      operationId: addToValue
+      tags: [values]
+      summary: Add to a counter atomically
+      description: An absent key counts as 0. An expiry applies only if the request creates the key. Do not retry after an indeterminate outcome.
+      security: [{clientToken: []}]
+      parameters:
+        - {name: add, in: query, required: true, description: The number to add., schema: {type: integer, format: int64}}
+        - {$ref: "#/components/parameters/timeout_ms"}
+        - {$ref: "#/components/parameters/ttl_ms"}
+        - {$ref: "#/components/parameters/expires_ms"}
+        - {$ref: "#/components/parameters/writeIfMatch"}
+        - {$ref: "#/components/parameters/writeIfNoneMatch"}
+      responses:
+        "200": {$ref: "#/components/responses/Sum"}
+        "400": {$ref: "#/components/responses/BadRequest"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "409": {$ref: "#/components/responses/NotUpdated"}
+        "412": {$ref: "#/components/responses/ConditionFailed"}
+        "413": {$ref: "#/components/responses/TooLarge"}
+        "414": {$ref: "#/components/responses/TooLong"}
+        "415": {$ref: "#/components/responses/Encoded"}
+        "421": {$ref: "#/components/responses/OtherHost"}
+        "431": {$ref: "#/components/responses/HeadTooLong"}
+        "503": {$ref: "#/components/responses/TooFewReplicas"}
+        "504": {$ref: "#/components/responses/TooLate"}
+    patch:
+      operationId: expireValue
+      tags: [values]
+      summary: Change the expiry of a value atomically
+      description: Requires either `ttl_ms` or `expires_ms`. With `If-Match`, it renews a lease.
+      security: [{clientToken: []}]
+      parameters:
+        - {name: ttl_ms, in: query, description: 'The time to live in milliseconds, or `none` to remove the expiry.', schema: {$ref: "#/components/schemas/TtlOrNone"}}
+        - {$ref: "#/components/parameters/expires_ms"}
+        - {$ref: "#/components/parameters/timeout_ms"}
+        - {$ref: "#/components/parameters/writeIfMatch"}
+      responses:
+        "204": {$ref: "#/components/responses/Written"}
+        "400": {$ref: "#/components/responses/BadRequest"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "404": {$ref: "#/components/responses/NoValue"}
+        "409": {$ref: "#/components/responses/NotUpdated"}
+        "412": {$ref: "#/components/responses/ConditionFailed"}
+        "413": {$ref: "#/components/responses/TooLarge"}
+        "414": {$ref: "#/components/responses/TooLong"}
+        "421": {$ref: "#/components/responses/OtherHost"}
+        "431": {$ref: "#/components/responses/HeadTooLong"}
+        "503": {$ref: "#/components/responses/TooFewReplicas"}
+        "504": {$ref: "#/components/responses/TooLate"}
   /batch:
     post:
       operationId: batch
@@ -905,6 +957,17 @@ components:
         ETag: {description: 'The version, with quotes.', schema: {type: string}}
         Quorate-Version: {$ref: "#/components/headers/Version"}
         Quorate-Receipt: {$ref: "#/components/headers/Receipt"}
+    Sum:
+      description: The new value of the counter, in decimal.
+      headers:
+        Quorate-Expires: {$ref: "#/components/headers/Expires"}
+        ETag: {description: 'The version, with quotes.', schema: {type: string}}
+        Quorate-Version: {$ref: "#/components/headers/Version"}
+        Quorate-Receipt: {$ref: "#/components/headers/Receipt"}
+      content: {text/plain: {schema: {type: string, pattern: "^-?[0-9]+$"}}}
+    NotUpdated:
+      description: The update does not apply to the value, and has changed nothing. `reason` is `not_an_integer`, `overflow` or `siblings`.
+      content: {application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}}
     BadRequest:
       description: A key, parameter, header or body is invalid. `parameter` identifies it.
       content: {application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}}
@@ -977,6 +1040,8 @@ components:
     Replicas:
       description: A number up to `n`, or `one`, `quorum` or `all`.
       oneOf: [{type: integer, minimum: 1, maximum: 1024}, {enum: [one, quorum, all]}]
+    TtlOrNone:
+      oneOf: [{type: integer, minimum: 1, maximum: 315360000000}, {enum: [none]}]
     Problem:
       description: An error response as defined in RFC 9457.
       type: object
@@ -994,22 +1059,23 @@ components:
         current: {type: [string, "null"]}
         version: {type: [string, "null"]}
         lacking: {type: array, items: {$ref: "#/components/schemas/NodeId"}}
-        reason: {type: string, description: "`not_a_member` from a node that is not in the cluster."}
+        reason: {type: string, description: "`not_a_member` from a node that is not in the cluster, or why an update does not apply."}
         members: {type: array, items: {type: string}, description: Addresses to use instead of a node that is not in the cluster.}
     Item:
-      description: Requires `key` or `key_base64`. A put also requires `value`, and may have `content_type` and either `ttl_ms` or `expires_ms`. Only writes may have conditions or a context.
+      description: Requires `key` or `key_base64`. A put also requires `value`, and may have `content_type` and either `ttl_ms` or `expires_ms`. An add requires `by`. An expire requires `ttl_ms` or `expires_ms`, and only there `ttl_ms` may be `none`. Only writes may have conditions, and only a put or a delete may have a context.
       type: object
       required: [op]
       additionalProperties: false
       properties:
-        op: {enum: [get, put, delete]}
+        op: {enum: [get, put, delete, add, expire]}
         key: {type: string, minLength: 1, maxLength: 1024}
         key_base64: {type: string, contentEncoding: base64}
         value: {type: string, contentEncoding: base64}
         if_match: {type: string}
         if_none_match: {enum: ["*"]}
         expires_ms: {type: integer, minimum: 100000000000}
-        ttl_ms: {type: integer, minimum: 1, maximum: 315360000000}
+        ttl_ms: {$ref: "#/components/schemas/TtlOrNone"}
+        by: {type: integer, format: int64}
         content_type: {type: string, maxLength: 255}
         context: {$ref: "#/components/schemas/Context"}
     Result:

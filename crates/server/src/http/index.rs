@@ -10,6 +10,7 @@ const TEXT: &str = "\
 This is a node of Quorate, a replicated key-value store.
 
 /kv/{key}      PUT, GET, HEAD and DELETE a value: curl -X PUT --data-binary meow HOST/kv/cat
+               POST ?add=1 increments a counter, and PATCH ?ttl_ms=5000 changes the expiry
 /ready         whether this node is ready to serve requests
 /health        whether the process is running
 /metrics       metrics for Prometheus
