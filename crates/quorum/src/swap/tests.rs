@@ -1,4 +1,4 @@
-use super::*;
+use super::{decision::FIRST_WAIT, *};
 
 const TIMEOUT: Duration = Duration::from_millis(800);
 
