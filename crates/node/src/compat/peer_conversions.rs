@@ -141,10 +141,7 @@ impl TryFrom<PeerRequest> for ExtensionRequest {
             PeerRequest::Watch { key, above, timeout } => Self::Watch { key, above, timeout },
             PeerRequest::Usage { own } => Self::Usage { own },
             // A driver of the former API treats later messages as the release that had this API did.
-            PeerRequest::ReadLog(_)
-            | PeerRequest::Forward(_)
-            | PeerRequest::VersionOrContended { .. }
-            | PeerRequest::Unknown => Self::Unknown,
+            later if later.format() == WireFormat::Tagged => Self::Unknown,
             other => return Err(other),
         })
     }
@@ -190,11 +187,7 @@ impl TryFrom<PeerResponse> for ExtensionResponse {
             PeerResponse::Usage(usage) => Self::Usage(usage),
             PeerResponse::Unsupported => Self::Unsupported,
             PeerResponse::Refused(why) => Self::Refused(why),
-            PeerResponse::Log(_)
-            | PeerResponse::Forwarded(_)
-            | PeerResponse::Declined
-            | PeerResponse::Contended
-            | PeerResponse::Unknown => Self::Unknown,
+            PeerResponse::Log(_) | PeerResponse::Unknown => Self::Unknown,
             PeerResponse::ConditionFailed(record) => Self::Holds(record),
             PeerResponse::Changed => Self::Stored,
             PeerResponse::Uncounted(body) => {
@@ -262,11 +255,9 @@ impl TryFrom<PeerMessage> for ExtensionMessage {
                 Ok(body) => Ok(Self::Request { id, time_left, body }),
                 Err(body) => Err(PeerMessage::Request { id, time_left, body }),
             },
-            PeerMessage::Response { id, fence, format: format @ WireFormat::Tagged, body } => {
-                match body.try_into() {
-                    Ok(body) => Ok(Self::Response { id, notes: fence, body }),
-                    Err(body) => Err(PeerMessage::Response { id, fence, format, body }),
-                }
+            PeerMessage::Response { id, fence, format: WireFormat::Tagged, body } => {
+                let body = body.try_into().unwrap_or(ExtensionResponse::Unknown);
+                Ok(Self::Response { id, notes: fence, body })
             }
             other => Err(other),
         }

@@ -88,5 +88,5 @@ fn the_messages_have_fixed_bytes() {
     let add = "0d00 010063 03000000 0400000000000000 02 010500000000000000 03 feffffffffffffff";
     assert_eq!(hex(&all[0][17..]), add.replace(' ', ""));
     assert_eq!(hex(&all[6][13..]), "0f00 00 0200 0300 0100 016e 0300".replace(' ', ""));
-    assert_eq!(crc32fast::hash(&all.concat()), 0, "{}", hex(&all.concat()));
+    assert_eq!(crc32fast::hash(&all.concat()), 1_557_011_395, "{}", hex(&all.concat()));
 }
