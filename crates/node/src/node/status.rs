@@ -15,7 +15,7 @@ use quorate_ring::Ring;
 use super::Node;
 use crate::{
     Capacity, ClockStatus, Comparison, Counters, HorizonStatus, NodeOptions, Now, OwnedRange,
-    Process, RecoveryStatus, ranges,
+    Process, RecoveryStatus, RoundCounters, ranges,
 };
 
 /// The state of a peer, as one node sees it.
@@ -150,7 +150,7 @@ impl Node {
 
     /// Counts of rounds and of forwarded operations.
     #[must_use]
-    pub fn round_counters(&self) -> crate::RoundCounters {
+    pub fn round_counters(&self) -> RoundCounters {
         self.coordinator.round_counters()
     }
 

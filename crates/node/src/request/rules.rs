@@ -81,10 +81,21 @@ impl RequestRules {
         options: &RequestOptions,
         has_condition: bool,
     ) -> Result<Quorum, Rejection> {
+        self.quorum_of(options, has_condition.then_some("a conditional write"))
+    }
+
+    /// `always_atomic` is the name of the request for error messages, if it is atomic whatever its options are.
+    fn quorum_of(
+        &self,
+        options: &RequestOptions,
+        always_atomic: Option<&str>,
+    ) -> Result<Quorum, Rejection> {
         let RequestOptions { consistency, r, w, sloppy, timeout, .. } = *options;
         timeout.map(|timeout| check_duration("timeout_ms", timeout)).transpose()?;
         let default = self.settings.quorum;
-        if !has_condition && matches!((consistency, r, w, sloppy), (None, None, None, None)) {
+        if always_atomic.is_none()
+            && matches!((consistency, r, w, sloppy), (None, None, None, None))
+        {
             return Ok(default);
         }
 
@@ -95,14 +106,18 @@ impl RequestRules {
             Replicas::All => n,
         };
         let (r, w) = (r.map(count), w.map(count));
-        if has_condition && consistency.is_some_and(|it| it != Consistency::Atomic) {
-            return Err(Rejection::invalid("consistency", "a conditional write is always atomic"));
+        if let Some(request) = always_atomic
+            && consistency.is_some_and(|it| it != Consistency::Atomic)
+        {
+            return Err(Rejection::invalid("consistency", format!("{request} is always atomic")));
         }
-        if has_condition && w.is_some_and(|w| w != majority) {
-            return Err(Rejection::invalid("w", "a conditional write always waits for a majority"));
+        if let Some(request) = always_atomic
+            && w.is_some_and(|w| w != majority)
+        {
+            return Err(Rejection::invalid("w", format!("{request} always waits for a majority")));
         }
 
-        let consistency = if has_condition { Some(Consistency::Atomic) } else { consistency };
+        let consistency = always_atomic.map(|_| Consistency::Atomic).or(consistency);
         let (default_r, default_w, default_sloppy) = match consistency {
             None => (default.r(), default.w(), default.sloppy()),
             Some(Consistency::Eventual) => (1, 1, default.sloppy()),
@@ -258,12 +273,7 @@ impl RequestRules {
         command: &UpdateCommand,
         unix_ms: impl FnOnce() -> u64,
     ) -> Result<Quorum, Rejection> {
-        let quorum = self.quorum(&command.options, true).map_err(|rejection| match rejection {
-            Rejection::Invalid { option, reason } => {
-                Rejection::invalid(option, reason.replace("a conditional write", "an update"))
-            }
-            other => other,
-        })?;
+        let quorum = self.quorum_of(&command.options, Some("an update"))?;
         command.expiry.map(|expiry| check_expiry(expiry, true, unix_ms)).transpose()?;
         command.condition.as_ref().map(check_condition).transpose()?;
         self.require(Feature::Updates)?;
