@@ -2,9 +2,8 @@
 //!
 //! The protocol is CASPaxos (Rystsov 2018), with versions as ballots. The coordinator picks a new
 //! version and asks all owners to *promise* to reject anything older. Once a majority has promised,
-//! the newest record in their responses is the current one. A function of that record, such as a
-//! condition, decides on the new record, which is sent to all owners with the promised version. The
-//! write succeeds when a majority has stored it.
+//! the newest record in their responses is the current one. The new record is a function of it, and
+//! is sent to all owners with the promised version. The write succeeds when a majority has stored it.
 //!
 //! A write that fails to reach a majority may still be stored on some owners. It is therefore never
 //! resent without first reading the current record. If that record does not show whether the

@@ -149,7 +149,8 @@ impl Runtime {
         first_panic(&mut self.tasks).await
     }
 
-    /// Stops the node. Commands still in progress get no reply.
+    /// Stops the node. Commands still in progress get no reply. Operations that peers have
+    /// forwarded get up to a second to finish.
     ///
     /// If the node [needs a restart](Handle::restart_needed), returns the reason. Its next start
     /// then begins a new incarnation.
@@ -158,6 +159,7 @@ impl Runtime {
     /// [`RuntimeError::Renew`].
     pub async fn stop(self) -> Result<Option<String>, RuntimeError> {
         self.maintenance.iter().for_each(AbortHandle::abort);
+        self.finish_forwarded_operations().await;
         let driver = &self.handle.0;
         driver.close_inbound();
         if let Some(Renewal { above, why }) = driver.renewal.get() {
@@ -169,6 +171,18 @@ impl Runtime {
             tracing::warn!(error, "cannot write a final snapshot; the next start will take longer");
         }
         Ok(None)
+    }
+
+    async fn finish_forwarded_operations(&self) {
+        const LONGEST: Duration = Duration::from_secs(1);
+        const CHECK_EVERY: Duration = Duration::from_millis(10);
+        self.handle.announce_stop();
+        let deadline = now().instant + LONGEST;
+        while self.handle.inspect(|node| node.coordinates_for_peers(now()))
+            && now().instant < deadline
+        {
+            tokio::time::sleep(CHECK_EVERY).await;
+        }
     }
 }
 

@@ -124,7 +124,8 @@ pub enum Input {
         /// How long a ready task waited.
         by: Duration,
     },
-    /// The process will stop soon. Long polls end, so that their clients can continue on another node.
+    /// The process will stop soon. Long polls end, so that their clients can continue on another node, and operations that
+    /// peers forward are rejected.
     Stopping,
 }
 

@@ -31,6 +31,11 @@ const AVOID_AFTER_REJECTION: Duration = Duration::from_millis(250);
 /// How long a peer is passed over after an operation has timed out there. Trying it again may cost a request.
 const AVOID_AFTER_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// How long a node that is stopping stays after its last response to a forwarded operation. Meanwhile that response is sent, and
+/// the operations that peers had already sent are rejected.
+const LINGER: Duration = Duration::from_millis(100);
+const _: () = assert!(LINGER.as_millis() < AVOID_AFTER_REJECTION.as_millis());
+
 #[derive(Debug, Default)]
 pub(super) struct Forwarding {
     /// The operations that wait for the response of a preferred coordinator.
@@ -39,6 +44,8 @@ pub(super) struct Forwarding {
     avoided: BTreeMap<NodeId, Instant>,
     contention: Contention,
     is_stopping: bool,
+    /// When this node last responded to a forwarded operation.
+    responded: Option<Instant>,
 }
 
 impl Forwarding {
@@ -52,6 +59,12 @@ impl Forwarding {
             Sender::Client { request } => Some(request),
             Sender::Peer(_) => None,
         }
+    }
+
+    /// Responds to a forwarded operation.
+    pub(super) fn respond(&mut self, origin: Origin, response: PeerResponse, cx: &mut Context<'_>) {
+        self.responded = Some(cx.now.instant);
+        cx.respond(origin, response);
     }
 
     /// The first owner of a key that is up, or else this node.
@@ -202,7 +215,12 @@ impl Coordinator {
             let deadline = began + timeout;
             return self.enqueue(PendingOperation { sender, key, operation, began, deadline }, cx);
         };
-        cx.respond(origin, response);
+        self.forwarding.respond(origin, response, cx);
+    }
+
+    /// Whether a peer may be waiting for the outcome of a forwarded operation.
+    pub(crate) fn coordinates_for_peers(&self, now: Instant) -> bool {
+        self.forwarding.responded.is_some_and(|at| now < at + LINGER) || self.queues.has_forwarded()
     }
 
     /// Rejects forwarded operations from now on. Their outcomes would be unknown if the process ended first.

@@ -134,7 +134,7 @@ impl Coordinator {
                     Ok(outcome) => PeerResponse::Forwarded(Box::new(outcome)),
                     Err(why) => PeerResponse::Refused(why),
                 };
-                return cx.respond(origin, response);
+                return self.forwarding.respond(origin, response, cx);
             }
         };
         match &outcome {

@@ -13,7 +13,7 @@ use quorate_record::{Key, NodeId, Record, Version};
 
 use super::{
     Coordinator,
-    pending::PendingOperation,
+    pending::{PendingOperation, Sender},
     round::{self, Round},
     swap::{Purpose, RunningSwap},
 };
@@ -48,6 +48,11 @@ impl KeyQueues {
     /// The number of running rounds.
     pub(super) fn rounds(&self) -> usize {
         self.waiting.len()
+    }
+
+    /// Whether a peer has sent any of the operations.
+    pub(super) fn has_forwarded(&self) -> bool {
+        self.operations.values().any(|queued| matches!(queued.pending.sender, Sender::Peer(_)))
     }
 
     /// Whether a round of this key is running.

@@ -148,6 +148,14 @@ impl Node {
         self.fast.len() + self.coordinator.open_requests() + self.admission.queued()
     }
 
+    /// Whether peers may be waiting for operations that they have forwarded to this node. After
+    /// [`Input::Stopping`](crate::Input::Stopping), a driver should wait until this is `false`.
+    /// Otherwise the outcomes of those operations are unknown.
+    #[must_use]
+    pub fn coordinates_for_peers(&self, now: Now) -> bool {
+        self.coordinator.coordinates_for_peers(now.instant)
+    }
+
     /// Counts of rounds and of forwarded operations.
     #[must_use]
     pub fn round_counters(&self) -> RoundCounters {

@@ -280,6 +280,24 @@ fn the_next_owner_takes_over_from_one_that_is_down_or_does_not_respond() {
 }
 
 #[test]
+fn a_node_that_stops_finishes_the_operations_of_its_peers_first() {
+    let mut case = Case::preferred();
+    let is_needed =
+        |case: &Case| case.coordinator.coordinates_for_peers(case.surroundings.now.instant);
+    assert!(!is_needed(&case));
+    case.serve(KeyAction::Update(Update::Add(1)), START_MS + 700);
+    case.coordinator.stop_accepting_forwards();
+    case.surroundings.pass(300 * MS);
+    assert!(is_needed(&case));
+    case.promise(None);
+    case.store();
+    assert!(matches!(case.surroundings.responses()[..], [PeerResponse::Forwarded(_)]));
+    assert!(is_needed(&case), "the response has not been sent yet");
+    case.surroundings.pass(100 * MS);
+    assert!(!is_needed(&case));
+}
+
+#[test]
 fn a_preferred_coordinator_returns_the_operations_that_it_should_not_run() {
     let (add, later) = (KeyAction::Update(Update::Add(1)), START_MS + 700);
     let mut case = Case::preferred();
