@@ -9,8 +9,8 @@ use quorate_record::{CausalContext, MediaType, Sibling, Version};
 use serde_json::{Map, Value};
 
 use crate::{
-    Client, ClientError, Content, PutOptions, answer::CallKind, client::check, content::Expiry,
-    siblings, target,
+    Client, ClientError, Content, Expires, PutOptions, answer::CallKind, client::check,
+    content::Expiry, pool::HttpCall, siblings, target,
 };
 
 /// One operation in a [batch](Client::batch).
@@ -31,7 +31,7 @@ pub struct BatchResult {
     /// The version that was read or written. If a condition failed, this is the key's current
     /// version.
     pub version: Option<Version>,
-    /// The value that was read, or `None` if the operation was not a read that found one.
+    /// The value that a read found, or the new value of a counter in decimal.
     pub value: Option<Bytes>,
     /// The media type that the value was written with, if any.
     pub media_type: Option<MediaType>,
@@ -67,10 +67,24 @@ impl BatchItem {
     /// Creates an operation that writes `content` to `key`.
     pub fn put(key: &[u8], content: impl Into<Content>) -> Self {
         let Content { value, expiry, media_type } = content.into();
-        let item = Self::new("put", key).with("value", STANDARD.encode(value));
-        let expiry = expiry.map(Expiry::parameter);
-        let item = expiry.into_iter().fold(item, |item, (name, ms)| item.with(name, ms));
+        let item = Self::new("put", key).with("value", STANDARD.encode(value)).with_expiry(expiry);
         media_type.into_iter().fold(item, |item, text| item.with("content_type", text))
+    }
+
+    /// Creates an operation that adds `by` to a counter, like [`Client::add`]. The new value is in
+    /// [`BatchResult::counter`].
+    #[must_use]
+    pub fn add(key: &[u8], by: i64, expires: Expires) -> Self {
+        Self::new("add", key).with("by", by).with_expiry(expires.expiry())
+    }
+
+    /// Creates an operation that changes when the value of `key` expires, like [`Client::expire`].
+    #[must_use]
+    pub fn expire(key: &[u8], expires: Expires) -> Self {
+        match expires.expiry() {
+            None => Self::new("expire", key).with("ttl_ms", "none"),
+            expiry => Self::new("expire", key).with_expiry(expiry),
+        }
     }
 
     /// Makes the write conditional: it takes effect only if the key has no value.
@@ -101,6 +115,23 @@ impl BatchItem {
     fn with(mut self, name: &str, value: impl Into<Value>) -> Self {
         self.fields.insert(name.to_owned(), value.into());
         self
+    }
+
+    fn with_expiry(self, expiry: Option<Expiry>) -> Self {
+        let expiry = expiry.map(Expiry::parameter);
+        expiry.into_iter().fold(self, |item, (name, ms)| item.with(name, ms))
+    }
+
+    fn is_update(&self) -> bool {
+        matches!(self.fields["op"].as_str(), Some("add" | "expire"))
+    }
+}
+
+impl BatchResult {
+    /// The [`value`](Self::value) as a counter, or `None` if it is missing or not an integer.
+    #[must_use]
+    pub fn counter(&self) -> Option<i64> {
+        str::from_utf8(self.value.as_ref()?).ok()?.parse().ok()
     }
 }
 
@@ -146,11 +177,12 @@ impl Client {
     ) -> Result<Vec<BatchResult>, ClientError> {
         items.iter().try_for_each(|item| check(&item.key))?;
         let is_write = items.iter().any(|item| item.is_write);
+        let is_update = items.iter().any(BatchItem::is_update);
         let count = items.len();
         let items: Vec<Value> = items.into_iter().map(|item| item.fields.into()).collect();
         let body =
             serde_json::to_vec(&BTreeMap::from([("items", items)])).expect("all keys are text");
-        let call = self.client_call(Method::POST, target, body.into());
+        let call = HttpCall { is_update, ..self.client_call(Method::POST, target, body.into()) };
         let kind = if is_write { CallKind::Write } else { CallKind::Read };
         let answer = self.call(&call, kind, options.timeout).await?;
         read(&answer.body).filter(|results| results.len() == count).ok_or_else(|| {

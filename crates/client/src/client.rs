@@ -20,7 +20,7 @@ use crate::{
     members::Members,
     node::Endpoint,
     pool::{HttpAnswer, HttpCall, Pool, SendState},
-    target, wait,
+    target, update, wait,
 };
 
 /// The timeout for finishing an upgrade. It must exceed the five seconds that the nodes have to
@@ -427,12 +427,7 @@ impl Client {
         check(key)?;
         let mut call = self.write_call(method, key, content, options)?;
         call.condition = Some(condition);
-        let answer = self.call(&call, CallKind::Write, options.timeout).await?;
-        if answer.status != StatusCode::PRECONDITION_FAILED {
-            return answer.written().map(Conditional::Written);
-        }
-        let has_value = answer.headers.contains_key("quorate-version");
-        Ok(Conditional::Refused { current: has_value.then(|| answer.version()).transpose()? })
+        conditional(&self.call(&call, CallKind::Write, options.timeout).await?)
     }
 
     pub(crate) fn write_call(
@@ -491,6 +486,12 @@ impl Client {
         self.options.timeout
     }
 
+    /// Creates a client that shares this one's nodes and connections, but not its default quorums.
+    pub(crate) fn share(&self) -> Self {
+        let (members, options) = (Arc::clone(&self.members), self.options.clone());
+        Self { members, options, quorums: Quorums::default() }
+    }
+
     pub(crate) const fn members(&self) -> &Arc<Members> {
         &self.members
     }
@@ -511,9 +512,9 @@ impl Client {
         let mut known = self.members.known();
         let mut at = known.first(call.place);
         // Never retry an indeterminate conditional write: its condition could fail on the value
-        // from the first attempt.
+        // from the first attempt. Nor an update: a second add would count twice.
         let may_repeat = call.retries_indeterminate
-            || (self.options.retry_indeterminate && call.condition.is_none());
+            || (self.options.retry_indeterminate && call.condition.is_none() && !call.is_update);
         let mut indeterminate = None;
         let mut backoff = MIN_BACKOFF;
         let mut attempts = 0;
@@ -595,6 +596,7 @@ impl Client {
             {
                 Ok(answer)
             }
+            Ok(Ok(answer)) if update::found_no_value(call, &answer) => Ok(answer),
             Ok(Ok(answer)) => answer.into_success(kind, after),
             Ok(Err(broken)) => Err(CallFailure::broken(broken, kind, progress)),
             Err(_) => Err(CallFailure::timed_out(after, kind, progress)),
@@ -602,8 +604,17 @@ impl Client {
     }
 }
 
+/// Parses the response to a conditional write.
+pub(crate) fn conditional(answer: &HttpAnswer) -> Result<Conditional, ClientError> {
+    if answer.status != StatusCode::PRECONDITION_FAILED {
+        return answer.written().map(Conditional::Written);
+    }
+    let has_value = answer.headers.contains_key("quorate-version");
+    Ok(Conditional::Refused { current: has_value.then(|| answer.version()).transpose()? })
+}
+
 /// Builds the `If-Match` header for a version.
-fn has_version(version: &Version) -> (HeaderName, HeaderValue) {
+pub(crate) fn has_version(version: &Version) -> (HeaderName, HeaderValue) {
     let tag = HeaderValue::try_from(format!("\"{version}\""));
     (IF_MATCH, tag.expect("a version is plain ASCII"))
 }

@@ -17,14 +17,14 @@ use hyper_util::rt::TokioIo;
 use tokio::time::{Sleep, sleep, timeout};
 
 use crate::{
-    AddressError, ClientError, ClientOptions, Found, GetOptions, PutOptions, Quorums, Token,
-    Written,
+    AddressError, ClientError, ClientOptions, Counter, Expires, Found, GetOptions, PutOptions,
+    Quorums, Token, Written,
     answer::{CallFailure, CallKind},
     client::{check, check_value, found, instant_after},
     node::{Endpoint, MAX_ANSWER_BYTES},
     pool::{ConnectionError, HttpAnswer, SendState},
     socket::Socket,
-    target,
+    target, update,
 };
 
 /// The number of timer ticks per timeout period.
@@ -144,6 +144,23 @@ impl Connection {
         options: &PutOptions,
     ) -> Result<Written, ClientError> {
         self.write(Method::DELETE, key, Bytes::new(), options).await
+    }
+
+    /// Adds `by` to a counter, like [`Client::add`](crate::Client::add).
+    ///
+    /// # Errors
+    /// [`ClientError`] if the add fails. After [`Indeterminate`](ClientError::Indeterminate), it may
+    /// still have taken effect.
+    pub async fn add(
+        &mut self,
+        key: &[u8],
+        by: i64,
+        expires: Expires,
+        options: &PutOptions,
+    ) -> Result<Counter, ClientError> {
+        check(key)?;
+        let target = update::add_target(key, by, expires, options, Quorums::default());
+        Counter::read(&self.call(Method::POST, &target, Bytes::new(), CallKind::Write).await?)
     }
 
     /// Reads the value of a key. Returns `None` if a quorum reports that the key has no value.

@@ -58,8 +58,7 @@ impl Content {
     /// Sets a time to live, from 1 ms to ten years, after which the value expires.
     #[must_use]
     pub fn with_ttl(self, ttl: Duration) -> Self {
-        let ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
-        Self { expiry: Some(Expiry::AfterMs(ms)), ..self }
+        Self { expiry: Some(Expiry::after(ttl)), ..self }
     }
 
     /// Sets an absolute expiry time, in milliseconds since the Unix epoch. This replaces any time
@@ -103,6 +102,10 @@ impl<T: Into<Bytes>> From<T> for Content {
 }
 
 impl Expiry {
+    pub(crate) fn after(ttl: Duration) -> Self {
+        Self::AfterMs(u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX))
+    }
+
     /// The name and the value of the query parameter, or of the field in a batch item.
     pub(crate) const fn parameter(self) -> (&'static str, u64) {
         match self {

@@ -37,6 +37,7 @@ mod content;
 mod error;
 mod held;
 mod keys;
+mod lock;
 mod members;
 mod node;
 mod options;
@@ -47,6 +48,7 @@ mod socket;
 mod target;
 #[cfg(feature = "tls")]
 mod tls;
+mod update;
 mod wait;
 mod watch;
 
@@ -57,11 +59,15 @@ pub use content::{Content, FoundContent};
 pub use error::{Acks, AddressError, ClientError};
 pub use held::{HeldKey, HeldKeys};
 pub use keys::{KeyPage, KeyStream, ListedKey, PageSource};
+pub use lock::{
+    LeaseLost, Lock, LockError, LockFailure, LockOptions, LockRequest, LockResponse, LockSource,
+};
 pub use options::{ClientOptions, Consistency, GetOptions, PutOptions, Quorums, Replicas, Token};
 pub use quorate_record::{CausalContext, Sibling};
 pub use siblings::Siblings;
 #[cfg(feature = "tls")]
 pub use tls::{ClientTls, ClientTlsError};
+pub use update::{Counter, Expires};
 pub use wait::Change;
 pub use watch::{
     FeedChange, FeedItem, Position, PositionError, WatchError, WatchEvent, WatchSource, WatchStart,

@@ -11,7 +11,8 @@ pub struct ClientOptions {
     pub retries: u32,
     /// Whether to retry a write that may already have taken effect. Defaults to `false`, because
     /// the retry could overwrite another client's newer value. Enabling it is safe for keys that
-    /// have a single writer or whose value never changes.
+    /// have a single writer or whose value never changes. It does not apply to
+    /// [`add`](crate::Client::add) and [`expire`](crate::Client::expire).
     pub retry_indeterminate: bool,
     /// The maximum number of idle connections to keep per node. Defaults to 32.
     pub idle_connections: usize,

@@ -44,6 +44,8 @@ pub(crate) struct HttpCall {
     /// Path and query.
     pub(crate) target: String,
     pub(crate) body: Bytes,
+    /// Whether the request is an add or an expire, or a batch that contains one.
+    pub(crate) is_update: bool,
     pub(crate) token: Option<Token>,
     /// The precondition header (`If-Match` or `If-None-Match`), if any.
     pub(crate) condition: Option<(HeaderName, HeaderValue)>,
@@ -66,6 +68,7 @@ impl HttpCall {
             method,
             target,
             body,
+            is_update: false,
             token: None,
             condition: None,
             media_type: None,

@@ -8,4 +8,5 @@ mod discovery;
 mod retries;
 mod server;
 mod siblings;
+mod updates;
 mod watch;
