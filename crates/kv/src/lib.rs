@@ -7,13 +7,15 @@ mod store;
 pub use bytes::Bytes;
 #[cfg(feature = "node")]
 pub use node::{
-    Change, Conditional, Config, Found, FoundContent, KeyStream, Node, NodeError, Siblings,
-    StartError, WatchStream, Written,
+    Change, Conditional, Config, Counter, Found, FoundContent, KeyStream, Lock, LockError, Node,
+    NodeError, Siblings, StartError, WatchStream, Written,
 };
 #[cfg(feature = "node")]
 pub use quorate_client::{
-    Consistency, Content, GetOptions, ListedKey, Position, PutOptions, Replicas, WatchError,
-    WatchEvent,
+    Consistency, Content, Expires, GetOptions, LeaseLost, ListedKey, LockOptions, Position,
+    PutOptions, Replicas, WatchError, WatchEvent,
 };
+#[cfg(feature = "node")]
+pub use quorate_node::UpdateError;
 pub use quorate_record::{CausalContext, Key, KeyError, MediaType, NodeId, Sibling, Version};
 pub use store::{Iter, OpenError, Store, StoreError};

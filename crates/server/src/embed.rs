@@ -24,6 +24,12 @@ pub struct EmbeddedNode {
     ended: oneshot::Receiver<Result<(), ServeError>>,
 }
 
+/// Sends commands to an [`EmbeddedNode`] without keeping it running, for tasks that may outlive it.
+#[derive(Clone)]
+pub struct EmbeddedHandle {
+    running: watch::Receiver<Option<Running>>,
+}
+
 pub(crate) struct Running {
     addr: SocketAddr,
     /// A handle to the running node. It is weak, so that the files are closed when the node ends.
@@ -88,13 +94,19 @@ impl EmbeddedNode {
     /// Starts executing a command on behalf of `principal`, and returns a future for the reply.
     /// Returns `None` without executing the command if the node has stopped or is restarting.
     pub fn execute(&self, principal: &Principal, command: Command) -> Option<PendingReply> {
-        self.with_handle(|handle| handle.execute(principal, command).detached())
+        self.handle().execute(principal, command)
+    }
+
+    /// Returns a handle that can be cloned and moved into other tasks.
+    #[must_use]
+    pub fn handle(&self) -> EmbeddedHandle {
+        EmbeddedHandle { running: self.running.clone() }
     }
 
     /// Calls `inspect` with the node's state and returns the result, or `None` if the node is not
     /// running. See [`Handle::inspect`].
     pub fn inspect<T>(&self, inspect: impl FnOnce(&Node) -> T) -> Option<T> {
-        self.with_handle(|handle| handle.inspect(inspect))
+        self.handle().with_handle(|handle| handle.inspect(inspect))
     }
 
     /// Waits for the requests in progress to finish, and then stops the node.
@@ -106,17 +118,24 @@ impl EmbeddedNode {
         self.ended().await
     }
 
+    async fn ended(&mut self) -> Result<(), ServeError> {
+        let panicked = || io::Error::other("the node's thread has panicked");
+        (&mut self.ended).await.unwrap_or_else(|_| Err(ServeError::Runtime(panicked())))
+    }
+}
+
+impl EmbeddedHandle {
+    /// Starts executing a command, like [`EmbeddedNode::execute`].
+    pub fn execute(&self, principal: &Principal, command: Command) -> Option<PendingReply> {
+        self.with_handle(|handle| handle.execute(principal, command).detached())
+    }
+
     fn with_handle<T>(&self, call: impl FnOnce(&Handle) -> T) -> Option<T> {
         // Hold the borrow for as long as the handle: a restart waits for it before reopening the
         // files.
         let running = self.running.borrow();
         let handle = running.as_ref()?.handle.upgrade()?;
         Some(call(&handle))
-    }
-
-    async fn ended(&mut self) -> Result<(), ServeError> {
-        let panicked = || io::Error::other("the node's thread has panicked");
-        (&mut self.ended).await.unwrap_or_else(|_| Err(ServeError::Runtime(panicked())))
     }
 }
 

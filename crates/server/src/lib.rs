@@ -19,7 +19,7 @@ mod size;
 pub use quorate_local as local;
 
 pub use compat::serve_options::*;
-pub use embed::EmbeddedNode;
+pub use embed::{EmbeddedHandle, EmbeddedNode};
 pub use join::{JoinError, JoinInfo};
 pub use live_access::{LiveAccess, NeedsRestart};
 #[cfg(feature = "test-clock")]

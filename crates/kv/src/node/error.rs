@@ -2,6 +2,7 @@
 
 use std::error::Error;
 
+use quorate_node::UpdateError;
 use quorate_record::{KeyError, NodeId, Version};
 use quorate_server::ServeError;
 
@@ -51,13 +52,16 @@ pub enum NodeError {
     /// not take effect.
     ///
     /// Retrying an unconditional write is safe unless another client writes the same key. After a conditional write, find out
-    /// the outcome with an atomic read.
+    /// the outcome with an atomic read. Retrying an add could count it twice.
     #[error("the write may have happened")]
     Indeterminate(#[source] Box<dyn Error + Send + Sync>),
     /// The request has an invalid option, or uses a feature that requires a cluster upgrade.
     /// Nothing was written, and retrying will not help.
     #[error("{0}")]
     BadRequest(String),
+    /// An add or an expire does not apply to the key's current value. Nothing was written.
+    #[error(transparent)]
+    NotUpdated(UpdateError),
     /// A write with `wait_for_owners` reached its quorum, but some owners did not acknowledge it
     /// before the timeout.
     #[error("the write has succeeded, but {} of its owners lack it", owners.len())]

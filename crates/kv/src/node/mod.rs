@@ -4,8 +4,10 @@ mod config;
 mod error;
 mod execute;
 mod keys;
+mod lock;
 mod reads;
 mod siblings;
+mod updates;
 mod watch;
 mod writes;
 
@@ -14,10 +16,12 @@ use std::{net::SocketAddr, path::Path};
 pub use config::Config;
 pub use error::{NodeError, StartError};
 pub use keys::KeyStream;
-use quorate_server::{EmbeddedNode, ServeError, local::Local};
+pub use lock::{Lock, LockError};
+use quorate_server::{EmbeddedHandle, EmbeddedNode, ServeError, local::Local};
 use quorate_storage::RealFs;
 pub use reads::{Change, Found, FoundContent};
 pub use siblings::Siblings;
+pub use updates::Counter;
 pub use watch::WatchStream;
 pub use writes::{Conditional, Written};
 
@@ -39,7 +43,9 @@ pub use writes::{Conditional, Written};
 /// # }
 /// ```
 pub struct Node {
-    node: EmbeddedNode,
+    node: EmbeddedHandle,
+    /// Keeps the node running. It is `None` only in the copy through which a lock sends its requests.
+    owned: Option<EmbeddedNode>,
     /// Whether requests without a consistency level are atomic.
     is_atomic: bool,
 }
@@ -56,14 +62,14 @@ impl Node {
             declare_new_cluster(dir)?;
         }
         let node = EmbeddedNode::start_with(options).await?;
-        Ok(Self { node, is_atomic: config.is_atomic })
+        Ok(Self { node: node.handle(), owned: Some(node), is_atomic: config.is_atomic })
     }
 
     /// Returns the address at which peers, HTTP clients and the `quorate` command reach this node,
     /// or `None` if the node is not running.
     #[must_use]
     pub fn addr(&self) -> Option<SocketAddr> {
-        self.node.addr()
+        self.owned.as_ref()?.addr()
     }
 
     /// Waits for requests in progress to finish, and stops the node. Dropping the node does the
@@ -72,7 +78,7 @@ impl Node {
     /// # Errors
     /// [`StartError::Node`] if the node had already failed.
     pub async fn stop(self) -> Result<(), StartError> {
-        Ok(self.node.stop().await?)
+        Ok(self.owned.expect("the application owns its node").stop().await?)
     }
 }
 

@@ -12,4 +12,6 @@ mod requests;
 mod siblings;
 mod store;
 #[cfg(feature = "node")]
+mod updates;
+#[cfg(feature = "node")]
 mod watch;
