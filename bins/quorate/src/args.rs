@@ -9,6 +9,7 @@ mod membership;
 mod restore;
 mod serve;
 mod transfer;
+mod update;
 
 use std::path::PathBuf;
 
@@ -17,7 +18,7 @@ use tracing_subscriber::filter::LevelFilter;
 
 pub(crate) use self::{
     bench::*, cluster::*, connection::*, data::*, health::*, membership::*, restore::*, serve::*,
-    transfer::*,
+    transfer::*, update::*,
 };
 
 /// Quorate, a leaderless replicated key-value store.
@@ -49,6 +50,13 @@ pub(crate) enum Command {
     Get(KeyArgs),
     /// Delete a key, or all keys with a prefix.
     Delete(DeleteArgs),
+    /// Atomically add a number to a counter, and print its new value.
+    ///
+    /// A key without a value counts as 0. If the value is not an integer or the sum would overflow, nothing changes and
+    /// the command exits with 1. An add with an unknown outcome is not retried.
+    Add(AddArgs),
+    /// Change or remove the expiry time of a value. If the key has no value, exit with 1.
+    Expire(ExpireArgs),
     /// List the keys with a prefix, in byte order.
     ///
     /// Exits with 1 if too few nodes respond for a complete list.
@@ -94,7 +102,7 @@ pub(crate) enum Command {
     /// Benchmark a cluster, and report throughput, latency and failures.
     ///
     /// Writes keys that start with --key-prefix, and does not delete them. Ctrl-C ends the run early. Exits with 1 if
-    /// no node is reachable or no operation succeeded.
+    /// no node is reachable, no operation succeeded, or the sum of --mix add is wrong or cannot be read.
     Bench(Box<BenchArgs>),
     /// Print a shell completion script.
     ///
@@ -144,6 +152,8 @@ pub(crate) mod tests {
         ("put", "if-absent if-match ttl type wait-owners timeout verbose NODE token"),
         ("get", "wait if-none-match verbose NODE token"),
         ("delete", "yes verbose NODE token if-match"),
+        ("add", "verbose NODE token"),
+        ("expire", "verbose NODE token"),
         ("list", "versions null NODE token"),
         ("watch", "versions null NODE token"),
         ("status", "json check OPERATOR"),
@@ -308,7 +318,10 @@ pub(crate) mod tests {
         let options = "--mix D --rate 1e4 --value-bytes 10-20 --secs 500ms --r all --w 2 \
             --consistency atomic --json --nodes a:1,b:2";
         let args = bench(&options.split_whitespace().collect::<Vec<_>>()).unwrap();
-        assert_eq!((args.mix, args.rate, args.value_bytes), (Mix::D, Some(1e4), 10..=20));
+        assert_eq!(
+            (args.mix, args.rate, args.value_bytes),
+            (BenchMix::Standard(Mix::D), Some(1e4), 10..=20)
+        );
         assert_eq!((args.r, args.w), (Some(Replicas::All), Some(Replicas::Count(2))));
         assert_eq!(args.consistency, Some(Consistency::Atomic));
         assert_eq!((args.secs, args.json), (Duration::from_millis(500), Some("-".into())));

@@ -2,13 +2,13 @@ use std::{fs, io, path::Path, process::ExitCode};
 
 use anyhow::{Context, Result};
 use quorate_client::ClientOptions;
-use quorate_load::{LoadError, LoadProgress, LoadReport, Pace, Plan, Requests, Workload};
+use quorate_load::{LoadError, LoadProgress, LoadReport, Mix, Pace, Plan, Requests, Workload};
 use quorate_server::config::ConfigErrors;
 use tokio::{runtime, signal::ctrl_c};
 
 use crate::{
     Usage,
-    args::BenchArgs,
+    args::{BenchArgs, BenchMix},
     files,
     nodes::{ConfigFile, authority_of, client_addrs, token, usual_config},
     terminal::{can_rewrite_lines, is_dumb, note, print},
@@ -37,6 +37,9 @@ pub(crate) fn run(args: &BenchArgs) -> Result<ExitCode> {
     };
     let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
     let outcome = match args.conditions {
+        _ if args.mix == BenchMix::Add => {
+            runtime.block_on(quorate_load::run_adds(&plan, stop, on_progress))
+        }
         true => runtime.block_on(quorate_load::run_with_conditions(&plan, stop, on_progress)),
         false => runtime.block_on(quorate_load::run(&plan, stop, on_progress)),
     };
@@ -50,7 +53,8 @@ pub(crate) fn run(args: &BenchArgs) -> Result<ExitCode> {
     write_out(args, &report)?;
     // A run in which no operation succeeded measured nothing, so it counts as a failure.
     let is_nothing = report.total.done == 0 && report.total.per_second == 0.0;
-    Ok(if is_nothing { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+    let is_wrong = report.sum.is_some_and(|sum| !sum.is_correct);
+    Ok(if is_nothing || is_wrong { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
 fn plan(args: &BenchArgs) -> Result<Plan> {
@@ -70,7 +74,10 @@ fn plan(args: &BenchArgs) -> Result<Plan> {
     let plan = Plan {
         nodes: nodes(args, config.as_ref()),
         workload: Workload {
-            mix: args.mix,
+            mix: match args.mix {
+                BenchMix::Standard(mix) => mix,
+                BenchMix::Add => Mix::Put,
+            },
             distribution: args.distribution,
             keys: args.keys,
             key_prefix: args.key_prefix.clone(),

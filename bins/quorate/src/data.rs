@@ -131,7 +131,7 @@ pub(crate) fn connect(
 }
 
 /// Returns the result of a write, or an error if its condition failed.
-fn done(outcome: Conditional) -> Result<Written> {
+pub(crate) fn done(outcome: Conditional) -> Result<Written> {
     match outcome {
         Conditional::Written(written) => Ok(written),
         Conditional::Refused { current: Some(version) } => {
@@ -142,13 +142,13 @@ fn done(outcome: Conditional) -> Result<Written> {
 }
 
 /// With `--verbose`, prints the version and the receipt to stderr.
-fn show(is_verbose: bool, Written { version, receipt }: &Written) {
+pub(crate) fn show(is_verbose: bool, Written { version, receipt }: &Written) {
     if is_verbose {
         note(&format!("version {version}, {receipt}\n"));
     }
 }
 
-fn key(text: &OsStr) -> Result<Key> {
+pub(crate) fn key(text: &OsStr) -> Result<Key> {
     let bytes = text.as_bytes().to_vec();
     Key::new(bytes).map_err(|error| Usage(format!("KEY: {error}")).into())
 }

@@ -29,6 +29,7 @@ mod status;
 mod terminal;
 mod tls;
 mod transfer;
+mod update;
 mod upgrade;
 mod watch;
 
@@ -84,6 +85,8 @@ fn run(cli: Cli, line: &[OsString]) -> Result<ExitCode> {
             Some(prefix) => keys::delete(prefix, &args),
             None => data::delete(&args),
         },
+        Command::Add(args) => update::add(&args),
+        Command::Expire(args) => update::expire(&args),
         Command::List(args) => keys::list(&args),
         Command::Watch(args) => watch::run(args),
         Command::Status(args) => status::run(&args),

@@ -13,7 +13,8 @@ use tokio::{
 };
 
 use crate::{
-    LoadProgress, LoadReport, Pace, Phase, Plan, PlanError,
+    LoadProgress, LoadReport, Mix, Pace, Phase, Plan, PlanError, SumCheck, Workload,
+    counters::Counters,
     pace::Schedule,
     preload::load,
     session::Session,
@@ -51,7 +52,8 @@ pub enum LoadError {
         /// The error from the last connection attempt.
         last: ClientError,
     },
-    /// A key could not be written while preloading the data set.
+    /// A key could not be written while preloading the data set, or a counter could not be read
+    /// before a run of adds.
     #[error("cannot load the keys: {kind}: {detail}")]
     Loading {
         /// The kind of the failure, as in the report.
@@ -78,7 +80,7 @@ pub async fn run(
     stop: impl Future<Output = ()>,
     on_progress: impl FnMut(&LoadProgress),
 ) -> Result<LoadReport, LoadError> {
-    run_as(plan, false, stop, on_progress).await
+    run_as(plan, Writes::Plain, stop, on_progress).await
 }
 
 /// Runs a load test with conditional writes, and returns its report. A read-modify-write succeeds
@@ -92,12 +94,40 @@ pub async fn run_with_conditions(
     stop: impl Future<Output = ()>,
     on_progress: impl FnMut(&LoadProgress),
 ) -> Result<LoadReport, LoadError> {
-    run_as(plan, true, stop, on_progress).await
+    run_as(plan, Writes::Conditional, stop, on_progress).await
+}
+
+/// Runs a load test in which every operation adds 1 to a counter, and returns its report. The plan's
+/// mix, value sizes and preloading do not apply.
+///
+/// All counters are read atomically before and after the run, and [`LoadReport::sum`] compares their
+/// growth with the number of adds. Nothing else may write them meanwhile.
+///
+/// # Errors
+/// The same errors as [`run`]. [`LoadError::Loading`] if a counter cannot be read before the run, or
+/// is not an integer.
+pub async fn run_adds(
+    plan: &Plan,
+    stop: impl Future<Output = ()>,
+    on_progress: impl FnMut(&LoadProgress),
+) -> Result<LoadReport, LoadError> {
+    let workload = Workload { mix: Mix::Put, value_bytes: 0..=0, ..plan.workload.clone() };
+    run_as(&Plan { workload, load: false, ..plan.clone() }, Writes::Adds, stop, on_progress).await
+}
+
+/// How a run writes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Writes {
+    Plain,
+    /// Inserts and read-modify-writes are conditional.
+    Conditional,
+    /// Each put is an add.
+    Adds,
 }
 
 async fn run_as(
     plan: &Plan,
-    has_conditions: bool,
+    writes: Writes,
     stop: impl Future<Output = ()>,
     mut on_progress: impl FnMut(&LoadProgress),
 ) -> Result<LoadReport, LoadError> {
@@ -110,8 +140,19 @@ async fn run_as(
             () = &mut stop => return Err(LoadError::Stopped),
         };
     }
-    if has_conditions {
+    if writes == Writes::Conditional {
         sessions.iter_mut().try_for_each(Session::expect_conditions)?;
+    }
+    let mut sum_before = None;
+    if writes == Writes::Adds {
+        sessions.iter_mut().for_each(Session::add_instead_of_put);
+        let counters = Counters::new(plan)?;
+        let sum = tokio::select! {
+            sum = counters.sum() => sum,
+            () = &mut stop => return Err(LoadError::Stopped),
+        };
+        let failed = |detail| LoadError::Loading { kind: "counter".to_owned(), detail };
+        sum_before = Some((counters, sum.map_err(failed)?));
     }
     let run = Arc::new(ActiveRun::new(plan, now()));
     let mut workers = JoinSet::new();
@@ -128,11 +169,14 @@ async fn run_as(
     };
     run.end(now());
     while workers.join_next().await.is_some() {}
-    let mut state = run.state();
-    if stopped && state.tally.measured().is_zero() {
+    if stopped && run.state().tally.measured().is_zero() {
         return Err(LoadError::Stopped);
     }
-    Ok(LoadReport::new(plan, stopped, &mut state.tally))
+    let report = LoadReport::new(plan, stopped, &mut run.state().tally);
+    let Some((counters, before)) = sum_before else { return Ok(report) };
+    let after = counters.sum().await;
+    let totals = run.state().tally.totals;
+    Ok(report.into_adds(SumCheck::new(before, after, totals)))
 }
 
 /// Opens all connections before the measurement.

@@ -43,6 +43,9 @@ pub(crate) fn of(report: &LoadReport) -> String {
         let (kind, first) = (escaped(kind), escaped(&errors.first));
         add(format!("<p>{} failed, {kind}; first error: {first}</p>", errors.count));
     }
+    if let Some(sum) = &report.sum {
+        add(format!("<p>{}</p>", escaped(&sum.to_string())));
+    }
     for chart in charts(report) {
         add(chart.to_html());
     }

@@ -33,6 +33,7 @@
 //! ```
 
 mod chart;
+mod counters;
 mod driver;
 mod html;
 mod keys;
@@ -50,7 +51,8 @@ mod tally;
 mod workload;
 mod zipf;
 
-pub use driver::{LoadError, run, run_with_conditions};
+pub use counters::SumCheck;
+pub use driver::{LoadError, run, run_adds, run_with_conditions};
 pub use keys::Distribution;
 pub use latency::{LatencySummary, Percentile};
 pub use mix::{LoadOperation, Mix, UnknownName};

@@ -4,9 +4,12 @@ use serde::Serialize;
 
 use crate::{
     Arrivals, Distribution, Errors, LatencySummary, LoadOperation, Mix, Pace, Percentile, Plan,
-    Second, html, table,
+    Second, SumCheck, html, table,
     tally::{OperationTally, Tally},
 };
+
+/// The name of the mix and of the operation in a run of adds.
+const ADD: &str = "add";
 
 /// The result of a run.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -34,6 +37,9 @@ pub struct LoadReport {
     pub seconds: Vec<Second>,
     /// The latency-by-percentile curve over all operations.
     pub percentiles: Vec<Percentile>,
+    /// For [`run_adds`](crate::run_adds), whether the counters have grown by the number of adds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sum: Option<SumCheck>,
 }
 
 /// The plan of a run, as part of its report.
@@ -42,8 +48,12 @@ pub struct LoadReport {
 pub struct Setup {
     /// The addresses of the nodes.
     pub nodes: Vec<String>,
-    /// The mix of operations.
+    /// The mix of operations. A run of adds has [`Mix::Put`].
+    #[serde(skip)]
     pub mix: Mix,
+    /// The name of the mix, or `add` for a run of adds.
+    #[serde(rename = "mix")]
+    pub mix_name: String,
     /// The distribution of keys.
     pub distribution: Distribution,
     /// The initial number of keys.
@@ -113,7 +123,15 @@ impl LoadReport {
             errors: tally.errors(),
             seconds: tally.seconds(Duration::MAX).to_vec(),
             percentiles: total.map(|total| total.latencies.curve()).unwrap_or_default(),
+            sum: None,
         }
+    }
+
+    /// Converts the report of a run whose puts were adds.
+    pub(crate) fn into_adds(mut self, sum: SumCheck) -> Self {
+        self.operations = self.operations.into_values().map(|adds| (ADD, adds)).collect();
+        (self.setup.mix_name, self.sum) = (ADD.to_owned(), Some(sum));
+        self
     }
 
     /// The report as JSON, with a trailing newline.
@@ -147,6 +165,7 @@ impl Setup {
         Self {
             nodes: plan.nodes.clone(),
             mix: plan.workload.mix,
+            mix_name: plan.workload.mix.to_string(),
             distribution: plan.workload.distribution(),
             keys: plan.workload.keys,
             min_value_bytes: *plan.workload.value_bytes.start(),
@@ -165,9 +184,10 @@ impl Setup {
 
     /// The plan in one line.
     pub(crate) fn line(&self) -> String {
-        let lengths = match (self.min_value_bytes, self.max_value_bytes) {
-            (least, most) if least == most => format!("{most}"),
-            (least, most) => format!("{least} to {most}"),
+        let values = match (self.min_value_bytes, self.max_value_bytes) {
+            _ if self.mix_name == ADD => "counters".to_owned(),
+            (least, most) if least == most => format!("values of {most} bytes"),
+            (least, most) => format!("values of {least} to {most} bytes"),
         };
         let pace = match (self.rate, self.arrivals) {
             (Some(rate), Some(arrivals)) => {
@@ -180,8 +200,8 @@ impl Setup {
             value.as_ref().map(|value| format!(", {name}={value}")).unwrap_or_default()
         });
         format!(
-            "mix {}, {} keys ({}), values of {lengths} bytes, {pace}, {} connections to {} nodes{}",
-            self.mix,
+            "mix {}, {} keys ({}), {values}, {pace}, {} connections to {} nodes{}",
+            self.mix_name,
             self.keys,
             self.distribution,
             self.connections,

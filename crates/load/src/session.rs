@@ -3,7 +3,7 @@ use std::{io::Write, sync::Arc, time::Duration};
 use bytes::Bytes;
 use quorate_client::{
     AddressError, BatchItem, BatchResult, Client, ClientError, ClientOptions, Conditional,
-    Connection, GetOptions, PutOptions,
+    Connection, Expires, GetOptions, PutOptions,
 };
 
 use crate::{
@@ -26,6 +26,8 @@ pub(crate) struct Session {
     /// The client for batched writes during preloading. `None` afterwards, or if the node has
     /// failed or does not support batches.
     batches: Option<Client>,
+    /// Whether a put adds 1 to a counter instead of storing its value.
+    puts_add: bool,
     key: KeyBuffer,
     reached: bool,
     /// Whether the last operation got a response, even an error. Initially true.
@@ -68,6 +70,7 @@ impl Session {
             get: requests.get(),
             put: requests.put(),
             conditional: None,
+            puts_add: false,
             key: KeyBuffer { bytes: key_prefix.into(), prefix_bytes: key_prefix.len() },
             reached: true,
             was_answered: true,
@@ -80,6 +83,11 @@ impl Session {
         let (later, first) = self.nodes.split_at(self.node_index);
         self.conditional = Some(Client::new(first.iter().chain(later), options)?);
         Ok(())
+    }
+
+    /// Makes all later puts add 1 to the counter under their key.
+    pub(crate) fn add_instead_of_put(&mut self) {
+        self.puts_add = true;
     }
 
     /// Whether the last attempt to reach a node failed, in which case the caller should back off.
@@ -172,6 +180,10 @@ impl Session {
         }
         match operation.operation {
             LoadOperation::Get => read(connection, key, &self.get).await,
+            LoadOperation::Put if self.puts_add => {
+                let added = connection.add(key, 1, Expires::Never, &self.put).await;
+                added.map(|_counter| OperationOutcome::Done)
+            }
             LoadOperation::Put | LoadOperation::Insert => {
                 write(connection, key, &operation.value, &self.put).await
             }

@@ -32,6 +32,9 @@ pub(crate) fn of(report: &LoadReport) -> String {
             &format!("\n{} failed, {kind}; first error: {}", errors.count, errors.first),
         );
     }
+    if let Some(sum) = &report.sum {
+        line(&mut text, &format!("\n{sum}"));
+    }
     text
 }
 

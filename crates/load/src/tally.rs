@@ -88,6 +88,13 @@ struct ErrorTally {
     latencies: Latencies,
 }
 
+/// The outcomes of all operations of a run, including its warm-up.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct RunTotals {
+    pub(crate) acknowledged: u64,
+    pub(crate) indeterminate: u64,
+}
+
 /// The counters of a run. Durations are measured from the start of the run.
 ///
 /// Latencies and totals include the operations that were due in the measurement, even if they end after it.
@@ -99,6 +106,7 @@ pub(crate) struct Tally {
     errors: BTreeMap<String, ErrorTally>,
     pub(crate) shed: u64,
     pub(crate) not_begun: u64,
+    pub(crate) totals: RunTotals,
     seconds: Vec<Second>,
     /// The latencies of the last element of `seconds`.
     current: Latencies,
@@ -129,6 +137,7 @@ impl Tally {
             errors: BTreeMap::new(),
             shed: 0,
             not_begun: 0,
+            totals: RunTotals::default(),
             seconds: Vec::new(),
             current: Latencies::new(),
         }
@@ -142,6 +151,12 @@ impl Tally {
         now: Duration,
         outcome: OperationOutcome,
     ) {
+        match &outcome {
+            OperationOutcome::Done | OperationOutcome::Absent => self.totals.acknowledged += 1,
+            OperationOutcome::Failed(failure) => {
+                self.totals.indeterminate += u64::from(failure.is_indeterminate());
+            }
+        }
         if now < self.from {
             return;
         }

@@ -14,20 +14,33 @@ use super::{
 
 #[derive(Debug, Args)]
 pub(crate) struct BenchArgs {
-    /// A YCSB workload (a, b, c, d or f), or a single operation (get, put, insert or delete).
-    #[arg(long, env = "QUORATE_MIX", default_value_t = Mix::A)]
-    pub(crate) mix: Mix,
+    /// A YCSB workload (a, b, c, d or f), or a single operation (get, put, insert, delete or add). With add, each
+    /// operation adds 1 to a counter, and the sum is checked after the run.
+    #[arg(long, env = "QUORATE_MIX", default_value = "a", value_parser = mix)]
+    pub(crate) mix: BenchMix,
     /// Use conditional writes for inserts and read-modify-writes, so that they fail if the value has changed.
     #[arg(long, env = "QUORATE_CONDITIONS", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) conditions: bool,
     /// The key distribution: uniform, zipfian or latest. Default: as in YCSB for its workloads, otherwise uniform.
     #[arg(long, env = "QUORATE_DISTRIBUTION", value_name = "NAME")]
     pub(crate) distribution: Option<Distribution>,
-    /// The number of keys.
-    #[arg(long, env = "QUORATE_KEYS", default_value_t = 100_000, value_name = "COUNT")]
+    /// The number of keys. With --mix add, the default is 1.
+    #[arg(
+        long,
+        env = "QUORATE_KEYS",
+        default_value_t = 100_000,
+        default_value_if("mix", "add", "1"),
+        value_name = "COUNT"
+    )]
     pub(crate) keys: u64,
-    /// The prefix of all keys. A number follows it.
-    #[arg(long, env = "QUORATE_KEY_PREFIX", default_value = "bench-", value_name = "TEXT")]
+    /// The prefix of all keys. A number follows it. With --mix add, the default is bench-counter-.
+    #[arg(
+        long,
+        env = "QUORATE_KEY_PREFIX",
+        default_value = "bench-",
+        default_value_if("mix", "add", "bench-counter-"),
+        value_name = "TEXT"
+    )]
     pub(crate) key_prefix: String,
     /// The value size in bytes, or a range such as 100-1000.
     #[arg(long, env = "QUORATE_VALUE_BYTES", default_value = "100", value_parser = lengths, value_name = "BYTES")]
@@ -101,6 +114,21 @@ pub(crate) struct BenchArgs {
     #[arg(long, env = "QUORATE_PROGRESS", conflicts_with = "quiet",
           value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) progress: bool,
+}
+
+/// The value of `--mix`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum BenchMix {
+    Standard(Mix),
+    Add,
+}
+
+/// Parses `--mix`. Only a lowercase `add` is accepted, because the defaults of other options match that text.
+fn mix(text: &str) -> Result<BenchMix, String> {
+    match text {
+        "add" => Ok(BenchMix::Add),
+        _ => text.parse().map(BenchMix::Standard).map_err(|error| format!("{error}, add")),
+    }
 }
 
 /// Parses a length in bytes (`100`) or an inclusive range of lengths (`100-1000`).

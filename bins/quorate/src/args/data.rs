@@ -173,7 +173,7 @@ fn etag(text: &str) -> Result<Version, String> {
 }
 
 /// Parses a version or an `ETag` that is not weak, as `If-Match` requires (RFC 9110 §13.1.1).
-fn strong_etag(text: &str) -> Result<Version, String> {
+pub(super) fn strong_etag(text: &str) -> Result<Version, String> {
     if text.trim().starts_with("W/") {
         return Err("a weak ETag never matches; use the Quorate-Version header instead".to_owned());
     }
