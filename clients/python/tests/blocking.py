@@ -5,10 +5,22 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Any
 
-from quorate_kv import AsyncClient, AsyncWatch, Client, ListedKey, Siblings, Value, WatchEvent, Written
+from quorate_kv import (
+    AsyncClient,
+    AsyncLock,
+    AsyncWatch,
+    Client,
+    Counter,
+    ListedKey,
+    Siblings,
+    Value,
+    WatchEvent,
+    Written,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
+    from datetime import datetime
     from types import TracebackType
 
     from typing_extensions import Self
@@ -42,6 +54,46 @@ class BlockingWatch:
             return self._loop.run_until_complete(anext(self._watch))
         except StopAsyncIteration:
             raise StopIteration from None
+
+
+class BlockingLock:
+    """An `AsyncLock` with the interface of a `Lock`. It renews its lease only during calls."""
+
+    def __init__(self, lock: AsyncLock, loop: asyncio.AbstractEventLoop) -> None:
+        """Wrap a lock that runs on `loop`."""
+        self._lock = lock
+        self._loop = loop
+
+    @property
+    def token(self) -> str:
+        """The fencing token."""
+        return self._lock.token
+
+    @property
+    def is_held(self) -> bool:
+        """Whether the lease is valid."""
+        return self._lock.is_held
+
+    def acquire(self) -> None:
+        """Acquire the lock."""
+        self._loop.run_until_complete(self._lock.acquire())
+
+    def wait_lost(self) -> None:
+        """Wait until the lease is lost."""
+        self._loop.run_until_complete(self._lock.wait_lost())
+
+    def release(self) -> None:
+        """Release the lock."""
+        self._loop.run_until_complete(self._lock.release())
+
+    def __enter__(self) -> Self:
+        """Acquire the lock."""
+        self._loop.run_until_complete(self._lock.__aenter__())
+        return self
+
+    def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
+        """Release the lock."""
+        self._loop.run_until_complete(self._lock.__aexit__(kind, error, trace))
 
 
 class Blocking:
@@ -87,6 +139,18 @@ class Blocking:
     def wait_for_change(self, key: str | bytes, known: str | None = None, **options: Any) -> Value | None:  # noqa: ANN401
         """Wait."""
         return self._loop.run_until_complete(self._client.wait_for_change(key, known, **options))
+
+    def add(self, key: str, by: int = 1, **options: Any) -> Counter:  # noqa: ANN401
+        """Add to a counter."""
+        return self._loop.run_until_complete(self._client.add(key, by, **options))
+
+    def expire(self, key: str, when: float | datetime | None, **options: Any) -> Written | None:  # noqa: ANN401
+        """Change an expiry."""
+        return self._loop.run_until_complete(self._client.expire(key, when, **options))
+
+    def lock(self, key: str, **options: float) -> BlockingLock:
+        """Create a lock."""
+        return BlockingLock(self._client.lock(key, **options), self._loop)
 
     def watch(self, prefix: str | bytes = b"", *, after: str | None = None) -> BlockingWatch:
         """Watch."""

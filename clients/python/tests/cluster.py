@@ -45,6 +45,8 @@ class Relay:
         """Listen at once."""
         self.port = port
         self.connections: list[list[tuple[bool, bytes]]] = []
+        self.lose_responses: list[bytes] = []
+        """For each of these in turn, the response to the next request that starts with it is dropped."""
         self._node_port = node_port
         self._carriers: list[threading.Thread] = []
         self.open()
@@ -77,8 +79,16 @@ class Relay:
     def _carry(self, client: socket.socket) -> None:
         seen: list[tuple[bool, bytes]] = []
         self.connections.append(seen)
+
+        def see_response(chunk: bytes) -> None:
+            start = next((it for is_request, it in reversed(seen) if is_request and b" HTTP/1.1" in it), b"")
+            if self.lose_responses and start.startswith(self.lose_responses[0]):
+                del self.lose_responses[0]
+                raise ConnectionAbortedError
+            seen.append((False, chunk))
+
         with client, contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", self._node_port)) as node:
-            back = threading.Thread(target=_pump, args=[node, client, lambda chunk: seen.append((False, chunk))])
+            back = threading.Thread(target=_pump, args=[node, client, see_response])
             back.start()
             _pump(client, node, lambda chunk: seen.append((True, chunk)))
             back.join()

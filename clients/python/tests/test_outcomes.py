@@ -103,7 +103,7 @@ def test_errors_survive_pickling() -> None:
 
 
 def test_both_clients_take_the_same_arguments() -> None:
-    for name in ["__init__", "get", "put", "delete", "wait_for_change"]:
+    for name in ["__init__", "get", "put", "delete", "add", "expire", "wait_for_change"]:
         assert inspect.signature(getattr(Client, name)) == inspect.signature(getattr(AsyncClient, name))
 
 

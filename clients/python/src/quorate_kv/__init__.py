@@ -13,33 +13,40 @@ from quorate_kv._aio import AsyncClient
 from quorate_kv._answer import Value, Written
 from quorate_kv._changes import WatchEvent
 from quorate_kv._client import Client
+from quorate_kv._counter import Counter
 from quorate_kv._errors import (
     BadAnswerError,
     ConditionError,
     GoneError,
     IndeterminateError,
     LackingError,
+    LockLostError,
     QuorateError,
     RefusedError,
     TooManySiblingsError,
     UnavailableError,
 )
 from quorate_kv._keys import ListedKey
+from quorate_kv._lock import AsyncLock, Lock
 from quorate_kv._request import Consistency, Replicas
 from quorate_kv._siblings import Siblings
 from quorate_kv._watch import AsyncWatch, Watch
 
 __all__ = [
     "AsyncClient",
+    "AsyncLock",
     "AsyncWatch",
     "BadAnswerError",
     "Client",
     "ConditionError",
     "Consistency",
+    "Counter",
     "GoneError",
     "IndeterminateError",
     "LackingError",
     "ListedKey",
+    "Lock",
+    "LockLostError",
     "QuorateError",
     "RefusedError",
     "Replicas",

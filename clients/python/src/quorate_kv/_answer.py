@@ -140,8 +140,7 @@ class Answer:
 
     def failure(self, call: Call) -> Failure | None:
         """Classify the failure, or return `None` if the request succeeded."""
-        # A 404 without a receipt comes from a proxy, and does not mean that the key is missing.
-        is_absent = self.status == HTTPStatus.NOT_FOUND and not call.is_write and "quorate-receipt" in self.headers
+        is_absent = self.status == HTTPStatus.NOT_FOUND and self._is_about_key(call)
         is_unchanged = self.status == HTTPStatus.NOT_MODIFIED and "If-None-Match" in call.headers
         has_siblings = self.status == HTTPStatus.MULTIPLE_CHOICES and "quorate-context" in self.headers
         if self.status in (HTTPStatus.OK, HTTPStatus.NO_CONTENT) or is_absent or is_unchanged or has_siblings:
@@ -172,6 +171,12 @@ class Answer:
             may_repeat=True,
             retry_after=float(retry_after) if retry_after.isdecimal() else 0,
         )
+
+    def _is_about_key(self, call: Call) -> bool:
+        """Return whether a 404 means that the key has no value. One that comes from a proxy does not."""
+        if call.method == "PATCH":
+            return self.headers.get("content-type") == "application/problem+json"
+        return not call.is_write and "quorate-receipt" in self.headers
 
     def _problem(self) -> dict[str, Any]:
         try:

@@ -62,7 +62,7 @@ class Nodes:
         return {
             "method": call.method,
             "url": httpcore.URL(scheme=self.scheme, host=address.host, port=address.port, target=target),
-            "content": call.body if call.method == "PUT" else None,
+            "content": call.body if call.method in ("PUT", "POST", "PATCH") else None,
             "headers": {"Host": str(address), **self.headers, **call.headers},
         }
 

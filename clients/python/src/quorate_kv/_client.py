@@ -10,8 +10,11 @@ import httpcore
 from quorate_kv._answer import Answer, Value, Written
 from quorate_kv._arguments import check_seconds, to_bytes
 from quorate_kv._attempts import TRANSPORT_ERRORS, Attempts, Nodes
+from quorate_kv._counter import Counter, add_call, expire_call, read_counter, read_expired
 from quorate_kv._errors import ConditionError, TooManySiblingsError, UnavailableError
 from quorate_kv._keys import ListedKey, Pages
+from quorate_kv._lease import Lease
+from quorate_kv._lock import Lock
 from quorate_kv._network import Backend, limited
 from quorate_kv._process import PerProcess
 from quorate_kv._request import Call, Consistency, Options, Replicas, headers_of_write, target
@@ -24,6 +27,7 @@ from quorate_kv._watcher import Watcher
 if TYPE_CHECKING:
     import ssl
     from collections.abc import Callable, Iterator, Sequence
+    from datetime import datetime
     from types import TracebackType
 
     from typing_extensions import Self
@@ -253,6 +257,39 @@ class Client:
                 raise wait.error(error) from None
             if wait.is_over(answer):
                 return answer.value()
+
+    def add(self, key: str | bytes, by: int = 1, *, ttl: float | None = None, timeout: float | None = None) -> Counter:
+        """Atomically add `by` to a counter, and return its new value. A key without a value counts as 0.
+
+        `ttl` applies only if this call creates the key. If the value is not a decimal 64-bit integer, the sum would
+        overflow, or the key has siblings, the call raises `RefusedError` with status 409. After `IndeterminateError`,
+        the number may or may not have been added, and the call is never retried.
+        """
+        return read_counter(self._call(add_call(key, by, ttl, timeout, self._timeout)))
+
+    def expire(
+        self,
+        key: str | bytes,
+        when: float | datetime | None,
+        *,
+        if_match: str | None = None,
+        timeout: float | None = None,
+    ) -> Written | None:
+        """Make a value expire after `when` seconds, at the `datetime` `when`, or never if `when` is `None`.
+
+        The value is unchanged, but gets a new version. Returns `None` if the key has no value. With `if_match`, the
+        call raises `ConditionError` unless the value has that version.
+        """
+        return read_expired(self._call(expire_call(key, when, if_match, timeout, self._timeout)))
+
+    def lock(self, key: str | bytes, *, ttl: float = 30.0, timeout: float = 30.0) -> Lock:
+        """Return a lock that its `with` block acquires, and that renews itself until the block exits.
+
+        If the holder crashes, others wait for up to `ttl` seconds. Entering the block raises `TimeoutError` if the lock
+        is still taken after `timeout` seconds; 0 means a single attempt. Leaving it raises `LockLostError` if the lease
+        was lost. Locks are neither reentrant nor fair, and nothing else may write their keys.
+        """
+        return Lock(Lease(key, ttl, timeout, self._timeout), self._call)
 
     def watch(self, prefix: str | bytes = b"", *, after: str | None = None) -> Watch:
         """Follow the changes to the keys that start with `prefix`, from now on or from the position `after`.

@@ -65,5 +65,9 @@ class GoneError(QuorateError):
     """The cluster no longer has the changes after the position of a watch. List the keys again."""
 
 
+class LockLostError(QuorateError):
+    """The lease of a lock was lost before the lock was released, so another holder may have overlapped with it."""
+
+
 class BadAnswerError(QuorateError):
     """The response is not a valid Quorate response. The address may belong to another server."""

@@ -28,7 +28,7 @@ MAX_TIMEOUT_S = 60.0
 class Call:
     """One client call, which may take several HTTP requests if it is retried."""
 
-    method: Literal["GET", "PUT", "DELETE"]
+    method: Literal["GET", "PUT", "DELETE", "POST", "PATCH"]
     target: bytes
     timeout: float
     body: bytes = b""
