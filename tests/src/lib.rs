@@ -41,6 +41,11 @@ pub use separate::rerun_with_separate_addrs;
 pub use skip::skip;
 pub use wait::{PATIENCE, eventually, eventually_some, now, signal};
 
+/// Compiles the examples in the page on counters and locks.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/counters-and-locks.md")]
+pub struct CountersPage;
+
 /// Runs the examples in the README as doctests.
 #[cfg(doctest)]
 #[doc = include_str!("../../README.md")]
