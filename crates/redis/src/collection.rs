@@ -1,0 +1,200 @@
+//! The encoding of hashes, sets, lists and sorted sets as one value. `docs/format.md` specifies it.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use bytes::{Buf, Bytes};
+
+use crate::{Reply, ValueType, error};
+
+const VERSION: u8 = 1;
+/// The version and the number of elements.
+const HEADER_BYTES: usize = 1 + 4;
+/// The maximum encoded size. Each change rewrites and replicates the whole value.
+const MAX_COLLECTION_BYTES: usize = 1 << 20;
+
+const TOO_LARGE: Reply = error::fixed(
+    "ERR collection would exceed the maximum size of 1 MiB; split it over several keys",
+);
+
+/// A decoded collection. An absent key is the empty collection.
+pub(crate) trait Collection: Default {
+    const TYPE: ValueType;
+
+    fn len(&self) -> usize;
+
+    fn write_elements(&self, out: &mut Writer) -> Result<(), Reply>;
+
+    /// Returns `None` if the elements are truncated, or violate an invariant of the type.
+    fn read_elements(input: &mut Bytes, count: u32) -> Option<Self>;
+
+    fn encode(&self) -> Result<Bytes, Reply> {
+        let mut out = Writer(vec![VERSION]);
+        out.write_length(self.len())?;
+        self.write_elements(&mut out)?;
+        Ok(out.0.into())
+    }
+
+    fn decode(mut input: Bytes) -> Result<Self, Reply> {
+        let has_valid_size = (HEADER_BYTES..=MAX_COLLECTION_BYTES).contains(&input.len());
+        let count = (has_valid_size && input.get_u8() == VERSION).then(|| input.get_u32_le());
+        let elements = count.and_then(|count| Self::read_elements(&mut input, count));
+        elements.filter(|it| it.len() > 0 && input.is_empty()).ok_or_else(|| {
+            error::formatted(format!(
+                "ERR the stored {} is damaged or has an unknown encoding; replace or delete the key",
+                Self::TYPE.name()
+            ))
+        })
+    }
+}
+
+/// An encoded collection that cannot grow beyond the limit.
+pub(crate) struct Writer(Vec<u8>);
+
+impl Writer {
+    fn write(&mut self, bytes: &[u8]) -> Result<(), Reply> {
+        if bytes.len() > MAX_COLLECTION_BYTES - self.0.len() {
+            return Err(TOO_LARGE);
+        }
+        self.0.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    fn write_length(&mut self, len: usize) -> Result<(), Reply> {
+        self.write(&u32::try_from(len).map_err(|_| TOO_LARGE)?.to_le_bytes())
+    }
+
+    fn write_string(&mut self, string: &[u8]) -> Result<(), Reply> {
+        self.write_length(string.len())?;
+        self.write(string)
+    }
+}
+
+fn read_string(input: &mut Bytes) -> Option<Bytes> {
+    let len = usize::try_from(read_array(input).map(u32::from_le_bytes)?).ok()?;
+    (len <= input.len()).then(|| input.split_to(len))
+}
+
+fn read_array<const N: usize>(input: &mut Bytes) -> Option<[u8; N]> {
+    let array = *input.first_chunk()?;
+    input.advance(N);
+    Some(array)
+}
+
+pub(crate) type List = VecDeque<Bytes>;
+
+impl Collection for List {
+    const TYPE: ValueType = ValueType::List;
+
+    fn len(&self) -> usize {
+        self.len()
+    }
+
+    fn write_elements(&self, out: &mut Writer) -> Result<(), Reply> {
+        self.iter().try_for_each(|element| out.write_string(element))
+    }
+
+    fn read_elements(input: &mut Bytes, count: u32) -> Option<Self> {
+        (0..count).map(|_| read_string(input)).collect()
+    }
+}
+
+pub(crate) type Set = BTreeSet<Bytes>;
+
+impl Collection for Set {
+    const TYPE: ValueType = ValueType::Set;
+
+    fn len(&self) -> usize {
+        self.len()
+    }
+
+    fn write_elements(&self, out: &mut Writer) -> Result<(), Reply> {
+        self.iter().try_for_each(|member| out.write_string(member))
+    }
+
+    fn read_elements(input: &mut Bytes, count: u32) -> Option<Self> {
+        let members = List::read_elements(input, count)?;
+        members.iter().is_sorted_by(|a, b| a < b).then(|| members.into_iter().collect())
+    }
+}
+
+/// Fields with their values. It keeps the order of insertion, as small hashes in Redis do.
+#[derive(Default)]
+pub(crate) struct Hash {
+    /// For each field, its rank in the order of insertion and its value.
+    fields: BTreeMap<Bytes, (usize, Bytes)>,
+    next_rank: usize,
+}
+
+impl Hash {
+    pub(crate) fn get(&self, field: &[u8]) -> Option<&Bytes> {
+        self.fields.get(field).map(|(_, value)| value)
+    }
+
+    /// Returns whether the field is new.
+    pub(crate) fn insert(&mut self, field: Bytes, value: Bytes) -> bool {
+        let rank = self.fields.get(&field).map_or(self.next_rank, |(rank, _)| *rank);
+        self.next_rank += 1;
+        self.fields.insert(field, (rank, value)).is_none()
+    }
+
+    /// Returns whether the field existed.
+    pub(crate) fn remove(&mut self, field: &[u8]) -> bool {
+        self.fields.remove(field).is_some()
+    }
+
+    /// The fields and values, in the order of insertion.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&Bytes, &Bytes)> {
+        let mut fields: Vec<_> = self.fields.iter().collect();
+        fields.sort_unstable_by_key(|(_, (rank, _))| *rank);
+        fields.into_iter().map(|(field, (_, value))| (field, value))
+    }
+}
+
+impl Collection for Hash {
+    const TYPE: ValueType = ValueType::Hash;
+
+    fn len(&self) -> usize {
+        self.fields.len()
+    }
+
+    fn write_elements(&self, out: &mut Writer) -> Result<(), Reply> {
+        self.iter().flat_map(<[_; 2]>::from).try_for_each(|string| out.write_string(string))
+    }
+
+    fn read_elements(input: &mut Bytes, count: u32) -> Option<Self> {
+        let count = usize::try_from(count).ok()?;
+        let fields =
+            (0..count).map(|rank| Some((read_string(input)?, (rank, read_string(input)?))));
+        let fields: BTreeMap<_, _> = fields.collect::<Option<_>>()?;
+        (fields.len() == count).then_some(Self { fields, next_rank: count })
+    }
+}
+
+/// Distinct members, sorted by score and then by member. No score is NaN or negative zero.
+pub(crate) type SortedSet = Vec<(f64, Bytes)>;
+
+impl Collection for SortedSet {
+    const TYPE: ValueType = ValueType::SortedSet;
+
+    fn len(&self) -> usize {
+        self.len()
+    }
+
+    fn write_elements(&self, out: &mut Writer) -> Result<(), Reply> {
+        self.iter().try_for_each(|(score, member)| {
+            out.write(&score.to_le_bytes())?;
+            out.write_string(member)
+        })
+    }
+
+    fn read_elements(input: &mut Bytes, count: u32) -> Option<Self> {
+        let is_score = |score: &f64| !score.is_nan() && score.to_bits() != (-0.0_f64).to_bits();
+        let elements = (0..count).map(|_| {
+            let score = read_array(input).map(f64::from_le_bytes).filter(is_score)?;
+            Some((score, read_string(input)?))
+        });
+        let elements: Self = elements.collect::<Option<_>>()?;
+        let members: BTreeSet<_> = elements.iter().map(|(_, member)| member).collect();
+        (members.len() == elements.len() && elements.is_sorted()).then_some(elements)
+    }
+}

@@ -1,0 +1,79 @@
+//! Requests that name a supported command.
+
+use bytes::Bytes;
+
+use crate::{CommandSpec, Reply, error, integer, table::Keys, unsupported};
+
+/// A request with a known name and an acceptable number of arguments.
+///
+/// The arguments themselves are checked when the command runs. As in Redis, a bad argument therefore
+/// fails one command of a transaction, and not the others.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Command {
+    spec: &'static CommandSpec,
+    args: Vec<Bytes>,
+}
+
+impl Command {
+    /// Looks up a request, whose first argument is the command's name in any case.
+    ///
+    /// # Errors
+    /// The reply for an unknown command, one that is left out on purpose, or a wrong number of
+    /// arguments. The connection stays usable.
+    pub fn new(args: Vec<Bytes>) -> Result<Self, Reply> {
+        let Some((name, rest)) = args.split_first() else {
+            return Err(error::unknown_command(b"", &[]));
+        };
+        let Some(spec) = CommandSpec::find(name) else {
+            return Err(
+                unsupported::reply(name).unwrap_or_else(|| error::unknown_command(name, rest))
+            );
+        };
+        let expected = integer::magnitude(spec.arity());
+        if args.len() < expected || (spec.arity() > 0 && args.len() > expected) {
+            return Err(error::wrong_arity(spec.name()));
+        }
+        Ok(Self { spec, args })
+    }
+
+    /// The command's entry in the command table.
+    #[must_use]
+    pub const fn spec(&self) -> &'static CommandSpec {
+        self.spec
+    }
+
+    /// The arguments, starting with the name. [`Command::new`] turns them into an equal command.
+    #[must_use]
+    pub fn args(&self) -> &[Bytes] {
+        &self.args
+    }
+
+    /// The keys, in order and with repetitions. A script with an invalid number of keys has none.
+    pub fn keys(&self) -> impl Iterator<Item = &Bytes> {
+        let (keys, step) = match self.spec.keys {
+            Keys::None => (&[][..], 1),
+            Keys::First => (&self.args[1..2], 1),
+            Keys::All => (&self.args[1..], 1),
+            Keys::Pairs => (&self.args[1..], 2),
+            Keys::Counted => {
+                let count = integer::parse(&self.args[2]).and_then(|it| usize::try_from(it).ok());
+                (count.and_then(|count| self.args[3..].get(..count)).unwrap_or_default(), 1)
+            }
+        };
+        keys.iter().step_by(step)
+    }
+
+    /// Divides a command into equivalent commands with one key each.
+    pub(crate) fn split_by_key(self) -> Result<Vec<Self>, Reply> {
+        let args_per_key = match self.spec.keys {
+            Keys::All => 1,
+            Keys::Pairs => 2,
+            Keys::None | Keys::First | Keys::Counted => return Ok(vec![self]),
+        };
+        let (name, groups) = (&self.args[..1], self.args[1..].chunks_exact(args_per_key));
+        if !groups.remainder().is_empty() {
+            return Err(error::wrong_arity(self.spec.name()));
+        }
+        Ok(groups.map(|group| Self { spec: self.spec, args: [name, group].concat() }).collect())
+    }
+}

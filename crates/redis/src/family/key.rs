@@ -1,0 +1,122 @@
+//! Commands for a value of any type: existence, deletion and expiry. They do not decode the value.
+
+use bytes::Bytes;
+
+use super::{KeyState, keyword};
+use crate::{Reply, error, integer};
+
+/// The unit and the origin of an expiry time, named after the options of `SET`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum TimeFormat {
+    Ex,
+    Px,
+    ExAt,
+    PxAt,
+}
+
+impl TimeFormat {
+    const fn unit_ms(self) -> u32 {
+        if matches!(self, Self::Ex | Self::ExAt) { 1000 } else { 1 }
+    }
+
+    const fn origin_ms(self, state: &KeyState) -> u64 {
+        if matches!(self, Self::Ex | Self::Px) { state.now_ms } else { 0 }
+    }
+
+    /// Converts a time to milliseconds since the Unix epoch.
+    pub(super) fn to_unix_ms(self, time: i64, state: &KeyState) -> Result<i64, Reply> {
+        time.checked_mul(self.unit_ms().into())
+            .and_then(|ms| ms.checked_add_unsigned(self.origin_ms(state)))
+            .ok_or_else(|| error::invalid_expiry(state.command_name))
+    }
+}
+
+pub(crate) fn exists(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
+    Ok(Reply::flag(state.value.is_some()))
+}
+
+pub(crate) fn type_name(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
+    Ok(Reply::status(state.value.as_ref().map_or("none", |value| value.value_type().name())))
+}
+
+pub(crate) fn del(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
+    let exists = state.value.is_some();
+    if exists {
+        state.replace(None);
+    }
+    Ok(Reply::flag(exists))
+}
+
+pub(crate) fn persist(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
+    Ok(Reply::flag(state.persist()))
+}
+
+pub(crate) fn ttl(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
+    Ok(get_expiry(state, TimeFormat::Ex))
+}
+
+pub(crate) fn pttl(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
+    Ok(get_expiry(state, TimeFormat::Px))
+}
+
+pub(crate) fn expiretime(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
+    Ok(get_expiry(state, TimeFormat::ExAt))
+}
+
+pub(crate) fn pexpiretime(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
+    Ok(get_expiry(state, TimeFormat::PxAt))
+}
+
+pub(crate) fn expire(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+    set_expiry(state, args, TimeFormat::Ex)
+}
+
+pub(crate) fn pexpire(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+    set_expiry(state, args, TimeFormat::Px)
+}
+
+pub(crate) fn expireat(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+    set_expiry(state, args, TimeFormat::ExAt)
+}
+
+pub(crate) fn pexpireat(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+    set_expiry(state, args, TimeFormat::PxAt)
+}
+
+fn get_expiry(state: &KeyState, format: TimeFormat) -> Reply {
+    let Some(value) = &state.value else { return Reply::Integer(-2) };
+    let Some(expires_ms) = value.expires_ms else { return Reply::Integer(-1) };
+    let unit_ms = u64::from(format.unit_ms());
+    let rounded = (expires_ms - format.origin_ms(state)).saturating_add(unit_ms / 2) / unit_ms;
+    Reply::Integer(i64::try_from(rounded).unwrap_or(i64::MAX))
+}
+
+fn set_expiry(state: &mut KeyState, args: &[Bytes], format: TimeFormat) -> Result<Reply, Reply> {
+    let [mut nx, mut xx, mut gt, mut lt] = [false; 4];
+    for option in &args[1..] {
+        match &keyword(option)[..] {
+            b"nx" => nx = true,
+            b"xx" => xx = true,
+            b"gt" => gt = true,
+            b"lt" => lt = true,
+            _ => return Err(error::unsupported_option(option)),
+        }
+    }
+    if nx && (xx || gt || lt) {
+        let text = "ERR NX and XX, GT or LT options at the same time are not compatible";
+        return Err(error::fixed(text));
+    }
+    if gt && lt {
+        return Err(error::fixed("ERR GT and LT options at the same time are not compatible"));
+    }
+    let at_ms = format.to_unix_ms(integer::argument(&args[0])?, state)?;
+    let is_rejected = match state.expires_ms().map(i128::from) {
+        // No expiry counts as an infinite one.
+        None => state.value.is_none() || xx || gt,
+        Some(old_ms) => nx || (gt && old_ms >= at_ms.into()) || (lt && old_ms <= at_ms.into()),
+    };
+    if !is_rejected {
+        state.expire_at(at_ms);
+    }
+    Ok(Reply::flag(!is_rejected))
+}

@@ -1,0 +1,139 @@
+//! Ranges of a sorted set, and the options of the `ZRANGE` commands.
+
+use std::ops::{Bound, RangeBounds};
+
+use bytes::Bytes;
+
+use super::keyword;
+use crate::{Reply, collection::SortedSet, error, float, integer};
+
+/// The property of an element that a range refers to.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum By {
+    Rank,
+    Score,
+    Lex,
+}
+
+/// A range of a sorted set.
+pub(super) enum Range<'a> {
+    Rank { first: i64, last: i64 },
+    Score((Bound<f64>, Bound<f64>)),
+    Lex((Bound<LexPoint<'a>>, Bound<LexPoint<'a>>)),
+}
+
+/// A member, or one of the infinities `-` and `+`.
+#[derive(PartialEq, PartialOrd)]
+pub(super) enum LexPoint<'a> {
+    Min,
+    Member(&'a [u8]),
+    Max,
+}
+
+impl<'a> Range<'a> {
+    pub(super) fn parse(by: By, min: &'a [u8], max: &'a [u8]) -> Result<Self, Reply> {
+        match by {
+            By::Rank => {
+                Ok(Self::Rank { first: integer::argument(min)?, last: integer::argument(max)? })
+            }
+            By::Score => (score_bound(min).zip(score_bound(max)).map(Self::Score))
+                .ok_or(error::fixed("ERR min or max is not a float")),
+            By::Lex => (lex_bound(min).zip(lex_bound(max)).map(Self::Lex))
+                .ok_or(error::fixed("ERR min or max not valid string range item")),
+        }
+    }
+
+    /// Divides elements into those in the range and the others. Ranks count in the given order.
+    pub(super) fn partition(&self, elements: SortedSet) -> (SortedSet, SortedSet) {
+        let (len, mut next_rank) = (elements.len(), 0);
+        elements.into_iter().partition(|(score, member)| {
+            next_rank += 1;
+            match self {
+                Self::Rank { first, last } => {
+                    integer::positions(*first, *last, len).contains(&(next_rank - 1))
+                }
+                Self::Score(bounds) => bounds.contains(score),
+                Self::Lex(bounds) => bounds.contains(&LexPoint::Member(member)),
+            }
+        })
+    }
+}
+
+fn score_bound(text: &[u8]) -> Option<Bound<f64>> {
+    match text {
+        [b'(', score @ ..] => float::parse_score_bound(score).map(Bound::Excluded),
+        score => float::parse_score_bound(score).map(Bound::Included),
+    }
+}
+
+fn lex_bound(text: &[u8]) -> Option<Bound<LexPoint<'_>>> {
+    match text {
+        b"-" => Some(Bound::Excluded(LexPoint::Min)),
+        b"+" => Some(Bound::Excluded(LexPoint::Max)),
+        [b'(', member @ ..] => Some(Bound::Excluded(LexPoint::Member(member))),
+        [b'[', member @ ..] => Some(Bound::Included(LexPoint::Member(member))),
+        _ => None,
+    }
+}
+
+/// The kind of range and the direction of a query.
+#[derive(Clone, Copy)]
+pub(super) struct Order {
+    pub(super) by: By,
+    pub(super) is_reversed: bool,
+}
+
+/// The arguments of `ZRANGE` or one of its older forms.
+pub(super) struct Query<'a> {
+    range: Range<'a>,
+    is_reversed: bool,
+    skip: usize,
+    take: usize,
+    pub(super) with_scores: bool,
+}
+
+impl<'a> Query<'a> {
+    /// `implied` is the order that the command's name gives. `ZRANGE` has none, and takes options.
+    pub(super) fn parse(args: &'a [Bytes], implied: Option<Order>) -> Result<Self, Reply> {
+        let Order { mut by, mut is_reversed } =
+            implied.unwrap_or(Order { by: By::Rank, is_reversed: false });
+        let (mut with_scores, mut offset, mut count) = (false, 0, -1);
+        let mut options = &args[2..];
+        while let Some(option) = options.split_off_first() {
+            match &keyword(option)[..] {
+                b"withscores" => with_scores = true,
+                b"limit" if options.len() >= 2 => {
+                    offset = integer::argument(&options[0])?;
+                    count = integer::argument(&options[1])?;
+                    options = &options[2..];
+                }
+                b"rev" if implied.is_none() && !is_reversed => is_reversed = true,
+                b"byscore" if implied.is_none() && by == By::Rank => by = By::Score,
+                b"bylex" if implied.is_none() && by == By::Rank => by = By::Lex,
+                _ => return Err(error::SYNTAX),
+            }
+        }
+        if by == By::Rank && count != -1 {
+            return Err(error::fixed(
+                "ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX",
+            ));
+        }
+        if by == By::Lex && with_scores {
+            let text = "ERR syntax error, WITHSCORES not supported in combination with BYLEX";
+            return Err(error::fixed(text));
+        }
+        let (min, max) = if is_reversed && by != By::Rank { (1, 0) } else { (0, 1) };
+        let range = Range::parse(by, &args[min], &args[max])?;
+        // A negative offset skips everything, and a negative count takes everything.
+        let [skip, take] = [if by == By::Rank { 0 } else { offset }, count]
+            .map(|number| usize::try_from(number).unwrap_or(usize::MAX));
+        Ok(Self { range, is_reversed, skip, take, with_scores })
+    }
+
+    pub(super) fn select(&self, mut elements: SortedSet) -> impl Iterator<Item = (f64, Bytes)> {
+        if self.is_reversed {
+            elements.reverse();
+        }
+        self.range.partition(elements).0.into_iter().skip(self.skip).take(self.take)
+    }
+}

@@ -1,0 +1,220 @@
+//! String commands. Those that replace a value drop its media type, and those that edit it keep it.
+
+use bytes::Bytes;
+use quorate_record::MAX_VALUE_BYTES;
+
+use super::{KeyState, key::TimeFormat, keyword};
+use crate::{Reply, Value, ValueType, error, float::Extended, integer};
+
+/// The options of `SET` and `GETEX`.
+#[derive(Default)]
+struct Options<'a> {
+    /// `Some(true)` for `XX`, and `Some(false)` for `NX`.
+    must_exist: Option<bool>,
+    get: bool,
+    keep_ttl: bool,
+    persist: bool,
+    expiry: Option<(TimeFormat, &'a [u8])>,
+}
+
+impl<'a> Options<'a> {
+    /// An option may be repeated, but options that contradict each other are a syntax error.
+    fn parse(args: &'a [Bytes], is_set: bool) -> Result<Self, Reply> {
+        let mut options = Self::default();
+        let mut args = args.iter();
+        while let Some(option) = args.next() {
+            match &keyword(option)[..] {
+                b"nx" if is_set && options.must_exist != Some(true) => {
+                    options.must_exist = Some(false);
+                }
+                b"xx" if is_set && options.must_exist != Some(false) => {
+                    options.must_exist = Some(true);
+                }
+                b"get" if is_set => options.get = true,
+                b"keepttl" if is_set => options.keep_ttl = true,
+                b"persist" if !is_set => options.persist = true,
+                b"ex" => options.set_expiry(TimeFormat::Ex, args.next())?,
+                b"px" => options.set_expiry(TimeFormat::Px, args.next())?,
+                b"exat" => options.set_expiry(TimeFormat::ExAt, args.next())?,
+                b"pxat" => options.set_expiry(TimeFormat::PxAt, args.next())?,
+                _ => return Err(error::SYNTAX),
+            }
+        }
+        if options.expiry.is_some() && (options.keep_ttl || options.persist) {
+            return Err(error::SYNTAX);
+        }
+        Ok(options)
+    }
+
+    fn set_expiry(&mut self, format: TimeFormat, time: Option<&'a Bytes>) -> Result<(), Reply> {
+        let earlier = self.expiry.replace((format, time.ok_or(error::SYNTAX)?));
+        if earlier.is_some_and(|(other, _)| other != format) { Err(error::SYNTAX) } else { Ok(()) }
+    }
+
+    fn expires_ms(&self, state: &KeyState) -> Result<Option<i64>, Reply> {
+        let Some((format, time)) = self.expiry else { return Ok(None) };
+        match integer::argument(time)? {
+            ..=0 => Err(error::invalid_expiry(state.command_name)),
+            time => format.to_unix_ms(time, state).map(Some),
+        }
+    }
+}
+
+/// Whether a `SET` with these arguments after the key does not depend on the current value.
+pub(crate) fn is_blind_set(args: &[Bytes]) -> bool {
+    Options::parse(&args[1..], true)
+        .is_ok_and(|options| options.must_exist.is_none() && !options.get && !options.keep_ttl)
+}
+
+/// Whether a `SET` with these arguments after the key has `NX` or `XX`.
+pub(crate) fn is_conditional_set(args: &[Bytes]) -> bool {
+    Options::parse(&args[1..], true).is_ok_and(|options| options.must_exist.is_some())
+}
+
+pub(crate) fn get(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
+    load(state).map(Reply::bulk_or_null)
+}
+
+pub(crate) fn mget(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
+    Ok(Reply::Array(vec![Reply::bulk_or_null(load(state).unwrap_or(None))]))
+}
+
+pub(crate) fn strlen(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
+    Ok(Reply::count(load(state)?.unwrap_or_default().len()))
+}
+
+pub(crate) fn getrange(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+    let (first, last) = (integer::argument(&args[0])?, integer::argument(&args[1])?);
+    let string = load(state)?.unwrap_or_default();
+    // Unlike in `LRANGE`, an end before the start of the string selects the first byte.
+    let is_clamped = first <= last || first >= 0;
+    let last = if is_clamped && integer::position(last, string.len()).is_none() { 0 } else { last };
+    Ok(Reply::Bulk(string.slice(integer::positions(first, last, string.len()))))
+}
+
+pub(crate) fn set(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+    set_with(state, &args[0], &Options::parse(&args[1..], true)?)
+}
+
+pub(crate) fn setnx(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+    let options = Options { must_exist: Some(false), ..Options::default() };
+    Ok(Reply::flag(set_with(state, &args[0], &options)? == Reply::OK))
+}
+
+pub(crate) fn setex(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+    let expiry = Some((TimeFormat::Ex, &args[0][..]));
+    set_with(state, &args[1], &Options { expiry, ..Options::default() })
+}
+
+pub(crate) fn psetex(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+    let expiry = Some((TimeFormat::Px, &args[0][..]));
+    set_with(state, &args[1], &Options { expiry, ..Options::default() })
+}
+
+pub(crate) fn getset(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+    set_with(state, &args[0], &Options { get: true, ..Options::default() })
+}
+
+pub(crate) fn getdel(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
+    let Some(string) = load(state)? else { return Ok(Reply::Null) };
+    state.replace(None);
+    Ok(Reply::Bulk(string))
+}
+
+pub(crate) fn getex(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+    let options = Options::parse(args, false)?;
+    let Some(string) = load(state)? else { return Ok(Reply::Null) };
+    if let Some(at_ms) = options.expires_ms(state)? {
+        state.expire_at(at_ms);
+    } else if options.persist {
+        state.persist();
+    }
+    Ok(Reply::Bulk(string))
+}
+
+pub(crate) fn incr(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
+    add(state, 1)
+}
+
+pub(crate) fn decr(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
+    add(state, -1)
+}
+
+pub(crate) fn incrby(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+    add(state, integer::argument(&args[0])?)
+}
+
+pub(crate) fn decrby(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+    let increment = integer::argument(&args[0])?.checked_neg();
+    add(state, increment.ok_or(error::fixed("ERR decrement would overflow"))?)
+}
+
+pub(crate) fn incrbyfloat(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+    let parse = |text: &[u8]| Extended::parse(text).ok_or(error::NOT_A_FLOAT);
+    let current = load(state)?.map_or(Ok(Extended::ZERO), |text| parse(&text))?;
+    let sum = current.format_sum(parse(&args[0])?)?;
+    edit(state, sum.clone());
+    Ok(Reply::Bulk(sum))
+}
+
+pub(crate) fn append(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+    let string = load(state)?.unwrap_or_default();
+    let len = check_length(string.len() + args[0].len())?;
+    edit(state, [&string[..], &args[0]].concat().into());
+    Ok(Reply::count(len))
+}
+
+pub(crate) fn setrange(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+    let (offset, patch) = (integer::argument(&args[0])?, &args[1]);
+    if offset < 0 {
+        return Err(error::fixed("ERR offset is out of range"));
+    }
+    let (offset, string) = (integer::magnitude(offset), load(state)?.unwrap_or_default());
+    if patch.is_empty() {
+        return Ok(Reply::count(string.len()));
+    }
+    let end = check_length(offset.saturating_add(patch.len()))?;
+    let len = end.max(string.len());
+    let mut patched = vec![0; len];
+    patched[..string.len()].copy_from_slice(&string);
+    patched[offset..end].copy_from_slice(patch);
+    edit(state, patched.into());
+    Ok(Reply::count(len))
+}
+
+fn set_with(state: &mut KeyState, string: &Bytes, options: &Options) -> Result<Reply, Reply> {
+    let expires_ms = options.expires_ms(state)?;
+    check_length(string.len())?;
+    let old = options.get.then(|| load(state).map(Reply::bulk_or_null)).transpose()?;
+    if options.must_exist.is_some_and(|must_exist| must_exist != state.value.is_some()) {
+        return Ok(old.unwrap_or(Reply::Null));
+    }
+    let kept_expiry = state.expires_ms().filter(|_| options.keep_ttl);
+    state.replace(Some(Value::new(string.clone(), None, kept_expiry)));
+    if let Some(at_ms) = expires_ms {
+        state.expire_at(at_ms);
+    }
+    Ok(old.unwrap_or(Reply::OK))
+}
+
+fn add(state: &mut KeyState, increment: i64) -> Result<Reply, Reply> {
+    let current = load(state)?.map_or(Ok(0), |text| integer::argument(&text))?;
+    let sum = current.checked_add(increment).ok_or(error::OVERFLOW)?;
+    edit(state, sum.to_string().into());
+    Ok(Reply::Integer(sum))
+}
+
+fn load(state: &KeyState) -> Result<Option<Bytes>, Reply> {
+    state.bytes(ValueType::String)
+}
+
+/// Changes the bytes, and keeps the expiry and the media type.
+fn edit(state: &mut KeyState, bytes: Bytes) {
+    let media_type = state.value.as_mut().and_then(|value| value.media_type.take());
+    state.replace(Some(Value::new(bytes, media_type, state.expires_ms())));
+}
+
+fn check_length(len: usize) -> Result<usize, Reply> {
+    let too_long = error::fixed("ERR string exceeds maximum allowed size (proto-max-bulk-len)");
+    if len <= MAX_VALUE_BYTES { Ok(len) } else { Err(too_long) }
+}

@@ -1,0 +1,59 @@
+//! The Redis protocol, and Redis commands as pure functions over a stored value.
+//!
+//! The crate does no I/O. The time and a random seed are arguments. A request takes these steps:
+//!
+//! 1. A [`RequestParser`] turns the bytes of a connection into the arguments of a request.
+//! 2. [`Command::new`] looks the request up in the [command table](CommandSpec).
+//! 3. A [`Plan`] divides a command or a [`Transaction`] into one [`Operation`] per key.
+//! 4. [`Operation::apply`] computes the [`Change`] of a key's [`Value`], and the replies. The caller
+//!    makes reading and storing the value atomic.
+//! 5. [`Plan::reply`] combines the replies, and [`Reply::encode`] writes RESP2 or RESP3.
+//!
+//! ```
+//! use quorate_redis::{Change, Command, Plan, Protocol, RequestLimits, RequestParser};
+//!
+//! let mut parser = RequestParser::new(RequestLimits::AUTHENTICATED);
+//! let request = parser.parse(&mut &b"INCRBY visits 5\r\n"[..]).unwrap().unwrap();
+//! let plan = Plan::new(Command::new(request).unwrap()).unwrap();
+//!
+//! let (now_ms, seed) = (1_700_000_000_000, 0);
+//! let outcome = plan.operations()[0].apply(None, now_ms, seed);
+//! assert!(matches!(outcome.change, Change::Put(value) if value.bytes == "5"));
+//!
+//! let reply = plan.reply(vec![outcome.replies], |_| unreachable!("only used in transactions"));
+//! let mut response = Vec::new();
+//! reply.encode(Protocol::Resp2, &mut response);
+//! assert_eq!(response, b":5\r\n");
+//! ```
+
+mod collection;
+mod command;
+mod error;
+mod family;
+mod float;
+mod glob;
+mod inline;
+mod integer;
+mod operation;
+mod plan;
+mod reply;
+mod request;
+mod table;
+mod transaction;
+mod unsupported;
+mod value;
+
+pub use command::Command;
+pub use glob::Glob;
+pub use operation::{Change, Operation, Outcome};
+pub use plan::Plan;
+pub use reply::{Protocol, Reply};
+pub use request::{ProtocolError, RequestLimits, RequestParser};
+pub use table::{CommandSpec, Family};
+pub use transaction::Transaction;
+pub use value::{Value, ValueType};
+
+/// Compiles the example in the README.
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;

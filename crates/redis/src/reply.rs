@@ -1,0 +1,209 @@
+//! Replies, and their encoding in RESP2 and RESP3.
+
+use std::io::Write;
+
+use bytes::Bytes;
+
+use crate::float;
+
+/// The protocol version of a connection.
+#[non_exhaustive]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Protocol {
+    /// The version that every connection starts with.
+    #[default]
+    Resp2,
+    /// The version that `HELLO 3` selects.
+    Resp3,
+}
+
+/// The reply to a command, independent of the protocol version.
+#[non_exhaustive]
+#[derive(Clone, Debug)]
+pub enum Reply {
+    /// A simple string, such as `OK`. Line breaks are sent as spaces.
+    Status(Bytes),
+    /// An error that starts with its code, such as `ERR`. Line breaks are sent as spaces.
+    Error(Bytes),
+    /// An integer.
+    Integer(i64),
+    /// A binary string.
+    Bulk(Bytes),
+    /// Text for people, as `INFO` returns. A bulk string in RESP2.
+    Verbatim(Bytes),
+    /// A floating-point number. A bulk string in RESP2.
+    Double(f64),
+    /// A missing string.
+    Null,
+    /// A missing array. It differs from [`Null`](Self::Null) only in RESP2.
+    NullArray,
+    /// An array.
+    Array(Vec<Reply>),
+    /// A set. An array in RESP2.
+    Set(Vec<Reply>),
+    /// A map. A flat array of keys and values in RESP2.
+    Map(Vec<(Reply, Reply)>),
+    /// An array of two-element arrays, such as members with scores. A flat array in RESP2.
+    Pairs(Vec<(Reply, Reply)>),
+}
+
+impl Reply {
+    /// The status `OK`.
+    pub const OK: Self = Self::status("OK");
+
+    /// Appends the encoded reply to `out`.
+    pub fn encode(&self, protocol: Protocol, out: &mut Vec<u8>) {
+        self.write(protocol, &mut |bytes| out.extend_from_slice(bytes));
+    }
+
+    /// The number of bytes that [`encode`](Self::encode) appends.
+    ///
+    /// The strings of a reply share their memory with the stored value, so the encoding can be much
+    /// larger than the reply: an `HMGET` may name one large field many times.
+    #[must_use]
+    pub fn encoded_bytes(&self, protocol: Protocol) -> usize {
+        let mut total = 0_usize;
+        self.write(protocol, &mut |bytes| total = total.saturating_add(bytes.len()));
+        total
+    }
+
+    pub(crate) const fn status(text: &'static str) -> Self {
+        Self::Status(Bytes::from_static(text.as_bytes()))
+    }
+
+    pub(crate) fn count(count: usize) -> Self {
+        Self::Integer(i64::try_from(count).unwrap_or(i64::MAX))
+    }
+
+    pub(crate) fn flag(is_set: bool) -> Self {
+        Self::Integer(is_set.into())
+    }
+
+    pub(crate) fn bulk_or_null(bytes: Option<Bytes>) -> Self {
+        bytes.map_or(Self::Null, Self::Bulk)
+    }
+
+    pub(crate) fn bulk_array(items: impl IntoIterator<Item = Bytes>) -> Self {
+        Self::Array(items.into_iter().map(Self::Bulk).collect())
+    }
+
+    fn write(&self, protocol: Protocol, out: &mut impl FnMut(&[u8])) {
+        let is_resp3 = protocol == Protocol::Resp3;
+        match self {
+            Self::Status(text) => write_line(b'+', text, out),
+            Self::Error(text) => write_line(b'-', text, out),
+            Self::Integer(number) => write_header(':', number, out),
+            Self::Verbatim(text) if is_resp3 => write_string('=', b"txt:", text, out),
+            Self::Bulk(bytes) | Self::Verbatim(bytes) => write_string('$', b"", bytes, out),
+            Self::Double(number) if is_resp3 => {
+                write_line(b',', float::format_double(*number).as_bytes(), out);
+            }
+            Self::Double(number) => {
+                write_string('$', b"", float::format_double(*number).as_bytes(), out);
+            }
+            Self::Null | Self::NullArray if is_resp3 => out(b"_\r\n"),
+            Self::Null => out(b"$-1\r\n"),
+            Self::NullArray => out(b"*-1\r\n"),
+            Self::Array(items) | Self::Set(items) => {
+                let is_set = is_resp3 && matches!(self, Self::Set(_));
+                write_header(if is_set { '~' } else { '*' }, items.len(), out);
+                items.iter().for_each(|item| item.write(protocol, out));
+            }
+            Self::Map(pairs) | Self::Pairs(pairs) => {
+                let is_nested = is_resp3 && matches!(self, Self::Pairs(_));
+                if is_resp3 {
+                    write_header(if is_nested { '*' } else { '%' }, pairs.len(), out);
+                } else {
+                    write_header('*', 2 * pairs.len(), out);
+                }
+                for (first, second) in pairs {
+                    if is_nested {
+                        out(b"*2\r\n");
+                    }
+                    first.write(protocol, out);
+                    second.write(protocol, out);
+                }
+            }
+        }
+    }
+}
+
+/// Doubles are compared by their bits, so that replies can be part of messages that are `Eq`.
+impl PartialEq for Reply {
+    fn eq(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Status(a), Self::Status(b))
+            | (Self::Error(a), Self::Error(b))
+            | (Self::Bulk(a), Self::Bulk(b))
+            | (Self::Verbatim(a), Self::Verbatim(b)) => a == b,
+            (Self::Integer(a), Self::Integer(b)) => a == b,
+            (Self::Double(a), Self::Double(b)) => a.to_bits() == b.to_bits(),
+            (Self::Null, Self::Null) | (Self::NullArray, Self::NullArray) => true,
+            (Self::Array(a), Self::Array(b)) | (Self::Set(a), Self::Set(b)) => a == b,
+            (Self::Map(a), Self::Map(b)) | (Self::Pairs(a), Self::Pairs(b)) => a == b,
+            _ => false,
+        }
+    }
+}
+
+impl Eq for Reply {}
+
+fn write_header(kind: char, number: impl std::fmt::Display, out: &mut impl FnMut(&[u8])) {
+    const MAX_HEADER_BYTES: usize = 1 + 20 + 2;
+    let mut header = [0; MAX_HEADER_BYTES];
+    let mut unused = &mut header[..];
+    write!(unused, "{kind}{number}\r\n").expect("a 64-bit number has at most 20 characters");
+    let len = MAX_HEADER_BYTES - unused.len();
+    out(&header[..len]);
+}
+
+fn write_string(kind: char, prefix: &[u8], bytes: &[u8], out: &mut impl FnMut(&[u8])) {
+    write_header(kind, prefix.len() + bytes.len(), out);
+    out(prefix);
+    out(bytes);
+    out(b"\r\n");
+}
+
+/// Errors quote the client's arguments, in which a line break would start a forged reply.
+fn write_line(kind: u8, text: &[u8], out: &mut impl FnMut(&[u8])) {
+    out(&[kind]);
+    for (index, piece) in text.split(|byte| matches!(byte, b'\r' | b'\n')).enumerate() {
+        if index > 0 {
+            out(b" ");
+        }
+        out(piece);
+    }
+    out(b"\r\n");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_kind_of_reply_has_an_encoding_in_both_versions() {
+        let pair = || vec![(Reply::Bulk("a".into()), Reply::Integer(1))];
+        let cases = [
+            (Reply::OK, "+OK|", "+OK|"),
+            (Reply::Error("ERR a\r\n+b".into()), "-ERR a  +b|", "-ERR a  +b|"),
+            (Reply::Integer(i64::MIN), ":-9223372036854775808|", ":-9223372036854775808|"),
+            (Reply::Bulk("".into()), "$0||", "$0||"),
+            (Reply::Verbatim("hi".into()), "$2|hi|", "=6|txt:hi|"),
+            (Reply::Double(1.5), "$3|1.5|", ",1.5|"),
+            (Reply::Null, "$-1|", "_|"),
+            (Reply::NullArray, "*-1|", "_|"),
+            (Reply::Array(vec![Reply::Null]), "*1|$-1|", "*1|_|"),
+            (Reply::Set(vec![]), "*0|", "~0|"),
+            (Reply::Map(pair()), "*2|$1|a|:1|", "%1|$1|a|:1|"),
+            (Reply::Pairs(pair()), "*2|$1|a|:1|", "*1|*2|$1|a|:1|"),
+        ];
+        for (reply, resp2, resp3) in cases {
+            assert_eq!(reply, reply.clone());
+            for (protocol, expected) in [(Protocol::Resp2, resp2), (Protocol::Resp3, resp3)] {
+                let mut out = Vec::new();
+                reply.encode(protocol, &mut out);
+                assert_eq!(String::from_utf8(out).unwrap(), expected.replace('|', "\r\n"));
+            }
+        }
+    }
+}

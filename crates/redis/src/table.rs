@@ -1,0 +1,283 @@
+//! The command table.
+
+use std::fmt;
+
+use crate::family::{Handler, hash, key, list, set, string, zset};
+
+/// A group of related commands.
+///
+/// This crate executes the commands of the six families from [`String`](Self::String) to
+/// [`SortedSet`](Self::SortedSet). The others need a connection or the whole store, so the caller
+/// executes them.
+#[non_exhaustive]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Family {
+    /// Commands about the connection or the server, such as `HELLO` and `INFO`.
+    Connection,
+    /// Commands that cannot be divided by key, such as `SCAN` and `RENAME`.
+    Keyspace,
+    /// `MULTI` and the related commands.
+    Transaction,
+    /// Lua scripts.
+    Script,
+    /// Strings and counters.
+    String,
+    /// Commands for a value of any type, such as `DEL` and `EXPIRE`.
+    Key,
+    /// Hashes.
+    Hash,
+    /// Sets.
+    Set,
+    /// Lists.
+    List,
+    /// Sorted sets.
+    SortedSet,
+}
+
+impl Family {
+    /// The name in lower case, for metric labels.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Connection => "connection",
+            Self::Keyspace => "keyspace",
+            Self::Transaction => "transaction",
+            Self::Script => "script",
+            Self::String => "string",
+            Self::Key => "key",
+            Self::Hash => "hash",
+            Self::Set => "set",
+            Self::List => "list",
+            Self::SortedSet => "sorted_set",
+        }
+    }
+}
+
+/// Which arguments of a command are keys.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Keys {
+    None,
+    First,
+    All,
+    /// Keys and values alternate.
+    Pairs,
+    /// The second argument is the number of keys that follow it.
+    Counted,
+}
+
+/// An entry of the command table.
+pub struct CommandSpec {
+    name: &'static str,
+    arity: i64,
+    family: Family,
+    is_write: bool,
+    pub(crate) keys: Keys,
+    /// Executes the command for one key. `None` if the caller executes the command.
+    pub(crate) handler: Option<Handler>,
+}
+
+impl CommandSpec {
+    /// All supported commands.
+    #[must_use]
+    pub fn all() -> &'static [Self] {
+        TABLE
+    }
+
+    /// Looks up a command by its name, in any case.
+    #[must_use]
+    pub fn find(name: &[u8]) -> Option<&'static Self> {
+        TABLE.iter().find(|spec| spec.name.as_bytes().eq_ignore_ascii_case(name))
+    }
+
+    /// The name, in lower case.
+    #[must_use]
+    pub const fn name(&self) -> &'static str {
+        self.name
+    }
+
+    /// The number of arguments, including the name. A negative number `-n` means at least `n`.
+    #[must_use]
+    pub const fn arity(&self) -> i64 {
+        self.arity
+    }
+
+    /// The family.
+    #[must_use]
+    pub const fn family(&self) -> Family {
+        self.family
+    }
+
+    /// Whether the command may change a key.
+    #[must_use]
+    pub const fn is_write(&self) -> bool {
+        self.is_write
+    }
+
+    /// The position of the first key, that of the last key, and the step between keys, as `COMMAND`
+    /// reports them. A last position of -1 is the last argument. All three are 0 if the command has
+    /// no keys at fixed positions.
+    #[must_use]
+    pub const fn key_positions(&self) -> [i64; 3] {
+        match self.keys {
+            Keys::None | Keys::Counted => [0, 0, 0],
+            Keys::First => [1, 1, 1],
+            Keys::All if self.arity > 0 => [1, self.arity - 1, 1],
+            Keys::All => [1, -1, 1],
+            Keys::Pairs => [1, -1, 2],
+        }
+    }
+
+    const fn keys(self, keys: Keys) -> Self {
+        Self { keys, ..self }
+    }
+
+    const fn writes(self) -> Self {
+        Self { is_write: true, ..self }
+    }
+}
+
+impl fmt::Debug for CommandSpec {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name)
+    }
+}
+
+impl PartialEq for CommandSpec {
+    fn eq(&self, other: &Self) -> bool {
+        self.name == other.name
+    }
+}
+
+impl Eq for CommandSpec {}
+
+/// A command that the caller executes.
+const fn external(name: &'static str, arity: i64, family: Family) -> CommandSpec {
+    CommandSpec { name, arity, family, is_write: false, keys: Keys::None, handler: None }
+}
+
+const fn read(name: &'static str, arity: i64, family: Family, handler: Handler) -> CommandSpec {
+    CommandSpec { keys: Keys::First, handler: Some(handler), ..external(name, arity, family) }
+}
+
+const fn write(name: &'static str, arity: i64, family: Family, handler: Handler) -> CommandSpec {
+    read(name, arity, family, handler).writes()
+}
+
+static TABLE: &[CommandSpec] = &[
+    external("hello", -1, Family::Connection),
+    external("auth", -2, Family::Connection),
+    external("ping", -1, Family::Connection),
+    external("echo", 2, Family::Connection),
+    external("quit", -1, Family::Connection),
+    external("reset", 1, Family::Connection),
+    external("select", 2, Family::Connection),
+    external("client", -2, Family::Connection),
+    external("info", -1, Family::Connection),
+    external("command", -1, Family::Connection),
+    external("config", -2, Family::Connection),
+    external("time", 1, Family::Connection),
+    external("role", 1, Family::Connection),
+    external("wait", 3, Family::Connection),
+    external("dbsize", 1, Family::Keyspace),
+    external("scan", -2, Family::Keyspace),
+    external("keys", 2, Family::Keyspace),
+    external("rename", 3, Family::Keyspace).keys(Keys::All).writes(),
+    external("flushdb", -1, Family::Keyspace).writes(),
+    external("flushall", -1, Family::Keyspace).writes(),
+    external("multi", 1, Family::Transaction),
+    external("exec", 1, Family::Transaction),
+    external("discard", 1, Family::Transaction),
+    external("watch", -2, Family::Transaction).keys(Keys::All),
+    external("unwatch", 1, Family::Transaction),
+    external("eval", -3, Family::Script).keys(Keys::Counted).writes(),
+    external("evalsha", -3, Family::Script).keys(Keys::Counted).writes(),
+    external("eval_ro", -3, Family::Script).keys(Keys::Counted),
+    external("evalsha_ro", -3, Family::Script).keys(Keys::Counted),
+    external("script", -2, Family::Script),
+    read("get", 2, Family::String, string::get),
+    read("mget", -2, Family::String, string::mget).keys(Keys::All),
+    read("strlen", 2, Family::String, string::strlen),
+    read("getrange", 4, Family::String, string::getrange),
+    write("set", -3, Family::String, string::set),
+    write("setnx", 3, Family::String, string::setnx),
+    write("setex", 4, Family::String, string::setex),
+    write("psetex", 4, Family::String, string::psetex),
+    write("mset", -3, Family::String, string::set).keys(Keys::Pairs),
+    write("getset", 3, Family::String, string::getset),
+    write("getdel", 2, Family::String, string::getdel),
+    write("getex", -2, Family::String, string::getex),
+    write("incr", 2, Family::String, string::incr),
+    write("incrby", 3, Family::String, string::incrby),
+    write("decr", 2, Family::String, string::decr),
+    write("decrby", 3, Family::String, string::decrby),
+    write("incrbyfloat", 3, Family::String, string::incrbyfloat),
+    write("append", 3, Family::String, string::append),
+    write("setrange", 4, Family::String, string::setrange),
+    read("exists", -2, Family::Key, key::exists).keys(Keys::All),
+    read("touch", -2, Family::Key, key::exists).keys(Keys::All),
+    read("type", 2, Family::Key, key::type_name),
+    read("ttl", 2, Family::Key, key::ttl),
+    read("pttl", 2, Family::Key, key::pttl),
+    read("expiretime", 2, Family::Key, key::expiretime),
+    read("pexpiretime", 2, Family::Key, key::pexpiretime),
+    write("del", -2, Family::Key, key::del).keys(Keys::All),
+    write("unlink", -2, Family::Key, key::del).keys(Keys::All),
+    write("expire", -3, Family::Key, key::expire),
+    write("pexpire", -3, Family::Key, key::pexpire),
+    write("expireat", -3, Family::Key, key::expireat),
+    write("pexpireat", -3, Family::Key, key::pexpireat),
+    write("persist", 2, Family::Key, key::persist),
+    read("hget", 3, Family::Hash, hash::hget),
+    read("hmget", -3, Family::Hash, hash::hmget),
+    read("hgetall", 2, Family::Hash, hash::hgetall),
+    read("hexists", 3, Family::Hash, hash::hexists),
+    read("hlen", 2, Family::Hash, hash::hlen),
+    read("hkeys", 2, Family::Hash, hash::hkeys),
+    read("hvals", 2, Family::Hash, hash::hvals),
+    read("hstrlen", 3, Family::Hash, hash::hstrlen),
+    read("hscan", -3, Family::Hash, hash::hscan),
+    write("hset", -4, Family::Hash, hash::hset),
+    write("hsetnx", 4, Family::Hash, hash::hsetnx),
+    write("hmset", -4, Family::Hash, hash::hmset),
+    write("hdel", -3, Family::Hash, hash::hdel),
+    write("hincrby", 4, Family::Hash, hash::hincrby),
+    write("hincrbyfloat", 4, Family::Hash, hash::hincrbyfloat),
+    read("smembers", 2, Family::Set, set::smembers),
+    read("sismember", 3, Family::Set, set::sismember),
+    read("smismember", -3, Family::Set, set::smismember),
+    read("scard", 2, Family::Set, set::scard),
+    read("sscan", -3, Family::Set, set::sscan),
+    write("sadd", -3, Family::Set, set::sadd),
+    write("srem", -3, Family::Set, set::srem),
+    write("spop", -2, Family::Set, set::spop),
+    read("llen", 2, Family::List, list::llen),
+    read("lindex", 3, Family::List, list::lindex),
+    read("lrange", 4, Family::List, list::lrange),
+    write("lpush", -3, Family::List, list::lpush),
+    write("rpush", -3, Family::List, list::rpush),
+    write("lpop", -2, Family::List, list::lpop),
+    write("rpop", -2, Family::List, list::rpop),
+    write("ltrim", 4, Family::List, list::ltrim),
+    write("lrem", 4, Family::List, list::lrem),
+    write("lset", 4, Family::List, list::lset),
+    read("zscore", 3, Family::SortedSet, zset::zscore),
+    read("zcard", 2, Family::SortedSet, zset::zcard),
+    read("zcount", 4, Family::SortedSet, zset::zcount),
+    read("zrank", 3, Family::SortedSet, zset::zrank),
+    read("zrevrank", 3, Family::SortedSet, zset::zrevrank),
+    read("zrange", -4, Family::SortedSet, zset::zrange),
+    read("zrevrange", -4, Family::SortedSet, zset::zrevrange),
+    read("zrangebyscore", -4, Family::SortedSet, zset::zrangebyscore),
+    read("zrevrangebyscore", -4, Family::SortedSet, zset::zrevrangebyscore),
+    read("zscan", -3, Family::SortedSet, zset::zscan),
+    write("zadd", -4, Family::SortedSet, zset::zadd),
+    write("zincrby", 4, Family::SortedSet, zset::zincrby),
+    write("zrem", -3, Family::SortedSet, zset::zrem),
+    write("zremrangebyscore", 4, Family::SortedSet, zset::zremrangebyscore),
+    write("zremrangebyrank", 4, Family::SortedSet, zset::zremrangebyrank),
+    write("zpopmin", -2, Family::SortedSet, zset::zpopmin),
+    write("zpopmax", -2, Family::SortedSet, zset::zpopmax),
+];
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,89 @@
+//! The commands between `MULTI` and `EXEC`, and the rules for transactions with several keys.
+
+use bytes::Bytes;
+
+use crate::{Command, Family, Plan, Reply, error, family::string};
+
+const ABORTED: Reply = error::fixed("EXECABORT Transaction discarded because of previous errors.");
+const WATCH_OF_ANOTHER_KEY: Reply =
+    error::fixed("CROSSSLOT a transaction with WATCH can use only one key, the watched one");
+const NOT_ATOMIC: Reply = error::fixed(
+    "CROSSSLOT this transaction would not be atomic across its keys; use one key, or set \
+     redis_split_transactions to run it key by key",
+);
+
+/// The commands that a connection has queued since `MULTI`. Create it with `default`.
+#[derive(Clone, Debug, Default)]
+pub struct Transaction {
+    commands: Vec<Command>,
+    is_aborted: bool,
+}
+
+impl Transaction {
+    /// Queues a command, and returns `QUEUED` or an error. The caller handles `EXEC`, `DISCARD`,
+    /// `QUIT` and `RESET` itself, and limits the memory of the queued commands.
+    ///
+    /// An `Err` is the reply to a request that was rejected, by [`Command::new`] or by the caller. It
+    /// makes `EXEC` fail. So does a command that cannot be part of a transaction: one of
+    /// [`Family::Keyspace`] or [`Family::Script`], `SELECT`, `AUTH` or `HELLO`.
+    pub fn queue(&mut self, command: Result<Command, Reply>) -> Reply {
+        let command = match command {
+            Ok(command) => command,
+            Err(reply) => return self.abort(reply),
+        };
+        let (name, family) = (command.spec().name(), command.spec().family());
+        let is_allowed = match name {
+            "multi" => return error::fixed("ERR MULTI calls can not be nested"),
+            "watch" => return error::fixed("ERR WATCH inside MULTI is not allowed"),
+            "exec" | "discard" | "quit" | "reset" => false,
+            // These would change the database or the permissions of commands that are planned together.
+            "select" | "auth" | "hello" => false,
+            _ => !matches!(family, Family::Keyspace | Family::Script),
+        };
+        if !is_allowed {
+            let text = format!("ERR '{name}' is not allowed inside a transaction");
+            return self.abort(error::formatted(text));
+        }
+        self.commands.push(command);
+        Reply::status("QUEUED")
+    }
+
+    /// Plans the transaction for `EXEC`.
+    ///
+    /// If `watched` has a key, the plan has exactly one operation. The caller applies it only if the
+    /// key is unchanged, and otherwise replies with [`Reply::NullArray`].
+    ///
+    /// A transaction with several keys is accepted if it has only reads, unconditional `SET`s,
+    /// expiry commands and deletes, because that is no weaker than `MSET`. With `split_any`, it is
+    /// accepted whatever its commands are.
+    ///
+    /// # Errors
+    /// `EXECABORT` if a request was rejected while queueing. `CROSSSLOT` if the transaction has
+    /// several keys and is not accepted, or if it has several keys including the watched ones.
+    pub fn plan(self, watched: &[Bytes], split_any: bool) -> Result<Plan, Reply> {
+        if self.is_aborted {
+            return Err(ABORTED);
+        }
+        let may_split = split_any || self.commands.iter().all(is_safe_to_split);
+        let plan = Plan::transaction(self.commands, watched);
+        match plan.operations().len() {
+            2.. if !watched.is_empty() => Err(WATCH_OF_ANOTHER_KEY),
+            2.. if !may_split => Err(NOT_ATOMIC),
+            _ => Ok(plan),
+        }
+    }
+
+    fn abort(&mut self, reply: Reply) -> Reply {
+        self.is_aborted = true;
+        reply
+    }
+}
+
+fn is_safe_to_split(command: &Command) -> bool {
+    let spec = command.spec();
+    match spec.name() {
+        "set" => !string::is_conditional_set(&command.args()[2..]),
+        "setex" | "psetex" | "mset" | "getex" => true,
+        _ => !spec.is_write() || spec.family() == Family::Key,
+    }
+}

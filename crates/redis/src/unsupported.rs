@@ -1,0 +1,52 @@
+//! The commands that are left out on purpose.
+
+use crate::{Reply, error};
+
+/// A Redis feature that Quorate does not offer.
+pub(crate) struct Feature {
+    pub(crate) name: &'static str,
+    pub(crate) alternative: &'static str,
+    /// The names of its commands, separated by spaces.
+    pub(crate) commands: &'static str,
+}
+
+pub(crate) const FEATURES: [Feature; 5] = [
+    Feature {
+        name: "pub/sub",
+        alternative: "watch a key prefix with GET /watch over HTTP, or use a message broker",
+        commands: "subscribe unsubscribe psubscribe punsubscribe ssubscribe sunsubscribe publish \
+                   spublish pubsub",
+    },
+    Feature {
+        name: "blocking commands",
+        alternative: "poll with LPOP, RPOP, ZPOPMIN or ZPOPMAX, or use a job queue",
+        commands: "blpop brpop brpoplpush blmove blmpop bzpopmin bzpopmax bzmpop",
+    },
+    Feature {
+        name: "streams",
+        alternative: "use a list or a sorted set for a short log, or a message broker",
+        commands: "xack xadd xautoclaim xclaim xdel xgroup xinfo xlen xpending xrange xread \
+                   xreadgroup xrevrange xsetid xtrim",
+    },
+    Feature {
+        name: "functions",
+        alternative: "use EVAL or EVALSHA",
+        commands: "function fcall fcall_ro",
+    },
+    Feature {
+        name: "Redis Cluster, Sentinel or Redis replication",
+        alternative: "connect to any node as to a standalone server",
+        commands: "cluster asking readonly readwrite migrate sentinel failover replicaof slaveof \
+                   sync psync replconf",
+    },
+];
+
+/// The error for a command that is left out on purpose; `None` for any other name.
+pub(crate) fn reply(name: &[u8]) -> Option<Reply> {
+    FEATURES.iter().find_map(|Feature { name: feature, alternative, commands }| {
+        let command = commands.split(' ').find(|it| it.as_bytes().eq_ignore_ascii_case(name))?;
+        Some(error::formatted(format!(
+            "ERR unsupported command '{command}': Quorate does not support {feature}; {alternative}"
+        )))
+    })
+}

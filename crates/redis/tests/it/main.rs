@@ -1,0 +1,10 @@
+//! Tests that use only the public API.
+
+#![expect(clippy::unwrap_used, reason = "a test that fails panics")]
+
+mod codec;
+mod collections;
+mod frame;
+mod operations;
+mod plans;
+mod store;
