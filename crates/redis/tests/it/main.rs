@@ -4,6 +4,8 @@
 
 mod codec;
 mod collections;
+#[cfg(unix)]
+mod differential;
 mod frame;
 mod operations;
 mod plans;
