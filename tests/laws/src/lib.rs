@@ -11,6 +11,7 @@ mod http;
 mod message;
 mod pieces;
 mod record;
+mod redis_request;
 mod segment;
 mod stream;
 
@@ -21,6 +22,7 @@ pub use generate::generate_message;
 pub use http::{http_head, http_json, http_key, http_params};
 pub use message::{any_message, message, variant_name};
 pub use record::record;
+pub use redis_request::redis_request;
 pub use segment::{segment, small_log};
 pub use stream::{hello, stream};
 
@@ -40,6 +42,7 @@ pub const LAWS: &[(&str, Law)] = &[
     ("http_params", http_params),
     ("message", message),
     ("record", record),
+    ("redis_request", redis_request),
     ("segment", segment),
     ("stream", stream),
 ];
