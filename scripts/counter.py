@@ -26,7 +26,7 @@ from compare import Case, Cluster, drive
 from local_nodes import LocalCluster, local_cluster
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Sequence
 
 CONNECTIONS = Case.connections
 MIN_RATIO = 0.4
@@ -91,11 +91,11 @@ class Client:
 def run(
     ports: list[int],
     key: str,
-    steps: list[Callable[[Client], Response]],
+    steps: Sequence[Callable[[Client], Response]],
     seconds: float,
     halfway: Callable[[], None] = lambda: None,
 ) -> list[Response]:
-    """Repeat each step on a connection of its own, and return all responses. The connections are spread over the ports."""
+    """Repeat each step on its own connection, spread over the ports, and return all responses."""
     end = time.monotonic() + seconds
 
     def repeat(step: Callable[[Client], Response], port: int) -> list[Response]:
