@@ -131,8 +131,8 @@ impl Carts {
         let key = Self::key(random.below(self.mix.keys));
         let is_weak = random.chance(self.mix.weak);
         let mut command = match random.below(100) {
-            ..3 => return Command::List(list()),
-            ..40 => Command::Read(read(key)),
+            0..3 => return Command::List(list()),
+            3..40 => Command::Read(read(key)),
             _ => Command::Write(self.draw_write(key, random)),
         };
         let has_condition = matches!(&command, Command::Write(it) if it.condition.is_some());
