@@ -157,29 +157,26 @@ impl Coordinator {
         planted!(
             RepliedBeforeDurable,
             if is_changed {
-                self.reply_early(&evaluation, cx)
+                self.reply_with(evaluation.results.clone(), (&[], 0, 0), cx)
             }
         );
         planted!(
             ReadOnlyRoundUnsettled,
             if !is_changed {
-                self.reply_early(&evaluation, cx)
+                self.reply_with(evaluation.results.clone(), (&[], 0, 0), cx)
             }
         );
         round.add(evaluation);
 
         if let Some(deadline) = late_deadline {
+            // A later attempt must not fail these operations on the condition of the others.
+            round.condition = None;
             // The owners reported their records before these operations began. Only a successful write shows that the record
             // was still current afterward.
             swapping.swap.write_in_any_case();
             swapping.extend_deadline(deadline);
         }
         is_changed
-    }
-
-    /// Replies before the round is decided. Only planted bugs do this.
-    fn reply_early(&mut self, evaluation: &round::Evaluation, cx: &mut Context<'_>) {
-        self.reply_with(evaluation.results.clone(), (&[], 0, 0), cx);
     }
 
     /// Replies to the operations of a round, and starts the next round of its key.

@@ -171,6 +171,22 @@ fn a_round_without_changes_writes_the_record_back_for_an_operation_that_joined_l
 }
 
 #[test]
+fn the_condition_of_a_round_does_not_apply_to_an_operation_that_joined_late() {
+    let mut case = Case::preferred();
+    case.add(1);
+    case.promise(counter("text"));
+    case.start(2, "", WriteExtras { condition: Some(Condition::Present), ..add() }, TIMEOUT);
+    case.add(3);
+    case.promise(counter("text"));
+    case.surroundings.requests();
+
+    case.coordinator.relocate_swap(case.swap(), &mut case.surroundings.context());
+    let requests = case.surroundings.requests();
+    let has_no_condition = |it| matches!(it, &PeerRequest::Promise { condition: None, .. });
+    assert!(!requests.is_empty() && requests.iter().all(|(_, it)| has_no_condition(it)));
+}
+
+#[test]
 fn a_full_queue_rejects_operations() {
     let mut case = Case::preferred();
     let limits = case.surroundings.limits();
