@@ -186,8 +186,8 @@ faults! {
     Update, Client, "request for a key with updates";
     /// The chance that a client disconnects without waiting for the response.
     Cancel, Client, "client gone";
-    /// The chance that a client retries a write with the same value through another node, if the outcome of the write
-    /// is unknown.
+    /// The chance that a client retries a write through another node, if its outcome is unknown. The value is the same,
+    /// unless the write is atomic.
     Retry, Client, "same value written again";
 
     /// How often per minute a node's disk is replaced by an empty one. This happens only while all nodes count toward

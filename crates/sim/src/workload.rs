@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use quorate_node::{Command, ReadCommand, Reply, RequestOptions, WriteCommand};
+use quorate_node::{Command, Consistency, ReadCommand, Reply, RequestOptions, WriteCommand};
 use quorate_quorum::{Outcome, Quorum};
 use quorate_record::{Key, MediaType, Record};
 
@@ -268,7 +268,18 @@ impl Workload {
         let node = *self.random.pick(&untried);
         attempt.tried.insert(node);
         attempt.request.node = node;
-        attempt.request.call = Call::Put { id: self.values.again(attempt.number, name(node)) };
+        let id = match &mut attempt.request.command {
+            // Another node may coordinate an atomic write, so only its value can identify the attempt.
+            Command::Write(WriteCommand { key, value: Some(value), options, .. })
+                if options.consistency == Some(Consistency::Atomic) =>
+            {
+                let (id, other) = self.values.make(key, value.len());
+                *value = other;
+                id
+            }
+            _ => self.values.again(attempt.number, name(node)),
+        };
+        attempt.request.call = Call::Put { id };
         world.coverage().count(Fault::Retry.name());
         Some(attempt)
     }
