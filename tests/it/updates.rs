@@ -91,7 +91,6 @@ fn counters_and_leases_work_through_every_node() {
 
     let node = cluster.node("n1");
     for (method, query, parameter) in [
-        ("POST", "r=2", "add"),
         ("POST", "add=1&ttl_ms=none", "ttl_ms"),
         ("POST", "add=1&ttl_ms=0", "ttl_ms"),
         ("POST", "add=1&wait=owners", "wait"),

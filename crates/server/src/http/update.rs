@@ -1,6 +1,9 @@
 //! Atomic updates: `POST /kv/{key}?add=N`, `PATCH /kv/{key}?ttl_ms=N`, and the same as batch items.
 
-use hyper::{Method, StatusCode, header::HeaderMap};
+use hyper::{
+    Method, StatusCode,
+    header::{ALLOW, HeaderMap, HeaderValue},
+};
 use quorate_node::{Update, UpdateCommand, UpdateError};
 use quorate_record::Key;
 
@@ -9,7 +12,8 @@ use super::{conditions, params::KeyParams, problem::Problem, siblings::QUORATE_C
 /// Builds the command for a `POST` or a `PATCH`. `headers` has its conditions.
 ///
 /// # Errors
-/// `400` if a parameter is missing, or does not belong to the method.
+/// `400` if a parameter is missing, or does not belong to the method. `405` for a `POST` without
+/// `add`, which is usually meant to be a `PUT`.
 pub(super) fn command(
     method: &Method,
     key: Key,
@@ -28,7 +32,9 @@ pub(super) fn command(
     }
     let mut command = match (method, add) {
         (&Method::POST, None) => {
-            return Err(Problem::bad("add", "a POST needs add=N; use PUT to store a value"));
+            let detail = "a POST needs add=N; use PUT to store a value";
+            return Err(Problem::new(StatusCode::METHOD_NOT_ALLOWED, detail)
+                .header(ALLOW, HeaderValue::from_static("GET, HEAD, PUT, DELETE")));
         }
         (&Method::POST, Some(_)) if removes_expiry => {
             return Err(Problem::bad("ttl_ms", "an add cannot remove an expiry"));

@@ -343,6 +343,7 @@ async fn other_paths_and_methods_are_refused_by_name() {
     let server = start().await;
     server.call("GET /kv", "", "").await.assert_problem(404, &[]);
     for (line, allow) in [
+        ("POST /kv/cat", "GET, HEAD, PUT, DELETE"),
         ("OPTIONS /kv/cat", "GET, HEAD, PUT, DELETE, POST, PATCH"),
         ("PUT /health", "GET, HEAD"),
         ("PUT /", "GET, HEAD, OPTIONS"),
