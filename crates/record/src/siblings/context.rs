@@ -19,7 +19,12 @@ const FORMAT: u8 = 1;
 /// The text form is opaque base64url, or `none` for the [default](Self::default), which has seen
 /// nothing. It includes a checksum of its content and its key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct CausalContext {
+pub struct CausalContext(Box<Seen>);
+
+/// The content of a context. It is boxed because every write command has room for a context, and is
+/// moved many times.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Seen {
     history: History,
     checksum: [u8; 4],
 }
@@ -42,46 +47,48 @@ impl CausalContext {
         }
         let mut dots = history.latest.clone();
         dots.sort_by_cached_key(|dot| Reverse((has_value(dot), *dot)));
-        let mut context = Self { history: History::up_to(history.base), checksum: [0; 4] };
+        let mut context = Self::default();
+        context.0.history = History::up_to(history.base);
         let mut bytes = context.to_bytes();
         for dot in dots {
             put_version(&dot, &mut bytes);
             if bytes.len() > Self::MAX_TEXT_BYTES / 4 * 3 {
                 break;
             }
-            context.history.add(dot);
+            context.0.history.add(dot);
         }
-        Self { checksum: checksum(key, &context.history), ..context }
+        context.0.checksum = checksum(key, context.history());
+        context
     }
 
     /// Whether the context came from a read of `key` and is intact, or has seen nothing. A context
     /// of another key would replace values that the client has not seen.
     #[must_use]
     pub fn is_for(&self, key: &Key) -> bool {
-        *self == Self::default() || self.checksum == checksum(key, &self.history)
+        *self == Self::default() || self.0.checksum == checksum(key, self.history())
     }
 
     /// The greatest version that the context has seen.
     #[must_use]
     pub fn version(&self) -> Version {
-        self.history.greatest()
+        self.history().greatest()
     }
 
     pub(super) const fn history(&self) -> &History {
-        &self.history
+        &self.0.history
     }
 
     fn to_bytes(&self) -> Vec<u8> {
         let mut bytes = vec![FORMAT];
-        bytes.extend(self.checksum);
-        self.history.encode(&mut bytes);
+        bytes.extend(self.0.checksum);
+        self.history().encode(&mut bytes);
         bytes
     }
 
     fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let (&checksum, mut input) = bytes.strip_prefix(&[FORMAT])?.split_first_chunk()?;
         let history = History::decode(&mut input)?;
-        input.is_empty().then_some(Self { history, checksum })
+        input.is_empty().then(|| Self(Box::new(Seen { history, checksum })))
     }
 }
 
