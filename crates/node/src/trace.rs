@@ -1,16 +1,19 @@
 //! Trace ids, as defined by [W3C Trace Context](https://www.w3.org/TR/trace-context/).
 
-use std::fmt;
+use std::{fmt, num::NonZeroU128};
 
 /// Identifies all work for one user request, across all processes that take part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct TraceId(u128);
+pub struct TraceId(NonZeroU128);
 
 impl TraceId {
     /// The trace id with this number; `None` for zero, which is invalid.
     #[must_use]
     pub const fn new(number: u128) -> Option<Self> {
-        if number == 0 { None } else { Some(Self(number)) }
+        match NonZeroU128::new(number) {
+            Some(number) => Some(Self(number)),
+            None => None,
+        }
     }
 
     /// Parses a `traceparent` header; `None` if it is malformed. Additional fields of later versions are ignored.
@@ -33,7 +36,7 @@ impl TraceId {
     /// The id as a number.
     #[must_use]
     pub const fn number(self) -> u128 {
-        self.0
+        self.0.get()
     }
 }
 
