@@ -428,9 +428,10 @@ impl PeerRequest {
 
     /// Whether the records can be sent. A merge of large sibling sets may be too large.
     pub(crate) fn is_within_limit(&self) -> bool {
+        let fits = |record: &Record| !record.is_sibling_set() || record.is_within_limit();
         match self {
-            Self::Put { record, .. } | Self::WriteBack { record, .. } => record.is_within_limit(),
-            Self::Merge { records } => records.iter().all(|(_, record)| record.is_within_limit()),
+            Self::Put { record, .. } | Self::WriteBack { record, .. } => fits(record),
+            Self::Merge { records } => records.iter().all(|(_, record)| fits(record)),
             _ => true,
         }
     }
