@@ -49,6 +49,8 @@ fn no_command_panics_if_its_output_is_closed_or_on_a_full_disk() {
         &["get", "no-such-cat"],
         &["put", "dog", "woof", "--verbose"],
         &["delete", "dog", "--verbose"],
+        &["add", "visits", "--verbose"],
+        &["expire", "visits", "60s", "--verbose"],
         &["list"],
         &["status"],
         &["status", "--json"],

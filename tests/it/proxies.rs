@@ -201,6 +201,8 @@ fn a_proxy_forwards_every_client_route_and_no_other() {
             }
             let (query, body) = match (&*method, path) {
                 ("PUT", "/kv/{key}") => ("?timeout_ms=20000", "meow"),
+                ("POST", "/kv/{key}") => ("?add=1&timeout_ms=20000", ""),
+                ("PATCH", "/kv/{key}") => ("?ttl_ms=60000&timeout_ms=20000", ""),
                 (_, "/kv/{key}") => ("?timeout_ms=20000", ""),
                 (_, "/batch") => ("?timeout_ms=20000", batch),
                 (_, "/keys") => ("?prefix=c&limit=5", ""),
@@ -209,9 +211,11 @@ fn a_proxy_forwards_every_client_route_and_no_other() {
                 _ => panic!("add a request for {method} {path} here, and the path to the guide"),
             };
             let methods = if method == "GET" { vec!["GET", "HEAD"] } else { vec![&*method] };
+            // An update is not valid without its query.
+            let is_update = path == "/kv/{key}" && ["POST", "PATCH"].contains(&&*method);
             for method in methods {
-                for query in ["", query] {
-                    cluster.node("n1").put("cat", "meow").expect_status(204);
+                for query in ["", query].into_iter().skip(is_update.into()) {
+                    cluster.node("n1").put("cat", "9").expect_status(204);
                     let target = path.replace("{key}", "cat") + query;
                     let direct = cluster.node("n1").request(method, &target, body);
                     assert!(direct.status < 300, "{method} {target}: {}", direct.text());

@@ -84,7 +84,7 @@ fn an_import_that_failed_between_two_siblings_is_completed_by_the_next() {
     // Only --overwrite and --dry-run check the input in advance.
     fs::write(cluster.folder().join("large.jsonl"), &input).unwrap();
     let checked = run_in(cluster.folder(), &["import", "--overwrite", "large.jsonl"], &[]);
-    assert!(checked.code != Some(0) && checked.stderr.contains("4500 bytes"), "{checked:?}");
+    assert!(checked.code != Some(0) && checked.stderr.contains("entry for k"), "{checked:?}");
     cluster.node("n1").get("k").expect_status(404);
     let failed = try_import(&cluster, &[], &input);
     assert!(

@@ -98,7 +98,7 @@ fn two_nodes_whose_tables_are_full_of_different_open_promises_make_room() {
     // when the connections close.
     let tagged = |_, _, request: &_| matches!(request, PeerRequest::Promise { .. });
     world.holds_back = Some(HoldsBack { base: |_, _, _| false, tagged });
-    assert_eq!(create(&mut world, 0..2 * LIMIT), 0);
+    assert_eq!(create(&mut world, 0..3 * LIMIT), 0);
     assert_eq!(world.promise_counts(), [LIMIT, LIMIT, 0]);
     world.end(0, Loss::Process);
     world.holds_back = None;
