@@ -75,11 +75,7 @@ impl Faults {
             if members.iter().all(|other| *other == node || world.votes_in_latest_epoch(*other)) {
                 self.lost_disks += 1;
                 match self.backup.take_if(|(of, _)| *of == node) {
-                    Some((_, copy)) => {
-                        copy.set_fault(None);
-                        copy.set_capacity(None);
-                        world.restore_disk(node, copy);
-                    }
+                    Some((_, copy)) => world.restore_disk(node, copy),
                     None => world.lose_disk(node),
                 }
                 start(world, node);

@@ -220,6 +220,9 @@ impl World {
         self.remark(|| format!("{} is given an old copy of its disk", name(node)));
         let now_us = self.now_us();
         self.machines[node].undelivered.disk_lost(now_us);
+        // The faults of the disk that was copied do not belong to its files.
+        copy.set_fault(None);
+        copy.set_capacity(None);
         self.machines[node].replace_disk(copy);
         self.forget_epoch(node);
         if let Err(error) = self.renew_data_dir(node, 0) {
