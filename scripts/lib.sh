@@ -91,7 +91,7 @@ python_with() {
 
 # Fails unless a doctest of the workspace in the current directory includes the Markdown file $1.
 expect_doctest() {
-    grep -rqE "include_str!\(\"[./]*$(basename "$1")\"\)" "$(dirname "$1")/src" tests/src/lib.rs 2>/dev/null ||
+    grep -rqE "include_str!\(\"[./]*($1|$(basename "$1"))\"\)" "$(dirname "$1")/src" tests/src/lib.rs 2>/dev/null ||
         fail "$1 has Rust snippets that no doctest includes"
 }
 
