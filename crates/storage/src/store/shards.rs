@@ -402,7 +402,7 @@ impl Shards {
         submit: impl FnOnce(u64) -> Result<Ticket, LogError>,
     ) -> Result<(), LogError> {
         submit(shard_of(entry.token()) as u64)?;
-        let promise = Promise { entry, key: key.detached(), place: None, is_in_the_way: false };
+        let promise = Promise { entry, key: key.detached(), durable: None, is_in_the_way: false };
         self.take_in_promise(&mut part, promise);
         part.submitted(entry, Cause::Promised(id));
         Ok(())
@@ -458,7 +458,8 @@ impl Shards {
         let mut promises = Vec::new();
         for part in self.promising() {
             promises.extend(part.promises.iter().filter_map(|promise| {
-                Some((promise.key.clone(), promise.entry.version(&self.writers), promise.place?))
+                let (entry, place) = promise.durable?;
+                Some((promise.key.clone(), entry.version(&self.writers), place))
             }));
         }
         promises
@@ -481,9 +482,9 @@ impl Shards {
     /// Returns the token, key and version of each durable conditional-write promise in one shard.
     pub(crate) fn durable_promises_in(&self, number: usize) -> Vec<(u64, Key, Version)> {
         let part = self.part(number);
-        let durable = part.promises.iter().filter(|promise| promise.place.is_some());
+        let durable = part.promises.iter().filter_map(|it| Some((it.durable?.0, &it.key)));
         durable
-            .map(|it| (it.entry.token(), it.key.clone(), it.entry.version(&self.writers)))
+            .map(|(entry, key)| (entry.token(), key.clone(), entry.version(&self.writers)))
             .collect()
     }
 
@@ -536,7 +537,7 @@ impl Shards {
     /// Restores a conditional-write promise that recovery found.
     pub(crate) fn recover_promise(&self, entry: Entry, key: Key, place: LogAddress) {
         planted!(PromiseForgotten, return);
-        let promise = Promise { entry, key, place: Some(place), is_in_the_way: false };
+        let promise = Promise { entry, key, durable: Some((entry, place)), is_in_the_way: false };
         self.take_in_promise(&mut self.part(shard_of(entry.token())), promise);
     }
 
@@ -552,10 +553,11 @@ impl Shards {
     ) -> Result<bool, LogError> {
         let mut are_any = false;
         for mut part in self.promising() {
-            let is_there =
-                |promise: &&Promise| promise.place.is_some_and(|place| place.segment == segment);
-            let there: Vec<Promise> = part.promises.iter().filter(is_there).cloned().collect();
-            for Promise { entry, key, .. } in there {
+            let there = part.promises.iter().filter_map(|promise| {
+                let (entry, place) = promise.durable?;
+                (place.segment == segment).then(|| (entry, promise.key.clone()))
+            });
+            for (entry, key) in there.collect::<Vec<_>>() {
                 let tag = shard_of(entry.token()) as u64;
                 self.moves.submitted(submit(&key, &entry.version(&self.writers), tag)?);
                 part.submitted(entry, Cause::PromiseMoved);

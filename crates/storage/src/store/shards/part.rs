@@ -219,13 +219,13 @@ impl Part {
             }
             Cause::Promised(id) => {
                 if is_written {
-                    self.promises.written(&entry, place);
+                    self.promises.written(&entry, place, writers);
                 }
                 settled.complete(id, Applied::Stored);
             }
             Cause::PromiseMoved => {
                 if is_written {
-                    self.promises.written(&entry, place);
+                    self.promises.written(&entry, place, writers);
                 }
                 moves.settle(bytes, settled.error);
             }

@@ -17,8 +17,9 @@ pub(crate) struct Promise {
     /// The promised version and the key's position.
     pub(crate) entry: Entry,
     pub(crate) key: Key,
-    /// The log address of the promise, or `None` until it is durable.
-    pub(crate) place: Option<LogAddress>,
+    /// The key's newest durable promise, and its log address. It is older than `entry` while that is being written, or
+    /// if its write has failed. Snapshots and compaction must keep it until then, because it has been acknowledged.
+    pub(crate) durable: Option<(Entry, LogAddress)>,
     /// Whether the promise has blocked a record that another replica has stored.
     pub(crate) is_in_the_way: bool,
 }
@@ -58,18 +59,19 @@ impl Promises {
     /// Stores a promise, unless the key has a newer one.
     pub(crate) fn take_in(&mut self, promise: Promise, writers: &Writers) {
         let position = promise.entry.position();
-        let is_less = |known: &Promise| promise.entry.is_older(&known.entry, writers);
-        if !self.0.get(&position).is_some_and(is_less) {
-            self.0.insert(position, promise);
+        let known = self.0.get(&position);
+        if known.is_none_or(|known| !promise.entry.is_older(&known.entry, writers)) {
+            let durable = promise.durable.or(known.and_then(|known| known.durable));
+            self.0.insert(position, Promise { durable, ..promise });
         }
     }
 
-    /// Records the log address of a promise that has become durable, unless a newer promise has replaced it.
-    pub(crate) fn written(&mut self, entry: &Entry, place: LogAddress) {
+    /// Records the log address of a promise that has become durable, unless a newer one is durable already.
+    pub(crate) fn written(&mut self, entry: &Entry, place: LogAddress, writers: &Writers) {
         if let Some(promise) = self.0.get_mut(&entry.position())
-            && promise.entry == *entry
+            && promise.durable.is_none_or(|(durable, _)| !entry.is_older(&durable, writers))
         {
-            promise.place = Some(place);
+            promise.durable = Some((*entry, place));
         }
     }
 

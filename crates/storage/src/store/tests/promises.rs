@@ -83,6 +83,30 @@ fn a_promise_survives_restarts_snapshots_and_compaction() {
 }
 
 #[test]
+fn a_promise_is_kept_if_the_next_one_of_its_key_cannot_be_written() {
+    let (fs, store) = promising();
+    assert_eq!(promise(&store, 1, 1_000_000), Some(Applied::Stored));
+    store.promise(0, &key(1), &version(2_000_000), Timestamp::ZERO).unwrap();
+    let listed = store.list_promises(None, 10);
+    assert_eq!(listed.iter().map(|it| it.2).collect::<Vec<_>>(), [version(1_000_000)]);
+
+    let at = fs.operations();
+    fs.set_fault(Some(Fault { at, kind: FaultKind::NoSpace, sticky: true, seed: 0 }));
+    turn(&store);
+    assert_eq!(completions(&store).pop().unwrap().1, None);
+    fs.set_fault(None);
+    for timestamp in 1..200 {
+        put(&store, 2 + timestamp % 3, timestamp);
+    }
+    compact(&store);
+    store.snapshot().unwrap();
+    drop(store);
+    let store = open(&fs).0;
+    store.expect_promises();
+    assert_eq!(write(&store, 1, 8), below(1_000_000));
+}
+
+#[test]
 fn a_promise_is_forgotten_when_it_is_kept_and_below_the_floor_or_below_the_horizon() {
     let (_, store) = promising();
     for number in [1, 2, 3] {
