@@ -253,6 +253,13 @@ impl Coordinator {
             PeerResponse::Put(PutOutcome::Below(at)) => {
                 SwapEvent::Below { from, round, by: Version::buried(at) }
             }
+            // A damaged record cannot be merged with a sibling set. Its repair fetches what the other owners have stored, and
+            // another attempt would only block that with a greater promise.
+            PeerResponse::Put(PutOutcome::Refused(Refusal::Damaged))
+                if self.swaps.get(&id).is_some_and(|it| it.round().is_none()) =>
+            {
+                SwapEvent::Stored { from, round, votes: false }
+            }
             PeerResponse::Put(PutOutcome::Refused(why)) | PeerResponse::Refused(why) => {
                 self.note_swap_refusal(id, why);
                 // A duplicate of the message may still be accepted.
