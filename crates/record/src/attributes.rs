@@ -66,14 +66,9 @@ impl Attributes {
             (self.media_type.is_some(), flag::MEDIA_TYPE),
         ];
         out.push(flags.iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| flag).sum());
-        let mut put = |version: &Version| {
-            let length_at = out.len();
-            out.push(0);
-            codec::encode_version(version, out);
-            out[length_at] = u8::try_from(out.len() - length_at - 1).expect("node ids are short");
-        };
-        self.name.iter().for_each(&mut put);
-        over.iter().for_each(put);
+        for version in self.name.iter().chain(over) {
+            codec::encode_version_with_length(version, out);
+        }
         if !over.is_empty() {
             out.push(0); // a zero length terminates the list
         }

@@ -100,6 +100,14 @@ pub fn encode_version(version: &Version, out: &mut Vec<u8>) {
     encode(&VersionForm::of(version), out);
 }
 
+/// Appends a version like [`encode_version`], preceded by its length as one byte.
+pub fn encode_version_with_length(version: &Version, out: &mut Vec<u8>) {
+    let length_at = out.len();
+    out.push(0);
+    encode_version(version, out);
+    out[length_at] = u8::try_from(out.len() - length_at - 1).expect("node ids are short");
+}
+
 /// Decodes a version.
 ///
 /// # Errors

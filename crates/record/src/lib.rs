@@ -56,7 +56,7 @@ pub use attributes::{Attributes, MAX_ATTRIBUTE_BYTES, MAX_REPLACED, max_value_by
 pub use clock::{ClockError, HybridClock};
 pub use codec::{
     DecodeError, MAX_ENCODED_BYTES, decode_hint, decode_record, decode_record_view, decode_version,
-    encode_hint, encode_record, encode_version,
+    encode_hint, encode_record, encode_version, encode_version_with_length,
 };
 pub use digest::Digest;
 pub use head::{MAX_HEAD_BYTES, RecordHead, decode_record_head};

@@ -18,7 +18,8 @@ use quorate_node::{
     PeerRequest, PeerResponse, PutOutcome, Refusal, Usage, WireFormat,
 };
 use quorate_record::{
-    Key, Record, Timestamp, Version, decode_version, encode_version, max_value_bytes,
+    Key, Record, Timestamp, Version, decode_version, encode_version_with_length as put_version,
+    max_value_bytes,
 };
 
 use crate::{
@@ -261,13 +262,6 @@ fn put_option<T>(option: Option<&T>, out: &mut Vec<u8>, put: impl FnOnce(&T, &mu
 fn put_key(key: &Key, out: &mut Vec<u8>) {
     out.extend(u16::try_from(key.as_bytes().len()).expect("keys are short").to_le_bytes());
     out.extend_from_slice(key.as_bytes());
-}
-
-fn put_version(version: &Version, out: &mut Vec<u8>) {
-    let length_at = out.len();
-    out.push(0);
-    encode_version(version, out);
-    out[length_at] = u8::try_from(out.len() - length_at - 1).expect("node ids are short");
 }
 
 /// Appends one entry of a key listing. A tag after the version distinguishes a deleted key (0), a

@@ -5,9 +5,9 @@
 
 use super::{
     SiblingSet,
-    history::{History, put_version, take_version},
+    history::{History, take_version},
 };
-use crate::{Attributes, Record, Version, attributes::TIME_BITS};
+use crate::{Attributes, Record, Version, attributes::TIME_BITS, encode_version_with_length};
 
 /// The flags in [`Record::expires_ms`] of a set with values. The top bit announces attributes.
 const SET: u64 = 0xc000 << 48;
@@ -32,7 +32,7 @@ pub(super) fn encode(set: &SiblingSet) -> Record {
         .encode(&mut bytes);
     history.encode(&mut bytes);
     for Record { version, expires_ms, value } in values {
-        put_version(version, &mut bytes);
+        encode_version_with_length(version, &mut bytes);
         bytes.push(u8::from(expires_ms.is_some()));
         bytes.extend(expires_ms.iter().flat_map(|bits| bits.to_le_bytes()));
         let value = value.as_deref().unwrap_or_default();

@@ -5,8 +5,8 @@ use std::{cmp::Reverse, fmt, str::FromStr};
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use twox_hash::XxHash3_64;
 
-use super::history::{History, put_version};
-use crate::{Key, Version};
+use super::history::History;
+use crate::{Key, Version, encode_version_with_length};
 
 /// The text form of the context that has seen nothing.
 const NONE: &str = "none";
@@ -51,7 +51,7 @@ impl CausalContext {
         context.0.history = History::up_to(history.base);
         let mut bytes = context.to_bytes();
         for dot in dots {
-            put_version(&dot, &mut bytes);
+            encode_version_with_length(&dot, &mut bytes);
             if bytes.len() > Self::MAX_TEXT_BYTES / 4 * 3 {
                 break;
             }

@@ -2,7 +2,7 @@
 
 use quorate_planted::planted;
 
-use crate::{Timestamp, Version, decode_version, encode_version};
+use crate::{Timestamp, Version, decode_version, encode_version_with_length};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct History {
@@ -59,8 +59,8 @@ impl History {
 
     /// Appends the base, the latest dots and a terminating zero.
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
-        put_version(&self.base, out);
-        self.latest.iter().for_each(|dot| put_version(dot, out));
+        encode_version_with_length(&self.base, out);
+        self.latest.iter().for_each(|dot| encode_version_with_length(dot, out));
         out.push(0);
     }
 
@@ -80,15 +80,7 @@ impl History {
     }
 }
 
-/// Appends a version, after its length.
-pub(super) fn put_version(version: &Version, out: &mut Vec<u8>) {
-    let length_at = out.len();
-    out.push(0);
-    encode_version(version, out);
-    out[length_at] = u8::try_from(out.len() - length_at - 1).expect("node ids are short");
-}
-
-/// Decodes the output of [`put_version`], and removes it from the front of `input`.
+/// Decodes the output of [`encode_version_with_length`], and removes it from the front of `input`.
 pub(super) fn take_version(input: &mut &[u8]) -> Option<Version> {
     let len = *input.split_off_first()?;
     decode_version(input.split_off(..usize::from(len))?).ok()

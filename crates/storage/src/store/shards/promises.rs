@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 
-use quorate_record::{Key, Timestamp, Version, decode_version, encode_version};
+use quorate_record::{Key, Timestamp, Version, decode_version, encode_version_with_length};
 
 use crate::index::{BuildPositionHasher, Entry, Position, Writers};
 use crate::queue::LogAddress;
@@ -92,10 +92,7 @@ impl Promises {
 
 /// Appends the payload of a promise frame to `out`.
 pub(crate) fn encode_promise(key: &[u8], version: &Version, out: &mut Vec<u8>) {
-    let length_at = out.len();
-    out.push(0);
-    encode_version(version, out);
-    out[length_at] = u8::try_from(out.len() - length_at - 1).expect("node ids are short");
+    encode_version_with_length(version, out);
     out.extend_from_slice(key);
 }
 
