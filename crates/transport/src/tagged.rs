@@ -18,8 +18,8 @@ use quorate_node::{
     PeerRequest, PeerResponse, PutOutcome, Refusal, Usage, WireFormat,
 };
 use quorate_record::{
-    Key, Record, Timestamp, Version, decode_version, encode_version_with_length as put_version,
-    max_value_bytes,
+    Key, MAX_VALUE_BYTES, Record, Timestamp, Version, decode_version,
+    encode_version_with_length as put_version, max_value_bytes,
 };
 
 use crate::{
@@ -252,7 +252,11 @@ fn encode_response(body: &PeerResponse, out: &mut Vec<u8>) {
     }
 }
 
-fn put_option<T>(option: Option<&T>, out: &mut Vec<u8>, put: impl FnOnce(&T, &mut Vec<u8>)) {
+fn put_option<T: ?Sized>(
+    option: Option<&T>,
+    out: &mut Vec<u8>,
+    put: impl FnOnce(&T, &mut Vec<u8>),
+) {
     out.push(u8::from(option.is_some()));
     if let Some(value) = option {
         put(value, out);
@@ -285,10 +289,13 @@ fn put_listed(listed: &KeyListEntry, out: &mut Vec<u8>) {
 fn put_record(record: &Record, out: &mut Vec<u8>) {
     put_version(&record.version, out);
     put_option(record.expires_ms.as_ref(), out, |at, out| out.extend(at.to_le_bytes()));
-    put_option(record.value.as_ref(), out, |value, out| {
-        out.extend(u32::try_from(value.len()).expect("values are below 4 GiB").to_le_bytes());
-        out.extend_from_slice(value);
-    });
+    put_option(record.value.as_deref(), out, put_sized);
+}
+
+/// Appends bytes, preceded by their length as a `u32`.
+fn put_sized(bytes: &[u8], out: &mut Vec<u8>) {
+    out.extend(u32::try_from(bytes.len()).expect("values are below 4 GiB").to_le_bytes());
+    out.extend_from_slice(bytes);
 }
 
 fn put_condition(condition: Option<&Condition<Version>>, out: &mut Vec<u8>) {
@@ -512,6 +519,12 @@ fn read_record(input: &mut Cursor<'_>) -> Option<Record> {
     let value = input.option(|input| input.sized().map(|value| input.share(value.rest)))?;
     let bytes = value.as_ref().map_or(0, Bytes::len);
     (bytes <= max_value_bytes(expires_ms)).then_some(Record { version, expires_ms, value })
+}
+
+/// Reads a value, which shares memory with the frame.
+fn read_value(input: &mut Cursor<'_>) -> Option<Bytes> {
+    let value = input.sized().map(|value| input.share(value.rest))?;
+    (value.len() <= MAX_VALUE_BYTES).then_some(value)
 }
 
 fn read_condition(input: &mut Cursor<'_>) -> Option<Option<Condition<Version>>> {

@@ -2,17 +2,16 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use quorate_node::{
     Forward, KeyAction, KeyOperation, OperationOutcome, OperationResult, RequestFailure, Update,
     UpdateError,
 };
 use quorate_quorum::{Outcome, PutError};
-use quorate_record::{MAX_VALUE_BYTES, MediaType, NodeId};
+use quorate_record::{MediaType, NodeId};
 
 use super::{
-    put_condition, put_key, put_option, put_record, put_version, read_condition, read_key,
-    read_record, read_refusal, read_version,
+    put_condition, put_key, put_option, put_record, put_sized, put_version, read_condition,
+    read_key, read_record, read_refusal, read_value, read_version,
 };
 use crate::{codec::refusal_code, cursor::Cursor};
 
@@ -39,7 +38,7 @@ pub(super) fn put_forward(forward: &Forward, out: &mut Vec<u8>) {
         KeyAction::Put { value, media_type } => {
             out.push(1);
             put_option(media_type.as_ref(), out, |it, out| put_text(it.as_str(), out));
-            put_value(value, out);
+            put_sized(value, out);
         }
         KeyAction::Delete => out.push(2),
         KeyAction::Update(Update::Add(by)) => {
@@ -125,7 +124,7 @@ fn put_result(result: &OperationResult, out: &mut Vec<u8>) {
             out.push(1);
             put_version(version, out);
             put_expiry(*expires_ms, out);
-            put_option(value.as_ref(), out, put_value);
+            put_option(value.as_deref(), out, put_sized);
         }
         OperationResult::ConditionFailed { current } => {
             out.push(2);
@@ -161,17 +160,6 @@ fn put_expiry(expires_ms: Option<u64>, out: &mut Vec<u8>) {
 
 fn read_expiry(input: &mut Cursor<'_>) -> Option<Option<u64>> {
     input.option(|input| input.u64().filter(|ms| *ms <= MAX_EXPIRY_MS))
-}
-
-fn put_value(value: &Bytes, out: &mut Vec<u8>) {
-    out.extend(u32::try_from(value.len()).expect("values are below 4 GiB").to_le_bytes());
-    out.extend_from_slice(value);
-}
-
-/// Reads a value, which shares memory with the frame.
-fn read_value(input: &mut Cursor<'_>) -> Option<Bytes> {
-    let value = input.sized().map(|value| input.share(value.rest))?;
-    (value.len() <= MAX_VALUE_BYTES).then_some(value)
 }
 
 fn put_text(text: &str, out: &mut Vec<u8>) {

@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use quorate_node::{SiblingOverflow, SiblingWrite};
-use quorate_record::{MAX_VALUE_BYTES, MediaType};
+use quorate_record::MediaType;
 
-use super::{put_key, put_option, read_key};
+use super::{put_key, put_option, put_sized, read_key, read_value};
 use crate::cursor::Cursor;
 
 pub(super) fn put_write(write: &SiblingWrite, out: &mut Vec<u8>) {
     put_key(&write.key, out);
     put_sized(write.context.to_string().as_bytes(), out);
-    put_option(write.value.as_ref(), out, |value, out| put_sized(value, out));
+    put_option(write.value.as_deref(), out, put_sized);
     put_option(write.media_type.as_ref(), out, |it, out| put_sized(it.as_str().as_bytes(), out));
     out.extend(u32::try_from(write.timeout.as_millis()).unwrap_or(u32::MAX).to_le_bytes());
 }
@@ -19,10 +19,7 @@ pub(super) fn put_write(write: &SiblingWrite, out: &mut Vec<u8>) {
 pub(super) fn read_write(input: &mut Cursor<'_>) -> Option<SiblingWrite> {
     let key = read_key(input)?;
     let context = str::from_utf8(input.sized()?.rest).ok()?.parse().ok()?;
-    let value = input.option(|input| {
-        let value = input.sized()?.rest;
-        (value.len() <= MAX_VALUE_BYTES).then(|| input.share(value))
-    })?;
+    let value = input.option(read_value)?;
     let media_type =
         input.option(|input| MediaType::new(str::from_utf8(input.sized()?.rest).ok()?))?;
     let timeout = Duration::from_millis(u32::from_le_bytes(input.array()?).into());
@@ -39,9 +36,4 @@ pub(super) fn put_overflow(overflow: &SiblingOverflow, out: &mut Vec<u8>) {
 
 pub(super) fn read_overflow(input: &mut Cursor<'_>) -> Option<SiblingOverflow> {
     Some(SiblingOverflow::new(input.length()?, input.length()?, input.length()?))
-}
-
-fn put_sized(bytes: &[u8], out: &mut Vec<u8>) {
-    out.extend(u32::try_from(bytes.len()).expect("values are below 4 GiB").to_le_bytes());
-    out.extend_from_slice(bytes);
 }

@@ -1,3 +1,4 @@
+use bytes::Bytes;
 use quorate_node::{Condition, PeerMessage, PeerRequest, PeerResponse, Refusal, WireFormat};
 use quorate_record::{Key, Record, Version};
 
