@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_quorum::{Condition, PutError};
-use quorate_record::{Attributes, Key, MediaType, NodeId, Record, SiblingSet, Version};
+use quorate_record::{
+    Attributes, Key, MediaType, NodeId, Record, SiblingSet, Version, parse_integer,
+};
 
 use crate::{RequestFailure, Update, UpdateError, peer::value_bytes};
 
@@ -191,7 +193,7 @@ impl KeyOperation {
             (_, Current::Siblings { .. }) => Err(UpdateError::Siblings),
             (Update::Add(by), Current::Absent) => Ok(counter(*by, self.expires_ms, None)),
             (Update::Add(by), Current::Value { value, expires_ms, media_type, .. }) => {
-                let number = integer(&value).ok_or(UpdateError::NotAnInteger)?;
+                let number = parse_integer(&value).ok_or(UpdateError::NotAnInteger)?;
                 let sum = number.checked_add(*by).ok_or(UpdateError::Overflow)?;
                 Ok(counter(sum, expires_ms, media_type))
             }
@@ -273,15 +275,6 @@ fn live(
     let mut attributes = Attributes::default();
     attributes.media_type = media_type;
     Record { version, expires_ms, value: Some(value) }.with_attributes(&attributes)
-}
-
-/// Parses a counter. Only the form that an add writes is accepted, so that an add never discards part of a value, such as the
-/// leading zeros of an id.
-fn integer(value: &[u8]) -> Option<i64> {
-    let digits = value.strip_prefix(b"-").unwrap_or(value);
-    let is_canonical = value == b"0" || matches!(digits.first(), Some(b'1'..=b'9'));
-    let is_short = digits.len() <= i64::MAX.ilog10() as usize + 1;
-    (is_canonical && is_short).then(|| str::from_utf8(value).ok()?.parse().ok())?
 }
 
 #[cfg(test)]

@@ -43,6 +43,7 @@ mod codec;
 mod digest;
 mod head;
 mod hint;
+mod integer;
 mod key;
 mod media_type;
 mod node_id;
@@ -61,6 +62,7 @@ pub use codec::{
 pub use digest::Digest;
 pub use head::{MAX_HEAD_BYTES, RecordHead, decode_record_head};
 pub use hint::{Hint, HintKind, HintPlace, HintSummary, HintsFound, HintsHeld};
+pub use integer::parse_integer;
 pub use key::{Key, KeyError, MAX_KEY_BYTES};
 pub use media_type::{MAX_MEDIA_TYPE_BYTES, MediaType};
 pub use node_id::{MAX_NODE_ID_BYTES, NodeId, NodeIdError};

@@ -2,14 +2,9 @@
 
 use std::ops::Range;
 
-use crate::{Reply, error};
+pub(crate) use quorate_record::parse_integer as parse;
 
-/// Parses the shortest decimal form of a signed 64-bit integer: no `+`, spaces or leading zeros.
-pub(crate) fn parse(text: &[u8]) -> Option<i64> {
-    let digits = text.strip_prefix(b"-").unwrap_or(text);
-    let is_canonical = text == b"0" || matches!(digits.first(), Some(b'1'..=b'9'));
-    (is_canonical && text.len() <= 20).then(|| str::from_utf8(text).ok()?.parse().ok())?
-}
+use crate::{Reply, error};
 
 pub(crate) fn argument(text: &[u8]) -> Result<i64, Reply> {
     parse(text).ok_or(error::NOT_AN_INTEGER)
