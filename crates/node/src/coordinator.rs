@@ -22,7 +22,7 @@ use std::{
 
 use quorate_planted::{buggify, planted};
 use quorate_quorum::{GetEvent, Owners, PutEvent, Quorum, SwapEvent};
-use quorate_record::{Hint, Key, NodeId};
+use quorate_record::{Hint, Key, MAX_EXPIRY_MS, NodeId};
 use quorate_ring::Ring;
 
 use self::{
@@ -50,9 +50,6 @@ use crate::{
     request::KeyRequest,
     routing::{Timer, Waiter},
 };
-
-/// Records have 48 bits for the expiry.
-const MAX_EXPIRY_MS: u64 = (1 << 48) - 1;
 
 /// The client requests that this node coordinates.
 #[derive(Debug, Default)]

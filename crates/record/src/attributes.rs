@@ -19,6 +19,10 @@ const HAS_ATTRIBUTES: u64 = 1 << 63;
 /// of 0 means that the value never expires.
 pub(crate) const TIME_BITS: u64 = (1 << 48) - 1;
 
+/// The latest expiry time that a record can hold, in milliseconds since the Unix epoch. It is in the
+/// year 10889.
+pub const MAX_EXPIRY_MS: u64 = TIME_BITS;
+
 /// The maximum encoded size of a value's [`Attributes`], in bytes.
 pub const MAX_ATTRIBUTE_BYTES: usize = 720;
 

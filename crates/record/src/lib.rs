@@ -53,7 +53,9 @@ mod sketch;
 mod version;
 mod view;
 
-pub use attributes::{Attributes, MAX_ATTRIBUTE_BYTES, MAX_REPLACED, max_value_bytes};
+pub use attributes::{
+    Attributes, MAX_ATTRIBUTE_BYTES, MAX_EXPIRY_MS, MAX_REPLACED, max_value_bytes,
+};
 pub use clock::{ClockError, HybridClock};
 pub use codec::{
     DecodeError, MAX_ENCODED_BYTES, decode_hint, decode_record, decode_record_view, decode_version,

@@ -10,11 +10,9 @@ pub(crate) mod string;
 pub(crate) mod zset;
 
 use bytes::Bytes;
+use quorate_record::MAX_EXPIRY_MS;
 
 use crate::{Change, Command, Reply, Value, ValueType, collection::Collection, error};
-
-/// The latest expiry time that a record can hold, which is in the year 10889.
-const MAX_EXPIRY_MS: u64 = (1 << 48) - 1;
 
 /// Executes a command, given its arguments after the key. Their number matches the arity in the
 /// table. A handler that returns an error has not changed the state.

@@ -7,16 +7,13 @@ use quorate_node::{
     UpdateError,
 };
 use quorate_quorum::{Outcome, PutError};
-use quorate_record::{MediaType, NodeId};
+use quorate_record::{MAX_EXPIRY_MS, MediaType, NodeId};
 
 use super::{
     put_condition, put_key, put_option, put_record, put_sized, put_version, read_condition,
     read_key, read_record, read_refusal, read_value, read_version,
 };
 use crate::{codec::refusal_code, cursor::Cursor};
-
-/// Records have 48 bits for the expiry.
-const MAX_EXPIRY_MS: u64 = (1 << 48) - 1;
 
 /// The errors of updates. The index is the code.
 const UPDATE_ERRORS: [UpdateError; 4] = [
