@@ -46,6 +46,16 @@ impl PutError {
             | Self::ClockTooFar { outcome, .. } => *outcome,
         }
     }
+
+    /// Returns this error with another outcome, for a caller that knows more about the write.
+    #[must_use]
+    pub const fn with_outcome(mut self, new: Outcome) -> Self {
+        let (Self::TimedOut { outcome, .. }
+        | Self::TooFewReplicas { outcome, .. }
+        | Self::ClockTooFar { outcome, .. }) = &mut self;
+        *outcome = new;
+        self
+    }
 }
 
 /// Whether a failed write may still take effect.

@@ -1,6 +1,6 @@
 //! A round: the operations of one key that share a run of CASPaxos.
 
-use quorate_quorum::{Condition, Outcome, PutError, SwapError};
+use quorate_quorum::{Condition, Outcome, SwapError};
 use quorate_record::{Record, Timestamp, Version};
 
 use super::expiry::{first_expiry_ms, without_expired};
@@ -73,10 +73,7 @@ impl Round {
         let named = self.evaluations.iter().find(|it| Some(it.version) == failed.name);
         let mut error = failed.error;
         if !self.has_written(id) {
-            let (PutError::TimedOut { outcome, .. }
-            | PutError::TooFewReplicas { outcome, .. }
-            | PutError::ClockTooFar { outcome, .. }) = &mut error;
-            *outcome = Outcome::Rejected;
+            error = error.with_outcome(Outcome::Rejected);
         }
         SwapError { error, name: named.and_then(|it| it.written_by(id)) }
     }

@@ -476,10 +476,7 @@ impl Write {
     fn failed(&self, mut error: PutError) -> Reply {
         if self.record.is_sibling_set() {
             // The issuer has stored it.
-            let (PutError::TimedOut { outcome, .. }
-            | PutError::TooFewReplicas { outcome, .. }
-            | PutError::ClockTooFar { outcome, .. }) = &mut error;
-            *outcome = Outcome::Indeterminate;
+            error = error.with_outcome(Outcome::Indeterminate);
         }
         let is_contended =
             matches!(error, PutError::TooFewReplicas { .. }) && self.put.is_contended();

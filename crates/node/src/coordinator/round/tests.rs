@@ -3,6 +3,7 @@ use crate::{
     KeyAction, Update,
     testing::{START_MS, Surroundings, version},
 };
+use quorate_quorum::PutError;
 
 fn add(expires_ms: Option<u64>) -> KeyOperation {
     KeyOperation { expires_ms, ..KeyOperation::new(KeyAction::Update(Update::Add(1))) }
