@@ -7,9 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_quorum::{Condition, PutError};
-use quorate_record::{
-    Attributes, Key, MediaType, NodeId, Record, SiblingSet, Version, parse_integer,
-};
+use quorate_record::{Attributes, Key, MediaType, NodeId, Record, Version, parse_integer};
 
 use crate::{RequestFailure, Update, UpdateError, peer::value_bytes};
 
@@ -238,8 +236,7 @@ impl OperationOutcome {
 
 impl Current {
     fn of(record: Option<&Record>) -> Self {
-        let has_siblings =
-            record.is_some_and(|it| it.is_sibling_set() && SiblingSet::from(it).len() > 1);
+        let has_siblings = record.is_some_and(|it| it.sibling_count() > 1);
         match record.cloned().map(Record::into_written) {
             Some((newest, _)) if has_siblings => Self::Siblings { newest: newest.version },
             Some((Record { version, expires_ms, value: Some(value) }, media_type)) => {

@@ -7,7 +7,7 @@ pub(crate) mod adoption;
 mod upkeep;
 
 use quorate_quorum::{Condition, ReplicaRecord};
-use quorate_record::{Key, Record, SiblingSet, Timestamp, Version};
+use quorate_record::{Key, Record, Timestamp, Version};
 
 pub(crate) use self::upkeep::Upkeep;
 pub use self::upkeep::{OpenPromise, PromiseTable};
@@ -35,7 +35,7 @@ pub(crate) struct PromiseRequest {
 pub(crate) fn found(record: Record) -> ReplicaRecord<Version, Record> {
     let attributes = record.attributes();
     let mut name = (!record.is_tombstone()).then(|| attributes.name.unwrap_or(record.version));
-    if record.is_sibling_set() && SiblingSet::from(&record).len() > 1 {
+    if record.sibling_count() > 1 {
         // The key is present, but no client has this name, so `If-Match` never matches.
         name = Some(Version::buried(record.version.timestamp));
     }

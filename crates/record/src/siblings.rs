@@ -242,6 +242,12 @@ impl Record {
         codec::is_set(self.version, self.expires_ms) && self.value.is_some()
     }
 
+    /// The number of values if the record has more than one, and otherwise 0.
+    #[must_use]
+    pub fn sibling_count(&self) -> usize {
+        codec::decode(self).map(|set| set.len()).filter(|count| *count > 1).unwrap_or(0)
+    }
+
     /// Whether merging `other` into this record would change nothing.
     #[must_use]
     pub fn includes(&self, other: &Self) -> bool {

@@ -277,10 +277,7 @@ impl ReadReply {
     /// `media_type` from them. Of a sibling set, it keeps the newest value.
     pub fn decode_attributes(&mut self) {
         if let Some(stored) = self.receipt.found.take_if(|record| record.expires_ms.is_some()) {
-            if stored.is_sibling_set() {
-                let values = SiblingSet::from(&stored).len();
-                self.sibling_count = if values > 1 { values } else { 0 };
-            }
+            self.sibling_count = stored.sibling_count();
             let (written, media_type) = stored.into_written();
             self.receipt.found = Some(written);
             self.media_type = media_type.or(self.media_type.take());

@@ -65,7 +65,7 @@ impl CausalContext {
     /// of another key would replace values that the client has not seen.
     #[must_use]
     pub fn is_for(&self, key: &Key) -> bool {
-        *self == Self::default() || self.0.checksum == checksum(key, self.history())
+        *self.0 == Seen::default() || self.0.checksum == checksum(key, self.history())
     }
 
     /// The greatest version that the context has seen.
@@ -102,7 +102,7 @@ fn checksum(key: &Key, history: &History) -> [u8; 4] {
 
 impl fmt::Display for CausalContext {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if *self == Self::default() {
+        if *self.0 == Seen::default() {
             return f.write_str(NONE);
         }
         f.write_str(&URL_SAFE_NO_PAD.encode(self.to_bytes()))
