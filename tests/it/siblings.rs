@@ -11,7 +11,10 @@ use quorate_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::{import::quorate, upgrade::set_program};
+use crate::{
+    import::quorate,
+    upgrade::{set_program, start_release},
+};
 
 /// Starts a cluster, and waits until all its nodes accept contexts.
 pub(crate) fn start(builder: Builder) -> Cluster {
@@ -246,11 +249,7 @@ fn contexts_are_rejected_until_the_upgrade_is_finished() {
     let Ok(earlier) = env::var("QUORATE_EARLIER_BIN") else {
         return skip("QUORATE_EARLIER_BIN is not set; see scripts/upgrade");
     };
-    let mut cluster = Cluster::of(3).lay_out();
-    for id in ["n1", "n2", "n3"] {
-        set_program(&mut cluster, id, Some(&earlier));
-    }
-    cluster.start_all();
+    let mut cluster = start_release(&earlier);
     cluster.node("n1").put("k", "old").expect_status(204);
     for id in ["n1", "n2", "n3"] {
         // The earlier release ignores the header, so clients also send the parameter.

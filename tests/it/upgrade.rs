@@ -66,16 +66,22 @@ pub(crate) fn set_program(cluster: &mut Cluster, id: &str, path: Option<&str>) {
     cluster.launch_by(id, path.map(launcher).unwrap_or_default());
 }
 
+/// Starts three nodes with the binary at `path`.
+pub(crate) fn start_release(path: &str) -> Cluster {
+    let mut cluster = Cluster::of(3).lay_out();
+    for id in ["n1", "n2", "n3"] {
+        set_program(&mut cluster, id, Some(path));
+    }
+    cluster.start_all();
+    cluster
+}
+
 #[test]
 fn no_request_fails_during_a_rolling_upgrade_and_downgrade() {
     let Ok(earlier) = env::var("QUORATE_EARLIER_BIN") else {
         return skip("QUORATE_EARLIER_BIN is not set; see scripts/upgrade");
     };
-    let mut cluster = Cluster::of(3).lay_out();
-    for id in ["n1", "n2", "n3"] {
-        set_program(&mut cluster, id, Some(&earlier));
-    }
-    cluster.start_all();
+    let mut cluster = start_release(&earlier);
     let addrs: Vec<_> = cluster.nodes().iter().map(|node| node.addr().to_string()).collect();
     let (stop, requests) = (AtomicBool::new(false), AtomicUsize::new(0));
     let earlier_stops = AtomicBool::new(true);
