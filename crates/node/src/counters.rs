@@ -42,7 +42,7 @@ pub struct Counters {
 pub struct RoundCounters {
     /// Rounds of CASPaxos that this node has started.
     pub rounds: u64,
-    /// Operations in those rounds, including the ones that peers have forwarded.
+    /// Operations that have been part of a round on this node, including the ones that peers have forwarded.
     pub operations: u64,
     /// Operations that this node has forwarded to the preferred coordinator of their key.
     pub forwarded: u64,

@@ -29,7 +29,7 @@ pub(crate) const RECEIPT: &str = "w=2/3 acks=n1,n3 quorum=strict";
 pub(crate) enum Reply {
     /// Answer with a version and a receipt.
     Decided(u16, &'static str),
-    /// Respond like [`Decided`](Self::Decided), with the context `none`.
+    /// Respond with a version, a receipt and the context `none`.
     WithContext(u16, &'static str),
     /// Answer with a version alone.
     Versioned(u16),

@@ -20,7 +20,7 @@ fn client(server: &Server) -> Client {
     Client::fixed([server.addr], options).unwrap()
 }
 
-/// Concatenates the values in a `merge`. Returns its result, and each request with its body.
+/// Runs a `merge` that concatenates the values. Returns its result and the requests that the server received.
 async fn concatenate(replies: Vec<Reply>) -> (Result<Written, ClientError>, Vec<String>) {
     let server = Server::start(replies).await;
     let result = client(&server)

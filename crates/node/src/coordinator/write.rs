@@ -46,7 +46,7 @@ pub(super) struct Write {
     already_sent: Vec<NodeId>,
     /// Whether the fast path has already replied to the client.
     had_replied: bool,
-    /// The operation that replaces this write if an owner reports contention. `None` once the write has asked for its version.
+    /// The operation to queue instead of this write if an owner reports contention. `None` once it is too late to switch.
     as_operation: Option<Box<PendingOperation>>,
 }
 
