@@ -45,6 +45,8 @@ struct Requested {
     fetched: BTreeMap<Key, Record>,
     /// Whether the store has rejected a record because it would have to merge that with the damaged one.
     needs_merge: bool,
+    /// Whether the store has rejected the merged record for a reason that passes, such as a promise for its key.
+    was_blocked: bool,
 }
 
 impl Repair {
@@ -175,6 +177,7 @@ impl Repair {
         if let Some(requested) = self.requested.get_mut(&token) {
             requested.is_repaired |=
                 matches!(outcome, PutOutcome::Stored | PutOutcome::Superseded(_));
+            requested.was_blocked |= *outcome == PutOutcome::Refused(Refusal::Overloaded);
         }
         self.step_ended(token, cx);
     }
@@ -190,9 +193,10 @@ impl Repair {
             }
         }
         if requested.responses_due == 0 {
-            let is_repaired = requested.is_repaired;
+            // After a fixed delay, the repair would meet the same step of the periodic review of promises again.
+            let is_missed = !requested.is_repaired && !requested.was_blocked;
             self.requested.remove(&token);
-            if !is_repaired {
+            if is_missed {
                 self.miss(token, cx);
             }
         }
@@ -237,6 +241,18 @@ mod tests {
         assert_eq!(repair.len(), 1, "n3 may have a later record");
         repair.answered(token, Err(Failure::Unknown), &mut surroundings.context());
         assert_eq!((repair.len(), repair.missed.len()), (0, 0));
+    }
+
+    #[test]
+    fn a_repair_that_a_promise_has_blocked_may_be_retried_at_once() {
+        for (refusal, may_retry) in [(Refusal::Overloaded, true), (Refusal::DiskFull, false)] {
+            let (mut repair, mut surroundings) = (Repair::default(), Surroundings::new(3));
+            let cx = &mut surroundings.context();
+            repair.requested.insert(7, Requested { responses_due: 1, ..Requested::default() });
+            repair.replaced(7, &PutOutcome::Refused(refusal), cx);
+            repair.add_token(7, cx);
+            assert_eq!(repair.next(cx).is_some(), may_retry);
+        }
     }
 
     #[test]
