@@ -142,6 +142,7 @@ fn serve(args: &ServeArgs, source: &ConfigSource, signals: &Signals) -> Result<E
     options.peer_addr = beside("--peer-addr", &args.peer_addr)?;
     options.admin_addr = beside("--admin-addr", &args.admin_addr)?;
     options.client_addr = beside("--client-addr", &args.client_addr)?;
+    options.redis_addr = beside("--redis-addr", &args.redis_addr)?;
     options.member = member.map(str::to_owned);
     options.join = join;
     options.required_auth = required_auth;

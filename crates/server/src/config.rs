@@ -112,10 +112,18 @@ pub struct ClusterConfig {
     pub tls: Option<TlsFiles>,
     /// Whether to allow non-loopback addresses without a secret. Peers and operators are then not authenticated.
     pub insecure: bool,
+    /// Whether Redis clients may delete all keys with `FLUSHALL`, or with `FLUSHDB` in database 0, which is the key
+    /// space of the HTTP API.
+    pub redis_allow_flush: bool,
+    /// Whether any Redis `MULTI` over several keys runs key by key, which is not atomic. Otherwise only one that
+    /// consists of reads and unconditional writes does, and others are rejected.
+    pub redis_split_transactions: bool,
     /// Human-readable warnings about settings that are valid but risky.
     pub warnings: Vec<String>,
     /// The top-level `peer_addr` and `admin_addr`, as written.
     pub(crate) default_addrs: [Option<String>; 2],
+    /// The top-level `redis_addr`, as written.
+    pub(crate) default_redis_addr: Option<String>,
 }
 
 /// When a read repairs the stale replicas that it finds.
@@ -197,8 +205,11 @@ impl ClusterConfig {
             access: Access::default(),
             tls: None,
             insecure: false,
+            redis_allow_flush: false,
+            redis_split_transactions: false,
             warnings: Vec::new(),
             default_addrs: [None, None],
+            default_redis_addr: None,
         }
     }
 
@@ -207,6 +218,11 @@ impl ClusterConfig {
         let beside = |text: &Option<String>| addr_beside(addr, text.as_ref()?).ok();
         let [peer_addr, admin_addr] = self.default_addrs.each_ref().map(beside);
         ClusterNode { peer_addr, admin_addr, ..ClusterNode::new(id, addr.clone()) }
+    }
+
+    /// Returns the top-level `redis_addr` for a node at `addr`.
+    pub(crate) fn default_redis_addr(&self, addr: &Address) -> Option<Address> {
+        addr_beside(addr, self.default_redis_addr.as_ref()?).ok()
     }
 
     /// Loads a `nodes.json` file.
@@ -285,7 +301,12 @@ impl ClusterConfig {
     /// credentials.
     pub(crate) fn is_open_to_clients(&self, access: &Access) -> bool {
         let has_credentials = self.tls.is_some() || !access.cluster_secrets.is_empty();
-        let is_reachable = |node: &ClusterNode| values::check_local(&node.addr).is_err();
+        let is_reachable = |node: &ClusterNode| {
+            node.redis_addr
+                .iter()
+                .chain([&node.addr])
+                .any(|addr| values::check_local(addr).is_err())
+        };
         access.clients.is_none() && has_credentials && self.nodes.iter().any(is_reachable)
     }
 

@@ -130,6 +130,14 @@ mod tests {
     use crate::admin::layouts;
 
     #[test]
+    fn redis_addresses_are_not_sent_to_joining_nodes() {
+        let text = r#"{ "redis_addr": ":2", "nodes": [{ "id": "n1", "addr": "127.0.0.1:1" }] }"#;
+        let founding = ClusterConfig::parse(text).unwrap();
+        let epoch = Epoch::founding(layouts::founding(&founding).unwrap());
+        assert!(!to_json(&founding, 7, &epoch, None)["founding"].to_string().contains("redis"));
+    }
+
+    #[test]
     fn a_node_learns_the_nodes_and_no_secret_and_keeps_them() {
         let text = r#"{ "cluster": "a", "vnodes": 7, "n": 2, "r": 1,
             "cluster_secret": "0123456789abcdef0123456789abcdef", "nodes": [

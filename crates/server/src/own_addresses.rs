@@ -17,6 +17,9 @@ pub(crate) fn resolve(options: &ServeConfig) -> Result<ClusterNode, ServeError> 
     node.peer_addr = options.peer_addr.clone().or(node.peer_addr);
     node.admin_addr = options.admin_addr.clone().or(node.admin_addr);
     node.client_addr = options.client_addr.clone().or(node.client_addr);
+    // The top-level address also applies to an entry that came from a member, which never reports Redis addresses.
+    let default_redis_addr = config.default_redis_addr(&node.addr);
+    node.redis_addr = options.redis_addr.clone().or(node.redis_addr).or(default_redis_addr);
     let before = NodeAddresses::saved(&options.data_dir, *id);
     if let Some(before) = before.filter(|before| before.addr != node.addr) {
         tracing::warn!(
@@ -31,7 +34,9 @@ pub(crate) fn resolve(options: &ServeConfig) -> Result<ClusterNode, ServeError> 
 /// Moves a node to `addr`, together with its other addresses on the same host.
 fn moved(listed: &ClusterNode, addr: &Address) -> ClusterNode {
     let mut node = ClusterNode { addr: addr.clone(), ..listed.clone() };
-    for other in [&mut node.peer_addr, &mut node.admin_addr, &mut node.client_addr] {
+    for other in
+        [&mut node.peer_addr, &mut node.admin_addr, &mut node.client_addr, &mut node.redis_addr]
+    {
         if let Some(other) = other.as_mut().filter(|it| listed.addr.with_port(it.port()) == **it) {
             *other = addr.with_port(other.port());
         }
@@ -92,6 +97,32 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         for id in ["n1", "n4"] {
             assert_eq!(addresses(id, dir.path()), ["127.0.0.14:2", "127.0.0.1:3"]);
+        }
+    }
+
+    #[test]
+    fn the_redis_address_comes_from_the_option_the_entry_or_the_top_level() {
+        let text = r#"{ "redis_addr": ":4", "nodes": [
+            { "id": "n1", "addr": "127.0.0.11:1", "redis_addr": ":5" }] }"#;
+        let mut config = ClusterConfig::parse(text).unwrap();
+        // An entry as a member reports it.
+        let addr: Address = "127.0.0.12:1".parse().unwrap();
+        config.nodes.push(ClusterNode::new("n2".parse().unwrap(), addr));
+        // Nodes that already have data get the address too.
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("meta"), "").unwrap();
+        for (id, join_as, option, expected) in [
+            ("n1", None, None, "127.0.0.11:5"),
+            ("n1", None, Some("127.0.0.1:6"), "127.0.0.1:6"),
+            ("n1", Some("127.0.0.14:1"), None, "127.0.0.14:5"),
+            ("n2", None, None, "127.0.0.12:4"),
+            ("n4", Some("127.0.0.14:1"), None, "127.0.0.14:4"),
+            ("n4", Some("127.0.0.14:1"), Some("127.0.0.1:6"), "127.0.0.1:6"),
+        ] {
+            let mut options = ServeConfig::new(config.clone(), id.parse().unwrap(), dir.path());
+            options.join_as = join_as.map(|addr| addr.parse().unwrap());
+            options.redis_addr = option.map(|addr| addr.parse().unwrap());
+            assert_eq!(resolve(&options).unwrap().redis_addr.unwrap().to_string(), expected);
         }
     }
 

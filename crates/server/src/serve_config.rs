@@ -25,6 +25,8 @@ pub struct ServeConfig {
     pub admin_addr: Option<Address>,
     /// Overrides this node's `client_addr` in the configuration.
     pub client_addr: Option<Address>,
+    /// Overrides this node's `redis_addr` in the configuration.
+    pub redis_addr: Option<Address>,
     /// The peer or operator address of any member. The node connects to that member and learns the
     /// addresses of the others from it, so it finds a cluster whose nodes have all moved.
     pub member: Option<String>,
@@ -68,6 +70,7 @@ impl ServeConfig {
             peer_addr: None,
             admin_addr: None,
             client_addr: None,
+            redis_addr: None,
             member: None,
             join: None,
             required_auth: None,

@@ -46,6 +46,9 @@ pub(crate) struct ServeArgs {
     /// Advertise this address to clients. Overrides client_addr in the configuration.
     #[arg(long, env = "QUORATE_SERVE_CLIENT_ADDR", value_name = "ADDR")]
     pub(crate) client_addr: Option<String>,
+    /// Serve the Redis protocol at this address, such as :6379. Overrides redis_addr in the configuration.
+    #[arg(long, env = "QUORATE_SERVE_REDIS_ADDR", value_name = "ADDR")]
+    pub(crate) redis_addr: Option<String>,
     /// The number of threads that serve requests.
     #[arg(long, env = "QUORATE_THREADS", default_value_t = 1, value_parser = threads)]
     pub(crate) threads: usize,

@@ -24,8 +24,16 @@ use super::{
 use crate::args::ClusterArgs;
 
 /// The options of `serve` that differ between nodes, as they appear in variable names. Nodes must not inherit them.
-const PER_NODE_OPTIONS: [&str; 7] =
-    ["JOIN", "JOIN_AS", "LISTEN", "NEW_CLUSTER", "PEER_ADDR", "ADMIN_ADDR", "CLIENT_ADDR"];
+const PER_NODE_OPTIONS: [&str; 8] = [
+    "JOIN",
+    "JOIN_AS",
+    "LISTEN",
+    "NEW_CLUSTER",
+    "PEER_ADDR",
+    "ADMIN_ADDR",
+    "CLIENT_ADDR",
+    "REDIS_ADDR",
+];
 /// How long to wait for a killed process that is not our child to release its data directory.
 const RELEASED_WITHIN: Duration = Duration::from_secs(10);
 const CHECK_EVERY: Duration = Duration::from_millis(20);

@@ -3,7 +3,10 @@
 use std::{fs, path::Path, process::ExitCode};
 
 use anyhow::{Context, Result, ensure};
-use quorate_server::config::{ClusterConfig, addr_beside};
+use quorate_server::{
+    Address,
+    config::{ClusterConfig, addr_beside},
+};
 use serde_json::{Map, Value};
 
 use super::look_at;
@@ -72,7 +75,8 @@ fn own_file(args: &OperatorArgs) -> Result<Option<ConfigFile>> {
 /// Formats a configuration with the layout from `page` (`/admin/layout`), and all other fields from `settings`.
 fn render(page: &Value, mut settings: Settings) -> Result<String> {
     let nodes = page["nodes"].as_array().context("the node's response has no layout")?;
-    let mut nodes = nodes.iter().map(|node| entry(page, node)).collect::<Result<Vec<_>>>()?;
+    let mut nodes =
+        nodes.iter().map(|node| entry(page, node, &settings)).collect::<Result<Vec<_>>>()?;
     for name in ["peer_addr", "admin_addr"] {
         // A node cannot opt out of these defaults, so they must go if one has no such address.
         if !nodes.iter().all(|node| node.iter().any(|(field, _)| *field == name)) {
@@ -103,7 +107,7 @@ fn render(page: &Value, mut settings: Settings) -> Result<String> {
 }
 
 /// Returns the fields of one node in the order of the reference, without those that have their default value.
-fn entry(page: &Value, node: &Value) -> Result<Vec<(&'static str, Value)>> {
+fn entry(page: &Value, node: &Value, settings: &Settings) -> Result<Vec<(&'static str, Value)>> {
     let id = node["id"].as_str().context("a node of the layout has no id")?;
     // Older releases report the separate addresses of the founding nodes only, and other nodes have just one.
     let mut founders = page["join"]["founding"]["nodes"].as_array().into_iter().flatten();
@@ -112,12 +116,24 @@ fn entry(page: &Value, node: &Value) -> Result<Vec<(&'static str, Value)>> {
     let mut fields = vec![("id", node["id"].clone()), ("addr", addrs["addr"].clone())];
     let extra = EXTRA_ADDRS.into_iter().filter(|name| addrs[name] != addrs["addr"]);
     fields.extend(extra.map(|name| (name, addrs[name].clone())));
+    fields.push(("redis_addr", redis_addr(id, &addrs["addr"], settings).into()));
     fields.push(("zone", node["zone"].clone()));
     if node["weight"] != 1.0 {
         fields.push(("weight", node["weight"].clone()));
     }
     fields.retain(|(_, value)| !value.is_null());
     Ok(fields)
+}
+
+/// Returns the `redis_addr` of node `id`, which is now at `addr`, from its entry in `settings`. The cluster does not
+/// report Redis addresses. One on the host of the entry's `addr` follows the node if it has moved.
+fn redis_addr(id: &str, addr: &Value, settings: &Settings) -> Option<String> {
+    let listed = settings.get("nodes")?.as_array()?.iter().find(|node| node["id"] == id)?;
+    let written = listed["redis_addr"].as_str()?;
+    let old_addr: Address = listed["addr"].as_str()?.parse().ok()?;
+    let redis_addr = addr_beside(&old_addr, written).ok()?;
+    let follows = listed["addr"] != *addr && old_addr.with_port(redis_addr.port()) == redis_addr;
+    Some(if follows { format!(":{}", redis_addr.port()) } else { written.to_owned() })
 }
 
 /// Tells the operator how to store output that has the settings of the file at `path`.
@@ -179,6 +195,21 @@ mod tests {
             "cluster": "shop", "hint_ttl_s": "12h", "allowed_hosts": ["db"],
         });
         assert_eq!(rendered(&page(), &settings), expected);
+    }
+
+    #[test]
+    fn redis_settings_are_copied_from_the_file() {
+        let settings = json!({
+            "redis_addr": ":6379", "redis_allow_flush": true, "nodes": [
+                { "id": "n1", "addr": "127.0.0.1:1", "redis_addr": "127.0.0.1:6380" },
+                { "id": "n4", "addr": "127.0.0.9:1", "redis_addr": "127.0.0.9:6381" },
+            ],
+        });
+        let config = rendered(&page(), &settings);
+        assert_eq!(config["redis_addr"], ":6379");
+        assert_eq!(config["redis_allow_flush"], true);
+        assert_eq!(config["nodes"][0]["redis_addr"], "127.0.0.1:6380");
+        assert_eq!(config["nodes"][1]["redis_addr"], ":6381", "n4 has moved");
     }
 
     #[test]

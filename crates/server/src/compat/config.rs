@@ -180,12 +180,24 @@ impl TryFrom<ClusterConfig> for Config {
         };
         let mut nodes = Vec::new();
         for (i, node) in all.nodes.into_iter().enumerate() {
-            let ClusterNode { id, addr, peer_addr, admin_addr, client_addr, zone, weight } = node;
+            let ClusterNode {
+                id,
+                addr,
+                peer_addr,
+                admin_addr,
+                client_addr,
+                redis_addr,
+                zone,
+                weight,
+            } = node;
             match addr.ip() {
                 Some(addr) => nodes.push(NodeConfig { id, addr, zone, weight }),
                 None => refuse(format!("nodes[{i}].addr")),
             }
-            if [&peer_addr, &admin_addr, &client_addr].iter().any(|addr| addr.is_some()) {
+            if [&peer_addr, &admin_addr, &client_addr, &redis_addr]
+                .iter()
+                .any(|addr| addr.is_some())
+            {
                 refuse(format!("nodes[{i}]"));
             }
         }

@@ -53,16 +53,21 @@ pub(super) const FIELDS: &[&str] = &[
     "tls",
     "peer_addr",
     "admin_addr",
+    "redis_addr",
+    "redis_allow_flush",
+    "redis_split_transactions",
 ];
 pub(super) const NODE_FIELDS: &[&str] =
-    &["id", "addr", "peer_addr", "admin_addr", "client_addr", "zone", "weight"];
+    &["id", "addr", "peer_addr", "admin_addr", "client_addr", "redis_addr", "zone", "weight"];
 pub(super) const TLS_FIELDS: [&str; 3] = ["cert", "key", "ca"];
 
 /// Builds a configuration from the parsed JSON. The result must not be used if anything was added to `problems`.
 pub(super) fn build(value: Value, folder: &Path, problems: &mut Problems) -> ClusterConfig {
     let mut fields = Fields::of(value, "", problems);
-    let (nodes, default_addrs) = nodes(&mut fields, problems);
-    let mut config = ClusterConfig { default_addrs, ..ClusterConfig::new(nodes) };
+    let (nodes, [peer_addr, admin_addr, default_redis_addr]) = nodes(&mut fields, problems);
+    let default_addrs = [peer_addr, admin_addr];
+    let mut config =
+        ClusterConfig { default_addrs, default_redis_addr, ..ClusterConfig::new(nodes) };
     let all = config.nodes.len();
     if let Some(n) =
         fields.take_checked("n", problems, |n| within(n, 1, all, "one replica per node"))
@@ -128,6 +133,8 @@ pub(super) fn build(value: Value, folder: &Path, problems: &mut Problems) -> Clu
             .then_some(())
             .ok_or(format!("{auth:?} is not supported; the only valid value is \"peer\""))
     });
+    fields.set("redis_allow_flush", &mut config.redis_allow_flush, problems, Ok);
+    fields.set("redis_split_transactions", &mut config.redis_split_transactions, problems, Ok);
     fields.finish(FIELDS, problems);
     config.warnings = warnings(&config, has_unused_tokens);
     config
@@ -141,14 +148,14 @@ fn unless_zero(Seconds(interval): Seconds) -> Result<Option<Duration>, String> {
     Ok(Some(long(interval)?).filter(|interval| !interval.is_zero()))
 }
 
-/// Returns the nodes, and the top-level `peer_addr` and `admin_addr`.
-fn nodes(fields: &mut Fields, problems: &mut Problems) -> (Vec<ClusterNode>, [Option<String>; 2]) {
+/// Returns the nodes, and the top-level `peer_addr`, `admin_addr` and `redis_addr`.
+fn nodes(fields: &mut Fields, problems: &mut Problems) -> (Vec<ClusterNode>, [Option<String>; 3]) {
     let list = fields.take_list("nodes", problems);
     if list.len() > MAX_NODES {
         problems
             .add("nodes", format!("lists {} nodes, but the maximum is {MAX_NODES}", list.len()));
     }
-    let of_all = ["peer_addr", "admin_addr"].map(|name| {
+    let of_all = ["peer_addr", "admin_addr", "redis_addr"].map(|name| {
         // Checked once here, so that a mistake is not reported for each node.
         let any = placeholder().addr;
         fields.take_checked(name, problems, |text: String| addr_beside(&any, &text).map(|_| text))
@@ -176,7 +183,7 @@ fn placeholder() -> ClusterNode {
 fn node(
     value: Value,
     path: &str,
-    [peer_addr, admin_addr]: &[Option<String>; 2],
+    [peer_addr, admin_addr, redis_addr]: &[Option<String>; 3],
     seen: &mut Seen,
     problems: &mut Problems,
 ) -> ClusterNode {
@@ -199,9 +206,11 @@ fn node(
     let beside = |text: String| addr_beside(&node.addr, &text).map(Some);
     let of_all = |text: &Option<String>| text.clone().and_then(|text| beside(text).ok()).flatten();
     (node.peer_addr, node.admin_addr) = (of_all(peer_addr), of_all(admin_addr));
+    node.redis_addr = of_all(redis_addr);
     fields.set("peer_addr", &mut node.peer_addr, problems, beside);
     fields.set("admin_addr", &mut node.admin_addr, problems, beside);
     fields.set("client_addr", &mut node.client_addr, problems, beside);
+    fields.set("redis_addr", &mut node.redis_addr, problems, beside);
     let peer_addr = node.peer_addr.clone().map(|addr| ("peer_addr", addr));
     let addrs = has_addr.then(|| ("addr", node.addr.clone())).into_iter().chain(peer_addr);
     for (name, addr) in addrs {
@@ -213,14 +222,19 @@ fn node(
             problems.add(&fields.path(name), what);
         }
     }
-    // Different nodes may share an `admin_addr`: each can listen on the loopback address of its own machine.
-    if node.admin_addr.as_ref().is_some_and(|addr| *addr == node.addr || *addr == *node.dialled()) {
-        let field = fields.path("admin_addr");
-        let field = if problems.has(&field) { &*field } else { "admin_addr" };
-        problems.add(
-            field,
-            "is the same as the address for clients or peers; omit it, or choose another port",
-        );
+    // Different nodes may share these addresses: each can listen on the loopback address of its own machine.
+    let taken = [&node.addr, node.dialled(), node.operated_at()];
+    for (name, addr, taken, users) in [
+        ("admin_addr", &node.admin_addr, &taken[..2], "clients or peers"),
+        ("redis_addr", &node.redis_addr, &taken[..], "HTTP clients, peers or operators"),
+    ] {
+        if addr.as_ref().is_some_and(|addr| taken.contains(&addr)) {
+            let field = fields.path(name);
+            let field = if problems.has(&field) { &*field } else { name };
+            let what =
+                format!("is the same as the address for {users}; omit it, or choose another port");
+            problems.add(field, what);
+        }
     }
     fields.set("zone", &mut node.zone, problems, |zone: String| {
         let fits = (1..=MAX_ZONE_BYTES).contains(&zone.len());

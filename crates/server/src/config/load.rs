@@ -95,6 +95,7 @@ fn check_exposure(config: &ClusterConfig, problems: &mut Problems) {
             ("addr", Some(&node.addr)),
             ("peer_addr", node.peer_addr.as_ref()),
             ("admin_addr", node.admin_addr.as_ref()),
+            ("redis_addr", node.redis_addr.as_ref()),
         ] {
             if let Some(Err(error)) = addr.map(|addr| config.check_addr(addr)) {
                 problems.add(&format!("nodes[{i}].{name}"), error.to_string());

@@ -17,6 +17,8 @@ pub struct ClusterNode {
     pub admin_addr: Option<Address>,
     /// The address advertised to clients if they cannot use `addr`, such as that of a router or a container's host.
     pub client_addr: Option<Address>,
+    /// The address for clients of the Redis protocol, or `None` to disable that listener. It is not announced to peers.
+    pub redis_addr: Option<Address>,
     /// The node's failure domain, such as a rack.
     pub zone: Option<String>,
     /// The node's share of the keys, relative to the other nodes' weights.
@@ -32,6 +34,7 @@ impl ClusterNode {
             peer_addr: None,
             admin_addr: None,
             client_addr: None,
+            redis_addr: None,
             zone: None,
             weight: 1.0,
         }
@@ -64,7 +67,7 @@ impl ClusterNode {
         listen_addr(&self.addr)
     }
 
-    /// Returns the address to bind for `own`, which is the node's peer or operator address.
+    /// Returns the address to bind for `own`, which is the node's peer, operator or Redis address.
     /// `listen` overrides the client address. If `own` has the same host as the configured client
     /// address, it uses the host of `listen` too.
     pub(crate) fn listen_beside(&self, own: &Address, listen: Option<SocketAddr>) -> SocketAddr {

@@ -77,3 +77,42 @@ fn a_further_address_needs_a_port_of_its_own() {
         assert!(found.iter().any(|(_, what)| what.contains(says)), "{addr}: {found:?}");
     }
 }
+
+#[test]
+fn the_redis_listener_is_off_unless_it_has_an_address() {
+    let config = with("").unwrap();
+    assert_eq!(config.nodes[0].redis_addr, None);
+    assert!(!config.redis_allow_flush && !config.redis_split_transactions);
+
+    let text = r#"{"redis_addr": ":6379", "redis_allow_flush": true, "redis_split_transactions": true, "nodes": [
+        {"id": "n1", "addr": "127.0.0.1:9001"},
+        {"id": "n2", "addr": "127.0.0.2:9001"},
+        {"id": "n3", "addr": "127.0.0.1:9003", "redis_addr": ":6381"}
+    ]}"#;
+    let config = ClusterConfig::parse(text).unwrap();
+    let addrs = config.nodes.iter().map(|node| node.redis_addr.as_ref().unwrap().to_string());
+    assert_eq!(addrs.collect::<Vec<_>>(), ["127.0.0.1:6379", "127.0.0.2:6379", "127.0.0.1:6381"]);
+    assert!(config.redis_allow_flush && config.redis_split_transactions);
+}
+
+#[test]
+fn the_redis_address_needs_its_own_port_and_a_secret_if_it_is_exposed() {
+    let node =
+        r#"{"id": "n1", "addr": "127.0.0.1:9001", "peer_addr": ":9101", "admin_addr": ":9201""#;
+    for (addr, says) in [
+        (":9001", "another port"),
+        (":9101", "another port"),
+        (":9201", "another port"),
+        (":0", "is not a port"),
+        ("10.0.0.1:6379", "is not a loopback address"),
+    ] {
+        let found = problems(&format!(r#"{{"nodes": [{node}, "redis_addr": "{addr}"}}]}}"#));
+        assert!(found[0].0 == "nodes[0].redis_addr" && found[0].1.contains(says), "{found:?}");
+    }
+    let found = problems(&format!(r#"{{"nodes": [{node}}}], "redis_addr": ":9001"}}"#));
+    assert_eq!(found[0].0, "redis_addr");
+
+    let text = format!(r#"{{"nodes": [{node}}}], "redis_addr": "10.0.0.1:6379", {SECRET}}}"#);
+    let config = ClusterConfig::parse(&text).unwrap();
+    assert!(config.is_open_to_clients(&config.access));
+}
