@@ -5,6 +5,7 @@ mod members;
 mod output;
 mod process;
 mod ready;
+mod redis;
 mod supervisor;
 
 use std::{
@@ -56,6 +57,7 @@ pub(crate) fn run(args: &ClusterArgs, log: LevelFilter) -> Result<ExitCode> {
     }
     let mut layout = Layout::choose(args)?;
     layout.check(&args.data_dir)?;
+    layout.redis(args).check(&Members::read(&args.data_dir)?.of(&layout.config))?;
     layout.write()?;
     let screen = Screen::new()?;
     let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
@@ -109,6 +111,9 @@ async fn watch(
         }
     }
     introduce(layout, members, &args.data_dir, screen);
+    for line in layout.redis(args).introduction(members) {
+        screen.say(&line);
+    }
     supervisor.run(control.as_ref()).await
 }
 

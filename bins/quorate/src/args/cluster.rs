@@ -21,6 +21,11 @@ pub(crate) struct ClusterArgs {
     /// The first node's port; the others use the following ports. Default: 9001, or the ports in --config.
     #[arg(long, env = "QUORATE_BASE_PORT", value_parser = clap::value_parser!(u16).range(1..), value_name = "PORT")]
     pub(crate) base_port: Option<u16>,
+    /// Also serve the Redis protocol: the first node on this port (6379 if it is omitted), and the others on the
+    /// following ports.
+    #[arg(long, env = "QUORATE_CLUSTER_REDIS", num_args = 0..=1, default_missing_value = "6379",
+          value_parser = clap::value_parser!(u16).range(1..), value_name = "PORT")]
+    pub(crate) redis: Option<u16>,
     /// The cluster's nodes.json. By default, ./nodes.json or the one in the data directory is used if it matches the
     /// other options. Otherwise a new one is written to the data directory.
     #[arg(long, env = "QUORATE_CONFIG", value_name = "FILE", conflicts_with_all = ["nodes", "base_port"])]

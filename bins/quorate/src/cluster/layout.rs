@@ -12,6 +12,7 @@ use quorate_server::{
 use quorate_storage::{Meta, RealFs};
 use serde_json::json;
 
+use super::redis::RedisAddrs;
 use crate::{Usage, args::ClusterArgs};
 
 const DEFAULT_NODES: u16 = 3;
@@ -86,6 +87,11 @@ impl Layout {
         Ok(())
     }
 
+    /// Returns the nodes' Redis addresses.
+    pub(super) const fn redis(&self, args: &ClusterArgs) -> RedisAddrs<'_> {
+        RedisAddrs { config: &self.config, first_port: args.redis }
+    }
+
     /// Whether no node has data yet.
     pub(super) fn is_new(&self, data_dir: &Path) -> bool {
         let has_data = |id: &str| data_dir.join(id).join("meta").exists();
@@ -143,7 +149,16 @@ mod tests {
         let secret = SecretArgs { cluster_secret: None };
         let trust = TrustArgs { secret, insecure: false };
         let (config, show_logs, data_dir) = (None, false, data_dir.to_owned());
-        ClusterArgs { command: None, nodes, base_port, config, data_dir, show_logs, trust }
+        ClusterArgs {
+            command: None,
+            nodes,
+            base_port,
+            redis: None,
+            config,
+            data_dir,
+            show_logs,
+            trust,
+        }
     }
 
     fn written(folder: &Path, nodes: u16, base_port: u16) -> Layout {

@@ -18,6 +18,7 @@ use tokio::{
 use tracing_subscriber::filter::LevelFilter;
 
 use super::{
+    layout::Layout,
     members::Member,
     output::{Output, Stream},
 };
@@ -61,10 +62,10 @@ pub(super) enum Entry<'a> {
 }
 
 impl Node {
-    /// Starts a node of the cluster with the configuration at `config`.
+    /// Starts a node of the cluster that `layout` describes.
     pub(super) fn start(
         member: &Member,
-        config: &Path,
+        layout: &Layout,
         args: &ClusterArgs,
         entry: Entry<'_>,
         log: LevelFilter,
@@ -84,6 +85,10 @@ impl Node {
             command.env_remove(format!("QUORATE_{option}"));
             command.env_remove(format!("QUORATE_SERVE_{option}"));
         }
+        // An added node for which no port is left runs without the listener; the supervisor reports that.
+        if let Ok(Some(addr)) = layout.redis(args).assigned(member) {
+            command.env("QUORATE_SERVE_REDIS_ADDR", addr.to_string());
+        }
         let id = member.id;
         let join_as = member.has_joined.then_some(["--join-as", &member.addr]);
         let entry: &[&str] = match entry {
@@ -101,7 +106,7 @@ impl Node {
                 id.as_str(),
                 "--config",
             ])
-            .arg(config)
+            .arg(&layout.path)
             .arg("--data-dir")
             .arg(args.data_dir.join(id.as_str()))
             .args(entry)

@@ -1,6 +1,6 @@
 //! The child processes of a local cluster, and the changes to them while it runs.
 
-use std::{path::PathBuf, process::ExitStatus, time::Duration};
+use std::{path::PathBuf, process::ExitStatus, slice, time::Duration};
 
 use anyhow::{Context, Result, anyhow, bail};
 use quorate_record::NodeId;
@@ -47,7 +47,7 @@ impl<'a> Supervisor<'a> {
         let ids: Vec<_> = members.iter().map(|member| member.id).collect();
         let outputs = Output::of_nodes(&ids, &args.data_dir, args.show_logs, screen);
         let entry = if layout.is_new(&args.data_dir) { Entry::NewCluster } else { Entry::Restart };
-        let start = |(member, output)| Node::start(member, &layout.path, args, entry, log, output);
+        let start = |(member, output)| Node::start(member, layout, args, entry, log, output);
         let nodes = members.iter().zip(outputs).map(start).collect::<Result<_>>()?;
         Ok(Self { layout, args, screen, nodes, log, has_killed: false })
     }
@@ -82,12 +82,16 @@ impl<'a> Supervisor<'a> {
         }
         let (config, data_dir) = (self.layout.path.display(), self.data_dir_of(id));
         let serve = format!("serve --id {id} --config {config} --data-dir {}", data_dir.display());
-        let joined = self.member(id).ok().filter(|member| member.has_joined);
+        let member = self.member(id).ok();
+        let redis =
+            member.as_ref().and_then(|it| self.layout.redis(self.args).assigned(it).ok()?);
+        let redis = redis.map(|addr| format!(" --redis-addr {addr}")).unwrap_or_default();
+        let joined = member.filter(|member| member.has_joined);
         let join_as =
             joined.map(|member| format!(" --join-as {}", member.addr)).unwrap_or_default();
         let insecure = if self.args.trust.insecure { " --insecure" } else { "" };
         self.screen.say(&format!(
-            "{id} has exited ({status}); run `{}`, or start it again with: {} {serve}{join_as}{insecure}",
+            "{id} has exited ({status}); run `{}`, or start it again with: {} {serve}{join_as}{redis}{insecure}",
             self.start_command(id),
             program().display()
         ));
@@ -104,6 +108,7 @@ impl<'a> Supervisor<'a> {
                 let Self { args, screen, .. } = self;
                 let output = Output::of_nodes(&[member.id], &args.data_dir, args.show_logs, screen);
                 let output = output.into_iter().next().expect("there is one output per node");
+                self.report_redis_addr(member);
                 let node = self.spawn(member, &members, output)?;
                 self.nodes.push(node);
             }
@@ -114,6 +119,18 @@ impl<'a> Supervisor<'a> {
             node.terminate();
         }
         Ok(())
+    }
+
+    /// Prints the Redis address of a node that is about to be added, or the reason why it cannot be used.
+    fn report_redis_addr(&self, member: &Member) {
+        let redis = self.layout.redis(self.args);
+        match redis.check(slice::from_ref(member)).and_then(|()| redis.assigned(member)) {
+            Ok(Some(addr)) => {
+                self.screen.say(&format!("{} will serve Redis clients on {addr}", member.id))
+            }
+            Ok(None) => {}
+            Err(error) => self.screen.say(&format!("{error:#}")),
+        }
     }
 
     async fn serve(&mut self, mut caller: Caller) {
@@ -182,7 +199,7 @@ impl<'a> Supervisor<'a> {
         let peer = peer.filter(|_| !self.data_dir_of(member.id).join("meta").exists());
         let addr = peer.map(|peer| peer.operated_at(&self.layout.config));
         let entry = addr.as_deref().map_or(Entry::Restart, Entry::JoinAt);
-        Node::start(member, &self.layout.path, self.args, entry, self.log, output)
+        Node::start(member, self.layout, self.args, entry, self.log, output)
     }
 
     /// Whether a node runs, as a child process or because it was restarted by hand.
