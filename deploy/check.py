@@ -15,6 +15,7 @@ from grafana_foundation_sdk.models.dashboard import Dashboard
 FOLDER = Path(__file__).parent
 # How long CoreDNS caches a pod's address, with the configuration that kubeadm installs.
 DNS_CACHE_SECONDS = 30
+REDIS_PORT = 6379
 
 
 def panels() -> list[dict[str, Any]]:
@@ -147,6 +148,23 @@ def check_containerfile() -> None:
     assert "RUN scripts/build-static " in (FOLDER / "Containerfile").read_text()
 
 
+def check_redis_port() -> None:
+    """Check that all files use the same port for the Redis protocol."""
+    objects = {(it["kind"], it["metadata"]["name"]): it for it in manifest()}
+    for text in [(FOLDER / "nodes.json").read_text(), objects["ConfigMap", "quorate"]["data"]["nodes.json"]]:
+        assert json.loads(text)["redis_addr"] == f":{REDIS_PORT}"
+    container = objects["StatefulSet", "quorate"]["spec"]["template"]["spec"]["containers"][0]
+    assert {"name": "redis", "containerPort": REDIS_PORT} in container["ports"]
+    assert {"name": "redis", "port": REDIS_PORT, "targetPort": "redis"} in objects["Service", "quorate"]["spec"][
+        "ports"
+    ]
+    for service in yaml.safe_load((FOLDER / "compose.yaml").read_text())["services"].values():
+        assert any(port.endswith(f":{REDIS_PORT}") for port in service["ports"])
+    assert re.search(rf"^EXPOSE .*\b{REDIS_PORT}\b", (FOLDER / "Containerfile").read_text(), re.MULTILINE)
+    servers = re.findall(r"^ +server \w+ \S+:(\d+)", (FOLDER / "haproxy-redis.cfg").read_text(), re.MULTILINE)
+    assert set(servers) == {str(REDIS_PORT)}
+
+
 def check_unit() -> None:
     """Check that the systemd unit keeps restarting a node, and takes the options for joining a cluster."""
     unit = ConfigParser(strict=False, interpolation=None)
@@ -166,4 +184,5 @@ if __name__ == "__main__":
     check_rollout_safety()
     check_compose()
     check_containerfile()
+    check_redis_port()
     check_unit()

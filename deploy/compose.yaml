@@ -4,6 +4,7 @@
 #   docker compose up --build --wait
 #   curl -X PUT --data-binary meow http://127.0.0.1:9001/kv/cat
 #   curl http://127.0.0.1:9002/kv/cat
+#   redis-cli -p 6381 get cat
 #
 # `docker compose kill n3` simulates a crash, and `docker compose up --wait` restarts the node.
 # To add a node, define a service with `--join-as n4:9001` and run `quorate layout change --add n4`. See
@@ -36,17 +37,17 @@ services:
     <<: *node
     build: {context: .., dockerfile: deploy/Containerfile}
     command: [serve, --id=n1, --config=/etc/quorate/nodes.json, --data-dir=/data/n1]
-    ports: ["127.0.0.1:9001:9001"]
+    ports: ["127.0.0.1:9001:9001", "127.0.0.1:6379:6379"]
     volumes: ["n1:/data"]
   n2:
     <<: *node
     command: [serve, --id=n2, --config=/etc/quorate/nodes.json, --data-dir=/data/n2]
-    ports: ["127.0.0.1:9002:9001"]
+    ports: ["127.0.0.1:9002:9001", "127.0.0.1:6380:6379"]
     volumes: ["n2:/data"]
   n3:
     <<: *node
     command: [serve, --id=n3, --config=/etc/quorate/nodes.json, --data-dir=/data/n3]
-    ports: ["127.0.0.1:9003:9001"]
+    ports: ["127.0.0.1:9003:9001", "127.0.0.1:6381:6379"]
     volumes: ["n3:/data"]
 
 # This must be a file, because Compose cannot add inline `content` to a read-only container.

@@ -5,7 +5,7 @@
 #   kubectl apply -f kubernetes.yaml
 #   kubectl -n quorate wait statefulset/quorate --for=jsonpath={.status.readyReplicas}=3 --timeout=10m
 #
-# Clients in any namespace can reach the cluster at http://quorate.quorate:9001.
+# Clients in any namespace can reach the cluster at http://quorate.quorate:9001 and redis://quorate.quorate:6379.
 #
 # Before you apply this file, replace `quorate:0.1.0` with your image, and set the size and storage class of the volumes.
 # The volume settings cannot be changed here later. Use local disks or network block storage, so that synced writes are
@@ -52,6 +52,7 @@ data:
       ],
       "cluster_secret_file": "/etc/quorate-secret/secret",
       "allowed_hosts": ["quorate", "quorate.quorate", "quorate.quorate.svc", "quorate.quorate.svc.cluster.local"],
+      "redis_addr": ":6379",
       "shutdown_delay_s": 5
     }
 ---
@@ -61,7 +62,7 @@ kind: Service
 metadata: {name: quorate, namespace: quorate, labels: {app.kubernetes.io/name: quorate}}
 spec:
   selector: {app.kubernetes.io/name: quorate}
-  ports: [{name: http, port: 9001, targetPort: http}]
+  ports: [{name: http, port: 9001, targetPort: http}, {name: redis, port: 6379, targetPort: redis}]
 ---
 # A headless Service that gives each pod a DNS name. Nodes must be able to find each other before they are ready.
 apiVersion: v1
@@ -126,7 +127,7 @@ spec:
             - {name: QUORATE_CONFIG, value: /etc/quorate/nodes.json}
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
-          ports: [{name: http, containerPort: 9001}]
+          ports: [{name: http, containerPort: 9001}, {name: redis, containerPort: 6379}]
           # The node accepts requests only after it has read its log, which can take a long time if the log is large.
           startupProbe:
             httpGet: {path: /health, port: http}
