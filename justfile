@@ -57,6 +57,10 @@ demo-restart:
 demo-cart:
     scripts/demo-cart
 
+# Demo: a Redis client counts and takes locks while nodes are killed
+demo-redis:
+    scripts/demo-redis
+
 # Run all tests
 test *args:
     cargo test --workspace "$@"
