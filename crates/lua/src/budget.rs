@@ -1,0 +1,146 @@
+//! Tracks a run against its limits.
+
+use std::{
+    cell::Cell,
+    time::{Duration, Instant},
+};
+
+use mlua::{Error, Result, Value};
+use rustix::time::{ClockId, clock_gettime};
+
+use crate::ScriptLimits;
+
+/// The deepest nesting of a reply or a JSON value. Both are processed recursively.
+pub(crate) const MAX_DEPTH: usize = 128;
+/// The largest product of the lengths of a string and a pattern. One step of a search can take that
+/// many comparisons, and cannot be interrupted.
+pub(crate) const MAX_SEARCH_COST: usize = 1 << 28;
+
+/// A limit that ends a run.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Limit {
+    Time,
+    Memory,
+    Body,
+    Depth,
+    Search,
+}
+
+impl Limit {
+    pub(crate) fn describe(self, limits: ScriptLimits) -> String {
+        match self {
+            Self::Time => format!("the time limit of {} ms", limits.time.as_millis()),
+            Self::Memory => format!("the memory limit of {} bytes", limits.memory_bytes),
+            Self::Body => format!("the source size limit of {} bytes", limits.max_body_bytes),
+            Self::Depth => format!("the reply nesting limit of {MAX_DEPTH} levels"),
+            Self::Search => {
+                format!("the search limit of {MAX_SEARCH_COST} (string length x pattern length)")
+            }
+        }
+    }
+}
+
+/// The state of the current run's limits. Once a limit is exceeded, every later check fails, so
+/// catching the error does not let a script continue.
+pub(crate) struct Budget {
+    limits: Cell<ScriptLimits>,
+    started: Cell<Instant>,
+    started_cpu: Cell<Duration>,
+    /// The wall-clock time after `started` before which the CPU time cannot have run out. Reading
+    /// the CPU clock is a system call, which is too slow for every check.
+    next_cpu_check: Cell<Duration>,
+    exceeded: Cell<Option<Limit>>,
+}
+
+impl Budget {
+    /// A budget without a time limit, until [`start`](Self::start) is called.
+    pub(crate) fn new() -> Self {
+        Self {
+            limits: Cell::default(),
+            started: Cell::new(now()),
+            started_cpu: Cell::default(),
+            next_cpu_check: Cell::new(Duration::MAX),
+            exceeded: Cell::new(None),
+        }
+    }
+
+    pub(crate) fn start(&self, limits: ScriptLimits) {
+        self.limits.set(limits);
+        self.started.set(now());
+        self.started_cpu.set(thread_cpu_time());
+        self.next_cpu_check.set(limits.time);
+        self.exceeded.set(None);
+    }
+
+    /// The first limit that the run has exceeded.
+    pub(crate) fn exceeded(&self) -> Option<Limit> {
+        self.exceeded.get()
+    }
+
+    /// Records that `limit` is exceeded, and returns the error that unwinds the script.
+    pub(crate) fn exceed(&self, limit: Limit) -> Error {
+        self.exceeded.set(self.exceeded().or(Some(limit)));
+        Error::runtime("limit exceeded")
+    }
+
+    /// Fails if the time has run out, or if any limit was exceeded earlier.
+    pub(crate) fn check(&self) -> Result<()> {
+        if let Some(limit) = self.exceeded() {
+            return Err(self.exceed(limit));
+        }
+        let elapsed = now().duration_since(self.started.get());
+        if elapsed >= self.next_cpu_check.get() {
+            let used = thread_cpu_time().saturating_sub(self.started_cpu.get());
+            let left = self.limits.get().time.checked_sub(used);
+            let left = left.ok_or_else(|| self.exceed(Limit::Time))?;
+            self.next_cpu_check.set(elapsed.saturating_add(left));
+        }
+        Ok(())
+    }
+
+    /// Like [`check`](Self::check), and also fails if a value that is built outside the script's heap
+    /// would exceed the memory limit.
+    pub(crate) fn check_size(&self, size_bytes: usize) -> Result<()> {
+        if size_bytes > self.limits.get().memory_bytes {
+            return Err(self.exceed(Limit::Memory));
+        }
+        self.check()
+    }
+
+    /// Fails unless `error`, which Lua code has caught, is an ordinary script error.
+    pub(crate) fn check_caught(&self, error: &Value) -> Result<()> {
+        match error {
+            Value::Error(error) if is_out_of_memory(error) => Err(self.exceed(Limit::Memory)),
+            Value::Error(error) => Err(Error::clone(error)),
+            Value::String(text) if is_out_of_memory_text(&text.as_bytes()) => {
+                Err(self.exceed(Limit::Memory))
+            }
+            _ => self.check(),
+        }
+    }
+}
+
+pub(crate) fn is_out_of_memory(error: &Error) -> bool {
+    match error {
+        Error::MemoryError(_) => true,
+        Error::CallbackError { cause, .. } => is_out_of_memory(cause),
+        _ => false,
+    }
+}
+
+/// `pcall` reports a failed allocation only through its message. The only error handler is the one in
+/// `redis.luau`, which fails only if it cannot allocate.
+fn is_out_of_memory_text(text: &[u8]) -> bool {
+    matches!(text, b"not enough memory" | b"error in error handling")
+        || text.ends_with(b"memory allocation error: block too big")
+        || text.ends_with(b"resulting string too large")
+}
+
+pub(crate) fn thread_cpu_time() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
+}
+
+#[expect(clippy::disallowed_methods, reason = "a running script has no driver to pass in the time")]
+fn now() -> Instant {
+    Instant::now()
+}
