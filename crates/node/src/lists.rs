@@ -17,7 +17,7 @@ use std::{
 use bytes::Bytes;
 use quorate_planted::planted;
 use quorate_quorum::Failure;
-use quorate_record::{Key, MAX_KEY_BYTES, NodeId, Timestamp, Version};
+use quorate_record::{Key, MAX_KEY_BYTES, NodeId, RESERVED_PREFIX, Timestamp, Version};
 
 use self::siblings::DisputedKey;
 use crate::{
@@ -32,7 +32,7 @@ use crate::{
 pub const MAX_LISTED: usize = 1_000;
 
 /// The prefixes of internal keys: the import ledger, and the range reserved for Quorate's own data.
-const HIDDEN_PREFIXES: [&[u8]; 2] = [b"quorate-import/", b"\xffquorate/"];
+const HIDDEN_PREFIXES: [&[u8]; 2] = [b"quorate-import/", RESERVED_PREFIX];
 
 /// A request for one page of keys.
 #[non_exhaustive]

@@ -5,6 +5,9 @@ use bytes::Bytes;
 /// The maximum length of a [`Key`], in bytes.
 pub const MAX_KEY_BYTES: usize = 1024;
 
+/// The prefix of the keys under which Quorate stores data of its own features.
+pub const RESERVED_PREFIX: &[u8] = b"\xffquorate/";
+
 /// A key of 1 to [`MAX_KEY_BYTES`] arbitrary bytes. Keys are opaque: they are never interpreted as
 /// paths or normalized.
 ///

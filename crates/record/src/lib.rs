@@ -65,7 +65,7 @@ pub use digest::Digest;
 pub use head::{MAX_HEAD_BYTES, RecordHead, decode_record_head};
 pub use hint::{Hint, HintKind, HintPlace, HintSummary, HintsFound, HintsHeld};
 pub use integer::parse_integer;
-pub use key::{Key, KeyError, MAX_KEY_BYTES};
+pub use key::{Key, KeyError, MAX_KEY_BYTES, RESERVED_PREFIX};
 pub use media_type::{MAX_MEDIA_TYPE_BYTES, MediaType};
 pub use node_id::{MAX_NODE_ID_BYTES, NodeId, NodeIdError};
 pub use record::{MAX_VALUE_BYTES, Record, Stamp};

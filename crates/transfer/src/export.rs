@@ -7,7 +7,7 @@ use std::{
 use quorate_client::{
     BatchItem, BatchResult, Client, ClientError, Consistency, HeldKey, KeyStream,
 };
-use quorate_record::Key;
+use quorate_record::{Key, RESERVED_PREFIX};
 use quorate_ring::token;
 
 use crate::{
@@ -17,9 +17,6 @@ use crate::{
     patience::{at_once, batch, groups, patiently, read_values},
 };
 
-/// The prefix of the keys that Quorate reserves for its own features. Lists hide them, but they
-/// hold users' data, so exports include them.
-const RESERVED_PREFIX: &[u8] = b"\xffquorate/";
 /// The number of listed keys whose values are read together.
 const LISTED_AT_ONCE: usize = 1_000;
 
@@ -123,6 +120,7 @@ pub async fn export_listed(
     prefix: &[u8],
     mut sink: impl FnMut(&[u8], Exported) -> io::Result<()>,
 ) -> Result<Exported, TransferError> {
+    // Lists hide the reserved keys, but they hold users' data.
     let hides_reserved = RESERVED_PREFIX.starts_with(prefix) && prefix != RESERVED_PREFIX;
     let mut done = Exported::default();
     for prefix in [prefix].into_iter().chain(hides_reserved.then_some(RESERVED_PREFIX)) {
