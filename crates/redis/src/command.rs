@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::{CommandSpec, Reply, error, integer, table::Keys, unsupported};
+use crate::{CommandSpec, Reply, error, family::script, integer, table::Keys, unsupported};
 
 /// A request with a known name and an acceptable number of arguments.
 ///
@@ -25,9 +25,8 @@ impl Command {
             return Err(error::unknown_command(b"", &[]));
         };
         let Some(spec) = CommandSpec::find(name) else {
-            return Err(
-                unsupported::reply(name).unwrap_or_else(|| error::unknown_command(name, rest))
-            );
+            let reply = unsupported::reply(name);
+            return Err(reply.unwrap_or_else(|| error::unknown_command(name, rest)));
         };
         let expected = integer::magnitude(spec.arity());
         if args.len() < expected || (spec.arity() > 0 && args.len() > expected) {
@@ -63,9 +62,24 @@ impl Command {
         keys.iter().step_by(step)
     }
 
+    /// The approximate size in memory.
+    #[must_use]
+    pub fn size_bytes(&self) -> usize {
+        size_of::<Self>()
+            + self.args.iter().map(|arg| size_of::<Bytes>() + arg.len()).sum::<usize>()
+    }
+
+    /// Whether an [`Operation`](crate::Operation) executes this command.
+    pub(crate) fn is_for_keys(&self) -> bool {
+        self.spec.handler.is_some()
+            || matches!(self.spec.name(), "eval" | "eval_ro")
+                && matches!(script::key_of(self), Ok(Some(_)))
+    }
+
     /// Divides a command into equivalent commands with one key each.
     pub(crate) fn split_by_key(self) -> Result<Vec<Self>, Reply> {
         let args_per_key = match self.spec.keys {
+            Keys::All if self.args.len() == 2 => return Ok(vec![self]),
             Keys::All => 1,
             Keys::Pairs => 2,
             Keys::None | Keys::First | Keys::Counted => return Ok(vec![self]),

@@ -11,6 +11,12 @@ pub(crate) const WRONG_TYPE: Reply =
 pub(crate) const NOT_AN_INTEGER: Reply = fixed("ERR value is not an integer or out of range");
 pub(crate) const NOT_A_FLOAT: Reply = fixed("ERR value is not a valid float");
 pub(crate) const OVERFLOW: Reply = fixed("ERR increment or decrement would overflow");
+pub(crate) const KEY_NOT_ALLOWED: Reply =
+    fixed("NOPERM this user has no permissions to access one of the keys used as arguments");
+pub(crate) const WATCH_OF_ANOTHER_KEY: Reply =
+    fixed("CROSSSLOT a transaction with WATCH can use only one key, the watched one");
+pub(crate) const NO_SCRIPTING: Reply =
+    fixed("ERR this node was built without the Cargo feature `scripting`, and cannot run scripts");
 
 /// The maximum number of the client's bytes that an error quotes in one place.
 const MAX_QUOTED_BYTES: usize = 128;
@@ -31,8 +37,27 @@ pub(crate) fn invalid_expiry(name: &str) -> Reply {
     formatted(format!("ERR invalid expire time in '{name}' command"))
 }
 
+pub(crate) fn no_permission(name: &str) -> Reply {
+    formatted(format!("NOPERM this user has no permissions to run the '{name}' command"))
+}
+
 pub(crate) fn unsupported_option(option: &[u8]) -> Reply {
-    Reply::Error([b"ERR Unsupported option ", excerpt(option, MAX_QUOTED_BYTES)].concat().into())
+    quoting("ERR Unsupported option ", option, "")
+}
+
+/// The error for a subcommand that is not among the `known` ones, or has a wrong number of arguments.
+pub(crate) fn subcommand(name: &str, subcommand: &[u8], known: &[&str]) -> Reply {
+    if let Some(known) = known.iter().find(|it| it.as_bytes().eq_ignore_ascii_case(subcommand)) {
+        return wrong_arity(&format!("{name}|{known}"));
+    }
+    let supported = format!("{name} {}", known.join(", ")).to_uppercase();
+    quoting("ERR unknown subcommand '", subcommand, &format!("'. Quorate supports {supported}"))
+}
+
+/// An error that quotes one of the client's arguments.
+pub(crate) fn quoting(before: &str, arg: &[u8], after: &str) -> Reply {
+    let text = [before.as_bytes(), excerpt(arg, MAX_QUOTED_BYTES), after.as_bytes()];
+    Reply::Error(text.concat().into())
 }
 
 pub(crate) fn unknown_command(name: &[u8], args: &[Bytes]) -> Reply {

@@ -5,6 +5,7 @@ pub(crate) mod key;
 pub(crate) mod list;
 mod range;
 mod scan;
+pub(crate) mod script;
 pub(crate) mod set;
 pub(crate) mod string;
 pub(crate) mod zset;
@@ -12,33 +13,47 @@ pub(crate) mod zset;
 use bytes::Bytes;
 use quorate_record::MAX_EXPIRY_MS;
 
-use crate::{Change, Command, Reply, Value, ValueType, collection::Collection, error};
+use crate::{Change, Command, Environment, Reply, Value, ValueType, collection::Collection, error};
 
 /// Executes a command, given its arguments after the key. Their number matches the arity in the
 /// table. A handler that returns an error has not changed the state.
 pub(crate) type Handler = fn(&mut KeyState, &[Bytes]) -> Result<Reply, Reply>;
 
 /// A key while the commands of an operation are applied to it.
+#[derive(Clone)]
 pub(crate) struct KeyState {
     /// The value, which has not expired.
     value: Option<Value>,
     is_changed: bool,
     now_ms: u64,
     random_state: u64,
+    max_value_bytes: usize,
     /// The name of the running command, for error replies.
     command_name: &'static str,
 }
 
 impl KeyState {
-    pub(crate) fn new(value: Option<Value>, now_ms: u64, seed: u64) -> Self {
+    pub(crate) fn new(value: Option<Value>, environment: &Environment<'_>) -> Self {
+        let Environment { now_ms, seed: random_state, max_value_bytes, .. } = *environment;
         let value = value.filter(|value| value.expires_ms.is_none_or(|at_ms| at_ms > now_ms));
-        Self { value, is_changed: false, now_ms, random_state: seed, command_name: "" }
+        Self { value, is_changed: false, now_ms, random_state, max_value_bytes, command_name: "" }
     }
 
     pub(crate) fn execute(&mut self, command: &Command) -> Reply {
         let handler = command.spec().handler.expect("an operation has only commands for one key");
         self.command_name = command.spec().name();
-        handler(self, &command.args()[2..]).unwrap_or_else(|error| error)
+        let before = command.spec().is_write().then(|| (self.value.clone(), self.is_changed));
+        let reply = handler(self, &command.args()[2..]).unwrap_or_else(|error| error);
+        let size = |value: &Option<Value>| value.as_ref().map_or(0, |value| value.bytes.len());
+        let (bytes, limit_bytes) = (size(&self.value), self.max_value_bytes);
+        match before {
+            // A value from before the limit was lowered can still be edited, unless it grows.
+            Some(before) if bytes > limit_bytes.max(size(&before.0)) => {
+                (self.value, self.is_changed) = before;
+                Reply::value_too_large(bytes, limit_bytes)
+            }
+            _ => reply,
+        }
     }
 
     pub(crate) fn into_change(self) -> Change {
@@ -95,18 +110,22 @@ impl KeyState {
         had_expiry
     }
 
-    /// A pseudorandom number below `bound`, from the SplitMix64 generator.
     fn random_below(&mut self, bound: usize) -> usize {
+        usize::try_from(self.random() % bound as u64).expect("it is below a `usize`")
+    }
+
+    /// A pseudorandom number from the SplitMix64 generator.
+    fn random(&mut self) -> u64 {
         self.random_state = self.random_state.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut bits = self.random_state;
         bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        usize::try_from((bits ^ (bits >> 31)) % bound as u64).expect("it is below a `usize`")
+        bits ^ (bits >> 31)
     }
 }
 
 /// An argument in lower case, for matching it against the names of options. An argument that is too
 /// long to be an option gives an empty result, so that large values are not copied.
-fn keyword(arg: &[u8]) -> Vec<u8> {
+pub(crate) fn keyword(arg: &[u8]) -> Vec<u8> {
     if arg.len() <= 16 { arg.to_ascii_lowercase() } else { Vec::new() }
 }

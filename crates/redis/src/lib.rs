@@ -4,20 +4,21 @@
 //!
 //! 1. A [`RequestParser`] turns the bytes of a connection into the arguments of a request.
 //! 2. [`Command::new`] looks the request up in the [command table](CommandSpec).
-//! 3. A [`Plan`] divides a command or a [`Transaction`] into one [`Operation`] per key.
+//! 3. A [`Plan`] divides a command or a [`Transaction`] into one [`Operation`] per key. In a server, the
+//!    connection's [`Session`] does this, and its [`Pipeline`] decides when each operation runs.
 //! 4. [`Operation::apply`] computes the [`Change`] of a key's [`Value`], and the replies. The caller
 //!    makes reading and storing the value atomic.
 //! 5. [`Plan::reply`] combines the replies, and [`Reply::encode`] writes RESP2 or RESP3.
 //!
 //! ```
-//! use quorate_redis::{Change, Command, Plan, Protocol, RequestLimits, RequestParser};
+//! use quorate_redis::{Change, Command, Environment, Plan, Protocol, RequestLimits, RequestParser};
 //!
 //! let mut parser = RequestParser::new(RequestLimits::AUTHENTICATED);
 //! let request = parser.parse(&mut &b"INCRBY visits 5\r\n"[..]).unwrap().unwrap();
 //! let plan = Plan::new(Command::new(request).unwrap()).unwrap();
 //!
 //! let (now_ms, seed) = (1_700_000_000_000, 0);
-//! let outcome = plan.operations()[0].apply(None, now_ms, seed);
+//! let outcome = plan.operations()[0].apply(None, &Environment::new(now_ms, seed)).unwrap();
 //! assert!(matches!(outcome.change, Change::Put(value) if value.bytes == "5"));
 //!
 //! let reply = plan.reply(vec![outcome.replies], |_| unreachable!("only used in transactions"));
@@ -28,6 +29,7 @@
 
 mod collection;
 mod command;
+mod database;
 mod error;
 mod family;
 mod float;
@@ -35,22 +37,27 @@ mod glob;
 mod inline;
 mod integer;
 mod operation;
+mod pipeline;
 mod plan;
 mod reply;
 mod request;
 mod script;
+mod session;
 mod table;
 mod transaction;
 mod unsupported;
 mod value;
 
 pub use command::Command;
+pub use database::{Database, KeyRange};
 pub use glob::Glob;
-pub use operation::{Change, Operation, Outcome};
+pub use operation::{Change, Completion, Environment, MAX_REPLY_BYTES, Operation, Outcome, Watch};
+pub use pipeline::{Batch, Pipeline};
 pub use plan::Plan;
 pub use reply::{Protocol, Reply};
 pub use request::{ProtocolError, RequestLimits, RequestParser};
 pub use script::{Script, ScriptEngine};
+pub use session::{Action, Eval, Host, KeyspaceCommand, Scan, ScriptCommand, ServerInfo, Session};
 pub use table::{CommandSpec, Family};
 pub use transaction::Transaction;
 pub use value::{Value, ValueType};

@@ -1,20 +1,70 @@
 //! The commands for one key, and their effect on its value.
 
+use std::time::Duration;
+
 use bytes::Bytes;
+use quorate_record::{MAX_VALUE_BYTES, Version};
 
 use crate::{
-    Command, Reply, Value, error,
-    family::{KeyState, string},
+    Command, Family, Reply, ScriptEngine, Value, error,
+    family::{KeyState, script, string},
 };
+
+/// The maximum [size](Reply::size_bytes) of the replies of one operation: the largest value, and a
+/// few small replies.
+pub const MAX_REPLY_BYTES: usize = MAX_VALUE_BYTES + (16 << 10);
+
+/// An operation is aborted if it has not reached its last command after this time.
+const MAX_DURATION: Duration = Duration::from_millis(500);
+
+const TOO_SLOW: Reply = error::fixed(
+    "ERR the transaction ran for more than 500 ms, and nothing was written; divide it",
+);
+const REPLY_TOO_LARGE: Reply =
+    error::fixed("ERR the replies for one key exceed 8 MiB, and nothing was written");
 
 /// Commands that apply to one key, in order and as one atomic step.
 ///
-/// An operation is only data. To send it to another node, send its key and the
+/// An operation is only data. To send it to another node, send its key, its public fields and the
 /// [arguments](Command::args) of its commands.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Operation {
     key: Bytes,
     pub(crate) commands: Vec<Command>,
+    /// The caller applies the operation only if the key is still in this state.
+    pub watch: Option<Watch>,
+    /// Whether the client may only read the key. A write in a script then fails with `NOPERM`.
+    pub forbids_writes: bool,
+}
+
+/// The state of a key when `WATCH` read it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Watch {
+    /// The key had the value with this version.
+    Value(Version),
+    /// The key had no value.
+    Absent {
+        /// The version of its tombstone, if it had one.
+        tombstone: Option<Version>,
+        /// No later write has a version from before this time, in milliseconds since the Unix epoch.
+        since_ms: u64,
+    },
+}
+
+/// Everything besides the value that the outcome of an [`Operation`] depends on.
+#[non_exhaustive]
+#[derive(Clone, Copy)]
+pub struct Environment<'a> {
+    /// The time in milliseconds since the Unix epoch. A value that has expired by then is absent.
+    pub now_ms: u64,
+    /// Determines which members `SPOP` removes, and the random numbers of scripts.
+    pub seed: u64,
+    /// A command fails if it would make the value larger than this.
+    pub max_value_bytes: usize,
+    /// The interpreter. Without one, scripts fail.
+    pub scripts: Option<&'a dyn ScriptEngine>,
+    /// A monotonic clock, with which an operation that runs for too long is aborted.
+    pub elapsed: &'a dyn Fn() -> Duration,
 }
 
 /// The result of applying an [`Operation`].
@@ -28,7 +78,6 @@ pub struct Outcome {
 }
 
 /// The effect of an [`Operation`] on its key.
-#[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     /// No command has written the key.
@@ -39,26 +88,54 @@ pub enum Change {
     Delete,
 }
 
+/// How an [`Operation`] has ended in the store.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Completion {
+    /// It was applied, and has one reply for each command.
+    Applied(Vec<Reply>),
+    /// It was not applied, because the watched key has changed.
+    WatchFailed,
+    /// Its commands cannot be applied together to this value. Nothing was written.
+    Aborted(Reply),
+    /// The store could not execute it. Nothing was written.
+    Rejected(Reply),
+    /// It may have been applied, or may still be. The text is the cause.
+    Unknown(String),
+}
+
+impl Environment<'_> {
+    /// An environment without scripts, in which no time passes.
+    #[must_use]
+    pub const fn new(now_ms: u64, seed: u64) -> Self {
+        let elapsed = &|| Duration::ZERO;
+        Self { now_ms, seed, max_value_bytes: MAX_VALUE_BYTES, scripts: None, elapsed }
+    }
+}
+
 impl Operation {
     /// An operation from its parts, for example after they were received from another node.
     ///
     /// # Errors
-    /// The reply for a command that this crate does not execute, or that does not have `key` as its
+    /// The reply for a command that an operation cannot execute, or that does not have `key` as its
     /// only key. A [`Plan`](crate::Plan) divides commands with several keys.
     pub fn new(key: Bytes, commands: Vec<Command>) -> Result<Self, Reply> {
         for command in &commands {
-            if command.spec().handler.is_none() {
+            if !command.is_for_keys() {
                 return Err(not_for_one_key(command));
             }
-            if !command.keys().eq([&key]) {
+            let has_only_key = match command.spec().family() {
+                Family::Script => script::key_of(command)? == Some(&key),
+                _ => command.keys().eq([&key]),
+            };
+            if !has_only_key {
                 return Err(error::fixed("CROSSSLOT an atomic operation can access only one key"));
             }
         }
-        Ok(Self { key, commands })
+        Ok(Self { commands, ..Self::empty(key) })
     }
 
     pub(crate) const fn empty(key: Bytes) -> Self {
-        Self { key, commands: Vec::new() }
+        Self { key, commands: Vec::new(), watch: None, forbids_writes: false }
     }
 
     /// The key, as the client has sent it. Its length is not checked.
@@ -73,14 +150,19 @@ impl Operation {
         &self.commands
     }
 
+    /// The approximate size in memory. No encoding of the operation needs more.
+    #[must_use]
+    pub fn size_bytes(&self) -> usize {
+        self.commands.iter().map(Command::size_bytes).sum()
+    }
+
     /// Whether the change is [`Change::Keep`] for every value, so that a read is enough.
     #[must_use]
     pub fn is_read_only(&self) -> bool {
-        !self.commands.iter().any(|command| command.spec().is_write())
+        self.forbids_writes || !self.commands.iter().any(|command| command.spec().is_write())
     }
 
-    /// Whether the outcome is the same for every value, as for a plain `SET`. The caller can then
-    /// [apply](Self::apply) the operation to `None` instead of reading the key.
+    /// Whether the commands have the same outcome for every value, as a plain `SET` has.
     #[must_use]
     pub fn is_blind_write(&self) -> bool {
         !self.commands.is_empty()
@@ -90,19 +172,79 @@ impl Operation {
             })
     }
 
-    /// Applies the commands to the current value of the key. A command that fails changes nothing,
-    /// and the later ones still run.
-    ///
-    /// `now_ms` is in milliseconds since the Unix epoch, and a value that has expired by then counts
-    /// as absent. `seed` determines which members `SPOP` removes. Equal arguments give an equal
-    /// outcome on every platform.
-    ///
-    /// Each command on a collection takes time in proportion to the size of the whole collection.
+    /// The value and its time to live in milliseconds, if storing them is all that the operation
+    /// does. Its only reply is then [`Reply::OK`].
     #[must_use]
-    pub fn apply(&self, current: Option<Value>, now_ms: u64, seed: u64) -> Outcome {
-        let mut state = KeyState::new(current, now_ms, seed);
-        let replies = self.commands.iter().map(|command| state.execute(command)).collect();
-        Outcome { change: state.into_change(), replies }
+    pub fn as_plain_set(&self) -> Option<(&Bytes, Option<u64>)> {
+        match &self.commands[..] {
+            [command] if self.watch.is_none() => string::as_plain_set(command),
+            _ => None,
+        }
+    }
+
+    /// Whether the operation runs a script.
+    #[must_use]
+    pub fn has_script(&self) -> bool {
+        self.commands.iter().any(|command| command.spec().family() == Family::Script)
+    }
+
+    /// Whether the outcome may depend on the time, apart from whether the value has expired.
+    #[must_use]
+    pub fn uses_time(&self) -> bool {
+        self.commands.iter().any(|command| match command.spec().name() {
+            "set" => string::has_expiry(&command.args()[2..]),
+            "setex" | "psetex" | "getex" | "ttl" | "pttl" => true,
+            "expire" | "pexpire" | "expireat" | "pexpireat" => true,
+            _ => command.spec().family() == Family::Script,
+        })
+    }
+
+    /// How many commands take time in proportion to the size of the value, as those on collections
+    /// do. `None` if the sizes of the value and of the operation do not bound the time.
+    #[must_use]
+    pub fn passes_over_value(&self) -> Option<usize> {
+        let passes = |command: &Command| match (command.spec().family(), command.spec().name()) {
+            (Family::Script, _) | (_, "setrange" | "hscan" | "sscan" | "zscan") => None,
+            (Family::String | Family::Key, name) => Some(usize::from(name == "append")),
+            _ => Some(1),
+        };
+        self.commands.iter().map(passes).sum()
+    }
+
+    /// Applies the commands to the current value of the key. A command that fails changes nothing,
+    /// and the later ones still run. This does not check [`watch`](Self::watch).
+    ///
+    /// # Errors
+    /// The reply for the whole operation, if it takes too long or its replies exceed
+    /// [`MAX_REPLY_BYTES`].
+    pub fn apply(
+        &self,
+        current: Option<Value>,
+        environment: &Environment<'_>,
+    ) -> Result<Outcome, Reply> {
+        let mut state = KeyState::new(current, environment);
+        let (mut replies, mut reply_bytes) = (Vec::with_capacity(self.commands.len()), 0);
+        let mut started = None;
+        for command in &self.commands {
+            if self.commands.len() > 1 {
+                let now = (environment.elapsed)();
+                if now.saturating_sub(*started.get_or_insert(now)) > MAX_DURATION {
+                    return Err(TOO_SLOW);
+                }
+            }
+            let reply = match command.spec().family() {
+                Family::Script => {
+                    script::eval(&mut state, command, self.forbids_writes, environment)
+                }
+                _ => state.execute(command),
+            };
+            reply_bytes += reply.size_bytes();
+            if reply_bytes > MAX_REPLY_BYTES {
+                return Err(REPLY_TOO_LARGE);
+            }
+            replies.push(reply);
+        }
+        Ok(Outcome { change: state.into_change(), replies })
     }
 }
 

@@ -11,10 +11,10 @@ use crate::{Command, Operation, Reply, operation::not_for_one_key};
 /// Each operation is atomic, but the plan as a whole is not.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
-    operations: Vec<Operation>,
+    pub(crate) operations: Vec<Operation>,
     /// One step for each of the client's commands.
     steps: Vec<Step>,
-    is_transaction: bool,
+    pub(crate) is_transaction: bool,
 }
 
 /// The source of the reply to one command.
@@ -25,8 +25,8 @@ enum Step {
     Keys(Vec<usize>),
     /// The caller executes the command.
     External(Command),
-    /// The command has failed before reaching any key.
-    Failed(Reply),
+    /// The command has its reply without reaching any key.
+    Done(Reply),
 }
 
 impl Plan {
@@ -35,15 +35,15 @@ impl Plan {
     /// # Errors
     /// The reply for a command that this crate does not execute (see [`Family`](crate::Family)).
     pub fn new(command: Command) -> Result<Self, Reply> {
-        if command.spec().handler.is_none() {
+        if !command.is_for_keys() {
             return Err(not_for_one_key(&command));
         }
-        Ok(Self { is_transaction: false, ..Self::transaction(vec![command], &[]) })
+        Ok(Self { is_transaction: false, ..Self::transaction(vec![Ok(command)], &[]) })
     }
 
     /// Plans a transaction without checking that it may be divided. Each watched key gets an
-    /// operation, even if no command uses it.
-    pub(crate) fn transaction(commands: Vec<Command>, watched: &[Bytes]) -> Self {
+    /// operation, even if no command uses it. An `Err` is a command that has its reply already.
+    pub(crate) fn transaction(commands: Vec<Result<Command, Reply>>, watched: &[Bytes]) -> Self {
         let mut indexes = BTreeMap::new();
         let mut operations = Vec::new();
         let mut add = |key: &Bytes, command: Option<Command>| {
@@ -58,12 +58,15 @@ impl Plan {
             add(key, None);
         }
         let steps = commands.into_iter().map(|command| {
-            if command.spec().handler.is_none() {
-                return Step::External(command);
-            }
-            let add_part = |part: Command| add(&part.args()[1].clone(), Some(part));
-            let parts = command.split_by_key();
-            parts.map_or_else(Step::Failed, |it| Step::Keys(it.into_iter().map(add_part).collect()))
+            let parts = match command {
+                Ok(command) if !command.is_for_keys() => return Step::External(command),
+                command => command.and_then(Command::split_by_key),
+            };
+            let add_part = |part: Command| {
+                let key = part.keys().next().cloned().expect("the command has a key");
+                add(&key, Some(part))
+            };
+            parts.map_or_else(Step::Done, |it| Step::Keys(it.into_iter().map(add_part).collect()))
         });
         let steps = steps.collect();
         Self { operations, steps, is_transaction: true }
@@ -94,7 +97,7 @@ impl Plan {
                 indexes.iter().map(next).reduce(combine).expect("the command has a key")
             }
             Step::External(command) => execute(command),
-            Step::Failed(reply) => reply.clone(),
+            Step::Done(reply) => reply.clone(),
         });
         if self.is_transaction {
             return Reply::Array(results.collect());
@@ -104,7 +107,7 @@ impl Plan {
 }
 
 /// Adds the counts of `DEL` and `EXISTS`, joins the arrays of `MGET`, and keeps one `OK` of `MSET`.
-fn combine(mut total: Reply, mut next: Reply) -> Reply {
+pub(crate) fn combine(mut total: Reply, mut next: Reply) -> Reply {
     match (&mut total, &mut next) {
         (Reply::Error(_), _) => {}
         (Reply::Integer(sum), Reply::Integer(count)) => *sum = sum.saturating_add(*count),

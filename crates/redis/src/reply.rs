@@ -1,6 +1,6 @@
 //! Replies, and their encoding in RESP2 and RESP3.
 
-use std::io::Write;
+use std::{fmt::Display, io::Write};
 
 use bytes::Bytes;
 
@@ -51,6 +51,72 @@ impl Reply {
     /// The status `OK`.
     pub const OK: Self = Self::status("OK");
 
+    /// The maximum nesting of the reply to a command of an operation.
+    pub const MAX_DEPTH: usize = 128;
+
+    /// An error with a code such as `ERR`.
+    pub fn error(code: &str, message: impl Display) -> Self {
+        Self::Error(format!("{code} {message}").into())
+    }
+
+    /// The error for a write whose outcome is unknown. No client retries after this code.
+    pub fn indeterminate(cause: impl Display) -> Self {
+        Self::error("INDETERMINATE", format_args!("the command may have taken effect: {cause}"))
+    }
+
+    /// The error for a value that exceeds the store's limit.
+    #[must_use]
+    pub fn value_too_large(bytes: usize, limit_bytes: usize) -> Self {
+        let limit = format!("the limit is {limit_bytes} (max_value_bytes)");
+        Self::error("ERR", format_args!("the value would have {bytes} bytes, and {limit}"))
+    }
+
+    /// Converts the error of one step of a command whose other steps may have written something.
+    #[must_use]
+    pub fn after_partial_write(self) -> Self {
+        match &self {
+            Self::Error(text) if !self.has_code("INDETERMINATE") => {
+                let cause = String::from_utf8_lossy(text);
+                Self::error(
+                    "INDETERMINATE",
+                    format_args!("some keys may have been written: {cause}"),
+                )
+            }
+            _ => self,
+        }
+    }
+
+    /// Whether this is an error with this code.
+    #[must_use]
+    pub fn has_code(&self, code: &str) -> bool {
+        matches!(self, Self::Error(text) if text.split(|byte| *byte == b' ').next() == Some(code.as_bytes()))
+    }
+
+    /// The length of its strings, plus 16 bytes for each element. Strings that share memory count
+    /// separately.
+    #[must_use]
+    pub fn size_bytes(&self) -> usize {
+        16 + match self {
+            Self::Status(text) | Self::Error(text) | Self::Bulk(text) | Self::Verbatim(text) => {
+                text.len()
+            }
+            _ => self.children().map(Self::size_bytes).sum(),
+        }
+    }
+
+    pub(crate) fn depth(&self) -> usize {
+        self.children().map(|child| 1 + child.depth()).max().unwrap_or(0)
+    }
+
+    fn children(&self) -> impl Iterator<Item = &Self> {
+        let (items, pairs) = match self {
+            Self::Array(items) | Self::Set(items) => (&items[..], &[][..]),
+            Self::Map(pairs) | Self::Pairs(pairs) => (&[][..], &pairs[..]),
+            _ => (&[][..], &[][..]),
+        };
+        items.iter().chain(pairs.iter().flat_map(|(first, second)| [first, second]))
+    }
+
     /// Appends the encoded reply to `out`.
     pub fn encode(&self, protocol: Protocol, out: &mut Vec<u8>) {
         self.write(protocol, &mut |bytes| out.extend_from_slice(bytes));
@@ -71,7 +137,13 @@ impl Reply {
         Self::Status(Bytes::from_static(text.as_bytes()))
     }
 
-    pub(crate) fn count(count: usize) -> Self {
+    pub(crate) const fn text(text: &'static str) -> Self {
+        Self::Bulk(Bytes::from_static(text.as_bytes()))
+    }
+
+    /// An integer that is a number of things.
+    #[must_use]
+    pub fn count(count: usize) -> Self {
         Self::Integer(i64::try_from(count).unwrap_or(i64::MAX))
     }
 
@@ -83,7 +155,8 @@ impl Reply {
         bytes.map_or(Self::Null, Self::Bulk)
     }
 
-    pub(crate) fn bulk_array(items: impl IntoIterator<Item = Bytes>) -> Self {
+    /// An array of binary strings.
+    pub fn bulk_array(items: impl IntoIterator<Item = Bytes>) -> Self {
         Self::Array(items.into_iter().map(Self::Bulk).collect())
     }
 
@@ -148,7 +221,7 @@ impl PartialEq for Reply {
 
 impl Eq for Reply {}
 
-fn write_header(kind: char, number: impl std::fmt::Display, out: &mut impl FnMut(&[u8])) {
+fn write_header(kind: char, number: impl Display, out: &mut impl FnMut(&[u8])) {
     const MAX_HEADER_BYTES: usize = 1 + 20 + 2;
     let mut header = [0; MAX_HEADER_BYTES];
     let mut unused = &mut header[..];

@@ -7,8 +7,8 @@ use crate::family::{Handler, hash, key, list, set, string, zset};
 /// A group of related commands.
 ///
 /// This crate executes the commands of the six families from [`String`](Self::String) to
-/// [`SortedSet`](Self::SortedSet). The others need a connection or the whole store, so the caller
-/// executes them.
+/// [`SortedSet`](Self::SortedSet), and scripts, as [operations](crate::Operation). The others need a
+/// [connection](crate::Session) or the whole store.
 #[non_exhaustive]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Family {
@@ -178,6 +178,7 @@ static TABLE: &[CommandSpec] = &[
     external("time", 1, Family::Connection),
     external("role", 1, Family::Connection),
     external("wait", 3, Family::Connection),
+    external("function", -2, Family::Connection),
     external("dbsize", 1, Family::Keyspace),
     external("scan", -2, Family::Keyspace),
     external("keys", 2, Family::Keyspace),

@@ -5,27 +5,33 @@ use bytes::Bytes;
 use crate::{Command, Family, Plan, Reply, error, family::string};
 
 const ABORTED: Reply = error::fixed("EXECABORT Transaction discarded because of previous errors.");
-const WATCH_OF_ANOTHER_KEY: Reply =
-    error::fixed("CROSSSLOT a transaction with WATCH can use only one key, the watched one");
 const NOT_ATOMIC: Reply = error::fixed(
     "CROSSSLOT this transaction would not be atomic across its keys; use one key, or set \
      redis_split_transactions to run it key by key",
 );
 
+const TOO_LARGE: Reply = error::fixed("ERR a transaction can have at most 16 MiB of commands");
+const QUEUED: Reply = Reply::status("QUEUED");
+
+/// The maximum [size](Command::size_bytes) of the queued commands.
+const MAX_BYTES: usize = 16 << 20;
+
 /// The commands that a connection has queued since `MULTI`. Create it with `default`.
 #[derive(Clone, Debug, Default)]
 pub struct Transaction {
-    commands: Vec<Command>,
+    /// An `Err` is the reply to a command that was executed when it was queued.
+    commands: Vec<Result<Command, Reply>>,
+    bytes: usize,
     is_aborted: bool,
 }
 
 impl Transaction {
     /// Queues a command, and returns `QUEUED` or an error. The caller handles `EXEC`, `DISCARD`,
-    /// `QUIT` and `RESET` itself, and limits the memory of the queued commands.
+    /// `QUIT` and `RESET` itself.
     ///
     /// An `Err` is the reply to a request that was rejected, by [`Command::new`] or by the caller. It
     /// makes `EXEC` fail. So does a command that cannot be part of a transaction: one of
-    /// [`Family::Keyspace`] or [`Family::Script`], `SELECT`, `AUTH` or `HELLO`.
+    /// [`Family::Keyspace`], one that uses the script cache, `SELECT`, `AUTH` or `HELLO`.
     pub fn queue(&mut self, command: Result<Command, Reply>) -> Reply {
         let command = match command {
             Ok(command) => command,
@@ -38,14 +44,35 @@ impl Transaction {
             "exec" | "discard" | "quit" | "reset" => false,
             // These would change the database or the permissions of commands that are planned together.
             "select" | "auth" | "hello" => false,
-            _ => !matches!(family, Family::Keyspace | Family::Script),
+            _ => command.is_for_keys() || !matches!(family, Family::Keyspace | Family::Script),
         };
         if !is_allowed {
             let text = format!("ERR '{name}' is not allowed inside a transaction");
             return self.abort(error::formatted(text));
         }
-        self.commands.push(command);
-        Reply::status("QUEUED")
+        self.push(command.size_bytes(), Ok(command))
+    }
+
+    /// Queues the reply to a command that needs no key, and that the caller has executed already.
+    pub fn queue_reply(&mut self, reply: Reply) -> Reply {
+        self.push(size_of::<Reply>() + reply.size_bytes(), Err(reply))
+    }
+
+    /// The approximate size of the queued commands.
+    #[must_use]
+    pub const fn size_bytes(&self) -> usize {
+        self.bytes
+    }
+
+    fn push(&mut self, bytes: usize, command: Result<Command, Reply>) -> Reply {
+        if self.bytes + bytes > MAX_BYTES {
+            return self.abort(TOO_LARGE);
+        }
+        if !self.is_aborted {
+            self.bytes += bytes;
+            self.commands.push(command);
+        }
+        QUEUED
     }
 
     /// Plans the transaction for `EXEC`.
@@ -64,17 +91,17 @@ impl Transaction {
         if self.is_aborted {
             return Err(ABORTED);
         }
-        let may_split = split_any || self.commands.iter().all(is_safe_to_split);
+        let may_split = split_any || self.commands.iter().flatten().all(is_safe_to_split);
         let plan = Plan::transaction(self.commands, watched);
         match plan.operations().len() {
-            2.. if !watched.is_empty() => Err(WATCH_OF_ANOTHER_KEY),
+            2.. if !watched.is_empty() => Err(error::WATCH_OF_ANOTHER_KEY),
             2.. if !may_split => Err(NOT_ATOMIC),
             _ => Ok(plan),
         }
     }
 
     fn abort(&mut self, reply: Reply) -> Reply {
-        self.is_aborted = true;
+        *self = Self { is_aborted: true, ..Self::default() };
         reply
     }
 }

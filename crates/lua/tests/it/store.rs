@@ -4,7 +4,9 @@ use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 use quorate_lua::{Luau, ScriptLimits};
-use quorate_redis::{Change, Command, Plan, Protocol, Reply, Script, ScriptEngine, Value};
+use quorate_redis::{
+    Change, Command, Environment, Plan, Protocol, Reply, Script, ScriptEngine, Value,
+};
 
 const NOW_MS: u64 = 1_700_000_000_000;
 
@@ -43,11 +45,13 @@ impl Store {
         let mut replies = Vec::new();
         for operation in plan.operations() {
             let key = operation.key().clone();
-            let outcome = operation.apply(self.0.get(&key).cloned(), NOW_MS, 0);
+            let outcome = operation
+                .apply(self.0.get(&key).cloned(), &Environment::new(NOW_MS, 0))
+                .expect("it is small");
             match outcome.change {
                 Change::Put(value) => drop(self.0.insert(key, value)),
                 Change::Delete => drop(self.0.remove(&key)),
-                _ => {}
+                Change::Keep => {}
             }
             replies.push(outcome.replies);
         }

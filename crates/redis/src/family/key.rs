@@ -15,7 +15,7 @@ pub(super) enum TimeFormat {
 }
 
 impl TimeFormat {
-    const fn unit_ms(self) -> u32 {
+    pub(super) const fn unit_ms(self) -> u32 {
         if matches!(self, Self::Ex | Self::ExAt) { 1000 } else { 1 }
     }
 

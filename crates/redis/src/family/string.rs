@@ -4,7 +4,7 @@ use bytes::Bytes;
 use quorate_record::MAX_VALUE_BYTES;
 
 use super::{KeyState, key::TimeFormat, keyword};
-use crate::{Reply, Value, ValueType, error, float::Extended, integer};
+use crate::{Command, Reply, Value, ValueType, error, float::Extended, integer};
 
 /// The options of `SET` and `GETEX`.
 #[derive(Default)]
@@ -64,6 +64,28 @@ impl<'a> Options<'a> {
 pub(crate) fn is_blind_set(args: &[Bytes]) -> bool {
     Options::parse(&args[1..], true)
         .is_ok_and(|options| options.must_exist.is_none() && !options.get && !options.keep_ttl)
+}
+
+/// Whether a `SET` with these arguments after the key sets an expiry.
+pub(crate) fn has_expiry(args: &[Bytes]) -> bool {
+    Options::parse(&args[1..], true).is_ok_and(|options| options.expiry.is_some())
+}
+
+/// The value and the time to live in milliseconds of a valid command that only stores them.
+pub(crate) fn as_plain_set(command: &Command) -> Option<(&Bytes, Option<u64>)> {
+    let args = &command.args()[2..];
+    let (value, expiry) = match command.spec().name() {
+        "set" | "mset" if is_blind_set(args) => {
+            (&args[0], Options::parse(&args[1..], true).ok()?.expiry)
+        }
+        "setex" => (&args[1], Some((TimeFormat::Ex, &args[0][..]))),
+        "psetex" => (&args[1], Some((TimeFormat::Px, &args[0][..]))),
+        _ => return None,
+    };
+    let Some((format, time)) = expiry else { return Some((value, None)) };
+    let time = u64::try_from(integer::parse(time)?).ok().filter(|time| *time > 0)?;
+    let is_relative = matches!(format, TimeFormat::Ex | TimeFormat::Px);
+    is_relative.then_some((value, Some(time.checked_mul(format.unit_ms().into())?)))
 }
 
 /// Whether a `SET` with these arguments after the key has `NX` or `XX`.

@@ -8,5 +8,7 @@ mod collections;
 mod differential;
 mod frame;
 mod operations;
+mod pipelines;
 mod plans;
+mod sessions;
 mod store;

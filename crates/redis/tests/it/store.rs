@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_redis::{Change, Command, Operation, Plan, Protocol, Reply, Transaction, Value};
+use quorate_redis::{
+    Change, Command, Environment, Operation, Plan, Protocol, Reply, Transaction, Value,
+};
 
 use crate::frame::{Frame, words};
 
@@ -55,9 +57,25 @@ impl Store {
         let received = Operation::new(key.clone(), commands.map(Result::unwrap).collect());
         assert_eq!(received.as_ref(), Ok(operation));
 
-        let outcome = operation.apply(self.values.get(&key).cloned(), self.now_ms, self.seed);
+        let environment = Environment::new(self.now_ms, self.seed);
+        let outcome = operation.apply(self.values.get(&key).cloned(), &environment).unwrap();
         if operation.is_blind_write() {
-            assert_eq!(outcome, operation.apply(None, self.now_ms, self.seed));
+            assert_eq!(outcome, operation.apply(None, &environment).unwrap());
+        }
+        if let Some((value, ttl_ms @ (None | Some(..1_000_000_000)))) = operation.as_plain_set() {
+            let value = Value::new(value.clone(), None, ttl_ms.map(|ms| self.now_ms + ms));
+            assert_eq!(
+                (&outcome.change, &outcome.replies[..]),
+                (&Change::Put(value), &[Reply::OK][..])
+            );
+        }
+        if !operation.uses_time() {
+            let current =
+                self.values.get(&key).filter(|it| it.expires_ms.is_none_or(|ms| ms > self.now_ms));
+            assert_eq!(
+                outcome,
+                operation.apply(current.cloned(), &Environment::new(0, self.seed)).unwrap()
+            );
         }
         let has_failed = outcome.replies.iter().all(|reply| matches!(reply, Reply::Error(_)));
         if operation.is_read_only() || has_failed {
@@ -67,7 +85,7 @@ impl Store {
         match outcome.change {
             Change::Put(value) => drop(self.values.insert(key, value)),
             Change::Delete => drop(self.values.remove(&key)),
-            _ => {}
+            Change::Keep => {}
         }
         outcome.replies
     }

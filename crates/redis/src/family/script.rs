@@ -1,0 +1,81 @@
+//! `EVAL`, and the commands that a script calls.
+
+use bytes::Bytes;
+
+use super::KeyState;
+use crate::{
+    Command, CommandSpec, Environment, Reply, Script, error, integer, plan::combine,
+    session::connection,
+};
+
+const SEVERAL_KEYS: Reply = error::fixed("CROSSSLOT a script can have only one key");
+const UNDECLARED_KEY: Reply = error::fixed(
+    "CROSSSLOT a script can access only the key that it was given in KEYS; nothing was written",
+);
+const NOT_ALLOWED: Reply = error::fixed("ERR This Redis command is not allowed from script");
+const READ_ONLY: Reply = error::fixed("ERR Write commands are not allowed from read-only scripts.");
+const TOO_DEEP: Reply =
+    error::fixed("ERR the script's result is nested too deeply; nothing was written");
+
+/// The key of an `EVAL` or an `EVALSHA`, which may be given several times.
+pub(crate) fn key_of(command: &Command) -> Result<Option<&Bytes>, Reply> {
+    let count = integer::argument(&command.args()[2])?;
+    if count < 0 {
+        return Err(error::fixed("ERR Number of keys can't be negative"));
+    }
+    if integer::magnitude(count) > command.args().len() - 3 {
+        return Err(error::fixed("ERR Number of keys can't be greater than number of args"));
+    }
+    let key = command.keys().next();
+    if command.keys().all(|other| Some(other) == key) { Ok(key) } else { Err(SEVERAL_KEYS) }
+}
+
+/// Runs a script. If it exceeds a limit or accesses another key, its writes are undone.
+pub(crate) fn eval(
+    state: &mut KeyState,
+    command: &Command,
+    forbids_writes: bool,
+    environment: &Environment<'_>,
+) -> Reply {
+    let Some(engine) = environment.scripts else { return error::NO_SCRIPTING };
+    let (keys, args) = command.args()[3..].split_at(command.keys().count());
+    let script = Script { body: &command.args()[1], keys, args, seed: state.random() };
+    let (before, mut has_other_key) = (state.clone(), false);
+    let mut call = |args: Vec<Bytes>| {
+        let called = parse(args)?;
+        let spec = called.spec();
+        if spec.handler.is_none() {
+            let reply = connection::stateless(&called, environment.now_ms.saturating_mul(1000));
+            return reply.ok_or(NOT_ALLOWED);
+        }
+        if called.keys().any(|key| Some(key) != keys.first()) {
+            has_other_key = true;
+            return Err(UNDECLARED_KEY);
+        }
+        if spec.is_write() && forbids_writes {
+            return Err(error::no_permission(spec.name()));
+        }
+        if spec.is_write() && !command.spec().is_write() {
+            return Err(READ_ONLY);
+        }
+        let replies = called.split_by_key()?.into_iter().map(|part| state.execute(&part));
+        Ok(replies.reduce(combine).expect("the command has a key"))
+    };
+    let result = match engine.run(script, &mut |args| call(args).unwrap_or_else(|error| error)) {
+        _ if has_other_key => Err(UNDECLARED_KEY),
+        Ok(reply) if reply.depth() > Reply::MAX_DEPTH => Err(TOO_DEEP),
+        result => result,
+    };
+    result.unwrap_or_else(|error| {
+        *state = before;
+        error
+    })
+}
+
+fn parse(args: Vec<Bytes>) -> Result<Command, Reply> {
+    let is_known = args.first().is_some_and(|name| CommandSpec::find(name).is_some());
+    Command::new(args).map_err(|_| match is_known {
+        true => error::fixed("ERR Wrong number of args calling Redis command from script"),
+        false => error::fixed("ERR Unknown Redis command called from script"),
+    })
+}

@@ -1,0 +1,250 @@
+//! The state of one connection: authentication, the database, and the open transaction.
+
+pub(crate) mod connection;
+mod keyspace;
+mod scripts;
+mod server;
+
+use bytes::Bytes;
+use quorate_record::Key;
+
+pub use self::{
+    keyspace::{KeyspaceCommand, Scan},
+    scripts::{Eval, ScriptCommand},
+    server::ServerInfo,
+};
+use crate::{Command, Database, Family, Plan, Protocol, Reply, Transaction, Watch, error};
+
+/// The maximum number of keys of one command.
+const MAX_KEYS: usize = 100_000;
+
+const NOT_AUTHENTICATED: Reply = error::fixed("NOAUTH Authentication required.");
+
+/// The server, as one connection sees it.
+pub trait Host {
+    /// Whether clients must send a password.
+    fn requires_password(&self) -> bool;
+
+    /// Whether the client has sent a valid password, or needs none.
+    fn is_authenticated(&self) -> bool;
+
+    /// Gives the client the rights of `password`, or those of a new connection with `None`. Returns
+    /// `false`, and changes nothing, if the password is wrong.
+    fn authenticate(&mut self, password: Option<&Bytes>) -> bool;
+
+    /// Whether the client may read or write the keys that begin with `prefix`, in any database.
+    fn allows(&self, prefix: &[u8], is_write: bool) -> bool;
+
+    /// Whether clients may delete all keys of database 0.
+    fn allows_flush(&self) -> bool;
+
+    /// Whether any transaction with several keys runs key by key.
+    fn splits_transactions(&self) -> bool;
+
+    /// The facts that `INFO`, `TIME` and similar commands report.
+    fn info(&self) -> ServerInfo;
+}
+
+/// Interprets the requests of one connection.
+#[derive(Debug)]
+pub struct Session {
+    id: i64,
+    protocol: Protocol,
+    name: Option<Bytes>,
+    database: Database,
+    transaction: Option<Transaction>,
+    watched: Option<Watched>,
+}
+
+/// The first key that `WATCH` has named. A transaction can use no other.
+#[derive(Debug)]
+struct Watched {
+    database: Database,
+    key: Bytes,
+    /// `None` if the key could not be read.
+    state: Option<Watch>,
+    has_others: bool,
+}
+
+/// What the caller does for a request.
+#[derive(Debug)]
+pub enum Action {
+    /// Send this reply.
+    Reply(Reply),
+    /// Send this reply, and close the connection.
+    Close(Reply),
+    /// Execute the operations of a plan.
+    Run(Database, Plan),
+    /// Read a key atomically, and pass its state to [`Session::watch`].
+    Watch(Key),
+    /// Execute a command that cannot be divided by key.
+    Keyspace(KeyspaceCommand),
+    /// Execute a command that uses the script cache, and pass its reply to [`Session::reply_or_queue`].
+    Script(ScriptCommand),
+}
+
+impl Session {
+    /// A new connection, with the number that `CLIENT ID` returns.
+    #[must_use]
+    pub fn new(id: i64) -> Self {
+        let (protocol, database) = Default::default();
+        Self { id, protocol, name: None, database, transaction: None, watched: None }
+    }
+
+    /// The protocol version in which the reply to the last request is encoded.
+    #[must_use]
+    pub const fn protocol(&self) -> Protocol {
+        self.protocol
+    }
+
+    /// The approximate size of the commands that are queued since `MULTI`.
+    #[must_use]
+    pub fn queued_bytes(&self) -> usize {
+        self.transaction.as_ref().map_or(0, Transaction::size_bytes)
+    }
+
+    /// Whether all earlier commands must have completed before `command` is [handled](Self::handle).
+    #[must_use]
+    pub fn must_wait(&self, command: &Command) -> bool {
+        match command.spec().name() {
+            "exec" | "reset" | "quit" => true,
+            _ if self.transaction.is_some() => false,
+            "select" | "watch" | "wait" | "script" => true,
+            _ => command.spec().family() == Family::Keyspace,
+        }
+    }
+
+    /// Handles the result of [`Command::new`].
+    pub fn handle(&mut self, command: Result<Command, Reply>, host: &mut impl Host) -> Action {
+        let command = command.and_then(|command| self.check(command, host));
+        let name = command.as_ref().map_or("", |command| command.spec().name());
+        let is_script = command.as_ref().is_ok_and(|it| it.spec().family() == Family::Script);
+        if let Some(transaction) = &mut self.transaction
+            && !matches!(name, "exec" | "discard" | "quit" | "reset")
+            && !is_script
+        {
+            return Action::Reply(transaction.queue(command));
+        }
+        let action = command.and_then(|command| self.execute(command, host));
+        action.unwrap_or_else(Action::Reply)
+    }
+
+    /// Completes an [`Action::Watch`], and returns the reply. After an error, `EXEC` fails as if the
+    /// key had changed.
+    pub fn watch(&mut self, state: Result<Watch, Reply>) -> Reply {
+        if let Some(watched) = &mut self.watched {
+            watched.state = state.as_ref().ok().copied();
+        }
+        state.map_or_else(|error| error, |_| Reply::OK)
+    }
+
+    /// Completes an [`Action::Script`]. In a transaction, its reply is kept for `EXEC`.
+    pub fn reply_or_queue(&mut self, reply: Reply) -> Reply {
+        match &mut self.transaction {
+            Some(transaction) => transaction.queue_reply(reply),
+            None => reply,
+        }
+    }
+
+    /// Continues a [`ScriptCommand::Eval`] with the command from [`Eval::with_body`], if that has a key.
+    pub fn run_script(&mut self, command: Command, host: &impl Host) -> Action {
+        match &mut self.transaction {
+            Some(transaction) => Action::Reply(transaction.queue(Ok(command))),
+            None => Plan::new(command).map_or_else(Action::Reply, |plan| self.run(plan, host)),
+        }
+    }
+
+    /// Checks the client's rights, and the keys.
+    fn check(&self, command: Command, host: &impl Host) -> Result<Command, Reply> {
+        let spec = command.spec();
+        if !host.is_authenticated() && !matches!(spec.name(), "auth" | "hello" | "quit" | "reset") {
+            return Err(NOT_AUTHENTICATED);
+        }
+        for (index, key) in command.keys().enumerate() {
+            if index == MAX_KEYS {
+                return Err(error::formatted(format!(
+                    "ERR a command can have at most {MAX_KEYS} keys"
+                )));
+            }
+            if !host.allows(key, false) {
+                return Err(error::KEY_NOT_ALLOWED);
+            }
+            // The writes of a script are checked when it makes them.
+            if spec.is_write() && spec.family() != Family::Script && !host.allows(key, true) {
+                return Err(error::no_permission(spec.name()));
+            }
+            self.database.stored_key(key)?;
+        }
+        Ok(command)
+    }
+
+    fn execute(&mut self, command: Command, host: &mut impl Host) -> Result<Action, Reply> {
+        let reply = match (command.spec().family(), command.spec().name()) {
+            (_, "quit") => return Ok(Action::Close(Reply::OK)),
+            (_, "exec") => return self.exec(host),
+            (_, "watch") => return self.start_watch(&command),
+            (_, "multi") => {
+                self.transaction = Some(Transaction::default());
+                Reply::OK
+            }
+            (_, "discard") => {
+                self.transaction.take().ok_or(error::fixed("ERR DISCARD without MULTI"))?;
+                self.watched = None;
+                Reply::OK
+            }
+            (Family::Connection | Family::Transaction, _) => self.execute_local(&command, host),
+            (Family::Keyspace, _) => {
+                return KeyspaceCommand::parse(&command, self.database, host).map(Action::Keyspace);
+            }
+            (Family::Script, _) => match ScriptCommand::parse(command, host) {
+                Ok(command) => return Ok(Action::Script(command)),
+                Err(error) => self.fail_script(error),
+            },
+            _ => return Ok(self.run(Plan::new(command)?, host)),
+        };
+        Ok(Action::Reply(reply))
+    }
+
+    /// In a transaction, a bad argument fails only its command, but a script with several keys fails all.
+    fn fail_script(&mut self, error: Reply) -> Reply {
+        match &mut self.transaction {
+            Some(transaction) if !error.has_code("ERR") => transaction.queue(Err(error)),
+            _ => self.reply_or_queue(error),
+        }
+    }
+
+    fn start_watch(&mut self, command: &Command) -> Result<Action, Reply> {
+        let (database, key, is_first) = (self.database, &command.args()[1], self.watched.is_none());
+        let first = Watched { database, key: key.clone(), state: None, has_others: false };
+        let watched = self.watched.get_or_insert(first);
+        watched.has_others |=
+            watched.database != database || command.keys().any(|key| *key != watched.key);
+        Ok(if is_first {
+            Action::Watch(database.stored_key(key)?)
+        } else {
+            Action::Reply(Reply::OK)
+        })
+    }
+
+    fn exec(&mut self, host: &impl Host) -> Result<Action, Reply> {
+        let transaction = self.transaction.take().ok_or(error::fixed("ERR EXEC without MULTI"))?;
+        let Some(watched) = self.watched.take() else {
+            return Ok(self.run(transaction.plan(&[], host.splits_transactions())?, host));
+        };
+        let mut plan = transaction.plan(&[watched.key], false)?;
+        let has_commands = !plan.operations[0].commands.is_empty();
+        if watched.has_others || (has_commands && watched.database != self.database) {
+            return Err(error::WATCH_OF_ANOTHER_KEY);
+        }
+        plan.operations[0].watch = Some(watched.state.ok_or(Reply::NullArray)?);
+        plan.operations[0].forbids_writes = !host.allows(plan.operations[0].key(), true);
+        Ok(Action::Run(watched.database, plan))
+    }
+
+    fn run(&self, mut plan: Plan, host: &impl Host) -> Action {
+        for operation in &mut plan.operations {
+            operation.forbids_writes = !host.allows(operation.key(), true);
+        }
+        Action::Run(self.database, plan)
+    }
+}
