@@ -16,8 +16,8 @@ use quorate_record::{ClockError, Key, NodeId, Timestamp, Version};
 use quorate_ring::Ring;
 
 use crate::{
-    Capacity, ChangingOwners, Counters, Level, Limits, NodeOptions, Now, Output, PeerRequest,
-    PeerResponse, PutOutcome, Reply, RequestSettings, StoreOp,
+    Capacity, ChangingOwners, Counters, EvaluationJob, Level, Limits, NodeOptions, Now, Output,
+    PeerRequest, PeerResponse, PutOutcome, Reply, RequestSettings, StoreOp,
     admission::Load,
     api::TimesFull,
     clock::{NodeClock, UnixTime},
@@ -84,6 +84,7 @@ pub(crate) struct Context<'a> {
     /// This node.
     pub(crate) id: NodeId,
     pub(crate) options: &'a NodeOptions,
+    pub(crate) requests: &'a RequestSettings,
     pub(crate) limits: &'a Limits,
     pub(crate) ring: &'a Ring<NodeId>,
     pub(crate) epoch: &'a CurrentEpoch,
@@ -108,6 +109,7 @@ impl Environment {
             now,
             id: self.id,
             options: &self.options,
+            requests: &self.requests,
             limits: &self.limits,
             ring: &self.ring,
             epoch: &self.epoch,
@@ -221,6 +223,11 @@ impl Context<'_> {
         let token = quorate_ring::token(key.as_bytes());
         let moves = self.epoch.change.as_ref().is_some_and(|it| it.placement.moves(token));
         (moves || !self.owns_token(target, token)).then(|| self.owners(token))
+    }
+
+    /// Asks the driver to run a job.
+    pub(crate) fn evaluate(&mut self, job: EvaluationJob) {
+        self.routing.output(Output::Evaluate(Box::new(job)));
     }
 
     /// Whether this node may forward operations to the preferred coordinators of their keys.

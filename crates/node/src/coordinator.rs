@@ -25,6 +25,11 @@ use quorate_quorum::{GetEvent, Owners, PutEvent, Quorum, SwapEvent};
 use quorate_record::{Hint, Key, MAX_EXPIRY_MS, NodeId};
 use quorate_ring::Ring;
 
+pub(crate) use self::{
+    expiry::{first_expiry_ms, without_expired},
+    read::HandedOverRead,
+    write::{HandedOverWrite, is_too_far_ahead},
+};
 use self::{
     forward::Forwarding,
     hedge::HedgePolicy,
@@ -36,10 +41,6 @@ use self::{
     version_wait::VersionWait,
     wait_for_owners::OwnersWait,
     write::{Entry, Write},
-};
-pub(crate) use self::{
-    read::HandedOverRead,
-    write::{HandedOverWrite, is_too_far_ahead},
 };
 use crate::{
     Expiry, Limits, Operation, Refusal, Reply, RoundCounters,

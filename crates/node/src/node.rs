@@ -220,6 +220,9 @@ impl Node {
                 concerns_one_request = self.receive_message(epoch, from, via, message, now);
             }
             Input::Stored { id, result } => concerns_one_request = self.completed(id, result, now),
+            Input::Evaluated(evaluated) => {
+                self.coordinate(now, |it, cx| it.evaluated(*evaluated, cx))
+            }
             Input::Facts { from, facts } => return self.receive_facts(from, facts, now),
             Input::Unsent { to, id } => {
                 self.hand_over(id, now);

@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_quorum::{Condition, PutError};
 use quorate_record::{Attributes, Key, MediaType, NodeId, Record, Version, parse_integer};
+use quorate_redis::Completion;
 
 use crate::{RequestFailure, Update, UpdateError, peer::value_bytes};
 
@@ -64,6 +65,13 @@ pub enum OperationResult {
     },
     /// The update does not apply to the current value.
     NotUpdated(UpdateError),
+    /// The result of an [`Update::Redis`].
+    Redis {
+        /// The replies, or why the operation was not applied.
+        completion: Completion,
+        /// The version that it has written, if it has changed the key.
+        written: Option<Version>,
+    },
 }
 
 /// How the round of a [`KeyOperation`] has ended.
@@ -152,11 +160,19 @@ impl KeyOperation {
     pub(crate) fn value_bytes(&self) -> usize {
         match &self.action {
             KeyAction::Put { value, .. } => value.len(),
-            KeyAction::Read | KeyAction::Delete | KeyAction::Update(_) => 0,
+            KeyAction::Update(update) => update.size_bytes(),
+            KeyAction::Read | KeyAction::Delete => 0,
         }
     }
 
-    /// Applies the operation to a record that has not expired. A new record gets `version`.
+    pub(crate) fn redis(&self) -> Option<&quorate_redis::Operation> {
+        match &self.action {
+            KeyAction::Update(Update::Redis(operation)) => Some(operation),
+            _ => None,
+        }
+    }
+
+    /// Applies an operation other than a [Redis client's](crate::redis::apply) to a record that has not expired. A new record gets `version`.
     pub(crate) fn apply(&self, record: &mut Option<Record>, version: Version) -> OperationResult {
         let current = Current::of(record.as_ref());
         if self.condition.as_ref().is_some_and(|condition| !current.meets(condition)) {
@@ -188,6 +204,7 @@ impl KeyOperation {
             (live(version, text.clone(), expires_ms, media_type), Some(text))
         };
         match (update, current) {
+            (Update::Redis(_), _) => unreachable!("it needs an environment"),
             (_, Current::Siblings { .. }) => Err(UpdateError::Siblings),
             (Update::Add(by), Current::Absent) => Ok(counter(*by, self.expires_ms, None)),
             (Update::Add(by), Current::Value { value, expires_ms, media_type, .. }) => {
@@ -203,11 +220,22 @@ impl KeyOperation {
     }
 }
 
+impl Update {
+    /// The size of its arguments, unless that is small and fixed.
+    pub(crate) fn size_bytes(&self) -> usize {
+        match self {
+            Self::Add(_) | Self::Expire => 0,
+            Self::Redis(operation) => operation.size_bytes(),
+        }
+    }
+}
+
 impl OperationResult {
     /// The version that the operation has written.
     pub(crate) const fn written(&self) -> Option<Version> {
         match self {
             Self::Written { version, .. } => Some(*version),
+            Self::Redis { written, .. } => *written,
             _ => None,
         }
     }
@@ -217,7 +245,9 @@ impl OperationResult {
         match self {
             Self::Read(record) => record.as_mut().map(|record| &mut record.version),
             Self::Written { version, .. } => Some(version),
-            Self::ConditionFailed { current } => current.as_mut(),
+            Self::ConditionFailed { current: version } | Self::Redis { written: version, .. } => {
+                version.as_mut()
+            }
             Self::NotUpdated(_) => None,
         }
     }
@@ -229,6 +259,10 @@ impl OperationOutcome {
             Self::Decided { result: OperationResult::Read(Some(record)), .. } => {
                 value_bytes(record)
             }
+            Self::Decided {
+                result: OperationResult::Redis { completion: Completion::Applied(replies), .. },
+                ..
+            } => replies.iter().map(quorate_redis::Reply::size_bytes).sum(),
             _ => 0,
         }
     }
@@ -263,7 +297,7 @@ impl Current {
 }
 
 /// A value in its stored form.
-fn live(
+pub(crate) fn live(
     version: Version,
     value: Bytes,
     expires_ms: Option<u64>,

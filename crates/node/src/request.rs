@@ -14,6 +14,7 @@ use quorate_record::{Attributes, CausalContext, Key, MediaType, Record, Version}
 pub use self::rules::RequestRules;
 pub(crate) use self::{
     polls::{PollStep, Polls},
+    rules::MAX_TTL_MS,
     startup::Startup,
 };
 use crate::{Expiry, Update};

@@ -316,6 +316,8 @@ bugs! {
         "A coordinator replies to the writes of a round before a majority has stored their record.";
     ReadOnlyRoundUnsettled, "read-only-round-unsettled",
         "A round that changes nothing replies without making sure that a majority holds the record that it found.";
+    TimedOutOperationStored, "timed-out-operation-stored",
+        "A round stores the write of an operation that was rejected while another thread was evaluating it.";
 }
 
 impl Bug {

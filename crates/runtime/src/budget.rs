@@ -71,6 +71,21 @@ impl<B: Deref<Target = Budget>> Share<B> {
         }
         took.is_ok()
     }
+
+    /// Reserves or releases units, so that the share has `amount`. Returns `false` and changes
+    /// nothing if not enough are free.
+    pub fn resize(&mut self, amount: usize) -> bool {
+        if amount < self.amount {
+            self.budget.used.fetch_sub(self.amount - amount, Ordering::Relaxed);
+            self.amount = amount;
+        }
+        amount == self.amount || self.grow(amount - self.amount)
+    }
+
+    /// The number of reserved units.
+    pub const fn amount(&self) -> usize {
+        self.amount
+    }
 }
 
 impl<B: Deref<Target = Budget>> Drop for Share<B> {
@@ -91,6 +106,7 @@ mod tests {
         assert!(share.grow(4));
         assert!(!share.grow(1));
         assert!(!budget.has(1));
+        assert!(share.resize(3) && budget.has(7) && !share.resize(11) && share.amount() == 3);
         drop(share);
         assert!(budget.has(10) && !budget.has(11) && !budget.has(usize::MAX));
     }

@@ -8,6 +8,7 @@ mod links;
 mod members;
 mod memory;
 mod timers;
+mod workers;
 
 use std::{
     collections::BTreeMap,
@@ -18,6 +19,7 @@ use std::{
 use quorate_local::{DataDir, Lane, Started};
 use quorate_node::{Envelope, IdMap, Input, Node, Now, Output, PeerMessage, Reply, StoreOp};
 use quorate_record::NodeId;
+use quorate_redis::ScriptEngine;
 use quorate_storage::DirLock;
 use quorate_transport::{Outbox, PeerLinks, SendError};
 use tokio::{
@@ -27,7 +29,7 @@ use tokio::{
 
 use self::{
     batch::Batch, blocking::Lanes, connections::Connections, large_reads::LargeReads,
-    memory::ValueMemory,
+    memory::ValueMemory, workers::Workers,
 };
 pub(crate) use self::{connections::random, memory::large_value};
 pub use self::{connections::this_process, members::ready_to_join, memory::SMALL_VALUE_BYTES};
@@ -44,6 +46,7 @@ pub(crate) struct Driver {
     pub(crate) scrub: Scrub,
     pub(crate) cluster: Cluster,
     lanes: Lanes,
+    pub(crate) workers: Workers,
     value_memory: ValueMemory,
     pub(crate) renewal: OnceLock<Renewal>,
 
@@ -54,6 +57,12 @@ pub(crate) struct Driver {
     read_deferred: Notify,
     busy: Notify,
     members_changed: Notify,
+}
+
+/// The settings that the driver keeps.
+pub(crate) struct Settings {
+    pub(crate) cluster_name: Option<String>,
+    pub(crate) scripts: Option<Arc<dyn ScriptEngine>>,
 }
 
 /// The settings by which nodes recognize their cluster.
@@ -96,7 +105,7 @@ impl Driver {
         Started { node, data_dir, fingerprint, .. }: Started,
         lock: DirLock,
         scrub: Scrub,
-        cluster_name: Option<String>,
+        Settings { cluster_name, scripts }: Settings,
         addresses: AddressBook,
         stored: Arc<Notify>,
         tasks: &mut JoinSet<()>,
@@ -113,6 +122,7 @@ impl Driver {
             is_shut_down: false,
         };
         let (lanes, files, scans) = Lanes::new();
+        let (workers, jobs) = Workers::new(scripts);
         let driver = Arc::new(Self {
             state: Mutex::new(state),
             data_dir,
@@ -122,6 +132,7 @@ impl Driver {
             scrub,
             cluster: Cluster { name: cluster_name, fingerprint },
             lanes,
+            workers,
             value_memory: ValueMemory::default(),
             renewal: OnceLock::new(),
             renewed: Notify::new(),
@@ -138,6 +149,7 @@ impl Driver {
         tasks.spawn(Arc::clone(&driver).report_lag());
         tasks.spawn(Arc::clone(&driver).write_files(files));
         tasks.spawn(Arc::clone(&driver).scan(scans));
+        tasks.spawn(Arc::clone(&driver).evaluate(jobs));
         driver
     }
 
@@ -198,6 +210,7 @@ impl Driver {
                     }
                 }
                 Output::Store { id, op } => self.store(state, id, op, now),
+                Output::Evaluate(job) => self.workers.queue(job),
                 Output::Reply { request, reply } => state.reply(request, reply),
                 Output::Verdict(verdict) => self.apply_verdict(state, verdict, now),
                 Output::EpochAdopted(epoch) => self.adopted(&state.node, &epoch),

@@ -9,6 +9,7 @@ mod driver;
 mod handle;
 mod housekeeping;
 mod principal;
+mod redis;
 mod runtime;
 mod scrub;
 

@@ -4,6 +4,7 @@ use std::{any::Any, collections::BTreeMap, path::PathBuf, sync::Arc, time::Durat
 
 use quorate_local::{Local, OpenError, StartConfig, StartError};
 use quorate_record::{NodeId, Writer};
+use quorate_redis::ScriptEngine;
 use quorate_storage::{RealFs, lock_dir};
 use quorate_transport::{Dialer, Identity, Protocol, Resolver, SystemResolver, Trust};
 use tokio::{
@@ -16,7 +17,7 @@ use crate::{
     addresses::{self, AddressBook},
     backups,
     clock::now,
-    driver::{Driver, Renewal, random},
+    driver::{Driver, Renewal, Settings, random},
     housekeeping,
     scrub::{self, Scrub},
 };
@@ -41,6 +42,8 @@ pub struct RuntimeConfig {
     pub snapshot_interval: Option<Duration>,
     /// How often to read all records in order to find damage; `None` for never.
     pub scrub_interval: Option<Duration>,
+    /// The interpreter for the scripts of Redis clients.
+    pub scripts: Option<Arc<dyn ScriptEngine>>,
 }
 
 /// A running node. Dropping it stops the node without a final snapshot.
@@ -81,6 +84,7 @@ impl RuntimeConfig {
             cluster_name: None,
             snapshot_interval: None,
             scrub_interval: None,
+            scripts: None,
         }
     }
 }
@@ -104,6 +108,7 @@ impl Runtime {
             addresses::save(&dir, &book.text(|_| false)).map_err(StartError::Io)?;
         }
         settings.proposed_cluster_id = random();
+        settings.requests.runs_scripts = config.scripts.is_some();
         let stored = Arc::new(Notify::new());
         let notified = Arc::clone(&stored);
         let on_progress = move || notified.notify_one();
@@ -115,7 +120,8 @@ impl Runtime {
         let identity = Identity { node: id, incarnation, fingerprint, newest: Protocol::NEWEST };
         let scrub = Scrub::new(config.scrub_interval, &dir);
         let mut tasks = JoinSet::new();
-        let driver = Driver::start(started, lock, scrub, cluster_name, book, stored, &mut tasks);
+        let kept = Settings { cluster_name, scripts: config.scripts };
+        let driver = Driver::start(started, lock, scrub, kept, book, stored, &mut tasks);
         // The version of a move must be durable before it is announced. If this fails, `follow_members` retries.
         let text = driver.known_addresses();
         let saved = addresses::save(&dir, &text).map(|()| text).unwrap_or_default();

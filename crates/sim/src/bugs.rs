@@ -209,6 +209,7 @@ fn setting(bug: Bug) -> Setting {
         Bug::ForwardedTwice => Setting::Profile("updates", 0),
         Bug::RepliedBeforeDurable => Setting::Profile("updates", 0),
         Bug::ReadOnlyRoundUnsettled => Setting::Profile("updates", 64),
+        Bug::TimedOutOperationStored => Setting::Profile("redis", 0),
     }
 }
 

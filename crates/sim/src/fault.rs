@@ -184,6 +184,8 @@ faults! {
     Expiry, Client, "value that expires";
     /// The share of requests that go to hot keys with atomic updates, in runs with conditional writes.
     Update, Client, "request for a key with updates";
+    /// The chance that such a request comes from a Redis client.
+    Redis, Client, "request of a Redis client";
     /// The chance that a client disconnects without waiting for the response.
     Cancel, Client, "client gone";
     /// The chance that a client retries a write through another node, if its outcome is unknown. The value is the same,

@@ -511,6 +511,7 @@ fn strikes(fault: Fault) -> bool {
             | Cancel
             | Expiry
             | Update
+            | Redis
             | List
             | Retry
             | Condition

@@ -564,6 +564,11 @@ impl Profile {
                 "the requests of the profile updates without TTLs, with all clock faults and small limits",
                 CLOCK,
             ),
+            Self::of_updates(
+                "redis",
+                "the requests of the profile updates, mostly as Redis commands, transactions and scripts",
+                &[TTLS, &[(Fault::Redis, 0.5, 1.0)]].concat(),
+            ),
         ]
     }
 

@@ -148,10 +148,11 @@ impl Scenario {
                 scenario.faults.insert(fault, share);
                 continue;
             }
-            if matches!(fault, Fault::Expiry | Fault::List | Fault::Update) {
+            if matches!(fault, Fault::Expiry | Fault::List | Fault::Update | Fault::Redis) {
                 let stream = match fault {
                     Fault::List => "lists",
                     Fault::Update => "updates",
+                    Fault::Redis => "redis",
                     _ => "expiry",
                 };
                 let share = least + (most - least) * Random::stream(seed, stream).fraction();

@@ -4,17 +4,19 @@
 //! keeps the [search](search) for a linearization short. When a key has no bit left, its clients move on to a new key.
 
 mod history;
+mod redis;
 mod search;
 
 use std::collections::BTreeMap;
 
 use quorate_node::{
-    Command, Condition, Expiry, ReadCommand, Reply, UpdateCommand, UpdateError, WriteCommand,
-    WriteReply,
+    Command, Condition, Expiry, ReadCommand, RedisCall, Reply, RequestOptions, UpdateCommand,
+    UpdateError, WriteCommand, WriteReply,
 };
 use quorate_quorum::Outcome;
 use quorate_record::{Key, Version};
 
+pub(crate) use self::redis::Scripts;
 use self::{
     history::{ADD_BITS, Call, Op, Told, Value},
     search::{MAX_OPS, Search},
@@ -39,6 +41,8 @@ pub(crate) struct Updates {
     ops: BTreeMap<Key, Vec<Op>>,
     /// The client, the key and the index of each operation without a reply, by request.
     waiting: BTreeMap<u64, (usize, Key, usize)>,
+    /// Those among them that are Redis operations.
+    redis: BTreeMap<u64, RedisCall>,
     /// The version of each key that a client has seen last; `None` if it was absent.
     last: BTreeMap<Key, Option<Version>>,
 }
@@ -97,21 +101,28 @@ impl Updates {
         let is_write = matches!(call, Call::Put { .. } | Call::Delete);
         let is_conditional =
             !is_plain && (is_write || random.chance(scenario.of(Fault::Condition)));
-        let condition = is_conditional.then(|| match self.last.get(&hot.key).copied().flatten() {
-            Some(version) if random.chance(0.8) => Condition::AnyOf(vec![version]),
-            _ => Condition::Absent,
-        });
+        let mut condition =
+            is_conditional.then(|| match self.last.get(&hot.key).copied().flatten() {
+                Some(version) if random.chance(0.8) => Condition::AnyOf(vec![version]),
+                _ => Condition::Absent,
+            });
 
-        let mut command = command(hot.key.clone(), call, condition.clone());
+        let is_redis = scenario.of(Fault::Redis) > 0.0 && random.chance(scenario.of(Fault::Redis));
+        let redis =
+            is_redis.then(|| redis::call_of(&hot.key, call, &mut condition, random)).flatten();
         // A request with a short timeout leaves its round before the others.
         let timeout = scenario.timeout / if random.chance(0.05) { 16 } else { 1 };
-        *command.options_mut().expect("it is a client's") =
-            options::atomic(!is_plain, timeout, random);
+        let options = options::atomic(!is_plain, timeout, random);
+        let command = match &redis {
+            Some(redis) => redis.command(options),
+            None => command(hot.key.clone(), call, condition.clone(), options),
+        };
         let request = world.submit_with_deadline(node, command, Deadline::after(timeout));
         self.waiting.insert(request, (client, hot.key.clone(), ops.len()));
 
         let faults = [
             (Fault::Update, true),
+            (Fault::Redis, redis.is_some()),
             (Fault::Condition, is_conditional),
             (Fault::Expiry, expires_ms.is_some()),
         ];
@@ -119,6 +130,7 @@ impl Updates {
             .iter()
             .filter(|(_, is_used)| *is_used)
             .for_each(|(it, _)| world.coverage().count(it.name()));
+        self.redis.extend(redis.map(|redis| (request, redis)));
         let (start_us, end_us, told) = (world.now_us(), u64::MAX, Told::Unknown { version: None });
         ops.push(Op { coordinator: name(node), start_us, end_us, call, condition, told });
     }
@@ -132,7 +144,11 @@ impl Updates {
         let (client, key, place) = self.waiting.remove(&result.request)?;
         let op = &mut self.ops.get_mut(&key).expect("it was submitted")[place];
         op.end_us = micros(result.at);
-        op.told = told(&result.reply, op.call).unwrap_or_else(|| {
+        let told = match (self.redis.remove(&result.request), &result.reply) {
+            (Some(redis), Ok(reply)) => redis::told(&redis, reply, op.call),
+            _ => told(&result.reply, op.call),
+        };
+        op.told = told.unwrap_or_else(|| {
             world.breaks(format!("[answers] {:?} ends in {:?}", op.call, result.reply));
             Told::Unknown { version: None }
         });
@@ -167,7 +183,12 @@ impl Updates {
     }
 }
 
-fn command(key: Key, call: Call, condition: Option<Condition<Version>>) -> Command {
+fn command(
+    key: Key,
+    call: Call,
+    condition: Option<Condition<Version>>,
+    options: RequestOptions,
+) -> Command {
     let write = |value, expires_ms: Option<u64>| {
         let mut write = WriteCommand::new(key.clone(), value);
         (write.expiry, write.condition) = (expires_ms.map(Expiry::AtMs), condition.clone());
@@ -177,7 +198,7 @@ fn command(key: Key, call: Call, condition: Option<Condition<Version>>) -> Comma
         (update.expiry, update.condition) = (expires_ms.map(Expiry::AtMs), condition.clone());
         Command::Update(update)
     };
-    match call {
+    let mut command = match call {
         Call::Read => Command::Read(ReadCommand::new(key)),
         Call::Put { number: number @ ..0, expires_ms } => {
             write(Some(format!("text{number}").into()), expires_ms)
@@ -186,12 +207,17 @@ fn command(key: Key, call: Call, condition: Option<Condition<Version>>) -> Comma
         Call::Delete => write(None, None),
         Call::Add { by, expires_ms } => update(UpdateCommand::add(key.clone(), by), expires_ms),
         Call::Expire { expires_ms } => update(UpdateCommand::expire(key.clone(), None), expires_ms),
-    }
+    };
+    *command.options_mut().expect("it is a client's") = options;
+    command
+}
+
+fn number(value: &[u8]) -> Option<i64> {
+    str::from_utf8(value).ok()?.trim_start_matches("text").parse().ok()
 }
 
 /// What a reply tells the client; `None` if it is no reply to `call`.
 fn told(reply: &Result<Reply, NoReply>, call: Call) -> Option<Told> {
-    let number = |value: &[u8]| str::from_utf8(value).ok()?.trim_start_matches("text").parse().ok();
     let written = |reply: &WriteReply, number| Told::Written {
         version: reply.receipt.version,
         expires_ms: reply.expires_ms,

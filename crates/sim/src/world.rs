@@ -421,6 +421,7 @@ impl World {
                     self.input(node, Input::Stored { id, result: *result });
                 }
             }
+            Happening::Evaluate { node, life, job } => self.evaluate(node, life, *job),
             Happening::Dial { from, life, to } => self.dial(from, life, to),
             Happening::Broken { connection } => self.lose(connection),
         }
@@ -433,6 +434,7 @@ impl World {
             | Happening::Cancel { node, .. }
             | Happening::Wake { node, .. }
             | Happening::Scan { node, .. }
+            | Happening::Evaluate { node, .. }
             | Happening::Stored { node, .. }
             | Happening::Turn { node, .. } => Some(*node),
             Happening::Dial { from, .. } => Some(*from),

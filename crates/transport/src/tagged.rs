@@ -7,6 +7,7 @@
 //! fields that it knows. Later releases can therefore add both messages and fields.
 
 mod forward;
+mod redis;
 mod siblings;
 
 use std::time::Duration;

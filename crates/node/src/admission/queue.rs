@@ -24,9 +24,10 @@ pub(super) struct Queued {
 
 impl Queued {
     fn bytes(&self) -> usize {
-        match &self.body.operation {
-            Operation::Put(value) => value.len(),
-            Operation::Get | Operation::Delete => 0,
+        match (self.body.extras.as_ref().and_then(|it| it.update.as_ref()), &self.body.operation) {
+            (Some(update), _) => update.size_bytes(),
+            (None, Operation::Put(value)) => value.len(),
+            (None, Operation::Get | Operation::Delete) => 0,
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The commands of clients and operators.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use quorate_layout::LayoutChange;
@@ -121,14 +121,18 @@ pub struct UpdateCommand {
     pub options: RequestOptions,
 }
 
-/// The change that an [`UpdateCommand`] makes. The value keeps its media type, and gets a new version.
+/// The change that an [`UpdateCommand`] makes. The value gets a new version.
 #[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Update {
     /// Adds a number to a value that is a decimal integer. An absent key counts as 0. The expiry is set only if this creates the key.
+    /// The value keeps its media type.
     Add(i64),
-    /// Sets the expiry of an existing value.
+    /// Sets the expiry of an existing value, which keeps its media type.
     Expire,
+    /// Applies Redis commands. The reply is [`Reply::Redis`](crate::Reply::Redis) unless the round fails. See
+    /// [`RedisCall`](crate::RedisCall).
+    Redis(Arc<quorate_redis::Operation>),
 }
 
 /// When a value expires.

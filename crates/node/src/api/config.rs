@@ -67,6 +67,9 @@ pub struct RequestSettings {
     /// tombstones or expired values that are younger than this. A position lags up to 100 s behind
     /// the clock, so the default of 7 minutes keeps it valid for at least 5.
     pub watch_retention: Duration,
+    /// Whether the driver has an interpreter for the scripts of Redis clients. If not, the node leaves forwarded scripts to their
+    /// senders.
+    pub runs_scripts: bool,
 }
 
 impl NodeConfig {
@@ -106,6 +109,7 @@ impl RequestSettings {
             timeout: Duration::from_millis(800),
             max_value_bytes: MAX_VALUE_BYTES,
             watch_retention: Duration::from_secs(7 * 60),
+            runs_scripts: false,
         }
     }
 }

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use quorate_record::NodeId;
 
-use crate::{Command, Facts, PeerMessage, Process, StoreResult, Usage};
+use crate::{Command, Evaluated, Facts, PeerMessage, Process, StoreResult, Usage};
 
 /// The driver's clocks at the time of an input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -107,6 +107,8 @@ pub enum Input {
         /// Its result.
         result: StoreResult,
     },
+    /// The driver has run the job of an [`Output::Evaluate`](crate::Output::Evaluate).
+    Evaluated(Box<Evaluated>),
     /// The store cannot read some records. The driver repeats this for as long as they stay damaged.
     Damaged {
         /// The tokens of their keys.
@@ -131,5 +133,5 @@ pub enum Input {
 
 name_variants! {
     Input: Command, Cancel, Received, Facts, Unsent, Unsupported, ConnectionOpened, ConnectionClosed, Connected, Lost, Stored,
-    Damaged, Usage, Woken, Lagged, Stopping,
+    Evaluated, Damaged, Usage, Woken, Lagged, Stopping,
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use quorate_layout::Epoch;
 use quorate_record::NodeId;
 
-use crate::{Facts, PeerMessage, Reply, StoreOp, TraceId, Verdict};
+use crate::{EvaluationJob, Facts, PeerMessage, Reply, StoreOp, TraceId, Verdict};
 
 /// An action that the driver gets from [`Node::poll_output`](crate::Node::poll_output) and executes in order.
 #[non_exhaustive]
@@ -33,6 +33,9 @@ pub enum Output {
         /// The operation.
         op: StoreOp,
     },
+    /// [Run](EvaluationJob::run) a job that may take long, and report its result as
+    /// [`Input::Evaluated`](crate::Input::Evaluated). Only the operations of Redis clients cause this.
+    Evaluate(Box<EvaluationJob>),
     /// Deliver the reply to a command.
     Reply {
         /// The id of the command.

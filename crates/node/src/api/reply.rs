@@ -21,6 +21,8 @@ pub enum Reply {
     Written(WriteReply),
     /// An update has succeeded.
     Updated(UpdateReply),
+    /// The result of an [`Update::Redis`](crate::Update::Redis) whose round has succeeded.
+    Redis(RedisReply),
     /// An update does not apply to the current value, and nothing was written.
     NotUpdated(UpdateError),
     /// The condition of a write did not hold, and nothing was written.
@@ -103,6 +105,16 @@ pub struct UpdateReply {
     pub written: WriteReply,
     /// The new value, if the update has computed one. After [`Update::Add`](crate::Update::Add) it is a decimal integer.
     pub value: Option<Bytes>,
+}
+
+/// The result of an [`Update::Redis`](crate::Update::Redis).
+#[non_exhaustive]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RedisReply {
+    /// The replies, or why the operation was not applied.
+    pub completion: quorate_redis::Completion,
+    /// The version that it has written, if it has changed the key.
+    pub written: Option<Version>,
 }
 
 /// Why an update does not apply to the current value of its key.
@@ -220,6 +232,8 @@ pub enum Feature {
     Siblings,
     /// Atomic updates.
     Updates,
+    /// The writes of Redis clients, other than a plain `SET`.
+    Redis,
 }
 
 impl Feature {
@@ -228,7 +242,7 @@ impl Feature {
     pub const fn level(self) -> Level {
         match self {
             Self::Conditions | Self::Updates => Level::PROMISES,
-            Self::Expiry | Self::Lists | Self::Polls | Self::Watches => Level::EXPIRY,
+            Self::Expiry | Self::Lists | Self::Polls | Self::Watches | Self::Redis => Level::EXPIRY,
             Self::Siblings => Level::SIBLINGS,
         }
     }
@@ -244,6 +258,7 @@ impl fmt::Display for Feature {
             Self::Watches => "watches",
             Self::Siblings => "writes with a context",
             Self::Updates => "atomic updates",
+            Self::Redis => "Redis commands",
         })
     }
 }

@@ -403,7 +403,7 @@ impl Node {
                     Output::Store { op, .. } => store_conversions::is_extension(op),
                     Output::Reply { reply, .. } => reply_conversions::is_extension(reply),
                     Output::EpochAdopted(_) => true,
-                    Output::Verdict(_) | Output::Renew { .. } => false,
+                    Output::Verdict(_) | Output::Renew { .. } | Output::Evaluate(_) => false,
                 }
         });
         outputs.remove(place?)

@@ -5,7 +5,7 @@
 use quorate_record::{Record, SiblingSet};
 
 /// The time at which a value in the record expires.
-pub(super) fn first_expiry_ms(record: &Record) -> Option<u64> {
+pub(crate) fn first_expiry_ms(record: &Record) -> Option<u64> {
     match record.is_sibling_set() {
         true => SiblingSet::from(record).first_expiry_ms(),
         false => record.expiry_ms(),
@@ -13,7 +13,7 @@ pub(super) fn first_expiry_ms(record: &Record) -> Option<u64> {
 }
 
 /// The rest of a sibling set whose expiring value has expired; `None` for an ordinary record.
-pub(super) fn without_expired(record: &Record) -> Option<Record> {
+pub(crate) fn without_expired(record: &Record) -> Option<Record> {
     record.is_sibling_set().then(|| {
         let mut set = SiblingSet::from(record);
         set.remove_expired(u64::MAX);

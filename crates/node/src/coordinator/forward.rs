@@ -10,7 +10,7 @@ use std::{
 
 use quorate_planted::{buggify, planted};
 use quorate_quorum::{Failure, Outcome, PutError, Quorum};
-use quorate_record::{Key, NodeId};
+use quorate_record::{Key, MAX_VALUE_BYTES, NodeId};
 
 use super::{
     Coordinator,
@@ -98,7 +98,9 @@ pub(super) fn may_join_round(body: &KeyRequest, cx: &Context<'_>) -> bool {
 impl Coordinator {
     /// Passes a client's operation to the queue at the preferred coordinator of its key.
     pub(super) fn route(&mut self, pending: PendingOperation, cx: &mut Context<'_>) {
-        let may_forward = cx.can_forward() && !buggify!(CoordinateLocally);
+        // A transaction may be too large for one message.
+        let fits = pending.operation.value_bytes() <= MAX_VALUE_BYTES;
+        let may_forward = cx.can_forward() && fits && !buggify!(CoordinateLocally);
         let to = if may_forward { self.forwarding.preferred(&pending.key, cx) } else { cx.id };
         if to == cx.id {
             return self.enqueue(pending, cx);
@@ -209,6 +211,8 @@ impl Coordinator {
             PeerResponse::Refused(Refusal::NotOwner)
         } else if operation.is_blind_write() && !self.is_contended(&key, cx) {
             // A round would renew the contention on the other owners, and their atomic writes would be forwarded forever.
+            PeerResponse::Declined
+        } else if !cx.requests.runs_scripts && operation.redis().is_some_and(|it| it.has_script()) {
             PeerResponse::Declined
         } else {
             let (sender, began) = (Sender::Peer(origin), cx.now.instant);

@@ -8,7 +8,7 @@ use quorate_record::Key;
 use super::{Coordinator, Report, swap::majorities};
 use crate::{
     Expiry, KeyAction, KeyOperation, Operation, OperationOutcome, OperationResult, PeerResponse,
-    ReadReply, Refusal, Reply, RequestFailure, UpdateReply, WriteReply,
+    ReadReply, RedisReply, Refusal, Reply, RequestFailure, UpdateReply, WriteReply,
     context::Context,
     request::{KeyRequest, WriteExtras},
     routing::Origin,
@@ -114,6 +114,9 @@ impl PendingOperation {
             }
             OperationResult::ConditionFailed { current } => Reply::ConditionFailed { current },
             OperationResult::NotUpdated(error) => Reply::NotUpdated(error),
+            OperationResult::Redis { completion, written } => {
+                Reply::Redis(RedisReply { completion, written })
+            }
         }
     }
 }
@@ -130,7 +133,12 @@ impl Coordinator {
             Sender::Client { request } => request,
             Sender::Peer(origin) => {
                 let response = match outcome {
-                    Ok(it) if it.value_bytes() > MAX_FORWARDED_READ_BYTES => PeerResponse::Declined,
+                    Ok(it)
+                        if pending.operation.is_read()
+                            && it.value_bytes() > MAX_FORWARDED_READ_BYTES =>
+                    {
+                        PeerResponse::Declined
+                    }
                     Ok(outcome) => PeerResponse::Forwarded(Box::new(outcome)),
                     Err(why) => PeerResponse::Refused(why),
                 };

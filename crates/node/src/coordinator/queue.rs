@@ -2,24 +2,28 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use quorate_planted::planted;
 use quorate_quorum::{
-    Outcome, PutError, Quorum, ReplicaRecord, SwapError, SwapOutcome, SwapReceipt,
+    Outcome, PutError, Quorum, ReplicaRecord, SwapError, SwapEvent, SwapOutcome, SwapReceipt,
 };
 use quorate_record::{Key, NodeId, Record, Version};
 
 use super::{
     Coordinator,
     pending::{PendingOperation, Sender},
-    round::{self, Round},
+    round::Round,
     swap::{Purpose, RunningSwap},
 };
 use crate::{
-    Capacity, OperationOutcome, OperationResult, Refusal, RequestFailure, context::Context,
-    ids::IdMap, routing::Timer,
+    Capacity, Evaluated, EvaluationJob, OperationOutcome, OperationResult, Refusal, RequestFailure,
+    context::Context,
+    evaluation::{Attempt, Evaluation},
+    ids::IdMap,
+    redis,
+    routing::Timer,
 };
 
 /// The operations that this node coordinates, from their arrival to their reply.
@@ -72,8 +76,23 @@ impl KeyQueues {
         ids
     }
 
+    /// Returns an operation that its round has not applied to the queue, unless it has timed out. Returns whether it has.
+    fn put_back(&mut self, id: u64, now: Instant) -> bool {
+        let Some(queued) = self.operations.get_mut(&id).filter(|it| it.pending.deadline > now)
+        else {
+            return false;
+        };
+        queued.swap = None;
+        self.waiting.entry(queued.pending.key.clone()).or_default().insert(id);
+        self.waiting_bytes += queued.pending.operation.value_bytes();
+        true
+    }
+
     /// The operations among `ids` that have no reply yet.
-    fn open<'a>(&'a self, ids: &'a [u64]) -> impl Iterator<Item = (u64, &'a PendingOperation)> {
+    fn open<'a>(
+        &'a self,
+        ids: &'a [u64],
+    ) -> impl Iterator<Item = (u64, &'a PendingOperation)> + Clone {
         ids.iter().filter_map(|id| Some((*id, &self.operations.get(id)?.pending)))
     }
 
@@ -132,28 +151,88 @@ impl Coordinator {
         self.begin_swap(id, key.clone(), purpose, deadline, cx);
     }
 
-    /// Applies the operations of a round to the record that the owners have reported. Returns whether the record has changed.
-    pub(super) fn evaluate_round(
+    /// Closes a round to further operations, and applies its members to the record that the owners have reported.
+    pub(super) fn begin_evaluation(
         &mut self,
-        id: u64,
+        id: (u64, u32),
         swapping: &mut RunningSwap,
-        version: Version,
+        last: Version,
         found: Option<ReplicaRecord<Version, Record>>,
         cx: &mut Context<'_>,
-    ) -> bool {
-        let Purpose::Round(round) = &mut swapping.purpose else { return false };
-        let late = self.queues.take(&swapping.key, round.room(), id);
+    ) {
+        let Purpose::Round(round) = &mut swapping.purpose else { return };
+        let late = self.queues.take(&swapping.key, round.room(), id.0);
         self.round_counters.operations += late.len() as u64;
         round.members.extend(&late);
+        round.attempt = Some(id.1);
+        let attempt = Attempt {
+            id,
+            latest: found.as_ref().map(|found| found.version),
+            found: found.filter(|found| found.is_held).map(|found| found.payload),
+            last,
+            capacity: round.capacity,
+            time: cx.unix_time(Quorum::majority(cx.ring.owners())),
+            max_value_bytes: cx.requests.max_value_bytes,
+        };
+        if let Some(deadline) = self.queues.latest_deadline(&late) {
+            // A later attempt must not fail these operations on the condition of the others.
+            round.condition = None;
+            // The owners reported their records before these operations began. Only a successful write shows that the record
+            // was still current afterward.
+            swapping.swap.write_in_any_case();
+            swapping.extend_deadline(deadline);
+        }
+        self.evaluate(attempt, swapping, cx);
+    }
 
+    /// Applies the members that have not timed out, or passes them to the driver if that may take long.
+    fn evaluate(&mut self, attempt: Attempt, swapping: &mut RunningSwap, cx: &mut Context<'_>) {
+        let Purpose::Round(round) = &swapping.purpose else { return };
         let now = cx.now.instant;
         let open = self.queues.open(&round.members).filter(|(_, pending)| pending.deadline > now);
         let operations = open.map(|(id, pending)| (id, &pending.operation));
-        let found = found.filter(|found| found.is_held).map(|found| found.payload);
-        let time = cx.unix_time(Quorum::majority(cx.ring.owners()));
-        let evaluation = round::evaluate(operations, found, (version, round.capacity), time);
+        if redis::is_quick(
+            operations.clone().filter_map(|(_, it)| it.redis()),
+            attempt.found.as_ref(),
+        ) {
+            let evaluation = attempt.evaluate(operations, None, &Duration::default);
+            return self.end_evaluation(attempt.id.1, evaluation, swapping, cx);
+        }
+        let operations = operations.map(|(id, operation)| (id, operation.clone())).collect();
+        let deadline = self.queues.latest_deadline(&round.members).unwrap_or(now);
+        cx.evaluate(EvaluationJob { attempt, operations, deadline });
+    }
+
+    /// Continues a round with the result of its job.
+    pub(crate) fn evaluated(&mut self, evaluated: Evaluated, cx: &mut Context<'_>) {
+        let Evaluated { attempt, evaluation } = evaluated;
+        let (id, number) = attempt.id;
+        let Some(mut swapping) = self.swaps.remove(&id) else { return };
+        if matches!(&swapping.purpose, Purpose::Round(round) if round.attempt == Some(number)) {
+            // A member that has timed out meanwhile was reported to have no effect.
+            let mut is_outdated = evaluation.results.iter().any(|(member, result)| {
+                result.as_ref().is_ok_and(|it| it.written().is_some())
+                    && !self.queues.operations.contains_key(member)
+            });
+            planted!(TimedOutOperationStored, is_outdated = false);
+            if is_outdated {
+                self.evaluate(attempt, &mut swapping, cx);
+            } else {
+                self.end_evaluation(number, evaluation, &mut swapping, cx);
+            }
+        }
+        self.run_swap(id, swapping, cx);
+    }
+
+    fn end_evaluation(
+        &mut self,
+        attempt: u32,
+        evaluation: Evaluation,
+        swapping: &mut RunningSwap,
+        cx: &mut Context<'_>,
+    ) {
+        let Purpose::Round(round) = &mut swapping.purpose else { return };
         let is_changed = evaluation.record.is_some();
-        let late_deadline = self.queues.latest_deadline(&late);
         planted!(
             RepliedBeforeDurable,
             if is_changed {
@@ -167,16 +246,7 @@ impl Coordinator {
             }
         );
         round.add(evaluation);
-
-        if let Some(deadline) = late_deadline {
-            // A later attempt must not fail these operations on the condition of the others.
-            round.condition = None;
-            // The owners reported their records before these operations began. Only a successful write shows that the record
-            // was still current afterward.
-            swapping.swap.write_in_any_case();
-            swapping.extend_deadline(deadline);
-        }
-        is_changed
+        swapping.swap.handle(SwapEvent::Evaluated { round: attempt, is_changed }, cx.now.instant);
     }
 
     /// Replies to the operations of a round, and starts the next round of its key.
@@ -209,9 +279,11 @@ impl Coordinator {
                     }
                 };
                 self.reply_with(results, (&acks, needed, n), cx);
-                // The remaining members were past their deadlines, and were not applied.
+                // The remaining members were not applied, because they or the evaluation had run out of time.
                 for id in members {
-                    self.dequeue(id, Err(Refusal::Overloaded), cx);
+                    if !self.queues.put_back(id, cx.now.instant) {
+                        self.dequeue(id, Err(Refusal::Overloaded), cx);
+                    }
                 }
             }
             Err(error) => {

@@ -1,10 +1,9 @@
 //! A round: the operations of one key that share a run of CASPaxos.
 
 use quorate_quorum::{Condition, Outcome, SwapError};
-use quorate_record::{Record, Timestamp, Version};
+use quorate_record::{Record, Version};
 
-use super::expiry::{first_expiry_ms, without_expired};
-use crate::{KeyOperation, OperationResult, Refusal, clock::UnixTime};
+use crate::{OperationResult, Refusal, evaluation::Evaluation};
 
 /// The operations of a round, and their results in each attempt.
 #[derive(Debug)]
@@ -15,18 +14,9 @@ pub(super) struct Round {
     pub(super) capacity: usize,
     /// The condition, if all members that the round began with have the same one. A replica on which it fails makes no promise.
     pub(super) condition: Option<Condition<Version>>,
+    /// The number of the latest attempt whose evaluation has begun.
+    pub(super) attempt: Option<u32>,
     evaluations: Vec<Evaluation>,
-}
-
-/// The effect of applying operations to a record.
-#[derive(Debug, PartialEq)]
-pub(super) struct Evaluation {
-    /// The version that the attempt has promised.
-    version: Version,
-    /// The record to store; `None` if nothing has changed.
-    pub(super) record: Option<Record>,
-    /// The result of each operation, by id.
-    pub(super) results: Vec<(u64, Result<OperationResult, Refusal>)>,
 }
 
 impl Round {
@@ -35,12 +25,12 @@ impl Round {
         capacity: usize,
         condition: Option<Condition<Version>>,
     ) -> Self {
-        Self { members, capacity, condition, evaluations: Vec::new() }
+        Self { members, capacity, condition, attempt: None, evaluations: Vec::new() }
     }
 
     /// How many operations may still join. None may after the first evaluation, which can turn out to be the one that counts.
     pub(super) fn room(&self) -> usize {
-        if self.evaluations.is_empty() { self.capacity - self.members.len() } else { 0 }
+        if self.attempt.is_none() { self.capacity - self.members.len() } else { 0 }
     }
 
     pub(super) fn add(&mut self, evaluation: Evaluation) {
@@ -77,50 +67,6 @@ impl Round {
         }
         SwapError { error, name: named.and_then(|it| it.written_by(id)) }
     }
-}
-
-impl Evaluation {
-    fn written_by(&self, id: u64) -> Option<Version> {
-        let (_, result) = self.results.iter().find(|(member, _)| *member == id)?;
-        result.as_ref().ok()?.written()
-    }
-}
-
-/// Applies operations in order to the record `found`, at the Unix time `time`.
-///
-/// The reserved versions are the `capacity` consecutive ones up to `last`. Each write gets one of them, and the write whose value
-/// is stored gets `last`.
-pub(super) fn evaluate<'a>(
-    operations: impl Iterator<Item = (u64, &'a KeyOperation)>,
-    found: Option<Record>,
-    (last, capacity): (Version, usize),
-    time: UnixTime,
-) -> Evaluation {
-    let (mut record, mut is_changed, mut results) = (found, false, Vec::new());
-    for ((id, operation), before_last) in operations.zip((0..capacity as u64).rev()) {
-        match time.has_expired(record.as_ref().and_then(first_expiry_ms)) {
-            Some(false) => {}
-            Some(true) => {
-                record = record.as_ref().and_then(without_expired);
-                is_changed |= record.is_none();
-            }
-            None => {
-                results.push((id, Err(Refusal::ClockAhead)));
-                continue;
-            }
-        }
-        let timestamp = Timestamp::from_bits(last.timestamp.bits() - before_last);
-        let result = operation.apply(&mut record, Version { timestamp, ..last });
-        is_changed |= result.written().is_some();
-        results.push((id, Ok(result)));
-    }
-    let record = is_changed.then(|| record.unwrap_or(Record::tombstone(last)));
-    let record = record.map(|record| {
-        let seen = results.iter_mut().filter_map(|(_, result)| result.as_mut().ok()?.version_mut());
-        seen.filter(|version| **version == record.version).for_each(|version| *version = last);
-        Record { version: last, ..record }
-    });
-    Evaluation { version: last, record, results }
 }
 
 #[cfg(test)]

@@ -321,7 +321,12 @@ impl Coordinator {
         }
     }
 
-    fn run_swap(&mut self, id: u64, mut swapping: Box<RunningSwap>, cx: &mut Context<'_>) {
+    pub(super) fn run_swap(
+        &mut self,
+        id: u64,
+        mut swapping: Box<RunningSwap>,
+        cx: &mut Context<'_>,
+    ) {
         let mut needs_version = false;
         while let Some(action) = swapping.swap.poll_action() {
             let time_left = swapping.end.saturating_duration_since(cx.now.instant);
@@ -344,10 +349,7 @@ impl Coordinator {
                     swapping.calls.push(cx.call(time_left, to, body, waiter));
                 }
                 SwapAction::Evaluate { round, version, found } => {
-                    let is_changed = self.evaluate_round(id, &mut swapping, version, found, cx);
-                    swapping
-                        .swap
-                        .handle(SwapEvent::Evaluated { round, is_changed }, cx.now.instant);
+                    self.begin_evaluation((id, round), &mut swapping, version, found, cx);
                 }
                 SwapAction::Write { to, round, record } => {
                     let record = swapping.record(record);

@@ -189,8 +189,18 @@ impl Node {
         clock.compare(peers, now);
     }
 
-    fn unix_ms(&self, now: Now) -> u64 {
+    /// The time by which values expire, in milliseconds since the Unix epoch: that of a majority of the nodes' clocks, or else
+    /// this node's.
+    #[must_use]
+    pub fn unix_ms(&self, now: Now) -> u64 {
         self.environment.clock.unix_ms(now)
+    }
+
+    /// No write that starts from now on, on any node with a usable clock, gets a version from before this time.
+    #[must_use]
+    pub fn oldest_new_version_ms(&self, now: Now) -> u64 {
+        let Environment { clock, options, .. } = &self.environment;
+        clock.now_ms(now).saturating_sub(options.max_clock_skew_ms)
     }
 }
 

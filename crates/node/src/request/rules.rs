@@ -17,7 +17,7 @@ use crate::{
 const LIST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Ten years.
-const MAX_TTL_MS: u64 = 315_360_000_000;
+pub(crate) const MAX_TTL_MS: u64 = 315_360_000_000;
 
 /// The year 1973 in milliseconds, and 5138 in seconds. A smaller expiry time is in the wrong unit.
 const MIN_EXPIRES_MS: u64 = 100_000_000_000;
@@ -276,6 +276,13 @@ impl RequestRules {
         let quorum = self.quorum_of(&command.options, Some("an update"))?;
         command.expiry.map(|expiry| check_expiry(expiry, true, unix_ms)).transpose()?;
         command.condition.as_ref().map(check_condition).transpose()?;
+        if let Update::Redis(_) = command.update {
+            if command.condition.is_some() || command.expiry.is_some() {
+                let reason = "a Redis operation cannot have a condition or an expiry";
+                return Err(Rejection::invalid("update", reason));
+            }
+            self.require(Feature::Redis)?;
+        }
         self.require(Feature::Updates)?;
         if command.expiry.is_some() || command.update == Update::Expire {
             self.require(Feature::Expiry)?;

@@ -85,7 +85,7 @@ impl Driver {
 
 /// Unwraps the result of a blocking task, propagating a panic. Never completes if tokio cancelled
 /// the task during shutdown.
-async fn joined<T>(ended: Result<T, JoinError>) -> T {
+pub(super) async fn joined<T>(ended: Result<T, JoinError>) -> T {
     match ended.map_err(JoinError::try_into_panic) {
         Ok(outcome) => outcome,
         Err(Ok(panic)) => resume_unwind(panic),

@@ -42,6 +42,8 @@ pub(super) enum Told {
     ConditionFailed {
         current: Option<Version>,
     },
+    /// The condition has failed, and the client does not learn the current version.
+    NotMet,
     NotFound,
     NotAnInteger,
     /// The operation had no effect, and never will.
@@ -96,7 +98,7 @@ impl Op {
             Told::Read(value) => value?.version,
             Told::Written { version, .. } => Some(version),
             Told::ConditionFailed { current: version } | Told::Unknown { version } => version,
-            Told::NotFound | Told::NotAnInteger | Told::Rejected => None,
+            Told::NotMet | Told::NotFound | Told::NotAnInteger | Told::Rejected => None,
         }
     }
 
@@ -128,10 +130,12 @@ impl Register {
             (Some(Condition::AnyOf(versions)), value) => {
                 value.and_then(|it| it.version).is_some_and(|it| versions.contains(&it))
             }
+            (Some(Condition::Present), value) => value.is_some(),
             (Some(_), value) => value.is_none(),
         };
         match op.told {
             Told::ConditionFailed { current } => self.seen_as(current).filter(|_| !is_met),
+            Told::NotMet => (!is_met).then_some(self),
             _ if !is_met => None,
             Told::Read(found) => {
                 self.seen_as(found.and_then(|it| it.version)).filter(|it| it.value == found)
@@ -186,13 +190,14 @@ impl fmt::Display for Op {
         write!(f, "{start_us:>10} {end_us:>10} {coordinator} {call:x?}")?;
         match condition {
             Some(Condition::AnyOf(versions)) => write!(f, " if {}", versions[0])?,
+            Some(Condition::Present) => write!(f, " if present")?,
             Some(_) => write!(f, " if absent")?,
             None => {}
         }
         let outcome = match told {
             Told::Read(_) => "read",
             Told::Written { .. } => "written",
-            Told::ConditionFailed { .. } => "condition failed",
+            Told::ConditionFailed { .. } | Told::NotMet => "condition failed",
             Told::NotFound => "not found",
             Told::NotAnInteger => "not an integer",
             Told::Rejected => "rejected",

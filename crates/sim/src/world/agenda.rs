@@ -1,7 +1,7 @@
 //! The queue of future events.
 
 use bytes::Bytes;
-use quorate_node::{StoreOp, StoreResult};
+use quorate_node::{EvaluationJob, StoreOp, StoreResult};
 
 use super::commands::Submission;
 use crate::{network::Way, process::Which};
@@ -22,6 +22,7 @@ pub(super) enum Happening {
     Turn { node: usize, life: u64, which: Which },
     Scan { node: usize, life: u64, id: u64, op: Box<StoreOp> },
     Stored { node: usize, life: u64, id: u64, result: Box<StoreResult> },
+    Evaluate { node: usize, life: u64, job: Box<EvaluationJob> },
     Dial { from: usize, life: u64, to: usize },
     Broken { connection: u64 },
 }

@@ -1,13 +1,14 @@
 //! The driver: passes inputs to a node, executes its outputs, and wakes it.
 
-use std::time::Duration;
+use std::{cell::Cell, time::Duration};
 
-use quorate_node::{Input, Output, PeerMessage};
+use quorate_node::{EvaluationJob, Input, Output, PeerMessage};
 
 use super::{World, agenda::Happening, name};
 use crate::{
     network::{Way, micros},
     process::Process,
+    updates::Scripts,
 };
 
 /// The lag of an event loop on a machine of normal speed.
@@ -81,6 +82,12 @@ impl World {
                 self.transmit(via, Way::ToDialer, &envelope);
             }
             Output::Store { id, op } => self.execute_store_op(node, process, id, op),
+            Output::Evaluate(job) => {
+                let longest_us = if self.disk.chance(0.1) { 300_000 } else { 2_000 };
+                let (at_us, life) =
+                    (self.now_us + self.disk.below(longest_us), self.machines[node].life);
+                self.plan(at_us, Happening::Evaluate { node, life, job });
+            }
             Output::Reply { request, reply } => self.replied(node, request, *reply),
             Output::Verdict(verdict) => process.verdicts.push_back(verdict),
             Output::EpochAdopted(epoch) => self.adopted(node, epoch),
@@ -89,6 +96,16 @@ impl World {
                 process.renewal = Some(above);
             }
             other => self.breaks(format!("the simulator cannot execute {other:?}")),
+        }
+    }
+
+    /// Runs a job of the node. Some jobs are so slow that they leave operations to the next round.
+    pub(super) fn evaluate(&mut self, node: usize, life: u64, job: EvaluationJob) {
+        if self.machines[node].life == life {
+            let step = Duration::from_millis(if self.disk.chance(0.3) { 30 } else { 0 });
+            let elapsed = Cell::new(Duration::ZERO);
+            let evaluated = job.run(Some(&Scripts), &|| elapsed.replace(elapsed.get() + step));
+            self.input(node, Input::Evaluated(Box::new(evaluated)));
         }
     }
 

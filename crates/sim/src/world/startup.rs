@@ -157,6 +157,8 @@ impl World {
         config.reported_epoch = self.reported_epoch(machine.id);
         config.options = machine.options.clone();
         config.requests = cluster.requests;
+        // One node declines forwarded scripts, as an embedded node does.
+        config.requests.runs_scripts = node != 1;
         config.limits = cluster.limits;
         config.store_limits = cluster.store_limits.clone();
         config.max_promises = cluster.max_promises;

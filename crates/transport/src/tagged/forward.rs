@@ -11,7 +11,7 @@ use quorate_record::{MAX_EXPIRY_MS, MediaType, NodeId};
 
 use super::{
     put_condition, put_key, put_option, put_record, put_sized, put_version, read_condition,
-    read_key, read_record, read_refusal, read_value, read_version,
+    read_key, read_record, read_refusal, read_value, read_version, redis,
 };
 use crate::{codec::refusal_code, cursor::Cursor};
 
@@ -43,6 +43,10 @@ pub(super) fn put_forward(forward: &Forward, out: &mut Vec<u8>) {
             out.extend(by.to_le_bytes());
         }
         KeyAction::Update(Update::Expire) => out.push(4),
+        KeyAction::Update(Update::Redis(operation)) => {
+            out.push(5);
+            redis::put_operation(operation, out);
+        }
         other => unreachable!("{other:?} has no bytes"),
     }
 }
@@ -61,6 +65,7 @@ pub(super) fn read_forward(input: &mut Cursor<'_>) -> Option<Forward> {
         [2] => KeyAction::Delete,
         [3] => KeyAction::Update(Update::Add(i64::from_le_bytes(input.array()?))),
         [4] => KeyAction::Update(Update::Expire),
+        [5] => KeyAction::Update(Update::Redis(redis::read_operation(input)?.into())),
         _ => return None,
     });
     (operation.condition, operation.expires_ms) = (condition, expires_ms);
@@ -131,6 +136,11 @@ fn put_result(result: &OperationResult, out: &mut Vec<u8>) {
             let code = (0..).zip(UPDATE_ERRORS).find(|(_, known)| known == error);
             out.extend([3, code.expect("every error has a code").0]);
         }
+        OperationResult::Redis { completion, written } => {
+            out.push(4);
+            redis::put_completion(completion, out);
+            put_option(written.as_ref(), out, put_version);
+        }
         other => unreachable!("{other:?} has no bytes"),
     }
 }
@@ -146,6 +156,10 @@ fn read_result(input: &mut Cursor<'_>) -> Option<OperationResult> {
         [3] => {
             let [code] = input.array()?;
             OperationResult::NotUpdated(*UPDATE_ERRORS.get(usize::from(code))?)
+        }
+        [4] => {
+            let completion = redis::read_completion(input)?;
+            OperationResult::Redis { completion, written: input.option(read_version)? }
         }
         _ => return None,
     })

@@ -1,6 +1,9 @@
+use quorate_record::Timestamp;
+
 use super::*;
 use crate::{
-    KeyAction, Update,
+    KeyAction, KeyOperation, Update,
+    evaluation::Attempt,
     testing::{START_MS, Surroundings, version},
 };
 use quorate_quorum::PutError;
@@ -16,7 +19,10 @@ fn create() -> KeyOperation {
 /// Evaluates a round that has reserved ten versions up to `version(ms)`.
 fn evaluated(operations: &[KeyOperation], found: Option<Record>, ms: u64) -> Evaluation {
     let time = Surroundings::new(1).context().unix_time(1);
-    evaluate((0..).zip(operations), found, (version(ms), 10), time)
+    let (latest, last) = (found.as_ref().map(|it| it.version), version(ms));
+    let attempt =
+        Attempt { id: (1, 1), found, latest, last, capacity: 10, time, max_value_bytes: 100 };
+    attempt.evaluate((0..).zip(operations), None, &Default::default)
 }
 
 fn results(evaluation: &Evaluation) -> Vec<OperationResult> {

@@ -1,0 +1,86 @@
+use quorate_record::Timestamp;
+use quorate_redis::{Command as RedisCommand, Plan};
+
+use super::*;
+use crate::testing::{key, version};
+
+fn operation(line: &str) -> Operation {
+    let words = line.split(' ').map(|word| word.to_owned().into()).collect();
+    Plan::new(RedisCommand::new(words).unwrap()).unwrap().operations()[0].clone()
+}
+
+fn call(line: &str) -> RedisCall {
+    RedisCall::new(key("k"), Arc::new(operation(line)))
+}
+
+#[test]
+fn only_operations_that_depend_on_the_value_are_updates() {
+    for (line, expected) in [
+        ("GET k", "Command::Read"),
+        ("HGETALL k", "Command::Read"),
+        ("EVAL_RO script 1 k", "Command::Read"),
+        ("SET k v", "Command::Write"),
+        ("SETEX k 60 v", "Command::Write"),
+        ("SET k v EX 9999999999", "Command::Update"),
+        ("SET k v EX 0", "Command::Update"),
+        ("SET k v PXAT 5", "Command::Update"),
+        ("SET k v NX", "Command::Update"),
+        ("DEL k", "Command::Update"),
+    ] {
+        let command = call(line).command(RequestOptions::default());
+        assert_eq!(command.variant(), expected, "{line}");
+        assert_eq!(command.options().unwrap().consistency, Some(Consistency::Atomic));
+    }
+}
+
+#[test]
+fn a_watch_of_an_absent_key_fails_if_a_value_may_have_come_and_gone() {
+    let since_ms = version(5).timestamp.wall_ms();
+    let watch = Watch::Absent { tombstone: Some(version(2)), since_ms };
+    let horizon = |ms| Some(Version::buried(version(ms).timestamp));
+    for (latest, holds) in [
+        (None, true),
+        (Some(version(2)), true),
+        (Some(version(3)), false),
+        (horizon(4), true),
+        (horizon(5), false),
+    ] {
+        assert_eq!(is_unchanged(watch, None, latest), holds, "{latest:?}");
+    }
+    assert!(!is_unchanged(watch, Some(version(1)), Some(version(1))));
+}
+
+#[test]
+fn a_watched_value_must_have_the_same_version() {
+    let watched = operation("INCR k");
+    for (seen, has_written) in [(version(1), true), (version(0), false)] {
+        let (mut watched, mut record) = (watched.clone(), Some(Record::live(version(1), "5")));
+        watched.watch = Some(Watch::Value(seen));
+        let versions = (version(9), Some(version(1)));
+        let (completion, is_changed) =
+            apply(&watched, &mut record, versions, &Environment::new(0, 0));
+        assert_eq!(
+            (is_changed, completion == Completion::WatchFailed),
+            (has_written, !has_written)
+        );
+    }
+}
+
+#[test]
+fn a_value_that_a_read_has_returned_is_alive_whatever_the_time_is_now() {
+    let (version, from) = (Version { timestamp: Timestamp::ZERO, ..version(0) }, Vec::new());
+    let found = Some(Record { version, expires_ms: Some(1_000), value: Some("v".into()) });
+    let receipt =
+        quorate_quorum::GetReceipt { found, r: 2, n: 3, from, repaired: Vec::new(), sloppy: false };
+    let reply = Reply::Read(ReadReply::new(receipt));
+    let completion = call("PTTL k").completion(reply, &Environment::new(5_000, 0));
+    assert_eq!(completion, Completion::Applied(vec![RedisReply::Integer(1)]));
+}
+
+#[test]
+fn scripts_and_large_collections_are_not_quick() {
+    let large = Record::live(version(1), vec![0; MAX_INLINE_BYTES]);
+    let is_quick = |line, record| is_quick([&operation(line)], record);
+    assert!(is_quick("HSET k f v", None) && is_quick("GETDEL k", Some(&large)));
+    assert!(!is_quick("HGET k f", Some(&large)) && !is_quick("EVAL script 1 k", None));
+}

@@ -1,0 +1,208 @@
+//! The encoding of the operations of Redis clients, and of their replies.
+
+use bytes::Bytes;
+use quorate_redis::{Command, Completion, Operation, Reply, Watch};
+
+use super::{put_option, put_sized, put_version, read_version};
+use crate::cursor::Cursor;
+
+pub(super) fn put_operation(operation: &Operation, out: &mut Vec<u8>) {
+    put_sized(operation.key(), out);
+    put_list(operation.commands(), out, |command, out| {
+        put_list(command.args(), out, |arg, out| put_sized(arg, out));
+    });
+    out.push(operation.forbids_writes.into());
+    match &operation.watch {
+        None => out.push(0),
+        Some(Watch::Value(version)) => {
+            out.push(1);
+            put_version(version, out);
+        }
+        Some(Watch::Absent { tombstone, since_ms }) => {
+            out.push(2);
+            put_option(tombstone.as_ref(), out, put_version);
+            out.extend(since_ms.to_le_bytes());
+        }
+    }
+}
+
+pub(super) fn read_operation(input: &mut Cursor<'_>) -> Option<Operation> {
+    let key = read_bytes(input)?;
+    let commands = read_list(input, |input| Command::new(read_list(input, read_bytes)?).ok())?;
+    let mut operation = Operation::new(key, commands).ok()?;
+    operation.forbids_writes = input.array()? != [0];
+    operation.watch = match input.array()? {
+        [0] => None,
+        [1] => Some(Watch::Value(read_version(input)?)),
+        [2] => {
+            Some(Watch::Absent { tombstone: input.option(read_version)?, since_ms: input.u64()? })
+        }
+        _ => return None,
+    };
+    Some(operation)
+}
+
+pub(super) fn put_completion(completion: &Completion, out: &mut Vec<u8>) {
+    match completion {
+        Completion::Applied(replies) => {
+            out.push(0);
+            put_list(replies, out, put_reply);
+        }
+        Completion::WatchFailed => out.push(1),
+        Completion::Aborted(reply) => {
+            out.push(2);
+            put_reply(reply, out);
+        }
+        Completion::Rejected(_) | Completion::Unknown(_) => unreachable!("its round has succeeded"),
+    }
+}
+
+pub(super) fn read_completion(input: &mut Cursor<'_>) -> Option<Completion> {
+    Some(match input.array()? {
+        [0] => Completion::Applied(read_list(input, |input| read_reply(input, 0))?),
+        [1] => Completion::WatchFailed,
+        [2] => Completion::Aborted(read_reply(input, 0)?),
+        _ => return None,
+    })
+}
+
+/// Takes at most [`Reply::size_bytes`] bytes.
+fn put_reply(reply: &Reply, out: &mut Vec<u8>) {
+    out.push(match reply {
+        Reply::Status(_) => 0,
+        Reply::Error(_) => 1,
+        Reply::Bulk(_) => 2,
+        Reply::Verbatim(_) => 3,
+        Reply::Integer(_) => 4,
+        Reply::Double(_) => 5,
+        Reply::Null => 6,
+        Reply::NullArray => 7,
+        Reply::Array(_) => 8,
+        Reply::Set(_) => 9,
+        Reply::Map(_) => 10,
+        Reply::Pairs(_) => 11,
+        other => unreachable!("{other:?} has no bytes"),
+    });
+    match reply {
+        Reply::Status(text) | Reply::Error(text) | Reply::Bulk(text) | Reply::Verbatim(text) => {
+            put_sized(text, out);
+        }
+        Reply::Integer(number) => out.extend(number.to_le_bytes()),
+        Reply::Double(number) => out.extend(number.to_le_bytes()),
+        Reply::Array(items) | Reply::Set(items) => put_list(items, out, put_reply),
+        Reply::Map(pairs) | Reply::Pairs(pairs) => put_list(pairs, out, |(first, second), out| {
+            put_reply(first, out);
+            put_reply(second, out);
+        }),
+        _ => {}
+    }
+}
+
+fn read_reply(input: &mut Cursor<'_>, depth: usize) -> Option<Reply> {
+    if depth > Reply::MAX_DEPTH {
+        return None;
+    }
+    let item = |input: &mut Cursor<'_>| read_reply(input, depth + 1);
+    let pair = |input: &mut Cursor<'_>| Some((item(input)?, item(input)?));
+    Some(match input.array()? {
+        [0] => Reply::Status(read_bytes(input)?),
+        [1] => Reply::Error(read_bytes(input)?),
+        [2] => Reply::Bulk(read_bytes(input)?),
+        [3] => Reply::Verbatim(read_bytes(input)?),
+        [4] => Reply::Integer(i64::from_le_bytes(input.array()?)),
+        [5] => Reply::Double(f64::from_le_bytes(input.array()?)),
+        [6] => Reply::Null,
+        [7] => Reply::NullArray,
+        [8] => Reply::Array(read_list(input, item)?),
+        [9] => Reply::Set(read_list(input, item)?),
+        [10] => Reply::Map(read_list(input, pair)?),
+        [11] => Reply::Pairs(read_list(input, pair)?),
+        _ => return None,
+    })
+}
+
+fn put_list<T>(items: &[T], out: &mut Vec<u8>, put: impl Fn(&T, &mut Vec<u8>)) {
+    out.extend(u32::try_from(items.len()).expect("the list fits in a frame").to_le_bytes());
+    items.iter().for_each(|item| put(item, out));
+}
+
+/// Allocates for the items that are there, not for the announced count.
+fn read_list<T>(
+    input: &mut Cursor<'_>,
+    read: impl Fn(&mut Cursor<'_>) -> Option<T>,
+) -> Option<Vec<T>> {
+    (0..input.length()?).map(|_| read(input)).collect()
+}
+
+fn read_bytes(input: &mut Cursor<'_>) -> Option<Bytes> {
+    input.sized().map(|bytes| input.share(bytes.rest))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Checks that decoding inverts encoding and rejects every truncation. Returns the bytes in hex.
+    fn round_trip<T: PartialEq + std::fmt::Debug>(
+        item: &T,
+        put: fn(&T, &mut Vec<u8>),
+        read: fn(&mut Cursor<'_>) -> Option<T>,
+    ) -> String {
+        let mut bytes = Vec::new();
+        put(item, &mut bytes);
+        let bytes = Bytes::from(bytes);
+        assert_eq!(read(&mut Cursor::new(&bytes)).as_ref(), Some(item));
+        assert!((0..bytes.len()).all(|len| read(&mut Cursor::new(&bytes.slice(..len))).is_none()));
+        bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    }
+
+    #[test]
+    fn operations_have_fixed_bytes() {
+        let command = Command::new(vec!["DEL".into(), "c".into()]).unwrap();
+        let mut operation = Operation::new("c".into(), vec![command]).unwrap();
+        let expected = "0100000063 01000000 02000000 0300000044454c 0100000063 00 00";
+        assert_eq!(
+            round_trip(&operation, put_operation, read_operation),
+            expected.replace(' ', "")
+        );
+
+        let version = "0000000000000009-n.1".parse().unwrap();
+        for watch in
+            [Watch::Value(version), Watch::Absent { tombstone: Some(version), since_ms: 6 }]
+        {
+            (operation.watch, operation.forbids_writes) = (Some(watch), true);
+            round_trip(&operation, put_operation, read_operation);
+        }
+    }
+
+    #[test]
+    fn replies_have_fixed_bytes() {
+        let pairs = vec![(Reply::Bulk("a".into()), Reply::Double(1.5))];
+        let replies = vec![
+            Reply::Array(vec![Reply::OK, Reply::Integer(-1), Reply::Null, Reply::NullArray]),
+            Reply::Set(vec![Reply::Verbatim("v".into())]),
+            Reply::Map(pairs.clone()),
+            Reply::Pairs(pairs),
+        ];
+        let pair = "01000000 020100000061 05000000000000f83f";
+        let expected = format!(
+            "00 04000000 0804000000 00020000004f4b 04ffffffffffffffff 06 07 0901000000 030100000076 0a{pair} 0b{pair}"
+        );
+        let encoded = |completion| round_trip(&completion, put_completion, read_completion);
+        assert_eq!(encoded(Completion::Applied(replies)), expected.replace(' ', ""));
+        assert_eq!(encoded(Completion::WatchFailed), "01");
+        assert_eq!(encoded(Completion::Aborted(Reply::Error("E".into()))), "02010100000045");
+    }
+
+    #[test]
+    fn a_reply_may_be_nested_only_as_deeply_as_an_operation_allows() {
+        for (depth, is_valid) in [(Reply::MAX_DEPTH, true), (Reply::MAX_DEPTH + 1, false)] {
+            let mut bytes = Vec::new();
+            put_reply(
+                &(0..depth).fold(Reply::Null, |inner, _| Reply::Array(vec![inner])),
+                &mut bytes,
+            );
+            assert_eq!(read_reply(&mut Cursor::new(&bytes.into()), 0).is_some(), is_valid);
+        }
+    }
+}
