@@ -31,6 +31,8 @@ fn the_reference_has_every_metric_and_no_other() {
     let listed: BTreeSet<_> = listed
         .into_iter()
         .filter(|name| !name.ends_with("_bucket") && !name.ends_with("_count"))
+        // Only a node with a Redis listener has these. The tests of the listener check them.
+        .filter(|name| !name.starts_with("quorate_redis_"))
         .collect();
     assert_eq!(scraped, listed);
 }

@@ -11,6 +11,8 @@ mod live_access;
 pub mod log;
 mod open_files;
 mod own_addresses;
+#[cfg(feature = "redis")]
+mod redis;
 mod required_auth;
 mod run;
 mod serve_config;

@@ -1,13 +1,15 @@
 //! Starts a node from its configuration, serves it, and stops it.
 
 use std::{
+    io,
     net::SocketAddr,
     panic::resume_unwind,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
+use futures_util::FutureExt;
 use quorate_layout::Layout;
 use quorate_local::{LocalOptions, StartConfig};
 use quorate_node::{NodeOptions, RequestSettings};
@@ -64,11 +66,11 @@ pub enum ServeError {
         addr: SocketAddr,
         /// The error from the operating system.
         #[source]
-        source: std::io::Error,
+        source: io::Error,
     },
     /// The runtime could not be started.
     #[error("cannot start the runtime")]
-    Runtime(#[source] std::io::Error),
+    Runtime(#[source] io::Error),
 }
 
 /// The reason why [`run`] returned.
@@ -149,7 +151,16 @@ async fn serve(
     };
     let (main, peers) = (bind(addr)?, bind_beside(&place.peer_addr)?);
     let (operators, addr) = (bind_beside(&place.admin_addr)?, main.addr);
-    let files = FileBudget::of_process(&config, 1 + peers.iter().chain(&operators).count());
+    let redis = bind_beside(&place.redis_addr)?;
+    if let Some(Bound { addr, .. }) = redis.as_ref().filter(|_| !cfg!(feature = "redis")) {
+        let reason = "redis_addr needs a binary that was built with the Cargo feature `redis`";
+        return Err(ServeError::Listen {
+            addr: *addr,
+            source: io::Error::new(io::ErrorKind::Unsupported, reason),
+        });
+    }
+    let others = [&peers, &operators, &redis].into_iter().flatten().count();
+    let files = FileBudget::of_process(&config, 1 + others);
 
     let failed = |source| ServeError::Data { dir: data_dir.clone(), source };
     let layout = layouts::founding(&founding).map_err(|error| failed(error.into()))?;
@@ -165,6 +176,10 @@ async fn serve(
     runtime.cluster_name = config.cluster.clone();
     runtime.snapshot_interval = config.snapshot_interval;
     runtime.scrub_interval = config.scrub_interval;
+    #[cfg(feature = "scripting")]
+    {
+        runtime.scripts = Some(Arc::new(quorate_lua::Luau::default()));
+    }
     let mut runtime = Runtime::start(runtime).map_err(|error| failed(error.into()))?;
     // Stored before the join file, which lets the node restart while no member is up.
     if let Some(required) = reported_auth {
@@ -187,10 +202,22 @@ async fn serve(
         Acceptor::new(runtime.identity(), peers, trust, StreamOptions::default()).taking_others();
     // Other machines cannot dial 0.0.0.0.
     let reached = if addr.ip().is_unspecified() { place.addr.clone() } else { addr.into() };
-    let environment = Environment { addr: reached, founding, started: now().instant, access };
+    let redis_status = redis.is_some().then(Arc::default);
+    let environment = Environment {
+        addr: reached,
+        founding,
+        started: now().instant,
+        access,
+        redis: redis_status,
+    };
     let settings = HttpSettings { tls, ..http_settings(&config, id, files) };
     let (handle, shutdown_delay) = (runtime.handle().clone(), config.shutdown_delay);
     let discovery = Discovery { handle: handle.clone(), id, config: config.clone() };
+    #[cfg(feature = "redis")]
+    let redis = redis.zip(environment.redis.clone()).map(|(bound, status)| {
+        let access = environment.access.clone();
+        (bound, crate::redis::Service::new(handle.clone(), &config, &settings, access, status))
+    });
     let node = Arc::new(ServedNode::new(handle.clone(), acceptor, config, settings, environment));
     let history = tokio::spawn(Arc::clone(&node).keep_history());
     on_listening(addr);
@@ -208,16 +235,24 @@ async fn serve(
         }
         std::future::pending().await
     };
-    let mut other_fingerprint = None;
+    let other_fingerprint = OnceLock::new();
     let end = async {
         tokio::select! {
-            found = discovered => other_fingerprint = Some(found),
+            found = discovered => other_fingerprint.set(found).expect("it is set only here"),
             () = announced => {}
             () = handle.restart_needed() => {}
         }
     };
+    let end = end.shared();
+    let served = http::serve_node(listeners, Arc::clone(&node) as _, end.clone());
+    #[cfg(feature = "redis")]
+    let served = async {
+        let redis =
+            redis.map(|(bound, it)| crate::redis::serve(bound, it, || node.can_serve(), end));
+        tokio::join!(served, futures_util::future::OptionFuture::from(redis));
+    };
     tokio::select! {
-        () = http::serve_node(listeners, Arc::clone(&node) as _, end) => {}
+        () = served => {}
         panic = runtime.panicked() => {
             tracing::error!("stopping the node: an essential task has panicked");
             resume_unwind(panic);
@@ -225,7 +260,7 @@ async fn serve(
     }
     history.abort();
     let restart = runtime.stop().await.map_err(|error| failed(error.into()))?;
-    if let Some(fingerprint) = other_fingerprint {
+    if let Some(&fingerprint) = other_fingerprint.get() {
         let assigned = handle.data_dir().assign_to_cluster(fingerprint, layout);
         assigned.map_err(|error| failed(error.into()))?;
         return Ok(Ended::ToBeginAnew(

@@ -39,6 +39,9 @@ pub(crate) fn text(view: &View<'_>, host: &Host) -> String {
     let help = "Values that a key has after a write with a context";
     registry.register("siblings", help, Siblings(view.node.sibling_counts().clone()));
     disk(host, &mut registry);
+    if let Some(redis) = &view.environment.redis {
+        redis.register(&mut registry);
+    }
     let mut text = String::new();
     encode_registry(&mut text, &process(view, host)).expect("writing into memory cannot fail");
     encode(&mut text, &registry).expect("writing into memory cannot fail");

@@ -7,7 +7,11 @@ mod metrics;
 mod moves;
 mod overview;
 mod pages;
+mod redis_status;
 mod served_node;
 mod warnings;
 
+#[cfg(feature = "redis")]
+pub(crate) use redis_status::CommandLabels;
+pub(crate) use redis_status::RedisStatus;
 pub(crate) use served_node::{Environment, ServedNode};

@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 use tokio::sync::{Semaphore, oneshot};
 
 use super::{
-    addresses,
+    RedisStatus, addresses,
     host::Host,
     layouts, metrics,
     overview::{Observed, SAMPLE_EVERY},
@@ -47,6 +47,8 @@ pub(crate) struct Environment {
     pub(crate) founding: ClusterConfig,
     pub(crate) started: Instant,
     pub(crate) access: LiveAccess,
+    /// `None` if the node has no Redis listener.
+    pub(crate) redis: Option<Arc<RedisStatus>>,
 }
 
 pub(crate) struct ServedNode {
@@ -89,6 +91,12 @@ impl ServedNode {
             backups,
             is_stopping,
         }
+    }
+
+    /// Whether the node is ready for clients, apart from its Redis listener.
+    #[cfg(feature = "redis")]
+    pub(crate) fn can_serve(&self) -> bool {
+        !self.is_stopping() && self.view(|view| view.ready()).is_ok()
     }
 
     /// Samples the history that the web page shows.
@@ -197,7 +205,13 @@ impl NodeApi for ServedNode {
     }
 
     fn ready(&self) -> Result<(), String> {
-        self.view(|view| view.ready())
+        self.view(|view| view.ready())?;
+        match &self.environment.redis {
+            Some(redis) if !redis.is_listening.load(Ordering::Relaxed) => {
+                Err("the Redis listener is not open yet".to_owned())
+            }
+            _ => Ok(()),
+        }
     }
 
     fn elsewhere(&self) -> Option<Elsewhere> {

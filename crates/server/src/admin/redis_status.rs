@@ -1,0 +1,33 @@
+//! The state of the Redis listener, for readiness and metrics.
+
+use std::sync::atomic::AtomicBool;
+
+use prometheus_client::{
+    encoding::EncodeLabelSet,
+    metrics::{counter::Counter, family::Family, gauge::Gauge},
+    registry::Registry,
+};
+
+/// What the Redis listener shares with the status pages.
+#[derive(Debug, Default)]
+pub(crate) struct RedisStatus {
+    pub(crate) is_listening: AtomicBool,
+    pub(crate) connections: Gauge,
+    pub(crate) commands: Family<CommandLabels, Counter>,
+    pub(crate) disconnects: Counter,
+}
+
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+pub(crate) struct CommandLabels {
+    pub(crate) family: &'static str,
+    pub(crate) outcome: &'static str,
+}
+
+impl RedisStatus {
+    pub(crate) fn register(&self, registry: &mut Registry) {
+        registry.register("redis_connections", "Open Redis connections", self.connections.clone());
+        registry.register("redis_commands", "Replies to Redis commands", self.commands.clone());
+        let help = "Redis connections closed for exceeding a limit";
+        registry.register("redis_disconnects", help, self.disconnects.clone());
+    }
+}

@@ -1,0 +1,100 @@
+//! The Redis protocol listener. It moves bytes between sockets and `quorate-redis`, and executes commands on the node.
+
+mod client;
+mod connection;
+mod cursors;
+mod keyspace;
+mod listener;
+mod scripts;
+mod store;
+
+use std::{sync::Arc, time::Instant};
+
+use prometheus_client::metrics::counter::Counter;
+use quorate_record::NodeId;
+use quorate_redis::{CommandSpec, Family, Reply};
+use quorate_runtime::{Budget, Handle, now};
+use quorate_transport::Tls;
+
+pub(crate) use self::listener::serve;
+use self::{scripts::ScriptCache, store::Store};
+use crate::{
+    LiveAccess,
+    admin::{CommandLabels, RedisStatus},
+    config::ClusterConfig,
+    http::{HttpLimits, HttpSettings},
+};
+
+/// The memory that all connections share for requests and replies, beyond the small amount that each has of its own.
+const SHARED_BYTES: usize = 256 << 20;
+
+const OUTCOMES: [&str; 4] = ["ok", "error", "unavailable", "indeterminate"];
+
+/// The state that all connections share.
+pub(crate) struct Service {
+    store: Store,
+    scripts: ScriptCache,
+    access: LiveAccess,
+    tls: Option<Tls>,
+    limits: HttpLimits,
+    memory: Arc<Budget>,
+    status: Arc<RedisStatus>,
+    /// The counters of each family, in the order of [`OUTCOMES`]. `None` stands for unknown commands.
+    counters: Vec<(Option<Family>, [Counter; 4])>,
+    node: NodeId,
+    started: Instant,
+    max_connections: usize,
+    allows_flush: bool,
+    splits_transactions: bool,
+}
+
+impl Service {
+    /// The listener has the certificates, timeouts and connection limit of the HTTP listener.
+    pub(crate) fn new(
+        handle: Handle,
+        config: &ClusterConfig,
+        http: &HttpSettings,
+        access: LiveAccess,
+        status: Arc<RedisStatus>,
+    ) -> Self {
+        let mut families: Vec<_> = CommandSpec::all().iter().map(|it| Some(it.family())).collect();
+        families.dedup();
+        let counters = families.into_iter().chain([None]).map(|of| {
+            let family = of.map_or("unknown", Family::name);
+            let counter =
+                |outcome| status.commands.get_or_create_owned(&CommandLabels { family, outcome });
+            (of, OUTCOMES.map(counter))
+        });
+        Self {
+            node: handle.inspect(|node| node.writer().node),
+            store: Store::new(handle),
+            scripts: ScriptCache::default(),
+            access,
+            tls: http.tls.clone(),
+            limits: http.limits.clone(),
+            memory: Arc::new(Budget::new(SHARED_BYTES)),
+            counters: counters.collect(),
+            status,
+            started: now().instant,
+            max_connections: http.max_connections,
+            allows_flush: config.redis_allow_flush,
+            splits_transactions: config.redis_split_transactions,
+        }
+    }
+
+    fn count(&self, family: Option<Family>, reply: &Reply) {
+        let outcome = match reply {
+            Reply::Error(_) if reply.has_code("INDETERMINATE") => 3,
+            Reply::Error(_)
+                if ["TRYAGAIN", "CLUSTERDOWN", "LOADING"].iter().any(|it| reply.has_code(it)) =>
+            {
+                2
+            }
+            Reply::Error(_) => 1,
+            _ => 0,
+        };
+        if let Some((_, counters)) = self.counters.iter().find(|(of, _)| *of == family) {
+            counters[outcome].inc();
+        }
+    }
+}

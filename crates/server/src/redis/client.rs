@@ -1,0 +1,90 @@
+//! The rights of one client, and the server as its session sees it.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_quorum::Quorum;
+use quorate_redis::{Host, ServerInfo};
+use quorate_runtime::{Access, Principal, now};
+
+use super::Service;
+
+/// An open connection, which the metrics count.
+pub(super) struct Client<'a> {
+    service: &'a Service,
+    port: u16,
+    /// The tokens from which `principal` was derived.
+    access: Arc<Access>,
+    password: Option<Bytes>,
+    principal: Principal,
+}
+
+impl<'a> Client<'a> {
+    pub(super) fn new(service: &'a Service, port: u16) -> Self {
+        service.status.connections.inc();
+        let access = service.access.current();
+        Self { service, port, principal: access.client(None), access, password: None }
+    }
+
+    /// Applies a change of the tokens, so that a revoked one stops working on open connections too.
+    pub(super) fn refresh(&mut self) {
+        let access = self.service.access.current();
+        if !Arc::ptr_eq(&access, &self.access) {
+            (self.principal, self.access) = (access.client(self.password.as_deref()), access);
+        }
+    }
+}
+
+impl Drop for Client<'_> {
+    fn drop(&mut self) {
+        self.service.status.connections.dec();
+    }
+}
+
+impl Host for Client<'_> {
+    fn requires_password(&self) -> bool {
+        self.access.clients.is_some()
+    }
+
+    fn is_authenticated(&self) -> bool {
+        self.principal != Principal::nobody()
+    }
+
+    fn authenticate(&mut self, password: Option<&Bytes>) -> bool {
+        let principal = self.access.client(password.map(|it| &it[..]));
+        let is_accepted = password.is_none() || principal != Principal::nobody();
+        if is_accepted {
+            let password = password.filter(|_| self.requires_password());
+            (self.principal, self.password) = (principal, password.cloned());
+        }
+        is_accepted
+    }
+
+    fn allows(&self, prefix: &[u8], is_write: bool) -> bool {
+        self.principal.allows_key(prefix, is_write)
+    }
+
+    fn allows_flush(&self) -> bool {
+        self.service.allows_flush
+    }
+
+    fn splits_transactions(&self) -> bool {
+        self.service.splits_transactions
+    }
+
+    fn info(&self) -> ServerInfo {
+        let (service, now) = (self.service, now());
+        let (rules, now_ms) =
+            service.store.handle.inspect(|node| (node.rules(), node.unix_ms(now)));
+        let mut info = ServerInfo::default();
+        (info.version, info.node, info.port) =
+            (env!("CARGO_PKG_VERSION"), service.node.to_string(), self.port);
+        info.uptime_s = (now.instant - service.started).as_secs();
+        info.now_us = now_ms.saturating_mul(1000);
+        info.connections = usize::try_from(service.status.connections.get()).unwrap_or(0);
+        info.max_connections = service.max_connections;
+        info.max_value_bytes = rules.settings().max_value_bytes;
+        info.majority = Quorum::majority(rules.settings().quorum.n());
+        info
+    }
+}

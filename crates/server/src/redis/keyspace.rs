@@ -1,0 +1,158 @@
+//! The commands that list keys, and `RENAME`. Each is a sequence of the node's commands, and is not atomic.
+
+use bytes::Bytes;
+use futures_util::stream::{self, StreamExt, TryStreamExt};
+use quorate_node::{Condition, Expiry, MAX_LISTED, WriteCommand};
+use quorate_record::{Key, Record};
+use quorate_redis::{Database, Glob, KeyspaceCommand, Reply, Scan, ValueType};
+
+use super::{
+    cursors::{self, Position},
+    store::Store,
+};
+
+/// The number of keys that `KEYS` and `DBSIZE` examine, and the size of those that `KEYS` returns.
+const MAX_KEYS: usize = 100_000;
+const MAX_KEYS_BYTES: usize = 8 << 20;
+
+/// The smallest page of `SCAN`. Each page costs a request to every node, and a write.
+const MIN_PAGE: usize = 100;
+
+/// The number of keys that are read or deleted at a time.
+const AT_ONCE: usize = 64;
+
+pub(super) async fn execute(command: KeyspaceCommand, store: &Store) -> Reply {
+    let result = match command {
+        KeyspaceCommand::Scan(database, arguments) => scan(database, &arguments, store).await,
+        KeyspaceCommand::Keys(database, pattern) => keys(database, &pattern, store).await,
+        KeyspaceCommand::Count(database) => {
+            visit(database, b"", store, |_| Ok(())).await.map(Reply::count)
+        }
+        KeyspaceCommand::Rename { from, to } => rename(from, to, store).await,
+        KeyspaceCommand::Flush(databases) => {
+            let ranges = databases.into_iter().flat_map(|database| database.ranges(b""));
+            delete_all(ranges.map(|range| range.prefix().clone()).collect(), store).await
+        }
+    };
+    result.unwrap_or_else(|error| error)
+}
+
+async fn scan(database: Database, scan: &Scan, store: &Store) -> Result<Reply, Reply> {
+    let ranges = database.ranges(scan.pattern.literal_prefix());
+    let Position { range: mut index, mut after } = cursors::load(scan.cursor, store).await?;
+    let (mut found, mut left) = (Vec::new(), scan.count.clamp(MIN_PAGE, MAX_LISTED));
+    while let Some(range) = ranges.get(usize::from(index)) {
+        let page = store.list(range.prefix(), after, left).await?;
+        left = left.saturating_sub(page.keys.len());
+        let keys = page.keys.into_iter().map(|(stored, _)| (range.client_key(&stored), stored));
+        found.extend(keys.filter(|(key, _)| scan.pattern.matches(key)));
+        after = page.next;
+        index += u8::from(after.is_none());
+        if after.is_some() || left == 0 {
+            break;
+        }
+    }
+    let keys = stream::iter(found).map(|(key, stored)| async move {
+        let Some(name) = &scan.type_name else { return Ok(Some(key)) };
+        let read = store.read(stored).await?;
+        let is_live = read.receipt.found.is_some_and(|record| !record.is_tombstone());
+        let own_name = ValueType::of(read.media_type.as_ref()).name();
+        Ok::<_, Reply>((is_live && name.eq_ignore_ascii_case(own_name.as_bytes())).then_some(key))
+    });
+    let keys: Vec<Option<Bytes>> = keys.buffered(AT_ONCE).try_collect().await?;
+    let cursor = match usize::from(index) < ranges.len() {
+        true => cursors::save(Position { range: index, after }, store).await?,
+        false => 0,
+    };
+    let cursor = Reply::Bulk(cursor.to_string().into());
+    Ok(Reply::Array(vec![cursor, Reply::bulk_array(keys.into_iter().flatten())]))
+}
+
+async fn keys(database: Database, pattern: &Glob, store: &Store) -> Result<Reply, Reply> {
+    let (mut found, mut bytes) = (Vec::new(), 0);
+    let collect = |key: Bytes| {
+        if pattern.matches(&key) {
+            bytes += key.len();
+            found.push(key);
+        }
+        match bytes {
+            ..=MAX_KEYS_BYTES => Ok(()),
+            _ => Err(Reply::error("ERR", "the matching keys exceed 8 MiB; use SCAN")),
+        }
+    };
+    visit(database, pattern.literal_prefix(), store, collect).await?;
+    Ok(Reply::bulk_array(found))
+}
+
+/// Calls `each` for the keys with a prefix, and returns their number.
+async fn visit(
+    database: Database,
+    prefix: &[u8],
+    store: &Store,
+    mut each: impl FnMut(Bytes) -> Result<(), Reply>,
+) -> Result<usize, Reply> {
+    let mut count = 0;
+    for range in database.ranges(prefix) {
+        let mut after = None;
+        loop {
+            let page = store.list(range.prefix(), after, MAX_LISTED).await?;
+            count += page.keys.len();
+            if count > MAX_KEYS {
+                let message = format!("KEYS and DBSIZE examine at most {MAX_KEYS} keys; use SCAN");
+                return Err(Reply::error("ERR", message));
+            }
+            page.keys.iter().try_for_each(|(stored, _)| each(range.client_key(stored)))?;
+            after = page.next;
+            if after.is_none() {
+                break;
+            }
+        }
+    }
+    Ok(count)
+}
+
+/// Deletes the stored keys with these prefixes.
+pub(super) async fn delete_all(prefixes: Vec<Bytes>, store: &Store) -> Result<Reply, Reply> {
+    let mut has_started = false;
+    let deleted = async {
+        for prefix in prefixes {
+            let mut after = None;
+            loop {
+                let page = store.list(&prefix, after, MAX_LISTED).await?;
+                has_started |= !page.keys.is_empty();
+                let delete = |(key, _)| store.write(WriteCommand::new(key, None));
+                let deletes = stream::iter(page.keys).map(delete).buffer_unordered(AT_ONCE);
+                deletes.try_collect::<Vec<_>>().await?;
+                after = page.next;
+                if after.is_none() {
+                    break;
+                }
+            }
+        }
+        Ok(Reply::OK)
+    };
+    deleted
+        .await
+        .map_err(|error: Reply| if has_started { error.after_partial_write() } else { error })
+}
+
+/// Writes the new key, and then deletes the old one unless it has changed.
+async fn rename(from: Key, to: Key, store: &Store) -> Result<Reply, Reply> {
+    let read = store.read(from.clone()).await?;
+    let Some(Record { version, expires_ms, value: value @ Some(_) }) = read.receipt.found else {
+        return Err(Reply::error("ERR", "no such key"));
+    };
+    if from == to {
+        return Ok(Reply::OK);
+    }
+    if read.sibling_count > 1 {
+        return Err(Reply::error("ERR", "the key has several values; resolve its siblings first"));
+    }
+    let mut write = WriteCommand::new(to, value);
+    (write.expiry, write.media_type) = (expires_ms.map(Expiry::AtMs), read.media_type);
+    store.write(write).await?;
+    let mut delete = WriteCommand::new(from, None);
+    delete.condition = Some(Condition::AnyOf(vec![version]));
+    store.write(delete).await.map_err(Reply::after_partial_write)?;
+    Ok(Reply::OK)
+}

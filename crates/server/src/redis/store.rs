@@ -1,0 +1,106 @@
+//! The node's commands, with their failures as Redis errors.
+
+use bytes::Bytes;
+use quorate_node::{
+    Command, Consistency, KeyList, ListCommand, ReadCommand, ReadReply, RedisCall,
+    Reply as NodeReply, RequestOptions, WriteCommand,
+};
+use quorate_record::{Key, RESERVED_PREFIX};
+use quorate_redis::{Batch, Completion, Reply, Watch};
+use quorate_runtime::{Handle, Principal, Stopped, now};
+
+/// Executes commands with full rights, after the session has checked the client's.
+pub(super) struct Store {
+    pub(super) handle: Handle,
+}
+
+impl Store {
+    pub(super) const fn new(handle: Handle) -> Self {
+        Self { handle }
+    }
+
+    pub(super) async fn execute(&self, batch: Batch) -> (Batch, Completion) {
+        let call = RedisCall::new(batch.key.clone(), batch.operation.clone());
+        let completion = self.handle.execute_redis(call, options(Consistency::Atomic)).await;
+        (batch, completion)
+    }
+
+    pub(super) async fn watch(&self, key: Key) -> Result<Watch, Reply> {
+        let since_ms = self.handle.inspect(|node| node.oldest_new_version_ms(now()));
+        let mut read = self.read(key.clone()).await?;
+        if read.receipt.found.is_none() {
+            // A read replaces an expired value with a tombstone, which only the next read returns.
+            read = self.read(key).await?;
+        }
+        Ok(read.watch(since_ms))
+    }
+
+    /// Reads a key atomically.
+    pub(super) async fn read(&self, key: Key) -> Result<ReadReply, Reply> {
+        let mut read = ReadCommand::new(key);
+        read.options = options(Consistency::Atomic);
+        match self.handle.execute(&Principal::client(), Command::Read(read)).await {
+            Ok(NodeReply::Read(read)) => Ok(read),
+            Ok(failure) => Err(RedisCall::error(&failure)),
+            Err(Stopped) => Err(Reply::error("TRYAGAIN", Stopped)),
+        }
+    }
+
+    pub(super) async fn value(&self, key: Key) -> Result<Option<Bytes>, Reply> {
+        Ok(self.read(key).await?.receipt.found.and_then(|record| record.value))
+    }
+
+    /// Writes a key atomically. Returns whether its condition has held.
+    pub(super) async fn write(&self, mut write: WriteCommand) -> Result<bool, Reply> {
+        write.options = options(Consistency::Atomic);
+        match self.handle.execute(&Principal::client(), Command::Write(write)).await {
+            Ok(NodeReply::Written(_)) => Ok(true),
+            Ok(NodeReply::ConditionFailed { .. }) => Ok(false),
+            Ok(failure) => Err(RedisCall::error(&failure)),
+            Err(Stopped) => Err(Reply::indeterminate(Stopped)),
+        }
+    }
+
+    /// Lists a page of keys that includes every acknowledged write.
+    pub(super) async fn list(
+        &self,
+        prefix: &Bytes,
+        after: Option<Key>,
+        limit: usize,
+    ) -> Result<KeyList, Reply> {
+        let mut list = ListCommand::new(prefix.clone());
+        (list.after, list.limit, list.options) = (after, limit, options(Consistency::Quorum));
+        match self.handle.execute(&Principal::client(), Command::List(list)).await {
+            Ok(NodeReply::Listed(page)) if page.is_complete => Ok(page),
+            Ok(NodeReply::Listed(page)) => {
+                let code = if page.is_overloaded { "TRYAGAIN" } else { "CLUSTERDOWN" };
+                Err(Reply::error(code, "too few replicas of some keys have responded"))
+            }
+            Ok(failure) => Err(RedisCall::error(&failure)),
+            Err(Stopped) => Err(Reply::error("TRYAGAIN", Stopped)),
+        }
+    }
+}
+
+/// The prefix of the keys of one of the listener's own tables.
+pub(super) fn table_prefix(table: &str) -> Bytes {
+    [RESERVED_PREFIX, table.as_bytes(), b"/"].concat().into()
+}
+
+pub(super) fn table_key(table: &str, name: &str) -> Key {
+    Key::new([&table_prefix(table)[..], name.as_bytes()].concat()).expect("the names are short")
+}
+
+/// Converts the failure of a write that only the listener's own tables see, so that the client may retry.
+pub(super) fn retryable(error: Reply) -> Reply {
+    match error.has_code("INDETERMINATE") {
+        true => Reply::error("TRYAGAIN", "too few replicas have responded"),
+        false => error,
+    }
+}
+
+fn options(consistency: Consistency) -> RequestOptions {
+    let mut options = RequestOptions::default();
+    (options.consistency, options.needs_ready_cluster) = (Some(consistency), true);
+    options
+}
