@@ -163,6 +163,11 @@ impl Coordinator {
         self.hedge.may_spend()
     }
 
+    /// Takes a hedge from the budget, for a request that the fast path starts again with all replicas.
+    pub(crate) fn spend_hedge(&mut self) {
+        self.hedge.spend();
+    }
+
     /// Records the response time of a fast-path read.
     pub(crate) fn compared(&mut self, took: Duration) {
         self.hedge.answered(took);
@@ -232,7 +237,7 @@ impl Coordinator {
 ///
 /// # Errors
 /// [`Refusal::ClockAhead`] if this node cannot tell the Unix time.
-fn resolve_ttl(body: &mut KeyRequest, cx: &Context<'_>) -> Result<(), Refusal> {
+pub(crate) fn resolve_ttl(body: &mut KeyRequest, cx: &Context<'_>) -> Result<(), Refusal> {
     let Some(extras) = &mut body.extras else { return Ok(()) };
     if let Some(Expiry::AfterMs(ttl_ms)) = extras.expiry {
         let now_ms = cx.unix_time(body.quorum.w()).agreed_ms().ok_or(Refusal::ClockAhead)?;

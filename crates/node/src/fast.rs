@@ -5,6 +5,8 @@
 //! response, a lost connection or a deadline, the request is *handed over*: the coordinator continues it as if it had run it from
 //! the start.
 //!
+//! An atomic write is a read, which finds the versions that a majority holds, followed by a write with a greater version.
+//!
 //! This file has the slots; `node/fast.rs` uses them.
 
 use std::{
@@ -14,6 +16,8 @@ use std::{
 
 use quorate_quorum::Quorum;
 use quorate_record::{Key, NodeId, Record};
+
+use crate::request::KeyRequest;
 
 /// Set in the ids of calls and store requests of the fast path, and in no others.
 const MARK: u64 = 1 << 61;
@@ -81,6 +85,9 @@ pub(crate) struct FastRead {
     pub(crate) request: u64,
     pub(crate) key: Key,
     pub(crate) quorum: Quorum,
+    pub(crate) atomic: bool,
+    /// The atomic write that this read is the first phase of.
+    pub(crate) write: Option<Box<KeyRequest>>,
     pub(crate) timeout: Duration,
     pub(crate) began: Instant,
     pub(crate) hedge_after: Duration,
@@ -93,7 +100,7 @@ pub(crate) struct FastRead {
 /// The local record, and when the nearest replica was asked to confirm it.
 #[derive(Debug)]
 pub(crate) struct Compared {
-    pub(crate) own: Record,
+    pub(crate) own: Option<Record>,
     pub(crate) asked: Instant,
 }
 
@@ -104,6 +111,7 @@ pub(crate) struct FastWrite {
     pub(crate) token: u64,
     pub(crate) record: Record,
     pub(crate) quorum: Quorum,
+    pub(crate) atomic: bool,
     pub(crate) timeout: Duration,
     pub(crate) began: Instant,
     /// The owners that have stored the record: one bit per index in the preference list.
@@ -152,6 +160,7 @@ impl FastPath {
     }
 
     /// Takes a slot for a request and returns its id. Fewer than [`MAX_SLOTS`] must be in use.
+    #[inline]
     pub(crate) fn insert(&mut self, request: FastRequest) -> u64 {
         let place = self.free.pop().unwrap_or_else(|| {
             self.slots.push(Slot { id: 0, request: None });
@@ -180,21 +189,25 @@ impl FastPath {
     }
 
     /// Frees a slot, and returns its request.
+    #[inline]
     pub(crate) fn remove(&mut self, id: u64) -> Option<FastRequest> {
         self.get(id)?;
         let place = slot_of(id);
-        let request = self.slots[place].request.take();
+        self.release(place);
+        self.slots[place].request.take()
+    }
+
+    fn release(&mut self, place: usize) {
         self.free.push(place);
         for deadlines in [&mut self.reads, &mut self.late_reads, &mut self.writes] {
             let has_ended = |id: u64| {
                 let slot = &self.slots[slot_of(id)];
-                slot.id != id || slot.request.is_none()
+                slot.id != id || slot.request.is_none() || slot_of(id) == place
             };
             while deadlines.0.front().is_some_and(|&(_, id)| has_ended(id)) {
                 deadlines.0.pop_front();
             }
         }
-        request
     }
 
     /// The ids of all requests, in a fixed order.
@@ -264,6 +277,8 @@ mod tests {
             request,
             key: key("cat"),
             quorum: Quorum::new(3, 2, 2, true).unwrap(),
+            atomic: false,
+            write: None,
             timeout: MS * 800,
             began: origin(),
             hedge_after: MS,

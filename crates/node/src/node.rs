@@ -11,6 +11,7 @@
 //! | `background`, `layouts`, `levels`, `promises` | work that no client waits for |
 
 use std::{
+    mem,
     sync::{Mutex, OnceLock},
     time::Instant,
 };
@@ -75,6 +76,7 @@ mod promises;
 mod reader;
 mod responses;
 mod serving;
+mod settling;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -111,6 +113,8 @@ pub struct Node {
     layout: ClusterLayout,
     /// The earliest timer of the parts. It is cached until they run again.
     parts_wake: OnceLock<Option<Instant>>,
+    /// Whether the coordinator has reported something to other parts since they last ran.
+    parts_have_work: bool,
     /// The inputs and the result of the latest full check in [`can_read`](Self::can_read).
     readable: Mutex<Option<(status::Voters, bool)>>,
     /// The time of the latest input.
@@ -165,6 +169,7 @@ impl Node {
             admission: Admission::new(&options, &limits),
             fast: FastPath::default(),
             parts_wake: OnceLock::new(),
+            parts_have_work: false,
             readable: Mutex::default(),
             coordinator: Coordinator::new(&limits),
             replica: Replica::default(),
@@ -261,14 +266,26 @@ impl Node {
 
     /// The next action for the driver; `None` until another input is processed.
     pub fn poll_output(&mut self) -> Option<Output> {
-        let Some(mut output) = self.environment.routing.poll_output() else {
-            let verdict = self.instances.poll_verdict().map(Output::Verdict);
-            return verdict.or_else(|| {
-                let op = StoreOp::SaveClusterId { id: self.instances.take_new_cluster_id()? };
-                Some(Output::Store { id: 0, op })
-            });
-        };
-        if let Output::Send { envelope, .. } | Output::Respond { envelope, .. } = &mut output {
+        match self.environment.routing.outputs.front() {
+            Some(Output::Send { .. } | Output::Respond { .. }) => self.complete_envelope(),
+            Some(_) => {}
+            None => {
+                let verdict = self.instances.poll_verdict().map(Output::Verdict);
+                return verdict.or_else(|| {
+                    let op = StoreOp::SaveClusterId { id: self.instances.take_new_cluster_id()? };
+                    Some(Output::Store { id: 0, op })
+                });
+            }
+        }
+        self.environment.routing.poll_output()
+    }
+
+    /// Adds the epoch, the facts and the trace to the next output, in place because outputs are large.
+    fn complete_envelope(&mut self) {
+        let mut outputs = mem::take(&mut self.environment.routing.outputs);
+        if let Some(Output::Send { envelope, .. } | Output::Respond { envelope, .. }) =
+            outputs.front_mut()
+        {
             envelope.epoch = self.epoch();
             envelope.facts = self.facts_for(&envelope.message, self.now).map(Box::new);
             let routing = &self.environment.routing;
@@ -278,7 +295,7 @@ impl Node {
                 envelope.trace = self.client_request_of(id).and_then(|it| routing.trace_of(it));
             }
         }
-        Some(output)
+        self.environment.routing.outputs = outputs;
     }
 
     /// Returns whether the result concerns one client request and nothing else.
@@ -327,6 +344,7 @@ impl Node {
             self.run_promises(now);
             self.run_startup(now);
             if !self.environment.routing.has_internal() {
+                self.parts_have_work = false;
                 return;
             }
         }
@@ -392,6 +410,7 @@ impl Node {
     fn coordinate(&mut self, now: Now, work: impl FnOnce(&mut Coordinator, &mut Context<'_>)) {
         work(&mut self.coordinator, context!(self, now));
         while let Some(report) = self.coordinator.poll_report() {
+            self.parts_have_work |= !matches!(report, Report::Left | Report::Succeeded { .. });
             match report {
                 Report::Left => self.admission.left(),
                 Report::Succeeded { took } => self.admission.succeeded(took),

@@ -153,6 +153,11 @@ impl KeyOperation {
         matches!(self.action, KeyAction::Put { .. } | KeyAction::Delete) && self.condition.is_none()
     }
 
+    /// Whether this is a put of a key that must be absent.
+    pub(crate) fn is_create(&self) -> bool {
+        matches!(self.action, KeyAction::Put { .. }) && self.condition == Some(Condition::Absent)
+    }
+
     pub(crate) fn is_read(&self) -> bool {
         self.action == KeyAction::Read
     }

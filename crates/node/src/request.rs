@@ -71,18 +71,9 @@ impl WriteExtras {
         )
     }
 
-    /// Whether there is a media type and nothing else.
-    pub(crate) fn is_type_only(&self) -> bool {
-        matches!(
-            self,
-            Self {
-                condition: None,
-                context: None,
-                expiry: None,
-                media_type: Some(_),
-                update: None
-            }
-        )
+    /// Whether the write does not depend on the current value.
+    pub(crate) const fn is_blind(&self) -> bool {
+        matches!(self, Self { condition: None, context: None, update: None, .. })
     }
 
     pub(crate) fn expires_ms(&self) -> Option<u64> {

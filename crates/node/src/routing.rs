@@ -339,6 +339,10 @@ impl Routing {
         self.internal.pop_front()
     }
 
+    pub(crate) fn next_internal(&self) -> Option<&Internal> {
+        self.internal.front()
+    }
+
     pub(crate) fn has_internal(&self) -> bool {
         !self.internal.is_empty()
     }

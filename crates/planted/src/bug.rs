@@ -318,6 +318,8 @@ bugs! {
         "A round that changes nothing replies without making sure that a majority holds the record that it found.";
     TimedOutOperationStored, "timed-out-operation-stored",
         "A round stores the write of an operation that was rejected while another thread was evaluating it.";
+    FastReadIgnoresExpiry, "fast-read-ignores-expiry",
+        "On the fast path, a read returns a value that has expired.";
 }
 
 impl Bug {

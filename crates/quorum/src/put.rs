@@ -128,6 +128,18 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
         Self::begin(round, nodes, down, quorums, version, [patience, timeout], now)
     }
 
+    /// Turns a write that has just been [started](Self::start_in) into the second phase of an atomic
+    /// write. The caller has queried a majority of the replicas itself, and has chosen a version above
+    /// theirs.
+    ///
+    /// # Panics
+    /// If the quorum is not a strict majority.
+    #[must_use]
+    pub fn after_version_query(self) -> Self {
+        assert!(self.quorums.iter().all(|(_, it)| is_strict(it)), "{STRICT}");
+        Self { atomic: true, ..self }
+    }
+
     /// Starts an atomic write. It first queries `w` replicas for their versions, and then sends the
     /// record to all replicas with a newer version. That version is newer than those of all
     /// completed writes.

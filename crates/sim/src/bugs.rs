@@ -210,6 +210,7 @@ fn setting(bug: Bug) -> Setting {
         Bug::RepliedBeforeDurable => Setting::Profile("updates", 0),
         Bug::ReadOnlyRoundUnsettled => Setting::Profile("updates", 64),
         Bug::TimedOutOperationStored => Setting::Profile("redis", 0),
+        Bug::FastReadIgnoresExpiry => Setting::Path(FastPath::AllNodes, "updates", 0),
     }
 }
 

@@ -100,7 +100,13 @@ impl Coordinator {
     pub(super) fn route(&mut self, pending: PendingOperation, cx: &mut Context<'_>) {
         // A transaction may be too large for one message.
         let fits = pending.operation.value_bytes() <= MAX_VALUE_BYTES;
-        let may_forward = cx.can_forward() && fits && !buggify!(CoordinateLocally);
+        // Most creates have no competitor, and the record of the first one shows every later one its outcome.
+        let is_first_create = pending.operation.is_create()
+            && !self.is_contended(&pending.key, cx)
+            && !self.forwarding.is_stopping
+            && cx.owns(cx.id, &pending.key);
+        let may_forward =
+            cx.can_forward() && fits && !is_first_create && !buggify!(CoordinateLocally);
         let to = if may_forward { self.forwarding.preferred(&pending.key, cx) } else { cx.id };
         if to == cx.id {
             return self.enqueue(pending, cx);

@@ -66,7 +66,8 @@ pub(super) struct Read {
 pub(crate) struct HandedOverRead {
     pub(crate) request: u64,
     pub(crate) key: Key,
-    pub(crate) quorum: Quorum,
+    /// The client's quorum, and whether the read is atomic.
+    pub(crate) quorum: (Quorum, bool),
     pub(crate) timeout: Duration,
     pub(crate) began: Instant,
     /// The local record.
@@ -164,7 +165,7 @@ impl Coordinator {
             hedge_after,
         } = taken;
         let times = (timeout, began + timeout);
-        let mut read = Read::new(request, key, (quorum, false), times, (began, hedge_after), cx);
+        let mut read = Read::new(request, key, quorum, times, (began, hedge_after), cx);
         read.asked = asked;
         read.calls.push(call);
         read.already_sent = vec![cx.id, to];

@@ -67,6 +67,7 @@ pub(crate) struct HandedOverWrite {
     pub(crate) key: Key,
     pub(crate) record: Record,
     pub(crate) quorum: Quorum,
+    pub(crate) atomic: bool,
     pub(crate) timeout: Duration,
     pub(crate) began: Instant,
     /// All owners, each with its pending call, or `None` if it has stored the record.
@@ -157,13 +158,25 @@ impl Coordinator {
         taken: HandedOverWrite,
         cx: &mut Context<'_>,
     ) {
-        let HandedOverWrite { request, key, record, quorum, timeout, began, owners, has_replied } =
-            taken;
+        let HandedOverWrite {
+            request,
+            key,
+            record,
+            quorum,
+            atomic,
+            timeout,
+            began,
+            owners,
+            has_replied,
+        } = taken;
         let was_sent = |node: &NodeId| owners.iter().any(|(owner, _)| owner == node);
         let is_down = |node: &NodeId| !was_sent(node) && cx.is_down(*node);
         let nodes = participants(&key, quorum, true, cx);
         let (version, patience) = (record.version, patience(timeout));
         let mut put = Put::start_in(nodes, false, is_down, version, patience, timeout, began);
+        if atomic {
+            put = put.after_version_query();
+        }
         for (owner, _) in owners.iter().filter(|(_, call)| call.is_none()) {
             let stored = PutEvent::Stored { from: *owner, round: Round::First };
             put.handle(stored, cx.now.instant);
@@ -180,7 +193,7 @@ impl Coordinator {
             timer: None,
             calls: owners.iter().filter_map(|(_, call)| *call).collect(),
             reason: None,
-            atomic: false,
+            atomic,
             wait_for_owners: false,
             already_sent: owners.into_iter().map(|(owner, _)| owner).collect(),
             had_replied: has_replied,

@@ -47,7 +47,7 @@ impl Node {
         self.streams.len()
     }
 
-    /// Returns whether the command is on the fast path.
+    /// Returns whether the command concerns one key and nothing else.
     pub(super) fn command(&mut self, request: u64, mut command: Command, now: Now) -> bool {
         if let Some(options) = command.options() {
             if options.trace.is_some() {
@@ -73,7 +73,7 @@ impl Node {
         })
     }
 
-    /// Returns whether the command is on the fast path.
+    /// Returns whether the command concerns one key and nothing else.
     fn try_execute(&mut self, request: u64, command: Command, now: Now) -> Result<bool, Rejection> {
         let rules = self.rules();
         if let Some(options) = command.options().filter(|it| it.needs_ready_cluster) {
@@ -156,7 +156,7 @@ impl Node {
         }
     }
 
-    /// Admits, queues or rejects a read or a write. Returns whether it is on the fast path.
+    /// Admits, queues or rejects a read or a write. Returns whether it has started.
     pub(crate) fn submit(&mut self, request: u64, body: KeyRequest, now: Now) -> bool {
         // Requests that arrived while this node was a member, including queued ones, continue with the new owners.
         if !self.environment.epoch.is_member {
@@ -165,7 +165,7 @@ impl Node {
         }
         let open = self.open_requests();
         let admitted = self.admission.admit(request, body, open, context!(self, now));
-        admitted.is_some_and(|body| self.begin(request, body, now))
+        admitted.map(|body| self.begin(request, body, now)).is_some()
     }
 
     pub(crate) fn start_list(&mut self, request: u64, list: ListRequest, now: Now) {

@@ -1,21 +1,20 @@
 //! Runs requests on the [fast path](crate::fast), and hands them over to the coordinator when something unexpected happens.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use quorate_membership::PeerState;
 use quorate_planted::planted;
-use quorate_quorum::{GetReceipt, PutReceipt, Round};
-use quorate_record::{NodeId, Record};
+use quorate_quorum::{GetReceipt, PutReceipt, Quorum, Round};
+use quorate_record::{NodeId, Record, Version};
 
 use super::Node;
 use crate::{
     Capacity, Now, Operation, Output, PeerRequest, PeerResponse, PutOutcome, ReadReply, Reply,
     StoreOp, StoreResult, WriteReply,
     context::Environment,
-    coordinator::{HandedOverRead, HandedOverWrite},
+    coordinator::{HandedOverRead, HandedOverWrite, resolve_ttl},
     fast::{
-        Compared, FastRead, FastRequest, FastWrite, MAX_OWN_DELAY, MAX_OWNERS, call_id, is_fast,
-        place_of,
+        Compared, FastRead, FastRequest, FastWrite, MAX_OWN_DELAY, MAX_OWNERS, call_id, place_of,
     },
     peer::value_bytes,
     replica,
@@ -31,25 +30,31 @@ impl Node {
         self.fast.answered()
     }
 
-    /// Starts an admitted request. Returns whether it is on the fast path.
-    pub(super) fn begin(&mut self, request: u64, body: KeyRequest, now: Now) -> bool {
-        let declined = match body.operation {
-            _ if !self.may_be_fast(&body) => Some(body),
-            _ if self.is_fast_path_full() => Some(body),
-            Operation::Get => self.begin_read(request, body, now),
-            Operation::Put(_) | Operation::Delete => self.begin_write(request, body, now),
+    /// Starts an admitted request.
+    pub(super) fn begin(&mut self, request: u64, mut body: KeyRequest, now: Now) {
+        let is_read = body.operation == Operation::Get;
+        let qualifies = self.may_be_fast(&body)
+            && !self.is_fast_path_full()
+            && (body.extras.is_none() || resolve_ttl(&mut body, &*context!(self, now)).is_ok());
+        let declined = match (is_read, body.atomic) {
+            _ if !qualifies => Some(body),
+            (true, _) => self.begin_read(request, body, now),
+            (false, false) => self.begin_write(request, body, now.instant, now),
+            // Rounds would reject its version, so it joins them.
+            _ if self.coordinator.is_contended(&body.key, &*context!(self, now)) => Some(body),
+            _ if self.own_place(&body).is_none() => Some(body),
+            _ => self.begin_read(request, body, now),
         };
-        let Some(body) = declined else { return true };
-        self.coordinate(now, |it, cx| it.start(request, body, cx));
-        false
+        if let Some(body) = declined {
+            self.coordinate(now, |it, cx| it.start(request, body, cx));
+        }
     }
 
     /// Whether the request, this node and the cluster qualify for the fast path.
     fn may_be_fast(&self, body: &KeyRequest) -> bool {
         let Environment { epoch, ring, routing, .. } = &self.environment;
         self.fast.is_on()
-            && body.extras.as_ref().is_none_or(|extras| extras.is_type_only())
-            && !body.atomic
+            && body.extras.as_ref().is_none_or(|extras| extras.is_blind())
             && !body.wait_for_owners
             && body.quorum.n() == ring.owners()
             && ring.owners() <= MAX_OWNERS
@@ -67,7 +72,7 @@ impl Node {
         is_full
     }
 
-    /// Starts a read of a key that this node owns. Returns the request if it does not qualify.
+    /// Starts a read, or the first phase of an atomic write, of a key that this node owns. Returns the request if it does not qualify.
     fn begin_read(&mut self, request: u64, body: KeyRequest, now: Now) -> Option<KeyRequest> {
         let hedge_after = self.coordinator.hedge_after(body.timeout);
         let due = self.fast.read_due(now.instant + hedge_after);
@@ -83,7 +88,8 @@ impl Node {
                 nearest = Some((distance, owner));
             }
         }
-        let nearest = match body.quorum.r() {
+        let is_read = body.operation == Operation::Get;
+        let nearest = match if is_read { body.quorum.r() } else { body.quorum.w() } {
             1 => None,
             2 if nearest.is_some() => nearest.map(|(_, node)| node),
             _ => return Some(body),
@@ -92,12 +98,16 @@ impl Node {
         if !is_owner || due > now.instant + body.timeout {
             return Some(body);
         }
-        counters.reads += 1;
-        let KeyRequest { key, quorum, timeout, .. } = body;
+        counters.reads += u64::from(is_read);
+        let KeyRequest { quorum, atomic, timeout, .. } = body;
+        let (key, write) =
+            if is_read { (body.key, None) } else { (body.key.clone(), Some(Box::new(body))) };
         let read = FastRead {
             request,
             key: key.clone(),
             quorum,
+            atomic,
+            write,
             timeout,
             began: now.instant,
             hedge_after,
@@ -110,29 +120,41 @@ impl Node {
         None
     }
 
-    /// Starts a write if this node is an owner and all other owners are up. Returns the request if it does not qualify.
-    fn begin_write(&mut self, request: u64, body: KeyRequest, now: Now) -> Option<KeyRequest> {
-        let bytes = match &body.operation {
+    /// This node's index among the owners of a write, and the key's token. `None` unless it is an owner, and all others are up and have room.
+    fn own_place(&self, write: &KeyRequest) -> Option<(usize, u64)> {
+        let bytes = match &write.operation {
             Operation::Put(value) => value.len(),
             _ => 0,
         };
-        let Environment { id, ring, peers, clock, routing, .. } = &mut self.environment;
-        let token = quorate_ring::token(body.key.as_bytes());
+        let Environment { id, ring, peers, routing, .. } = &self.environment;
+        let token = quorate_ring::token(write.key.as_bytes());
         let mut own_place = None;
         for (place, &owner) in ring.owners_of(token).enumerate() {
             if owner == *id {
-                own_place = Some(place);
+                own_place = Some((place, token));
             } else if peers.state(owner) != Some(PeerState::Up) || !routing.has_room(owner, bytes) {
-                return Some(body);
+                return None;
             }
         }
-        let Some(own_place) = own_place else { return Some(body) };
+        own_place
+    }
+
+    /// Sends a write to all owners. Returns the request if it does not qualify.
+    fn begin_write(
+        &mut self,
+        request: u64,
+        body: KeyRequest,
+        began: Instant,
+        now: Now,
+    ) -> Option<KeyRequest> {
+        let Some((own_place, token)) = self.own_place(&body) else { return Some(body) };
+        let Environment { clock, routing, .. } = &mut self.environment;
         let Some(version) = clock.issue_accepted(now, routing) else { return Some(body) };
         let cx = context!(self, now);
         let status = self.incarnations.replica_status(&body.key, version.timestamp, cx);
         let (floor, horizon) = replica::limits(status);
 
-        let KeyRequest { key, operation, quorum, timeout, extras, .. } = body;
+        let KeyRequest { key, operation, quorum, atomic, timeout, extras, .. } = body;
         let record = record_of(operation, version, extras.as_deref());
         let bytes = value_bytes(&record); // includes the media type, as when the call ends
         let write = FastWrite {
@@ -141,8 +163,9 @@ impl Node {
             token,
             record: record.clone(),
             quorum,
+            atomic,
             timeout,
-            began: now.instant,
+            began,
             held: 0,
             has_replied: false,
         };
@@ -179,8 +202,8 @@ impl Node {
     ) -> Option<StoreResult> {
         let Some(request) = self.fast.get(id) else { return Some(reply) };
         let is_expected = match (request, &reply) {
-            (FastRequest::Read(_), StoreResult::Read(PeerResponse::Found(Some(own)))) => {
-                own.is_plain_value()
+            (FastRequest::Read(read), StoreResult::Read(PeerResponse::Found(own))) => {
+                read.write.is_some() || is_final(own.as_ref(), read.quorum, &self.environment, now)
             }
             (FastRequest::Write(_), StoreResult::Written(PutOutcome::Stored)) => true,
             _ => false,
@@ -190,7 +213,7 @@ impl Node {
                 self.hand_over(id, now);
                 return Some(reply);
             }
-            StoreResult::Read(PeerResponse::Found(Some(own))) => self.own_found(id, own, now),
+            StoreResult::Read(PeerResponse::Found(own)) => self.own_found(id, own, now),
             _ => self.held(id, now),
         }
         None
@@ -213,12 +236,25 @@ impl Node {
                 planted!(
                     FastReadIgnoresPeer,
                     if matches!(response, PeerResponse::Found(_)) {
-                        response = PeerResponse::Version(Some(own.version));
+                        response = PeerResponse::Version(own.as_ref().map(|own| own.version));
                     }
                 );
-                let is_same =
-                    matches!(&response, PeerResponse::Version(it) if *it == Some(own.version));
-                (is_same, *asked, 0)
+                let is_expected = match (&response, own) {
+                    (PeerResponse::Version(_) | PeerResponse::Found(_), _)
+                        if read.write.is_some() =>
+                    {
+                        true
+                    }
+                    (PeerResponse::Version(theirs), _) => {
+                        *theirs == own.as_ref().map(|own| own.version)
+                            && is_final(own.as_ref(), read.quorum, &self.environment, now)
+                    }
+                    (PeerResponse::Found(theirs), None) => {
+                        theirs.as_ref().is_none_or(|it| it.version.is_buried())
+                    }
+                    _ => false,
+                };
+                (is_expected, *asked, 0)
             }
             FastRequest::Write(write) => {
                 let place = place_of(id);
@@ -254,27 +290,30 @@ impl Node {
             return Some(response);
         }
         self.environment.routing.end_fast_call(from, bytes, sent, now.instant);
-        match response {
-            PeerResponse::Version(_) => {
-                self.coordinator.compared(now.instant.saturating_duration_since(sent));
-                self.reply_to_read(id, now);
+        let theirs = match response {
+            PeerResponse::Version(version) => version,
+            PeerResponse::Found(record) => record.map(|record| record.version),
+            _ => {
+                self.held(id, now);
+                return None;
             }
-            _ => self.held(id, now),
-        }
+        };
+        self.coordinator.compared(now.instant.saturating_duration_since(sent));
+        self.end_read(id, theirs, now);
         None
     }
 
     /// Asks the nearest replica whether it holds the same value as this node.
-    fn own_found(&mut self, id: u64, own: Record, now: Now) {
+    fn own_found(&mut self, id: u64, own: Option<Record>, now: Now) {
         let Some(FastRequest::Read(read)) = self.fast.get(id) else { return };
         let (deadline, nearest) = (read.began + read.timeout, read.nearest);
-        let (key, known) = (read.key.clone(), Some(own.stamp()));
+        let (key, known) = (read.key.clone(), own.as_ref().map(Record::stamp));
         let time_left = deadline.saturating_duration_since(now.instant);
         let routing = &mut self.environment.routing;
         let Some(to) = nearest else {
             self.coordinator.count_read();
             read.compared = Some(Compared { own, asked: now.instant });
-            return self.reply_to_read(id, now);
+            return self.end_read(id, None, now);
         };
         if !routing.try_fast_call(to) {
             return self.hand_over(id, now);
@@ -285,17 +324,25 @@ impl Node {
         routing.send(to, call_id(id, 1), time_left, body);
     }
 
-    /// Replies to a read once R replicas are known to hold the same value.
-    fn reply_to_read(&mut self, id: u64, now: Now) {
+    /// Replies to a read once R replicas are known to hold the same record, or continues an atomic write. `theirs` is the version
+    /// that the nearest replica has reported.
+    fn end_read(&mut self, id: u64, theirs: Option<Version>, now: Now) {
         let Some(FastRequest::Read(read)) = self.fast.remove(id) else { return };
-        let FastRead { request, quorum, began, nearest, compared, .. } = read;
-        let own = compared.map(|compared| compared.own);
+        let FastRead { request, quorum, began, nearest, compared, write, .. } = read;
+        let own = compared.and_then(|compared| compared.own);
         let Environment { id, clock, .. } = &mut self.environment;
-        if let Some(own) = &own
-            && own.version.timestamp > clock.greatest_version().timestamp
-        {
-            // Keep later versions of this node above it. A version that is too far ahead is ignored.
-            let _ = clock.observe(own.version.timestamp, now);
+        // Keep later versions of this node above them, unless they are too far ahead.
+        let seen = own.as_ref().map(|own| own.version.timestamp).max(theirs.map(|it| it.timestamp));
+        let unseen = seen.filter(|seen| *seen > clock.greatest_version().timestamp);
+        let is_observed = unseen.is_none_or(|seen| clock.observe(seen, now).is_ok());
+        if let Some(write) = write {
+            // Its deadline on the fast path is half of its timeout from now.
+            let is_early = now.instant <= began + write.timeout / 4;
+            let declined = match is_observed && is_early && self.may_be_fast(&write) {
+                true => self.begin_write(request, *write, began, now),
+                false => Some(*write),
+            };
+            return declined.map_or((), |write| self.restart_write(request, write, began, now));
         }
         let receipt = GetReceipt {
             found: own,
@@ -336,7 +383,9 @@ impl Node {
             }
             let took = now.instant.saturating_duration_since(write.began);
             let request = write.request;
-            self.reply_to_client(request, Reply::Written(WriteReply::new(receipt)), took);
+            let written =
+                WriteReply { expires_ms: write.record.expiry_ms(), ..WriteReply::new(receipt) };
+            self.reply_to_client(request, Reply::Written(written), took);
         }
         if held == quorum.n() {
             self.fast.remove(id);
@@ -348,35 +397,6 @@ impl Node {
         self.admission.succeeded(took);
         self.admission.left();
         self.environment.routing.reply(request, reply);
-    }
-}
-
-/// Events that concern only one request.
-impl Node {
-    /// Handles a result of the store. Returns whether it concerns one client request and nothing else.
-    pub(super) fn stored(&mut self, id: u64, reply: StoreResult, now: Now) -> bool {
-        let reply = if is_fast(id) { self.fast_stored(id, reply, now) } else { Some(reply) };
-        let Some(reply) = reply else { return true };
-        let Some(waiter) = self.environment.routing.end_store(id) else { return false };
-        let concerns_one_request = matches!(
-            waiter,
-            StoreWaiter::Put { origin: Origin::Peer { .. }, .. }
-                | StoreWaiter::Get { origin: Origin::Peer { .. }, .. }
-                | StoreWaiter::Version { origin: Origin::Peer { .. }, .. }
-        );
-        let is_refused = matches!(reply, StoreResult::Read(PeerResponse::Refused(_)));
-        self.store_completed(waiter, reply, now);
-        concerns_one_request && !is_refused
-    }
-
-    /// A cheaper [`settle`](Self::settle) for events that concern only one request. It runs the other parts only if the event may
-    /// have given them work; otherwise they run on their own timers and events.
-    pub(crate) fn settle_request(&mut self, now: Now) {
-        let Environment { peers, routing, epoch, .. } = &self.environment;
-        let is_quiet = !routing.has_internal() && !peers.has_action() && epoch.change.is_none();
-        if self.admission.queued() > 0 || !is_quiet {
-            self.settle(now);
-        }
     }
 }
 
@@ -397,14 +417,18 @@ impl Node {
     /// It also stays if this node `is_delayed` itself: the response may already have arrived, and a hedge would only add work.
     fn keeps_waiting(&mut self, id: u64, is_delayed: bool, now: Now) -> bool {
         let Some(FastRequest::Read(read)) = self.fast.get(id) else { return false };
-        let (Some(peer), Some(Compared { asked, .. })) = (read.nearest, &read.compared) else {
+        let (Some(peer), Some(Compared { own, asked })) = (read.nearest, &read.compared) else {
             return false;
         };
+        let is_restarted = read.write.is_some() || own.is_none();
         let (until, asked) = (read.began + read.timeout / 2, *asked);
         let keeps_waiting = (is_delayed || !self.coordinator.may_hedge())
             && self.fast.schedule_recheck(id, until, now.instant);
         if keeps_waiting && !is_delayed {
             self.environment.peers.overdue(peer, asked);
+        } else if !keeps_waiting && is_restarted {
+            self.environment.peers.overdue(peer, asked);
+            self.coordinator.spend_hedge();
         }
         keeps_waiting
     }
@@ -426,18 +450,24 @@ impl Node {
     }
 
     fn hand_over_read(&mut self, slot: u64, read: FastRead, now: Now) {
-        let FastRead { request, key, quorum, timeout, began, hedge_after, nearest, compared } =
+        let FastRead { request, key, quorum, atomic, write, timeout, began, hedge_after, .. } =
             read;
-        let (Some(to), Some(Compared { own, asked })) = (nearest, compared) else {
-            // No peer was contacted yet, so the read can start again.
-            let deadline = began + timeout;
-            return self.coordinate(now, |it, cx| {
-                it.begin_read(request, key, (quorum, false), timeout, deadline, cx);
-            });
-        };
         let routing = &mut self.environment.routing;
-        let (id, call) = (routing.fresh_id(), call_id(slot, 1));
-        routing.adopt_call(call, to, Waiter::Read { id }, 0, asked);
+        let (id, call, quorum) = (routing.fresh_id(), call_id(slot, 1), (quorum, atomic));
+        let pending = read.nearest.zip(read.compared);
+        if let Some((to, compared)) = &pending {
+            routing.adopt_call(call, *to, Waiter::Read { id }, 0, compared.asked);
+        }
+        let (Some((to, Compared { own: Some(own), asked })), None) = (pending, &write) else {
+            // Nothing is known yet that is worth keeping, so the request starts again.
+            routing.end_call(call);
+            return match write {
+                Some(write) => self.restart_write(request, *write, began, now),
+                None => self.coordinate(now, |it, cx| {
+                    it.begin_read(request, key, quorum, timeout, began + timeout, cx);
+                }),
+            };
+        };
         let taken = HandedOverRead {
             request,
             key,
@@ -451,6 +481,12 @@ impl Node {
             call,
         };
         self.coordinate(now, |it, cx| it.take_over_read(id, taken, cx));
+    }
+
+    /// Passes an atomic write that has no version yet to the coordinator.
+    fn restart_write(&mut self, request: u64, mut write: KeyRequest, began: Instant, now: Now) {
+        write.timeout = (began + write.timeout).saturating_duration_since(now.instant);
+        self.coordinate(now, |it, cx| it.start(request, write, cx));
     }
 
     fn hand_over_write(&mut self, slot: u64, write: FastWrite, now: Now) {
@@ -480,9 +516,31 @@ impl Node {
                 owners.push((owner, Some(call)));
             }
         }
-        let FastWrite { request, key, record, quorum, timeout, has_replied, .. } = write;
-        let taken =
-            HandedOverWrite { request, key, record, quorum, timeout, began, owners, has_replied };
+        let FastWrite { request, key, record, quorum, atomic, timeout, has_replied, .. } = write;
+        let taken = HandedOverWrite {
+            request,
+            key,
+            record,
+            quorum,
+            atomic,
+            timeout,
+            began,
+            owners,
+            has_replied,
+        };
         self.coordinate(now, |it, cx| it.take_over_write(id, taken, cx));
     }
+}
+
+/// Whether a read can return this record as it is. An expired value has to be deleted, and a sibling set merged. The
+/// implicit tombstone of a purge horizon, which a replica may have stored, is hidden from clients.
+fn is_final(own: Option<&Record>, quorum: Quorum, environment: &Environment, now: Now) -> bool {
+    let Some(own) = own else { return true };
+    if own.expires_ms.is_none() {
+        return !own.version.is_buried();
+    }
+    planted!(FastReadIgnoresExpiry, return !own.is_sibling_set());
+    let is_alive =
+        |ms| environment.clock.unix_time(quorum.r(), now).has_expired(Some(ms)) == Some(false);
+    !own.is_sibling_set() && own.expiry_ms().is_none_or(is_alive)
 }

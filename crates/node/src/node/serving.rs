@@ -4,7 +4,7 @@ use quorate_layout::{Epochs, Question};
 use quorate_planted::{buggify, planted};
 use quorate_record::{Key, NodeId};
 
-use super::Node;
+use super::{Node, settling};
 use crate::{
     Level, Now, PeerMessage, PeerRequest, PeerResponse, Refusal,
     fast::is_fast,
@@ -124,9 +124,7 @@ impl Node {
                 }
                 let format = body.format();
                 let origin = Origin::Peer { node: from, via, id, format };
-                // A hint also concerns the handoff.
-                let is_hint = matches!(body, PeerRequest::Put { hint_for: Some(_), .. });
-                let concerns_one_request = body.is_read_or_write() && !is_hint;
+                let concerns_one_request = settling::concerns_one_request(&body);
                 if time_left.is_zero() || buggify!(RefusePeer) {
                     let refusal = PeerResponse::Refused(Refusal::TooLate);
                     self.environment.routing.respond(origin, refusal);
@@ -143,11 +141,13 @@ impl Node {
                     false => Some(body),
                 };
                 let Some(body) = body else { return true };
+                let concerns_one_request =
+                    self.is_call_of_request(id) && self.incarnations.counts(from, fence);
                 let cx = context!(self, now);
                 if let Some(body) = self.incarnations.check_fence(from, id, fence, body, cx) {
                     self.answered(from, id, body, now);
                 }
-                false
+                concerns_one_request
             }
         }
     }

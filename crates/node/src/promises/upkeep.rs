@@ -96,6 +96,11 @@ impl Upkeep {
         self.requests_left = self.requests_left.map(|left| left.saturating_sub(1));
     }
 
+    /// Whether so many promises were requested since the last review that the next one is due.
+    pub(crate) fn has_had_many_requests(&self) -> bool {
+        self.requests_left == Some(0) && !self.is_reviewing
+    }
+
     /// Whether to reject a promise for this key although the table may have room.
     ///
     /// A promise for a key without a reachable majority stays open and cannot be settled. Such promises may take only half of
@@ -107,7 +112,7 @@ impl Upkeep {
     /// Starts a review if one is due. `floor` is the durable write floor.
     pub(crate) fn run(&mut self, floor: Timestamp, cx: &mut Context<'_>) {
         let is_due = self.review_at.is_none_or(|at| at <= cx.now.instant)
-            || self.requests_left == Some(0)
+            || self.has_had_many_requests()
             || self.raised_floor.is_some_and(|raised| raised <= floor);
         if is_due && !self.is_reviewing {
             self.is_reviewing = true;

@@ -1,0 +1,88 @@
+//! Tells the events that concern only client requests from those that may give work to other parts.
+//!
+//! Running all parts after each event would cost more than the request itself.
+
+use super::Node;
+use crate::{
+    Now, PeerRequest, PeerResponse, PutOutcome, StoreResult,
+    context::Environment,
+    fast::is_fast,
+    routing::{Internal, Origin, StoreWaiter, Waiter},
+};
+
+impl Node {
+    /// Handles a result of the store. Returns whether it concerns one client request and nothing else.
+    pub(super) fn stored(&mut self, id: u64, reply: StoreResult, now: Now) -> bool {
+        let reply = if is_fast(id) { self.fast_stored(id, reply, now) } else { Some(reply) };
+        let Some(reply) = reply else { return true };
+        let Some(waiter) = self.environment.routing.end_store(id) else { return false };
+        let concerns_one_request = match &waiter {
+            StoreWaiter::Put { origin, .. }
+            | StoreWaiter::Get { origin, .. }
+            | StoreWaiter::Version { origin, .. } => !matches!(origin, Origin::Outside { .. }),
+            StoreWaiter::Condition { .. }
+            | StoreWaiter::Promise { .. }
+            | StoreWaiter::Promised { .. } => true,
+            _ => false,
+        };
+        let is_refused = matches!(
+            reply,
+            StoreResult::Read(PeerResponse::Refused(_))
+                | StoreResult::Written(PutOutcome::Refused(_))
+        );
+        self.store_completed(waiter, reply, now);
+        concerns_one_request && !is_refused
+    }
+
+    /// Whether only the coordinator waits for the response to a call.
+    pub(super) fn is_call_of_request(&self, call: u64) -> bool {
+        matches!(
+            self.environment.routing.call_with(call).map(|call| call.waiter),
+            Some(
+                Waiter::Write { .. }
+                    | Waiter::Read { .. }
+                    | Waiter::Promise { .. }
+                    | Waiter::SwapWrite { .. }
+                    | Waiter::Forward { .. }
+            )
+        )
+    }
+
+    /// A cheaper [`settle`](Self::settle) for events that concern only one request. It runs the other parts only if the event may
+    /// have given them work; otherwise they run on their own timers and events.
+    pub(crate) fn settle_request(&mut self, now: Now) {
+        while let Some(next) = self.environment.routing.next_internal() {
+            let concerns_one_request = match next {
+                Internal::Request { body, .. } => concerns_one_request(body),
+                Internal::Response { call, .. } => self.is_call_of_request(*call),
+                _ => false,
+            };
+            if !concerns_one_request {
+                return self.settle(now);
+            }
+            let next = self.environment.routing.poll_internal().expect("there is one");
+            self.handle_internal(next, now);
+        }
+        let Environment { peers, epoch, .. } = &self.environment;
+        let is_quiet = !self.parts_have_work
+            && !self.promises.has_had_many_requests()
+            && !peers.has_action()
+            && epoch.change.is_none();
+        if self.admission.queued() > 0 || !is_quiet {
+            self.settle(now);
+        }
+    }
+}
+
+/// Whether serving a request involves only the replica or the coordinator. A hint also concerns the handoff.
+pub(super) const fn concerns_one_request(body: &PeerRequest) -> bool {
+    matches!(
+        body,
+        PeerRequest::Put { hint_for: None, .. }
+            | PeerRequest::Get { .. }
+            | PeerRequest::Version { .. }
+            | PeerRequest::VersionOrContended { .. }
+            | PeerRequest::Promise { .. }
+            | PeerRequest::Forward(_)
+    )
+}
