@@ -48,11 +48,13 @@ pub struct Stopped;
 
 impl Handle {
     /// Executes a command, or rejects it with [`Rejection::Forbidden`] if `principal` may not send it.
-    pub fn execute(&self, principal: &Principal, command: Command) -> PendingReply {
+    pub fn execute(&self, principal: &Principal, command: impl Into<Box<Command>>) -> PendingReply {
+        // A command is large, and is moved several times before the node gets it.
+        let command = command.into();
         if !principal.allows(command.scope()) {
             return Reply::from(Rejection::Forbidden).into();
         }
-        let is_poll = matches!(command, Command::Poll(_) | Command::Watch(_));
+        let is_poll = matches!(*command, Command::Poll(_) | Command::Watch(_));
         let (request, receiver) = self.0.submit(command);
         let poll = is_poll.then(|| (Arc::downgrade(&self.0), request));
         PendingReply { receiver, poll, is_detached: false }

@@ -34,7 +34,7 @@ pub(super) struct Batch {
 /// A command that the node has not received yet.
 pub(super) struct Arrived {
     pub(super) request: u64,
-    pub(super) command: Command,
+    pub(super) command: Box<Command>,
 }
 
 impl Arrived {
@@ -48,7 +48,7 @@ impl Arrived {
 
 impl Driver {
     /// Adds a command to the batch. Returns its id, and the receiver of its reply.
-    pub(crate) fn submit(&self, command: Command) -> (u64, oneshot::Receiver<Box<Reply>>) {
+    pub(crate) fn submit(&self, command: Box<Command>) -> (u64, oneshot::Receiver<Box<Reply>>) {
         let (sender, receiver) = oneshot::channel();
         let state = &mut *self.lock();
         let request = state.fresh_id();
@@ -116,11 +116,11 @@ impl Driver {
     /// Passes a command to the node.
     pub(super) fn begin(&self, state: &mut State, arrived: Arrived, now: Now) {
         let Arrived { request, command } = arrived;
-        if matches!(command, Command::Poll(_)) && !state.replies.contains_key(&request) {
+        if matches!(*command, Command::Poll(_)) && !state.replies.contains_key(&request) {
             // The poll was cancelled before it reached the node.
             return state.large_reads.end(request);
         }
-        self.handle(state, Input::Command { request, command }, now);
+        self.handle(state, Input::Command { request, command: *command }, now);
     }
 }
 

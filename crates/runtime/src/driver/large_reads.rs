@@ -62,7 +62,6 @@ struct Admitted {
 }
 
 /// Whether to start or reject a read.
-#[expect(clippy::large_enum_variant, reason = "it is matched at once and never stored")]
 enum Turn {
     Start(Arrived),
     Reject { request: u64 },
@@ -267,7 +266,8 @@ mod tests {
 
     fn read(request: u64, bytes: usize) -> LargeRead {
         let key = Key::new("cat").unwrap();
-        let arrived = Arrived { request, command: Command::Read(ReadCommand::new(key.clone())) };
+        let arrived =
+            Arrived { request, command: Command::Read(ReadCommand::new(key.clone())).into() };
         LargeRead { arrived, key, bytes, time_left: MS * 800 }
     }
 

@@ -149,7 +149,7 @@ impl ServedNode {
 }
 
 impl NodeApi for ServedNode {
-    fn execute(&self, principal: &Principal, command: Command) -> PendingReply {
+    fn execute(&self, principal: &Principal, command: Box<Command>) -> PendingReply {
         self.handle.execute(principal, command)
     }
 

@@ -168,10 +168,10 @@ fn forward(reply: impl Future<Output = Option<Reply>> + Send + 'static) -> Pendi
 }
 
 impl NodeApi for BackendAdapter {
-    fn execute(&self, principal: &Principal, command: Command) -> PendingReply {
+    fn execute(&self, principal: &Principal, command: Box<Command>) -> PendingReply {
         let allowed =
             principal.allows(command.scope()).then_some(command).ok_or(Rejection::Forbidden);
-        let pending = allowed.and_then(|command| self.try_execute(command));
+        let pending = allowed.and_then(|command| self.try_execute(*command));
         pending.unwrap_or_else(|rejection| Reply::from(rejection).into())
     }
 

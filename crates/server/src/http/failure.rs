@@ -37,7 +37,12 @@ struct Summary {
 }
 
 impl Submitted {
-    pub(super) fn new(service: &Service, principal: &Principal, command: Command) -> Self {
+    pub(super) fn new(
+        service: &Service,
+        principal: &Principal,
+        command: impl Into<Box<Command>>,
+    ) -> Self {
+        let command = command.into();
         Self { request: Summary::of(&command), reply: service.node().execute(principal, command) }
     }
 

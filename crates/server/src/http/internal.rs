@@ -130,7 +130,7 @@ pub(super) async fn keys(service: &Service, upload: &mut Upload) -> Result<Answe
 
 async fn local(service: &Service, request: PeerRequest) -> Result<PeerResponse, Problem> {
     // The route has already required the peer role.
-    match service.node().execute(&Principal::operator(), Command::Replica(request)).await {
+    match service.node().execute(&Principal::operator(), Command::Replica(request).into()).await {
         Ok(Reply::Replica(PeerResponse::Refused(why))) => Err(failure::refusal(&why)),
         Ok(Reply::Replica(response)) => Ok(response),
         Ok(Reply::Rejected(why)) => Err(failure::rejection(&why)),

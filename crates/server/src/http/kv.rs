@@ -93,18 +93,18 @@ pub(super) fn command(raw_key: &str, parts: &Parts, service: &Service) -> Result
 pub(super) async fn execute(
     service: &Service,
     principal: &Principal,
-    mut command: Command,
+    mut command: Box<Command>,
     upload: &mut Upload,
     elapsed: Duration,
 ) -> Result<Success, Problem> {
     // A long poll occupies its connection for up to a minute, so it has a limit of its own.
-    let _place = match command {
+    let _place = match *command {
         Command::Poll(_) => service.poll_place()?,
         _ => service.request_place().map_err(|it| failure::not_started(it, &command, service))?,
     };
 
     let mut _memory = None; // the body counts against the memory for uploads until the reply
-    let received = match &mut command {
+    let received = match &mut *command {
         Command::Write(WriteCommand { value: Some(value), .. }) => {
             let body = service.collect(upload, service.settings().max_value_bytes).await;
             body.map(|body| *value = std::mem::take(&mut _memory.insert(body).bytes))

@@ -21,7 +21,7 @@ pub(super) async fn call(
     parts: &Parts,
 ) -> Result<Answer, Problem> {
     let (command, is_strict) = parse(parts.uri.query().unwrap_or_default())?;
-    let list = match service.node().execute(principal, Command::List(command)).await {
+    let list = match service.node().execute(principal, Command::List(command).into()).await {
         Ok(Reply::Listed(list)) => list,
         Ok(Reply::Rejected(why)) => return Err(failure::rejection(&why)),
         Ok(_) => return Err(failure::unexpected_reply()),

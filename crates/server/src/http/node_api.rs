@@ -14,7 +14,7 @@ use super::{Answer, HttpSettings};
 
 /// A node's commands and status pages. No method blocks, and errors of type `String` are messages for operators.
 pub(crate) trait NodeApi: Send + Sync + 'static {
-    fn execute(&self, principal: &Principal, command: Command) -> PendingReply;
+    fn execute(&self, principal: &Principal, command: Box<Command>) -> PendingReply;
 
     /// Checks a command without running it.
     fn check(&self, command: &Command) -> Result<(), Rejection>;

@@ -1,10 +1,10 @@
-//! The HTTP fast path, for a plain `GET` or `PUT` of a key.
+//! The HTTP fast path, for a `GET` or `PUT` of a key.
 //!
-//! Most requests have a key without percent-encoding, no query, an allowed `Host`, and only a few common headers.
+//! Most requests have a key without percent-encoding, an allowed `Host`, and only a few common parameters and headers.
 //! Recognizing them is much cheaper than the general checks in `routes` and `admit`, which handle all other requests.
 //! Their responses always have the same few headers, which are formatted into one buffer.
 
-use std::mem;
+use std::{io::Write, mem};
 
 use bytes::Bytes;
 use http_body_util::Full;
@@ -13,11 +13,14 @@ use hyper::{
     body::{Body as _, Incoming},
     header::{
         ACCEPT, ACCEPT_ENCODING, ACCEPT_LANGUAGE, AUTHORIZATION, CONNECTION, CONTENT_LENGTH,
-        CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue, USER_AGENT,
+        CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH,
+        USER_AGENT,
     },
     http::request::Parts,
 };
-use quorate_node::{Command, ReadCommand, ReadReply, WriteCommand, WriteReply};
+use quorate_node::{
+    Command, Condition, Expiry, ReadCommand, ReadReply, RequestOptions, WriteCommand, WriteReply,
+};
 use quorate_record::{Key, MediaType, Version};
 use quorate_runtime::Principal;
 
@@ -25,10 +28,12 @@ use super::{
     Answer, HttpSettings,
     admit::{self, Class},
     body::Upload,
+    conditions,
     connection::{Findings, Pace},
     failure::Success,
     kv,
     listeners::Scope,
+    params::{self, KeyParams},
     receipt,
     routes::{FREE_ANSWER_BYTES, Service},
     value,
@@ -50,10 +55,31 @@ pub(super) struct Usual {
     method: Method,
     /// The media type to store with the value of a `PUT`.
     media_type: Option<MediaType>,
+    /// Boxed, because most requests have none.
+    extras: Option<Box<Extras>>,
     principal: Principal,
     /// The request's header map, emptied for use in the response. hyper parses the next request into the previous
     /// response's map, so one allocation serves the whole connection.
     headers: HeaderMap,
+}
+
+/// The parameters and the condition of a request.
+struct Extras {
+    options: RequestOptions,
+    expiry: Option<Expiry>,
+    condition: Option<Condition<Version>>,
+}
+
+impl Extras {
+    /// `None` if they are invalid, or change how the request is executed or rendered.
+    fn of(parts: &Parts, is_put: bool) -> Option<Box<Self>> {
+        let params = params::of_key(parts.uri.query().unwrap_or_default()).ok()?;
+        let (options, expiry) = (params.options, params.expiry.filter(|_| is_put));
+        let condition = conditions::of_write(&parts.headers).ok()?;
+        let is_usual = params == KeyParams { options, expiry, ..KeyParams::default() };
+        (is_usual && options.timeout.is_none())
+            .then(|| Box::new(Self { options, expiry, condition }))
+    }
 }
 
 impl Usual {
@@ -73,15 +99,12 @@ impl Usual {
         };
         // A target that includes a host goes to the general path, which compares that host with the `Host` header.
         let path = parts.uri.path_and_query().filter(|_| parts.uri.authority().is_none())?;
-        let raw_key = path.as_str().strip_prefix("/kv/")?;
-        if !scope.serves(Class::Client)
-            || !raw_key.bytes().all(|byte| !matches!(byte, b'%' | b'?'))
-            || service.is_stopping()
-        {
+        let raw_key = path.path().strip_prefix("/kv/")?;
+        if !scope.serves(Class::Client) || raw_key.contains('%') || service.is_stopping() {
             return None;
         }
         let (mut hosts, mut lengths, mut tokens) = (0, 0, 0);
-        let mut content_type = None;
+        let (mut content_type, mut has_extras) = (None, path.query().is_some());
         for (name, text) in &parts.headers {
             match *name {
                 HOST if findings.knows_host(text, service.hosts()) => hosts += 1,
@@ -89,6 +112,7 @@ impl Usual {
                 AUTHORIZATION => tokens += 1,
                 USER_AGENT | ACCEPT | ACCEPT_ENCODING | ACCEPT_LANGUAGE | CONNECTION => {}
                 CONTENT_TYPE if content_type.is_none() => content_type = Some(text.to_str().ok()?),
+                IF_MATCH | IF_NONE_MATCH if is_put => has_extras = true,
                 _ if name == SEC_FETCH_MODE => {}
                 _ => return None,
             }
@@ -103,9 +127,10 @@ impl Usual {
         }
         let key = Key::new(Bytes::copy_from_slice(raw_key.as_bytes())).ok()?;
         let media_type = value::media_type(content_type.filter(|_| is_put), service).ok()?;
+        let extras = if has_extras { Some(Extras::of(parts, is_put)?) } else { None };
         parts.headers.clear();
         let (method, headers) = (parts.method.clone(), mem::take(&mut parts.headers));
-        Some(Self { key, method, media_type, principal, headers })
+        Some(Self { key, method, media_type, extras, principal, headers })
     }
 
     /// Executes the request and builds its response.
@@ -140,13 +165,23 @@ impl Usual {
         }
     }
 
-    fn command(&mut self) -> Command {
-        if self.method == Method::GET {
-            return Command::Read(ReadCommand::new(self.key.clone()));
+    fn command(&mut self) -> Box<Command> {
+        let mut command = Box::new(match self.method {
+            Method::GET => Command::Read(ReadCommand::new(self.key.clone())),
+            _ => Command::Write(WriteCommand::new(self.key.clone(), Some(Bytes::new()))),
+        });
+        if let Command::Write(write) = &mut *command {
+            write.media_type = self.media_type.take();
         }
-        let mut write = WriteCommand::new(self.key.clone(), Some(Bytes::new()));
-        write.media_type = self.media_type.take();
-        Command::Write(write)
+        match (self.extras.take(), &mut *command) {
+            (Some(extras), Command::Read(read)) => read.options = extras.options,
+            (Some(extras), Command::Write(write)) => {
+                (write.options, write.expiry, write.condition) =
+                    (extras.options, extras.expiry, extras.condition);
+            }
+            _ => {}
+        }
+        command
     }
 }
 
@@ -159,15 +194,14 @@ fn head_of(key: &Key, method: Method) -> Parts {
 }
 
 /// Whether a result can use the preformatted headers: a write, or a read that found a single value small enough to
-/// need no memory reservation. In both cases the value must have no expiry.
+/// need no memory reservation.
 fn has_usual_fields(success: &Success) -> bool {
     match success {
-        Success::Written(written) => written.expires_ms.is_none(),
+        Success::Written(_) => true,
         Success::Read(read) if read.sibling_count > 1 => false,
         Success::Updated(_) => false,
         Success::Read(read) => read.receipt.found.as_ref().is_some_and(|record| {
-            let value = record.value.as_ref().filter(|_| record.expires_ms.is_none());
-            value.is_some_and(|value| value.len() <= FREE_ANSWER_BYTES)
+            record.value.as_ref().is_some_and(|value| value.len() <= FREE_ANSWER_BYTES)
         }),
     }
 }
@@ -176,9 +210,10 @@ fn has_usual_fields(success: &Success) -> bool {
 fn whole(success: Success, settings: &HttpSettings, findings: &Findings) -> Answer {
     let mut fields = Vec::with_capacity(USUAL_BYTES);
     let (status, value) = match success {
-        Success::Written(WriteReply { receipt, changing_owners: owners, .. }) => {
+        Success::Written(WriteReply { receipt, expires_ms, changing_owners: owners, .. }) => {
             add_version(&receipt.version, &mut fields);
             receipt::add_written(&receipt, owners.as_deref(), settings.node, false, &mut fields);
+            add_expiry(expires_ms, &mut fields);
             fields.extend_from_slice(COMMON_FIELDS);
             (StatusCode::NO_CONTENT, Bytes::new())
         }
@@ -188,6 +223,7 @@ fn whole(success: Success, settings: &HttpSettings, findings: &Findings) -> Answ
                 add_version(&record.version, &mut fields);
             }
             receipt::add_read(&receipt, owners.as_deref(), &mut fields);
+            add_expiry(receipt.found.as_ref().and_then(|record| record.expires_ms), &mut fields);
             fields.extend_from_slice(COMMON_FIELDS);
             add_type(media_type.as_ref(), &mut fields);
             (StatusCode::OK, receipt.found.and_then(|record| record.value).unwrap_or_default())
@@ -197,6 +233,13 @@ fn whole(success: Success, settings: &HttpSettings, findings: &Findings) -> Answ
     let mut answer = Response::new(Full::new(value));
     *answer.status_mut() = status;
     answer
+}
+
+/// Ends the preceding header, and appends `Quorate-Expires` without a line break.
+fn add_expiry(expires_ms: Option<u64>, fields: &mut Vec<u8>) {
+    if let Some(ms) = expires_ms {
+        write!(fields, "\r\nQuorate-Expires: {ms}").expect("writing to a Vec cannot fail");
+    }
 }
 
 /// Appends `Content-Type`, and the security policies that browsers need because a value may be a web page or a script.

@@ -114,7 +114,7 @@ fn parse(parts: &Parts) -> Result<WatchCommand, Problem> {
 impl Watch {
     async fn next_batch(&mut self) -> Result<ChangeBatch, Problem> {
         let principal = admit::client(&self.parts, &self.node.access());
-        match self.node.execute(&principal, Command::Watch(self.command.clone())).await {
+        match self.node.execute(&principal, Command::Watch(self.command.clone()).into()).await {
             Ok(Reply::Changes(batch)) => {
                 self.command.continue_after(&batch);
                 Ok(batch)
