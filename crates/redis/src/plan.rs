@@ -12,7 +12,7 @@ use crate::{Command, Operation, Reply, operation::not_for_one_key};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
     pub(crate) operations: Vec<Operation>,
-    /// One step for each of the client's commands.
+    /// One step for each of the client's commands. A single command with one key needs none.
     steps: Vec<Step>,
     pub(crate) is_transaction: bool,
 }
@@ -37,6 +37,17 @@ impl Plan {
     pub fn new(command: Command) -> Result<Self, Reply> {
         if !command.is_for_keys() {
             return Err(not_for_one_key(&command));
+        }
+        if command.keys().nth(1).is_none() && command.spec().name() != "mset" {
+            // Most commands have one key, and need no index of the keys.
+            let mut operation =
+                Operation::empty(command.keys().next().expect("it has one").clone());
+            operation.commands = vec![command];
+            return Ok(Self {
+                operations: vec![operation],
+                steps: Vec::new(),
+                is_transaction: false,
+            });
         }
         Ok(Self { is_transaction: false, ..Self::transaction(vec![Ok(command)], &[]) })
     }
@@ -90,6 +101,9 @@ impl Plan {
         replies: Vec<Vec<Reply>>,
         mut execute: impl FnMut(&Command) -> Reply,
     ) -> Reply {
+        if self.steps.is_empty() && !self.is_transaction {
+            return replies.into_iter().flatten().next().expect("one reply per command");
+        }
         let mut replies: Vec<_> = replies.into_iter().map(Vec::into_iter).collect();
         let mut results = self.steps.iter().map(|step| match step {
             Step::Keys(indexes) => {
