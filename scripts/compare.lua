@@ -1,5 +1,6 @@
 -- The wrk script that generates the load for compare.py and counter.py. Each thread sends its requests to a different node.
--- Arguments: MIX KEYS VALUE_BYTES THREADS. Environment: ADDRESSES, FIELDS, PUT_FIELDS, QUERY, and PREFIX for new keys.
+-- Arguments: MIX KEYS VALUE_BYTES THREADS. Environment: ADDRESSES, FIELDS, PUT_FIELDS,
+-- QUERY for writes, GET_QUERY, and PREFIX for new keys.
 
 local threads = 0
 
@@ -13,13 +14,14 @@ function setup(thread)
     threads = threads + 1
 end
 
-local mix, keys, step, number, prefix, fields, put_rest
+local mix, keys, step, number, prefix, fields, get_rest, put_rest
 
 function init(arguments)
     mix, keys, step = arguments[1], tonumber(arguments[2]), tonumber(arguments[4])
     number, prefix = first, os.getenv("PREFIX")
     math.randomseed(os.time() * step + first)
     fields = " HTTP/1.1\r\nHost: localhost\r\n" .. os.getenv("FIELDS")
+    get_rest = (os.getenv("GET_QUERY") or "") .. fields .. "\r\n"
     local value = string.rep("v", tonumber(arguments[3]))
     put_rest = os.getenv("QUERY") .. fields .. os.getenv("PUT_FIELDS") .. "Content-Length: " .. #value .. "\r\n\r\n" .. value
 end
@@ -34,7 +36,7 @@ function request()
         return string.format("PUT /kv/%s-%07d", prefix, number) .. put_rest
     end
     local path = string.format("/kv/k%07d", math.random(0, keys - 1))
-    return mix == "get" and "GET " .. path .. fields .. "\r\n" or "PUT " .. path .. put_rest
+    return mix == "get" and "GET " .. path .. get_rest or "PUT " .. path .. put_rest
 end
 
 function done(summary)

@@ -37,6 +37,7 @@ class Case:
     fields: tuple[str, ...] = ()
     put_fields: tuple[str, ...] = ()
     query: str = ""
+    get_query: str = ""
     token: str | None = None
     has_tls: bool = False
 
@@ -75,6 +76,7 @@ CASES = {
     "tls": Case(has_tls=True),
     "conditions": Case(mixes=("create",), put_fields=("If-None-Match: *",)),
     "ttl": Case(query="?ttl_ms=3600000"),
+    "atomic": Case(query="?consistency=atomic", get_query="?consistency=atomic"),
 }
 
 
@@ -141,6 +143,7 @@ def drive(nodes: Cluster, case: Case, mix: str, seconds: int = 1) -> Turn:
         "FIELDS": "".join(f"{field}\r\n" for field in fields),
         "PUT_FIELDS": "".join(f"{field}\r\n" for field in case.put_fields),
         "QUERY": case.query,
+        "GET_QUERY": case.get_query,
         "PREFIX": secrets.token_hex(4),
     }
     url = f"{'https' if case.has_tls else 'http'}://{nodes.addresses[0]}"
