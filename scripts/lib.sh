@@ -127,7 +127,8 @@ addr_of() {
     printf '%s' "$found"
 }
 
-# http METHOD ADDR PATH [BODY]: prints the status and the body on separate lines; 000 if there is no response.
+# http METHOD ADDR PATH [BODY]: prints the status and the body on separate lines; 000 if there is no response. With
+# with_receipt=true, the status is followed by the response's receipt.
 http() {
     local method=$1 addr=$2 path=$3 body=${4-} status line
     local LC_ALL=C # so that ${#body} counts bytes
@@ -140,8 +141,10 @@ http() {
     printf '%s %s HTTP/1.1\r\nHost: %s\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s' \
         "$method" "$path" "$addr" "${#body}" "$body" >&3 2>/dev/null || true
     read -r -t 10 _ status _ <&3 || status=000
+    while read -r -t 10 line <&3 && [[ $line != $'\r' ]]; do
+        if [[ ${with_receipt:-} == true && $line == Quorate-Receipt:* ]]; then status+=" ${line%$'\r'}"; fi
+    done
     printf '%s\n' "$status"
-    while read -r -t 10 line <&3 && [[ $line != $'\r' ]]; do :; done
     cat <&3 2>/dev/null || true
     exec 3>&-
 }
@@ -155,6 +158,18 @@ expect() {
     shift
     status=$(status_of "$@")
     [[ $status == "$expected" ]] || fail "$1 http://$2$3 returned $status, not $expected"
+}
+
+# show STATUS METHOD NODE PATH [BODY]: like expect, and prints the request as a curl command, followed by the status, the receipt
+# and the value.
+show() {
+    local expected=$1 method=$2 addr response status
+    addr=$(addr_of "$3")
+    response=$(with_receipt=true http "$method" "$addr" "$4" "${5-}")
+    status=${response%%$'\n'*}
+    printf '  $ curl -X %s %s%s    # %s\n    %s\n' "$method" "${5:+--data-binary '$5' }" "'http://$addr$4'" "$3" "$status"
+    [[ ${status%% *} == "$expected" ]] || fail "$method $4 returned ${status%% *}, not $expected"
+    if [[ $expected == 200 ]]; then say "    ${response#*$'\n'}"; fi
 }
 
 # expect_body BODY ADDR PATH: fails if the response to a GET has another body.
