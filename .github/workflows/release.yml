@@ -1,0 +1,86 @@
+# Publishes the archives and the container image of a version, when its tag (such as v0.1.1) is pushed.
+#
+# This workflow has not been run: it is only checked with actionlint. The scripts that it calls are the ones used locally.
+name: release
+
+on:
+  push:
+    tags: ["v[0-9]+.[0-9]+.[0-9]+"]
+
+permissions:
+  contents: read
+
+jobs:
+  check:
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v4
+      - name: Check that the tag names the version
+        run: grep --line-regexp --fixed-strings "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+
+  archive:
+    needs: check
+    strategy:
+      matrix:
+        # The static binary needs glibc 2.34 or later to build, and none to run.
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    steps:
+      - uses: actions/checkout@v4
+      - name: Install the tools for profile-guided optimization
+        run: rustup component add llvm-tools
+      - run: scripts/dist
+      - uses: actions/upload-artifact@v4
+        with:
+          name: archive-${{ runner.arch }}
+          path: target/archives/*.tar.gz*
+          if-no-files-found: error
+
+  image:
+    needs: check
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    permissions:
+      contents: read
+      packages: write
+    steps:
+      - uses: actions/checkout@v4
+      - uses: docker/login-action@v3
+        with:
+          registry: ghcr.io
+          username: ${{ github.actor }}
+          password: ${{ github.token }}
+      - name: Build, try and push the image of this architecture
+        run: |
+          image="ghcr.io/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}-${RUNNER_ARCH,,}"
+          docker build --file deploy/Containerfile --tag "$image" .
+          docker run --rm "$image" --version
+          docker push "$image"
+
+  publish:
+    needs: [archive, image]
+    runs-on: ubuntu-24.04
+    permissions:
+      contents: write
+      packages: write
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          pattern: archive-*
+          merge-multiple: true
+          path: archives
+      - uses: docker/login-action@v3
+        with:
+          registry: ghcr.io
+          username: ${{ github.actor }}
+          password: ${{ github.token }}
+      - name: Combine the images
+        run: |
+          image="ghcr.io/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}"
+          docker buildx imagetools create --tag "$image" "$image-x64" "$image-arm64"
+      - name: Create the release
+        env:
+          GH_TOKEN: ${{ github.token }}
+        run: gh release create "$GITHUB_REF_NAME" archives/* --repo "$GITHUB_REPOSITORY" --verify-tag --notes "See CHANGELOG.md."
