@@ -94,6 +94,7 @@ paths:
         - {$ref: "#/components/parameters/wait"}
         - {$ref: "#/components/parameters/ttl_ms"}
         - {$ref: "#/components/parameters/expires_ms"}
+        - {$ref: "#/components/parameters/copied_expires_ms"}
         - {$ref: "#/components/parameters/writeIfMatch"}
         - {$ref: "#/components/parameters/writeIfNoneMatch"}
         - {$ref: "#/components/parameters/context"}
@@ -157,6 +158,7 @@ paths:
         - {$ref: "#/components/parameters/timeout_ms"}
         - {$ref: "#/components/parameters/ttl_ms"}
         - {$ref: "#/components/parameters/expires_ms"}
+        - {$ref: "#/components/parameters/copied_expires_ms"}
         - {$ref: "#/components/parameters/writeIfMatch"}
         - {$ref: "#/components/parameters/writeIfNoneMatch"}
       responses:
@@ -183,6 +185,7 @@ paths:
       parameters:
         - {name: ttl_ms, in: query, description: 'The time to live in milliseconds, or `none` to remove the expiry.', schema: {$ref: "#/components/schemas/TtlOrNone"}}
         - {$ref: "#/components/parameters/expires_ms"}
+        - {$ref: "#/components/parameters/copied_expires_ms"}
         - {$ref: "#/components/parameters/timeout_ms"}
         - {$ref: "#/components/parameters/writeIfMatch"}
       responses:
@@ -901,6 +904,7 @@ components:
     wait: {name: wait, in: query, description: Respond only when all owners of the key have stored the write., schema: {enum: [owners]}}
     wait_ms: {name: wait_ms, in: query, description: 'Long poll: wait up to this many milliseconds for the version to differ from `If-None-Match`.', schema: {type: integer, minimum: 1, maximum: 60000}}
     expires_ms: {name: expires_ms, in: query, description: "Instead of `ttl_ms`: when the value expires, in milliseconds since the Unix epoch; up to ten years ahead. A time in seconds is rejected.", schema: {type: integer, minimum: 100000000000}}
+    copied_expires_ms: {name: copied_expires_ms, in: query, description: "Instead of `expires_ms`, for tools that copy values: an expiry time that may be more than ten years ahead.", schema: {type: integer, minimum: 100000000000, maximum: 281474976710655}}
     ttl_ms: {name: ttl_ms, in: query, description: The time to live in milliseconds., schema: {type: integer, minimum: 1, maximum: 315360000000}}
     siblings: {name: siblings, in: query, description: Read all values of a key and a context., schema: {$ref: "#/components/schemas/Flag"}}
     writeSiblings: {name: siblings, in: query, description: 'Reject the write unless it has a `Quorate-Context`.', schema: {$ref: "#/components/schemas/Flag"}}
@@ -1075,6 +1079,7 @@ components:
         if_match: {type: string}
         if_none_match: {enum: ["*"]}
         expires_ms: {type: integer, minimum: 100000000000}
+        copied_expires_ms: {type: integer, minimum: 100000000000, maximum: 281474976710655, description: "Instead of `expires_ms`, for a time that may be more than ten years ahead."}
         ttl_ms: {$ref: "#/components/schemas/TtlOrNone"}
         by: {type: integer, format: int64}
         content_type: {type: string, maxLength: 255}

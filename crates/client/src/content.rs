@@ -26,11 +26,14 @@ pub struct Content {
 
 /// When a value expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(clippy::enum_variant_names, reason = "numbers carry their unit")]
 pub(crate) enum Expiry {
     /// After this many milliseconds.
     AfterMs(u64),
     /// At this time, in milliseconds since the Unix epoch.
     AtMs(u64),
+    /// At a time that is copied from a stored value, and may be more than ten years ahead.
+    CopiedAtMs(u64),
 }
 
 /// The result of [`Client::get_content`](crate::Client::get_content): a value with its metadata.
@@ -66,6 +69,14 @@ impl Content {
     #[must_use]
     pub fn expiring_at(self, unix_ms: u64) -> Self {
         Self { expiry: Some(Expiry::AtMs(unix_ms)), ..self }
+    }
+
+    /// Sets an absolute expiry time that was read from a stored value. Unlike with
+    /// [`expiring_at`](Self::expiring_at), it may be more than ten years ahead in a request over
+    /// HTTP. Nodes of releases without the Redis protocol reject the write.
+    #[must_use]
+    pub fn with_copied_expiry(self, unix_ms: u64) -> Self {
+        Self { expiry: Some(Expiry::CopiedAtMs(unix_ms)), ..self }
     }
 
     /// Sets the media type, such as `text/plain; charset=utf-8`. Reads return it in the
@@ -111,6 +122,7 @@ impl Expiry {
         match self {
             Self::AfterMs(ms) => ("ttl_ms", ms),
             Self::AtMs(ms) => ("expires_ms", ms),
+            Self::CopiedAtMs(ms) => ("copied_expires_ms", ms),
         }
     }
 }
@@ -139,16 +151,16 @@ impl Content {
     pub fn ttl_ms(&self) -> Option<u64> {
         match self.expiry? {
             Expiry::AfterMs(ms) => Some(ms),
-            Expiry::AtMs(_) => None,
+            Expiry::AtMs(_) | Expiry::CopiedAtMs(_) => None,
         }
     }
 
     /// The expiry time in milliseconds since the Unix epoch, if one was set with
-    /// [`expiring_at`](Self::expiring_at).
+    /// [`expiring_at`](Self::expiring_at) or [`with_copied_expiry`](Self::with_copied_expiry).
     #[must_use]
     pub fn expires_ms(&self) -> Option<u64> {
         match self.expiry? {
-            Expiry::AtMs(ms) => Some(ms),
+            Expiry::AtMs(ms) | Expiry::CopiedAtMs(ms) => Some(ms),
             Expiry::AfterMs(_) => None,
         }
     }

@@ -87,7 +87,7 @@ impl WriteExtras {
 
     pub(crate) fn expires_ms(&self) -> Option<u64> {
         match self.expiry? {
-            Expiry::AtMs(ms) => Some(ms),
+            Expiry::AtMs(ms) | Expiry::CopiedAtMs(ms) => Some(ms),
             Expiry::AfterMs(_) => unreachable!("the coordinator has resolved the TTL"),
         }
     }

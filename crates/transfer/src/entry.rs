@@ -9,8 +9,8 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use quorate_client::Content;
 use quorate_record::{
-    Key, KeyError, MAX_SIBLINGS, MAX_VALUE_BYTES, MediaType, Sibling, Timestamp, Version,
-    VersionError,
+    Key, KeyError, MAX_EXPIRY_MS, MAX_SIBLINGS, MAX_VALUE_BYTES, MediaType, Sibling, Timestamp,
+    Version, VersionError,
 };
 use serde::{Deserialize, Serialize};
 use twox_hash::XxHash3_64;
@@ -211,6 +211,9 @@ impl Entry {
     }
 }
 
+/// How far ahead an ordinary expiry time may be: ten years, less a minute for clock skew.
+const DISTANT_EXPIRY_MS: u64 = 315_360_000_000 - 60_000;
+
 /// Builds the content of a write.
 pub(crate) fn content(
     value: Bytes,
@@ -219,7 +222,14 @@ pub(crate) fn content(
 ) -> Content {
     let content = Content::new(value);
     let content = media_type.into_iter().fold(content, |it, text| it.with_type(text.as_str()));
-    expires_ms.into_iter().fold(content, Content::expiring_at)
+    match expires_ms {
+        None => content,
+        // Only distant times use the newer parameter, so that an import into an earlier release works.
+        Some(ms) if ms <= MAX_EXPIRY_MS && ms > now_ms() + DISTANT_EXPIRY_MS => {
+            content.with_copied_expiry(ms)
+        }
+        Some(ms) => content.expiring_at(ms),
+    }
 }
 
 /// Combines the digests of a key's values. The result for a single value is its own digest.

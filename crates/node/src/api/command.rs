@@ -143,6 +143,9 @@ pub enum Expiry {
     AfterMs(u64),
     /// At this time, in milliseconds since the Unix epoch. It may be in the past.
     AtMs(u64),
+    /// At a time that is copied from a stored value, in milliseconds since the Unix epoch. Unlike [`AtMs`](Self::AtMs), it may be
+    /// more than ten years ahead, because Redis clients can set such times.
+    CopiedAtMs(u64),
 }
 
 /// A long poll: a read whose reply is delayed for as long as the key is unchanged. After `wait`, it returns the unchanged key.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_quorum::{Condition, Quorum, QuorumError};
-use quorate_record::{CausalContext, Version};
+use quorate_record::{CausalContext, MAX_EXPIRY_MS, Version};
 
 use super::{KeyRequest, Operation, WriteExtras};
 use crate::{
@@ -381,8 +381,16 @@ fn check_expiry(
             _ => "expires_ms must be in milliseconds since the Unix epoch, at most ten years ahead"
                 .to_owned(),
         },
+        Expiry::CopiedAtMs(MIN_EXPIRES_MS..=MAX_EXPIRY_MS) => return Ok(()),
+        Expiry::CopiedAtMs(_) => {
+            format!("copied_expires_ms must be {MIN_EXPIRES_MS} to {MAX_EXPIRY_MS}")
+        }
     };
-    let option = if matches!(expiry, Expiry::AfterMs(_)) { "ttl_ms" } else { "expires_ms" };
+    let option = match expiry {
+        Expiry::AfterMs(_) => "ttl_ms",
+        Expiry::AtMs(_) => "expires_ms",
+        Expiry::CopiedAtMs(_) => "copied_expires_ms",
+    };
     Err(Rejection::Invalid { option, reason })
 }
 

@@ -112,7 +112,7 @@ impl BackendAdapter {
         details.media_type = write.media_type.filter(|_| self.backend.has_expiry());
         details.expires_ms = match write.expiry {
             Some(Expiry::AfterMs(ms)) => Some(now().wall_ms.saturating_add(ms)),
-            Some(Expiry::AtMs(ms)) => Some(ms),
+            Some(Expiry::AtMs(ms) | Expiry::CopiedAtMs(ms)) => Some(ms),
             _ => None,
         };
         if details != WriteDetails::default() {

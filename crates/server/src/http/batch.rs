@@ -90,6 +90,7 @@ struct ItemForm {
     by: Option<i64>,
     ttl_ms: Option<Ttl>,
     expires_ms: Option<u64>,
+    copied_expires_ms: Option<u64>,
     content_type: Option<String>,
     context: Option<String>,
 }
@@ -259,6 +260,7 @@ impl ItemForm {
             by,
             ttl_ms,
             expires_ms,
+            copied_expires_ms,
             content_type,
             context,
         } = self;
@@ -284,7 +286,7 @@ impl ItemForm {
                 value.map_err(|_| Problem::bad(name.as_str(), "not a valid header value"))?;
             headers.insert(name, value);
         }
-        let (expiry, removes_expiry) = value::expiry(ttl_ms, expires_ms)?;
+        let (expiry, removes_expiry) = value::expiry(ttl_ms, expires_ms, copied_expires_ms)?;
         if let Some(expiry) = expiry.filter(|_| matches!(op, Op::Get | Op::Delete)) {
             return Err(Problem::bad(
                 value::name_of(expiry),

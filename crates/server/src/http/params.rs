@@ -57,12 +57,25 @@ pub(super) fn of_key(query: &str) -> Result<KeyParams, Problem> {
         "wait",
         "ttl_ms",
         "expires_ms",
+        "copied_expires_ms",
         "wait_ms",
         "siblings",
         "add",
     ];
-    let [r, w, sloppy, timeout, consistency, wait, ttl_ms, expires_ms, poll_wait, siblings, add] =
-        named(query, names)?;
+    let [
+        r,
+        w,
+        sloppy,
+        timeout,
+        consistency,
+        wait,
+        ttl_ms,
+        expires_ms,
+        copied_ms,
+        poll_wait,
+        siblings,
+        add,
+    ] = named(query, names)?;
     let mut options = RequestOptions::default();
     options.r = r.map(|text| replicas("r", &text)).transpose()?;
     options.w = w.map(|text| replicas("w", &text)).transpose()?;
@@ -74,7 +87,8 @@ pub(super) fn of_key(query: &str) -> Result<KeyParams, Problem> {
     }
     let ttl = ttl_ms.map(|text| ttl(&text)).transpose()?;
     let expires_ms = expires_ms.map(|text| millis("expires_ms", &text)).transpose()?;
-    let (expiry, removes_expiry) = value::expiry(ttl, expires_ms)?;
+    let copied_ms = copied_ms.map(|text| millis("copied_expires_ms", &text)).transpose()?;
+    let (expiry, removes_expiry) = value::expiry(ttl, expires_ms, copied_ms)?;
     Ok(KeyParams {
         options,
         wait_for_owners: wait.is_some(),

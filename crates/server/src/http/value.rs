@@ -53,26 +53,35 @@ impl<'de> Deserialize<'de> for Ttl {
     }
 }
 
-/// Converts the `ttl_ms` and `expires_ms` parameters or fields to an expiry. Also returns whether
-/// `ttl_ms` is `none`.
+/// Converts the `ttl_ms`, `expires_ms` and `copied_expires_ms` parameters or fields to an expiry.
+/// Also returns whether `ttl_ms` is `none`.
 ///
 /// # Errors
-/// `400` if both are given.
+/// `400` if more than one is given.
 pub(super) fn expiry(
     ttl: Option<Ttl>,
     expires_ms: Option<u64>,
+    copied_expires_ms: Option<u64>,
 ) -> Result<(Option<Expiry>, bool), Problem> {
     match (ttl, expires_ms) {
+        (None, None) => Ok((copied_expires_ms.map(Expiry::CopiedAtMs), false)),
+        _ if copied_expires_ms.is_some() => {
+            Err(Problem::bad("copied_expires_ms", "cannot be combined with ttl_ms or expires_ms"))
+        }
         (Some(_), Some(_)) => Err(Problem::bad("expires_ms", "cannot be combined with ttl_ms")),
         (Some(Ttl::Ms(ms)), None) => Ok((Some(Expiry::AfterMs(ms)), false)),
         (Some(Ttl::None), None) => Ok((None, true)),
-        (None, _) => Ok((expires_ms.map(Expiry::AtMs), false)),
+        (None, Some(ms)) => Ok((Some(Expiry::AtMs(ms)), false)),
     }
 }
 
 /// The name of the parameter that sets this kind of expiry.
 pub(super) const fn name_of(expiry: Expiry) -> &'static str {
-    if matches!(expiry, Expiry::AfterMs(_)) { "ttl_ms" } else { "expires_ms" }
+    match expiry {
+        Expiry::AfterMs(_) => "ttl_ms",
+        Expiry::CopiedAtMs(_) => "copied_expires_ms",
+        _ => "expires_ms",
+    }
 }
 
 /// The `Content-Type` of a request.

@@ -149,7 +149,7 @@ async fn rename(from: Key, to: Key, store: &Store) -> Result<Reply, Reply> {
         return Err(Reply::error("ERR", "the key has several values; resolve its siblings first"));
     }
     let mut write = WriteCommand::new(to, value);
-    (write.expiry, write.media_type) = (expires_ms.map(Expiry::AtMs), read.media_type);
+    (write.expiry, write.media_type) = (expires_ms.map(Expiry::CopiedAtMs), read.media_type);
     store.write(write).await?;
     let mut delete = WriteCommand::new(from, None);
     delete.condition = Some(Condition::AnyOf(vec![version]));
