@@ -188,12 +188,21 @@ impl<T> Pipeline<T> {
         self.release(key);
     }
 
+    /// Whether the oldest command has completed. [`next_batch`](Self::next_batch) can complete one that has failed, by dropping
+    /// its remaining operations.
+    #[must_use]
+    pub fn has_reply(&self) -> bool {
+        let is_running =
+            |slot: &Slot<T>| matches!(slot.state, State::Running(Progress { remaining: 1.., .. }));
+        self.slots.front().is_some_and(|slot| !is_running(slot))
+    }
+
     /// Takes the reply to the oldest command, if it has completed. `execute` is that of [`Plan::reply`].
     pub fn pop_reply(
         &mut self,
         execute: impl FnMut(&Command) -> Reply,
     ) -> Option<(Reply, Protocol, T)> {
-        if matches!(self.slots.front()?.state, State::Running(Progress { remaining: 1.., .. })) {
+        if !self.has_reply() {
             return None;
         }
         let Slot { label, protocol, bytes, state } = self.slots.pop_front()?;

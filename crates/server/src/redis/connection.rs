@@ -141,6 +141,9 @@ impl<'a> Connection<'a> {
             {
                 running.push(service.store.execute(batch));
             }
+            if self.may_start() && self.pipeline.has_reply() {
+                continue;
+            }
             self.account()?;
             if !self.is_reading && self.input.is_empty() && self.is_idle() && is_flushed {
                 return Ok(());
