@@ -133,7 +133,7 @@ impl<'a> Connection<'a> {
     ) -> Result<(), Closed> {
         let (service, mut running) = (self.service, FuturesUnordered::new());
         let mut stopped = pin!(stopped.changed().fuse());
-        let (opened, mut stalled_since, mut is_flushed) = (Instant::now(), None, true);
+        let (mut anonymous_since, mut stalled_since, mut is_flushed) = (None, None, true);
         loop {
             self.advance();
             while self.may_start()
@@ -149,8 +149,10 @@ impl<'a> Connection<'a> {
                 return Ok(());
             }
             let has_output = self.written < self.output.len();
-            let deadline = if !self.client.is_authenticated() {
-                Some(opened + service.limits.head_timeout)
+            anonymous_since = (!self.client.is_authenticated())
+                .then(|| anonymous_since.unwrap_or_else(Instant::now));
+            let deadline = if let Some(since) = anonymous_since {
+                Some(since + service.limits.head_timeout)
             } else if has_output || (self.memory.amount() > 0 && self.is_idle()) {
                 Some(*stalled_since.get_or_insert_with(Instant::now) + service.limits.write_timeout)
             } else {
