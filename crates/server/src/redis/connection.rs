@@ -303,7 +303,10 @@ impl<'a> Connection<'a> {
     }
 
     fn may_start(&self) -> bool {
-        self.output.len() - self.written < MAX_OUTPUT_BYTES
+        // A client without a token must not use up the shared memory with replies that it does not read.
+        let limit_bytes =
+            if self.client.is_authenticated() { MAX_OUTPUT_BYTES } else { READ_BYTES };
+        self.output.len() - self.written < limit_bytes
     }
 
     fn is_idle(&self) -> bool {
