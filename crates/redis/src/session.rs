@@ -138,9 +138,11 @@ impl Session {
         state.map_or_else(|error| error, |_| Reply::OK)
     }
 
-    /// Completes an [`Action::Script`]. In a transaction, its reply is kept for `EXEC`.
+    /// Completes an [`Action::Script`]. In a transaction, its reply is kept for `EXEC`, unless the script cache was
+    /// unavailable. Then `EXEC` fails, because it would otherwise run the other commands without the script.
     pub fn reply_or_queue(&mut self, reply: Reply) -> Reply {
         match &mut self.transaction {
+            Some(transaction) if is_retryable(&reply) => transaction.queue(Err(reply)),
             Some(transaction) => transaction.queue_reply(reply),
             None => reply,
         }
@@ -247,4 +249,8 @@ impl Session {
         }
         Action::Run(self.database, plan)
     }
+}
+
+fn is_retryable(reply: &Reply) -> bool {
+    ["TRYAGAIN", "CLUSTERDOWN", "LOADING"].iter().any(|code| reply.has_code(code))
 }
