@@ -8,6 +8,9 @@ use crate::{
     family::{KeyState, keyword, script},
 };
 
+/// The maximum number of arguments of `SCRIPT EXISTS`. Each costs an atomic read.
+const MAX_DIGESTS: usize = 1024;
+
 /// A command that reads or changes the script cache.
 #[derive(Debug)]
 pub enum ScriptCommand {
@@ -34,6 +37,9 @@ impl ScriptCommand {
         let args = &command.args()[1..];
         match (&keyword(&args[0])[..], &args[1..]) {
             (b"load", [body]) => Ok(Self::Load(body.clone())),
+            (b"exists", digests) if digests.len() > MAX_DIGESTS => Err(error::formatted(format!(
+                "ERR SCRIPT EXISTS can have at most {MAX_DIGESTS} digests"
+            ))),
             (b"exists", digests @ [_, ..]) => Ok(Self::Exists(digests.to_vec())),
             (b"flush", _) if !host.allows(b"", true) => Err(error::no_permission("script|flush")),
             (b"flush", []) => Ok(Self::Flush),
