@@ -196,11 +196,15 @@ impl Node {
         self.environment.clock.unix_ms(now)
     }
 
-    /// No write that starts from now on, on any node with a usable clock, gets a version from before this time.
+    /// No write that starts from now on gets a version from before this time, given the measured offsets of the nodes' clocks.
+    ///
+    /// The write floor has the same margin, and `write_grace` besides. The purge horizon therefore stays below this time for at
+    /// least that long.
     #[must_use]
     pub fn oldest_new_version_ms(&self, now: Now) -> u64 {
         let Environment { clock, options, .. } = &self.environment;
-        clock.now_ms(now).saturating_sub(options.max_clock_skew_ms)
+        let offset_ms = clock.max_offset_ms().min(options.max_clock_skew_ms);
+        clock.agreed_ms(now).saturating_sub(2 * offset_ms)
     }
 }
 
