@@ -110,6 +110,8 @@ impl Session {
             "exec" | "reset" | "quit" => true,
             _ if self.transaction.is_some() => false,
             "select" | "watch" | "wait" | "script" => true,
+            // A transaction sets the client's name only when it has its reply.
+            "client" | "hello" => true,
             _ => command.spec().family() == Family::Keyspace,
         }
     }
