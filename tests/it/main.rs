@@ -50,6 +50,7 @@ mod plans;
 mod prefix_watch;
 mod processes;
 mod proxies;
+mod redis;
 mod refusals;
 mod restores;
 mod scripts;
@@ -64,3 +65,6 @@ mod updates;
 mod upgrade;
 mod waits;
 mod watchers;
+
+// The modules that `redis::differential` shares with the tests of `quorate-redis` expect this name.
+use quorate_tests::resp as frame;

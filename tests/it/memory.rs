@@ -10,7 +10,7 @@ use std::{
 };
 
 use quorate_kv::Config;
-use quorate_tests::{Builder, Cluster, PATIENCE, eventually};
+use quorate_tests::{Builder, Cluster, Node, PATIENCE, eventually};
 use serde_json::json;
 
 const VALUE_BYTES: usize = 8 << 20;
@@ -27,13 +27,19 @@ fn with_large_values(builder: Builder, keys: usize) -> Cluster {
     cluster
 }
 
+/// The peak resident memory of a node.
+pub(crate) fn peak_mib(node: &Node) -> usize {
+    let status = fs::read_to_string(format!("/proc/{}/status", node.pid())).unwrap();
+    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
+    let peak_mib = peak.trim_end_matches("kB").trim().parse::<usize>().unwrap() >> 10;
+    println!("{}: {peak_mib} MiB", node.id());
+    peak_mib
+}
+
 #[track_caller]
 fn assert_bounded(cluster: &Cluster) {
     for node in cluster.running() {
-        let status = fs::read_to_string(format!("/proc/{}/status", node.pid())).unwrap();
-        let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
-        let peak_mib = peak.trim_end_matches("kB").trim().parse::<usize>().unwrap() >> 10;
-        println!("{}: {peak_mib} MiB", node.id());
+        let peak_mib = peak_mib(node);
         assert!(peak_mib <= MAX_PEAK_MIB, "{} has used {peak_mib} MiB", node.id());
     }
 }

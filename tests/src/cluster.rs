@@ -19,6 +19,7 @@ const PORT_CONFLICTS: usize = 5;
 pub struct Cluster {
     nodes: Vec<Node>,
     folder: TempDir,
+    has_redis: bool,
 }
 
 /// The configuration of a [`Cluster`].
@@ -31,6 +32,7 @@ pub struct Builder {
     addrs: Option<Vec<SocketAddr>>,
     folder: Option<PathBuf>,
     has_separate_addrs: bool,
+    has_redis: bool,
 }
 
 impl Cluster {
@@ -47,6 +49,7 @@ impl Cluster {
             addrs: None,
             folder: None,
             has_separate_addrs: separate::is_default(),
+            has_redis: false,
         };
         // Avoid spurious timeouts on a busy machine. Tests of timeouts override this.
         builder.field("timeout_ms", 10_000)
@@ -120,7 +123,10 @@ impl Cluster {
     pub fn start_to_join(&mut self, id: &str) {
         let addr = SocketAddr::from(([127, 0, 0, 1], free_ports(1)[0]));
         let mut node = Node::new(id, addr, self.folder.path(), &[]);
-        node.give_options(&["--join-as".to_owned(), addr.to_string()]);
+        let mut options = vec!["--join-as".to_owned(), addr.to_string()];
+        options
+            .extend(self.has_redis.then(|| format!("--redis-addr={}", node.choose_redis_addr())));
+        node.give_options(&options);
         self.add(node);
     }
 
@@ -306,6 +312,13 @@ impl Builder {
         self
     }
 
+    /// Gives each node a `redis_addr` on a free port.
+    #[must_use]
+    pub fn redis(mut self) -> Self {
+        self.has_redis = true;
+        self
+    }
+
     /// Creates the cluster's directory inside `folder` instead of the system's temporary directory.
     #[must_use]
     pub fn folder(mut self, folder: &Path) -> Self {
@@ -357,11 +370,14 @@ impl Builder {
             }
             nodes.push(node);
         }
-        let listed = nodes.iter().map(|node| {
+        let listed = nodes.iter_mut().map(|node| {
             let mut listed = json!({ "id": node.id(), "addr": node.addr().to_string() });
             if self.has_separate_addrs {
                 listed["peer_addr"] = node.peer_addr().to_string().into();
                 listed["admin_addr"] = node.admin_addr().to_string().into();
+            }
+            if self.has_redis {
+                listed["redis_addr"] = node.choose_redis_addr().to_string().into();
             }
             listed
         });
@@ -369,6 +385,6 @@ impl Builder {
         config.insert("nodes".to_owned(), listed.collect());
         let text = format!("{:#}\n", Value::Object(config));
         fs::write(folder.path().join("nodes.json"), text).expect("nodes.json can be written");
-        Cluster { nodes, folder }
+        Cluster { nodes, folder, has_redis: self.has_redis }
     }
 }

@@ -1,5 +1,5 @@
 //! A test harness that runs clusters of real `quorate` processes. Tests can start, kill and pause
-//! nodes, and send them HTTP requests.
+//! nodes, and send them HTTP requests and Redis commands.
 //!
 //! ```no_run
 //! use quorate_tests::Cluster;
@@ -23,6 +23,7 @@ mod node;
 mod ports;
 mod program;
 mod relay;
+pub mod resp;
 mod separate;
 mod skip;
 mod wait;

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::{
     PATIENCE, Reply, eventually, eventually_some, free_ports, log::show_last_lines, program,
-    request_with, signal,
+    request_with, resp::Connection, signal,
 };
 
 /// A node of a [`Cluster`](crate::Cluster), running or not.
@@ -23,6 +23,7 @@ pub struct Node {
     addr: SocketAddr,
     /// The addresses for peers and for operators, if they differ from `addr`.
     separate: Option<[SocketAddr; 2]>,
+    redis_addr: Option<SocketAddr>,
     config: PathBuf,
     data_dir: PathBuf,
     log: PathBuf,
@@ -39,6 +40,7 @@ impl Node {
             id: id.to_owned(),
             addr,
             separate: None,
+            redis_addr: None,
             config: folder.join("nodes.json"),
             data_dir: folder.join(id),
             log: folder.join(format!("{id}.log")),
@@ -77,6 +79,38 @@ impl Node {
     /// Records the addresses for peers and for operators that the node's configuration has.
     pub(crate) fn set_separate_addrs(&mut self, addrs: [SocketAddr; 2]) {
         self.separate = Some(addrs);
+    }
+
+    /// Chooses a free port for the node's Redis listener, and returns its address.
+    pub(crate) fn choose_redis_addr(&mut self) -> SocketAddr {
+        *self.redis_addr.insert(SocketAddr::new(self.addr.ip(), free_ports(1)[0]))
+    }
+
+    /// The address at which the node serves Redis clients.
+    ///
+    /// # Panics
+    /// Unless the cluster was built with [`Builder::redis`](crate::Builder::redis).
+    #[must_use]
+    pub fn redis_addr(&self) -> SocketAddr {
+        self.redis_addr.expect("the node has a Redis listener")
+    }
+
+    /// Connects to the node's Redis listener.
+    ///
+    /// # Errors
+    /// If the connection is refused.
+    pub fn try_redis(&self) -> io::Result<Connection> {
+        Connection::open(self.redis_addr(), PATIENCE)
+    }
+
+    /// Like [`try_redis`](Self::try_redis), but panics on failure.
+    ///
+    /// # Panics
+    /// If the connection is refused.
+    #[must_use]
+    #[track_caller]
+    pub fn redis(&self) -> Connection {
+        self.try_redis().expect("the node accepts Redis connections")
     }
 
     /// The node's data directory.
@@ -288,6 +322,7 @@ impl Node {
             id: self.id.clone(),
             addr,
             separate: None,
+            redis_addr: None,
             config: self.config.clone(),
             data_dir: data_dir.to_owned(),
             log: data_dir.with_extension("second.log"),

@@ -1,0 +1,31 @@
+//! The Redis protocol listener. Each test makes several checks on one cluster, because starting a cluster takes most of the time.
+
+mod access;
+mod availability;
+mod backup;
+mod commands;
+mod differential;
+mod limits;
+
+use quorate_tests::{Builder, Cluster, Node};
+
+/// A cluster with Redis listeners that does not wait for the disk.
+fn cluster_of(nodes: usize) -> Builder {
+    Cluster::of(nodes).redis().field("sync", "os")
+}
+
+/// The value of the metric with this name and these labels.
+#[track_caller]
+fn metric(node: &Node, series: &str) -> u64 {
+    let page = node.request("GET", "/metrics", "").expect_status(200).text();
+    let value = page.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
+    value.unwrap_or_else(|| panic!("no {series} in {page}")).parse().unwrap()
+}
+
+#[track_caller]
+fn commands(node: &Node, family: &str, outcome: &str) -> u64 {
+    metric(
+        node,
+        &format!(r#"quorate_redis_commands_total{{family="{family}",outcome="{outcome}"}}"#),
+    )
+}
