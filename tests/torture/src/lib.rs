@@ -8,6 +8,8 @@
 //! The simulator's checkers ([`quorate_simulator::check`]) then check the history. A few hot keys also receive
 //! conditional writes (`registers.rs`), and a linearizability search checks their histories (`order.rs`).
 //!
+//! [`RedisHistory`] is a separate run, in which Redis and HTTP clients share hot keys.
+//!
 //! `scripts/torture` runs it for minutes, `cargo test` for seconds.
 
 mod clients;
@@ -20,6 +22,7 @@ mod nemesis;
 mod network;
 mod order;
 mod plan;
+mod redis;
 mod registers;
 mod report;
 mod run;
@@ -28,6 +31,7 @@ mod value;
 
 pub use hot_keys::HotKeys;
 pub use plan::Kind;
+pub use redis::RedisHistory;
 pub use registers::HotKeyReport;
 pub use report::{Availability, Report};
 pub use run::{Options, run};

@@ -58,7 +58,7 @@ impl Specification for Cas {
     }
 
     fn apply(step: &Step, &(value, is_closed): &Self::State) -> (bool, Self::State) {
-        STEPS.set(STEPS.get() + 1);
+        let may_continue = count_step();
         let (is_valid, next) = match *step {
             Step::Read(found) => (found == value, value),
             Step::Write(value) => (true, value),
@@ -66,40 +66,61 @@ impl Specification for Cas {
             Step::Refused { expects, found } => {
                 (expects != value && found.is_none_or(|found| found == value), value)
             }
-            Step::Close => return (STEPS.get() <= MAX_STEPS, (value, true)),
+            Step::Close => return (may_continue, (value, true)),
             Step::Perhaps(_) if is_closed => (true, value),
             Step::Perhaps(Call::Write(next)) => (next != value, next),
             Step::Perhaps(Call::Swap { expects, value: next }) => (expects == value, next),
             Step::Perhaps(Call::Read) => (false, value),
         };
-        // Past the step limit, declare every step invalid, which makes the search end quickly.
-        (is_valid && STEPS.get() <= MAX_STEPS, (next, is_closed))
+        (is_valid && may_continue, (next, is_closed))
     }
 }
 
+/// A step with the times of its request and response.
+pub(crate) struct Interval<T> {
+    pub(crate) step: T,
+    pub(crate) start_us: u64,
+    /// `None` if the outcome is unknown.
+    pub(crate) end_us: Option<u64>,
+}
+
+/// Counts a step of the current search. Past the limit it returns `false`, and the specification must then declare every step
+/// invalid, which makes the search end quickly.
+pub(crate) fn count_step() -> bool {
+    STEPS.set(STEPS.get() + 1);
+    STEPS.get() <= MAX_STEPS
+}
+
 pub(crate) fn judge(register: &Register) -> Verdict {
-    let steps = steps(register);
+    let interval = |(op, step): (&Op, Step)| {
+        let end_us = (!matches!(step, Step::Perhaps(_))).then_some(op.end_us);
+        Interval { step, start_us: op.start_us, end_us }
+    };
+    search::<Cas>(&steps(register).into_iter().map(interval).collect::<Vec<_>>(), Step::Close)
+}
+
+/// Searches for a valid order of the steps. The marker `close` follows all steps with a known outcome, and the others end after it.
+pub(crate) fn search<S: Specification>(
+    steps: &[Interval<S::Operation>],
+    close: S::Operation,
+) -> Verdict {
     // At equal times, sort starts before ends, so that the two operations count as concurrent.
     let mut events: Vec<(u64, bool, usize)> = Vec::new();
-    for (process, (op, _)) in steps.iter().enumerate() {
-        events.push((op.start_us, false, process));
-        events.push((op.end_us, true, process));
+    for (process, interval) in steps.iter().enumerate() {
+        events.push((interval.start_us, false, process));
+        events.push((interval.end_us.unwrap_or(u64::MAX), true, process));
     }
     events.sort_unstable();
     let action = |(_, is_end, process): (u64, bool, usize)| {
-        let step = steps[process].1;
+        let step = steps[process].step.clone();
         (process, if is_end { End(step) } else { Begin(step) })
     };
-    let is_late = |&(_, is_end, process): &(u64, bool, usize)| {
-        is_end && matches!(steps[process].1, Step::Perhaps(_))
-    };
-    let (late, known): (Vec<_>, Vec<_>) = events.into_iter().partition(is_late);
-    let close = steps.len();
+    let (late, known): (Vec<_>, Vec<_>) = events.into_iter().partition(|it| it.0 == u64::MAX);
     let mut history: Vec<_> = known.into_iter().map(action).collect();
-    history.extend([(close, Begin(Step::Close)), (close, End(Step::Close))]);
+    history.extend([(steps.len(), Begin(close.clone())), (steps.len(), End(close))]);
     history.extend(late.into_iter().map(action));
     STEPS.set(0);
-    match WGLChecker::<Cas>::is_linearizable(History::from_actions(history)) {
+    match WGLChecker::<S>::is_linearizable(History::from_actions(history)) {
         true => Verdict::Linearizable,
         false if STEPS.get() > MAX_STEPS => Verdict::Open,
         false => Verdict::Violation,

@@ -27,14 +27,14 @@ use crate::{
     stores::{self, Dumps, OWNERS, Placement, Scope, VNODES},
 };
 
-const NODES: usize = 5;
+pub(crate) const NODES: usize = 5;
 const CLIENTS: usize = 20;
 
 /// The number of clients that use the hot keys.
 const REGISTER_CLIENTS: usize = 8;
 
 /// How often the fault injector runs.
-const TICK: Duration = Duration::from_millis(50);
+pub(crate) const TICK: Duration = Duration::from_millis(50);
 
 /// How often to check whether the replicas have converged.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -172,7 +172,7 @@ fn read_all(clients: &Clients, asked: &[RequestRecord], seed: u64) -> Vec<Reques
     reads
 }
 
-struct StopOnDrop<'a>(&'a AtomicBool);
+pub(crate) struct StopOnDrop<'a>(pub(crate) &'a AtomicBool);
 
 impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {

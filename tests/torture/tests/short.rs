@@ -1,8 +1,8 @@
-//! A short run of `just torture`.
+//! Short runs of `just torture`, and of Redis clients under the same faults.
 
-use std::{path::Path, time::Duration};
+use std::{env, path::Path, time::Duration};
 
-use quorate_torture::{Kind, Options, run};
+use quorate_torture::{Kind, Options, RedisHistory, run};
 
 /// Checks the guarantees only, because availability depends on the load of the machine.
 #[test]
@@ -23,4 +23,24 @@ fn no_guarantee_is_violated_by_kills_pauses_and_partitions() {
         assert!(report.outcomes.get(name).is_some_and(|&count| count > 0), "no {name}:\n{report}");
     }
     assert!(!report.counts.is_empty(), "no faults:\n{report}");
+}
+
+/// `QUORATE_REDIS_OPERATIONS` sets the number of successful operations.
+#[test]
+fn redis_commands_and_atomic_http_requests_are_linearizable() {
+    let operations = env::var("QUORATE_REDIS_OPERATIONS");
+    let operations = operations.map_or(500, |text| text.parse().expect("a number"));
+    let history = RedisHistory::record(operations, 1);
+    let report = history.judge();
+    println!(
+        "{} operations are linearizable, {} undecided; {} have an unknown outcome; faults: {:?}",
+        report.in_order,
+        report.undecided,
+        history.unknown(),
+        history.faults
+    );
+    assert!(report.violations.is_empty(), "{}", report.tables.join("\n"));
+    assert!(history.crashes.is_empty(), "{:?}", history.crashes);
+    assert!(report.in_order > report.undecided, "too few histories were checked");
+    assert!(!history.corrupted().judge().violations.is_empty(), "a wrong reply was accepted");
 }
