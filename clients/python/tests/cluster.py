@@ -112,9 +112,13 @@ class Cluster:
     def __init__(self, folder: Path) -> None:
         """Start the nodes, and wait until all are ready."""
         self._folder = folder
-        ports = free_ports(6)
+        ports = free_ports(9)
         self._ports = dict(zip(self.ids, ports[:3], strict=True))
-        nodes = [{"id": node, "addr": f"127.0.0.1:{port}"} for node, port in self._ports.items()]
+        self.redis_ports = ports[6:]
+        nodes = [
+            {"id": node, "addr": f"127.0.0.1:{port}", "redis_addr": f":{redis_port}"}
+            for (node, port), redis_port in zip(self._ports.items(), self.redis_ports, strict=True)
+        ]
         (folder / "nodes.json").write_text(json.dumps({"nodes": nodes}))
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
         for node in self.ids:
