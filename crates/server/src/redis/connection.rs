@@ -133,7 +133,7 @@ impl<'a> Connection<'a> {
     ) -> Result<(), Closed> {
         let (service, mut running) = (self.service, FuturesUnordered::new());
         let mut stopped = pin!(stopped.changed().fuse());
-        let (opened, mut stalled_since, mut is_flushed) = (Instant::now(), None, true);
+        let (mut anonymous_since, mut stalled_since, mut is_flushed) = (None, None, true);
         loop {
             self.advance();
             while self.may_start()
@@ -141,13 +141,18 @@ impl<'a> Connection<'a> {
             {
                 running.push(service.store.execute(batch));
             }
+            if self.may_start() && self.pipeline.has_reply() {
+                continue;
+            }
             self.account()?;
             if !self.is_reading && self.input.is_empty() && self.is_idle() && is_flushed {
                 return Ok(());
             }
             let has_output = self.written < self.output.len();
-            let deadline = if !self.client.is_authenticated() {
-                Some(opened + service.limits.head_timeout)
+            anonymous_since = (!self.client.is_authenticated())
+                .then(|| anonymous_since.unwrap_or_else(Instant::now));
+            let deadline = if let Some(since) = anonymous_since {
+                Some(since + service.limits.head_timeout)
             } else if has_output || (self.memory.amount() > 0 && self.is_idle()) {
                 Some(*stalled_since.get_or_insert_with(Instant::now) + service.limits.write_timeout)
             } else {
@@ -298,7 +303,10 @@ impl<'a> Connection<'a> {
     }
 
     fn may_start(&self) -> bool {
-        self.output.len() - self.written < MAX_OUTPUT_BYTES
+        // A client without a token must not use up the shared memory with replies that it does not read.
+        let limit_bytes =
+            if self.client.is_authenticated() { MAX_OUTPUT_BYTES } else { READ_BYTES };
+        self.output.len() - self.written < limit_bytes
     }
 
     fn is_idle(&self) -> bool {
