@@ -73,6 +73,9 @@ pub(crate) enum Command {
         /// Send updates, conditional writes and atomic requests for hot keys.
         #[arg(long, conflicts_with_all = ["watchers", "siblings"])]
         updates: bool,
+        /// Complete reads late and out of order. The seed decides which further clients there are.
+        #[arg(long, conflicts_with_all = ["watchers", "siblings", "updates"])]
+        late_reads: bool,
         /// A half-open range of seeds, such as 0..100.
         #[arg(long, value_parser = parse_seeds, default_value = "0..100")]
         seeds: Range<u64>,
@@ -134,6 +137,9 @@ pub(crate) struct RunOptions {
     /// Check that a part of the cluster with a quorum serves requests without the rest.
     #[arg(long)]
     pub(crate) liveness: bool,
+    /// Complete reads late and out of order, as if the data did not fit in memory.
+    #[arg(long)]
+    pub(crate) late_reads: bool,
     /// The level of the release that created the data directories. The default is the newest, or 1 in the profile `upgrade`.
     #[arg(long, value_parser = parse_level)]
     pub(crate) level: Option<Level>,

@@ -76,8 +76,9 @@ fn dispatch(command: Command) -> Result<bool> {
             }
             Ok(true)
         }
-        Command::Layouts { seeds, jobs, mix, log, watchers, siblings, updates } => {
+        Command::Layouts { seeds, jobs, mix, log, watchers, siblings, updates, late_reads } => {
             Ok(layouts::run(seeds, mix, jobs.get().into(), |seed| match watchers {
+                _ if late_reads => quorate_simulator::run_elastic_with_late_reads(seed, log),
                 _ if siblings => quorate_simulator::run_elastic_with_siblings(seed, log),
                 true => quorate_simulator::run_elastic_watched(seed, log),
                 false if updates => quorate_simulator::run_elastic_with_updates(seed, log),
@@ -130,6 +131,7 @@ impl RunOptions {
     fn run(&self, scenario: &Scenario, with_log: bool) -> RunReport {
         let mut settings = self.profile.settings();
         settings.level = self.level.unwrap_or(settings.level);
+        settings.has_late_reads = self.late_reads;
         match self.liveness {
             true => quorate_simulator::run_liveness_with(scenario, settings, with_log),
             false => quorate_simulator::run_with(scenario, settings, with_log),
@@ -139,7 +141,11 @@ impl RunOptions {
     /// The command line that runs a seed with these options.
     fn command(&self, verb: &str, seed: u64) -> String {
         let liveness = if self.liveness { " --liveness" } else { "" };
+        let late_reads = if self.late_reads { " --late-reads" } else { "" };
         let level = self.level.map(|level| format!(" --level {level}")).unwrap_or_default();
-        format!("quorate-sim {verb} {seed} --profile {}{level}{liveness}", self.profile.name)
+        format!(
+            "quorate-sim {verb} {seed} --profile {}{level}{liveness}{late_reads}",
+            self.profile.name
+        )
     }
 }

@@ -31,7 +31,8 @@ pub struct DataDir {
 /// store operation, depending on how long the operation can block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lane {
-    /// On the event loop. The operation never waits for a disk sync.
+    /// On the event loop. The operation never waits for a disk sync. It may have to read from the disk, which
+    /// [`DataDir::try_execute`] leaves to another thread.
     Inline,
     /// On a thread that may block, and in order: the operation replaces a small file.
     Files,

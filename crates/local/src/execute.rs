@@ -159,14 +159,14 @@ fn promise_table(store: &Store) -> PromiseTable {
 }
 
 /// Turns a read error into a rejection, so that an unreadable record is never reported as absent.
-fn read(response: Result<PeerResponse, ReadError>) -> StoreResult {
+pub(crate) fn read(response: Result<PeerResponse, ReadError>) -> StoreResult {
     StoreResult::Read(response.unwrap_or_else(|error| {
         tracing::warn!(%error, "cannot read a record");
         PeerResponse::Refused(Refusal::Damaged)
     }))
 }
 
-fn hint_read_error(error: ReadError) -> Refusal {
+pub(crate) fn hint_read_error(error: ReadError) -> Refusal {
     tracing::warn!(%error, "cannot read hints");
     Refusal::Damaged
 }

@@ -42,6 +42,8 @@ pub(crate) struct Handoff {
     dropped: VecDeque<NodeId>,
     /// Batches that go to several nodes.
     spread: IdMap<Spread>,
+    /// The reason of the latest failed lookup, for the offers that the book rejects because of it.
+    look_up_failure: Refusal,
 }
 
 /// A batch whose hints go to all owners of their keys, because the owners are changing or have changed.
@@ -73,7 +75,7 @@ impl Handoff {
         book.restore(hints, now.instant, now.wall_ms);
         let dropped = VecDeque::new();
         let (offers, waiters, spread) = (IdMap::default(), IdMap::default(), IdMap::default());
-        Self { book, offers, waiters, dropped, spread }
+        Self { book, offers, waiters, dropped, spread, look_up_failure: Refusal::Damaged }
     }
 
     pub(crate) fn book(&self) -> &HintBook {
@@ -132,7 +134,7 @@ impl Handoff {
                 (None, PutOutcome::Refused(Refusal::NoHintRoom))
             }
             Offer::Refused(HintRefusal::Unreadable) => {
-                (None, PutOutcome::Refused(Refusal::Damaged))
+                (None, PutOutcome::Refused(self.look_up_failure.clone()))
             }
         };
         planted!(HintAckedEarly, return cx.report_hint(waiter, outcome));
@@ -161,7 +163,7 @@ impl Handoff {
 
     /// The store has looked up the hint that it holds for a target and key.
     pub(crate) fn looked_up(&mut self, id: u64, held: Result<Option<Hint>, Refusal>) {
-        self.book.looked_up(id, held.map_err(drop));
+        self.book.looked_up(id, held.map_err(|why| self.look_up_failure = why));
     }
 
     /// The store has read a batch of hints.

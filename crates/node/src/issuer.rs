@@ -124,6 +124,23 @@ struct KeyQueue {
     waiting: Vec<Waiting>,
     /// The writes that are being stored, each with the set that it has produced and the number of its values.
     storing: Vec<(Origin, Record, usize)>,
+    /// The state of this node when it last began to read the key.
+    read_basis: ReadBasis,
+}
+
+/// The state that must not change while a key is read. A set that was read before the purge horizon rose may lack a
+/// value below the new horizon, and raising its base would delete that value.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct ReadBasis {
+    epoch: u64,
+    votes: bool,
+    purge_horizon: Timestamp,
+}
+
+impl ReadBasis {
+    fn new(ReplicaStatus { votes, purge_horizon, .. }: ReplicaStatus, cx: &Context<'_>) -> Self {
+        Self { epoch: cx.epoch.number, votes, purge_horizon }
+    }
 }
 
 #[derive(Debug)]
@@ -166,9 +183,16 @@ impl Issuer {
     }
 
     /// Reads the keys that have waiting writes, once the clock can issue versions.
-    pub(crate) fn run(&mut self, cx: &mut Context<'_>) {
+    pub(crate) fn run(
+        &mut self,
+        status: impl Fn(&Key, &Context<'_>) -> ReplicaStatus,
+        cx: &mut Context<'_>,
+    ) {
         if !self.ready.is_empty() && cx.can_issue_version() {
             for key in mem::take(&mut self.ready) {
+                if let Some(queue) = self.keys.get_mut(&key) {
+                    queue.read_basis = ReadBasis::new(status(&key, cx), cx);
+                }
                 let read = StoreOp::Get { key: key.clone(), known: None };
                 cx.store(read, StoreWaiter::IssuerRead { key });
             }
@@ -191,6 +215,9 @@ impl Issuer {
         settings: &RequestSettings,
         cx: &mut Context<'_>,
     ) {
+        if self.keys.get(&key).is_some_and(|it| it.read_basis != ReadBasis::new(status, cx)) {
+            return self.continue_with(key);
+        }
         let mut set = match starting_set(&key, held, status, settings, cx) {
             Ok(set) => set,
             Err(why) => return self.refuse(&key, &why, cx),

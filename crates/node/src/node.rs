@@ -313,7 +313,7 @@ impl Node {
             while let Some((request, body)) = self.admission.next(context!(self, now)) {
                 self.coordinate(now, |it, cx| it.start(request, body, cx));
             }
-            self.issuer.run(context!(self, now));
+            self.run_issuer(now);
             self.run_membership(now);
             self.run_instances(now);
             self.handoff.run(context!(self, now));

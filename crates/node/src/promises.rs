@@ -27,6 +27,8 @@ pub(crate) struct PromiseRequest {
     pub(crate) condition: Option<Condition<Version>>,
     pub(crate) votes: bool,
     pub(crate) floor: Timestamp,
+    /// The epoch in which the request arrived.
+    pub(crate) epoch: u64,
     /// Whether the coordinator is an owner that settles the key.
     pub(crate) is_to_settle: bool,
 }
@@ -63,6 +65,7 @@ pub(crate) fn promise(
         condition,
         votes,
         floor,
+        epoch: cx.epoch.number,
         is_to_settle: false,
     });
     if request.condition.is_some() {
@@ -91,8 +94,16 @@ pub(crate) fn promise_to_settle(
     }
     // Adoption ignores the record that is held. `promise_read` rejects the version if that record is greater.
     let promise = StoreOp::AdoptPromise { key: key.clone(), version };
-    let request =
-        PromiseRequest { origin, key, version, condition: None, votes, floor, is_to_settle: true };
+    let request = PromiseRequest {
+        origin,
+        key,
+        version,
+        condition: None,
+        votes,
+        floor,
+        epoch: cx.epoch.number,
+        is_to_settle: true,
+    };
     cx.store(promise, StoreWaiter::Promise { request: Box::new(request) });
 }
 
@@ -103,13 +114,21 @@ fn submit(request: Box<PromiseRequest>, cx: &mut Context<'_>) {
 }
 
 /// Checks the condition of a request against the stored record, and makes the promise if it holds.
+///
+/// The read may have waited for the disk, so the promise is subject to the current `status`.
 pub(crate) fn condition_read(
-    request: Box<PromiseRequest>,
+    mut request: Box<PromiseRequest>,
     held: PeerResponse,
-    horizon: Timestamp,
+    status: ReplicaStatus,
     cx: &mut Context<'_>,
 ) {
-    let held = match replica::with_horizon(request.origin, horizon, held) {
+    // New owners may already have adopted this node's promises, and would miss this one.
+    if request.epoch != cx.epoch.number {
+        return refuse(&request, Refusal::NotOwner, cx);
+    }
+    request.votes &= status.votes;
+    request.floor = request.floor.max(status.write_floor);
+    let held = match replica::with_horizon(request.origin, status.purge_horizon, held) {
         PeerResponse::Found(held) => held,
         PeerResponse::Refused(why) => return refuse(&request, why, cx),
         _ => return refuse(&request, Refusal::Malformed, cx),
@@ -217,14 +236,30 @@ mod tests {
         let mut surroundings = Surroundings::new(3);
         let request = ask_if_absent(&mut surroundings);
         let held = PeerResponse::Found(Some(record(1)));
-        condition_read(request, held, Timestamp::ZERO, &mut surroundings.context());
+        condition_read(request, held, VOTES, &mut surroundings.context());
         assert!(surroundings.stores().is_empty());
 
         let request = ask_if_absent(&mut surroundings);
         let absent = PeerResponse::Found(None);
-        condition_read(request, absent, Timestamp::ZERO, &mut surroundings.context());
+        condition_read(request, absent, VOTES, &mut surroundings.context());
         let stores = surroundings.stores();
         assert!(matches!(&stores[..], [(StoreOp::Promise { .. }, _)]), "{stores:?}");
+    }
+
+    #[test]
+    fn a_promise_after_a_late_read_is_subject_to_the_current_floor_and_epoch() {
+        let mut surroundings = Surroundings::new(3);
+        let (absent, floor) = (|| PeerResponse::Found(None), version(9).timestamp);
+        let status = ReplicaStatus { write_floor: floor, ..VOTES };
+        let request = ask_if_absent(&mut surroundings);
+        condition_read(request, absent(), status, &mut surroundings.context());
+        let promise = StoreOp::Promise { key: key("cat"), version: version(5), floor };
+        assert_eq!(surroundings.store_requests(), [promise]);
+
+        let mut request = ask_if_absent(&mut surroundings);
+        request.epoch += 1;
+        condition_read(request, absent(), VOTES, &mut surroundings.context());
+        assert_eq!(surroundings.responses(), [PeerResponse::Refused(Refusal::NotOwner)]);
     }
 
     #[test]

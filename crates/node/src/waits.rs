@@ -94,6 +94,8 @@ impl Waits {
         let Some(watch) = self.watches.get(&id) else { return };
         let is_greater = match held {
             PeerResponse::Found(held) => held.as_ref().map(|record| record.version) > watch.above,
+            // The record was not read and may be newer, so the coordinator has to check.
+            PeerResponse::Refused(Refusal::Overloaded) => true,
             _ => false,
         };
         if is_greater {
@@ -162,6 +164,15 @@ mod tests {
             assert!(waits.watches.is_empty() && waits.by_key.is_empty());
             assert_eq!(surroundings.responses().len(), 1, "it is answered once");
         }
+    }
+
+    #[test]
+    fn a_watch_ends_if_the_store_is_too_busy_for_its_first_read() {
+        let mut surroundings = Surroundings::new(3);
+        let (mut waits, watch) = watching(&mut surroundings, 5);
+        let busy = PeerResponse::Refused(Refusal::Overloaded);
+        waits.first_read(watch, &busy, &mut surroundings.context());
+        assert_eq!(surroundings.responses(), [PeerResponse::Changed]);
     }
 
     #[test]

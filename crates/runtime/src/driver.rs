@@ -3,6 +3,7 @@
 mod batch;
 mod blocking;
 mod connections;
+mod disk_reads;
 mod large_reads;
 mod links;
 mod members;
@@ -28,8 +29,8 @@ use tokio::{
 };
 
 use self::{
-    batch::Batch, blocking::Lanes, connections::Connections, large_reads::LargeReads,
-    memory::ValueMemory, workers::Workers,
+    batch::Batch, blocking::Lanes, connections::Connections, disk_reads::DiskReads,
+    large_reads::LargeReads, memory::ValueMemory, workers::Workers,
 };
 pub(crate) use self::{connections::random, memory::large_value};
 pub use self::{connections::this_process, members::ready_to_join, memory::SMALL_VALUE_BYTES};
@@ -55,6 +56,7 @@ pub(crate) struct Driver {
     batch_opened: Notify,
     earlier_wake: Notify,
     read_deferred: Notify,
+    read_missed: Notify,
     busy: Notify,
     members_changed: Notify,
 }
@@ -91,6 +93,7 @@ struct State {
     wake_at: Option<Instant>,
     batch: Batch,
     large_reads: LargeReads,
+    disk_reads: DiskReads,
     is_shut_down: bool,
 }
 
@@ -119,6 +122,7 @@ impl Driver {
             wake_at: None,
             batch: Batch::default(),
             large_reads: LargeReads::default(),
+            disk_reads: DiskReads::default(),
             is_shut_down: false,
         };
         let (lanes, files, scans) = Lanes::new();
@@ -139,12 +143,14 @@ impl Driver {
             batch_opened: Notify::new(),
             earlier_wake: Notify::new(),
             read_deferred: Notify::new(),
+            read_missed: Notify::new(),
             busy: Notify::new(),
             members_changed: Notify::new(),
         });
         tasks.spawn(Arc::clone(&driver).report_completions(stored));
         tasks.spawn(Arc::clone(&driver).close_batches());
         tasks.spawn(Arc::clone(&driver).resume_large_reads());
+        tasks.spawn(Arc::clone(&driver).run_disk_reads());
         tasks.spawn(Arc::clone(&driver).report_time());
         tasks.spawn(Arc::clone(&driver).report_lag());
         tasks.spawn(Arc::clone(&driver).write_files(files));
@@ -243,7 +249,7 @@ impl Driver {
                 self.cork(state);
                 self.data_dir.execute(id, op)
             }
-            _ if Lane::of(&op) == Lane::Inline => self.data_dir.execute(id, op),
+            _ if Lane::of(&op) == Lane::Inline => self.execute_or_queue(state, id, op),
             _ => return self.lanes.queue(id, op),
         };
         if let Some(result) = result {

@@ -77,6 +77,20 @@ pub fn run_elastic_with_updates(seed: u64, is_logged: bool) -> (ElasticReport, W
     run(seed, is_logged, Settings::default(), AtomicClients::Updates)
 }
 
+/// Like [`run_elastic`], with reads that complete late. The seed decides which further clients there are.
+#[must_use]
+pub fn run_elastic_with_late_reads(seed: u64, is_logged: bool) -> (ElasticReport, World) {
+    let mut random = Random::stream(seed, "clients of late reads");
+    let late = Settings { has_late_reads: true, ..Settings::default() };
+    let (settings, atomic) = match random.below(4) {
+        0 => (late, AtomicClients::Swaps),
+        1 => (late, AtomicClients::Updates),
+        2 => (Settings { has_watchers: true, ..late }, AtomicClients::Swaps),
+        _ => (Settings { has_siblings: true, ..late }, AtomicClients::Swaps),
+    };
+    run(seed, is_logged, settings, atomic)
+}
+
 /// The workload that sends the linearizable requests of a run.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum AtomicClients {
@@ -108,6 +122,9 @@ fn run(
     if has_small_limits {
         limits::shrink_capacities(seed, &mut world);
     }
+    if settings.has_late_reads {
+        world.delay_reads();
+    }
     let watchers = has_watchers.then(|| Watchers::new(seed, &RETENTIONS, &mut world));
     world.change_layouts(3 + random.index(3), 3);
     world.set_join_option(seed.is_multiple_of(3));
@@ -124,6 +141,7 @@ fn run(
     }
     let (mut faults, mut operator) =
         (Faults::begin(seed, mix, &mut world), Operator::new(seed, mix));
+    world.set_read_faults(mix != ElasticMix::Calm);
     for _ in 0..STEPS {
         if !world.broken().is_empty() {
             break;
@@ -133,6 +151,7 @@ fn run(
         clients.step(&mut world);
         run_for(&mut world, &mut clients, STEP);
     }
+    world.set_read_faults(false);
     clients.carts.stop();
     let (over_at, lost_disks) = (faults.over_at(), faults.end(&mut world));
     if has_watchers {

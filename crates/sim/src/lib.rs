@@ -76,8 +76,8 @@ mod world;
 pub use compat::*;
 pub use coverage::Coverage;
 pub use elastic::{
-    ElasticMix, ElasticReport, run_elastic, run_elastic_watched, run_elastic_with_siblings,
-    run_elastic_with_updates, run_restore,
+    ElasticMix, ElasticReport, run_elastic, run_elastic_watched, run_elastic_with_late_reads,
+    run_elastic_with_siblings, run_elastic_with_updates, run_restore,
 };
 pub use fault::{Family, Fault};
 pub use limits::capacity_names;

@@ -123,6 +123,10 @@ impl Run {
         world.set_defaults(options::default_quorum(scenario), scenario.timeout);
         world.set_level(settings.level);
         world.config.fast_path = settings.fast_path;
+        if settings.has_late_reads {
+            world.delay_reads();
+            world.set_read_faults(true);
+        }
         if settings.has_small_limits {
             limits::shrink_capacities(scenario.seed, &mut world);
         }
@@ -194,8 +198,9 @@ impl Run {
         self.carts.stop();
     }
 
-    /// Disables all injection sites for rare behavior, and adds their hit counts to the coverage.
+    /// Disables all injection sites for rare behavior and the faults of reads, and adds the sites' hit counts to the coverage.
     pub(crate) fn disarm(&mut self) {
+        self.world.set_read_faults(false);
         for (site, times) in self.armed.take().map(|armed| armed.fired()).unwrap_or_default() {
             self.world.coverage().add(site.name(), times);
         }

@@ -22,6 +22,8 @@ pub struct Settings {
     pub has_watchers: bool,
     /// Whether further clients write with contexts, among other writes of the same keys.
     pub has_siblings: bool,
+    /// Whether reads miss the page cache, so that they complete late and out of order, or are rejected.
+    pub has_late_reads: bool,
 }
 
 /// Which nodes use the fast path for plain reads and writes.
@@ -47,6 +49,7 @@ impl Default for Settings {
             stresses_polls: false,
             has_watchers: false,
             has_siblings: false,
+            has_late_reads: false,
         }
     }
 }

@@ -10,6 +10,7 @@ mod expiry_tests;
 mod extra;
 mod faults;
 mod handshakes;
+mod late_reads;
 pub(crate) mod layouts;
 mod nodes;
 mod owed;
@@ -106,6 +107,8 @@ pub struct World {
     starts_us: Vec<u64>,
     network: Network,
     disk: Random,
+    /// How reads miss the page cache; `None` if they never do.
+    late_reads: Option<late_reads::LateReads>,
     agenda: BinaryHeap<Reverse<Planned>>,
     planned: u64,
     now_us: u64,
@@ -169,6 +172,7 @@ impl World {
             clock_outages_us: Vec::new(),
             starts_us: Vec::new(),
             disk: Random::stream(options.seed, "disk"),
+            late_reads: None,
             agenda: BinaryHeap::new(),
             planned: 0,
             now_us: 0,
@@ -421,6 +425,10 @@ impl World {
                     self.input(node, Input::Stored { id, result: *result });
                 }
             }
+            Happening::RunRead { node, life, id, read } => self.run_read(node, life, id, read),
+            Happening::FinishRead { node, life, id, read, result } => {
+                self.finish_read(node, life, id, *read, *result);
+            }
             Happening::Evaluate { node, life, job } => self.evaluate(node, life, *job),
             Happening::Dial { from, life, to } => self.dial(from, life, to),
             Happening::Broken { connection } => self.lose(connection),
@@ -436,6 +444,8 @@ impl World {
             | Happening::Scan { node, .. }
             | Happening::Evaluate { node, .. }
             | Happening::Stored { node, .. }
+            | Happening::RunRead { node, .. }
+            | Happening::FinishRead { node, .. }
             | Happening::Turn { node, .. } => Some(*node),
             Happening::Dial { from, .. } => Some(*from),
             Happening::Arrive { connection, way, .. } => {

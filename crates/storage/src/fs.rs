@@ -19,6 +19,17 @@ pub trait File: Send + Sync {
     /// Any I/O error. The contents of `buf` are then unspecified.
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize>;
 
+    /// Fills `buf` from `offset`, but only if that does not have to wait for the device. The default implementation
+    /// calls [`read_at`](Self::read_at), which suits files in memory.
+    ///
+    /// # Errors
+    /// [`io::ErrorKind::WouldBlock`] if `buf` was not filled, which includes the end of the file.
+    /// [`io::ErrorKind::Unsupported`] if the file system cannot tell whether a read would wait. Any other I/O error.
+    fn read_cached_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
+        let is_filled = self.read_at(buf, offset)? == buf.len();
+        if is_filled { Ok(()) } else { Err(io::ErrorKind::WouldBlock.into()) }
+    }
+
     /// Writes all of `bytes` at `offset`, extending the file if necessary.
     ///
     /// # Errors
@@ -182,6 +193,27 @@ impl File for fs::File {
             }
         }
         Ok(filled)
+    }
+
+    #[cfg(target_os = "linux")]
+    fn read_cached_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
+        use rustix::io::{ReadWriteFlags, preadv2};
+        let len = buf.len();
+        match preadv2(self, &mut [io::IoSliceMut::new(buf)], offset, ReadWriteFlags::NOWAIT) {
+            Ok(read) if read == len => Ok(()),
+            // The file system or the kernel lacks the flag, or a seccomp filter rejects the call.
+            Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL | Errno::PERM) => {
+                Err(io::ErrorKind::Unsupported.into())
+            }
+            // A short read does not prove that the file ends: only a part may be cached, and Linux 5.9 and 5.10 may
+            // return 0 instead of `EAGAIN` (readv(2)). The blocking read that follows finds any real error.
+            _ => Err(io::ErrorKind::WouldBlock.into()),
+        }
+    }
+
+    #[cfg(not(target_os = "linux"))]
+    fn read_cached_at(&self, _: &mut [u8], _: u64) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
@@ -371,6 +403,22 @@ mod tests {
         let mode =
             |path: &str| fs::metadata(dir.path().join(path)).unwrap().permissions().mode() & 0o777;
         assert_eq!(["", "data", "data/n1"].map(mode), [0o755, 0o700, 0o700]);
+    }
+
+    #[test]
+    fn a_cached_read_fills_the_buffer_or_fails() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = RealFs.create(&dir.path().join("short")).unwrap();
+        file.write_at(b"abc", 0).unwrap();
+        let mut buf = [0; 2];
+        match file.read_cached_at(&mut buf, 1).map_err(|error| error.kind()) {
+            Err(io::ErrorKind::Unsupported) => return,
+            outcome => assert_eq!((outcome, &buf), (Ok(()), b"bc")),
+        }
+        for offset in [2, 3] {
+            let error = file.read_cached_at(&mut buf, offset).unwrap_err();
+            assert_eq!(error.kind(), io::ErrorKind::WouldBlock);
+        }
     }
 
     #[test]

@@ -26,6 +26,7 @@ use crate::capacity::{Capacities, StoreCapacity};
 use crate::completion::Completion;
 use crate::fs::Fs;
 use crate::log::{Log, LogOptions, LogStats, SyncPolicy};
+use crate::page_cache::{ReadMode, if_cached};
 use crate::queue::{LogAddress, LogError};
 use crate::read::ReadError;
 use crate::recovery::{Damage, OpenError};
@@ -254,7 +255,23 @@ impl HintLog {
     /// # Errors
     /// [`ReadError::Io`] if the hint cannot be read at the moment.
     pub fn get(&self, target: NodeId, key: &Key) -> Result<Option<Hint>, ReadError> {
-        self.read_stable(|state| state.held.candidates(Some(target), key)).map(|hints| {
+        self.get_with(ReadMode::Blocking, target, key)
+    }
+
+    /// Reads like [`get`](Self::get), but returns `None` if that would wait for the disk. See
+    /// [`Store::get_cached`](crate::Store::get_cached).
+    #[must_use]
+    pub fn get_cached(&self, target: NodeId, key: &Key) -> Option<Result<Option<Hint>, ReadError>> {
+        if_cached(self.get_with(ReadMode::CachedOnly, target, key))
+    }
+
+    fn get_with(
+        &self,
+        mode: ReadMode,
+        target: NodeId,
+        key: &Key,
+    ) -> Result<Option<Hint>, ReadError> {
+        self.read_stable(mode, |state| state.held.candidates(Some(target), key)).map(|hints| {
             let of_key = hints.into_iter().filter(|hint| (hint.target, &hint.key) == (target, key));
             of_key.max_by(|one, other| one.record.cmp(&other.record))
         })
@@ -266,7 +283,18 @@ impl HintLog {
     /// # Errors
     /// [`ReadError::Io`] if a hint cannot be read at the moment.
     pub fn find(&self, key: &Key) -> Result<Option<Record>, ReadError> {
-        self.read_stable(|state| state.held.candidates(None, key)).map(|hints| {
+        self.find_with(ReadMode::Blocking, key)
+    }
+
+    /// Reads like [`find`](Self::find), but returns `None` if that would wait for the disk. See
+    /// [`Store::get_cached`](crate::Store::get_cached).
+    #[must_use]
+    pub fn find_cached(&self, key: &Key) -> Option<Result<Option<Record>, ReadError>> {
+        if_cached(self.find_with(ReadMode::CachedOnly, key))
+    }
+
+    fn find_with(&self, mode: ReadMode, key: &Key) -> Result<Option<Record>, ReadError> {
+        self.read_stable(mode, |state| state.held.candidates(None, key)).map(|hints| {
             let of_key = hints.into_iter().filter(|hint| hint.key == *key);
             of_key.map(|hint| hint.record).reduce(|one, other| {
                 one.merge_siblings(&other).filter(Record::is_within_limit).unwrap_or(one.max(other))
@@ -415,7 +443,7 @@ impl HintLog {
             state.held.oldest(max_bytes)
         };
         // Read without the lock: the oldest segments are rarely in the page cache, so this may be slow.
-        let hints = self.read_all(&spots).map_err(|error| match error {
+        let hints = self.read_all(ReadMode::Blocking, &spots).map_err(|error| match error {
             ReadError::Io(error) => error,
             error => io::Error::other(error),
         })?;
@@ -488,7 +516,7 @@ impl HintLog {
         let (target, key) = slot;
         let mut greatest: Option<(Hint, Spot)> = None;
         for spot in state.held.candidates(Some(*target), key) {
-            match self.read(spot) {
+            match self.read(ReadMode::Blocking, spot) {
                 Ok(hint) if hint.key != *key => {}
                 Ok(hint) => {
                     if greatest.as_ref().is_none_or(|(held, _)| !supersedes(held, &hint)) {
@@ -509,7 +537,7 @@ impl HintLog {
         let last = spots.last().map(|Spot { place: LogAddress { segment, offset }, .. }| {
             HintPlace { segment: *segment, offset: *offset }
         });
-        let read = self.read_all(&spots)?;
+        let read = self.read_all(ReadMode::Blocking, &spots)?;
         let state = self.shared.lock();
         let stay = |(hint, spot): (Hint, Spot)| state.stays(&hint, spot.place).then_some(hint);
         let hints = read.into_iter().filter_map(stay).collect();
@@ -521,10 +549,14 @@ impl HintLog {
     }
 
     /// Reads the hints that `choose` selects, and retries if any of them was moved or removed in the meantime.
-    fn read_stable(&self, choose: impl Fn(&State) -> Vec<Spot>) -> Result<Vec<Hint>, ReadError> {
+    fn read_stable(
+        &self,
+        mode: ReadMode,
+        choose: impl Fn(&State) -> Vec<Spot>,
+    ) -> Result<Vec<Hint>, ReadError> {
         loop {
             let spots = choose(&self.shared.lock());
-            let read = self.read_all(&spots)?;
+            let read = self.read_all(mode, &spots)?;
             let state = self.shared.lock();
             if spots.iter().all(|spot| state.held.is_live(spot.place)) {
                 let stay =
@@ -535,10 +567,10 @@ impl HintLog {
     }
 
     /// Reads hints, and removes damaged ones from the index.
-    fn read_all(&self, spots: &[Spot]) -> Result<Vec<(Hint, Spot)>, ReadError> {
+    fn read_all(&self, mode: ReadMode, spots: &[Spot]) -> Result<Vec<(Hint, Spot)>, ReadError> {
         let mut hints = Vec::with_capacity(spots.len());
         for &spot in spots {
-            match self.read(spot) {
+            match self.read(mode, spot) {
                 Ok(hint) => hints.push((hint, spot)),
                 Err(ReadError::Damaged) => self.shared.lock().lose(spot),
                 Err(ReadError::Gone) => {}
@@ -548,9 +580,9 @@ impl HintLog {
         Ok(hints)
     }
 
-    fn read(&self, Spot { place, bytes }: Spot) -> Result<Hint, ReadError> {
+    fn read(&self, mode: ReadMode, Spot { place, bytes }: Spot) -> Result<Hint, ReadError> {
         let mut buf = Vec::new();
-        let (kind, payload) = self.log.read(place, bytes, &mut buf)?;
+        let (kind, payload) = self.log.read_with(mode, place, bytes, &mut buf)?;
         hint_in(kind, buf, payload)
     }
 }

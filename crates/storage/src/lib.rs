@@ -37,6 +37,7 @@ mod log;
 mod meta;
 mod newest;
 mod note;
+mod page_cache;
 mod queue;
 mod read;
 mod recovery;

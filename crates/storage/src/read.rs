@@ -9,6 +9,7 @@ use quorate_planted::planted;
 use crate::frame::{FrameHeader, HEADER_BYTES, checksum, frame_bytes};
 use crate::fs::File;
 use crate::log::Log;
+use crate::page_cache::ReadMode;
 use crate::queue::LogAddress;
 use crate::recovery::{Damage, Frame};
 use crate::segment::{DATA_OFFSET, Window, epoch, index};
@@ -52,7 +53,23 @@ impl Log {
         bytes: u32,
         buf: &mut Vec<u8>,
     ) -> Result<(u8, Range<usize>), ReadError> {
-        self.read_there(place, bytes, buf).map_err(|error| {
+        self.read_with(ReadMode::Blocking, place, bytes, buf)
+    }
+
+    /// Like [`Self::read`], but waits for the device only if `mode` allows it.
+    pub(crate) fn read_with(
+        &self,
+        mode: ReadMode,
+        place: LogAddress,
+        bytes: u32,
+        buf: &mut Vec<u8>,
+    ) -> Result<(u8, Range<usize>), ReadError> {
+        let read = self.file_of(place, bytes, mode).and_then(|file| {
+            let read_at =
+                |buf: &mut [u8], offset| self.segments.page_cache.read(&*file, buf, offset, mode);
+            read_frame(read_at, place, bytes, buf)
+        });
+        read.map_err(|error| {
             // The file may have been recycled for another segment during the read.
             if self.segments.has(place.segment) { error } else { ReadError::Gone }
         })
@@ -70,7 +87,7 @@ impl Log {
         if bytes <= most {
             return self.read(place, bytes, buf);
         }
-        let read = self.file_of(place, bytes).and_then(|file| {
+        let read = self.file_of(place, bytes, ReadMode::Blocking).and_then(|file| {
             buf.resize(index(most.into()), 0);
             if file.read_at(buf, place.offset)? < buf.len() {
                 return Err(ReadError::Damaged);
@@ -83,20 +100,16 @@ impl Log {
         read.map_err(|error| if self.segments.has(place.segment) { error } else { ReadError::Gone })
     }
 
-    fn read_there(
+    fn file_of(
         &self,
         place: LogAddress,
         bytes: u32,
-        buf: &mut Vec<u8>,
-    ) -> Result<(u8, Range<usize>), ReadError> {
-        read_frame(&*self.file_of(place, bytes)?, place, bytes, buf)
-    }
-
-    fn file_of(&self, place: LogAddress, bytes: u32) -> Result<Arc<dyn File>, ReadError> {
+        mode: ReadMode,
+    ) -> Result<Arc<dyn File>, ReadError> {
         if u64::from(bytes) > frame_bytes(self.max_payload_bytes()) {
             return Err(ReadError::Damaged);
         }
-        self.segments.file(place.segment)?.ok_or(ReadError::Gone)
+        self.segments.file_for(place.segment, mode)?.ok_or(ReadError::Gone)
     }
 
     /// Calls `each` with every frame of a sealed segment (one that is no longer written to), in
@@ -139,9 +152,10 @@ impl Log {
     }
 }
 
-/// Reads and verifies the frame at `place`, whose total size is `bytes`, from its segment file into `buf`.
+/// Reads and verifies the frame at `place`, whose total size is `bytes`, into `buf`. `read_at` reads its segment
+/// file like [`File::read_at`].
 pub(crate) fn read_frame(
-    file: &dyn File,
+    read_at: impl FnOnce(&mut [u8], u64) -> io::Result<usize>,
     place: LogAddress,
     bytes: u32,
     buf: &mut Vec<u8>,
@@ -151,7 +165,7 @@ pub(crate) fn read_frame(
         return Err(ReadError::Damaged);
     }
     buf.resize(len, 0);
-    if file.read_at(buf, place.offset)? < len {
+    if read_at(buf, place.offset)? < len {
         return Err(ReadError::Damaged);
     }
     let epoch = epoch(place.segment);

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use crate::fs::{File, Fs};
+use crate::page_cache::{PageCache, ReadMode};
 use crate::segment::{DATA_OFFSET, segment_path};
 
 /// Information about one segment of a log.
@@ -47,6 +48,7 @@ pub(crate) struct Segments {
     /// The maximum number of open files, not counting the newest segment.
     max_open: usize,
     table: RwLock<Table>,
+    pub(crate) page_cache: PageCache,
 }
 
 struct Table {
@@ -86,6 +88,7 @@ impl Segments {
             dir: dir.to_path_buf(),
             max_open,
             table: RwLock::new(Table { slots, open, hand: 0 }),
+            page_cache: PageCache::default(),
         };
         segments.close_surplus(segments.lock());
         segments
@@ -109,6 +112,15 @@ impl Segments {
 
     /// Returns the file of a segment, opening it if necessary, or `None` if the segment no longer exists.
     pub(crate) fn file(&self, number: u64) -> io::Result<Option<Arc<dyn File>>> {
+        self.file_for(number, ReadMode::Blocking)
+    }
+
+    /// Like [`Self::file`], but opens a file only if `mode` allows blocking.
+    pub(crate) fn file_for(
+        &self,
+        number: u64,
+        mode: ReadMode,
+    ) -> io::Result<Option<Arc<dyn File>>> {
         {
             let table = self.read();
             let Some(slot) = table.find(number).map(|at| &table.slots[at]) else { return Ok(None) };
@@ -119,6 +131,9 @@ impl Segments {
                 }
                 return Ok(Some(file.clone()));
             }
+        }
+        if mode == ReadMode::CachedOnly {
+            return Err(io::ErrorKind::WouldBlock.into());
         }
         let opened = match self.fs.open(&segment_path(&self.dir, number)) {
             Err(_) if !self.has(number) => return Ok(None),

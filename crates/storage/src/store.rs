@@ -42,6 +42,7 @@ use crate::completion::Completion;
 use crate::fs::Fs;
 use crate::index::{self, ENTRY_BYTES, Entry, Position, SHARDS, Shard, TooManyWriters, shard_of};
 use crate::log::{Drive, Log, OwnTurn};
+use crate::page_cache::{ReadMode, if_cached};
 use crate::queue::{LogError, Ticket};
 use crate::read::ReadError;
 use crate::recovery::OpenError;
@@ -452,7 +453,24 @@ impl Store {
     /// # Errors
     /// [`ReadError::Damaged`] or [`ReadError::Io`].
     pub fn get(&self, key: &Key) -> Result<Option<Record>, ReadError> {
-        self.core.get(key)
+        self.core.get(key, ReadMode::Blocking)
+    }
+
+    /// Reads like [`get`](Self::get), but returns `None` if that would wait for the disk. An event loop can call this,
+    /// and leave `get` to another thread.
+    ///
+    /// On file systems that cannot report whether data is cached, the durations of recent reads decide, so a call may
+    /// occasionally wait.
+    #[must_use]
+    pub fn get_cached(&self, key: &Key) -> Option<Result<Option<Record>, ReadError>> {
+        if_cached(self.core.get(key, ReadMode::CachedOnly))
+    }
+
+    /// Returns the stamp (version and content hash) of a key's stored record, even if the record is
+    /// [damaged](ReadError::Damaged), or `None` if the key is absent. This does no I/O.
+    #[must_use]
+    pub fn stamp(&self, key: &Key) -> Option<Stamp> {
+        self.core.stamp(key)
     }
 
     /// Returns the version of a key's stored record, even if the record is
@@ -590,10 +608,18 @@ impl Store {
     /// # Errors
     /// [`ReadError::Io`]. Damaged records are not errors: they are counted in the result.
     pub fn records_at(&self, tokens: &[u64], max_bytes: usize) -> Result<Scanned, ReadError> {
-        let mut tokens = tokens.to_vec();
-        tokens.sort_unstable();
-        tokens.dedup();
-        self.core.records_at(&tokens, max_bytes)
+        self.core.records_at(tokens, max_bytes, ReadMode::Blocking)
+    }
+
+    /// Reads like [`records_at`](Self::records_at), but returns `None` if that would wait for the disk. See
+    /// [`get_cached`](Self::get_cached).
+    #[must_use]
+    pub fn records_at_cached(
+        &self,
+        tokens: &[u64],
+        max_bytes: usize,
+    ) -> Option<Result<Scanned, ReadError>> {
+        if_cached(self.core.records_at(tokens, max_bytes, ReadMode::CachedOnly))
     }
 
     /// Returns the tokens (key hashes) of records known to be damaged, in ascending order and
@@ -755,7 +781,7 @@ impl Core {
 
     fn merge_siblings(&self, batch: Vec<Incoming>) {
         let submit = |key: &Key, record: &Record, tag| self.submit_record(key, record, tag);
-        self.shards.merge_siblings(batch, |key| self.get(key), submit);
+        self.shards.merge_siblings(batch, |key| self.get(key, ReadMode::Blocking), submit);
     }
 
     fn submit_notes(&self, notes: &Notes, tag: u64) -> Result<Ticket, LogError> {

@@ -40,7 +40,7 @@ impl Case {
     fn run(&mut self, outcome: &PutOutcome) -> (Vec<PeerResponse>, usize) {
         let (mut responses, mut writes) = (Vec::new(), 0);
         loop {
-            self.issuer.run(&mut self.surroundings.context());
+            self.issuer.run(|_, _| self.status, &mut self.surroundings.context());
             let outputs = self.surroundings.actions();
             if outputs.is_empty() {
                 assert!(self.issuer.keys.is_empty() && self.issuer.open == 0);
@@ -204,4 +204,17 @@ fn an_expired_value_is_dropped_and_does_not_count_toward_the_limits() {
     case.stored = Some(Record { expires_ms: Some(START_MS - 1), ..record(1) });
     case.add("a");
     assert_eq!(values(&case.responses()[0]), ["a"]);
+}
+
+#[test]
+fn a_key_is_read_again_if_the_purge_horizon_rose_during_the_read() {
+    let mut case = Case::new();
+    case.add("milk");
+    case.issuer.run(|_, _| VOTING, &mut case.surroundings.context());
+    assert!(matches!(case.surroundings.store_requests()[..], [StoreOp::Get { .. }]));
+    case.status.purge_horizon = Timestamp::from_wall_ms(START_MS - 1);
+    let (outdated, cx) = (PeerResponse::Found(None), &mut case.surroundings.context());
+    case.issuer.key_read(key("cart"), outdated, case.status, &case.settings, cx);
+    assert_eq!(case.surroundings.store_requests(), []);
+    assert_eq!(case.run(&PutOutcome::Stored).1, 1);
 }

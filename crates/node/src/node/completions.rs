@@ -6,6 +6,7 @@ use super::Node;
 use crate::{
     Capacity, Notes, Now, PeerResponse, Refusal, StoreResult,
     anti_entropy::{self, Question},
+    context::Context,
     incarnation::SavedFor,
     promises::{self, adoption},
     replica,
@@ -52,9 +53,9 @@ impl Node {
                 promises::promise_read(&request, response, Timestamp::ZERO, cx);
             }
             (StoreWaiter::Condition { request }, StoreResult::Read(held)) => {
-                let token = quorate_ring::token(request.key.as_bytes());
-                let horizon = self.incarnations.purge_horizon_at(token, cx);
-                promises::condition_read(request, held, horizon, cx);
+                let (key, timestamp) = (&request.key, request.version.timestamp);
+                let status = self.incarnations.replica_status(key, timestamp, cx);
+                promises::condition_read(request, held, status, cx);
             }
             (StoreWaiter::Promised { request }, StoreResult::Read(held)) => {
                 let token = quorate_ring::token(request.key.as_bytes());
@@ -163,6 +164,13 @@ impl Node {
             }
             (waiter, reply) => panic!("the store answered {waiter:?} with {reply:?}"),
         }
+    }
+
+    pub(super) fn run_issuer(&mut self, now: Now) {
+        let status = |key: &Key, cx: &Context<'_>| {
+            self.incarnations.replica_status(key, Timestamp::ZERO, cx)
+        };
+        self.issuer.run(status, context!(self, now));
     }
 
     fn issuer_read(&mut self, key: Key, held: PeerResponse, now: Now) {

@@ -22,7 +22,7 @@ use super::{
 const MAX_WAITING: usize = 4_096;
 
 /// The number of bytes of large reads after which the driver yields to probes, peers and small
-/// requests. This is needed because reading from the store blocks the thread.
+/// requests. This is needed because copying a cached value blocks the thread.
 const ROUND_BYTES: usize = 4 << 20;
 
 /// The reads of large values that have not reached the store yet.
@@ -35,7 +35,7 @@ pub(super) struct LargeReads {
     round_bytes: usize,
     /// Reads that wait for memory, oldest first.
     waiting: VecDeque<Waiting>,
-    /// Reads that were passed to the node, which may queue them before it reads the store.
+    /// Reads that were passed to the node, and whose value the store has not returned yet.
     admitted: VecDeque<Admitted>,
 }
 
@@ -133,6 +133,12 @@ impl LargeReads {
         self.waiting.iter().map(|waiting| waiting.until).min()
     }
 
+    /// Notes the size of a read that has to wait for the disk, so that reads reserve memory before the first large
+    /// value arrives.
+    pub(super) fn expect_value(&mut self, bytes: usize) {
+        self.is_active |= bytes > SMALL_VALUE_BYTES;
+    }
+
     /// Releases the reservation of a request that ended before it read the store.
     pub(super) fn end(&mut self, request: u64) {
         self.release(|admitted| admitted.request == request);
@@ -214,30 +220,45 @@ impl Driver {
         if let StoreOp::Get { key, known } = &op
             && let Some(bytes) = self.large_record_bytes(state, key)
             && known.as_ref().is_none_or(|stamp| !self.data_dir.store().holds(key, stamp))
-            && !self.make_room(state, id, key, bytes)
+            && !self.has_room(state, id, key, bytes)
         {
             return Some(StoreResult::Read(PeerResponse::Refused(Refusal::Overloaded)));
         }
-        let mut reply = self.data_dir.execute(id, op)?;
-        if let StoreResult::Read(response) = &mut reply
+        let key = match &op {
+            StoreOp::Get { key, .. } if state.large_reads.is_active => Some(key.clone()),
+            _ => None,
+        };
+        let mut result = self.execute_or_queue(state, id, op)?;
+        self.count_value(state, id, key.as_ref(), &mut result);
+        Some(result)
+    }
+
+    /// Charges a large value that the store has read to the memory budget, in place of the reservation for `key`.
+    pub(super) fn count_value(
+        &self,
+        state: &mut State,
+        id: u64,
+        key: Option<&Key>,
+        result: &mut StoreResult,
+    ) {
+        if let StoreResult::Read(response) = result
             && let PeerResponse::Found(Some(record)) = response
             && large_value(record).is_some()
         {
             state.large_reads.is_active = true;
             if state.node.reader_of(id) == Some(Reader::Coordinator) {
+                state.large_reads.release(|admitted| Some(&admitted.key) == key);
                 self.value_memory.count(response);
             }
         }
-        Some(reply)
     }
 
     /// Returns whether the receiver of the store request `id` has room for a record of this size.
-    fn make_room(&self, state: &mut State, id: u64, key: &Key, bytes: usize) -> bool {
+    fn has_room(&self, state: &State, id: u64, key: &Key, bytes: usize) -> bool {
         match state.node.reader_of(id) {
             Some(Reader::Coordinator) => {
-                // Release the reservation, because the value itself is counted from now on.
-                state.large_reads.release(|admitted| admitted.key == *key);
-                self.value_memory.has(bytes)
+                let is_reserved = state.large_reads.admitted.iter().any(|it| it.key == *key);
+                is_reserved || self.value_memory.has(bytes)
             }
             Some(Reader::Peer { via }) => {
                 state.inbound.get(&via).is_some_and(|inbound| inbound.outbox.has_room(bytes))

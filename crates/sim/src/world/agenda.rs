@@ -1,6 +1,7 @@
 //! The queue of future events.
 
 use bytes::Bytes;
+use quorate_local::DiskRead;
 use quorate_node::{EvaluationJob, StoreOp, StoreResult};
 
 use super::commands::Submission;
@@ -22,6 +23,8 @@ pub(super) enum Happening {
     Turn { node: usize, life: u64, which: Which },
     Scan { node: usize, life: u64, id: u64, op: Box<StoreOp> },
     Stored { node: usize, life: u64, id: u64, result: Box<StoreResult> },
+    RunRead { node: usize, life: u64, id: u64, read: Box<DiskRead> },
+    FinishRead { node: usize, life: u64, id: u64, read: Box<DiskRead>, result: Box<StoreResult> },
     Evaluate { node: usize, life: u64, job: Box<EvaluationJob> },
     Dial { from: usize, life: u64, to: usize },
     Broken { connection: u64 },

@@ -41,7 +41,14 @@ impl World {
         self.note_store_op(node, process, id, &op);
         let is_slow =
             self.config.has_slow_sweeps && matches!(op, StoreOp::ReadBestEffortHints { .. });
-        if let Some(result) = process.data_dir.execute(id, op) {
+        let executed = match self.execute_cached(process, id, op) {
+            Ok(executed) => executed,
+            Err(read) => match self.queue_read(node, id, read) {
+                Some(rejection) => Some(rejection),
+                None => return,
+            },
+        };
+        if let Some(result) = executed {
             if is_slow {
                 let (life, result) = (self.machines[node].life, Box::new(result));
                 let at_us = self.now_us + micros(self.disk.span(4 * SCAN_TIME));

@@ -83,7 +83,8 @@ impl Replayed {
             }
         };
         let mut buf = Vec::new();
-        let (kind, payload) = read_frame(&*file, place, bytes, &mut buf)?;
+        let (kind, payload) =
+            read_frame(|buf, offset| file.read_at(buf, offset), place, bytes, &mut buf)?;
         hint_in(kind, buf, payload)
     }
 }

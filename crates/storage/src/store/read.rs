@@ -9,6 +9,7 @@ use quorate_record::{Digest, Key, Record, RecordView, Sketch, Stamp, Version, de
 
 use super::{Core, KIND_RECORD};
 use crate::index::{Entry, Position, SHARDS, shard_of};
+use crate::page_cache::ReadMode;
 use crate::read::ReadError;
 
 /// A batch of records, and the number of damaged records that were skipped.
@@ -63,12 +64,12 @@ thread_local! {
 }
 
 impl Core {
-    pub(super) fn get(&self, key: &Key) -> Result<Option<Record>, ReadError> {
+    pub(super) fn get(&self, key: &Key, mode: ReadMode) -> Result<Option<Record>, ReadError> {
         let position = self.position(key.as_bytes());
         if let Some(record) = self.recall(position, key) {
             return Ok(Some(record));
         }
-        let read = self.read_at(position, Some(key))?;
+        let read = self.read_at(position, Some(key), mode)?;
         Ok(read.map(|(_, record)| record))
     }
 
@@ -86,6 +87,11 @@ impl Core {
     pub(super) fn version(&self, key: &Key) -> Option<Version> {
         let entry = self.shards.get(self.position(key.as_bytes()))?;
         Some(entry.version(&self.shards.writers))
+    }
+
+    pub(super) fn stamp(&self, key: &Key) -> Option<Stamp> {
+        let entry = self.shards.get(self.position(key.as_bytes()))?;
+        Some(entry.stamp(&self.shards.writers))
     }
 
     pub(super) fn record_bytes(&self, key: &Key) -> Option<u64> {
@@ -146,7 +152,7 @@ impl Core {
                     bytes += entry.bytes();
                     after = Some(entry.position());
                     let before = scanned.records.len();
-                    self.read_into(&mut scanned, entry.position())?;
+                    self.read_into(&mut scanned, entry.position(), ReadMode::Blocking)?;
                     scanned.records[before..].iter_mut().for_each(&kept);
                 }
             }
@@ -158,10 +164,14 @@ impl Core {
         &self,
         tokens: &[u64],
         max_bytes: usize,
+        mode: ReadMode,
     ) -> Result<Scanned, ReadError> {
+        let mut tokens = tokens.to_vec();
+        tokens.sort_unstable();
+        tokens.dedup();
         let mut scanned = Scanned::default();
         let mut bytes = 0_usize;
-        for &token in tokens {
+        for token in tokens {
             let mut positions = Vec::new();
             {
                 let part = self.shards.part(shard_of(token));
@@ -170,7 +180,7 @@ impl Core {
             }
             let mut group = Scanned::default();
             for position in positions {
-                self.read_into(&mut group, position)?;
+                self.read_into(&mut group, position, mode)?;
             }
             let len = |(key, record): &(Key, Record)| {
                 key.as_bytes().len() + record.value.as_ref().map_or(0, Bytes::len)
@@ -280,7 +290,7 @@ impl Core {
                         continue;
                     });
                     // Read the record, because the index cannot tell whether it is intact on disk.
-                    match self.read_at(entry.position(), None) {
+                    match self.read_at(entry.position(), None, ReadMode::Blocking) {
                         Ok(_) => scrubbed.records += 1,
                         Err(ReadError::Damaged) => scrubbed.damaged += 1,
                         Err(error) => return Err(error),
@@ -311,8 +321,13 @@ impl Core {
         tokens
     }
 
-    fn read_into(&self, scanned: &mut Scanned, position: Position) -> Result<(), ReadError> {
-        match self.read_at(position, None) {
+    fn read_into(
+        &self,
+        scanned: &mut Scanned,
+        position: Position,
+        mode: ReadMode,
+    ) -> Result<(), ReadError> {
+        match self.read_at(position, None, mode) {
             Ok(record) => scanned.records.extend(record),
             Err(ReadError::Damaged) => scanned.damaged += 1,
             Err(error) => return Err(error),
@@ -325,8 +340,9 @@ impl Core {
         &self,
         position: Position,
         key: Option<&Key>,
+        mode: ReadMode,
     ) -> Result<Option<(Key, Record)>, ReadError> {
-        self.read_by(position, |entry| self.read_entry(entry, key))
+        self.read_by(position, |entry| self.read_entry(entry, key, mode))
     }
 
     /// Looks up the entry at a position and calls `read` on it. Retries if the record has moved, and marks it as
@@ -359,16 +375,21 @@ impl Core {
     }
 
     /// Reads the frame at an entry's address, and checks that it holds that entry's record.
-    fn read_entry(&self, entry: &Entry, key: Option<&Key>) -> Result<(Key, Record), ReadError> {
+    fn read_entry(
+        &self,
+        entry: &Entry,
+        key: Option<&Key>,
+        mode: ReadMode,
+    ) -> Result<(Key, Record), ReadError> {
         let (place, bytes) = (entry.place(), len(entry.bytes()));
         if entry.bytes() > MOST_SHARED_BYTES {
             let mut buf = Vec::new();
-            let (kind, payload) = self.log.read(place, bytes, &mut buf)?;
+            let (kind, payload) = self.log.read_with(mode, place, bytes, &mut buf)?;
             let frame = Bytes::from(buf).slice(payload);
             return self.record_of(entry, key, kind, &frame, |part| frame.slice_ref(part));
         }
         BUFFER.with_borrow_mut(|buf| {
-            let (kind, payload) = self.log.read(place, bytes, buf)?;
+            let (kind, payload) = self.log.read_with(mode, place, bytes, buf)?;
             let frame = &buf[payload];
             let record = self.record_of(entry, key, kind, frame, Bytes::copy_from_slice)?;
             // Cache only point reads: a scan does not read the same record again soon.

@@ -159,3 +159,39 @@ fn a_segment_goes_on_a_full_disk_though_there_is_no_room_for_a_first_snapshot() 
     }
     assert!(store.stats().snapshot.is_none());
 }
+
+#[test]
+fn a_segment_that_is_being_read_is_not_recycled() {
+    let (_fs, store) = store();
+    put(&store, 0, 1);
+    let entry = store.core.shards.get(store.core.position(key(0).as_bytes())).unwrap();
+    let (place, bytes) = (entry.place(), read::len(entry.bytes()));
+    // A reader has looked up the file, and then waits for the device while many segments are written and released.
+    let file = store.core.log.segments.file(place.segment).unwrap().unwrap();
+    for timestamp in 100..300 {
+        put(&store, 1, timestamp);
+        compact(&store);
+    }
+    assert!(!store.core.log.segments.has(place.segment));
+    let read_at = |buf: &mut [u8], offset| file.read_at(buf, offset);
+    crate::read::read_frame(read_at, place, bytes, &mut Vec::new()).unwrap();
+    assert_eq!(get(&store, 0), Some(record(1)));
+}
+
+#[test]
+fn a_cached_read_gives_up_instead_of_opening_a_segment() {
+    let mut options = options();
+    options.log.max_open_files = 1;
+    let (store, _) =
+        Store::open(Arc::new(FaultFs::new()), DIR.as_ref(), &options, Box::new(|| {})).unwrap();
+    (0..60).for_each(|number| put(&store, number, number + 1));
+    let tokens = [store.token(&key(0))];
+    for _ in 0..3 {
+        assert!(
+            store.get_cached(&key(0)).is_none() && store.records_at_cached(&tokens, 1).is_none()
+        );
+    }
+    assert_eq!(store.get_cached(&key(60)).unwrap().unwrap(), None);
+    assert_eq!(get(&store, 0), Some(record(1)), "a miss is not damage");
+    assert_eq!(store.get_cached(&key(0)).unwrap().unwrap(), Some(record(1)));
+}

@@ -1,0 +1,145 @@
+//! Runs the reads that miss the page cache on a bounded number of threads (decision 51).
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+};
+
+use quorate_local::DiskRead;
+use quorate_node::{IdMap, Input, Now, StoreOp, StoreResult};
+use quorate_record::{Key, Stamp};
+use tokio::task::JoinSet;
+
+use super::{Driver, State, blocking::joined};
+
+/// The number of reads that run at a time, which is the queue depth that the device sees.
+const MAX_RUNNING: usize = 32;
+
+/// No further read starts while the results of the running ones add up to this size.
+const MAX_RUNNING_BYTES: usize = 16 << 20;
+
+/// The number of store operations that may wait for the disk. Further ones are rejected.
+const MAX_PENDING: usize = 2_048;
+
+/// The reads that wait for the disk. Each is identified by the id of the first store operation that needed it.
+#[derive(Default)]
+pub(super) struct DiskReads {
+    /// The reads that have not started, oldest first.
+    waiting: VecDeque<(u64, DiskRead)>,
+    /// The store operations that get the result of each waiting or running read.
+    receivers: IdMap<Vec<u64>>,
+    /// The reads of single records. A hot key is read once, and so is the key of a request that leaves the fast path
+    /// while it waits.
+    by_record: BTreeMap<(Key, Stamp), u64>,
+    /// The number of ids in `receivers`.
+    pending: usize,
+    running: usize,
+    running_bytes: usize,
+}
+
+impl DiskReads {
+    /// Queues a read for the store operation `id`. Returns the operation's result if there is no room.
+    fn queue(&mut self, id: u64, read: DiskRead) -> Option<StoreResult> {
+        if self.pending >= MAX_PENDING {
+            return Some(read.overloaded());
+        }
+        self.pending += 1;
+        let first = read.record().map_or(id, |record| *self.by_record.entry(record).or_insert(id));
+        self.receivers.entry(first).or_default().push(id);
+        if first == id {
+            self.waiting.push_back((id, read));
+        }
+        None
+    }
+
+    /// Returns the oldest waiting read, if it may start.
+    fn start_next(&mut self) -> Option<(u64, DiskRead)> {
+        if self.running >= MAX_RUNNING || self.running_bytes >= MAX_RUNNING_BYTES {
+            return None;
+        }
+        let (id, read) = self.waiting.pop_front()?;
+        self.running += 1;
+        self.running_bytes += read.bytes();
+        Some((id, read))
+    }
+
+    /// Removes a read that has run, and returns the store operations that get its result.
+    fn end(&mut self, id: u64, read: &DiskRead) -> Vec<u64> {
+        self.running -= 1;
+        self.running_bytes -= read.bytes();
+        if let Some(record) = read.record() {
+            self.by_record.remove(&record);
+        }
+        let receivers = self.receivers.remove(&id).unwrap_or_default();
+        self.pending -= receivers.len();
+        receivers
+    }
+}
+
+impl Driver {
+    /// Executes an operation on the event loop, or queues it if it has to read from the disk.
+    pub(super) fn execute_or_queue(
+        &self,
+        state: &mut State,
+        id: u64,
+        op: StoreOp,
+    ) -> Option<StoreResult> {
+        self.data_dir.try_execute(id, op).unwrap_or_else(|read| self.queue_read(state, id, read))
+    }
+
+    #[cold]
+    fn queue_read(&self, state: &mut State, id: u64, read: DiskRead) -> Option<StoreResult> {
+        if read.record().is_some() {
+            state.large_reads.expect_value(read.bytes());
+        }
+        self.read_missed.notify_one();
+        state.disk_reads.queue(id, read)
+    }
+
+    /// Starts the queued reads, and passes their results to the node.
+    pub(super) async fn run_disk_reads(self: Arc<Self>) {
+        let mut running = JoinSet::new();
+        loop {
+            tokio::select! {
+                () = self.read_missed.notified() => {}
+                Some(ended) = running.join_next() => {
+                    let (id, read, result) = joined(ended).await;
+                    self.update(|state, now| self.read_ended(state, id, &read, &result, now));
+                }
+            }
+            while let Some((id, read)) = self.next_disk_read() {
+                let driver = Arc::clone(&self);
+                running.spawn_blocking(move || {
+                    let result = read.run(&driver.data_dir);
+                    (id, read, result)
+                });
+            }
+        }
+    }
+
+    fn next_disk_read(&self) -> Option<(u64, DiskRead)> {
+        self.lock().disk_reads.start_next()
+    }
+
+    fn read_ended(
+        &self,
+        state: &mut State,
+        id: u64,
+        read: &DiskRead,
+        result: &StoreResult,
+        now: Now,
+    ) {
+        let key = read.record().map(|(key, _)| key);
+        for id in state.disk_reads.end(id, read) {
+            let finished = read.clone().finish(&self.data_dir, result.clone());
+            let result = finished.map_or_else(|again| self.queue_read(state, id, again), Some);
+            if let Some(mut result) = result {
+                self.count_value(state, id, key.as_ref(), &mut result);
+                self.handle(state, Input::Stored { id, result }, now);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
