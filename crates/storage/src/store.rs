@@ -523,8 +523,8 @@ impl Store {
     /// more. Deleted keys are included until their tombstones are purged. A key that exists for the whole listing is
     /// always found, regardless of concurrent writes.
     ///
-    /// The first call reads the start of every record, unless [`expect_lists`](Self::expect_lists) has already done
-    /// so.
+    /// The first call reads the whole log, or the start of every record if records are large, unless
+    /// [`expect_lists`](Self::expect_lists) has already done so.
     ///
     /// # Errors
     /// [`ReadError`]. A damaged record is an error too, because its key could be part of the result.
@@ -539,7 +539,7 @@ impl Store {
 
     /// Starts building the key listing index in the background, so that the first
     /// [`list_keys`](Self::list_keys) call is as fast as later ones. Does nothing if the store has
-    /// more than 1 GiB of records, because building the index would then cause random disk reads.
+    /// more than 1 GiB of records, because reading them would evict other data from the page cache.
     pub fn expect_lists(&self) {
         self.core.expect_lists();
     }

@@ -111,17 +111,48 @@ impl Store {
         limit: usize,
         max_bytes: u64,
     ) -> Result<Option<StoredChanges>, ReadError> {
-        let core = &*self.core;
-        let applied = self.last_seq();
-        if after.seq > applied || !core.has_mark(after)? {
+        let mut records = Vec::new();
+        // With a limit of 0, no frame is read.
+        let max_bytes = if limit == 0 { 0 } else { max_bytes };
+        let found = self.core.follow_log(after, max_bytes, |payload| {
+            records.extend(self.core.change(payload, prefix));
+            records.len() < limit
+        })?;
+        Ok(found.map(|found| {
+            if found.next == after {
+                records.clear(); // the read is to be repeated
+            }
+            StoredChanges { records, ..found }
+        }))
+    }
+}
+
+/// A segment and its sequence numbers.
+struct Span {
+    number: u64,
+    first_seq: u64,
+    /// `u64::MAX` for the segment that is being written.
+    last_seq: u64,
+}
+
+impl Core {
+    /// Reads like [`Store::changes`], but passes each encoded record to `each`, which returns whether to continue.
+    pub(super) fn follow_log(
+        &self,
+        after: LogMark,
+        max_bytes: u64,
+        mut each: impl FnMut(&[u8]) -> bool,
+    ) -> Result<Option<StoredChanges>, ReadError> {
+        let applied = self.shards.account().applied_seq;
+        if after.seq > applied || !self.has_mark(after)? {
             return Ok(None);
         }
         let mut found = StoredChanges { next: after, is_end: true, ..StoredChanges::default() };
         if after.seq == applied {
             return Ok(Some(found));
         }
-        let segment = core.segment_from(after.seq + 1);
-        let window = core.window(segment.number)?;
+        let segment = self.segment_from(after.seq + 1);
+        let window = self.window(segment.number)?;
         let Some(mut window) = window.filter(|_| segment.first_seq <= after.seq + 1) else {
             // The copies of the skipped records may be newer than `applied`, so this is never the end.
             let next = LogMark::after(after.seq.max(segment.first_seq - 1).min(applied));
@@ -135,8 +166,8 @@ impl Store {
         };
         // A reader that keeps up needs only a few frames.
         window.limit_reads((last_seq - seq + 1).saturating_mul(1024));
-        let mut read_bytes = 0;
-        while seq <= last_seq && found.records.len() < limit && read_bytes < max_bytes {
+        let (mut read_bytes, mut wants_more) = (0, true);
+        while seq <= last_seq && wants_more && read_bytes < max_bytes {
             let header = window.header(offset).filter(|header| header.seq == seq);
             let Some(header) = header else {
                 (found.next, found.is_damaged) = (LogMark::after(last_seq), true);
@@ -145,7 +176,7 @@ impl Store {
             if seq > after.seq {
                 if header.kind == KIND_RECORD {
                     match window.payload(offset, &header) {
-                        Some(payload) => found.records.extend(core.change(payload, prefix)),
+                        Some(payload) => wants_more = each(payload),
                         None => found.is_damaged = true,
                     }
                 }
@@ -155,23 +186,13 @@ impl Store {
             (seq, offset) = (seq + 1, offset + u64::from(header.frame_bytes()));
         }
         // The file may have been recycled for another segment during the read.
-        if found.is_damaged && !core.log.segments.has(segment.number) {
+        if found.is_damaged && !self.log.segments.has(segment.number) {
             return Ok(Some(StoredChanges { next: after, ..StoredChanges::default() }));
         }
         found.is_end = found.next.seq == applied;
         Ok(Some(found))
     }
-}
 
-/// A segment and its sequence numbers.
-struct Span {
-    number: u64,
-    first_seq: u64,
-    /// `u64::MAX` for the segment that is being written.
-    last_seq: u64,
-}
-
-impl Core {
     /// The segment that contains the frame `seq`, or else the next one.
     fn segment_from(&self, seq: u64) -> Span {
         self.log.segments.with(|slots| {

@@ -6,9 +6,9 @@ use std::sync::{MutexGuard, PoisonError};
 use quorate_record::{Key, MAX_HEAD_BYTES, Version, decode_record_head};
 
 use super::name_table::NameTable;
-use super::names::{NameFile, Names, merge};
+use super::names::{NameFile, Names, Scan, merge};
 use super::read::len;
-use super::{Core, KIND_RECORD};
+use super::{Core, KIND_RECORD, LogMark};
 use crate::capacity::StoreCapacity;
 use crate::frame::frame_bytes;
 use crate::index::{Entry, Position, SHARDS};
@@ -40,6 +40,16 @@ pub struct StoredKey {
 /// This much data is likely to stay in the page cache.
 const MAX_SCANNED_AHEAD_BYTES: u64 = 1 << 30;
 
+/// The log is read in order if it has at most this many bytes per key. With more, reading only the start of each record
+/// is faster, even with random reads.
+const MAX_LOG_BYTES_PER_KEY: u64 = 8 << 10;
+
+/// With fewer keys, reading them one by one takes about a millisecond.
+const MIN_KEYS_FOR_LOG_SCAN: u64 = 1_000;
+
+/// The amount of log that one step of the scan reads.
+const LOG_STEP_BYTES: u64 = if cfg!(test) { 1 << 10 } else { 1 << 20 };
+
 impl Core {
     pub(super) fn list_keys(
         &self,
@@ -68,7 +78,7 @@ impl Core {
     }
 
     /// Runs one step of background work on the key listing index, if listings are expected: adds
-    /// new keys, and scans the next shard for existing ones. Returns whether shards remain. A store
+    /// new keys, and scans for some existing ones. Returns whether the scan continues. A store
     /// without threads does all of this in the next list call.
     pub(super) fn tend_names(&self, is_quiet: bool) -> bool {
         let (due, added, is_scanning) = {
@@ -81,11 +91,11 @@ impl Core {
             if is_quiet {
                 names.sort();
             }
-            (self.to_merge(names), names.added, names.next_shard < SHARDS)
+            (self.to_merge(names), names.added, names.is_scanning())
         };
         if let Some(old) = due {
             // Merge without the lock, so that list calls can continue.
-            let new = self.merge(&old, added);
+            let new = self.merge(&old, (!is_scanning).then_some(added));
             let mut kept = self.kept_names();
             match new {
                 Ok(new) => kept.iter_mut().for_each(|names| names.replace(&old, new.clone())),
@@ -102,7 +112,9 @@ impl Core {
     /// Returns an empty key listing index, and starts recording new keys.
     fn new_names(&self) -> Names {
         let _ = self.take_added();
-        Names::default()
+        let (keys, log_bytes) = (self.shards.counts().entries, self.log.stats().bytes);
+        let reads_log = keys >= MIN_KEYS_FOR_LOG_SCAN && log_bytes / keys <= MAX_LOG_BYTES_PER_KEY;
+        Names::new(if reads_log { Scan::Log(LogMark::default()) } else { Scan::Index(0) })
     }
 
     /// The keys that are new since the last call; `None` if there were too many.
@@ -120,20 +132,20 @@ impl Core {
 
     /// Brings `names` up to date with the whole index.
     fn complete(&self, names: &mut Names) -> Result<(), ReadError> {
-        let must_merge =
-            names.next_shard < SHARDS || !matches!(self.options.log.drive, Drive::Threads);
+        let must_merge = names.is_scanning() || !matches!(self.options.log.drive, Drive::Threads);
         loop {
             self.advance(names)?;
             while let Some(old) = must_merge.then(|| self.to_merge(names)).flatten() {
-                names.replace(&old, self.merge(&old, names.added)?);
+                let added = (!names.is_scanning()).then_some(names.added);
+                names.replace(&old, self.merge(&old, added)?);
             }
-            if names.next_shard == SHARDS {
+            if !names.is_scanning() {
                 return Ok(());
             }
         }
     }
 
-    /// Adds the names of new keys, and those of the next unscanned shard, if any.
+    /// Adds the names of new keys, and runs one step of the scan for existing ones.
     fn advance(&self, names: &mut Names) -> Result<(), ReadError> {
         let (mut batch, mut last) = (Vec::new(), None);
         loop {
@@ -145,12 +157,14 @@ impl Core {
                 .into());
             };
             added.iter().try_for_each(|name| self.add_name(names, name))?;
-            if names.next_shard == SHARDS {
-                return Ok(());
-            }
-            self.shards.copy_entries(names.next_shard, last, BATCH_ENTRIES, &mut batch);
+            let shard = match names.scan {
+                Scan::Log(after) => return self.scan_log(names, after),
+                Scan::Index(shard) => shard,
+                Scan::Done => return Ok(()),
+            };
+            self.shards.copy_entries(shard, last, BATCH_ENTRIES, &mut batch);
             let Some(entry) = batch.last() else {
-                names.next_shard += 1;
+                names.scan = if shard + 1 < SHARDS { Scan::Index(shard + 1) } else { Scan::Done };
                 return Ok(());
             };
             last = Some(entry.position());
@@ -162,6 +176,27 @@ impl Core {
         }
     }
 
+    /// Adds the keys of the next part of the log, including those of obsolete records. Compaction moves records only to
+    /// the end of the log, so the scan misses none.
+    fn scan_log(&self, names: &mut Names, after: LogMark) -> Result<(), ReadError> {
+        let (mut is_intact, mut added) = (true, Ok(()));
+        let found = self.follow_log(after, LOG_STEP_BYTES, |payload| {
+            match decode_record_head(payload) {
+                Ok(head) => added = self.add_name(names, head.key),
+                Err(_) => is_intact = false,
+            }
+            added.is_ok()
+        })?;
+        added?;
+        // Only the index shows whether damage concerns a live record.
+        names.scan = match found.filter(|found| is_intact && !found.is_damaged) {
+            Some(found) if !found.is_end => Scan::Log(found.next),
+            Some(_) if self.shards.counts().damaged == 0 => Scan::Done,
+            _ => Scan::Index(0),
+        };
+        Ok(())
+    }
+
     fn add_name(&self, names: &mut Names, name: &[u8]) -> io::Result<()> {
         names.add(name);
         let is_full =
@@ -171,9 +206,9 @@ impl Core {
 
     /// Merges files of the key listing index into one, dropping keys that are no longer in the
     /// index. Those lookups dominate the cost, so they are skipped while the index has as many keys
-    /// as were ever `added`.
-    fn merge(&self, files: &[NameFile], added: u64) -> io::Result<NameFile> {
-        let has_all = self.shards.counts().entries >= added;
+    /// as were ever `added`, and during the scan, when `added` is `None`.
+    fn merge(&self, files: &[NameFile], added: Option<u64>) -> io::Result<NameFile> {
+        let has_all = added.is_none_or(|added| self.shards.counts().entries >= added);
         let is_there = |name: &[u8]| has_all || self.shards.get(self.position(name)).is_some();
         merge(&self.names_folder, files, is_there)
     }
@@ -203,7 +238,7 @@ impl Core {
         if gone > 0 && self.shards.capacities.is_full(StoreCapacity::ListRemovedKeys, gone) {
             names.save(&self.names_folder)?;
             let old = names.files();
-            let new = self.merge(&old, names.added)?;
+            let new = self.merge(&old, Some(names.added))?;
             names.replace(&old, new);
         }
         Ok((found, has_more))

@@ -25,11 +25,29 @@ impl NameTable {
 
     pub(super) fn sort(&mut self) {
         if self.sorted < self.spans.len() {
-            // The stable sort takes advantage of the already sorted prefix.
+            if self.sorted == 0 {
+                self.presort();
+            }
+            // The stable sort takes advantage of the parts that are already sorted.
             self.spans.sort_by_key(|span| name(&self.bytes, span));
             self.spans.dedup_by_key(|span| name(&self.bytes, span));
             self.sorted = self.spans.len();
         }
+    }
+
+    /// Sorts the names by the first eight bytes after their common prefix. Comparing integers is several times faster than
+    /// comparing names, and usually leaves little to do.
+    fn presort(&mut self) {
+        let common = self.iter().reduce(|common, name| match name.starts_with(common) {
+            true => common,
+            false => &common[..common.iter().zip(name).take_while(|(a, b)| a == b).count()],
+        });
+        let skipped = common.map_or(0, <[u8]>::len);
+        self.spans.sort_by_cached_key(|span| {
+            let rest = name(&self.bytes, span)[skipped..].iter().take(8);
+            rest.zip((0..8).rev())
+                .fold(0, |sum, (byte, place)| sum | u64::from(*byte) << (8 * place))
+        });
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &[u8]> {

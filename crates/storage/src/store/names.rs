@@ -8,6 +8,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use super::LogMark;
 use super::name_table::NameTable;
 use crate::fs::{File, Fs};
 
@@ -44,12 +45,23 @@ impl Folder {
 /// The names of all keys in the index, and possibly of some keys that have since been removed.
 #[derive(Default)]
 pub(super) struct Names {
-    /// The first index shard that has not been scanned for names yet.
-    pub(super) next_shard: usize,
+    /// Where the search for the names of existing keys continues.
+    pub(super) scan: Scan,
     /// The total number of names ever added.
     pub(super) added: u64,
     recent: NameTable,
     files: Vec<NameFile>,
+}
+
+/// The progress of the search for the keys that existed before the names were first needed.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Scan {
+    /// The log is read in order, and has been read up to this mark.
+    Log(LogMark),
+    /// The records are read in the order of the index, starting at this shard.
+    Index(usize),
+    #[default]
+    Done,
 }
 
 /// A sorted file of names. Its tier counts the merges that produced it, so higher tiers are larger.
@@ -61,6 +73,14 @@ pub(super) struct NameFile {
 }
 
 impl Names {
+    pub(super) fn new(scan: Scan) -> Self {
+        Self { scan, ..Self::default() }
+    }
+
+    pub(super) fn is_scanning(&self) -> bool {
+        self.scan != Scan::Done
+    }
+
     pub(super) fn add(&mut self, name: &[u8]) {
         self.recent.push(name);
         self.added += 1;
@@ -131,6 +151,7 @@ pub(super) fn merge(
 
 /// A merging iterator that yields the names of several sources in order, without duplicates.
 pub(super) struct Sorted<'a> {
+    /// The readers that have names left, in descending order of their current name.
     readers: Vec<Reader>,
     recent: std::iter::Peekable<Box<dyn Iterator<Item = &'a [u8]> + 'a>>,
     name: Vec<u8>,
@@ -143,21 +164,25 @@ impl<'a> Sorted<'a> {
         from: &[u8],
     ) -> io::Result<Self> {
         let readers = files.iter().map(|file| Reader::start(file, from));
-        let readers = readers.collect::<io::Result<_>>()?;
+        let mut readers = readers.collect::<io::Result<Vec<_>>>()?;
+        readers.retain(|reader| reader.name().is_some());
+        readers.sort_by(|one, other| other.name().cmp(&one.name()));
         Ok(Self { readers, recent: recent.peekable(), name: Vec::new() })
     }
 
     pub(super) fn next(&mut self) -> io::Result<Option<&[u8]>> {
-        let next = self.readers.iter().filter_map(Reader::name).min();
+        let next = self.readers.last().and_then(Reader::name);
         let Some(next) = next.into_iter().chain(self.recent.peek().copied()).min() else {
             return Ok(None);
         };
         self.name.clear();
         self.name.extend_from_slice(next);
         self.recent.next_if(|name| **name == *self.name);
-        for reader in &mut self.readers {
-            if reader.name() == Some(&self.name) {
-                reader.advance()?;
+        while let Some(mut reader) = self.readers.pop_if(|it| it.name() == Some(&self.name)) {
+            reader.advance()?;
+            if let name @ Some(_) = reader.name() {
+                let at = self.readers.partition_point(|other| other.name() > name);
+                self.readers.insert(at, reader);
             }
         }
         Ok(Some(&self.name))

@@ -133,3 +133,37 @@ fn names_are_collected_ahead_while_keys_are_added_and_the_first_list_reads_only_
     assert_eq!(listed(&store, "key1", None, 1_000).0.len(), 111);
     assert_eq!(listed(&store, "key2", None, 1_000).0.len(), 111);
 }
+
+/// A store with enough keys that its first list reads the log in order.
+fn large_store() -> (FaultFs, Store) {
+    let (fs, store) = store();
+    store.capacities().set(StoreCapacity::ListMemoryBytes, 2_000);
+    (0..1_200).for_each(|number| put(&store, number, 7 * number + 1));
+    (fs, store)
+}
+
+#[test]
+fn a_scan_of_the_log_finds_keys_that_compaction_moves_and_omits_purged_ones() {
+    let (_, store) = large_store();
+    store.apply(0, key(1_199), Record::tombstone(version(10_000))).unwrap();
+    store.keep_notes(0, Timestamp::from_bits(10_001), b"").unwrap();
+    turn(&store);
+    assert_eq!(store.drop_tombstones(None, 100), (1, None));
+    store.expect_lists();
+    assert!((0..20).all(|_| store.core.tend_names(false)));
+    assert!(matches!(store.core.names.lock().unwrap().as_ref().unwrap().scan, names::Scan::Log(_)));
+    (0..1_199).filter(|it| it % 4 > 0).for_each(|number| put(&store, number, 7 * number + 20_000));
+    compact(&store);
+    assert!(store.stats().compacted_segments > 20);
+    let expected: BTreeSet<_> = (0..1_199).map(|number| format!("key{number}")).collect();
+    assert!(listed(&store, "", None, 2_000).0.iter().eq(&expected));
+}
+
+#[test]
+fn a_scan_of_the_log_fails_only_if_a_live_record_is_damaged() {
+    let (fs, store) = large_store();
+    damage(&fs, &store, 3);
+    assert!(store.list_keys(b"other", None, 10).is_err());
+    put(&store, 3, 20_000);
+    assert_eq!(listed(&store, "", None, 2_000).0.len(), 1_200);
+}
