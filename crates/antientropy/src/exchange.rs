@@ -16,6 +16,9 @@ pub const MAX_SPANS: usize = 64;
 /// The number of parts into which a span with differences is divided.
 const FANOUT: usize = 16;
 
+/// A smaller difference between two record counts is not worth a special case.
+const MIN_MISSING_RECORDS: u64 = 256;
+
 /// Limits on the work of one [`Exchange`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
@@ -311,8 +314,10 @@ impl<S: Clone + Ord> Exchange<S> {
                 self.sum.compared = self.sum.compared.saturating_add(local.count);
             } else if local.count.max(remote.count) <= self.limits.leaf_records {
                 finer.push(Work::List(span));
+            } else if is_mostly_missing(local, remote) {
+                finer.extend(self.divide_for_transfer(span, local.count.max(remote.count)));
             } else {
-                finer.extend(self.divide(span));
+                finer.extend(self.divide(span, FANOUT));
             }
         }
         self.whole = false;
@@ -331,7 +336,7 @@ impl<S: Clone + Ord> Exchange<S> {
         }
         let complete = local.complete && remote.complete;
         if !complete && span.first != span.last {
-            let finer = self.divide(span);
+            let finer = self.divide(span, FANOUT);
             self.put_first(finer);
             return self.ask();
         }
@@ -399,8 +404,7 @@ impl<S: Clone + Ord> Exchange<S> {
         if let Work::List(span) = next {
             self.work.pop_front();
             self.awaited = Awaited::Listing(span);
-            let limit = self.limits.leaf_records.saturating_mul(2).max(16);
-            let limit = usize::try_from(limit).unwrap_or(usize::MAX);
+            let limit = usize::try_from(self.max_listed()).unwrap_or(usize::MAX);
             self.actions.push_back(ExchangeAction::List { span: span.to_range(), limit });
             return;
         }
@@ -416,10 +420,28 @@ impl<S: Clone + Ord> Exchange<S> {
     }
 
     /// The parts of a span to compare; a single token is listed.
-    fn divide(&self, span: Span) -> Vec<Work> {
-        let Some(parts) = self.ranges.split(span, FANOUT) else { return vec![Work::List(span)] };
+    fn divide(&self, span: Span, parts: usize) -> Vec<Work> {
+        let Some(parts) = self.ranges.split(span, parts) else { return vec![Work::List(span)] };
         let parts = if self.whole { rotate(parts, self.start_at) } else { parts };
         parts.into_iter().map(Work::Compare).collect()
+    }
+
+    /// Divides a span with this many records, most of which must be transferred. Each list costs several round trips and
+    /// a sync, so the lists should be nearly full.
+    fn divide_for_transfer(&self, span: Span, records: u64) -> Vec<Work> {
+        let max_listed = self.max_listed();
+        if records <= max_listed - max_listed / 16 {
+            return vec![Work::List(span)];
+        }
+        let lists = records.div_ceil(max_listed - max_listed / 4);
+        // Leave a full division for the last level.
+        let parts = if lists > FANOUT as u64 { lists.div_ceil(FANOUT as u64) } else { lists };
+        self.divide(span, usize::try_from(parts).map_or(FANOUT, |parts| parts.clamp(2, FANOUT)))
+    }
+
+    /// The limit of a list. It exceeds the size of a leaf, because records may be added after they were counted.
+    fn max_listed(&self) -> u64 {
+        self.limits.leaf_records.saturating_mul(2).max(16)
     }
 
     fn put_first(&mut self, finer: Vec<Work>) {
@@ -467,6 +489,12 @@ fn rotate(spans: Vec<Span>, start_at: u64) -> Vec<Span> {
     }
     after.append(&mut before);
     after
+}
+
+/// Whether one side lacks at least half of the other's records, as during a rebuild.
+fn is_mostly_missing(local: &Digest, remote: &Digest) -> bool {
+    let missing = local.count.abs_diff(remote.count);
+    missing >= MIN_MISSING_RECORDS.max(local.count.min(remote.count))
 }
 
 #[cfg(test)]

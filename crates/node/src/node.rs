@@ -289,7 +289,8 @@ impl Node {
         {
             self.repair.add([quorate_ring::token(key.as_bytes())], context!(self, now));
         }
-        let concerns_one_request = self.stored(id, result, now);
+        let is_within_batch = self.replica.expects_many_more(id, &self.environment.routing);
+        let concerns_one_request = self.stored(id, result, now) || is_within_batch;
         if !self.log_reads.is_empty()
             && let Some(key) = &changed
         {

@@ -7,7 +7,7 @@ use crate::{
     MAX_ITEMS, PeerResponse, PutOutcome, Refusal, StoreOp,
     context::Context,
     ids::IdMap,
-    routing::{Origin, StoreWaiter},
+    routing::{Origin, Routing, StoreWaiter},
 };
 
 #[derive(Debug, Default)]
@@ -182,7 +182,11 @@ impl Replica {
             return cx.respond(origin, PeerResponse::Refused(Refusal::Malformed));
         }
         // One record is a read repair. More come from hints and exchanges, which can wait.
-        let must_wait = cx.load.is_overloaded || !self.has_room(records.len(), cx);
+        // A rebuild has one batch per peer in flight. Without clients, one is fetched while another is synced.
+        let is_idle_rebuild =
+            matches!(origin, Origin::Own { .. }) && !cx.is_voting && cx.load.pause.is_zero();
+        let has_room = is_idle_rebuild || self.has_room(records.len(), cx);
+        let must_wait = cx.load.is_overloaded || !has_room;
         if records.len() > 1 && must_wait {
             return cx.respond(origin, PeerResponse::Refused(Refusal::Overloaded));
         }
@@ -240,6 +244,17 @@ impl Replica {
     fn has_room(&self, more: usize, cx: &Context<'_>) -> bool {
         let waiting: usize = self.merges.values().map(|merge| merge.waiting).sum();
         waiting == 0 || waiting + more <= cx.load.limit / 10
+    }
+
+    /// Whether the store operation `id` belongs to a merge that waits for many more results, so that the other parts of
+    /// the node can run after a later one.
+    pub(crate) fn expects_many_more(&self, id: u64, routing: &Routing) -> bool {
+        const MANY: usize = 16;
+        if self.merges.is_empty() {
+            return false;
+        }
+        let Some(StoreWaiter::Merge { batch, .. }) = routing.store_waiter(id) else { return false };
+        self.merges.get(batch).is_some_and(|merge| merge.waiting > MANY)
     }
 
     /// Handles the store's result for one record of a merge.

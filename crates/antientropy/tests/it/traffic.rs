@@ -58,3 +58,14 @@ fn after_an_unreadable_record_the_next_exchange_continues_behind_it() {
     assert_eq!(next.pulled, 200);
     assert!(local.0.keys().all(|&(token, _)| token >= aborted.resume_at));
 }
+
+#[test]
+fn an_empty_replica_is_rebuilt_with_few_digests_and_lists_each_record_once() {
+    let (mut local, mut remote) = (Replica::default(), full(10_000));
+    let limits = Limits { leaf_records: 512, max_records: usize::MAX };
+    let (summary, traffic) =
+        run((&mut local, &mut remote), &Ranges::new([0..=u64::MAX]), limits, 0, None);
+    assert_eq!((summary.pulled, traffic.listed), (10_000, 10_000));
+    // Each digest but the first is that of a list.
+    assert_eq!(traffic.digests, 1 + 14);
+}
