@@ -306,7 +306,8 @@ impl Node {
         {
             self.repair.add([quorate_ring::token(key.as_bytes())], context!(self, now));
         }
-        let concerns_one_request = self.stored(id, result, now);
+        let is_within_batch = self.replica.expects_many_more(id, &self.environment.routing);
+        let concerns_one_request = self.stored(id, result, now) || is_within_batch;
         if !self.log_reads.is_empty()
             && let Some(key) = &changed
         {
@@ -330,7 +331,7 @@ impl Node {
             while let Some((request, body)) = self.admission.next(context!(self, now)) {
                 self.coordinate(now, |it, cx| it.start(request, body, cx));
             }
-            self.issuer.run(context!(self, now));
+            self.run_issuer(now);
             self.run_membership(now);
             self.run_instances(now);
             self.handoff.run(context!(self, now));
