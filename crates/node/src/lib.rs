@@ -15,6 +15,7 @@ mod fast;
 mod handoff;
 mod ids;
 mod incarnation;
+mod inspection;
 mod instances;
 mod issuer;
 mod layout;
@@ -79,7 +80,7 @@ pub use redis::RedisCall;
 pub use request::{Operation, RequestRules};
 pub use store::{StoreOp, StoreResult};
 pub use trace::TraceId;
-pub use usage::Usage;
+pub use usage::{Activity, Usage};
 pub use watch::{
     ChangeBatch, KeyChange, LogChanges, LogCursor, LogPage, LogRead, LogStart, WatchPosition,
 };

@@ -249,6 +249,7 @@ impl Node {
             Input::Lost { peer } => self.disconnected(peer, now),
             Input::Damaged { tokens } => self.repair.add(tokens, context!(self, now)),
             Input::Usage(usage) => return self.layout.usages.set_own(usage),
+            Input::Activity(activity) => return self.layout.usages.set_activity(activity),
             Input::Woken => self.woken(now),
             Input::Lagged { by } => self.admission.lagged(by),
             Input::Stopping => {

@@ -60,6 +60,7 @@ pub(crate) enum Waiter {
     Wait { id: u64 },
     Log { stream: u64 },
     Usage { id: u64 },
+    Inspection { request: u64 },
     Nothing,
 }
 

@@ -1,4 +1,4 @@
-//! The free space and data size of each node, for planning a layout change and showing its progress.
+//! The free space and data size of each node, for planning a layout change, showing its progress, and monitoring.
 //!
 //! Only operators need these figures, so they are requested from the members on demand. A joining node is not a member and gets
 //! no such requests, so it sends its usage with its request to join.
@@ -29,13 +29,41 @@ pub struct Usage {
     pub received_bytes: u64,
     /// The period that `received_bytes` covers, in milliseconds.
     pub since_ms: u64,
+    /// `None` if the node runs an earlier release, or if its driver reports no activity.
+    pub activity: Option<Activity>,
+}
+
+/// A node's statistics for monitoring. The node only passes them on to its peers.
+#[non_exhaustive]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Activity {
+    /// The number of keys that the node stores, including tombstones.
+    pub keys: u64,
+    /// How many of those keys are tombstones.
+    pub tombstones: u64,
+    /// The number of hints that the node holds for other nodes.
+    pub hints: u64,
+    /// The time since the process started, in milliseconds.
+    pub uptime_ms: u64,
+    /// The length of the interval that the request statistics cover, in milliseconds.
+    pub interval_ms: u32,
+    /// The number of client requests in the interval.
+    pub requests: u32,
+    /// How many of those requests failed.
+    pub failed: u32,
+    /// The median latency in the interval, in microseconds.
+    pub p50_us: u32,
+    /// The 99th percentile of the latency in the interval, in microseconds.
+    pub p99_us: u32,
+    /// The major, minor and patch version of the node's release.
+    pub release: [u32; 3],
 }
 
 impl Usage {
     /// The usage of a node that has received nothing in a layout change.
     #[must_use]
     pub const fn new(free_bytes: u64, held_bytes: u64) -> Self {
-        Self { free_bytes, held_bytes, received_bytes: 0, since_ms: 0 }
+        Self { free_bytes, held_bytes, received_bytes: 0, since_ms: 0, activity: None }
     }
 
     /// Adds the bytes that the node has received for the current change in the last `since_ms` milliseconds.
@@ -43,12 +71,19 @@ impl Usage {
     pub const fn with_received(self, received_bytes: u64, since_ms: u64) -> Self {
         Self { received_bytes, since_ms, ..self }
     }
+
+    /// Sets the node's statistics.
+    #[must_use]
+    pub const fn with_activity(self, activity: Option<Activity>) -> Self {
+        Self { activity, ..self }
+    }
 }
 
 /// The usage of this node, and the reports of other nodes.
 #[derive(Debug, Default)]
 pub(crate) struct Usages {
     own: Option<Usage>,
+    activity: Option<Activity>,
     /// When the current epoch began on this node.
     since: Option<Instant>,
     told: BTreeMap<NodeId, (Usage, Instant)>,
@@ -61,6 +96,10 @@ impl Usages {
         self.own = Some(usage);
     }
 
+    pub(crate) fn set_activity(&mut self, activity: Activity) {
+        self.activity = Some(activity);
+    }
+
     pub(crate) fn begin_epoch(&mut self, now: Instant) {
         self.since = Some(now);
     }
@@ -69,7 +108,7 @@ impl Usages {
     pub(crate) fn own(&self, received_bytes: u64, now: Instant) -> Option<Usage> {
         let span = self.since.map_or(Duration::ZERO, |since| now.saturating_duration_since(since));
         let since_ms = u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
-        self.own.map(|own| own.with_received(received_bytes, since_ms))
+        self.own.map(|own| own.with_received(received_bytes, since_ms).with_activity(self.activity))
     }
 
     pub(crate) fn told(&mut self, node: NodeId, usage: Usage, now: Instant) {

@@ -8,7 +8,7 @@ use std::{
 
 use bytes::Bytes;
 use quorate_local::DataDir;
-use quorate_node::{Command, Input, Node, Rejection, Reply};
+use quorate_node::{Activity, Command, Input, Node, Rejection, Reply};
 use quorate_record::NodeId;
 use quorate_storage::{BackupError, BackupInfo, SnapshotError, SnapshotInfo};
 use quorate_transport::{Accepting, Address, Introduction, PeerLinks};
@@ -97,6 +97,11 @@ impl Handle {
     #[must_use]
     pub fn scrub_status(&self) -> ScrubStatus {
         self.0.scrub.status()
+    }
+
+    /// Sets the statistics that peers receive when they request this node's usage.
+    pub fn report_activity(&self, activity: Activity) {
+        self.0.report(Input::Activity(activity));
     }
 
     /// How this process identifies itself in the handshake with a peer.

@@ -15,8 +15,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_layout::{EpochAnswer, Letter, Question};
 use quorate_node::{
-    Condition, KeyListEntry, Level, LogChanges, LogCursor, LogPage, LogRead, LogStart, PeerMessage,
-    PeerRequest, PeerResponse, PutOutcome, Refusal, Usage, WireFormat,
+    Activity, Condition, KeyListEntry, Level, LogChanges, LogCursor, LogPage, LogRead, LogStart,
+    PeerMessage, PeerRequest, PeerResponse, PutOutcome, Refusal, Usage, WireFormat,
 };
 use quorate_record::{
     Key, MAX_VALUE_BYTES, Record, Timestamp, Version, decode_version,
@@ -366,6 +366,16 @@ fn put_usage(usage: &Usage, out: &mut Vec<u8>) {
     for number in [free_bytes, held_bytes, received_bytes, since_ms] {
         out.extend(number.to_le_bytes());
     }
+    // A usage ends its message, so earlier releases skip these fields.
+    if let Some(it) = &usage.activity {
+        for number in [it.keys, it.tombstones, it.hints, it.uptime_ms] {
+            out.extend(number.to_le_bytes());
+        }
+        let requests = [it.interval_ms, it.requests, it.failed, it.p50_us, it.p99_us];
+        for number in requests.into_iter().chain(it.release) {
+            out.extend(number.to_le_bytes());
+        }
+    }
 }
 
 /// Appends an encoded layout message with a length prefix.
@@ -586,7 +596,18 @@ fn read_cursor(input: &mut Cursor<'_>) -> Option<LogCursor> {
 
 fn read_usage(input: &mut Cursor<'_>) -> Option<Usage> {
     let usage = Usage::new(input.u64()?, input.u64()?);
-    Some(usage.with_received(input.u64()?, input.u64()?))
+    Some(usage.with_received(input.u64()?, input.u64()?).with_activity(read_activity(input)))
+}
+
+fn read_activity(input: &mut Cursor<'_>) -> Option<Activity> {
+    let mut it = Activity::default();
+    [it.keys, it.tombstones] = [input.u64()?, input.u64()?];
+    [it.hints, it.uptime_ms] = [input.u64()?, input.u64()?];
+    let mut next = || input.array().map(u32::from_le_bytes);
+    [it.interval_ms, it.requests, it.failed] = [next()?, next()?, next()?];
+    [it.p50_us, it.p99_us] = [next()?, next()?];
+    it.release = [next()?, next()?, next()?];
+    Some(it)
 }
 
 fn read_level(input: &mut Cursor<'_>) -> Option<Level> {

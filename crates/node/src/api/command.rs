@@ -27,6 +27,14 @@ pub enum Command {
     Watch(WatchCommand),
     /// Executes a peer request on this replica alone. The reply is [`Reply::Replica`](crate::Reply::Replica).
     Replica(PeerRequest),
+    /// Reads a key from one node, without a quorum and without read repair. The reply is
+    /// [`Reply::Replica`](crate::Reply::Replica), or [`Reply::Done`](crate::Reply::Done) if the node does not respond.
+    InspectReplica {
+        /// This node or one of its peers.
+        node: NodeId,
+        /// The key.
+        key: Key,
+    },
     /// Finishes a rolling upgrade by raising all nodes to the newest feature level. This cannot be
     /// undone. The reply is [`Reply::Upgrade`](crate::Reply::Upgrade).
     FinishUpgrade,
@@ -61,7 +69,7 @@ pub enum Command {
 
 name_variants! {
     Command: Read, Write, Update, Poll, List, Watch, Replica, FinishUpgrade, ChangeLayout, ForceLayout, AbortLayoutChange,
-    CollectUsage, CompareReplicas, DeclareGone, DeclareTime,
+    CollectUsage, CompareReplicas, DeclareGone, DeclareTime, InspectReplica,
 }
 
 /// A read. The reply is [`Reply::Read`](crate::Reply::Read) or [`Reply::ReadFailed`](crate::Reply::ReadFailed).

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use quorate_record::NodeId;
 
-use crate::{Command, Evaluated, Facts, PeerMessage, Process, StoreResult, Usage};
+use crate::{Activity, Command, Evaluated, Facts, PeerMessage, Process, StoreResult, Usage};
 
 /// The driver's clocks at the time of an input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,6 +117,8 @@ pub enum Input {
     /// The node's current disk usage, which is used to plan layout changes. The driver reports it
     /// periodically.
     Usage(Usage),
+    /// The node's current statistics, which peers receive with its [`Usage`].
+    Activity(Activity),
     /// The time returned by [`Node::next_wake`](crate::Node::next_wake) has come.
     Woken,
     /// A measurement of the scheduling delay in the driver's event loop. The driver reports this
@@ -133,5 +135,5 @@ pub enum Input {
 
 name_variants! {
     Input: Command, Cancel, Received, Facts, Unsent, Unsupported, ConnectionOpened, ConnectionClosed, Connected, Lost, Stored,
-    Evaluated, Damaged, Usage, Woken, Lagged, Stopping,
+    Evaluated, Damaged, Usage, Activity, Woken, Lagged, Stopping,
 }

@@ -116,6 +116,10 @@ impl Node {
                 self.serve_directly(request, body, now);
                 None
             }
+            Command::InspectReplica { node, key } => {
+                crate::inspection::start(request, node, key, context!(self, now));
+                None
+            }
             Command::FinishUpgrade => {
                 self.level.finish(request, context!(self, now));
                 None

@@ -90,6 +90,9 @@ impl Node {
             Waiter::Log { stream } => {
                 self.streams.responded(stream, to, outcome, context!(self, now))
             }
+            Waiter::Inspection { request } => {
+                crate::inspection::finish(request, outcome.ok(), context!(self, now));
+            }
             Waiter::Usage { id } => {
                 self.layout.usages.answered(id, to, outcome.ok(), context!(self, now));
             }

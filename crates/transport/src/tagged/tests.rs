@@ -126,6 +126,20 @@ fn a_promise_to_settle_is_an_ordinary_promise_with_one_more_byte() {
 }
 
 #[test]
+fn activity_follows_the_usage_that_earlier_releases_read() {
+    let mut activity = Activity::default();
+    (activity.keys, activity.p99_us, activity.release) = (5, 6, [7, 8, 9]);
+    let response = |activity| {
+        let body = PeerResponse::Usage(Usage::new(1, 2).with_activity(activity));
+        PeerMessage::Response { id: 7, fence: 0, format: WireFormat::Tagged, body }
+    };
+    let (earlier, current) = (response(None), response(Some(activity)));
+    assert!(encoded(&current).starts_with(&encoded(&earlier)));
+    assert_eq!(decode(&encoded(&earlier)), Some(Ok(earlier)));
+    assert_eq!(decode(&encoded(&current)), Some(Ok(current)));
+}
+
+#[test]
 fn the_messages_of_prefix_watches_have_fixed_bytes() {
     let (at, cursor) = (Timestamp::from_bits, LogCursor { seq: 1, offset: 2, checksum: 3 });
     let mut read = LogRead::new("c".into(), LogStart::After(cursor), at(5));
