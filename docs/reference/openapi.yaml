@@ -14,7 +14,7 @@ servers:
   - url: http://127.0.0.1:9001
 tags:
   - {name: values, description: The client API.}
-  - {name: probes, description: Health checks and the web UI. These need no token.}
+  - {name: probes, description: Health checks and the web console. These need no token.}
   - {name: monitoring, description: Metrics and status for monitoring systems.}
   - {name: operators, description: Administration and debugging.}
   - {name: records, description: "Direct access to one node's storage, for debugging and tests."}
@@ -315,6 +315,7 @@ paths:
       parameters:
         - {$ref: "#/components/parameters/queryKey"}
         - {name: ring, in: query, description: Include the owners of each range of the ring., schema: {$ref: "#/components/schemas/Flag"}}
+        - {name: replicas, in: query, description: Include the version of `key` on each owner., schema: {$ref: "#/components/schemas/Flag"}}
       responses:
         "200":
           description: The nodes, and the owners of `key` or of all ranges if requested.
@@ -366,14 +367,36 @@ paths:
     get:
       operationId: getPage
       tags: [probes]
-      summary: Get the web UI
+      summary: Get the web console
       security: []
       responses:
         "200":
-          description: The web UI.
+          description: The web console.
           content:
             text/html: {schema: {type: string}}
         "400": {$ref: "#/components/responses/BadRequest"}
+        "413": {$ref: "#/components/responses/TooLarge"}
+        "414": {$ref: "#/components/responses/TooLong"}
+        "431": {$ref: "#/components/responses/HeadTooLong"}
+  /ui/{file}:
+    get:
+      operationId: getPageFile
+      tags: [probes]
+      summary: Get a script or the style sheet of the web console
+      security: []
+      parameters:
+        - {name: file, in: path, required: true, description: The file name., schema: {type: string}, example: app.js}
+      responses:
+        "200":
+          description: The file.
+          content:
+            text/javascript: {schema: {type: string}}
+            text/css: {schema: {type: string}}
+        "400": {$ref: "#/components/responses/BadRequest"}
+        "404":
+          description: There is no such file.
+          content:
+            application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}
         "413": {$ref: "#/components/responses/TooLarge"}
         "414": {$ref: "#/components/responses/TooLong"}
         "431": {$ref: "#/components/responses/HeadTooLong"}
@@ -451,9 +474,9 @@ paths:
       summary: Get cluster statistics
       responses:
         "200":
-          description: The nodes, and request figures for the last few minutes.
+          description: The statistics of all nodes, and this node's requests in the last ten minutes.
           content:
-            application/json: {schema: {$ref: "#/components/schemas/Page"}}
+            application/json: {schema: {$ref: "#/components/schemas/Overview"}}
         "400": {$ref: "#/components/responses/BadRequest"}
         "401": {$ref: "#/components/responses/Unauthorized"}
         "403": {$ref: "#/components/responses/Forbidden"}
@@ -1107,6 +1130,7 @@ components:
               id: {$ref: "#/components/schemas/NodeId"}
               addr: {type: string}
               state: {type: string}
+              membership: {enum: [member, joining, leaving]}
               zone: {type: [string, "null"]}
               weight: {type: [number, "null"], description: "`null` for nodes that own no keys yet."}
         n: {type: integer}
@@ -1116,6 +1140,49 @@ components:
         fingerprint: {type: string, description: Rings with the same fingerprint place all keys identically.}
         epoch: {type: integer, description: Increases whenever the layout changes.}
         changing: {type: boolean}
+        replicas:
+          type: array
+          items:
+            type: object
+            required: [node, state]
+            properties:
+              node: {$ref: "#/components/schemas/NodeId"}
+              state: {enum: [current, stale, unreachable]}
+              version: {type: string, description: Absent if the owner has no record.}
+              deleted: {type: boolean}
+              sibling_count: {type: integer}
+    Overview:
+      type: object
+      required: [nodes]
+      properties:
+        nodes:
+          type: array
+          items:
+            type: object
+            description: Figures that the node has never reported are `null`.
+            required: [id]
+            properties:
+              id: {$ref: "#/components/schemas/NodeId"}
+              admin_addr: {type: [string, "null"]}
+              version: {type: [string, "null"]}
+              uptime_ms: {type: [integer, "null"]}
+              keys: {type: [integer, "null"], description: Includes tombstones.}
+              tombstones: {type: [integer, "null"]}
+              bytes: {type: [integer, "null"]}
+              disk_free_bytes: {type: [integer, "null"]}
+              requests_per_s: {type: [number, "null"]}
+              failed_per_s: {type: [number, "null"]}
+              p50_us: {type: [integer, "null"]}
+              p99_us: {type: [integer, "null"]}
+              hints: {type: [integer, "null"], description: The hints that this node holds.}
+              hints_for: {type: integer, description: The hints that the responding node holds for this node.}
+              next_share: {type: [number, "null"], description: The share of the ring after the current layout change.}
+              age_ms: {type: [integer, "null"], description: The age of these figures.}
+        totals: {type: object, description: The totals of the nodes that responded.}
+        change: {type: [object, "null"], description: The progress of the current layout change.}
+        ready_to_join: {type: array, items: {$ref: "#/components/schemas/NodeId"}}
+        latest: {type: [object, "null"]}
+        history: {type: object}
     Status:
       type: object
       required: [node, keys, peers]

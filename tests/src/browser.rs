@@ -141,6 +141,19 @@ impl Browser {
         }
     }
 
+    /// Presses Tab, which moves the focus to the next control.
+    pub fn press_tab(&mut self) {
+        for kind in ["keyDown", "keyUp"] {
+            let key = json!({ "type": kind, "key": "Tab", "windowsVirtualKeyCode": 9 });
+            self.call("Input.dispatchKeyEvent", key);
+        }
+    }
+
+    /// Types text into the element that has the focus.
+    pub fn type_text(&mut self, text: &str) {
+        self.call("Input.insertText", json!({ "text": text }));
+    }
+
     /// Navigates to `url`.
     pub fn open(&mut self, url: &str) {
         self.call("Page.navigate", json!({ "url": url }));

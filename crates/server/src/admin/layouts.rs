@@ -236,7 +236,7 @@ impl View<'_> {
     }
 
     /// The nodes that are ready to join and that this node is connected to.
-    fn joining(&self, status: &LayoutStatus) -> Vec<NodeId> {
+    pub(super) fn joining(&self, status: &LayoutStatus) -> Vec<NodeId> {
         // A node that is unreachable at its address could not take part in the change.
         let is_connected =
             |node: &NodeId| self.links.get(*node).is_some_and(|link| link.is_connected());

@@ -73,7 +73,7 @@ impl Moves {
     }
 
     /// An estimate of the bytes that `node` receives.
-    fn bytes_to(&self, node: NodeId) -> Option<u64> {
+    pub(crate) fn bytes_to(&self, node: NodeId) -> Option<u64> {
         let share: f64 = self.to.get(&node).map_or(0.0, |from| from.values().sum());
         self.copy_bytes.map(|bytes| whole(bytes * share))
     }

@@ -18,14 +18,14 @@ use quorate_runtime::{Access, Handle, PendingReply, Principal, Stopped, now};
 use quorate_storage::BackupError;
 use quorate_transport::{Acceptor, Address};
 use serde_json::{Value, json};
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::{Mutex, Semaphore, oneshot};
 
 use super::{
     RedisStatus, addresses,
     host::Host,
     layouts, metrics,
-    overview::{Observed, SAMPLE_EVERY},
-    pages::View,
+    overview::{Figures, Observed, SAMPLE_EVERY},
+    pages::{View, millis},
     warnings,
 };
 use crate::{
@@ -58,6 +58,8 @@ pub(crate) struct ServedNode {
     settings: HttpSettings,
     environment: Environment,
     observed: Observed,
+    /// Locked during a collection, so that concurrent requests share it.
+    figures: Mutex<Figures>,
     /// Allows only one snapshot and one backup at a time, so that repeated requests do not use up
     /// the threads.
     snapshots: Arc<Semaphore>,
@@ -87,6 +89,7 @@ impl ServedNode {
             settings,
             environment,
             observed,
+            figures: Mutex::default(),
             snapshots,
             backups,
             is_stopping,
@@ -102,9 +105,27 @@ impl ServedNode {
     /// Samples the history that the web page shows.
     pub(crate) async fn keep_history(self: Arc<Self>) {
         loop {
+            self.report_activity();
             tokio::time::sleep(SAMPLE_EVERY).await;
             self.view(|view| view.sample());
         }
+    }
+
+    /// Gives the node the statistics that its peers may request. This sends no message.
+    fn report_activity(&self) {
+        let (mut activity, now) = (self.observed.activity(), now());
+        let store = self.handle.data_dir().store().stats();
+        (activity.keys, activity.tombstones) = (store.keys, store.tombstones);
+        activity.hints = self.handle.inspect(|node| node.hints().stats(now.wall_ms).count);
+        activity.uptime_ms =
+            millis(now.instant.saturating_duration_since(self.environment.started));
+        let release = [
+            env!("CARGO_PKG_VERSION_MAJOR"),
+            env!("CARGO_PKG_VERSION_MINOR"),
+            env!("CARGO_PKG_VERSION_PATCH"),
+        ];
+        activity.release = release.map(|part| part.parse().unwrap_or_default());
+        self.handle.report_activity(activity);
     }
 
     fn view<T>(&self, render: impl FnOnce(&View<'_>) -> T) -> T {
@@ -183,8 +204,19 @@ impl NodeApi for ServedNode {
         self.view(|view| view.cluster(key, ring))
     }
 
-    fn overview(&self) -> Value {
-        self.view(|view| view.overview())
+    fn overview(&self) -> BoxFuture<'_, Value> {
+        Box::pin(async move {
+            let mut figures = self.figures.lock().await;
+            if !figures.is_fresh(now().instant) {
+                self.report_activity();
+                // A peer that does not respond keeps its previous figures.
+                let _ = self.handle.execute(&Principal::operator(), Command::CollectUsage).await;
+                figures.update(&self.view(|view| view.snapshot()), now().instant);
+            }
+            let mut page = figures.page();
+            self.observed.add_history(&mut page);
+            page
+        })
     }
 
     fn layout(&self) -> Value {

@@ -212,8 +212,8 @@ impl NodeApi for BackendAdapter {
         self.backend.cluster(key, ring)
     }
 
-    fn overview(&self) -> Value {
-        self.backend.overview()
+    fn overview(&self) -> BoxFuture<'_, Value> {
+        Box::pin(std::future::ready(self.backend.overview()))
     }
 
     fn layout(&self) -> Value {

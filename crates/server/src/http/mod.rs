@@ -6,11 +6,11 @@
 //! | paths | for | module |
 //! |---|---|---|
 //! | `/` | anyone looking for the other paths | `index` |
-//! | `/ui` | browsers | `page` |
+//! | `/ui`, `/ui/{file}` | browsers | `page` |
 //! | `/health`, `/ready` | load balancers and supervisors | `operator` |
 //! | `/kv/{key}` | clients | `kv` |
 //! | `/batch` | clients | `batch` |
-//! | `/cluster` | clients | `operator` |
+//! | `/cluster` | clients | `cluster` |
 //! | `/internal/…` | peers, and debugging with curl | `internal` |
 //! | `/debug/…`, `/admin/…` | operators | `operator` |
 //! | `/metrics` | Prometheus | `exposition` |
@@ -20,6 +20,7 @@ mod admit;
 mod answer;
 mod batch;
 mod body;
+mod cluster;
 mod conditions;
 mod connection;
 mod exposition;

@@ -34,7 +34,7 @@ pub(crate) trait NodeApi: Send + Sync + 'static {
     /// The nodes of the cluster; optionally with the owners of `key`, and with the arcs of the ring.
     fn cluster(&self, key: Option<&Key>, ring: bool) -> Value;
 
-    fn overview(&self) -> Value;
+    fn overview(&self) -> BoxFuture<'_, Value>;
 
     fn layout(&self) -> Value;
 

@@ -41,20 +41,10 @@ pub(super) async fn compare(service: &Service, query: &str) -> Result<Answer, Pr
     }
 }
 
-/// `GET /cluster`: lists the nodes for clients. `key=` adds the owners of a key, and `ring=true`
-/// adds the owners of each arc of the ring.
-pub(super) fn cluster(service: &Service, query: &str) -> Result<Answer, Problem> {
-    let [key, ring] = params::named(query, ["key", "ring"])?;
-    let key = key.map(Key::new).transpose();
-    let key = key.map_err(|error| Problem::bad("key", error.to_string()))?;
-    let ring = ring.map(|text| params::flag("ring", &text)).transpose()?;
-    Ok(answer::json(&service.node().cluster(key.as_ref(), ring.unwrap_or(false))))
-}
-
 /// `GET /admin/overview`: cluster totals, and request statistics for the last few minutes.
-pub(super) fn overview(service: &Service, query: &str) -> Result<Answer, Problem> {
+pub(super) async fn overview(service: &Service, query: &str) -> Result<Answer, Problem> {
     let [] = params::named(query, [])?;
-    Ok(answer::json(&service.node().overview()))
+    Ok(answer::json(&service.node().overview().await))
 }
 
 /// `GET /debug/ring`, with `?key=` for the preference list of one key.

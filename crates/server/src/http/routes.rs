@@ -19,6 +19,7 @@ use super::{
     admit::{self, Class},
     batch,
     body::{Received, Upload},
+    cluster,
     connection::{Ambiguity, Pace, Spread},
     exposition, failure,
     hosts::Hosts,
@@ -37,6 +38,7 @@ pub(super) struct Service {
     requests: Budget,
     polls: Arc<Budget>,
     watches: Arc<Budget>,
+    inspections: Budget,
     body_bytes: Budget,
     answer_bytes: Arc<Budget>,
     log: Throttle,
@@ -51,6 +53,9 @@ const MAX_RESERVED_CONNECTIONS: usize = 256;
 /// The maximum number of watch responses. The node's own limit does not bound their memory, because it forgets a watch whose
 /// client has stopped reading, while the connection still holds a batch.
 const MAX_WATCHES: usize = 64;
+
+/// The maximum number of requests that compare the replicas of a key. Each holds up to N values in memory.
+const MAX_INSPECTIONS: usize = 8;
 
 /// The size up to which responses do not count against the memory budget. The connection limit
 /// already bounds the memory that they can use.
@@ -76,6 +81,7 @@ const NO_STORE: HeaderValue = HeaderValue::from_static("no-store");
 enum Route<'a> {
     Index,
     Ui,
+    UiFile { name: &'a str },
     Cluster,
     Overview,
     Kv { raw_key: &'a str },
@@ -102,7 +108,7 @@ enum Route<'a> {
     Planned(&'static str),
 }
 
-/// Every path except `/kv/{key}`.
+/// Every path except `/kv/{key}` and `/ui/{file}`.
 static PATHS: [(&str, Route<'static>); 29] = [
     ("/", Route::Index),
     ("/ui", Route::Ui),
@@ -143,6 +149,7 @@ impl Service {
             requests: Budget::new(settings.max_in_flight),
             polls: Arc::new(Budget::new(max_polls(settings.max_connections))),
             watches: Arc::new(Budget::new(MAX_WATCHES)),
+            inspections: Budget::new(MAX_INSPECTIONS),
             body_bytes: Budget::new(settings.limits.max_body_bytes_in_flight),
             answer_bytes: Arc::new(Budget::new(settings.limits.max_answer_bytes_in_flight)),
             log: Throttle::default(),
@@ -190,6 +197,13 @@ impl Service {
     pub(super) fn watch_place(&self) -> Result<(Held, Held), Problem> {
         let slots = self.watches.hold(1).zip(self.polls.hold(1));
         slots.ok_or_else(|| failure::rejection(&Rejection::TooManyWatches))
+    }
+
+    /// Takes one of the slots for comparing the replicas of a key, or fails with `503`.
+    pub(super) fn inspection_place(&self) -> Result<Share<&Budget>, Problem> {
+        self.inspections
+            .take(1)
+            .ok_or_else(|| Problem::overloaded("too many requests for replicas"))
     }
 
     pub(super) async fn ignore(&self, upload: &mut Upload) -> Result<(), Problem> {
@@ -376,6 +390,7 @@ impl Service {
             Route::Index if parts.method == Method::OPTIONS => operator::ready(self),
             Route::Index => Ok(index::index(&parts.headers)),
             Route::Ui => Ok(page::page()),
+            Route::UiFile { name } => page::file(name),
             Route::KeyList => {
                 self.check_member()?;
                 let answer = lists::call(self, &self.client(parts), parts).await?;
@@ -385,8 +400,8 @@ impl Service {
                 self.check_member()?;
                 watch::call(self, parts).await
             }
-            Route::Cluster => operator::cluster(self, query),
-            Route::Overview => operator::overview(self, query),
+            Route::Cluster => cluster::call(self, &self.client(parts), query).await,
+            Route::Overview => operator::overview(self, query).await,
             Route::Health => Ok(operator::health()),
             Route::Ready => operator::ready(self),
             Route::Metrics => {
@@ -535,6 +550,9 @@ impl<'a> Route<'a> {
         if let Some(raw_key) = path.strip_prefix("/kv/") {
             return Some(Self::Kv { raw_key });
         }
+        if let Some(name) = path.strip_prefix("/ui/") {
+            return Some(Self::UiFile { name });
+        }
         if path.starts_with("/watch/") {
             return Some(Self::Planned("a path below /watch"));
         }
@@ -544,7 +562,9 @@ impl<'a> Route<'a> {
 
     fn class(&self) -> Class {
         match self {
-            Self::Index | Self::Ui | Self::Health | Self::Ready => Class::Open,
+            Self::Index | Self::Ui | Self::UiFile { .. } | Self::Health | Self::Ready => {
+                Class::Open
+            }
             Self::Kv { .. }
             | Self::Batch
             | Self::KeyList

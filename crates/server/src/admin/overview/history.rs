@@ -4,6 +4,7 @@
 use std::{collections::VecDeque, time::Duration};
 
 use quorate_histogram::Histogram;
+use quorate_node::Activity;
 use serde_json::{Value, json};
 
 use super::timing::{Outcome, RequestTimes};
@@ -70,6 +71,16 @@ impl History {
                 "p99_us": sample.p99_us,
             })
         })
+    }
+
+    /// The newest sample, as it is sent to peers.
+    pub(crate) fn activity(&self) -> Activity {
+        let mut it = Activity::default();
+        it.interval_ms = u32::try_from(SAMPLE_EVERY.as_millis()).unwrap_or(u32::MAX);
+        if let Some(&Sample { requests, failed, p50_us, p99_us }) = self.samples.back() {
+            (it.requests, it.failed, it.p50_us, it.p99_us) = (requests, failed, p50_us, p99_us);
+        }
+        it
     }
 
     pub(crate) fn page(&self) -> Value {

@@ -1,19 +1,22 @@
 //! The cluster overview: `/cluster` for clients, and `/admin/overview` with node details for operators.
 
+mod figures;
 mod history;
 mod summary;
 mod timing;
 
 use std::{
     collections::BTreeMap,
+    iter::once,
     sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
 use hyper::{Method, StatusCode};
 
+use quorate_layout::Epoch;
 use quorate_membership::PeerState;
-use quorate_node::PeerStatus;
+use quorate_node::{Activity, PeerStatus};
 use quorate_record::{Key, NodeId};
 use quorate_ring::Ring;
 use serde_json::{Value, json};
@@ -21,6 +24,7 @@ use serde_json::{Value, json};
 use crate::admin::pages::{View, millis};
 use summary::{Condition, Level, NodeState};
 
+pub(crate) use figures::{Figures, Snapshot};
 pub(crate) use history::SAMPLE_EVERY;
 pub(crate) use summary::{Summary, rounded};
 pub(crate) use timing::{Operation, Outcome, RequestTimes};
@@ -42,10 +46,40 @@ struct Past {
     states: BTreeMap<NodeId, &'static str>,
 }
 
+/// A node's part in the current layout change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
+#[serde(rename_all = "lowercase")]
+enum Membership {
+    Member,
+    Joining,
+    Leaving,
+}
+
+impl Membership {
+    fn of(node: NodeId, epoch: Option<&Epoch>) -> Self {
+        match epoch.and_then(|it| Some((it.before.has(node), it.after.as_ref()?.has(node)))) {
+            Some((false, true)) => Self::Joining,
+            Some((true, false)) => Self::Leaving,
+            _ => Self::Member,
+        }
+    }
+}
+
 impl Observed {
     /// Records the outcome and latency of a client request.
     pub(crate) fn answered(&self, method: &Method, status: StatusCode, took: Duration) {
         self.times.of(Operation::of(method), Outcome::of(status)).add(took);
+    }
+
+    /// The request statistics of the latest sample. The other fields are zero.
+    pub(crate) fn activity(&self) -> Activity {
+        self.past().history.activity()
+    }
+
+    /// Adds this node's request statistics to the body of `/admin/overview`.
+    pub(crate) fn add_history(&self, page: &mut Value) {
+        let past = self.past();
+        (page["latest"], page["history"]) = (past.history.latest(), past.history.page());
     }
 
     fn past(&self) -> MutexGuard<'_, Past> {
@@ -107,7 +141,15 @@ impl View<'_> {
             (unreadable, unwritable) = (unreadable.max(reads), unwritable.max(writes));
         }
         let hints = self.node.hints().stats(self.now.wall_ms).count;
-        Condition { unreadable, unwritable, hints, compared: self.compared(), nodes }
+        let epoch = self.node.layout().map(|status| status.epoch);
+        let those = |wanted| {
+            let ids = nodes.iter().map(|(id, _)| *id);
+            ids.filter(|id| Membership::of(*id, epoch.as_deref()) == wanted).collect()
+        };
+        let (joining, leaving) = (those(Membership::Joining), those(Membership::Leaving));
+        // New owners differ from the others until they have received their data, which is not a fault.
+        let compared = self.compared().filter(|_| !epoch.is_some_and(|it| it.is_changing()));
+        Condition { nodes, joining, leaving, unreadable, unwritable, hints, compared }
     }
 
     fn state_of(&self, peer: &PeerStatus) -> NodeState {
@@ -151,28 +193,22 @@ impl View<'_> {
         past.states = states;
     }
 
-    /// `GET /admin/overview`.
-    pub(crate) fn overview(&self) -> Value {
-        let store = self.data_dir.store().stats();
-        let past = self.observed.past();
-        let latest = past.history.latest();
-        let mut hints: BTreeMap<NodeId, u64> = BTreeMap::new();
-        for target in self.node.hints().targets(self.now.wall_ms) {
-            hints.insert(target.target, target.count);
-        }
+    /// Copies what `/admin/overview` needs, so that the rest is computed without the node's lock.
+    pub(crate) fn snapshot(&self) -> Snapshot {
+        let layout = self.node.layout();
+        let is_counted = |peer: &PeerStatus| self.state_of(peer) == NodeState::Up;
         let own = self.node.writer().node;
-        let mut nodes = vec![json!({
-            "id": own.as_str(),
-            "keys": store.keys,
-            "bytes": store.live_bytes,
-            "requests_per_s": latest["requests_per_s"],
-            "version": env!("CARGO_PKG_VERSION"),
-        })];
-        for peer in self.node.peers() {
-            let hints_for = hints.get(&peer.id).copied().unwrap_or(0);
-            nodes.push(json!({ "id": peer.id.as_str(), "hints_for": hints_for }));
+        let peers = self.node.peers().map(|peer| (peer.id, is_counted(&peer)));
+        let nodes: Vec<_> = once((own, self.node.recovery().is_none())).chain(peers).collect();
+        let hints = self.node.hints().targets(self.now.wall_ms);
+        Snapshot {
+            admin_addrs: nodes.iter().map(|(id, _)| (*id, self.operated_at(*id))).collect(),
+            nodes,
+            usages: self.node.usages(self.now),
+            hints_for: hints.map(|target| (target.target, target.count)).collect(),
+            ready_to_join: layout.as_ref().map(|it| self.joining(it)).unwrap_or_default(),
+            layout,
         }
-        json!({ "nodes": nodes, "latest": latest, "history": past.history.page() })
     }
 
     /// `GET /cluster`: lists the nodes. Adds the owners of `key` if it is given, and the ring's arcs with their
@@ -180,6 +216,7 @@ impl View<'_> {
     pub(crate) fn cluster(&self, key: Option<&Key>, ring_wanted: bool) -> Value {
         let ring = self.node.ring();
         let condition = self.condition();
+        let epoch = self.node.layout().map(|status| status.epoch);
         let nodes = condition.nodes.iter().map(|(id, state)| {
             let silent_for = match state {
                 NodeState::Down { silent_for } => *silent_for,
@@ -193,6 +230,7 @@ impl View<'_> {
                 "weight": place.map(|node| node.weight),
                 "share": ring.share(id),
                 "state": state.name(),
+                "membership": Membership::of(*id, epoch.as_deref()),
                 "silent_ms": silent_for.map(millis),
             })
         });

@@ -36,6 +36,10 @@ impl NodeState {
 pub(crate) struct Condition {
     /// All nodes of the cluster, sorted by id.
     pub(crate) nodes: Vec<(NodeId, NodeState)>,
+    /// The nodes that the current layout change adds.
+    pub(crate) joining: Vec<NodeId>,
+    /// The nodes that the current layout change removes.
+    pub(crate) leaving: Vec<NodeId>,
     /// The fraction of the ring that has too few replicas for reads.
     pub(crate) unreadable: f64,
     /// The fraction of the ring that has too few replicas for writes.
@@ -140,6 +144,12 @@ impl Condition {
             1 => "The only node is up".to_owned(),
             count => format!("All {count} nodes are up"),
         };
+        let changes = [(&self.joining, "joining"), (&self.leaving, "leaving")];
+        let changes = changes.iter().filter(|(nodes, _)| !nodes.is_empty());
+        let changes: Vec<_> = changes.map(|(ids, verb)| format!("{} {verb}", are(ids))).collect();
+        if !changes.is_empty() {
+            return format!("{}: reads and writes continue.", changes.join(", and "));
+        }
         match self.compared {
             Some((0, ago)) if self.nodes.len() > 1 => {
                 format!("{nodes}; all replicas were equal {} ago.", rounded(ago))
@@ -239,6 +249,15 @@ mod tests {
         let filled = condition(&[NodeState::Up, NodeState::Up, NodeState::Recovering]);
         let text = "n3 is being rebuilt from the other replicas: reads and writes continue.";
         says(&filled, Level::Degraded, text);
+    }
+
+    #[test]
+    fn joining_and_leaving_nodes_are_named() {
+        let mut changing = condition(&[NodeState::Up; 4]);
+        changing.joining = vec![changing.nodes[3].0];
+        says(&changing, Level::Ok, "n4 is joining: reads and writes continue.");
+        changing.leaving = vec![changing.nodes[0].0];
+        says(&changing, Level::Ok, "n4 is joining, and n1 is leaving: reads and writes continue.");
     }
 
     #[test]

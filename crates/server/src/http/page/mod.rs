@@ -1,44 +1,80 @@
-//! `GET /ui`: the web page. It contains no data; its script fetches that through the HTTP API, like any other client.
-
-use std::sync::LazyLock;
+//! `GET /ui`: the web console. It contains no data; its scripts fetch that through the HTTP API, like any other client.
+//!
+//! The scripts are ES modules that are served as they are written. `app.js` is the entry point.
 
 use base64::{Engine, prelude::BASE64_STANDARD};
-use bytes::Bytes;
 use hyper::{
     StatusCode,
     header::{CONTENT_SECURITY_POLICY, HeaderValue, REFERRER_POLICY},
 };
-use ring::digest::{SHA256, digest};
+use ring::rand::{SystemRandom, generate};
 
-use super::{Answer, answer};
+use super::{Answer, answer, problem::Problem};
 
-const SCRIPT: &str = include_str!("page.js");
-const STYLE: &str = include_str!("page.css");
+const HTML: &str = include_str!("page.html");
 
-struct Page {
-    html: Bytes,
-    policy: HeaderValue,
+macro_rules! files {
+    ($($name:literal),* $(,)?) => { &[$(($name, include_str!($name))),*] };
 }
 
-static PAGE: LazyLock<Page> = LazyLock::new(|| {
-    let html = include_str!("page.html").replace("{{style}}", STYLE).replace("{{script}}", SCRIPT);
-    let hash = |text: &str| BASE64_STANDARD.encode(digest(&SHA256, text.as_bytes()));
-    let policy = format!(
-        "default-src 'none'; script-src 'sha256-{}'; style-src 'sha256-{}'; connect-src 'self'; \
-         img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
-        hash(SCRIPT),
-        hash(STYLE)
-    );
-    let policy = HeaderValue::try_from(policy).expect("base64 is plain ASCII");
-    Page { html: html.into(), policy }
-});
+/// The name and content of each file under `/ui/`.
+const FILES: &[(&str, &str)] = files![
+    "page.css",
+    "api.js",
+    "app.js",
+    "bytes.js",
+    "chart.js",
+    "collection.js",
+    "dom.js",
+    "editor.js",
+    "format.js",
+    "header.js",
+    "key-list.js",
+    "key-view.js",
+    "listing.js",
+    "nodes.js",
+    "overview.js",
+    "receipt.js",
+    "replicas.js",
+    "ring.js",
+    "router.js",
+    "siblings.js",
+    "state.js",
+    "tokens.js",
+    "traffic.js",
+    "value-view.js",
+    "watch.js",
+];
 
 pub(super) fn page() -> Answer {
-    let html = Some("text/html; charset=utf-8");
-    let mut answer = answer::with_body(StatusCode::OK, html, PAGE.html.clone());
-    answer.headers_mut().insert(CONTENT_SECURITY_POLICY, PAGE.policy.clone());
+    let random = generate::<[u8; 18]>(&SystemRandom::new());
+    let nonce = BASE64_STANDARD.encode(random.expect("the system has random numbers").expose());
+    // `'self'` would also allow stored values, which have the same origin and any content type.
+    // Imported modules inherit the nonce.
+    let policy = format!(
+        "default-src 'none'; script-src 'nonce-{nonce}'; style-src 'nonce-{nonce}'; connect-src 'self'; \
+         img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
+         require-trusted-types-for 'script'; trusted-types 'none'"
+    );
+    let policy = HeaderValue::try_from(policy).expect("base64 is plain ASCII");
+    let html = HTML.replace("{{nonce}}", &nonce);
+    let mut answer =
+        answer::with_body(StatusCode::OK, Some("text/html; charset=utf-8"), html.into());
+    answer.headers_mut().insert(CONTENT_SECURITY_POLICY, policy);
     answer.headers_mut().insert(REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
     answer
+}
+
+/// `GET /ui/{file}`: a script or the style sheet.
+pub(super) fn file(name: &str) -> Result<Answer, Problem> {
+    let Some((_, text)) = FILES.iter().find(|(known, _)| *known == name) else {
+        return Err(Problem::new(StatusCode::NOT_FOUND, "no such path"));
+    };
+    let media_type = match name.ends_with(".css") {
+        true => "text/css; charset=utf-8",
+        false => "text/javascript; charset=utf-8",
+    };
+    Ok(answer::with_body(StatusCode::OK, Some(media_type), text.as_bytes().into()))
 }
 
 #[cfg(test)]
@@ -46,13 +82,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_page_is_small_whole_and_allows_nothing_but_its_own_script_and_style() {
-        let answer = page();
-        let html = std::str::from_utf8(&PAGE.html).unwrap();
-        assert!(html.len() < 60 << 10, "{} bytes", html.len());
-        assert!(!html.contains("{{") && html.contains(SCRIPT) && html.contains(STYLE));
-        let policy = answer.headers()[CONTENT_SECURITY_POLICY].to_str().unwrap();
-        assert!(policy.starts_with("default-src 'none'; script-src 'sha256-"), "{policy}");
+    fn each_response_allows_only_scripts_with_its_own_nonce() {
+        let [one, other] = [page(), page()].map(|it| it.headers()[CONTENT_SECURITY_POLICY].clone());
+        assert_ne!(one, other);
+        let policy = one.to_str().unwrap();
+        assert!(policy.starts_with("default-src 'none'; script-src 'nonce-"), "{policy}");
         assert!(!policy.contains("unsafe"), "{policy}");
+    }
+
+    #[test]
+    fn every_imported_module_is_served() {
+        for (name, text) in FILES {
+            for import in text.split(" from './").skip(1) {
+                let imported = import.split('\'').next().unwrap();
+                assert!(file(imported).is_ok(), "{name} imports {imported}");
+            }
+        }
+        assert!(file("mod.rs").is_err());
     }
 }

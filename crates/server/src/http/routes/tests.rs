@@ -1,5 +1,8 @@
 use super::*;
 
+static TEMPLATES: [(&str, Route<'static>); 2] =
+    [("/kv/{key}", Route::Kv { raw_key: "" }), ("/ui/{file}", Route::UiFile { name: "" })];
+
 #[test]
 fn a_key_in_a_log_line_is_escaped_and_short() {
     assert_eq!(ShownPath("/kv/a\u{7f}é").to_string(), r"/kv/a\x7f\xc3\xa9");
@@ -13,7 +16,7 @@ fn the_reference_lists_every_path_with_its_methods_and_who_opens_it() {
     let table = text.split("## Paths").nth(1).unwrap().split("\n\n").nth(1).unwrap();
     let rows: Vec<Vec<_>> = table.lines().skip(2).map(|row| row.split(" | ").collect()).collect();
     let plain = |cell: &str| cell.replace(['|', '`'], "").trim().to_owned();
-    for (path, route) in PATHS.iter().chain([&("/kv/{key}", Route::Kv { raw_key: "" })]) {
+    for (path, route) in PATHS.iter().chain(&TEMPLATES) {
         let row = rows.iter().find(|row| plain(row[0]).split(", ").any(|it| it == *path));
         let row = row.unwrap_or_else(|| panic!("{path} is not in the reference"));
         if let Route::Planned(_) = route {
@@ -30,7 +33,7 @@ fn the_reference_lists_every_path_with_its_methods_and_who_opens_it() {
         assert_eq!(documented, (route.methods().to_owned(), opened_by.to_owned()), "{path}");
     }
     let documented = rows.iter().map(|row| plain(row[0]).split(", ").count()).sum::<usize>();
-    assert_eq!(documented, PATHS.len() + 1, "there are no others");
+    assert_eq!(documented, PATHS.len() + TEMPLATES.len(), "there are no others");
 }
 
 #[test]
@@ -48,7 +51,7 @@ fn the_openapi_document_has_every_path_with_its_methods() {
             _ => {}
         }
     }
-    let served = PATHS.iter().chain([&("/kv/{key}", Route::Kv { raw_key: "" })]);
+    let served = PATHS.iter().chain(&TEMPLATES);
     let served = served.filter(|(_, route)| !matches!(route, Route::Stream | Route::Planned(_)));
     let mut served: Vec<_> = served
         .flat_map(|(path, route)| {

@@ -1,0 +1,119 @@
+//! `GET /cluster`: the nodes, and the owners of a key.
+
+use futures_util::future::join_all;
+use quorate_node::{Command, PeerResponse, Rejection, Reply};
+use quorate_record::{Key, NodeId, Record};
+use quorate_runtime::Principal;
+use serde_json::{Value, json};
+
+use super::{Answer, answer, failure, params, problem::Problem, routes::Service};
+
+/// Lists the nodes. `key=` adds the owners of a key, `replicas=true` the version that each of them
+/// has, and `ring=true` the owners of each arc of the ring.
+pub(super) async fn call(
+    service: &Service,
+    principal: &Principal,
+    query: &str,
+) -> Result<Answer, Problem> {
+    let [key, ring, replicas] = params::named(query, ["key", "ring", "replicas"])?;
+    let key = key.map(Key::new).transpose();
+    let key = key.map_err(|error| Problem::bad("key", error.to_string()))?;
+    let is_set =
+        |name, value: Option<Vec<u8>>| value.map_or(Ok(false), |text| params::flag(name, &text));
+    let mut page = service.node().cluster(key.as_ref(), is_set("ring", ring)?);
+    if is_set("replicas", replicas)? {
+        let key = key.ok_or_else(|| Problem::bad("replicas", "requires a key"))?;
+        if !principal.allows_key(key.as_bytes(), false) {
+            return Err(failure::rejection(&Rejection::Forbidden));
+        }
+        let _slot = service.inspection_place()?;
+        page["replicas"] = inspect(service, &key, &owners(&page)).await;
+    }
+    Ok(answer::json(&page))
+}
+
+fn owners(page: &Value) -> Vec<NodeId> {
+    let indexes = page["place"]["owners"].as_array().into_iter().flatten();
+    let id = |index: &Value| {
+        let node = &page["nodes"][usize::try_from(index.as_u64()?).ok()?];
+        node["id"].as_str()?.parse().ok()
+    };
+    indexes.filter_map(id).collect()
+}
+
+/// What an owner has for a key.
+#[derive(Debug)]
+enum Replica {
+    Unreachable,
+    Empty,
+    Stored(Record),
+}
+
+async fn inspect(service: &Service, key: &Key, owners: &[NodeId]) -> Value {
+    let replies = owners.iter().map(|&node| {
+        let command = Command::InspectReplica { node, key: key.clone() };
+        service.node().execute(&Principal::operator(), command)
+    });
+    let replicas = join_all(replies).await.into_iter().map(|reply| match reply {
+        Ok(Reply::Replica(response)) => Replica::from(response),
+        _ => Replica::Unreachable,
+    });
+    compared(owners, &replicas.collect::<Vec<_>>())
+}
+
+impl From<PeerResponse> for Replica {
+    fn from(response: PeerResponse) -> Self {
+        match response {
+            PeerResponse::Uncounted(response) => Self::from(*response),
+            PeerResponse::Found(record) => record.map_or(Self::Empty, Self::Stored),
+            _ => Self::Unreachable,
+        }
+    }
+}
+
+/// Describes each replica, and whether another one has something that it lacks.
+fn compared(owners: &[NodeId], replicas: &[Replica]) -> Value {
+    let records = || {
+        replicas.iter().filter_map(|replica| match replica {
+            Replica::Stored(record) => Some(record),
+            Replica::Unreachable | Replica::Empty => None,
+        })
+    };
+    let entries = owners.iter().zip(replicas).map(|(node, replica)| {
+        let mut entry = match replica {
+            Replica::Unreachable => json!({ "state": "unreachable" }),
+            // A tombstone that is missing may have been purged.
+            Replica::Empty if records().all(Record::is_tombstone) => json!({ "state": "current" }),
+            Replica::Empty => json!({ "state": "stale" }),
+            Replica::Stored(record) => json!({
+                "state": if records().all(|other| record.includes(other)) { "current" } else { "stale" },
+                "version": record.name().to_string(),
+                "deleted": record.is_tombstone(),
+                "sibling_count": record.sibling_count(),
+            }),
+        };
+        entry["node"] = node.as_str().into();
+        entry
+    });
+    entries.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_record::{Timestamp, Version, Writer};
+
+    use super::*;
+
+    #[test]
+    fn a_replica_is_stale_if_another_one_has_a_newer_record() {
+        let owners = ["n1", "n2", "n3", "n4"].map(|id| NodeId::new(id).unwrap());
+        let stored = |bits| {
+            let writer = Writer { node: owners[0], incarnation: 1 };
+            let version = Version { timestamp: Timestamp::from_bits(bits), writer };
+            Replica::Stored(Record::live(version, "meow"))
+        };
+        let page = compared(&owners, &[stored(2), stored(1), Replica::Empty, Replica::Unreachable]);
+        let states = [0, 1, 2, 3].map(|index| page[index]["state"].as_str().unwrap());
+        assert_eq!(states, ["current", "stale", "stale", "unreachable"]);
+    }
+}

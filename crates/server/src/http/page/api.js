@@ -1,0 +1,127 @@
+// Requests to the node that served the page.
+
+import { percentEncode, toArray } from './bytes.js';
+
+const TIMEOUT_MS = 30e3;
+export const UNTYPED = 'application/octet-stream';
+
+/** The bearer token of each role. Tokens are sent only in the `Authorization` header, and are never stored. */
+export const tokens = { client: '', monitor: '' };
+
+/** A request that failed. `status` is 0 if there was no response, and `problem` is the body of the response. */
+export class RequestError extends Error {
+  constructor(status, problem = {}) {
+    super(status === 0 ? 'The node is not responding' : problem.detail ?? problem.title ?? `Status ${status}`);
+    this.status = status;
+    this.problem = problem;
+  }
+}
+
+/** Sends a request and returns the `Response`, whatever its status. */
+export function send(path, { role = 'client', headers = {}, signal, ...options } = {}) {
+  const authorization = tokens[role] ? { Authorization: `Bearer ${tokens[role]}` } : {};
+  return fetch(path, { ...options, headers: { ...headers, ...authorization }, signal, cache: 'no-store', credentials: 'omit' });
+}
+
+/**
+ * Sends a request and reads its body. Throws a `RequestError` unless the status is below 400 or in `allow`. The result describes
+ * both the request and the response.
+ */
+export async function exchange(path, { allow = [], timeoutMs = TIMEOUT_MS, ...options } = {}) {
+  const start = performance.now();
+  let response, data;
+  try {
+    response = await send(path, { ...options, signal: AbortSignal.timeout(timeoutMs) });
+    data = new Uint8Array(await response.arrayBuffer());
+  } catch {
+    throw new RequestError(0);
+  }
+  const { status, headers } = response;
+  if (status >= 400 && !allow.includes(status)) {
+    const isProblem = data.length > 0 && headers.get('Content-Type')?.startsWith('application/problem+json');
+    throw new RequestError(status, isProblem ? parseJson(data) : {});
+  }
+  return { request: { path, method: 'GET', headers: {}, ...options }, status, headers, data, ms: performance.now() - start };
+}
+
+const parseJson = (data) => JSON.parse(new TextDecoder().decode(data));
+
+export const getJson = async (path, options) => parseJson((await exchange(path, options)).data);
+
+/** Slashes are encoded too, because browsers remove `.` and `..` segments from a path. */
+function keyPath(key, query = '') {
+  if (key === '.' || key === '..') {
+    throw new RequestError(400, { detail: 'Browsers cannot address this key. Use curl --path-as-is' });
+  }
+  return `/kv/${percentEncode(key)}${query && `?${query}`}`;
+}
+
+const attributes = (headers) => ({
+  version: headers.get('Quorate-Version'),
+  type: headers.get('Content-Type') ?? UNTYPED,
+  expiresMs: Number(headers.get('Quorate-Expires')) || null,
+});
+
+/** Returns the attributes and the size of a key's newest value, or `null` if it has none. */
+export async function describeKey(key) {
+  const { status, headers } = await exchange(keyPath(key), { method: 'HEAD', allow: [404] });
+  if (status === 404) return null;
+  return { ...attributes(headers), size: Number(headers.get('Content-Length')), siblings: Number(headers.get('Quorate-Siblings')) };
+}
+
+/** Reads all values of a key, newest first. Each is `{ version, type, expiresMs, data }`. */
+export async function readKey(key) {
+  const result = await exchange(keyPath(key, 'siblings=true'), { allow: [404] }).catch((error) => {
+    // A cluster rejects the parameter until its upgrade is finished.
+    if (error.status === 503) return exchange(keyPath(key), { allow: [404] });
+    throw error;
+  });
+  const { status, headers, data } = result;
+  let values = status === 404 ? [] : [{ ...attributes(headers), data }];
+  if (status === 300) {
+    values = parseJson(data).siblings.map((sibling) => ({
+      version: sibling.version,
+      type: sibling.content_type ?? UNTYPED,
+      expiresMs: sibling.expires_ms ?? null,
+      data: toArray(atob(sibling.value)),
+    }));
+  }
+  return { values, context: headers.get('Quorate-Context'), exchange: result };
+}
+
+/**
+ * Replaces the values that `seen`, a result of `readKey`, contains. It never replaces any other value. `value` is
+ * `{ data, type, expiresMs, ttlMs }`, or `null` to delete.
+ */
+export async function writeKey(key, seen, value) {
+  const headers = {};
+  let query = '';
+  if (seen.values.length > 1) {
+    headers['Quorate-Context'] = seen.context;
+    query = 'siblings=true';
+  } else {
+    if (seen.values.length === 1) headers['If-Match'] = `"${seen.values[0].version}"`;
+    else headers['If-None-Match'] = '*';
+    if (value?.ttlMs) query = `ttl_ms=${value.ttlMs}`;
+    else if (value?.expiresMs) query = `expires_ms=${value.expiresMs}`;
+  }
+  if (value?.type && value.type !== UNTYPED) headers['Content-Type'] = value.type;
+  return exchange(keyPath(key, query), { method: value ? 'PUT' : 'DELETE', headers, body: value?.data });
+}
+
+/** Explains a failed read. */
+export function explainRead(error) {
+  if (error.status === 401) return 'A valid client token is required.';
+  if (error.status === 403) return 'This token may not read here. If it is limited to a prefix, search for that prefix.';
+  return `${error.message}.`;
+}
+
+/** Explains a failed write, and whether it may have taken effect. */
+export function explainWrite(error) {
+  if (error.status === 0 || error.problem?.outcome === 'indeterminate') {
+    return `${error.message}. The change may or may not have taken effect.`;
+  }
+  if (error.status === 412) return 'Nothing was changed, because someone else has changed this key. Review its current value.';
+  if (error.status === 403 && !error.problem.parameter) return 'Nothing was changed: this token is read-only, or limited to other keys.';
+  return `Nothing was changed: ${error.message}.`;
+}

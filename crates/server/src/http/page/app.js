@@ -1,0 +1,41 @@
+// The entry point: shows the view that the URL selects.
+
+import { byId, fill } from './dom.js';
+import { confirmDiscard } from './editor.js';
+import { mountHeader } from './header.js';
+import { keyList } from './key-list.js';
+import { keyView, newKeyView } from './key-view.js';
+import { overviewView } from './overview.js';
+import { currentRoute } from './router.js';
+import { startPolling } from './state.js';
+import { mountTokens } from './tokens.js';
+
+/** A view takes the route and a signal that is aborted when the user leaves it, and returns its elements. */
+const VIEWS = { overview: overviewView, keys: keyList, key: keyView, new: newKeyView };
+
+let shown = null;
+
+function show() {
+  const route = currentRoute();
+  const isFirst = shown === null;
+  shown?.controller.abort();
+  shown = { hash: location.hash, controller: new AbortController() };
+  byId('nav-overview').setAttribute('aria-current', route.name === 'overview' && 'page');
+  byId('nav-keys').setAttribute('aria-current', route.name !== 'overview' && 'page');
+  const main = byId('view');
+  fill(main, VIEWS[route.name](route, shown.controller.signal));
+  if (isFirst || !byId('tokens').hidden) return;
+  scrollTo(0, 0);
+  (main.querySelector('[autofocus]') ?? main).focus({ preventScroll: true });
+}
+
+addEventListener('hashchange', () => {
+  if (confirmDiscard()) show();
+  else history.replaceState(null, '', shown.hash);
+});
+
+mountHeader();
+// An open editor keeps its draft, so that it can be saved with the new token.
+mountTokens(() => byId('editor') || show());
+show();
+startPolling();

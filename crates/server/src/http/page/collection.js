@@ -1,0 +1,48 @@
+// Decodes Redis collections. See "Redis collection" in docs/format.md.
+
+const FORMAT_VERSION = 1;
+
+const KINDS = new Map([
+  ['application/vnd.quorate.hash', { name: 'Redis hash', columns: ['Field', 'Value'], read: (input) => [input.string(), input.string()] }],
+  ['application/vnd.quorate.set', { name: 'Redis set', columns: ['Member'], read: (input) => [input.string()] }],
+  ['application/vnd.quorate.list', { name: 'Redis list', columns: ['Index', 'Element'], read: (input, index) => [index, input.string()] }],
+  ['application/vnd.quorate.zset', { name: 'Redis sorted set', columns: ['Score', 'Member'], read: (input) => [input.f64(), input.string()] }],
+]);
+
+/** The name of the collection with this content type, or `undefined` for any other type. */
+export const collectionName = (type) => KINDS.get(type)?.name;
+
+/** Reads little-endian fields, and throws a `RangeError` at the end of the data. */
+function reader(data) {
+  const view = new DataView(data.buffer, data.byteOffset, data.length);
+  let offset = 0;
+  const advance = (length) => {
+    if (length > data.length - offset) throw new RangeError('truncated');
+    offset += length;
+    return offset - length;
+  };
+  const u32 = () => view.getUint32(advance(4), true);
+  return {
+    u8: () => view.getUint8(advance(1)),
+    u32,
+    f64: () => view.getFloat64(advance(8), true),
+    string: () => data.subarray(advance(u32()), offset),
+    isAtEnd: () => offset === data.length,
+  };
+}
+
+/** Returns `{ columns, rows }`, where a cell is a number or bytes. Returns `null` if the value is not a valid collection. */
+export function decodeCollection({ type, data }) {
+  const kind = KINDS.get(type);
+  if (!kind) return null;
+  const input = reader(data);
+  const rows = [];
+  try {
+    if (input.u8() !== FORMAT_VERSION) return null;
+    const length = input.u32();
+    while (rows.length < length) rows.push(kind.read(input, rows.length));
+  } catch {
+    return null;
+  }
+  return input.isAtEnd() ? { columns: kind.columns, rows } : null;
+}

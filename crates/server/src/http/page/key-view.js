@@ -1,0 +1,167 @@
+// The page of one key, and the page that creates a key.
+
+import { UNTYPED, explainRead, explainWrite, readKey, writeKey } from './api.js';
+import { showKey } from './bytes.js';
+import { collectionName } from './collection.js';
+import { button, byId, card, facts, fill, h, notice, patch } from './dom.js';
+import { editor } from './editor.js';
+import { dateTime, expiry, size, written } from './format.js';
+import { breadcrumbs } from './key-list.js';
+import { receiptView } from './receipt.js';
+import { replicaList } from './replicas.js';
+import { folderOf, keyUrl, listUrl } from './router.js';
+import { siblingsView } from './siblings.js';
+import { subscribe } from './state.js';
+import { valueView } from './value-view.js';
+import { keepLive } from './watch.js';
+
+const NO_VALUES = { values: [] };
+const EMPTY_VALUE = { data: new Uint8Array(), type: UNTYPED };
+
+/** The request that has just created a key, for the page of that key. */
+let creation = null;
+
+const versionsOf = (read) => read?.values.map((value) => value.version).join();
+
+const attributes = (value) => facts([
+  ['Size', size(value.data.length)],
+  ['Type', collectionName(value.type) ?? (value.type === UNTYPED ? 'none' : value.type)],
+  ['Expires', value.expiresMs ? `${expiry(value.expiresMs)}, ${dateTime(value.expiresMs)}` : 'never'],
+  ['Written', written(value.version)],
+  ['Version', h('code', {}, value.version)],
+]);
+
+export function keyView({ key }, signal) {
+  const message = h('div', { id: 'message', role: 'status', tabindex: -1 });
+  const readError = h('div', { role: 'alert' });
+  const conflict = h('div', { id: 'conflict', role: 'alert' });
+  const [form, details] = [h('div'), h('div')];
+  const content = h('div', { id: 'value', class: 'stack live' }, h('p', { class: 'empty' }, 'Loading…'));
+  const receipt = h('div', { id: 'receipt', class: 'body' });
+  const editButton = button('Edit', () => edit(current.values[0] ?? EMPTY_VALUE), { id: 'edit', class: 'primary', hidden: true });
+  const deleteButton = button('Delete', remove, { id: 'delete', class: 'danger', hidden: true });
+  const replicas = replicaList(key, signal);
+  const preference = {};
+  /** The values on the screen, and those that saving the open editor would replace. Both are results of `readKey`. */
+  let current = null;
+  let base = null;
+  let lastWrite = creation?.key === key ? creation.exchange : null;
+  if (lastWrite) fill(message, notice('ok', 'Created.'));
+  creation = null;
+
+  function render() {
+    const { values } = current;
+    const actions = base ? null : { edit, keep: (value) => write(current, value, 'Resolved.') };
+    if (values.length > 1) fill(content, siblingsView(key, values, actions));
+    else if (values.length === 0) fill(content, h('div', { class: 'card' }, h('p', { class: 'empty' }, 'This key has no value.')));
+    else fill(content, card(base ? 'Current value' : 'Value', h('div', { class: 'body' }, details, valueView(key, values[0], preference))));
+    patch(details, values.length === 1 && attributes(values[0]));
+    editButton.textContent = values.length ? 'Edit' : 'Create';
+    editButton.hidden = base !== null || values.length > 1;
+    deleteButton.hidden = base !== null || values.length === 0;
+    fill(conflict, base && versionsOf(base) !== versionsOf(current) && notice('degraded',
+      h('p', {}, h('strong', {}, 'This key has changed since you started editing. '), 'Its current state is shown below the form.'),
+      button('Let my edit replace it', rebase, { id: 'rebase' })));
+  }
+
+  async function reload() {
+    try {
+      const read = await readKey(key);
+      const hasChanged = versionsOf(read) !== versionsOf(current);
+      current = read;
+      if (hasChanged) render();
+      if (hasChanged || lastWrite) patch(receipt, receiptView(lastWrite ?? read.exchange));
+      patch(readError);
+    } catch (error) {
+      patch(readError, notice('failing', explainRead(error)));
+      if (!current) fill(content);
+    }
+    replicas.reload();
+  }
+
+  function edit(value) {
+    base = current;
+    const isMerge = base.values.length > 1;
+    fill(message);
+    fill(form, editor({
+      title: isMerge ? 'Merge the siblings' : 'Edit', value, allowsExpiry: !isMerge,
+      onSave: (draft) => write(base, draft, isMerge ? 'Resolved.' : 'Saved.'),
+      onCancel: () => {
+        closeEditor();
+        (editButton.hidden ? message : editButton).focus();
+      },
+    }));
+    render();
+    form.querySelector('label:not([hidden]) > :is(textarea, input)').focus();
+  }
+
+  function rebase() {
+    base = current;
+    fill(message);
+    render();
+    byId('save').focus();
+  }
+
+  function closeEditor() {
+    base = null;
+    fill(form);
+    render();
+  }
+
+  async function write(seen, value, success) {
+    let outcome;
+    try {
+      lastWrite = await writeKey(key, seen, value);
+      outcome = notice('ok', success);
+      closeEditor();
+    } catch (error) {
+      outcome = notice('failing', explainWrite(error));
+    }
+    await live.refresh();
+    fill(message, outcome);
+    message.focus();
+  }
+
+  function remove() {
+    const seen = current;
+    const what = seen.values.length > 1 ? `all ${seen.values.length} values of ` : '';
+    if (confirm(`Delete ${what}“${showKey(key)}”?`)) write(seen, null, 'Deleted.');
+  }
+
+  const live = keepLive({ prefix: key, signal, isRelevant: (changed) => changed === key, reload });
+  subscribe(() => {
+    const values = current?.values ?? [];
+    if (values.length === 1) patch(details, attributes(values[0]));
+    // A watch does not report expiry.
+    if (!readError.firstChild && values.some(({ expiresMs }) => expiresMs && expiresMs < Date.now())) live.schedule();
+  }, signal);
+
+  return [
+    h('div', { class: 'title' }, breadcrumbs(key), live.indicator, h('div', { class: 'actions' }, editButton, deleteButton)),
+    h('div', { class: 'split' },
+      h('div', { class: 'stack' }, message, readError, conflict, form, content),
+      h('div', { class: 'stack' }, card('Replicas', replicas.element), card('Request', receipt))),
+  ];
+}
+
+export function newKeyView({ key: prefix }, signal) {
+  const message = h('div', { id: 'message', role: 'alert' });
+  const form = editor({ title: 'New key', keyPrefix: prefix, onSave: create, onCancel: () => leave(listUrl(folderOf(prefix))) });
+
+  function leave(url) {
+    form.remove();
+    if (!signal.aborted) location.replace(url);
+  }
+
+  async function create({ key, ...value }) {
+    try {
+      creation = { key, exchange: await writeKey(key, NO_VALUES, value) };
+      leave(keyUrl(key));
+    } catch (error) {
+      const exists = ['Nothing was changed, because ', h('a', { href: keyUrl(key) }, showKey(key)), ' already exists.'];
+      fill(message, notice('failing', error.status === 412 ? exists : explainWrite(error)));
+    }
+  }
+
+  return [h('div', { class: 'title' }, breadcrumbs(`${prefix}(new)`)), message, form];
+}

@@ -1,0 +1,92 @@
+//! The overview, and the API behind it.
+
+use std::env;
+
+use quorate_tests::{Cluster, Node, PATIENCE, eventually, eventually_some, skip};
+use serde_json::{Value, json};
+
+use super::Console;
+use crate::{layout, moves, upgrade};
+
+fn row(id: &str) -> String {
+    format!("#nodes [data-id={id}]")
+}
+
+#[test]
+fn the_overview_follows_a_node_that_dies_one_that_joins_and_the_death_of_its_own() {
+    let mut cluster = Cluster::of(3).start();
+    let origin = format!("http://{}", cluster.node("n1").addr());
+    let Some(mut console) = Console::start(origin) else { return };
+    moves::wait_until_all_are_connected(&cluster);
+    cluster.start_to_join_at("n4", "n1");
+    console.open("/");
+    console.wait_for("#sentence", "All 3 nodes are up");
+    for id in ["n1", "n2", "n3"] {
+        console.wait_until(&row(id), "has one key and no empty cell", |text| {
+            text.contains(" up 1 ")
+                && !text.contains('–')
+                && text.contains(env!("CARGO_PKG_VERSION"))
+        });
+    }
+    console.tab_to(".plot");
+    console.wait_for(".tooltip", "n3 ");
+    console.fill("#locate", "<b>cat</b>");
+    console.wait_for("#placement", "<b>cat</b> belongs to n");
+
+    cluster.kill("n2");
+    console.wait_for("#sentence", "n2 has been down for");
+    console.wait_for(&row("n2"), "down for");
+    console.wait_for(".tiles", "2 / 3");
+
+    // The change cannot finish while n2 is down.
+    console.wait_for("main", "Ready to join: n4");
+    layout::wait_until_ready_to_join(cluster.node("n1"), "n4");
+    cluster.node("n1").request("POST", "/admin/layout?add=n4", "").expect_status(200);
+    console.wait_for(&row("n4"), "joining");
+    console.wait_for("#change", "n4: ");
+
+    console.open("/#/key/probe");
+    console.wait_for("#replicas [data-id=n2]", "unreachable");
+    console.wait_for("#replicas [data-id=n3]", "current");
+    cluster.kill("n1");
+    console.wait_for("#offline", "n1, which serves this page, is not responding");
+    let link = format!("http://{}/ui#/key/probe", cluster.node("n3").addr());
+    assert_eq!(console.get("#offline a", "href"), link);
+    console.click("#nav-overview");
+    console.wait_for(&row("n1"), "not responding");
+    console.wait_for(&row("n3"), "unknown");
+    console.assert_clean();
+}
+
+pub(super) fn figures_of(at: &Node, id: &str) -> Value {
+    eventually_some(&format!("{id} has reported its free disk space"), PATIENCE, || {
+        let page = at.json("/admin/overview");
+        let node = page["nodes"].as_array().unwrap().iter().find(|node| node["id"] == id);
+        node.filter(|node| node["disk_free_bytes"].is_u64()).cloned().ok_or(page)
+    })
+}
+
+fn replica_states(at: &Node, key: &str) -> Value {
+    let page = at.json(&format!("/cluster?key={key}&replicas=true"));
+    let replicas = page["replicas"].as_array().unwrap().iter();
+    replicas.map(|it| (it["node"].as_str().unwrap().to_owned(), it["state"].clone())).collect()
+}
+
+#[test]
+fn nodes_of_the_previous_release_report_their_disk_usage_and_their_replicas() {
+    let Ok(earlier) = env::var("QUORATE_EARLIER_BIN") else {
+        return skip("QUORATE_EARLIER_BIN is not set; see scripts/upgrade");
+    };
+    let mut cluster = Cluster::of(3).lay_out();
+    upgrade::set_program(&mut cluster, "n3", Some(&earlier));
+    cluster.start_all();
+    moves::wait_until_all_are_connected(&cluster);
+    let node = cluster.node("n1");
+    let current = json!({ "n1": "current", "n2": "current", "n3": "current" });
+    eventually("all replicas respond", PATIENCE, || replica_states(node, "probe") == current);
+    assert_eq!(figures_of(node, "n2")["version"], env!("CARGO_PKG_VERSION"));
+    // The first release does not report its usage.
+    if cluster.node("n3").request("GET", "/keys", b"").status != 501 {
+        assert_eq!(figures_of(node, "n3")["version"], Value::Null);
+    }
+}
