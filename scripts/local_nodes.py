@@ -6,7 +6,8 @@ import json
 import os
 import subprocess
 import tempfile
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
+from http.client import HTTPConnection, HTTPMessage
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -55,6 +56,23 @@ class LocalCluster:
         """Shut nodes down, and wait until they have exited."""
         for node in nodes:
             self._call("stop_node", node, "TERM")
+
+    def kill(self, node: str) -> None:
+        """Kill a node with SIGKILL, as in a crash."""
+        self._call("stop_node", node, "KILL")
+
+    def unused_port(self) -> int:
+        """Return a port for a further node."""
+        return int(self._call("free_ports", "1"))
+
+    def request(
+        self, node: str, method: str, path: str, body: bytes | None = None, headers: dict[str, str] | None = None
+    ) -> tuple[int, HTTPMessage, bytes]:
+        """Send a plain HTTP request to a node. Return the status, the headers and the body of the response."""
+        with closing(HTTPConnection(self.addresses[self.ids.index(node)], timeout=30)) as connection:
+            connection.request(method, path, body, headers or {})
+            response = connection.getresponse()
+            return response.status, response.headers, response.read()
 
     def _call(self, *command: str) -> str:
         """Run a function of lib.sh and return its output."""
