@@ -52,7 +52,7 @@ enum Replica {
 async fn inspect(service: &Service, key: &Key, owners: &[NodeId]) -> Value {
     let replies = owners.iter().map(|&node| {
         let command = Command::InspectReplica { node, key: key.clone() };
-        service.node().execute(&Principal::operator(), command)
+        service.node().execute(&Principal::operator(), Box::new(command))
     });
     let replicas = join_all(replies).await.into_iter().map(|reply| match reply {
         Ok(Reply::Replica(response)) => Replica::from(response),

@@ -72,8 +72,9 @@ fn a_value_that_is_seen_as_expired_is_deleted() {
 fn only_members_that_have_written_share_the_unknown_outcome_of_their_round() {
     let mut round = Round::new(vec![0, 1], 10, None);
     assert_eq!(round.room(), 8);
-    round.add(evaluated(&[create(), create()], None, 9));
+    round.attempt = Some(1);
     assert_eq!(round.room(), 0);
+    round.add(evaluated(&[create(), create()], None, 9));
     let timed_out = |outcome, name| SwapError {
         error: PutError::TimedOut { needed: 2, acked: 1, outcome },
         name,
