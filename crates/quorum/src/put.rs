@@ -655,8 +655,10 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
     /// itself or its fallback.
     fn acks(&self) -> impl Iterator<Item = (&Replica<I>, &I)> {
         let sloppy = self.quorums.sloppy();
+        // Whether the version is known to be above those of all completed writes.
         let mut is_restamped = match self.round {
-            Round::Asking | Round::First => false,
+            Round::Asking => false,
+            Round::First => self.atomic, // see `after_version_query`
             Round::Second | Round::Third | Round::Fourth => true,
         };
         planted!(NoSecondRound, is_restamped |= self.round == Round::First);

@@ -589,6 +589,15 @@ fn an_atomic_write_queries_a_majority_and_writes_a_greater_version() {
 }
 
 #[test]
+fn after_a_version_query_a_concurrent_newer_write_counts_as_an_ack() {
+    let case = Case::sent(&REPLICAS, &[], 2, false);
+    let mut case = Case { put: case.put.after_version_query(), ..case };
+    assert_eq!(case.on(stored("a")), []);
+    let actions = case.on(superseded("b", VERSION + 1));
+    assert!(matches!(&actions[..], [Reply(Ok(receipt))] if receipt.acks == ["a", "b"]));
+}
+
+#[test]
 fn an_atomic_write_of_a_new_key_is_above_the_coordinators_last_version() {
     let mut case = Case::atomic(&["a", "b", "c"], &[]);
     case.actions();
