@@ -118,7 +118,7 @@ impl Session {
 
     /// Handles the result of [`Command::new`].
     pub fn handle(&mut self, command: Result<Command, Reply>, host: &mut impl Host) -> Action {
-        let command = command.and_then(|command| self.check(command, host));
+        let command = command.and_then(|command| self.check(&command, host).map(|()| command));
         let name = command.as_ref().map_or("", |command| command.spec().name());
         let is_script = command.as_ref().is_ok_and(|it| it.spec().family() == Family::Script);
         if let Some(transaction) = &mut self.transaction
@@ -159,7 +159,7 @@ impl Session {
     }
 
     /// Checks the client's rights, and the keys.
-    fn check(&self, command: Command, host: &impl Host) -> Result<Command, Reply> {
+    fn check(&self, command: &Command, host: &impl Host) -> Result<(), Reply> {
         let spec = command.spec();
         if !host.is_authenticated() && !matches!(spec.name(), "auth" | "hello" | "quit" | "reset") {
             return Err(NOT_AUTHENTICATED);
@@ -179,7 +179,7 @@ impl Session {
             }
             self.database.stored_key(key)?;
         }
-        Ok(command)
+        Ok(())
     }
 
     fn execute(&mut self, command: Command, host: &mut impl Host) -> Result<Action, Reply> {
@@ -232,7 +232,10 @@ impl Session {
 
     fn exec(&mut self, host: &impl Host) -> Result<Action, Reply> {
         let transaction = self.transaction.take().ok_or(error::fixed("ERR EXEC without MULTI"))?;
-        let Some(watched) = self.watched.take() else {
+        let watched = self.watched.take();
+        // The token's rights may have been reduced since the commands were queued.
+        transaction.commands().try_for_each(|command| self.check(command, host))?;
+        let Some(watched) = watched else {
             return Ok(self.run(transaction.plan(&[], host.splits_transactions())?, host));
         };
         let mut plan = transaction.plan(&[watched.key], false)?;

@@ -64,6 +64,10 @@ impl Transaction {
         self.bytes
     }
 
+    pub(crate) fn commands(&self) -> impl Iterator<Item = &Command> {
+        self.commands.iter().flatten()
+    }
+
     fn push(&mut self, bytes: usize, command: Result<Command, Reply>) -> Reply {
         if self.bytes + bytes > MAX_BYTES {
             return self.abort(TOO_LARGE);
@@ -91,7 +95,7 @@ impl Transaction {
         if self.is_aborted {
             return Err(ABORTED);
         }
-        let may_split = split_any || self.commands.iter().flatten().all(is_safe_to_split);
+        let may_split = split_any || self.commands().all(is_safe_to_split);
         let plan = Plan::transaction(self.commands, watched);
         match plan.operations().len() {
             2.. if !watched.is_empty() => Err(error::WATCH_OF_ANOTHER_KEY),

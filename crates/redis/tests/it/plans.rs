@@ -63,7 +63,7 @@ fn a_watched_key_has_an_operation_even_without_commands() {
 
 #[test]
 fn commands_that_cannot_be_planned_abort_the_transaction() {
-    for line in ["RENAME a b", "FLUSHDB", "SELECT 1", "EVAL s 1 a", "PUBLISH c m", "GET"] {
+    for line in ["RENAME a b", "FLUSHDB", "SELECT 1", "SCRIPT FLUSH", "PUBLISH c m", "GET"] {
         assert!(plan(&["SET a 1", line], &[], true).unwrap_err().contains("EXECABORT"), "{line}");
     }
     assert!(Plan::new(Command::new(words("RENAME a b")).unwrap()).is_err());

@@ -104,6 +104,16 @@ fn each_token_allows_only_its_commands_and_keys() {
 }
 
 #[test]
+fn exec_fails_if_the_token_has_lost_a_right_since_the_commands_were_queued() {
+    let (mut session, mut tokens) = (Session::new(1), Tokens(Some("all".into())));
+    for line in ["MULTI", "SET a 1"] {
+        session.handle(Command::new(words(line)), &mut tokens);
+    }
+    let action = session.handle(Command::new(words("EXEC")), &mut Tokens(Some("reader".into())));
+    assert!(matches!(action, Action::Reply(Reply::Error(text)) if text.starts_with(b"NOPERM")));
+}
+
+#[test]
 fn only_database_0_is_protected_from_flushing() {
     let codes = ["FLUSHDB", "SELECT 1; FLUSHALL", "SELECT 1; FLUSHDB ASYNC"];
     assert_eq!(codes.map(|lines| code(&format!("AUTH all; {lines}"))), ["ERR", "ERR", "ok"]);
