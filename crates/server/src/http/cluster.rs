@@ -65,7 +65,10 @@ impl From<PeerResponse> for Replica {
     fn from(response: PeerResponse) -> Self {
         match response {
             PeerResponse::Uncounted(response) => Self::from(*response),
-            PeerResponse::Found(record) => record.map_or(Self::Empty, Self::Stored),
+            // A replica reports its purge horizon as a tombstone of every key that it lacks.
+            PeerResponse::Found(record) => {
+                record.filter(|it| !it.version.is_buried()).map_or(Self::Empty, Self::Stored)
+            }
             _ => Self::Unreachable,
         }
     }
@@ -115,5 +118,11 @@ mod tests {
         let page = compared(&owners, &[stored(2), stored(1), Replica::Empty, Replica::Unreachable]);
         let states = [0, 1, 2, 3].map(|index| page[index]["state"].as_str().unwrap());
         assert_eq!(states, ["current", "stale", "stale", "unreachable"]);
+    }
+
+    #[test]
+    fn a_purge_horizon_is_not_shown_as_a_record() {
+        let response = PeerResponse::Found(Some(Record::buried(Timestamp::from_bits(9))));
+        assert!(matches!(Replica::from(response), Replica::Empty));
     }
 }
