@@ -122,6 +122,10 @@ impl Usages {
         told.map(|(node, (usage, _))| (*node, *usage))
     }
 
+    pub(crate) fn received_at(&self, node: NodeId) -> Option<Instant> {
+        self.told.get(&node).map(|(_, at)| *at)
+    }
+
     /// Requests the usage of all peers that are not down.
     pub(crate) fn ask(&mut self, request: u64, cx: &mut Context<'_>) {
         let peers: Vec<NodeId> = cx.peers.iter().map(|(peer, _)| peer).collect();

@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
+    time::Instant,
 };
 
 use quorate_layout::{
@@ -66,6 +67,12 @@ impl Node {
         let own = self.layout.usages.own(self.replica.received_bytes(), now.instant);
         let own = own.map(|own| (self.environment.id, own));
         self.layout.usages.latest(now.instant).chain(own).collect()
+    }
+
+    /// When the latest report of a peer's [usage](Self::usages) arrived.
+    #[must_use]
+    pub fn usage_received_at(&self, peer: NodeId) -> Option<Instant> {
+        self.layout.usages.received_at(peer)
     }
 
     /// The bytes of records that this node has received in layout changes since it started.

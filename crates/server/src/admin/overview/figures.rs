@@ -18,6 +18,9 @@ use crate::admin::{moves::Moves, pages::millis};
 /// How long the figures are reused, however many clients request them.
 const MAX_AGE: Duration = Duration::from_secs(1);
 
+/// An older report is from a node that has stopped responding, and is left out of the totals.
+const MAX_CURRENT_AGE: Duration = Duration::from_secs(2);
+
 /// The part of the node's state that the figures are computed from.
 #[derive(Debug, Default)]
 pub(crate) struct Snapshot {
@@ -25,6 +28,8 @@ pub(crate) struct Snapshot {
     pub(super) nodes: Vec<(NodeId, bool)>,
     pub(super) admin_addrs: BTreeMap<NodeId, Option<String>>,
     pub(super) usages: BTreeMap<NodeId, Usage>,
+    /// When each of the `usages` arrived.
+    pub(super) received_at: BTreeMap<NodeId, Instant>,
     /// The number of hints that this node holds for each peer.
     pub(super) hints_for: BTreeMap<NodeId, u64>,
     pub(super) ready_to_join: Vec<NodeId>,
@@ -34,7 +39,7 @@ pub(crate) struct Snapshot {
 /// The latest report of each node, and the JSON that was computed from them.
 #[derive(Debug, Default)]
 pub(crate) struct Figures {
-    /// Each report with the time at which it was first seen. It is kept while its node is down.
+    /// Each report with the time at which it arrived. It is kept while its node is down.
     reports: BTreeMap<NodeId, (Usage, Instant)>,
     page: Value,
     updated: Option<Instant>,
@@ -51,10 +56,8 @@ impl Figures {
 
     pub(crate) fn update(&mut self, snapshot: &Snapshot, now: Instant) {
         for (id, usage) in &snapshot.usages {
-            // Every response has a new `since_ms`, so an equal report is the previous one.
-            if self.reports.get(id).is_none_or(|(known, _)| known != usage) {
-                self.reports.insert(*id, (*usage, now));
-            }
+            let received_at = snapshot.received_at.get(id).copied().unwrap_or(now);
+            self.reports.insert(*id, (*usage, received_at));
         }
         self.reports.retain(|id, _| snapshot.admin_addrs.contains_key(id));
         self.updated = Some(now);
@@ -103,7 +106,10 @@ impl Figures {
 
     /// The totals of the nodes that have just responded.
     fn totals(&self, snapshot: &Snapshot, ring: Option<&Ring<NodeId>>, now: Instant) -> Value {
-        let current = |id: &NodeId| self.reports.get(id).filter(|it| it.1 == now).map(|it| it.0);
+        let current = |id: &NodeId| {
+            let (usage, at) = self.reports.get(id)?;
+            (now.saturating_duration_since(*at) <= MAX_CURRENT_AGE).then_some(*usage)
+        };
         let usages = || snapshot.nodes.iter().filter_map(|(id, _)| current(id));
         let activities = || usages().filter_map(|usage| usage.activity);
         let sum = |of: fn(Usage) -> u64| usages().map(of).fold(0, u64::saturating_add);
@@ -154,21 +160,18 @@ fn per_second(count: u32, activity: &Activity) -> f64 {
 mod tests {
     use super::*;
 
-    /// Three nodes, of which n2 runs an earlier release and n3 has sent its last report at time 0.
-    fn snapshot(since_ms: u64) -> Snapshot {
+    /// Three nodes, of which n2 runs an earlier release and n3 has sent its last report at `start`.
+    fn snapshot(start: Instant, now: Instant) -> Snapshot {
         let ids = ["n1", "n2", "n3"].map(|id| NodeId::new(id).unwrap());
         let mut activity = Activity::default();
         (activity.requests, activity.interval_ms, activity.release) = (10, 2_000, [1, 2, 3]);
-        let usage = |since_ms| Usage::new(100, 7).with_received(0, since_ms);
-        let usages = [
-            usage(since_ms).with_activity(Some(activity)),
-            usage(since_ms),
-            usage(0).with_activity(Some(activity)),
-        ];
+        let usages = [Some(activity), None, Some(activity)];
+        let usages = usages.map(|activity| Usage::new(100, 7).with_activity(activity));
         Snapshot {
             nodes: ids.map(|id| (id, true)).into(),
             admin_addrs: ids.map(|id| (id, None)).into(),
             usages: ids.into_iter().zip(usages).collect(),
+            received_at: ids.into_iter().zip([now, now, start]).collect(),
             ..Snapshot::default()
         }
     }
@@ -176,11 +179,12 @@ mod tests {
     #[test]
     fn an_old_report_is_shown_with_its_age_and_left_out_of_the_totals() {
         let (mut figures, start) = (Figures::default(), quorate_runtime::now().instant);
-        figures.update(&snapshot(0), start);
+        figures.update(&snapshot(start, start), start);
         assert_eq!(figures.page()["totals"]["requests_per_s"], 10.0);
         assert!(figures.is_fresh(start) && !figures.is_fresh(start + MAX_AGE));
 
-        figures.update(&snapshot(3_000), start + Duration::from_secs(3));
+        let now = start + Duration::from_secs(3);
+        figures.update(&snapshot(start, now), now);
         let page = figures.page();
         assert_eq!(page["totals"]["requests_per_s"], 5.0);
         assert_eq!(page["totals"]["bytes"], 14);
@@ -190,8 +194,8 @@ mod tests {
 
     #[test]
     fn a_node_of_an_earlier_release_has_only_its_disk_usage() {
-        let mut figures = Figures::default();
-        figures.update(&snapshot(0), quorate_runtime::now().instant);
+        let (mut figures, now) = (Figures::default(), quorate_runtime::now().instant);
+        figures.update(&snapshot(now, now), now);
         let node = &figures.page()["nodes"][1];
         assert_eq!((&node["disk_free_bytes"], &node["keys"]), (&json!(100), &Value::Null));
     }

@@ -201,8 +201,10 @@ impl View<'_> {
         let peers = self.node.peers().map(|peer| (peer.id, is_counted(&peer)));
         let nodes: Vec<_> = once((own, self.node.recovery().is_none())).chain(peers).collect();
         let hints = self.node.hints().targets(self.now.wall_ms);
+        let received_at = |id| self.node.usage_received_at(id).unwrap_or(self.now.instant);
         Snapshot {
             admin_addrs: nodes.iter().map(|(id, _)| (*id, self.operated_at(*id))).collect(),
+            received_at: nodes.iter().map(|(id, _)| (*id, received_at(*id))).collect(),
             nodes,
             usages: self.node.usages(self.now),
             hints_for: hints.map(|target| (target.target, target.count)).collect(),
