@@ -9,8 +9,8 @@ use quorate_record::{NodeId, Record, Version};
 
 use super::Node;
 use crate::{
-    Capacity, Now, Operation, Output, PeerRequest, PeerResponse, PutOutcome, ReadReply, Reply,
-    StoreOp, StoreResult, WriteReply,
+    Capacity, Level, Now, Operation, Output, PeerRequest, PeerResponse, PutOutcome, ReadReply,
+    Reply, StoreOp, StoreResult, WriteReply,
     context::Environment,
     coordinator::{HandedOverRead, HandedOverWrite, resolve_ttl},
     fast::{
@@ -52,9 +52,9 @@ impl Node {
 
     /// Whether the request, this node and the cluster qualify for the fast path.
     fn may_be_fast(&self, body: &KeyRequest) -> bool {
-        let Environment { epoch, ring, routing, .. } = &self.environment;
+        let Environment { epoch, ring, routing, level, .. } = &self.environment;
         self.fast.is_on()
-            && body.extras.as_ref().is_none_or(|extras| extras.is_blind())
+            && body.extras.as_ref().is_none_or(|it| it.is_blind() && *level >= Level::EXPIRY)
             && !body.wait_for_owners
             && body.quorum.n() == ring.owners()
             && ring.owners() <= MAX_OWNERS
