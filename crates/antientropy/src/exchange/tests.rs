@@ -75,7 +75,7 @@ fn a_small_difference_is_listed_at_once_and_moves_in_both_directions() {
 fn a_large_difference_is_divided_by_sixteen() {
     let mut exchange = exchange(200, 0);
     actions(&mut exchange);
-    exchange.handle(digests(&[digest(1, 257)], &[digest(2, 0)]));
+    exchange.handle(digests(&[digest(1, 257)], &[digest(2, 200)]));
     let spans: Vec<_> = (0..16).map(|i| i << 60..=(i << 60) + (u64::MAX >> 4)).collect();
     assert_eq!(actions(&mut exchange), [ExchangeAction::Digests { spans }]);
 }
@@ -85,7 +85,7 @@ fn an_exchange_starts_where_the_last_one_ended() {
     let at = (9 << 60) + 5;
     let mut exchange = exchange(200, at);
     actions(&mut exchange);
-    exchange.handle(digests(&[digest(1, 257)], &[digest(2, 0)]));
+    exchange.handle(digests(&[digest(1, 257)], &[digest(2, 200)]));
     let actions = actions(&mut exchange);
     let [ExchangeAction::Digests { spans }] = &actions[..] else { panic!("{actions:?}") };
     assert_eq!(spans.len(), 17);
