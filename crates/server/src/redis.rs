@@ -20,7 +20,7 @@ pub(crate) use self::listener::serve;
 use self::{scripts::ScriptCache, store::Store};
 use crate::{
     LiveAccess,
-    admin::{CommandLabels, RedisStatus},
+    admin::{CommandLabels, Environment, RedisStatus},
     config::ClusterConfig,
     http::{HttpLimits, HttpSettings},
 };
@@ -54,7 +54,7 @@ impl Service {
         handle: Handle,
         config: &ClusterConfig,
         http: &HttpSettings,
-        access: LiveAccess,
+        environment: &Environment,
         status: Arc<RedisStatus>,
     ) -> Self {
         let mut families: Vec<_> = CommandSpec::all().iter().map(|it| Some(it.family())).collect();
@@ -67,9 +67,9 @@ impl Service {
         });
         Self {
             node: handle.inspect(|node| node.writer().node),
-            store: Store::new(handle),
+            store: Store::new(handle, Arc::clone(&environment.times)),
             scripts: ScriptCache::default(),
-            access,
+            access: environment.access.clone(),
             tls: http.tls.clone(),
             limits: http.limits.clone(),
             memory: Arc::new(Budget::new(SHARED_BYTES)),

@@ -208,6 +208,7 @@ async fn serve(
         founding,
         started: now().instant,
         access,
+        times: Arc::default(),
         redis: redis_status,
     };
     let settings = HttpSettings { tls, ..http_settings(&config, id, files) };
@@ -215,8 +216,10 @@ async fn serve(
     let discovery = Discovery { handle: handle.clone(), id, config: config.clone() };
     #[cfg(feature = "redis")]
     let redis = redis.zip(environment.redis.clone()).map(|(bound, status)| {
-        let access = environment.access.clone();
-        (bound, crate::redis::Service::new(handle.clone(), &config, &settings, access, status))
+        (
+            bound,
+            crate::redis::Service::new(handle.clone(), &config, &settings, &environment, status),
+        )
     });
     let node = Arc::new(ServedNode::new(handle.clone(), acceptor, config, settings, environment));
     let history = tokio::spawn(Arc::clone(&node).keep_history());

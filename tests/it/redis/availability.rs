@@ -33,6 +33,9 @@ fn commands_fail_without_a_majority_and_work_again_with_one(cluster: &mut Cluste
         assert!(reply.is_retryable(), "{line}: {reply}");
     }
     assert_eq!(commands(cluster.node("n1"), "string", "unavailable"), 3);
+    // The alerts and the console use this metric.
+    let failed = r#"quorate_request_seconds_count{operation="update",outcome="failed"}"#;
+    assert_eq!(super::metric(cluster.node("n1"), failed), 1);
     // The reply must come although the later keys are never tried.
     redis.expect("MULTI; SET a 1; SET b 2; SET c 3; EXEC", "-CLUSTERDOWN");
 

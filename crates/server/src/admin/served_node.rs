@@ -24,7 +24,7 @@ use super::{
     RedisStatus, addresses,
     host::Host,
     layouts, metrics,
-    overview::{Figures, Observed, SAMPLE_EVERY},
+    overview::{Figures, Observed, RequestTimes, SAMPLE_EVERY},
     pages::{View, millis},
     warnings,
 };
@@ -47,6 +47,8 @@ pub(crate) struct Environment {
     pub(crate) founding: ClusterConfig,
     pub(crate) started: Instant,
     pub(crate) access: LiveAccess,
+    /// The latencies of client requests, from all listeners.
+    pub(crate) times: Arc<RequestTimes>,
     /// `None` if the node has no Redis listener.
     pub(crate) redis: Option<Arc<RedisStatus>>,
 }
@@ -81,7 +83,8 @@ impl ServedNode {
         environment: Environment,
     ) -> Self {
         let [snapshots, backups] = [(); 2].map(|()| Arc::new(Semaphore::new(1)));
-        let (observed, is_stopping) = (Observed::default(), AtomicBool::new(false));
+        let observed = Observed::new(Arc::clone(&environment.times));
+        let is_stopping = AtomicBool::new(false);
         Self {
             handle,
             acceptor,

@@ -1,5 +1,7 @@
 //! The node's commands, with their failures as Redis errors.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use quorate_node::{
     Command, Consistency, KeyList, ListCommand, ReadCommand, ReadReply, RedisCall,
@@ -9,19 +11,25 @@ use quorate_record::{Key, RESERVED_PREFIX};
 use quorate_redis::{Batch, Completion, Reply, Watch};
 use quorate_runtime::{Handle, Principal, Stopped, now};
 
+use crate::admin::{Operation, Outcome, RequestTimes};
+
 /// Executes commands with full rights, after the session has checked the client's.
 pub(super) struct Store {
     pub(super) handle: Handle,
+    times: Arc<RequestTimes>,
 }
 
 impl Store {
-    pub(super) const fn new(handle: Handle) -> Self {
-        Self { handle }
+    pub(super) const fn new(handle: Handle, times: Arc<RequestTimes>) -> Self {
+        Self { handle, times }
     }
 
     pub(super) async fn execute(&self, batch: Batch) -> (Batch, Completion) {
         let call = RedisCall::new(batch.key.clone(), batch.operation.clone());
+        let began = now().instant;
         let completion = self.handle.execute_redis(call, options(Consistency::Atomic)).await;
+        let took = now().instant.saturating_duration_since(began);
+        self.times.of(kind_of(&batch), outcome_of(&completion)).add(took);
         (batch, completion)
     }
 
@@ -79,6 +87,23 @@ impl Store {
             Ok(failure) => Err(RedisCall::error(&failure)),
             Err(Stopped) => Err(Reply::error("TRYAGAIN", Stopped)),
         }
+    }
+}
+
+fn kind_of(batch: &Batch) -> Operation {
+    match &batch.operation {
+        operation if operation.is_read_only() => Operation::Get,
+        operation if operation.as_plain_set().is_some() => Operation::Put,
+        _ => Operation::Update,
+    }
+}
+
+fn outcome_of(completion: &Completion) -> Outcome {
+    match completion {
+        Completion::Applied(_) | Completion::WatchFailed => Outcome::Answered,
+        Completion::Aborted(_) => Outcome::Refused,
+        Completion::Rejected(error) if error.has_code("ERR") => Outcome::Refused,
+        Completion::Rejected(_) | Completion::Unknown(_) => Outcome::Failed,
     }
 }
 

@@ -8,7 +8,7 @@ mod timing;
 use std::{
     collections::BTreeMap,
     iter::once,
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
@@ -35,7 +35,7 @@ const MAX_ARCS: usize = 1024;
 /// The request statistics and node state changes that this process has observed.
 #[derive(Debug, Default)]
 pub(crate) struct Observed {
-    pub(crate) times: RequestTimes,
+    pub(crate) times: Arc<RequestTimes>,
     past: Mutex<Past>,
 }
 
@@ -66,6 +66,10 @@ impl Membership {
 }
 
 impl Observed {
+    pub(crate) fn new(times: Arc<RequestTimes>) -> Self {
+        Self { times, ..Self::default() }
+    }
+
     /// Records the outcome and latency of a client request.
     pub(crate) fn answered(&self, method: &Method, status: StatusCode, took: Duration) {
         self.times.of(Operation::of(method), Outcome::of(status)).add(took);

@@ -3,7 +3,7 @@
 use hyper::{Method, StatusCode};
 use quorate_histogram::{Histogram, SharedHistogram};
 
-/// The kind of a `/kv/` request.
+/// The kind of a request for a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Operation {
     Get,
@@ -12,7 +12,7 @@ pub(crate) enum Operation {
     Update,
 }
 
-/// The outcome of a request, derived from its HTTP status.
+/// The outcome of a request, described by its HTTP status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
     /// The request succeeded. This includes 404 for a missing key.

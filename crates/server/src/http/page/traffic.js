@@ -31,7 +31,7 @@ function ownSamples({ requests, failed, p99_us: p99, last_unix_ms: last, every_m
 
 export function trafficCharts(signal) {
   const charts = Object.entries({
-    requests: lineChart('HTTP requests per second', rate, 2),
+    requests: lineChart('Requests per second', rate, 2),
     p99: lineChart('p99 latency', latency, 1000),
     failed: lineChart('Failed requests per second', rate, 2),
   });
