@@ -338,7 +338,9 @@ impl Node {
         if let Some(write) = write {
             // Its deadline on the fast path is half of its timeout from now.
             let is_early = now.instant <= began + write.timeout / 4;
-            let declined = match is_observed && is_early && self.may_be_fast(&write) {
+            // A round may have begun during the query, and could not tell its outcome after this write.
+            let is_alone = !self.coordinator.is_contended(&write.key, &*context!(self, now));
+            let declined = match is_observed && is_early && is_alone && self.may_be_fast(&write) {
                 true => self.begin_write(request, *write, began, now),
                 false => Some(*write),
             };

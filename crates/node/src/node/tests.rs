@@ -189,6 +189,21 @@ fn a_poll_sees_a_fast_path_write_that_was_being_synced_when_it_began() {
 }
 
 #[test]
+fn an_atomic_write_leaves_the_fast_path_if_a_round_begins_during_its_version_query() {
+    let mut case = Case::new(1);
+    case.command(1, Command::Write(write(None)));
+    case.sync();
+    let mut atomic = write(Some("meow"));
+    atomic.options.consistency = Some(crate::Consistency::Atomic);
+    let conditional = WriteCommand { condition: Some(Condition::Absent), ..atomic.clone() };
+    let command = Command::Write(atomic);
+    case.node.handle_input(Input::Command { request: 2, command }, case.now);
+    assert_eq!(case.node.fast.ids().len(), 1);
+    case.command(3, Command::Write(conditional));
+    assert!(case.node.fast.ids().is_empty() && case.syncing.is_empty());
+}
+
+#[test]
 fn a_poll_returns_at_once_if_the_key_differs_and_otherwise_after_its_wait() {
     let mut case = Case::new(1);
     case.stored = Some(record(1));
