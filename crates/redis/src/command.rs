@@ -32,6 +32,11 @@ impl Command {
         if args.len() < expected || (spec.arity() > 0 && args.len() > expected) {
             return Err(error::wrong_arity(spec.name()));
         }
+        if spec.keys == Keys::AfterUsage
+            && !(rest[0].eq_ignore_ascii_case(b"usage") && rest.len() > 1)
+        {
+            return Err(error::subcommand(spec.name(), &rest[0], &["usage"]));
+        }
         Ok(Self { spec, args })
     }
 
@@ -52,6 +57,7 @@ impl Command {
         let (keys, step) = match self.spec.keys {
             Keys::None => (&[][..], 1),
             Keys::First => (&self.args[1..2], 1),
+            Keys::AfterUsage => (&self.args[2..3], 1),
             Keys::All => (&self.args[1..], 1),
             Keys::Pairs => (&self.args[1..], 2),
             Keys::Counted => {
@@ -82,7 +88,7 @@ impl Command {
             Keys::All if self.args.len() == 2 => return Ok(vec![self]),
             Keys::All => 1,
             Keys::Pairs => 2,
-            Keys::None | Keys::First | Keys::Counted => return Ok(vec![self]),
+            Keys::None | Keys::First | Keys::Counted | Keys::AfterUsage => return Ok(vec![self]),
         };
         let (name, groups) = (&self.args[..1], self.args[1..].chunks_exact(args_per_key));
         if !groups.remainder().is_empty() {

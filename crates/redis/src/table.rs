@@ -63,6 +63,8 @@ pub(crate) enum Keys {
     Pairs,
     /// The second argument is the number of keys that follow it.
     Counted,
+    /// The key follows the subcommand `USAGE`.
+    AfterUsage,
 }
 
 /// An entry of the command table.
@@ -119,7 +121,7 @@ impl CommandSpec {
     #[must_use]
     pub const fn key_positions(&self) -> [i64; 3] {
         match self.keys {
-            Keys::None | Keys::Counted => [0, 0, 0],
+            Keys::None | Keys::Counted | Keys::AfterUsage => [0, 0, 0],
             Keys::First => [1, 1, 1],
             Keys::All if self.arity > 0 => [1, self.arity - 1, 1],
             Keys::All => [1, -1, 1],
@@ -217,6 +219,7 @@ static TABLE: &[CommandSpec] = &[
     read("exists", -2, Family::Key, key::exists).keys(Keys::All),
     read("touch", -2, Family::Key, key::exists).keys(Keys::All),
     read("type", 2, Family::Key, key::type_name),
+    read("memory", -2, Family::Key, key::memory_usage).keys(Keys::AfterUsage),
     read("ttl", 2, Family::Key, key::ttl),
     read("pttl", 2, Family::Key, key::pttl),
     read("expiretime", 2, Family::Key, key::expiretime),

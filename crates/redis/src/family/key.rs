@@ -39,6 +39,19 @@ pub(crate) fn type_name(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Repl
     Ok(Reply::status(state.value.as_ref().map_or("none", |value| value.value_type().name())))
 }
 
+/// The size of the key and its stored value. The arguments begin with the key.
+pub(crate) fn memory_usage(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+    match &args[1..] {
+        [] => {}
+        [option, count] if &keyword(option)[..] == b"samples" => {
+            integer::argument(count)?;
+        }
+        _ => return Err(error::SYNTAX),
+    }
+    let value = state.value.as_ref();
+    Ok(value.map_or(Reply::Null, |value| Reply::count(args[0].len() + value.bytes.len())))
+}
+
 pub(crate) fn del(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
     let exists = state.value.is_some();
     if exists {

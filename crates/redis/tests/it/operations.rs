@@ -23,6 +23,17 @@ fn a_value_is_absent_from_its_expiry_time_on() {
 }
 
 #[test]
+fn memory_usage_is_the_size_of_the_key_and_its_value() {
+    let mut store = Store::default();
+    store.run("SET cat meow");
+    assert_eq!(store.run("MEMORY USAGE cat SAMPLES 0"), ":7");
+    assert_eq!(store.run("memory usage dog"), store.run("GET dog"));
+    for line in ["MEMORY USAGE", "MEMORY STATS", "MEMORY PURGE cat"] {
+        assert!(Command::new(words(line)).is_err(), "{line}");
+    }
+}
+
+#[test]
 fn an_expiry_time_is_clamped_to_48_bits() {
     let mut store = Store::default();
     store.run("SET k v PXAT 9223372036854775807");
