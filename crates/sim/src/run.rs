@@ -305,9 +305,9 @@ impl Run {
         let may_be_purged = self.may_be_purged();
         let purged = versions.values().filter(|record| may_be_purged(record));
         let purged: usize = purged.map(|record| if record.is_tombstone() { 1 } else { 3 }).sum();
-        // Each owner may offer it to each one that has purged it earlier.
+        // Each owner may offer it to each one that has purged it earlier, in an exchange that either of them starts.
         let (nodes, owners) = (self.world.nodes(), self.scenario.quorum.n());
-        let offers = nodes.max(owners * (owners - 1) / 2);
+        let offers = nodes.max(owners * (owners - 1));
         if moved > ((in_vain + 2 * rewritten) * nodes + purged * offers) as u64 {
             let what = format!("anti-entropy moves {moved} records between equal replicas");
             self.world.breaks(format!("[settled] {what}"));
