@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use quorate_node::{Input, MAX_BUCKETS, MAX_CELLS, Node, NodeOptions, Usage};
+use quorate_node::{Activity, Input, MAX_BUCKETS, MAX_CELLS, Node, NodeOptions, Usage};
 use quorate_storage::{
     ReadError, Step,
     fault::{Crash, FaultFs},
@@ -264,6 +264,7 @@ impl World {
             node,
             Input::Usage(Usage::new(DISK_BYTES.saturating_sub(used_bytes), used_bytes)),
         );
+        self.input(node, Input::Activity(Activity::default()));
     }
 
     /// Scrubs all records of a node at once.

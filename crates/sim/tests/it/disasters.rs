@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_layout::LayoutChange;
-use quorate_node::{Command, ReadCommand, Replicas, Reply, WriteCommand};
+use quorate_node::{Command, PeerResponse, ReadCommand, Replicas, Reply, WriteCommand};
 use quorate_record::Key;
 use quorate_simulator::{Loss, World, WorldOptions, layout, name};
 
@@ -58,6 +58,18 @@ pub(crate) fn declare_a_node_gone(seed: u64) -> World {
     world.run_for(SETTLE);
     assert!(world.counts(1));
     assert_serves_all_keys(&mut world, 1);
+    world
+}
+
+/// The operator looks at each replica of a key while one of them is down.
+pub(crate) fn inspect_replicas(seed: u64) -> World {
+    let mut world = cluster(seed);
+    world.end(2, Loss::Process);
+    let replies = [0, 1, 2].map(|node| {
+        execute(&mut world, 0, Command::InspectReplica { node: name(node), key: key(0) })
+    });
+    let found = Reply::Replica(PeerResponse::Found(world.record(0, &key(0))));
+    assert_eq!(replies, [found.clone(), found, Reply::Done]);
     world
 }
 
