@@ -117,13 +117,12 @@ def tour(binary: str, cluster: LocalCluster, tab: Tab, camera: Camera, *, takes_
         if not takes_all:
             return
 
-        cluster.start("n2")
-        tab.wait_for("All 3 nodes are up")
+        # n2 stays down, because the change would otherwise finish before the page shows it.
         join = ["--id", "n4", "--join", member, "--listen", f"127.0.0.1:{cluster.unused_port()}"]
         with background(binary, "serve", *config, *join, "--data-dir", str(cluster.directory / "n4")):
             tab.wait_for("Ready to join: n4")
             cluster.request("n1", "POST", "/admin/layout?add=n4")
-            tab.wait_for("n4 is joining[^]*n4: [1-9]")
+            tab.wait_for("n4: [1-9][^]*joining")
             camera.take("joining")
             cluster.kill("n1")
             tab.wait_for("Continue on another node")
