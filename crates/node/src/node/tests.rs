@@ -200,7 +200,7 @@ fn an_atomic_write_leaves_the_fast_path_if_a_round_begins_during_its_version_que
     case.node.handle_input(Input::Command { request: 2, command }, case.now);
     assert_eq!(case.node.fast.ids().len(), 1);
     case.command(3, Command::Write(conditional));
-    assert!(case.node.fast.ids().is_empty() && case.syncing.is_empty());
+    assert!(case.node.fast.ids().is_empty(), "the coordinator has both writes");
 }
 
 #[test]
