@@ -67,9 +67,14 @@ impl RedisCall {
     /// How the operation has ended, given the reply to its command.
     #[must_use]
     pub fn completion(&self, reply: Reply, environment: &Environment<'_>) -> Completion {
+        let commands = self.operation.commands().len();
         match reply {
             Reply::Redis(reply) => reply.completion,
-            Reply::Written(_) => Completion::Applied(vec![RedisReply::OK]),
+            Reply::Written(_) => Completion::Applied(vec![RedisReply::OK; commands]),
+            // The other commands may succeed on their own.
+            Reply::Rejected(Rejection::ValueTooLarge { .. }) if commands > 1 => {
+                Completion::Aborted(Self::error(&reply))
+            }
             Reply::Read(ReadReply { receipt, media_type, .. }) => {
                 let value = receipt.found.and_then(|record| value(record, media_type));
                 // The read has decided that the value is alive, and a later one may do so again.

@@ -173,13 +173,19 @@ impl Operation {
     }
 
     /// The value and its time to live in milliseconds, if storing them is all that the operation
-    /// does. Its only reply is then [`Reply::OK`].
+    /// does. Each of its replies is then [`Reply::OK`]. Of several small `SET`s, only the last has an effect.
     #[must_use]
     pub fn as_plain_set(&self) -> Option<(&Bytes, Option<u64>)> {
-        match &self.commands[..] {
-            [command] if self.watch.is_none() => string::as_plain_set(command),
-            _ => None,
-        }
+        // Each larger value is checked against the size limit.
+        const MAX_COMBINED_BYTES: usize = 128 << 10;
+        let (last, earlier) = self.commands.split_last().filter(|_| self.watch.is_none())?;
+        // A very long time to live may overflow.
+        let cannot_fail = |command| {
+            string::as_plain_set(command).is_some_and(|(_, ttl_ms)| ttl_ms < Some(1 << 48))
+        };
+        let only_last_matters = earlier.is_empty()
+            || (self.size_bytes() <= MAX_COMBINED_BYTES && earlier.iter().all(cannot_fail));
+        string::as_plain_set(last).filter(|_| only_last_matters)
     }
 
     /// Whether the operation runs a script.

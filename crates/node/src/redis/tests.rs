@@ -21,6 +21,7 @@ fn only_operations_that_depend_on_the_value_are_updates() {
         ("EVAL_RO script 1 k", "Command::Read"),
         ("SET k v", "Command::Write"),
         ("SETEX k 60 v", "Command::Write"),
+        ("MSET k v k w", "Command::Write"),
         ("SET k v EX 9999999999", "Command::Update"),
         ("SET k v EX 0", "Command::Update"),
         ("SET k v PXAT 5", "Command::Update"),

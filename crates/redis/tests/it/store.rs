@@ -66,7 +66,7 @@ impl Store {
             let value = Value::new(value.clone(), None, ttl_ms.map(|ms| self.now_ms + ms));
             assert_eq!(
                 (&outcome.change, &outcome.replies[..]),
-                (&Change::Put(value), &[Reply::OK][..])
+                (&Change::Put(value), &vec![Reply::OK; operation.commands().len()][..])
             );
         }
         if !operation.uses_time() {
