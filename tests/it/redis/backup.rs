@@ -43,7 +43,7 @@ fn values_of_every_type_in_every_database_survive_a_backup_and_an_import() {
              HSET old f v; EXPIRE hash 1000000000; SET old v PXAT {LATEST_MS}; RENAME old distant; PEXPIRETIME distant"
         );
         redis.expect(&lines, &format!(":{LATEST_MS}"));
-        assert_eq!(redis.call(&[b"SET", KEYS[6], b"\xff"]).text, "OK");
+        assert_eq!(redis.call(&[&b"SET"[..], KEYS[6], b"\xff"]).text, "OK");
         // An import writes a value of this size outside of its batches.
         let offset = if database < 2 { 100_000 } else { 0 };
         redis.expect(&format!("SETRANGE large {offset} v; EXPIRE large 1000000000"), ":1");

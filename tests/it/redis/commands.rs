@@ -65,10 +65,10 @@ fn metrics_count_connections_and_commands(cluster: &Cluster) {
 fn database_0_is_the_key_space_of_http(cluster: &Cluster) {
     let (http, mut redis) = (cluster.node("n1"), cluster.node("n2").redis());
     let (key, value) = (&b"k\xff\0"[..], &b"\r\n\0\xfe"[..]);
-    assert_eq!(redis.call(&[b"SET", key, value, b"EX", b"1000"]).text, "OK");
+    assert_eq!(redis.call(&[&b"SET"[..], key, value, b"EX", b"1000"]).text, "OK");
     let read = http.request("GET", "/kv/k%FF%00?consistency=atomic", "").expect_status(200);
     assert_eq!(read.body, value);
-    assert_eq!(redis.call(&[b"PEXPIRETIME", key]).text, read.header("quorate-expires"));
+    assert_eq!(redis.call(&[&b"PEXPIRETIME"[..], key]).text, read.header("quorate-expires"));
 
     let path = "/kv/count?consistency=atomic&ttl_ms=1000000";
     let written = http.request("PUT", path, "41").expect_status(204);
