@@ -3,6 +3,8 @@
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
+
 use quorate_server::size;
 use serde_json::Value;
 
@@ -13,16 +15,28 @@ const COLUMNS: [&str; 8] = ["node", "address", "state", "keys", "size", "hints",
 
 const OPEN_TO_CLIENTS: &str = "clients need no token: anyone who can reach a node can read and write all data (see client_auth)";
 
-/// Formats a summary, N, R and W, one line per member, and notes about any problems.
+/// Formats a summary, N, R, W and the version, one line per member, and notes about any problems.
 pub(super) fn render(report: &Report<'_>) -> String {
     let count = counted(report.members.len() as u64, "node");
     let [n, r, w] = ["n", "r", "w"].map(|name| &report.best[name]);
-    let mut text = format!("{}\n{count}, N={n} R={r} W={w}\n\n{}", summary(report), table(report));
+    let settings = format!("{count}, N={n} R={r} W={w}{}", versions(report));
+    let mut text = format!("{}\n{settings}\n\n{}", summary(report), table(report));
     let notes = notes(report);
     if !notes.is_empty() {
         text += &format!("\n{}\n", notes.join("\n"));
     }
     text
+}
+
+/// The clause that names the releases of the members that have responded.
+fn versions(report: &Report<'_>) -> String {
+    let versions = report.members.iter().filter_map(|member| member.page["version"].as_str());
+    let versions: Vec<_> = versions.collect::<BTreeSet<_>>().into_iter().collect();
+    match versions[..] {
+        [] => String::new(),
+        [version] => format!(" (version {version})"),
+        _ => format!(" (versions {})", listed(&versions, "and")),
+    }
 }
 
 /// Summarizes the cluster on one line.

@@ -132,3 +132,16 @@ fn keys_that_cannot_be_served_are_a_failure_unless_another_node_can_serve_them()
     status["nodes"]["n3"]["summary"] = summary;
     assert_eq!(Report::new(&status).failures(), ["Too few replicas. Start n2."]);
 }
+
+#[test]
+fn the_second_line_names_each_release_once() {
+    let mut status = healthy();
+    for (id, version, expected) in [
+        ("n1", "0.1.1", "W=2 (version 0.1.1)\n"),
+        ("n2", "0.1.1", "W=2 (version 0.1.1)\n"),
+        ("n3", "0.1.0", "W=2 (versions 0.1.0 and 0.1.1)\n"),
+    ] {
+        status["nodes"][id]["version"] = version.into();
+        assert!(text(&status).contains(expected), "{}", text(&status));
+    }
+}
