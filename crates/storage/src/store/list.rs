@@ -47,6 +47,11 @@ const MAX_LOG_BYTES_PER_KEY: u64 = 8 << 10;
 /// With fewer keys, reading them one by one takes about a millisecond.
 const MIN_KEYS_FOR_LOG_SCAN: u64 = 1_000;
 
+/// During the scan, the names in memory may take this many bytes per key. The scan then writes so few files that the first
+/// list call rarely waits for a merge.
+const SCAN_MEMORY_BYTES_PER_KEY: u64 = 4;
+const MAX_SCAN_MEMORY_BYTES: u64 = 64 << 20;
+
 /// The amount of log that one step of the scan reads.
 const LOG_STEP_BYTES: u64 = if cfg!(test) { 1 << 10 } else { 1 << 20 };
 
@@ -114,7 +119,8 @@ impl Core {
         let _ = self.take_added();
         let (keys, log_bytes) = (self.shards.counts().entries, self.log.stats().bytes);
         let reads_log = keys >= MIN_KEYS_FOR_LOG_SCAN && log_bytes / keys <= MAX_LOG_BYTES_PER_KEY;
-        Names::new(if reads_log { Scan::Log(LogMark::default()) } else { Scan::Index(0) })
+        let scan = if reads_log { Scan::Log(LogMark::default()) } else { Scan::Index(0) };
+        Names::new(scan, (keys * SCAN_MEMORY_BYTES_PER_KEY).min(MAX_SCAN_MEMORY_BYTES))
     }
 
     /// The keys that are new since the last call; `None` if there were too many.
@@ -132,9 +138,10 @@ impl Core {
 
     /// Brings `names` up to date with the whole index.
     fn complete(&self, names: &mut Names) -> Result<(), ReadError> {
-        let must_merge = names.is_scanning() || !matches!(self.options.log.drive, Drive::Threads);
         loop {
             self.advance(names)?;
+            let must_merge =
+                names.is_scanning() || !matches!(self.options.log.drive, Drive::Threads);
             while let Some(old) = must_merge.then(|| self.to_merge(names)).flatten() {
                 let added = (!names.is_scanning()).then_some(names.added);
                 names.replace(&old, self.merge(&old, added)?);
@@ -165,7 +172,7 @@ impl Core {
             self.shards.copy_entries(shard, last, BATCH_ENTRIES, &mut batch);
             let Some(entry) = batch.last() else {
                 names.scan = if shard + 1 < SHARDS { Scan::Index(shard + 1) } else { Scan::Done };
-                return Ok(());
+                return Ok(self.save_if_full(names)?);
             };
             last = Some(entry.position());
             for entry in &batch {
@@ -194,13 +201,17 @@ impl Core {
             Some(_) if self.shards.counts().damaged == 0 => Scan::Done,
             _ => Scan::Index(0),
         };
-        Ok(())
+        Ok(self.save_if_full(names)?)
     }
 
     fn add_name(&self, names: &mut Names, name: &[u8]) -> io::Result<()> {
         names.add(name);
-        let is_full =
-            self.shards.capacities.is_full(StoreCapacity::ListMemoryBytes, names.recent_bytes());
+        self.save_if_full(names)
+    }
+
+    fn save_if_full(&self, names: &mut Names) -> io::Result<()> {
+        let is_full = !names.has_room_for_scan()
+            && self.shards.capacities.is_full(StoreCapacity::ListMemoryBytes, names.recent_bytes());
         if is_full { names.save(&self.names_folder) } else { Ok(()) }
     }
 

@@ -13,7 +13,7 @@ pub(crate) struct NameTable {
 
 impl NameTable {
     pub(crate) fn push(&mut self, name: &[u8]) {
-        let end = |bytes: &[u8]| u32::try_from(bytes.len()).expect("a table is at most a few MiB");
+        let end = |bytes: &[u8]| u32::try_from(bytes.len()).expect("a table is far below 4 GiB");
         let start = end(&self.bytes);
         self.bytes.extend_from_slice(name);
         self.spans.push(start..end(&self.bytes));
@@ -62,12 +62,6 @@ impl NameTable {
         self.sort();
         let first = self.spans.partition_point(|span| name(&self.bytes, span) < from);
         self.spans[first..].iter().map(|span| name(&self.bytes, span))
-    }
-
-    pub(super) fn clear(&mut self) {
-        self.bytes.clear();
-        self.spans.clear();
-        self.sorted = 0;
     }
 }
 

@@ -50,6 +50,8 @@ pub(super) struct Names {
     /// The total number of names ever added.
     pub(super) added: u64,
     recent: NameTable,
+    /// The size that `recent` may reach during the scan, even if that exceeds its usual limit.
+    scan_memory_bytes: u64,
     files: Vec<NameFile>,
 }
 
@@ -73,8 +75,12 @@ pub(super) struct NameFile {
 }
 
 impl Names {
-    pub(super) fn new(scan: Scan) -> Self {
-        Self { scan, ..Self::default() }
+    pub(super) fn new(scan: Scan, scan_memory_bytes: u64) -> Self {
+        Self { scan, scan_memory_bytes, ..Self::default() }
+    }
+
+    pub(super) fn has_room_for_scan(&self) -> bool {
+        self.is_scanning() && (self.recent_bytes() as u64) < self.scan_memory_bytes
     }
 
     pub(super) fn is_scanning(&self) -> bool {
@@ -101,7 +107,7 @@ impl Names {
         let mut file = Writer::create(folder, 0)?;
         self.recent.sorted_from(&[]).try_for_each(|name| file.push(name))?;
         self.files.push(file.finish()?);
-        self.recent.clear();
+        self.recent = NameTable::default();
         Ok(())
     }
 
