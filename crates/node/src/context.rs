@@ -182,6 +182,11 @@ impl Context<'_> {
         self.epoch.change.as_ref().is_none_or(|change| change.is_filled)
     }
 
+    /// Whether this node is being rebuilt, and its background work is not throttled for clients.
+    pub(crate) fn is_idle_rebuild(&self) -> bool {
+        !self.is_voting && self.load.pause.is_zero()
+    }
+
     /// Whether this node is still receiving the records with this token. If so, a missing record does not imply a delete.
     pub(crate) fn is_receiving(&self, token: u64) -> bool {
         let change = self.epoch.change.as_ref().filter(|change| !change.is_filled);

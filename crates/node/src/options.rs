@@ -29,6 +29,8 @@ pub struct NodeOptions {
     pub anti_entropy_interval: Option<Duration>,
     /// The maximum number of records in one batch of an anti-entropy exchange. An exchange
     /// continues until the replicas agree, and pauses between batches while clients are active.
+    ///
+    /// A rebuild uses batches five times as large, as long as that does not delay the clients of this node.
     pub anti_entropy_max_per_tick: usize,
     /// The maximum number of open client requests, including those that are still finishing after their reply.
     pub max_requests: usize,

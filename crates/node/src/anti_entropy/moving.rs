@@ -14,9 +14,23 @@ use super::{
 };
 use crate::{MAX_ITEMS, PeerRequest, PutOutcome, Refusal, context::Context, routing::Waiter};
 
+/// A rebuild that is not throttled uses batches of this many times the configured size. Each batch costs a round trip and a sync.
+const IDLE_REBUILD_FACTOR: usize = 5;
+
 /// Whether this node is neither recovering nor receiving data in a layout change, so that its exchanges can yield to clients.
 fn has_its_data(cx: &Context<'_>) -> bool {
     cx.is_voting && cx.is_filled()
+}
+
+/// The maximum number of records in the next batch.
+fn batch_records(limits: Limits, cx: &Context<'_>) -> usize {
+    if cx.is_idle_rebuild() {
+        limits.max_records.saturating_mul(IDLE_REBUILD_FACTOR).min(MAX_ITEMS)
+    } else if has_its_data(cx) && !cx.load.pause.is_zero() {
+        limits.max_records.min(GENTLE_WINDOW)
+    } else {
+        limits.max_records.min(MAX_ITEMS)
+    }
 }
 
 /// The sibling sets that the receiver has merged with its own values. They are sent back after all records have moved, so
@@ -66,9 +80,7 @@ impl Running {
 
     /// Fetches the next batch of records, or reports that all have moved.
     pub(super) fn fetch_next(&mut self, limits: Limits, cx: &mut Context<'_>) {
-        let is_gentle = has_its_data(cx) && !cx.load.pause.is_zero();
-        let max = if is_gentle { GENTLE_WINDOW } else { MAX_ITEMS };
-        let max = limits.max_records.min(max);
+        let max = batch_records(limits, cx);
         let Step::Move { direction, tokens, records, left, began, sets } = &mut self.step else {
             return;
         };

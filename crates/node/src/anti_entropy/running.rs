@@ -232,9 +232,9 @@ impl Running {
                 Some(PeerResponse::Stamps { items: mut local, complete: all_local }),
                 Some(PeerResponse::Stamps { items: mut remote, complete: all_remote }),
             ) => {
-                let before = (local.clone(), remote.clone());
-                leave_out_purged(&mut local, &before.1, there);
-                leave_out_purged(&mut remote, &before.0, here);
+                // The first call removes only tokens that `remote` lacks, so it does not affect the second.
+                leave_out_purged(&mut local, &remote, there);
+                leave_out_purged(&mut remote, &local, here);
                 ExchangeEvent::Listed {
                     local: Listing { items: local, complete: all_local },
                     remote: Listing { items: remote, complete: all_remote },
