@@ -481,7 +481,7 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
     /// unfinished conditional write could block the rebuild of the recovering owners forever. This
     /// does not apply if an owner rejected the version, because that owner has not reported its
     /// record, which may be the only copy.
-    fn counted(&self) -> impl Iterator<Item = &(I, bool, Answer<V, P>)> {
+    fn counted(&self) -> impl Iterator<Item = &(I, bool, Answer<V, P>)> + Clone {
         let voting = self.answers.iter().filter(|(_, votes, _)| *votes).map(|(node, ..)| node);
         let mut has_all = matches!(self.goal, Goal::Settle)
             && self.answers.len() == self.owners.len()
@@ -503,10 +503,10 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
 
     fn settle(&mut self, now: Instant) {
         if !self.replied {
-            match self.step.clone() {
+            match self.step {
                 Step::Issuing | Step::Pausing | Step::Evaluating(_) => {}
                 Step::Promising => self.decide_on_promises(now),
-                Step::Writing { then } => self.decide_on_write(then, now),
+                Step::Writing { .. } => self.decide_on_write(now),
             }
         }
         if self.replied && !self.closed && self.waiting.is_empty() {

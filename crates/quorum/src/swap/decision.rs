@@ -58,17 +58,18 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
         matches!(self.goal, Goal::Settle) && !self.waiting.is_empty()
     }
 
-    pub(super) fn decide_on_write(&mut self, then: SwapOutcome<V, P>, now: Instant) {
+    pub(super) fn decide_on_write(&mut self, now: Instant) {
+        let Step::Writing { then } = &self.step else { return };
         let stored = |(_, _, answer): &&(I, bool, Answer<V, P>)| matches!(answer, Answer::Stored);
-        let acks: Vec<I> = self.counted().filter(stored).map(|(node, ..)| node.clone()).collect();
-        if self.is_majority(acks.iter()) {
-            return self.succeed(then, acks);
+        let acks = || self.counted().filter(stored).map(|(node, ..)| node);
+        if self.is_majority(acks()) {
+            return self.succeed(then.clone(), acks().cloned().collect());
         }
-        if !self.may_reach(acks.iter()) && !self.waits_for_all() {
+        if !self.may_reach(acks()) && !self.waits_for_all() {
             let may_be_stored = self.may_be_stored || !self.waiting.is_empty();
             if let (SwapOutcome::Written { name }, Some(version)) = (then, self.version.clone()) {
                 let attempts = if may_be_stored { &mut self.perhaps } else { &mut self.refused };
-                attempts.push((version, name));
+                attempts.push((version, name.clone()));
                 planted!(WrittenAgainBlindly, attempts.pop());
             }
             self.try_again(now);
