@@ -1,6 +1,7 @@
 //! The interface between front ends and a running node.
 
 use std::{
+    future::poll_fn,
     pin::Pin,
     sync::{Arc, Weak},
     task::{Context, Poll, ready},
@@ -167,6 +168,24 @@ impl PendingReply {
         self.is_detached = true;
         self
     }
+
+    /// Like awaiting `self`, but leaves the reply on the heap, where it is cheaper to pass on.
+    pub fn boxed(&mut self) -> impl Future<Output = Result<Box<Reply>, Stopped>> {
+        poll_fn(|cx| self.poll_boxed(cx))
+    }
+
+    fn poll_boxed(&mut self, cx: &mut Context<'_>) -> Poll<Result<Box<Reply>, Stopped>> {
+        let received = ready!(Pin::new(&mut self.receiver).poll(cx));
+        self.poll = None;
+        let mut reply = received.map_err(|_| Stopped)?;
+        if self.is_detached
+            && let Reply::Read(read) = &mut *reply
+            && let Some(value) = read.receipt.found.as_mut().and_then(large_value)
+        {
+            *value = Bytes::copy_from_slice(value);
+        }
+        Poll::Ready(Ok(reply))
+    }
 }
 
 impl From<oneshot::Receiver<Box<Reply>>> for PendingReply {
@@ -187,16 +206,7 @@ impl Future for PendingReply {
     type Output = Result<Reply, Stopped>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let received = ready!(Pin::new(&mut self.receiver).poll(cx));
-        self.poll = None;
-        let mut reply = received.map_err(|_| Stopped)?;
-        if self.is_detached
-            && let Reply::Read(read) = &mut *reply
-            && let Some(value) = read.receipt.found.as_mut().and_then(large_value)
-        {
-            *value = Bytes::copy_from_slice(value);
-        }
-        Poll::Ready(Ok(*reply))
+        self.poll_boxed(cx).map_ok(|reply| *reply)
     }
 }
 

@@ -25,7 +25,7 @@ use super::{
     Answer, answer,
     body::Upload,
     conditions,
-    failure::{self, Submitted, Success},
+    failure::{self, Submitted, SuccessRef},
     json,
     params::{self, KeyParams},
     problem::Problem,
@@ -366,8 +366,8 @@ async fn end(
 ) -> Option<ItemResult> {
     let result = match running? {
         Running::Rejected(problem) => Err(problem),
-        Running::Started { submitted, method, since, _share } => {
-            let result = submitted.reply(service).await.and_then(|it| shown(it, memory));
+        Running::Started { mut submitted, method, since, _share } => {
+            let result = submitted.reply(service).await.and_then(|it| shown(it.contents(), memory));
             let status = result.as_ref().map_or_else(Problem::status, |(status, _)| *status);
             service.node().answered(&method, status, since.elapsed());
             result
@@ -379,39 +379,43 @@ async fn end(
     })
 }
 
-fn shown(success: Success, memory: &mut ValueMemory) -> Result<(StatusCode, RecordForm), Problem> {
+fn shown(
+    success: SuccessRef<'_>,
+    memory: &mut ValueMemory,
+) -> Result<(StatusCode, RecordForm), Problem> {
     match success {
-        Success::Written(WriteReply { receipt, expires_ms, .. }) => {
+        SuccessRef::Written(WriteReply { receipt, expires_ms, .. }) => {
             let version = Some(receipt.version.to_string());
             Ok((
                 StatusCode::NO_CONTENT,
-                RecordForm { version, expires_ms, ..RecordForm::default() },
+                RecordForm { version, expires_ms: *expires_ms, ..RecordForm::default() },
             ))
         }
-        Success::Updated(UpdateReply { written, value, .. }) => {
-            let (status, record) = shown(Success::Written(written), memory)?;
+        SuccessRef::Updated(UpdateReply { written, value, .. }) => {
+            let (status, record) = shown(SuccessRef::Written(written), memory)?;
             // A number needs no reservation, and a lack of memory must not hide that the update has succeeded.
-            let value = value.map(|value| STANDARD.encode(value));
+            let value = value.as_ref().map(|value| STANDARD.encode(value));
             let status = if value.is_some() { StatusCode::OK } else { status };
             Ok((status, RecordForm { value, ..record }))
         }
-        Success::Read(ReadReply { receipt, media_type, sibling_count, siblings, .. }) => {
+        SuccessRef::Read(ReadReply { receipt, media_type, sibling_count, siblings, .. }) => {
             let expires_ms = receipt.found.as_ref().and_then(|record| record.expires_ms);
             let version = receipt.found.as_ref().map(|record| record.version.to_string());
             let context = siblings.as_ref().map(|all| all.context.to_string());
             let form = RecordForm { version, context, ..RecordForm::default() };
-            let Some(value) = receipt.found.and_then(|record| record.value) else {
+            let Some(value) = receipt.found.as_ref().and_then(|record| record.value.as_ref())
+            else {
                 return Ok((StatusCode::NOT_FOUND, form));
             };
-            if let Some(all) = siblings.filter(|all| all.values.len() > 1) {
+            if let Some(all) = siblings.as_ref().filter(|all| all.values.len() > 1) {
                 memory.reserve(all.values.iter().map(|sibling| sibling.value.len()).sum())?;
                 let siblings = all.values.iter().map(SiblingForm::from).collect();
                 return Ok((StatusCode::MULTIPLE_CHOICES, RecordForm { siblings, ..form }));
             }
             memory.reserve(value.len())?;
             let value = Some(STANDARD.encode(value));
-            let content_type = media_type.map(|it| it.as_str().to_owned());
-            let sibling_count = (sibling_count > 1).then_some(sibling_count);
+            let content_type = media_type.as_ref().map(|it| it.as_str().to_owned());
+            let sibling_count = (*sibling_count > 1).then_some(*sibling_count);
             let form = RecordForm { value, expires_ms, content_type, sibling_count, ..form };
             Ok((StatusCode::OK, form))
         }

@@ -15,10 +15,25 @@ pub(super) const NO_MATCH: &str =
     "the value's version is not among those in If-Match, or the key has siblings";
 
 /// The reply to a read or a write that has succeeded.
-pub(super) enum Success {
-    Read(ReadReply),
-    Written(WriteReply),
-    Updated(UpdateReply),
+pub(super) struct Success(Box<Reply>);
+
+/// The contents of a [`Success`].
+#[derive(Clone, Copy)]
+pub(super) enum SuccessRef<'a> {
+    Read(&'a ReadReply),
+    Written(&'a WriteReply),
+    Updated(&'a UpdateReply),
+}
+
+impl Success {
+    pub(super) fn contents(&self) -> SuccessRef<'_> {
+        match &*self.0 {
+            Reply::Read(read) => SuccessRef::Read(read),
+            Reply::Written(written) => SuccessRef::Written(written),
+            Reply::Updated(updated) => SuccessRef::Updated(updated),
+            _ => unreachable!("the reply is a success"),
+        }
+    }
 }
 
 /// A read or a write that the node is executing.
@@ -46,12 +61,14 @@ impl Submitted {
         Self { request: Summary::of(&command), reply: service.node().execute(principal, command) }
     }
 
-    pub(super) async fn reply(self, service: &Service) -> Result<Success, Problem> {
-        match self.reply.await {
-            Ok(Reply::Read(read)) if !self.request.is_write => Ok(Success::Read(read)),
-            Ok(Reply::Written(written)) if self.request.is_write => Ok(Success::Written(written)),
-            Ok(Reply::Updated(updated)) if self.request.is_write => Ok(Success::Updated(updated)),
-            Ok(reply) => Err(self.request.failed(reply, service)),
+    pub(super) async fn reply(&mut self, service: &Service) -> Result<Success, Problem> {
+        match self.reply.boxed().await {
+            Ok(reply) => match (&*reply, self.request.is_write) {
+                (Reply::Read(_), false) | (Reply::Written(_) | Reply::Updated(_), true) => {
+                    Ok(Success(reply))
+                }
+                _ => Err(self.request.failed(*reply, service)),
+            },
             Err(Stopped) if self.request.is_write => {
                 Err(with_outcome(Problem::failed(Stopped.to_string()), Outcome::Indeterminate))
             }

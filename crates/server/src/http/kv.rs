@@ -21,7 +21,7 @@ use super::{
     Answer, answer,
     body::Upload,
     conditions::{self, Precondition},
-    failure::{self, Submitted, Success},
+    failure::{self, Submitted, Success, SuccessRef},
     key_path,
     params::{self, KeyParams},
     problem::Problem,
@@ -122,15 +122,15 @@ pub(super) async fn execute(
 /// Renders a successful reply. `headers` are those of the request, and `has_waited` is set for a
 /// write with `wait=owners`.
 pub(super) fn response(
-    success: Success,
+    success: &Success,
     headers: &HeaderMap,
     this: NodeId,
     has_waited: bool,
 ) -> Result<Answer, Problem> {
-    match success {
-        Success::Written(written) => write_response(&written, this, has_waited),
-        Success::Updated(updated) => update_response(updated, this),
-        Success::Read(read) => read_response(read, headers),
+    match success.contents() {
+        SuccessRef::Written(written) => write_response(written, this, has_waited),
+        SuccessRef::Updated(updated) => update_response(updated, this),
+        SuccessRef::Read(read) => read_response(read, headers),
     }
 }
 
@@ -172,9 +172,9 @@ fn write_response(written: &WriteReply, this: NodeId, has_waited: bool) -> Resul
 }
 
 /// The response to a write, with the new value as its body if the update has computed one.
-fn update_response(updated: UpdateReply, this: NodeId) -> Result<Answer, Problem> {
+fn update_response(updated: &UpdateReply, this: NodeId) -> Result<Answer, Problem> {
     let mut response = write_response(&updated.written, this, false)?;
-    if let Some(value) = updated.value {
+    if let Some(value) = updated.value.clone() {
         let text = HeaderValue::from_static("text/plain; charset=utf-8");
         response.headers_mut().insert(CONTENT_TYPE, text);
         (*response.status_mut(), *response.body_mut()) = (StatusCode::OK, value.into());
@@ -182,23 +182,23 @@ fn update_response(updated: UpdateReply, this: NodeId) -> Result<Answer, Problem
     Ok(response)
 }
 
-fn read_response(read: ReadReply, request: &HeaderMap) -> Result<Answer, Problem> {
+fn read_response(read: &ReadReply, request: &HeaderMap) -> Result<Answer, Problem> {
     let proof = receipt::read(&read.receipt, read.changing_owners.as_deref());
-    let found = read.receipt.found;
-    let version = found.as_ref().map(|record| receipt::version(&record.version));
+    let found = read.receipt.found.as_ref();
+    let version = found.map(|record| receipt::version(&record.version));
     let precondition =
         version.as_ref().map(|[(_, etag), _]| conditions::check(request, etag.as_bytes()));
-    let expires = found.as_ref().and_then(|record| record.expires_ms);
+    let expires = found.and_then(|record| record.expires_ms);
     let headers = version.into_iter().flatten().chain([proof]).chain(value::expires(expires));
     let headers = headers.chain(siblings::count_header(read.sibling_count));
     // A 304 or 412 has no context, because it could cover values that the client has not seen.
     let context = read.siblings.as_ref().map(|all| siblings::context_header(&all.context));
-    let Some(value) = found.and_then(|record| record.value) else {
+    let Some(value) = found.and_then(|record| record.value.clone()) else {
         let problem = Problem::new(StatusCode::NOT_FOUND, "no value under this key");
         return Err(problem.headers(headers.chain(context)));
     };
     match precondition.unwrap_or(Precondition::Holds) {
-        Precondition::Holds => match read.siblings.filter(|all| all.values.len() > 1) {
+        Precondition::Holds => match read.siblings.as_ref().filter(|all| all.values.len() > 1) {
             Some(all) => {
                 let mut response = siblings::response(&all.values);
                 add_headers(&mut response, headers.chain(context));

@@ -448,7 +448,7 @@ impl Service {
 
         let (method, this) = (&parts.method, self.settings().node);
         let success = kv::execute(self, &self.client(parts), command.into(), upload, elapsed).await;
-        let mut result = success.and_then(|it| kv::response(it, &parts.headers, this, has_waited));
+        let mut result = success.and_then(|it| kv::response(&it, &parts.headers, this, has_waited));
         if method != Method::HEAD {
             result = result.and_then(|response| self.with_room(response));
         }

@@ -30,7 +30,7 @@ use super::{
     body::Upload,
     conditions,
     connection::{Findings, Pace},
-    failure::Success,
+    failure::SuccessRef,
     kv,
     listeners::Scope,
     params::{self, KeyParams},
@@ -146,8 +146,8 @@ impl Usual {
         let (came, waited) = service.turn(settings.timeout, pace).await;
         let command = self.command();
         match kv::execute(service, &self.principal, command, &mut upload, waited).await {
-            Ok(success) if findings.takes_fields() && has_usual_fields(&success) => {
-                let mut answer = whole(success, settings, findings);
+            Ok(success) if findings.takes_fields() && has_usual_fields(success.contents()) => {
+                let mut answer = whole(success.contents(), settings, findings);
                 *answer.headers_mut() = self.headers;
                 if service.is_stopping() {
                     answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
@@ -156,8 +156,9 @@ impl Usual {
                 answer
             }
             success => {
-                let answer = success
-                    .and_then(|success| kv::response(success, &self.headers, settings.node, false));
+                let answer = success.and_then(|success| {
+                    kv::response(&success, &self.headers, settings.node, false)
+                });
                 let result = answer.and_then(|answer| service.with_room(answer));
                 service.served(result.as_ref(), &self.method, came, pace);
                 service.finish(result, upload, &head_of(&self.key, self.method))
@@ -195,38 +196,43 @@ fn head_of(key: &Key, method: Method) -> Parts {
 
 /// Whether a result can use the preformatted headers: a write, or a read that found a single value small enough to
 /// need no memory reservation.
-fn has_usual_fields(success: &Success) -> bool {
+fn has_usual_fields(success: SuccessRef<'_>) -> bool {
     match success {
-        Success::Written(_) => true,
-        Success::Read(read) if read.sibling_count > 1 => false,
-        Success::Updated(_) => false,
-        Success::Read(read) => read.receipt.found.as_ref().is_some_and(|record| {
+        SuccessRef::Written(_) => true,
+        SuccessRef::Read(read) if read.sibling_count > 1 => false,
+        SuccessRef::Updated(_) => false,
+        SuccessRef::Read(read) => read.receipt.found.as_ref().is_some_and(|record| {
             record.value.as_ref().is_some_and(|value| value.len() <= FREE_ANSWER_BYTES)
         }),
     }
 }
 
 /// Builds a response without headers, and queues its preformatted headers for insertion when it is written.
-fn whole(success: Success, settings: &HttpSettings, findings: &Findings) -> Answer {
+fn whole(success: SuccessRef<'_>, settings: &HttpSettings, findings: &Findings) -> Answer {
     let mut fields = Vec::with_capacity(USUAL_BYTES);
     let (status, value) = match success {
-        Success::Written(WriteReply { receipt, expires_ms, changing_owners: owners, .. }) => {
+        SuccessRef::Written(WriteReply {
+            receipt, expires_ms, changing_owners: owners, ..
+        }) => {
             add_version(&receipt.version, &mut fields);
-            receipt::add_written(&receipt, owners.as_deref(), settings.node, false, &mut fields);
-            add_expiry(expires_ms, &mut fields);
+            receipt::add_written(receipt, owners.as_deref(), settings.node, false, &mut fields);
+            add_expiry(*expires_ms, &mut fields);
             fields.extend_from_slice(COMMON_FIELDS);
             (StatusCode::NO_CONTENT, Bytes::new())
         }
-        Success::Updated(_) => unreachable!("an update does not take the fast path"),
-        Success::Read(ReadReply { receipt, media_type, changing_owners: owners, .. }) => {
+        SuccessRef::Updated(_) => unreachable!("an update does not take the fast path"),
+        SuccessRef::Read(ReadReply { receipt, media_type, changing_owners: owners, .. }) => {
             if let Some(record) = &receipt.found {
                 add_version(&record.version, &mut fields);
             }
-            receipt::add_read(&receipt, owners.as_deref(), &mut fields);
+            receipt::add_read(receipt, owners.as_deref(), &mut fields);
             add_expiry(receipt.found.as_ref().and_then(|record| record.expires_ms), &mut fields);
             fields.extend_from_slice(COMMON_FIELDS);
             add_type(media_type.as_ref(), &mut fields);
-            (StatusCode::OK, receipt.found.and_then(|record| record.value).unwrap_or_default())
+            (
+                StatusCode::OK,
+                receipt.found.as_ref().and_then(|record| record.value.clone()).unwrap_or_default(),
+            )
         }
     };
     findings.add_fields(fields);
