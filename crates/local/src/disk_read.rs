@@ -5,7 +5,7 @@ use quorate_record::{Key, Stamp};
 
 use crate::{
     DataDir,
-    execute::{hint_read_error, read},
+    execute::{found_hint, read, version},
 };
 
 /// A read that has to wait for the disk.
@@ -26,16 +26,16 @@ impl DataDir {
     ///
     /// # Errors
     /// The read that remains to be done.
-    #[expect(clippy::result_large_err, reason = "the result of a read is as large")]
-    pub fn try_execute(&self, id: u64, op: StoreOp) -> Result<Option<StoreResult>, DiskRead> {
+    pub fn try_execute(&self, id: u64, op: &StoreOp) -> Result<Option<StoreResult>, Box<DiskRead>> {
         let (store, hints) = (self.store(), self.hints());
-        let cached = match &op {
+        let cached = match op {
             StoreOp::Get { key, known: Some(stamp) } if store.holds(key, stamp) => {
                 Some(StoreResult::Read(PeerResponse::Version(Some(stamp.version))))
             }
             StoreOp::Get { key, .. } => {
                 store.get_cached(key).map(|it| read(it.map(PeerResponse::Found)))
             }
+            StoreOp::Version { key } => Some(version(store, key)),
             StoreOp::FindHint { key } => {
                 hints.find_cached(key).map(|it| read(it.map(PeerResponse::Found)))
             }
@@ -43,14 +43,12 @@ impl DataDir {
                 let found = store.records_at_cached(tokens, *max_bytes);
                 found.map(|it| read(it.map(|it| PeerResponse::Fetched(it.records))))
             }
-            StoreOp::LookUpHint { target, key } => hints
-                .get_cached(*target, key)
-                .map(|it| StoreResult::Hint(it.map_err(hint_read_error))),
+            StoreOp::LookUpHint { target, key } => hints.get_cached(*target, key).map(found_hint),
             // No client waits for these, and they read the oldest hints.
             StoreOp::ReadHints { .. } | StoreOp::ReadBestEffortHints { .. } => None,
-            _ => return Ok(self.execute(id, op)),
+            _ => return Ok(self.execute(id, op.clone())),
         };
-        cached.map(Some).ok_or_else(|| DiskRead::of(self, op))
+        cached.map(Some).ok_or_else(|| Box::new(DiskRead::of(self, op.clone())))
     }
 }
 

@@ -7,6 +7,7 @@ use quorate_node::{
     StoreOp, StoreResult,
 };
 use quorate_planted::planted;
+use quorate_record::{Hint, Key};
 use quorate_storage::{
     Applied, Bounds, Completion, LogError, ReadError, Store, StoreCapacity, StoredKey,
 };
@@ -48,6 +49,7 @@ impl Local {
                 StoreResult::Read(PeerResponse::Version(Some(stamp.version)))
             }
             StoreOp::Get { key, .. } => read(store.get(&key).map(PeerResponse::Found)),
+            StoreOp::Version { key } => version(store, &key),
             StoreOp::FindHint { key } => read(hints.find(&key).map(PeerResponse::Found)),
             StoreOp::Digests { sets } => {
                 StoreResult::Read(PeerResponse::Digests(store.digests(&sets)))
@@ -103,9 +105,7 @@ impl Local {
                 StoreResult::Purged { next }
             }
             StoreOp::LastSequence => StoreResult::Counted(store.last_seq()),
-            StoreOp::LookUpHint { target, key } => {
-                StoreResult::Hint(hints.get(target, &key).map_err(hint_read_error))
-            }
+            StoreOp::LookUpHint { target, key } => found_hint(hints.get(target, &key)),
             StoreOp::ReadHints { target, after, max_hints, max_bytes } => {
                 let found = hints.next(target, after, max_hints, max_bytes);
                 StoreResult::Hints(found.map_err(hint_read_error))
@@ -166,7 +166,18 @@ pub(crate) fn read(response: Result<PeerResponse, ReadError>) -> StoreResult {
     }))
 }
 
-pub(crate) fn hint_read_error(error: ReadError) -> Refusal {
+pub(crate) fn version(store: &Store, key: &Key) -> StoreResult {
+    read(store.intact_version(key).map(|version| match version {
+        Some(_) => PeerResponse::Version(version),
+        None => PeerResponse::Found(None),
+    }))
+}
+
+pub(crate) fn found_hint(found: Result<Option<Hint>, ReadError>) -> StoreResult {
+    StoreResult::Hint(found.map(|hint| hint.map(Box::new)).map_err(hint_read_error))
+}
+
+fn hint_read_error(error: ReadError) -> Refusal {
     tracing::warn!(%error, "cannot read hints");
     Refusal::Damaged
 }

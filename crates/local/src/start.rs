@@ -301,7 +301,7 @@ mod tests {
         let mut node = start(Arc::new(RealFs), dir.path(), config, clock, || {}).unwrap().node;
         let mut is_attempted = |request, now| {
             let command = Command::Read(ReadCommand::new(Key::new("cat").unwrap()));
-            node.handle_input(Input::Command { request, command }, now);
+            node.handle_input(Input::Command { request, command: Box::new(command) }, now);
             let outputs: Vec<_> = std::iter::from_fn(|| node.poll_output()).collect();
             outputs.iter().any(|output| matches!(output, Output::Reply { .. }))
         };

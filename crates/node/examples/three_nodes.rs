@@ -49,7 +49,7 @@ fn main() -> Result<(), Box<dyn Error>> {
 
 impl Cluster {
     fn execute(&mut self, at: usize, command: Command) {
-        self.inputs.push_back((at, Input::Command { request: 1, command }));
+        self.inputs.push_back((at, Input::Command { request: 1, command: Box::new(command) }));
         self.run();
     }
 
@@ -97,7 +97,9 @@ fn store(disk: &mut Disk, op: StoreOp) -> StoreResult {
                 }
             })
         }
-        StoreOp::Get { key, .. } => StoreResult::Read(PeerResponse::Found(disk.get(&key).cloned())),
+        StoreOp::Get { key, .. } | StoreOp::Version { key } => {
+            StoreResult::Read(PeerResponse::Found(disk.get(&key).cloned()))
+        }
         StoreOp::ReserveClock { .. } | StoreOp::SaveNotes { .. } => {
             StoreResult::Written(PutOutcome::Stored)
         }

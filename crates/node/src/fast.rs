@@ -100,6 +100,7 @@ pub(crate) struct FastRead {
 /// The local record, and when the nearest replica was asked to confirm it.
 #[derive(Debug)]
 pub(crate) struct Compared {
+    /// For an atomic write, this may be a tombstone that only carries the record's version.
     pub(crate) own: Option<Record>,
     pub(crate) asked: Instant,
 }

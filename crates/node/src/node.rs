@@ -270,15 +270,19 @@ impl Node {
         match self.environment.routing.outputs.front() {
             Some(Output::Send { .. } | Output::Respond { .. }) => self.complete_envelope(),
             Some(_) => {}
-            None => {
-                let verdict = self.instances.poll_verdict().map(Output::Verdict);
-                return verdict.or_else(|| {
-                    let op = StoreOp::SaveClusterId { id: self.instances.take_new_cluster_id()? };
-                    Some(Output::Store { id: 0, op })
-                });
-            }
+            None => self.queue_instance_output(),
         }
         self.environment.routing.poll_output()
+    }
+
+    /// Queues the next verdict on a connection, or else the write of a new cluster id.
+    fn queue_instance_output(&mut self) {
+        if let Some(verdict) = self.instances.poll_verdict() {
+            self.environment.routing.output(Output::Verdict(verdict));
+        } else if let Some(id) = self.instances.take_new_cluster_id() {
+            let op = StoreOp::SaveClusterId { id };
+            self.environment.routing.output(Output::Store { id: 0, op });
+        }
     }
 
     /// Adds the epoch, the facts and the trace to the next output, in place because outputs are large.

@@ -90,7 +90,13 @@ pub(crate) fn get(
     cx: &mut Context<'_>,
 ) {
     let token = quorate_ring::token(key.as_bytes());
-    look_up(origin, key, known, StoreWaiter::Get { origin, token, votes }, cx);
+    look_up(
+        origin,
+        key,
+        |key| StoreOp::Get { key, known },
+        StoreWaiter::Get { origin, token, votes },
+        cx,
+    );
 }
 
 /// Reads a key from the hints that this node holds for other replicas.
@@ -101,13 +107,14 @@ pub(crate) fn get_hint(origin: Origin, key: Key, cx: &mut Context<'_>) {
 /// Reads the version of a key.
 pub(crate) fn version(origin: Origin, key: Key, votes: bool, cx: &mut Context<'_>) {
     let token = quorate_ring::token(key.as_bytes());
-    look_up(origin, key, None, StoreWaiter::Version { origin, token, votes }, cx);
+    let waiter = StoreWaiter::Version { origin, token, votes };
+    look_up(origin, key, |key| StoreOp::Version { key }, waiter, cx);
 }
 
 fn look_up(
     origin: Origin,
     key: Key,
-    known: Option<Stamp>,
+    op: impl FnOnce(Key) -> StoreOp,
     waiter: StoreWaiter,
     cx: &mut Context<'_>,
 ) {
@@ -115,7 +122,7 @@ fn look_up(
     if origin.is_coordinator() && !cx.owns(cx.id, &key) {
         cx.respond(origin, PeerResponse::Refused(Refusal::NotOwner));
     } else {
-        cx.store(StoreOp::Get { key, known }, waiter);
+        cx.store(op(key), waiter);
     }
 }
 
@@ -183,8 +190,7 @@ impl Replica {
         }
         // One record is a read repair. More come from hints and exchanges, which can wait.
         // A rebuild has one batch per peer in flight. Without clients, one is fetched while another is synced.
-        let is_idle_rebuild =
-            matches!(origin, Origin::Own { .. }) && !cx.is_voting && cx.load.pause.is_zero();
+        let is_idle_rebuild = matches!(origin, Origin::Own { .. }) && cx.is_idle_rebuild();
         let has_room = is_idle_rebuild || self.has_room(records.len(), cx);
         let must_wait = cx.load.is_overloaded || !has_room;
         if records.len() > 1 && must_wait {
@@ -246,8 +252,8 @@ impl Replica {
         waiting == 0 || waiting + more <= cx.load.limit / 10
     }
 
-    /// Whether the store operation `id` belongs to a merge that waits for many more results, so that the other parts of
-    /// the node can run after a later one.
+    /// Whether the store operation `id` is part of a merge with many results outstanding. The node then postpones its
+    /// background work until a later result.
     pub(crate) fn expects_many_more(&self, id: u64, routing: &Routing) -> bool {
         const MANY: usize = 16;
         if self.merges.is_empty() {

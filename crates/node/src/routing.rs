@@ -318,6 +318,7 @@ impl Routing {
         self.next_id
     }
 
+    #[inline]
     pub(crate) fn output(&mut self, output: Output) {
         self.outputs.push_back(output);
     }
@@ -483,6 +484,7 @@ impl Routing {
         ended
     }
 
+    #[inline]
     pub(crate) fn store(&mut self, op: StoreOp, waiter: StoreWaiter) {
         planted!(PendingWriteWakesNoWatch, {
             if let (StoreOp::Get { key, .. }, StoreWaiter::Watch { .. }) = (&op, &waiter) {

@@ -65,6 +65,12 @@ pub enum StoreOp {
         /// A record that need not be read.
         known: Option<Stamp>,
     },
+    /// Reads the version of a key. The result is that of [`Get`](Self::Get), except that the store may replace any record with
+    /// [`PeerResponse::Version`], and so need not read it.
+    Version {
+        /// The key.
+        key: Key,
+    },
     /// Computes a digest for each set of token ranges. The result is [`PeerResponse::Digests`].
     ///
     /// Digests, sketches and stamps leave out damaged records, so that peers send them again.
@@ -270,7 +276,7 @@ pub enum StoreResult {
         next: Option<u64>,
     },
     /// A hint, if there is one.
-    Hint(Result<Option<Hint>, Refusal>),
+    Hint(Result<Option<Box<Hint>>, Refusal>),
     /// A batch of hints.
     Hints(Result<HintsFound, Refusal>),
     /// Promises, each with the token of its key.

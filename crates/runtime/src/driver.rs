@@ -207,24 +207,35 @@ impl Driver {
 
     /// Executes outputs until the node has none left.
     fn drain(&self, state: &mut State, now: Now) {
-        while let Some(output) = state.node.poll_output() {
-            match output {
-                Output::Send { to, envelope } => self.send(state, to, &envelope, now),
-                Output::Respond { via, envelope } => {
+        loop {
+            // Outputs are large, so the frequent ones are used in place.
+            let mut next = state.node.poll_output();
+            match next {
+                None => return,
+                Some(Output::Send { to, ref envelope }) => self.send(state, to, envelope, now),
+                Some(Output::Respond { via, ref mut envelope }) => {
                     if let Some(inbound) = state.inbound.get(&via) {
                         respond(&inbound.outbox, envelope);
                     }
                 }
-                Output::Store { id, op } => self.store(state, id, op, now),
-                Output::Evaluate(job) => self.workers.queue(job),
-                Output::Reply { request, reply } => state.reply(request, reply),
-                Output::Verdict(verdict) => self.apply_verdict(state, verdict, now),
-                Output::EpochAdopted(epoch) => self.adopted(&state.node, &epoch),
-                Output::Renew { above, why } => {
+                Some(Output::Store {
+                    id,
+                    op: ref op @ (StoreOp::Get { .. } | StoreOp::FindHint { .. }),
+                }) => {
+                    if let Some(result) = self.read_record(state, id, op) {
+                        state.node.handle_input(Input::Stored { id, result }, now);
+                    }
+                }
+                Some(Output::Store { id, op }) => self.store(state, id, op, now),
+                Some(Output::Evaluate(job)) => self.workers.queue(job),
+                Some(Output::Reply { request, reply }) => state.reply(request, reply),
+                Some(Output::Verdict(verdict)) => self.apply_verdict(state, verdict, now),
+                Some(Output::EpochAdopted(epoch)) => self.adopted(&state.node, &epoch),
+                Some(Output::Renew { above, why }) => {
                     let _ = self.renewal.set(Renewal { above, why }); // keep the first request
                     self.renewed.notify_one();
                 }
-                other => unreachable!("the driver does not know {other:?}"),
+                Some(other) => unreachable!("the driver does not know {other:?}"),
             }
         }
     }
@@ -244,12 +255,11 @@ impl Driver {
 
     fn store(&self, state: &mut State, id: u64, op: StoreOp, now: Now) {
         let result = match op {
-            StoreOp::Get { .. } | StoreOp::FindHint { .. } => self.read_record(state, id, op),
             StoreOp::Write { .. } | StoreOp::Merge { .. } => {
                 self.cork(state);
                 self.data_dir.execute(id, op)
             }
-            _ if Lane::of(&op) == Lane::Inline => self.execute_or_queue(state, id, op),
+            _ if Lane::of(&op) == Lane::Inline => self.execute_or_queue(state, id, &op),
             _ => return self.lanes.queue(id, op),
         };
         if let Some(result) = result {
@@ -276,14 +286,14 @@ impl Driver {
 
 /// Sends a response to a peer. If the queue is full, tries a small overload response instead. If
 /// that fails too, the peer's request times out.
-fn respond(outbox: &Outbox, mut envelope: Envelope) {
-    let Err(error) = outbox.send(&envelope) else { return };
+fn respond(outbox: &Outbox, envelope: &mut Envelope) {
+    let Err(error) = outbox.send(envelope) else { return };
     tracing::debug!(%error, "a response was not sent");
     if let SendError::Full { .. } = error
         && let Some(substitute) = envelope.message.overload_substitute()
     {
         (envelope.message, envelope.facts) = (substitute, None);
-        let _ = outbox.send(&envelope);
+        let _ = outbox.send(envelope);
     }
 }
 

@@ -69,10 +69,7 @@ impl Log {
                 |buf: &mut [u8], offset| self.segments.page_cache.read(&*file, buf, offset, mode);
             read_frame(read_at, place, bytes, buf)
         });
-        read.map_err(|error| {
-            // The file may have been recycled for another segment during the read.
-            if self.segments.has(place.segment) { error } else { ReadError::Gone }
-        })
+        read.map_err(|error| self.explain(error, place))
     }
 
     /// Like [`Self::read`], but reads at most the first `most` bytes of the frame. The payload checksum is verified
@@ -97,7 +94,12 @@ impl Log {
             let header = header.filter(|it| frame_bytes(it.len.into()) == u64::from(bytes));
             Ok((header.ok_or(ReadError::Damaged)?.kind, HEADER_BYTES..buf.len()))
         });
-        read.map_err(|error| if self.segments.has(place.segment) { error } else { ReadError::Gone })
+        read.map_err(|error| self.explain(error, place))
+    }
+
+    /// Replaces the error of a read if its file may have been recycled for another segment in the meantime.
+    fn explain(&self, error: ReadError, place: LogAddress) -> ReadError {
+        if self.segments.has(place.segment) { error } else { ReadError::Gone }
     }
 
     fn file_of(

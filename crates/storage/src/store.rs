@@ -480,6 +480,14 @@ impl Store {
         self.core.version(key)
     }
 
+    /// Returns the version of a key's stored record, or `None` if the key is absent. This does no I/O.
+    ///
+    /// # Errors
+    /// [`ReadError::Damaged`] if the record is known to be damaged.
+    pub fn intact_version(&self, key: &Key) -> Result<Option<Version>, ReadError> {
+        self.core.intact_version(key)
+    }
+
     /// Returns the size in bytes of a key's record in the log, or `None` if the key is absent.
     /// [`get`](Self::get) needs this much memory to read the record. This does no I/O.
     #[must_use]

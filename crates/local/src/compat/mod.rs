@@ -42,7 +42,7 @@ impl Local {
             }
             StoreResult::Counted(count) => StoreReply::Counted(count),
             StoreResult::Purged { next } => StoreReply::Dropped { next },
-            StoreResult::Hint(hint) => StoreReply::Hint(hint),
+            StoreResult::Hint(hint) => StoreReply::Hint(hint.map(|it| it.map(|hint| *hint))),
             StoreResult::Hints(hints) => StoreReply::Hints(hints),
             other => unreachable!("no store request ends in {other:?}"),
         })

@@ -23,8 +23,8 @@ pub enum Input {
     Command {
         /// Chosen by the driver, and unique among its open commands.
         request: u64,
-        /// The command.
-        command: Command,
+        /// The command. It is boxed because it is large, and is moved several times.
+        command: Box<Command>,
     },
     /// The sender of a command no longer waits for the reply. A long poll ends early; other commands are not affected.
     Cancel {

@@ -255,13 +255,13 @@ impl Node {
     /// Runs [`Command::FinishUpgrade`]. Ends in [`ExtensionAction::UpgradeEnded`].
     #[deprecated = "pass `Command::FinishUpgrade` to `handle_input`"]
     pub fn finish_upgrade(&mut self, request: u64, now: Now) {
-        self.handle_input(Input::Command { request, command: Command::FinishUpgrade }, now);
+        self.handle_input(Input::Command { request, command: Command::FinishUpgrade.into() }, now);
     }
 
     /// Runs [`Command::CollectUsage`]. Ends in [`ExtensionAction::Woken`].
     #[deprecated = "pass `Command::CollectUsage` to `handle_input`"]
     pub fn ask_usage(&mut self, request: u64, now: Now) {
-        self.handle_input(Input::Command { request, command: Command::CollectUsage }, now);
+        self.handle_input(Input::Command { request, command: Command::CollectUsage.into() }, now);
     }
 
     /// Runs [`Command::DeclareTime`].

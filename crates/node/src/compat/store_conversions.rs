@@ -105,6 +105,7 @@ pub(super) fn request(op: StoreOp, has_promises: bool) -> StoreRequest {
             StoreRequest::Apply { key, record, floor, horizon }
         }
         StoreOp::Get { key, known } => StoreRequest::Get { key, known },
+        StoreOp::Version { key } => StoreRequest::Get { key, known: None },
         StoreOp::Digests { sets } => StoreRequest::Digests { sets },
         StoreOp::Buckets { ranges } => StoreRequest::Buckets { ranges },
         StoreOp::Sketches { sets, cells } => StoreRequest::Sketches { sets, cells },
@@ -166,7 +167,7 @@ impl From<StoreReply> for StoreResult {
             StoreReply::Persisted(result) => Self::Written(result.into()),
             StoreReply::Dropped { next } => Self::Purged { next },
             StoreReply::Counted(count) => Self::Counted(count),
-            StoreReply::Hint(hint) => Self::Hint(hint),
+            StoreReply::Hint(hint) => Self::Hint(hint.map(|it| it.map(Box::new))),
             StoreReply::Hints(hints) => Self::Hints(hints),
             StoreReply::Read(response) => Self::Read(response.into()),
         }

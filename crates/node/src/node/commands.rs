@@ -48,15 +48,15 @@ impl Node {
     }
 
     /// Returns whether the command concerns one key and nothing else.
-    pub(super) fn command(&mut self, request: u64, mut command: Command, now: Now) -> bool {
+    pub(super) fn command(&mut self, request: u64, mut command: Box<Command>, now: Now) -> bool {
         if let Some(options) = command.options() {
             if options.trace.is_some() {
                 self.environment.routing.delivery(request).trace = options.trace;
             }
             if self.is_starting(now) {
                 let time_left = self.rules().timeout(options).saturating_sub(options.elapsed);
-                match self.startup.hold(request, command, time_left, context!(self, now)) {
-                    Some(not_held) => command = not_held,
+                match self.startup.hold(request, *command, time_left, context!(self, now)) {
+                    Some(not_held) => *command = not_held,
                     None => return false,
                 }
             } else if self.startup.is_holding() {
@@ -66,7 +66,7 @@ impl Node {
         self.execute(request, command, now)
     }
 
-    fn execute(&mut self, request: u64, command: Command, now: Now) -> bool {
+    fn execute(&mut self, request: u64, command: Box<Command>, now: Now) -> bool {
         self.try_execute(request, command, now).unwrap_or_else(|rejection| {
             self.environment.routing.reply(request, rejection.into());
             false
@@ -74,17 +74,22 @@ impl Node {
     }
 
     /// Returns whether the command concerns one key and nothing else.
-    fn try_execute(&mut self, request: u64, command: Command, now: Now) -> Result<bool, Rejection> {
+    fn try_execute(
+        &mut self,
+        request: u64,
+        command: Box<Command>,
+        now: Now,
+    ) -> Result<bool, Rejection> {
         let rules = self.rules();
         if let Some(options) = command.options().filter(|it| it.needs_ready_cluster) {
             self.check_ready(&command, options, now)?;
         }
-        if let Command::Read(read) | Command::Poll(PollCommand { read, .. }) = &command
+        if let Command::Read(read) | Command::Poll(PollCommand { read, .. }) = &*command
             && read.siblings
         {
             self.environment.routing.delivery(request).siblings_of = Some(read.key.clone());
         }
-        let reply = match command {
+        let reply = match *command {
             Command::Read(read) => return Ok(self.submit(request, rules.read(read)?, now)),
             Command::Write(write) => {
                 let body = rules.write(write, || self.unix_ms(now))?;
@@ -200,10 +205,9 @@ impl Node {
         self.environment.clock.unix_ms(now)
     }
 
-    /// No write that starts from now on gets a version from before this time, given the measured offsets of the nodes' clocks.
+    /// A lower bound for the time in the version of any write that starts from now on, given the measured clock offsets.
     ///
-    /// The write floor has the same margin, and `write_grace` besides. The purge horizon therefore stays below this time for at
-    /// least that long.
+    /// The write floor lags this bound by `write_grace`, so the purge horizon does not reach it for at least that long.
     #[must_use]
     pub fn oldest_new_version_ms(&self, now: Now) -> u64 {
         let Environment { clock, options, .. } = &self.environment;
@@ -237,14 +241,14 @@ impl Node {
 
     fn end_hold(&mut self, now: Now) {
         for (request, command) in self.startup.end(context!(self, now)) {
-            self.execute(request, command, now);
+            self.execute(request, Box::new(command), now);
         }
     }
 
     /// Runs a command that has been held for half of its timeout.
     pub(super) fn hold_ended(&mut self, id: u64, now: Now) {
         if let Some((request, command)) = self.startup.release(id, now.instant) {
-            self.execute(request, command, now);
+            self.execute(request, Box::new(command), now);
         }
     }
 
@@ -255,11 +259,15 @@ impl Node {
         options: &RequestOptions,
         now: Now,
     ) -> Result<(), Rejection> {
-        let (quorum, default) =
-            (self.rules().quorum(options, false)?, self.environment.requests.quorum);
+        let default = self.environment.requests.quorum;
+        let max_needed = default.r().max(default.w());
+        if self.startup.has_had_quorum(max_needed) {
+            return Ok(());
+        }
+        let quorum = self.rules().quorum(options, false)?;
         let is_write = matches!(command.scope(), Scope::WriteKey(_));
         let needed = if is_write { quorum.w() } else { quorum.r() };
-        let needed = needed.min(default.r().max(default.w()));
+        let needed = needed.min(max_needed);
         if !self.startup.has_had_quorum(needed) && !self.can_read(needed) {
             return Err(match self.check(command, now) {
                 // The level of a cluster that is still forming may be too low.

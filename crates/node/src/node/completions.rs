@@ -105,7 +105,7 @@ impl Node {
                 self.handoff.persisted(id, &outcome, cx);
             }
             (StoreWaiter::HintLookUp { id }, StoreResult::Hint(held)) => {
-                self.handoff.looked_up(id, held);
+                self.handoff.looked_up(id, held.map(|it| it.map(|hint| *hint)));
             }
             (StoreWaiter::HintBatch { batch }, StoreResult::Hints(found)) => {
                 cx.note_usage(Capacity::HintBatch, found.as_ref().map_or(0, |it| it.hints.len()));

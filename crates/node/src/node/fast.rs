@@ -116,7 +116,8 @@ impl Node {
         };
         let id = self.fast.insert(FastRequest::Read(read));
         self.fast.expect_read(id, due);
-        routing.output(Output::Store { id, op: StoreOp::Get { key, known: None } });
+        let op = if is_read { StoreOp::Get { key, known: None } } else { StoreOp::Version { key } };
+        routing.output(Output::Store { id, op });
         None
     }
 
@@ -205,6 +206,9 @@ impl Node {
             (FastRequest::Read(read), StoreResult::Read(PeerResponse::Found(own))) => {
                 read.write.is_some() || is_final(own.as_ref(), read.quorum, &self.environment, now)
             }
+            (FastRequest::Read(read), StoreResult::Read(PeerResponse::Version(_))) => {
+                read.write.is_some()
+            }
             (FastRequest::Write(_), StoreResult::Written(PutOutcome::Stored)) => true,
             _ => false,
         };
@@ -214,6 +218,10 @@ impl Node {
                 return Some(reply);
             }
             StoreResult::Read(PeerResponse::Found(own)) => self.own_found(id, own, now),
+            // A write needs only the version of the record.
+            StoreResult::Read(PeerResponse::Version(own)) => {
+                self.own_found(id, own.map(Record::tombstone), now);
+            }
             _ => self.held(id, now),
         }
         None
@@ -303,11 +311,17 @@ impl Node {
         None
     }
 
-    /// Asks the nearest replica whether it holds the same value as this node.
+    /// Asks the nearest replica whether it holds the same value as this node, or for its version if the request is a write.
     fn own_found(&mut self, id: u64, own: Option<Record>, now: Now) {
         let Some(FastRequest::Read(read)) = self.fast.get(id) else { return };
         let (deadline, nearest) = (read.began + read.timeout, read.nearest);
-        let (key, known) = (read.key.clone(), own.as_ref().map(Record::stamp));
+        let key = read.key.clone();
+        let body = match read.write {
+            Some(_) => PeerRequest::Version { key },
+            None => {
+                PeerRequest::Get { key, from_hints: false, known: own.as_ref().map(Record::stamp) }
+            }
+        };
         let time_left = deadline.saturating_duration_since(now.instant);
         let routing = &mut self.environment.routing;
         let Some(to) = nearest else {
@@ -320,7 +334,6 @@ impl Node {
         }
         self.coordinator.count_read();
         read.compared = Some(Compared { own, asked: now.instant });
-        let body = PeerRequest::Get { key, from_hints: false, known };
         routing.send(to, call_id(id, 1), time_left, body);
     }
 

@@ -57,7 +57,7 @@ impl Case {
     }
 
     fn command(&mut self, request: u64, command: Command) {
-        self.input(Input::Command { request, command });
+        self.input(Input::Command { request, command: Box::new(command) });
     }
 
     fn input(&mut self, input: Input) {
@@ -76,7 +76,7 @@ impl Case {
             StoreOp::Write { record, .. }
             | StoreOp::Merge { record, .. }
             | StoreOp::WriteBack { record, .. } => return self.syncing.push((id, record)),
-            StoreOp::Get { .. } => {
+            StoreOp::Get { .. } | StoreOp::Version { .. } => {
                 self.reads += 1;
                 StoreResult::Read(PeerResponse::Found(self.stored.clone()))
             }
@@ -197,7 +197,7 @@ fn an_atomic_write_leaves_the_fast_path_if_a_round_begins_during_its_version_que
     atomic.options.consistency = Some(crate::Consistency::Atomic);
     let conditional = WriteCommand { condition: Some(Condition::Absent), ..atomic.clone() };
     let command = Command::Write(atomic);
-    case.node.handle_input(Input::Command { request: 2, command }, case.now);
+    case.node.handle_input(Input::Command { request: 2, command: Box::new(command) }, case.now);
     assert_eq!(case.node.fast.ids().len(), 1);
     case.command(3, Command::Write(conditional));
     assert!(case.node.fast.ids().is_empty(), "the coordinator has both writes");
@@ -405,8 +405,10 @@ fn a_node_that_leaves_the_cluster_serves_its_queued_requests_and_rejects_new_one
     let mut case = Case::new(1);
     // A lagging driver lowers the limit of running requests, so that others are queued.
     for _ in 0..2 {
-        case.node
-            .handle_input(Input::Command { request: 0, command: Command::Read(read()) }, case.now);
+        case.node.handle_input(
+            Input::Command { request: 0, command: Command::Read(read()).into() },
+            case.now,
+        );
         case.node.handle_input(Input::Lagged { by: MS * 100 }, case.now);
         case.pass(MS * 150);
     }

@@ -120,7 +120,7 @@ impl Driver {
             // The poll was cancelled before it reached the node.
             return state.large_reads.end(request);
         }
-        self.handle(state, Input::Command { request, command: *command }, now);
+        self.handle(state, Input::Command { request, command }, now);
     }
 }
 

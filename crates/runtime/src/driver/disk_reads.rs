@@ -82,9 +82,9 @@ impl Driver {
         &self,
         state: &mut State,
         id: u64,
-        op: StoreOp,
+        op: &StoreOp,
     ) -> Option<StoreResult> {
-        self.data_dir.try_execute(id, op).unwrap_or_else(|read| self.queue_read(state, id, read))
+        self.data_dir.try_execute(id, op).unwrap_or_else(|read| self.queue_read(state, id, *read))
     }
 
     #[cold]

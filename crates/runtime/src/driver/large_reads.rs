@@ -214,21 +214,18 @@ impl Driver {
         &self,
         state: &mut State,
         id: u64,
-        op: StoreOp,
+        op: &StoreOp,
     ) -> Option<StoreResult> {
-        if let StoreOp::Get { key, known } = &op
+        if let StoreOp::Get { key, known } = op
             && let Some(bytes) = self.large_record_bytes(state, key)
             && known.as_ref().is_none_or(|stamp| !self.data_dir.store().holds(key, stamp))
             && !self.has_room(state, id, key, bytes)
         {
             return Some(StoreResult::Read(PeerResponse::Refused(Refusal::Overloaded)));
         }
-        let key = match &op {
-            StoreOp::Get { key, .. } if state.large_reads.is_active => Some(key.clone()),
-            _ => None,
-        };
+        let key = if let StoreOp::Get { key, .. } = op { Some(key) } else { None };
         let mut result = self.execute_or_queue(state, id, op)?;
-        self.count_value(state, id, key.as_ref(), &mut result);
+        self.count_value(state, id, key, &mut result);
         Some(result)
     }
 

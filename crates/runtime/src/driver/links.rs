@@ -112,7 +112,11 @@ impl Driver {
 fn key_of(message: &PeerMessage) -> Option<&Key> {
     match message {
         PeerMessage::Request {
-            body: PeerRequest::Get { key, .. } | PeerRequest::Put { key, .. },
+            body:
+                PeerRequest::Get { key, .. }
+                | PeerRequest::Version { key }
+                | PeerRequest::Put { key, .. }
+                | PeerRequest::Promise { key, .. },
             ..
         } => Some(key),
         _ => None,

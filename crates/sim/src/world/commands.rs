@@ -184,7 +184,7 @@ impl World {
         };
         self.open.insert(request, OpenCommand { node, deadline, due_us, written_key });
         self.count_variant(command.variant());
-        self.input(node, Input::Command { request, command });
+        self.input(node, Input::Command { request, command: Box::new(command) });
     }
 
     pub(super) fn cancel_arrives(&mut self, node: usize, request: u64) {

@@ -56,7 +56,7 @@ impl World {
         let Some(late) = &mut self.late_reads else { return Ok(data_dir.execute(id, op)) };
         match DiskRead::forced(data_dir, &op).filter(|_| late.random.chance(late.miss)) {
             Some(read) => Err(Box::new(read)),
-            None => data_dir.try_execute(id, op).map_err(Box::new),
+            None => data_dir.try_execute(id, &op),
         }
     }
 

@@ -89,6 +89,10 @@ impl Core {
         Some(entry.version(&self.shards.writers))
     }
 
+    pub(super) fn intact_version(&self, key: &Key) -> Result<Option<Version>, ReadError> {
+        self.read_by(self.position(key.as_bytes()), |entry| Ok(entry.version(&self.shards.writers)))
+    }
+
     pub(super) fn stamp(&self, key: &Key) -> Option<Stamp> {
         let entry = self.shards.get(self.position(key.as_bytes()))?;
         Some(entry.stamp(&self.shards.writers))
