@@ -125,6 +125,7 @@ def start(stack: ExitStack, binary: Path, others: list[str]) -> list[Row]:
         Row("PUT", partial(drive, http, PLAIN, "put")),
         Row("PUT with a TTL", partial(drive, expiring, TTL, "put"), "PUT"),
         Row("Atomic PUT", partial(drive, http, ATOMIC, "put"), "PUT"),
+        Row("PUT of a new key", partial(drive, growing, PLAIN, "create"), "PUT"),
         Row("Conditional create", partial(drive, growing, CREATE, "create"), "PUT"),
     ]
     stores = [(Path(other).name, stack.enter_context(redis(other)), "set-wait") for other in others]
