@@ -33,15 +33,17 @@ impl RedisCall {
         Self { key, operation }
     }
 
-    /// The cheapest command that executes the operation. Its consistency is always atomic.
+    /// The cheapest command that executes the operation. Its consistency is always atomic. `max_value_bytes` is the node's
+    /// [limit](crate::RequestSettings::max_value_bytes).
     #[must_use]
-    pub fn command(&self, mut options: RequestOptions) -> Command {
+    pub fn command(&self, mut options: RequestOptions, max_value_bytes: usize) -> Command {
         options.consistency = Some(Consistency::Atomic);
         let key = self.key.clone();
         if self.operation.is_read_only() && self.operation.watch.is_none() {
             return Command::Read(ReadCommand { options, ..ReadCommand::new(key) });
         }
-        if let Some((value, ttl_ms @ (None | Some(..=MAX_TTL_MS)))) = self.operation.as_plain_set()
+        if let Some((value, ttl_ms @ (None | Some(..=MAX_TTL_MS)))) =
+            self.operation.as_plain_set(max_value_bytes)
         {
             let (write, expiry) =
                 (WriteCommand::new(key, Some(value.clone())), ttl_ms.map(Expiry::AfterMs));
@@ -66,15 +68,11 @@ impl RedisCall {
 
     /// How the operation has ended, given the reply to its command.
     #[must_use]
-    pub fn completion(&self, reply: Reply, environment: &Environment<'_>) -> Completion {
+    pub fn completion(&self, reply: Box<Reply>, environment: &Environment<'_>) -> Completion {
         let commands = self.operation.commands().len();
-        match reply {
+        match *reply {
             Reply::Redis(reply) => reply.completion,
             Reply::Written(_) => Completion::Applied(vec![RedisReply::OK; commands]),
-            // The other commands may succeed on their own.
-            Reply::Rejected(Rejection::ValueTooLarge { .. }) if commands > 1 => {
-                Completion::Aborted(Self::error(&reply))
-            }
             Reply::Read(ReadReply { receipt, media_type, .. }) => {
                 let value = receipt.found.and_then(|record| value(record, media_type));
                 // The read has decided that the value is alive, and a later one may do so again.

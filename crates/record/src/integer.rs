@@ -11,6 +11,12 @@ const MAX_TEXT_BYTES: usize = 20;
 pub fn parse_integer(text: &[u8]) -> Option<i64> {
     let digits = text.strip_prefix(b"-").unwrap_or(text);
     let is_canonical = text == b"0" || matches!(digits.first(), Some(b'1'..=b'9'));
-    (is_canonical && text.len() <= MAX_TEXT_BYTES)
-        .then(|| str::from_utf8(text).ok()?.parse().ok())?
+    if !is_canonical || text.len() > MAX_TEXT_BYTES {
+        return None;
+    }
+    let sign = if digits.len() < text.len() { -1 } else { 1 };
+    digits.iter().try_fold(0_i64, |number, byte| {
+        let digit = byte.is_ascii_digit().then(|| i64::from(byte - b'0'))?;
+        number.checked_mul(10)?.checked_add(sign * digit)
+    })
 }

@@ -43,8 +43,7 @@ impl Database {
     /// # Errors
     /// The reply for a key that is too long.
     pub fn stored_key(self, key: &Bytes) -> Result<Key, Reply> {
-        let is_unchanged = self.0 == 0 && !key.is_empty() && !key.starts_with(RESERVED_PREFIX);
-        let stored = if is_unchanged { key.clone() } else { self.prefixed(key) };
+        let stored = if self.is_stored_unchanged(key) { key.clone() } else { self.prefixed(key) };
         let limit_bytes = MAX_KEY_BYTES - (stored.len() - key.len());
         Key::new(stored).map_err(|_| {
             let bytes = key.len();
@@ -52,6 +51,16 @@ impl Database {
                 "ERR the key has {bytes} bytes, and the limit is {limit_bytes}"
             ))
         })
+    }
+
+    /// Checks that a key has a [stored key](Self::stored_key).
+    pub(crate) fn check_key(self, key: &Bytes) -> Result<(), Reply> {
+        let is_valid = self.is_stored_unchanged(key) && key.len() <= MAX_KEY_BYTES;
+        if is_valid { Ok(()) } else { self.stored_key(key).map(drop) }
+    }
+
+    fn is_stored_unchanged(self, key: &[u8]) -> bool {
+        self.0 == 0 && !key.is_empty() && !key.starts_with(RESERVED_PREFIX)
     }
 
     /// The ranges that hold the keys that begin with `prefix`.

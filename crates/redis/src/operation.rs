@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_record::{MAX_VALUE_BYTES, Version};
+use smallvec::SmallVec;
 
 use crate::{
     Command, Family, Reply, ScriptEngine, Value, error,
@@ -30,7 +31,7 @@ const REPLY_TOO_LARGE: Reply =
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Operation {
     key: Bytes,
-    pub(crate) commands: Vec<Command>,
+    pub(crate) commands: SmallVec<[Command; 1]>,
     /// The caller applies the operation only if the key is still in this state.
     pub watch: Option<Watch>,
     /// Whether the client may only read the key. A write in a script then fails with `NOPERM`.
@@ -131,11 +132,11 @@ impl Operation {
                 return Err(error::fixed("CROSSSLOT an atomic operation can access only one key"));
             }
         }
-        Ok(Self { commands, ..Self::empty(key) })
+        Ok(Self { commands: commands.into(), ..Self::empty(key) })
     }
 
-    pub(crate) const fn empty(key: Bytes) -> Self {
-        Self { key, commands: Vec::new(), watch: None, forbids_writes: false }
+    pub(crate) fn empty(key: Bytes) -> Self {
+        Self { key, commands: SmallVec::new(), watch: None, forbids_writes: false }
     }
 
     /// The key, as the client has sent it. Its length is not checked.
@@ -172,20 +173,22 @@ impl Operation {
             })
     }
 
-    /// The value and its time to live in milliseconds, if storing them is all that the operation
-    /// does. Each of its replies is then [`Reply::OK`]. Of several small `SET`s, only the last has an effect.
+    /// The value and its time to live in milliseconds, if the operation consists of plain `SET`s, so that storing the last
+    /// value is its only effect. Each of its replies is then [`Reply::OK`].
+    ///
+    /// Of several `SET`s, none may fail, so each value may have at most `max_value_bytes`. The size of a single value is left
+    /// to the caller to check.
     #[must_use]
-    pub fn as_plain_set(&self) -> Option<(&Bytes, Option<u64>)> {
-        // Each larger value is checked against the size limit.
-        const MAX_COMBINED_BYTES: usize = 128 << 10;
+    pub fn as_plain_set(&self, max_value_bytes: usize) -> Option<(&Bytes, Option<u64>)> {
         let (last, earlier) = self.commands.split_last().filter(|_| self.watch.is_none())?;
         // A very long time to live may overflow.
         let cannot_fail = |command| {
-            string::as_plain_set(command).is_some_and(|(_, ttl_ms)| ttl_ms < Some(1 << 48))
+            string::as_plain_set(command).is_some_and(|(value, ttl_ms)| {
+                value.len() <= max_value_bytes && ttl_ms < Some(1 << 48)
+            })
         };
-        let only_last_matters = earlier.is_empty()
-            || (self.size_bytes() <= MAX_COMBINED_BYTES && earlier.iter().all(cannot_fail));
-        string::as_plain_set(last).filter(|_| only_last_matters)
+        string::as_plain_set(last)
+            .filter(|_| earlier.is_empty() || self.commands.iter().all(cannot_fail))
     }
 
     /// Whether the operation runs a script.

@@ -7,6 +7,7 @@ use std::{
 };
 
 use quorate_record::Key;
+use smallvec::{SmallVec, smallvec};
 
 use crate::{Command, Completion, Database, Operation, Plan, Protocol, Reply, error};
 
@@ -32,10 +33,10 @@ pub struct Pipeline<T> {
     slots: VecDeque<Slot<T>>,
     /// The number of the first slot.
     first: u64,
-    /// The waiting operations of each key that is running or ready.
+    /// For each key, the operations that are queued after its running or ready one.
     lanes: BTreeMap<Key, VecDeque<Part>>,
-    /// The keys that have waiting operations and none running.
-    ready: VecDeque<Key>,
+    /// The next operation of each key that has none running.
+    ready: VecDeque<(Key, Part)>,
     running: usize,
     /// The operations of a transaction that wait for the one before them.
     sequence: VecDeque<(Key, Part)>,
@@ -49,8 +50,10 @@ pub struct Batch {
     pub key: Key,
     /// The operation.
     pub operation: Arc<Operation>,
-    parts: Vec<Part>,
+    parts: Parts,
 }
+
+type Parts = SmallVec<[Part; 1]>;
 
 /// One operation of a plan.
 #[derive(Debug)]
@@ -78,7 +81,7 @@ enum State {
 #[derive(Debug)]
 struct Progress {
     plan: Plan,
-    replies: Vec<Vec<Reply>>,
+    replies: SmallVec<[Vec<Reply>; 1]>,
     remaining: usize,
     /// The reply that replaces those of the operations.
     failure: Option<Reply>,
@@ -121,7 +124,7 @@ impl<T> Pipeline<T> {
         let slot = self.first + self.slots.len() as u64;
         let operations = mem::take(&mut plan.operations);
         let bytes = operations.iter().map(Operation::size_bytes).sum();
-        let (remaining, replies) = (operations.len(), vec![Vec::new(); operations.len()]);
+        let (remaining, replies) = (operations.len(), smallvec![Vec::new(); operations.len()]);
         for (index, operation) in operations.into_iter().enumerate() {
             let key = database.stored_key(operation.key()).expect("the session has checked it");
             let may_merge = operation.watch.is_none() && !operation.forbids_writes;
@@ -140,8 +143,8 @@ impl<T> Pipeline<T> {
     /// The next operation to start, if there is one that may.
     pub fn next_batch(&mut self) -> Option<Batch> {
         while self.running < if self.bytes < MAX_BYTES { MAX_RUNNING } else { 1 } {
-            let key = self.ready.pop_front()?;
-            let parts = self.take_parts(&key);
+            let (key, first) = self.ready.pop_front()?;
+            let parts = self.take_parts(&key, first);
             let operation = match &parts[..] {
                 [] => {
                     self.release(key);
@@ -224,27 +227,30 @@ impl<T> Pipeline<T> {
         match self.lanes.entry(key) {
             Entry::Occupied(lane) => lane.into_mut().push_back(part),
             Entry::Vacant(lane) => {
-                self.ready.push_back(lane.key().clone());
-                lane.insert(VecDeque::from([part]));
+                self.ready.push_back((lane.key().clone(), part));
+                lane.insert(VecDeque::new());
             }
         }
     }
 
     /// Makes a key that has no batch running ready again, or forgets it.
     fn release(&mut self, key: Key) {
-        if let Entry::Occupied(lane) = self.lanes.entry(key) {
-            if lane.get().is_empty() {
-                lane.remove();
-            } else {
-                self.ready.push_back(lane.key().clone());
+        if let Entry::Occupied(mut lane) = self.lanes.entry(key) {
+            match lane.get_mut().pop_front() {
+                Some(part) => self.ready.push_back((lane.key().clone(), part)),
+                None => _ = lane.remove(),
             }
         }
     }
 
-    /// Takes the waiting operations of a key that can run as one. Drops those of commands that have failed.
-    fn take_parts(&mut self, key: &Key) -> Vec<Part> {
-        let (mut parts, mut bytes) = (Vec::<Part>::new(), 0);
+    /// Takes the operations of a key that can run as one, starting with `part`. Drops those of commands that have failed.
+    fn take_parts(&mut self, key: &Key, mut part: Part) -> Parts {
+        let (mut parts, mut bytes) = (Parts::new(), part.operation.size_bytes());
         loop {
+            match self.slot(&part).state {
+                State::Running(Progress { failure: None, .. }) => parts.push(part),
+                _ => self.finish(&part, None),
+            }
             let lane = self.lanes.get_mut(key).expect("it was ready");
             let Some(next) = lane.front() else { return parts };
             bytes += next.operation.size_bytes();
@@ -253,11 +259,7 @@ impl<T> Pipeline<T> {
             if !parts.last().is_none_or(may_merge) {
                 return parts;
             }
-            let part = lane.pop_front().expect("it has a front");
-            match self.slot(&part).state {
-                State::Running(Progress { failure: None, .. }) => parts.push(part),
-                _ => self.finish(&part, None),
-            }
+            part = lane.pop_front().expect("it has a front");
         }
     }
 

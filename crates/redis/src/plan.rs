@@ -42,7 +42,7 @@ impl Plan {
             // Most commands have one key, and need no index of the keys.
             let mut operation =
                 Operation::empty(command.keys().next().expect("it has one").clone());
-            operation.commands = vec![command];
+            operation.commands.push(command);
             return Ok(Self {
                 operations: vec![operation],
                 steps: Vec::new(),
@@ -98,7 +98,7 @@ impl Plan {
     /// If there are fewer replies than the operations have commands.
     pub fn reply(
         &self,
-        replies: Vec<Vec<Reply>>,
+        replies: impl IntoIterator<Item = Vec<Reply>>,
         mut execute: impl FnMut(&Command) -> Reply,
     ) -> Reply {
         if self.steps.is_empty() && !self.is_transaction {

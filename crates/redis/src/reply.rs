@@ -1,6 +1,6 @@
 //! Replies, and their encoding in RESP2 and RESP3.
 
-use std::{fmt::Display, io::Write};
+use std::fmt::Display;
 
 use bytes::Bytes;
 
@@ -92,6 +92,12 @@ impl Reply {
         matches!(self, Self::Error(text) if text.split(|byte| *byte == b' ').next() == Some(code.as_bytes()))
     }
 
+    /// Whether this is an error that had no effect and is temporary, so that clients retry the command.
+    #[must_use]
+    pub fn is_retryable(&self) -> bool {
+        ["TRYAGAIN", "CLUSTERDOWN", "LOADING"].iter().any(|code| self.has_code(code))
+    }
+
     /// The length of its strings, plus 16 bytes for each element. Strings that share memory count
     /// separately.
     #[must_use]
@@ -165,29 +171,29 @@ impl Reply {
         match self {
             Self::Status(text) => write_line(b'+', text, out),
             Self::Error(text) => write_line(b'-', text, out),
-            Self::Integer(number) => write_header(':', number, out),
-            Self::Verbatim(text) if is_resp3 => write_string('=', b"txt:", text, out),
-            Self::Bulk(bytes) | Self::Verbatim(bytes) => write_string('$', b"", bytes, out),
+            Self::Integer(number) => write_header(b':', *number, out),
+            Self::Verbatim(text) if is_resp3 => write_string(b'=', b"txt:", text, out),
+            Self::Bulk(bytes) | Self::Verbatim(bytes) => write_string(b'$', b"", bytes, out),
             Self::Double(number) if is_resp3 => {
                 write_line(b',', float::format_double(*number).as_bytes(), out);
             }
             Self::Double(number) => {
-                write_string('$', b"", float::format_double(*number).as_bytes(), out);
+                write_string(b'$', b"", float::format_double(*number).as_bytes(), out);
             }
             Self::Null | Self::NullArray if is_resp3 => out(b"_\r\n"),
             Self::Null => out(b"$-1\r\n"),
             Self::NullArray => out(b"*-1\r\n"),
             Self::Array(items) | Self::Set(items) => {
                 let is_set = is_resp3 && matches!(self, Self::Set(_));
-                write_header(if is_set { '~' } else { '*' }, items.len(), out);
+                write_header(if is_set { b'~' } else { b'*' }, items.len(), out);
                 items.iter().for_each(|item| item.write(protocol, out));
             }
             Self::Map(pairs) | Self::Pairs(pairs) => {
                 let is_nested = is_resp3 && matches!(self, Self::Pairs(_));
                 if is_resp3 {
-                    write_header(if is_nested { '*' } else { '%' }, pairs.len(), out);
+                    write_header(if is_nested { b'*' } else { b'%' }, pairs.len(), out);
                 } else {
-                    write_header('*', 2 * pairs.len(), out);
+                    write_header(b'*', 2 * pairs.len(), out);
                 }
                 for (first, second) in pairs {
                     if is_nested {
@@ -221,16 +227,13 @@ impl PartialEq for Reply {
 
 impl Eq for Reply {}
 
-fn write_header(kind: char, number: impl Display, out: &mut impl FnMut(&[u8])) {
-    const MAX_HEADER_BYTES: usize = 1 + 20 + 2;
-    let mut header = [0; MAX_HEADER_BYTES];
-    let mut unused = &mut header[..];
-    write!(unused, "{kind}{number}\r\n").expect("a 64-bit number has at most 20 characters");
-    let len = MAX_HEADER_BYTES - unused.len();
-    out(&header[..len]);
+fn write_header(kind: u8, number: impl itoa::Integer, out: &mut impl FnMut(&[u8])) {
+    out(&[kind]);
+    out(itoa::Buffer::new().format(number).as_bytes());
+    out(b"\r\n");
 }
 
-fn write_string(kind: char, prefix: &[u8], bytes: &[u8], out: &mut impl FnMut(&[u8])) {
+fn write_string(kind: u8, prefix: &[u8], bytes: &[u8], out: &mut impl FnMut(&[u8])) {
     write_header(kind, prefix.len() + bytes.len(), out);
     out(prefix);
     out(bytes);

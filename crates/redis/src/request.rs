@@ -279,10 +279,18 @@ impl RequestParser {
         input: &mut &[u8],
         invalid: ProtocolError,
     ) -> Result<Option<i64>, ProtocolError> {
+        let parse = |line: &[u8]| line.strip_suffix(b"\r").and_then(integer::parse);
+        if self.partial.is_empty()
+            && let Some(end) = line_end(input, MAX_LENGTH_LINE_BYTES)
+        {
+            let number = parse(&input[..end]);
+            *input = &input[end + 1..];
+            return number.ok_or(invalid).map(Some);
+        }
         if !self.read_line(input, MAX_LENGTH_LINE_BYTES, invalid)? {
             return Ok(None);
         }
-        let number = self.partial.strip_suffix(b"\r").and_then(integer::parse);
+        let number = parse(&self.partial);
         self.partial.clear();
         number.ok_or(invalid).map(Some)
     }
@@ -295,7 +303,7 @@ impl RequestParser {
         too_long: ProtocolError,
     ) -> Result<bool, ProtocolError> {
         let room = max_bytes.saturating_sub(self.partial.len());
-        let end = input.iter().take(room.saturating_add(1)).position(|byte| *byte == b'\n');
+        let end = line_end(input, room);
         let len = end.unwrap_or(input.len());
         if len > room {
             return Err(too_long);
@@ -309,6 +317,11 @@ impl RequestParser {
         self.args_bytes += arg.len();
         self.args.push(arg);
     }
+}
+
+/// The position of the first line feed, if at most `max_bytes` precede it.
+fn line_end(input: &[u8], max_bytes: usize) -> Option<usize> {
+    input.iter().take(max_bytes.saturating_add(1)).position(|byte| *byte == b'\n')
 }
 
 #[cfg(test)]

@@ -144,7 +144,7 @@ impl Session {
     /// unavailable. Then `EXEC` fails, because it would otherwise run the other commands without the script.
     pub fn reply_or_queue(&mut self, reply: Reply) -> Reply {
         match &mut self.transaction {
-            Some(transaction) if is_retryable(&reply) => transaction.queue(Err(reply)),
+            Some(transaction) if reply.is_retryable() => transaction.queue(Err(reply)),
             Some(transaction) => transaction.queue_reply(reply),
             None => reply,
         }
@@ -177,7 +177,7 @@ impl Session {
             if spec.is_write() && spec.family() != Family::Script && !host.allows(key, true) {
                 return Err(error::no_permission(spec.name()));
             }
-            self.database.stored_key(key)?;
+            self.database.check_key(key)?;
         }
         Ok(())
     }
@@ -254,8 +254,4 @@ impl Session {
         }
         Action::Run(self.database, plan)
     }
-}
-
-fn is_retryable(reply: &Reply) -> bool {
-    ["TRYAGAIN", "CLUSTERDOWN", "LOADING"].iter().any(|code| reply.has_code(code))
 }

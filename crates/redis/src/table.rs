@@ -1,6 +1,6 @@
 //! The command table.
 
-use std::fmt;
+use std::{fmt, sync::LazyLock};
 
 use crate::family::{Handler, hash, key, list, set, string, zset};
 
@@ -88,7 +88,15 @@ impl CommandSpec {
     /// Looks up a command by its name, in any case.
     #[must_use]
     pub fn find(name: &[u8]) -> Option<&'static Self> {
-        TABLE.iter().find(|spec| spec.name.as_bytes().eq_ignore_ascii_case(name))
+        static SORTED: LazyLock<Vec<(u128, &CommandSpec)>> = LazyLock::new(|| {
+            let key = |spec: &CommandSpec| name_key(spec.name.as_bytes()).expect("names are short");
+            let mut specs: Vec<_> = TABLE.iter().map(|spec| (key(spec), spec)).collect();
+            specs.sort_unstable_by_key(|(key, _)| *key);
+            specs
+        });
+        let index = SORTED.binary_search_by_key(&name_key(name)?, |(key, _)| *key).ok()?;
+        // Leading zero bytes do not change the key.
+        Some(SORTED[index].1).filter(|spec| spec.name.len() == name.len())
     }
 
     /// The name, in lower case.
@@ -136,6 +144,12 @@ impl CommandSpec {
     const fn writes(self) -> Self {
         Self { is_write: true, ..self }
     }
+}
+
+/// A name in lower case as one integer, which is faster to compare. `None` if it is longer than any command's.
+fn name_key(name: &[u8]) -> Option<u128> {
+    let append = |key: u128, byte: &u8| key << 8 | u128::from(byte.to_ascii_lowercase());
+    (name.len() <= size_of::<u128>()).then(|| name.iter().fold(0, append))
 }
 
 impl fmt::Debug for CommandSpec {

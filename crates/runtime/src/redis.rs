@@ -3,27 +3,25 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_node::{RedisCall, RequestOptions};
+use quorate_node::{RedisCall, Reply as NodeReply};
 use quorate_redis::{Command, Completion, Environment, Eval, Reply, ScriptEngine};
 
-use crate::{Handle, Principal, Stopped, clock::now, driver::random};
+use crate::{Handle, clock::now, driver::random};
 
 /// How long a read or a script without a key waits for a worker thread.
 const WORKER_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Handle {
-    /// Executes the operation of a Redis client. The caller must have checked the client's rights, which apply to the key as
-    /// the client names it, and not as it is stored.
-    pub async fn execute_redis(&self, call: RedisCall, options: RequestOptions) -> Completion {
-        let Ok(reply) = self.execute(&Principal::client(), call.command(options)).await else {
-            return Completion::Unknown(Stopped.to_string());
-        };
+    /// Converts the reply to the [command](RedisCall::command) of a Redis client's operation, on a worker thread if that may take
+    /// long.
+    pub async fn complete_redis(&self, call: RedisCall, reply: Box<NodeReply>) -> Completion {
         let now_ms = if call.needs_time(&reply) { self.unix_ms() } else { 0 };
         if call.is_quick(&reply) {
             return call.completion(reply, &Environment::new(now_ms, 0));
         }
-        let completion = self.on_worker(now_ms, move |it| call.completion(reply, it)).await;
-        completion.unwrap_or_else(Completion::Rejected)
+        // Boxed, so that the futures of other operations stay small.
+        let completion = Box::pin(self.on_worker(now_ms, move |it| call.completion(reply, it)));
+        completion.await.unwrap_or_else(Completion::Rejected)
     }
 
     /// Runs an `EVAL` that has no key.

@@ -6,6 +6,7 @@ mod cursors;
 mod keyspace;
 mod listener;
 mod scripts;
+mod stop;
 mod store;
 
 use std::{sync::Arc, time::Instant};
@@ -85,11 +86,7 @@ impl Service {
     fn count(&self, family: Option<Family>, reply: &Reply) {
         let outcome = match reply {
             Reply::Error(_) if reply.has_code("INDETERMINATE") => 3,
-            Reply::Error(_)
-                if ["TRYAGAIN", "CLUSTERDOWN", "LOADING"].iter().any(|it| reply.has_code(it)) =>
-            {
-                2
-            }
+            Reply::Error(_) if reply.is_retryable() => 2,
             Reply::Error(_) => 1,
             _ => 0,
         };

@@ -14,7 +14,7 @@ use quorate_node::{
     UpdateError, WriteCommand, WriteReply,
 };
 use quorate_quorum::Outcome;
-use quorate_record::{Key, Version};
+use quorate_record::{Key, MAX_VALUE_BYTES, Version};
 
 pub(crate) use self::redis::Scripts;
 use self::{
@@ -114,7 +114,7 @@ impl Updates {
         let timeout = scenario.timeout / if random.chance(0.05) { 16 } else { 1 };
         let options = options::atomic(!is_plain, timeout, random);
         let command = match &redis {
-            Some(redis) => redis.command(options),
+            Some(redis) => redis.command(options, MAX_VALUE_BYTES),
             None => command(hot.key.clone(), call, condition.clone(), options),
         };
         let request = world.submit_with_deadline(node, command, Deadline::after(timeout));

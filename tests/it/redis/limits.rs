@@ -60,6 +60,22 @@ fn a_client_that_exceeds_a_limit_does_not_affect_the_others() {
 }
 
 #[test]
+fn an_oversized_set_fails_alone_when_it_is_combined_with_others() {
+    let cluster = cluster_of(1).field("max_value_bytes", 1_024).start();
+    let (mut redis, large) = (cluster.node("n1").redis(), "v".repeat(1_025));
+    for values in [[&large[..], "small"], ["small", &large[..]]] {
+        redis.expect(
+            &format!("DEL cat; MULTI; SET cat {}; SET cat {}", values[0], values[1]),
+            "+QUEUED",
+        );
+        let replies = redis.run("EXEC").items;
+        let is_stored: Vec<bool> = replies.iter().map(|reply| reply.text == "OK").collect();
+        assert_eq!(is_stored, values.map(|value| value != large), "{replies:?}");
+        assert_eq!(redis.run("GET cat").text, "small");
+    }
+}
+
+#[test]
 #[ignore = "waits for timeouts of up to 30 s"]
 fn only_clients_that_stall_are_disconnected() {
     let cluster = start();

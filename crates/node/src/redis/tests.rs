@@ -22,13 +22,16 @@ fn only_operations_that_depend_on_the_value_are_updates() {
         ("SET k v", "Command::Write"),
         ("SETEX k 60 v", "Command::Write"),
         ("MSET k v k w", "Command::Write"),
+        ("SET k large", "Command::Write"),
+        ("MSET k large k w", "Command::Update"),
+        ("MSET k v k large", "Command::Update"),
         ("SET k v EX 9999999999", "Command::Update"),
         ("SET k v EX 0", "Command::Update"),
         ("SET k v PXAT 5", "Command::Update"),
         ("SET k v NX", "Command::Update"),
         ("DEL k", "Command::Update"),
     ] {
-        let command = call(line).command(RequestOptions::default());
+        let command = call(line).command(RequestOptions::default(), 2);
         assert_eq!(command.variant(), expected, "{line}");
         assert_eq!(command.options().unwrap().consistency, Some(Consistency::Atomic));
     }
@@ -74,7 +77,7 @@ fn a_value_that_a_read_has_returned_is_alive_whatever_the_time_is_now() {
     let receipt =
         quorate_quorum::GetReceipt { found, r: 2, n: 3, from, repaired: Vec::new(), sloppy: false };
     let reply = Reply::Read(ReadReply::new(receipt));
-    let completion = call("PTTL k").completion(reply, &Environment::new(5_000, 0));
+    let completion = call("PTTL k").completion(Box::new(reply), &Environment::new(5_000, 0));
     assert_eq!(completion, Completion::Applied(vec![RedisReply::Integer(1)]));
 }
 

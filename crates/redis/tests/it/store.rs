@@ -43,7 +43,8 @@ impl Store {
             Ok(plan) => plan,
             Err(reply) => return reply,
         };
-        let replies = plan.operations().iter().map(|operation| self.apply(operation)).collect();
+        let replies: Vec<_> =
+            plan.operations().iter().map(|operation| self.apply(operation)).collect();
         plan.reply(replies, |command| {
             assert_eq!(command.spec().name(), "echo");
             Reply::Bulk(command.args()[1].clone())
@@ -62,7 +63,9 @@ impl Store {
         if operation.is_blind_write() {
             assert_eq!(outcome, operation.apply(None, &environment).unwrap());
         }
-        if let Some((value, ttl_ms @ (None | Some(..1_000_000_000)))) = operation.as_plain_set() {
+        if let Some((value, ttl_ms @ (None | Some(..1_000_000_000)))) =
+            operation.as_plain_set(environment.max_value_bytes)
+        {
             let value = Value::new(value.clone(), None, ttl_ms.map(|ms| self.now_ms + ms));
             assert_eq!(
                 (&outcome.change, &outcome.replies[..]),

@@ -2,12 +2,18 @@
 //!
 //! Many clients send a whole pipeline before they read any reply, so reading continues while replies wait to be written.
 
-use std::{io, pin::pin, time::Duration};
+use std::{
+    future::poll_fn,
+    io,
+    pin::{Pin, pin},
+    task::{Context, Poll, ready},
+    time::Duration,
+};
 
 use bytes::{Buf, BytesMut};
 use futures_util::{
     FutureExt,
-    future::{BoxFuture, OptionFuture},
+    future::{BoxFuture, Fuse, FusedFuture},
     stream::{FuturesUnordered, StreamExt},
 };
 use quorate_redis::{
@@ -18,10 +24,10 @@ use quorate_runtime::Held;
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     sync::watch,
-    time::{Instant, sleep_until, timeout},
+    time::{Instant, Sleep, sleep_until, timeout},
 };
 
-use super::{Service, client::Client, keyspace, scripts::Resolved};
+use super::{Service, client::Client, keyspace, scripts::Resolved, stop::StopSignal};
 
 /// The size of one read from the socket.
 const READ_BYTES: usize = 16 << 10;
@@ -61,6 +67,12 @@ struct Connection<'a> {
     memory: Held,
     /// Whether the client may send more.
     is_reading: bool,
+    is_flushed: bool,
+    /// Since when the client has not been authenticated.
+    anonymous_since: Option<Instant>,
+    /// Since when the connection has waited for the client to read its replies, or to finish a large request.
+    stalled_since: Option<Instant>,
+    timer: Option<Pin<Box<Sleep>>>,
 }
 
 /// The result of an exclusive command.
@@ -75,13 +87,14 @@ enum Event {
     Finished(Finished),
     Read(usize),
     Written(usize),
-    Flushed,
+    /// The last reply has been flushed.
+    Ended,
     Stopping,
 }
 
-/// `id` is the number of the connection. `stopped` changes when the listener stops.
+/// `id` is the number of the connection. The sender of `stopped` is dropped when the listener stops.
 pub(super) async fn serve(
-    socket: impl AsyncRead + AsyncWrite + Send,
+    mut socket: impl AsyncRead + AsyncWrite + Unpin + Send,
     (id, port): (i64, u16),
     service: &Service,
     stopped: watch::Receiver<()>,
@@ -99,9 +112,12 @@ pub(super) async fn serve(
         written: 0,
         memory: service.memory.hold(0).expect("nothing always fits"),
         is_reading: true,
+        is_flushed: true,
+        anonymous_since: None,
+        stalled_since: None,
+        timer: None,
     };
-    let (mut reader, mut writer) = tokio::io::split(socket);
-    let ended = connection.run(&mut reader, &mut writer, stopped).await;
+    let ended = connection.run(&mut socket, StopSignal::new(stopped)).await;
     // The error would otherwise be taken for the reply to an earlier command, or land inside of one.
     let may_explain = connection.is_idle();
     drop(connection);
@@ -117,9 +133,9 @@ pub(super) async fn serve(
         }
     }
     let closed = async {
-        writer.write_all(&last_words).await?;
-        writer.shutdown().await?;
-        tokio::io::copy(&mut reader, &mut tokio::io::sink()).await
+        socket.write_all(&last_words).await?;
+        socket.shutdown().await?;
+        tokio::io::copy(&mut socket, &mut tokio::io::sink()).await
     };
     let _ = timeout(LINGER, Box::pin(closed)).await; // the connection is closed in any case
 }
@@ -127,76 +143,107 @@ pub(super) async fn serve(
 impl<'a> Connection<'a> {
     async fn run(
         &mut self,
-        reader: &mut (impl AsyncRead + Unpin),
-        writer: &mut (impl AsyncWrite + Unpin),
-        mut stopped: watch::Receiver<()>,
+        socket: &mut (impl AsyncRead + AsyncWrite + Unpin),
+        mut stop: StopSignal,
     ) -> Result<(), Closed> {
-        let (service, mut running) = (self.service, FuturesUnordered::new());
-        let mut stopped = pin!(stopped.changed().fuse());
-        let (mut anonymous_since, mut stalled_since, mut is_flushed) = (None, None, true);
+        // Most clients have one operation at a time, which then needs no allocation.
+        let (mut first, mut others) = (pin!(Fuse::terminated()), FuturesUnordered::new());
+        let store = &self.service.store;
         loop {
             self.advance();
+            self.account()?;
             while self.may_start()
                 && let Some(batch) = self.pipeline.next_batch()
             {
-                running.push(service.store.execute(batch));
+                match first.is_terminated() {
+                    true => first.set(store.execute(batch).fuse()),
+                    false => others.push(store.execute(batch)),
+                }
             }
             if self.may_start() && self.pipeline.has_reply() {
                 continue;
             }
-            self.account()?;
-            if !self.is_reading && self.input.is_empty() && self.is_idle() && is_flushed {
+            if self.has_ended() {
                 return Ok(());
             }
-            let has_output = self.written < self.output.len();
-            anonymous_since = (!self.client.is_authenticated())
-                .then(|| anonymous_since.unwrap_or_else(Instant::now));
-            let deadline = if let Some(since) = anonymous_since {
-                Some(since + service.limits.head_timeout)
-            } else if has_output || (self.memory.amount() > 0 && self.is_idle()) {
-                Some(*stalled_since.get_or_insert_with(Instant::now) + service.limits.write_timeout)
-            } else {
-                stalled_since = None;
-                None
-            };
-            let may_read = self.is_reading && self.input.is_empty();
-            if may_read {
-                self.input.reserve(READ_BYTES);
-            }
-            let (input, unsent) = (&mut self.input, &self.output[self.written..]);
-            let write = async {
-                match has_output {
-                    true => writer.write(unsent).await.map(Event::Written),
-                    false => writer.flush().await.map(|()| Event::Flushed),
+            self.anonymous_since = (!self.client.is_authenticated())
+                .then(|| self.anonymous_since.unwrap_or_else(Instant::now));
+            // All replies that are ready are collected before writing, so that they share a system call.
+            let event = poll_fn(|cx| {
+                let mut completed = first.as_mut().poll(cx).map(Some);
+                if completed.is_pending() && !others.is_empty() {
+                    completed = others.poll_next_unpin(cx);
                 }
-            };
-            let exclusive = OptionFuture::from(self.exclusive.as_mut().map(|(_, future)| future));
-            let event = tokio::select! {
-                biased; // collect all replies that are ready before writing, so that they share a system call
-                Some((batch, completion)) = running.next() => Event::Completed(batch, completion),
-                Some(finished) = exclusive => Event::Finished(finished),
-                event = write, if has_output || !is_flushed => event?,
-                _ = &mut stopped => Event::Stopping,
-                read = reader.read_buf(input), if may_read => Event::Read(read?),
-                () = expire(deadline), if deadline.is_some() => return Err(Closed::TooSlow),
-            };
-            match event {
+                match completed {
+                    Poll::Ready(Some((batch, it))) => Poll::Ready(Ok(Event::Completed(batch, it))),
+                    _ => self.poll_event(Pin::new(socket), &mut stop, cx),
+                }
+            });
+            match event.await? {
                 Event::Completed(batch, completion) => self.pipeline.complete(batch, completion),
                 Event::Finished(finished) => self.finish(finished),
                 Event::Read(0) => self.is_reading = false,
                 Event::Read(_) => {
-                    stalled_since = stalled_since.filter(|_| has_output);
+                    self.stalled_since = self.stalled_since.filter(|_| self.has_output());
                     self.client.refresh();
                 }
                 Event::Written(0) => return Err(io::Error::from(io::ErrorKind::WriteZero).into()),
-                Event::Written(bytes) => {
-                    (stalled_since, is_flushed) = (None, false);
-                    self.wrote(bytes);
-                }
-                Event::Flushed => is_flushed = true,
+                Event::Written(bytes) => self.wrote(bytes),
+                Event::Ended => return Ok(()),
                 Event::Stopping => self.stop_reading(),
             }
         }
+    }
+
+    /// Polls everything except the running operations.
+    fn poll_event(
+        &mut self,
+        mut socket: Pin<&mut (impl AsyncRead + AsyncWrite + Unpin)>,
+        stop: &mut StopSignal,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<Event, Closed>> {
+        if let Some((_, future)) = &mut self.exclusive
+            && let Poll::Ready(finished) = future.poll_unpin(cx)
+        {
+            return Poll::Ready(Ok(Event::Finished(finished)));
+        }
+        if self.has_output() {
+            let unsent = &self.output[self.written..];
+            if let Poll::Ready(bytes) = socket.as_mut().poll_write(cx, unsent)? {
+                return Poll::Ready(Ok(Event::Written(bytes)));
+            }
+        } else if !self.is_flushed {
+            self.is_flushed = socket.as_mut().poll_flush(cx)?.is_ready();
+            if self.has_ended() {
+                return Poll::Ready(Ok(Event::Ended));
+            }
+        }
+        if stop.poll(cx).is_ready() {
+            return Poll::Ready(Ok(Event::Stopping));
+        }
+        if self.is_reading && self.input.is_empty() {
+            self.input.reserve(READ_BYTES);
+            if let Poll::Ready(bytes) = pin!(socket.read_buf(&mut self.input)).poll(cx)? {
+                return Poll::Ready(Ok(Event::Read(bytes)));
+            }
+        }
+        ready!(self.poll_deadline(cx));
+        Poll::Ready(Err(Closed::TooSlow))
+    }
+
+    /// Completes when the connection has waited too long for its client.
+    fn poll_deadline(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let limits = &self.service.limits;
+        let deadline = if let Some(since) = self.anonymous_since {
+            since + limits.head_timeout
+        } else if self.has_output() || (self.memory.amount() > 0 && self.is_idle()) {
+            *self.stalled_since.get_or_insert_with(Instant::now) + limits.write_timeout
+        } else {
+            (self.stalled_since, self.timer) = (None, None);
+            return Poll::Pending;
+        };
+        self.timer.take_if(|timer| timer.deadline() != deadline);
+        self.timer.get_or_insert_with(|| Box::pin(sleep_until(deadline))).poll_unpin(cx)
     }
 
     /// Encodes the replies that are ready, and handles the requests that may start, until neither is left.
@@ -313,7 +360,16 @@ impl<'a> Connection<'a> {
         self.pipeline.is_empty() && self.exclusive.is_none() && self.output.is_empty()
     }
 
+    fn has_output(&self) -> bool {
+        self.written < self.output.len()
+    }
+
+    fn has_ended(&self) -> bool {
+        !self.is_reading && self.input.is_empty() && self.is_idle() && self.is_flushed
+    }
+
     fn wrote(&mut self, bytes: usize) {
+        (self.stalled_since, self.is_flushed) = (None, false);
         self.written += bytes;
         // Moving the rest only once half is written keeps the cost linear.
         if 2 * self.written >= self.output.len() {
@@ -335,9 +391,4 @@ impl<'a> Connection<'a> {
             Err(Closed::NoMemory)
         }
     }
-}
-
-/// Sets its timer only when it is polled, which most replies are written without.
-async fn expire(deadline: Option<Instant>) {
-    OptionFuture::from(deadline.map(sleep_until)).await;
 }

@@ -10,6 +10,7 @@ use quorate_node::{
 use quorate_record::{Key, RESERVED_PREFIX};
 use quorate_redis::{Batch, Completion, Reply, Watch};
 use quorate_runtime::{Handle, Principal, Stopped, now};
+use tokio::time::Instant;
 
 use crate::admin::{Operation, Outcome, RequestTimes};
 
@@ -17,20 +18,34 @@ use crate::admin::{Operation, Outcome, RequestTimes};
 pub(super) struct Store {
     pub(super) handle: Handle,
     times: Arc<RequestTimes>,
+    max_value_bytes: usize,
 }
 
 impl Store {
-    pub(super) const fn new(handle: Handle, times: Arc<RequestTimes>) -> Self {
-        Self { handle, times }
+    pub(super) fn new(handle: Handle, times: Arc<RequestTimes>) -> Self {
+        let max_value_bytes = handle.inspect(|node| node.rules().settings().max_value_bytes);
+        Self { handle, times, max_value_bytes }
     }
 
-    pub(super) async fn execute(&self, batch: Batch) -> (Batch, Completion) {
+    /// Starts an operation at once, and returns a future for its completion.
+    pub(super) fn execute(&self, batch: Batch) -> impl Future<Output = (Batch, Completion)> {
         let call = RedisCall::new(batch.key.clone(), batch.operation.clone());
-        let began = now().instant;
-        let completion = self.handle.execute_redis(call, options(Consistency::Atomic)).await;
-        let took = now().instant.saturating_duration_since(began);
-        self.times.of(kind_of(&batch), outcome_of(&completion)).add(took);
-        (batch, completion)
+        let command = Box::new(call.command(options(Consistency::Atomic), self.max_value_bytes));
+        let kind = match *command {
+            Command::Read(_) => Operation::Get,
+            Command::Write(_) => Operation::Put,
+            _ => Operation::Update,
+        };
+        let began = Instant::now();
+        let mut pending = self.handle.execute(&Principal::client(), command);
+        async move {
+            let completion = match pending.boxed().await {
+                Ok(reply) => self.handle.complete_redis(call, reply).await,
+                Err(Stopped) => Completion::Unknown(Stopped.to_string()),
+            };
+            self.times.of(kind, outcome_of(&completion)).add(began.elapsed());
+            (batch, completion)
+        }
     }
 
     pub(super) async fn watch(&self, key: Key) -> Result<Watch, Reply> {
@@ -87,14 +102,6 @@ impl Store {
             Ok(failure) => Err(RedisCall::error(&failure)),
             Err(Stopped) => Err(Reply::error("TRYAGAIN", Stopped)),
         }
-    }
-}
-
-fn kind_of(batch: &Batch) -> Operation {
-    match &batch.operation {
-        operation if operation.is_read_only() => Operation::Get,
-        operation if operation.as_plain_set().is_some() => Operation::Put,
-        _ => Operation::Update,
     }
 }
 

@@ -69,7 +69,7 @@ pub(super) fn told(redis: &RedisCall, reply: &Reply, call: Call) -> Option<Told>
     };
     let mut environment = Environment::new(0, 0);
     environment.scripts = Some(&Scripts);
-    let replies = match redis.completion(reply.clone(), &environment) {
+    let replies = match redis.completion(Box::new(reply.clone()), &environment) {
         Completion::Applied(replies) => replies,
         Completion::WatchFailed => return Some(Told::NotMet),
         Completion::Rejected(_) => return Some(Told::Rejected),
