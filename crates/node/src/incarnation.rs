@@ -115,6 +115,8 @@ impl Incarnations {
     pub(crate) fn set_standing(&mut self, lacks_data: bool, may_rejoin: bool) {
         if self.lacks_data && !lacks_data {
             self.recovery.end();
+        } else if lacks_data && self.is_voting() {
+            self.recovery.begin();
         }
         (self.lacks_data, self.may_rejoin) = (lacks_data, may_rejoin);
     }

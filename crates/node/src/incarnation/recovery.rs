@@ -46,7 +46,7 @@ pub(super) struct Progress {
     done: BTreeMap<NodeId, Source>,
     /// Running exchanges: their ids, and the status of the peer before them.
     begun: BTreeMap<NodeId, (u64, Source)>,
-    /// Nodes that an operator has declared permanently gone.
+    /// The nodes that an operator has declared permanently gone for this recovery, and that have not returned.
     gone: BTreeSet<NodeId>,
     retry_at: Option<Instant>,
     /// The peers whose promises this node has adopted; `None` if the cluster has no promises.
@@ -67,6 +67,12 @@ struct Source {
 impl Progress {
     pub(super) fn next_wake(&self) -> Option<Instant> {
         self.retry_at
+    }
+
+    /// A node that was voting has to recover again. Nodes that were declared gone before may since have returned and hold the
+    /// only copies of its data.
+    pub(super) fn begin(&mut self) {
+        self.gone.clear();
     }
 
     /// The end of the recovery is durable.
@@ -139,6 +145,9 @@ impl Incarnations {
             |(node, noted): &(NodeId, u64)| *node == peer && Some(*noted) == incarnation;
         let is_new = status.lives.iter().any(names_itself);
         let votes = !status.is_recovering;
+        if votes {
+            self.recovery.gone.remove(&peer);
+        }
         if votes && !is_new {
             self.state.end_new_cluster(self.own, cx);
         }

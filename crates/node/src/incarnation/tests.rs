@@ -143,6 +143,30 @@ fn a_recovering_node_votes_after_exchanges_with_enough_voting_owners() {
 }
 
 #[test]
+fn a_node_that_was_declared_gone_is_not_skipped_in_a_later_recovery() {
+    let (mut incarnations, mut surroundings) = (voting(), Surroundings::new(3));
+    for peer in ["n2", "n3"] {
+        incarnations.declare_gone(id(peer), &mut surroundings.context());
+    }
+    incarnations.set_standing(true, true);
+    incarnations.end_recovery(&mut surroundings.context());
+    assert_eq!(surroundings.store_requests(), []);
+}
+
+#[test]
+fn a_node_that_was_declared_gone_is_not_skipped_once_it_votes_again() {
+    let (mut incarnations, mut surroundings) =
+        (incarnations(Notes::default()), Surroundings::new(3));
+    let _ = connect(&mut incarnations, "n2", &mut surroundings);
+    let cx = &mut surroundings.context();
+    incarnations.declare_gone(id("n2"), cx);
+    for (is_recovering, wanted) in [(true, vec![]), (false, vec![id("n2")])] {
+        incarnations.status_received(id("n2"), &Standing { is_recovering, ..status() }, cx);
+        assert_eq!(incarnations.wanted([id("n2")].into_iter(), cx), wanted);
+    }
+}
+
+#[test]
 fn a_recovering_node_accepts_no_new_version_before_it_knows_the_floors_of_enough_owners() {
     let (mut incarnations, mut surroundings) =
         (incarnations(Notes::default()), Surroundings::new(3));

@@ -31,8 +31,9 @@ fn watchers_are_told_the_last_changes_while_the_layout_changes() {
 /// `quorate-sim restores` runs more seeds.
 #[test]
 fn a_cluster_is_restored_from_node_backups_of_different_ages() {
-    // In the last two, the owners' backups lack a key, and the backup with the latest epoch is restored late.
-    for seed in [0, 1, 9_100_065, 9_100_135] {
+    // In the last three, the owners' backups lack a key; the backup with the latest epoch is restored late; and a node has to
+    // recover again after its peers were declared gone.
+    for seed in [0, 1, 9_100_065, 9_100_135, 9_600_167] {
         assert_eq!(run_restore(seed, false).0.violations, [""; 0], "seed {seed}");
     }
 }
