@@ -23,7 +23,7 @@ pub enum StoreCapacity {
     NewKeyBytes,
     /// The total size in bytes of the keys that the key listing index buffers in memory before it
     /// writes them to a file. The default is 768 KiB.
-    /// The initial scan of a large store may use more.
+    /// A list call that waits for the initial scan of a large store may use more.
     ListMemoryBytes,
     /// The merge factor of the key listing index: this many files of one size tier are merged into
     /// one file of the next tier. The default is 8, and the minimum is 2.

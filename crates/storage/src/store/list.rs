@@ -47,8 +47,8 @@ const MAX_LOG_BYTES_PER_KEY: u64 = 8 << 10;
 /// With fewer keys, reading them one by one takes about a millisecond.
 const MIN_KEYS_FOR_LOG_SCAN: u64 = 1_000;
 
-/// During the scan, the names in memory may take this many bytes per key. The scan then writes so few files that the first
-/// list call rarely waits for a merge.
+/// While a list call waits for the scan, the names in memory may take this many bytes per key. The scan then writes so few
+/// files that it rarely has to merge them.
 const SCAN_MEMORY_BYTES_PER_KEY: u64 = 4;
 const MAX_SCAN_MEMORY_BYTES: u64 = 64 << 20;
 
@@ -119,8 +119,7 @@ impl Core {
         let _ = self.take_added();
         let (keys, log_bytes) = (self.shards.counts().entries, self.log.stats().bytes);
         let reads_log = keys >= MIN_KEYS_FOR_LOG_SCAN && log_bytes / keys <= MAX_LOG_BYTES_PER_KEY;
-        let scan = if reads_log { Scan::Log(LogMark::default()) } else { Scan::Index(0) };
-        Names::new(scan, (keys * SCAN_MEMORY_BYTES_PER_KEY).min(MAX_SCAN_MEMORY_BYTES))
+        Names::new(if reads_log { Scan::Log(LogMark::default()) } else { Scan::Index(0) })
     }
 
     /// The keys that are new since the last call; `None` if there were too many.
@@ -138,6 +137,10 @@ impl Core {
 
     /// Brings `names` up to date with the whole index.
     fn complete(&self, names: &mut Names) -> Result<(), ReadError> {
+        if names.is_scanning() {
+            let bytes = self.shards.counts().entries * SCAN_MEMORY_BYTES_PER_KEY;
+            names.scan_memory_bytes = bytes.min(MAX_SCAN_MEMORY_BYTES);
+        }
         loop {
             self.advance(names)?;
             let must_merge =

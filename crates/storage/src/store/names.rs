@@ -51,7 +51,7 @@ pub(super) struct Names {
     pub(super) added: u64,
     recent: NameTable,
     /// The size that `recent` may reach during the scan, even if that exceeds its usual limit.
-    scan_memory_bytes: u64,
+    pub(super) scan_memory_bytes: u64,
     files: Vec<NameFile>,
 }
 
@@ -75,8 +75,8 @@ pub(super) struct NameFile {
 }
 
 impl Names {
-    pub(super) fn new(scan: Scan, scan_memory_bytes: u64) -> Self {
-        Self { scan, scan_memory_bytes, ..Self::default() }
+    pub(super) fn new(scan: Scan) -> Self {
+        Self { scan, ..Self::default() }
     }
 
     pub(super) fn has_room_for_scan(&self) -> bool {
