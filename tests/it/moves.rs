@@ -2,7 +2,7 @@
 
 use std::{fs, net::SocketAddr};
 
-use quorate_tests::{Cluster, PATIENCE, eventually, free_ports, remove_folder, request};
+use quorate_tests::{Cluster, PATIENCE, Relay, eventually, free_ports, remove_folder, request};
 use serde_json::{Value, json};
 
 use crate::layout::{change, wait_until_ready_to_join};
@@ -99,6 +99,39 @@ fn all_members_move_at_once_after_the_founders_have_left() {
     }
     wait_until_all_are_connected(&cluster);
     assert_eq!(cluster.node("n6").get("cat").text(), "meow");
+}
+
+#[test]
+fn a_move_is_passed_on_to_a_peer_that_was_unreachable_at_the_time() {
+    let mut cluster = Cluster::of(3).start();
+    let [n1, n2] = ["n1", "n2"].map(|id| cluster.node(id).addr());
+    // n3 can connect to n2, but nobody can connect to n3.
+    let to_n3 = Relay::start();
+    for id in ["n1", "n2"] {
+        cluster.stop(id);
+        cluster.route(id, |peer| match peer {
+            "n1" => n1,
+            "n2" => n2,
+            _ => to_n3.addr(),
+        });
+    }
+    let n3_sees_n2 =
+        |cluster: &Cluster| cluster.node("n3").json("/debug/peers")["n2"]["state"] == "up";
+    eventually("n3 has lost n2", PATIENCE, || !n3_sees_n2(&cluster));
+    cluster.spawn("n2");
+    eventually("n3 has connected to n2", PATIENCE, || n3_sees_n2(&cluster));
+
+    let addr = free_addr();
+    let has_new_address =
+        |cluster: &Cluster, at| announced(cluster, at, "n1")["addr"] == addr.to_string();
+    cluster.move_to("n1", addr);
+    cluster.give_options("n1", &[format!("--join-as={addr}")]);
+    cluster.spawn("n1");
+    eventually("n2 has the address", PATIENCE, || has_new_address(&cluster, "n2"));
+    cluster.kill("n1");
+
+    to_n3.forward_to(cluster.node("n3").addr());
+    eventually("n3 has the address", PATIENCE, || has_new_address(&cluster, "n3"));
 }
 
 #[test]

@@ -15,10 +15,10 @@ impl PeerHandler for Driver {
         if self.was_replaced(peer) {
             return;
         }
-        // The peer may not know where to connect back to.
-        let own = Facts::of_addresses(self.addresses().text(|_| false));
+        // The peer may not know where to connect back to, and has missed the moves that were announced while this link was down.
+        let addresses = Facts::of_addresses(self.known_addresses());
         if let Some(link) = self.links.get(peer) {
-            let _ = link.try_send_facts(&own); // the first release does not support facts
+            let _ = link.try_send_facts(&addresses); // the first release does not support facts
         }
         self.report(Input::Connected { peer, incarnation });
     }

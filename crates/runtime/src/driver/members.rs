@@ -78,7 +78,7 @@ impl Driver {
             let news = self.addresses().take_news();
             if let Some(facts) = news.map(Facts::of_addresses) {
                 for link in self.links.iter() {
-                    let _ = link.try_send_facts(&facts); // a peer gets all addresses when it reconnects
+                    let _ = link.try_send_facts(&facts); // a link sends all addresses when it connects
                 }
             }
             let text = self.known_addresses();
