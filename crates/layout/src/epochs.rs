@@ -130,6 +130,7 @@ pub struct Epochs {
     /// with its data).
     told_votes: BTreeMap<NodeId, bool>,
     has_any_voted: bool,
+    /// The nodes that an operator has declared permanently gone.
     gone: BTreeSet<NodeId>,
     restores: Restores,
     /// When the current undecided vote began.
@@ -289,6 +290,12 @@ impl Epochs {
             self.take_over_votes(now);
             self.save();
         }
+    }
+
+    /// Withdraws each [declaration](Self::declare_gone) for which `is_gone` returns `false`, for example because that node has
+    /// returned. It may have voted since, so a recovery must not skip it.
+    pub fn retain_gone(&mut self, is_gone: impl Fn(NodeId) -> bool) {
+        self.gone.retain(|node| is_gone(*node));
     }
 
     /// Whether this node has finished streaming the ranges that it receives in this epoch.

@@ -87,6 +87,24 @@ fn voting_restarts_only_when_every_member_has_reported_its_restore() {
 }
 
 #[test]
+fn a_node_that_was_declared_gone_is_skipped_until_the_declaration_is_withdrawn() {
+    for is_still_gone in [true, false] {
+        let mut node = RestoredNode::new(0, &epoch(1));
+        node.epochs.declare_gone(id(2), node.now);
+        node.reported(1);
+        node.tick();
+        assert!(node.epochs.may_rejoin());
+
+        // This epoch names another incarnation of the node, so the node has to recover its vote again.
+        node.epochs.learn(Arc::new(epoch(1).repeated()), node.now);
+        node.epochs.retain_gone(|_| is_still_gone);
+        node.reported(1);
+        node.tick();
+        assert_eq!(node.epochs.may_rejoin(), is_still_gone);
+    }
+}
+
+#[test]
 fn a_node_that_is_being_added_reports_its_restore_even_after_it_has_recovered() {
     let mut changing = epoch(1);
     changing.after = Some(layout(0..4, 3));

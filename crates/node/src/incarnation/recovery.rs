@@ -296,6 +296,11 @@ impl Incarnations {
         self.end_recovery(cx);
     }
 
+    /// Whether a [declaration](Self::declare_gone) for `node` is still in force.
+    pub(crate) fn is_declared_gone(&self, node: NodeId) -> bool {
+        self.recovery.gone.contains(&node)
+    }
+
     /// Ends the recovery if enough exchanges are complete. The node then votes for all of its keys.
     pub(crate) fn end_recovery(&mut self, cx: &mut Context<'_>) {
         if self.recovery.retry_at.is_some_and(|at| at <= cx.now.instant) {

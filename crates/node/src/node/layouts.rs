@@ -184,6 +184,7 @@ impl Node {
             let is_outside = !self.environment.epoch.is_member && !epochs.is_member();
             let may_rejoin = is_new || is_outside || epochs.may_rejoin();
             self.incarnations.set_standing(epochs.is_recovering(), may_rejoin);
+            epochs.retain_gone(|node| self.incarnations.is_declared_gone(node));
         }
         if self.environment.has_promises {
             self.incarnations.expect_promises();
