@@ -63,6 +63,12 @@ impl NameTable {
         let first = self.spans.partition_point(|span| name(&self.bytes, span) < from);
         self.spans[first..].iter().map(|span| name(&self.bytes, span))
     }
+
+    pub(super) fn clear(&mut self) {
+        self.bytes.clear();
+        self.spans.clear();
+        self.sorted = 0;
+    }
 }
 
 fn name<'a>(bytes: &'a [u8], span: &Range<u32>) -> &'a [u8] {
