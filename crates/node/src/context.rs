@@ -293,7 +293,7 @@ impl Context<'_> {
 
     /// Ends a command whose replies were captured.
     pub(crate) fn final_reply(&mut self, request: u64, reply: Reply) {
-        self.routing.final_reply(request, reply);
+        self.routing.final_reply(request, Box::new(reply));
     }
 
     /// Sends a request. The caller must [drop](Self::drop_call) the call when it no longer needs the response.

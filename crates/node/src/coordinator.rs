@@ -325,8 +325,10 @@ fn patience(timeout: Duration) -> Duration {
 }
 
 fn replace_timer(earlier: Option<Instant>, at: Instant, timer: Timer, cx: &mut Context<'_>) {
-    if let Some(earlier) = earlier {
-        cx.clear_timer(earlier, timer);
+    match earlier {
+        Some(earlier) if earlier == at => return,
+        Some(earlier) => cx.clear_timer(earlier, timer),
+        None => {}
     }
     cx.set_timer(at, timer);
 }

@@ -275,7 +275,7 @@ impl Node {
         self.environment.routing.poll_output()
     }
 
-    /// Queues the next verdict on a connection, or else the write of a new cluster id.
+    /// Queues the next decision to accept or reject a connection. If there is none, queues the write of a new cluster id.
     fn queue_instance_output(&mut self) {
         if let Some(verdict) = self.instances.poll_verdict() {
             self.environment.routing.output(Output::Verdict(verdict));

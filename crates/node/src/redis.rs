@@ -35,6 +35,8 @@ impl RedisCall {
 
     /// The cheapest command that executes the operation. Its consistency is always atomic. `max_value_bytes` is the node's
     /// [limit](crate::RequestSettings::max_value_bytes).
+    ///
+    /// The caller must check the client's rights first. They apply to the key that the client has sent, not to the stored key.
     #[must_use]
     pub fn command(&self, mut options: RequestOptions, max_value_bytes: usize) -> Command {
         options.consistency = Some(Consistency::Atomic);

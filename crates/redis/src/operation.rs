@@ -173,11 +173,11 @@ impl Operation {
             })
     }
 
-    /// The value and its time to live in milliseconds, if the operation consists of plain `SET`s, so that storing the last
-    /// value is its only effect. Each of its replies is then [`Reply::OK`].
+    /// If the operation consists only of unconditional `SET`s, returns the last value and its time to live in milliseconds.
+    /// Storing that value executes the operation, and each command replies with [`Reply::OK`].
     ///
-    /// Of several `SET`s, none may fail, so each value may have at most `max_value_bytes`. The size of a single value is left
-    /// to the caller to check.
+    /// Returns `None` if there are several `SET`s and one exceeds `max_value_bytes`, because that one must fail alone. The
+    /// caller checks the size of a single `SET`.
     #[must_use]
     pub fn as_plain_set(&self, max_value_bytes: usize) -> Option<(&Bytes, Option<u64>)> {
         let (last, earlier) = self.commands.split_last().filter(|_| self.watch.is_none())?;

@@ -243,7 +243,7 @@ impl<T> Pipeline<T> {
         }
     }
 
-    /// Takes the operations of a key that can run as one, starting with `part`. Drops those of commands that have failed.
+    /// Collects `part` and the following operations on `key` that can be merged with it. Skips the operations of failed commands.
     fn take_parts(&mut self, key: &Key, mut part: Part) -> Parts {
         let (mut parts, mut bytes) = (Parts::new(), part.operation.size_bytes());
         loop {

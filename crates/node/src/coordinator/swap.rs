@@ -370,7 +370,6 @@ impl Coordinator {
                         self.reports.push_back(Report::KeepHint { hint, waiter });
                     }
                 }
-                SwapAction::SetTimer { at } if swapping.timer == Some(at) => {}
                 SwapAction::SetTimer { at } => {
                     replace_timer(swapping.timer.replace(at), at, Timer::Swap(id), cx);
                 }

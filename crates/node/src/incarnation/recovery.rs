@@ -69,8 +69,8 @@ impl Progress {
         self.retry_at
     }
 
-    /// A node that was voting has to recover again. Nodes that were declared gone before may since have returned and hold the
-    /// only copies of its data.
+    /// Starts another recovery of a node that was voting. Earlier declarations that a peer is gone are dropped, because that
+    /// peer may have returned, and may hold the only copies of this node's data.
     pub(super) fn begin(&mut self) {
         self.gone.clear();
     }

@@ -55,8 +55,8 @@ impl Node {
             }
             if self.is_starting(now) {
                 let time_left = self.rules().timeout(options).saturating_sub(options.elapsed);
-                match self.startup.hold(request, *command, time_left, context!(self, now)) {
-                    Some(not_held) => *command = not_held,
+                match self.startup.hold(request, command, time_left, context!(self, now)) {
+                    Some(not_held) => command = not_held,
                     None => return false,
                 }
             } else if self.startup.is_holding() {
@@ -241,14 +241,14 @@ impl Node {
 
     fn end_hold(&mut self, now: Now) {
         for (request, command) in self.startup.end(context!(self, now)) {
-            self.execute(request, Box::new(command), now);
+            self.execute(request, command, now);
         }
     }
 
     /// Runs a command that has been held for half of its timeout.
     pub(super) fn hold_ended(&mut self, id: u64, now: Now) {
         if let Some((request, command)) = self.startup.release(id, now.instant) {
-            self.execute(request, Box::new(command), now);
+            self.execute(request, command, now);
         }
     }
 

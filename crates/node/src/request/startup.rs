@@ -29,7 +29,7 @@ pub(crate) struct Startup {
 #[derive(Debug)]
 struct Held {
     request: u64,
-    command: Command,
+    command: Box<Command>,
     since: Instant,
     until: Instant,
 }
@@ -55,17 +55,17 @@ impl Startup {
     pub(crate) fn hold(
         &mut self,
         request: u64,
-        command: Command,
+        command: Box<Command>,
         time_left: Duration,
         cx: &mut Context<'_>,
-    ) -> Option<Command> {
+    ) -> Option<Box<Command>> {
         let Some(end) = self.until else { return Some(command) };
         if cx.is_full(Capacity::HeldCommands, self.held.len())
             || cx.is_full(Capacity::QueuedBytes, self.value_bytes)
         {
             return Some(command);
         }
-        if let Command::Write(WriteCommand { value: Some(value), .. }) = &command {
+        if let Command::Write(WriteCommand { value: Some(value), .. }) = &*command {
             self.value_bytes += value.len();
         }
         let (id, since) = (cx.fresh_id(), cx.now.instant);
@@ -76,14 +76,14 @@ impl Startup {
     }
 
     /// Releases the command whose timer has fired.
-    pub(crate) fn release(&mut self, id: u64, now: Instant) -> Option<(u64, Command)> {
+    pub(crate) fn release(&mut self, id: u64, now: Instant) -> Option<(u64, Box<Command>)> {
         self.held.remove(&id).map(|held| held.release(now))
     }
 
     /// Drops a command if it is a held long poll or watch, and returns whether it was.
     pub(crate) fn cancel_poll(&mut self, request: u64, cx: &mut Context<'_>) -> bool {
         let is_it = |held: &Held| {
-            held.request == request && matches!(held.command, Command::Poll(_) | Command::Watch(_))
+            held.request == request && matches!(*held.command, Command::Poll(_) | Command::Watch(_))
         };
         let Some((&id, held)) = self.held.iter().find(|(_, held)| is_it(held)) else {
             return false;
@@ -93,7 +93,7 @@ impl Startup {
     }
 
     /// Ends the hold, and releases all commands in the order of arrival.
-    pub(crate) fn end(&mut self, cx: &mut Context<'_>) -> Vec<(u64, Command)> {
+    pub(crate) fn end(&mut self, cx: &mut Context<'_>) -> Vec<(u64, Box<Command>)> {
         self.until = None;
         let release = |(id, held): (u64, Held)| {
             cx.clear_timer(held.until, Timer::Held(id));
@@ -113,7 +113,7 @@ impl Startup {
 }
 
 impl Held {
-    fn release(mut self, now: Instant) -> (u64, Command) {
+    fn release(mut self, now: Instant) -> (u64, Box<Command>) {
         if let Some(options) = self.command.options_mut() {
             options.elapsed += now.saturating_duration_since(self.since);
         }

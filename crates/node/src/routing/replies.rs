@@ -34,23 +34,16 @@ impl Routing {
     /// Replies to a command, or to one step of it.
     #[inline]
     pub(crate) fn reply(&mut self, request: u64, reply: Reply) {
-        self.reply_boxed(request, Box::new(reply));
-    }
-
-    fn reply_boxed(&mut self, request: u64, reply: Box<Reply>) {
+        let reply = Box::new(reply);
         let delivery = if self.has_deliveries() { self.deliveries.get(&request) } else { None };
         match delivery.and_then(|it| it.waiter) {
             Some(waiter) => self.report(Internal::Reply { request, waiter, reply }),
-            None => self.deliver(request, reply),
+            None => self.final_reply(request, reply),
         }
     }
 
     /// Passes the reply to a command to the driver.
-    pub(crate) fn final_reply(&mut self, request: u64, reply: Reply) {
-        self.deliver(request, Box::new(reply));
-    }
-
-    fn deliver(&mut self, request: u64, mut reply: Box<Reply>) {
+    pub(crate) fn final_reply(&mut self, request: u64, mut reply: Box<Reply>) {
         let delivery = if self.has_deliveries() { self.deliveries.remove(&request) } else { None };
         if let Reply::Read(read) = &mut *reply
             && !delivery.as_ref().is_some_and(|it| it.keeps_attributes)

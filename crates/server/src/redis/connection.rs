@@ -68,9 +68,9 @@ struct Connection<'a> {
     /// Whether the client may send more.
     is_reading: bool,
     is_flushed: bool,
-    /// Since when the client has not been authenticated.
+    /// The start of the authentication timeout; `None` while the client is authenticated.
     anonymous_since: Option<Instant>,
-    /// Since when the connection has waited for the client to read its replies, or to finish a large request.
+    /// The start of the stall timeout, which runs while the client does not read its replies or does not finish a large request.
     stalled_since: Option<Instant>,
     timer: Option<Pin<Box<Sleep>>>,
 }
