@@ -85,9 +85,9 @@ fn all_members_move_at_once_after_the_founders_have_left() {
     let mut cluster = grown(&ids);
     cluster.node("n1").put("cat", "meow").expect_status(204);
     change(cluster.node("n4"), &["--remove", "n1,n2,n3"]);
-    for id in ids {
-        eventually("the change has ended", PATIENCE, || {
-            cluster.node(id).json("/admin/layout")["epoch"] == 4
+    for id in ["n1", "n2", "n3"] {
+        eventually("the founder may stop", PATIENCE, || {
+            cluster.node(id).json("/admin/layout")["may_stop"] == true
         });
     }
     cluster.kill_all();
