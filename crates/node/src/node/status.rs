@@ -198,7 +198,10 @@ impl Node {
     /// The first reason why it cannot.
     pub fn readiness(&self, now: Now) -> Result<(), NotReady> {
         let quorum = self.environment.requests.quorum;
-        if self.layout.epochs().is_some_and(|epochs| !epochs.is_member()) {
+        // A node learns an epoch first, and serves requests by it only once it is durable. It must be a member in both.
+        let is_member = self.environment.epoch.is_member
+            && self.layout.epochs().is_none_or(|epochs| epochs.is_member());
+        if !is_member {
             Err(NotReady::NotAMember)
         } else if let Some((seen_by, process)) = self.rival() {
             Err(NotReady::SecondProcess { seen_by, process })

@@ -3,14 +3,15 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_layout::{Epoch, EpochState, Layout, LayoutNode};
 use quorate_quorum::Condition;
 use quorate_record::{CausalContext, Record, SiblingSet, Writer};
 use quorate_ring::{Ring, RingNode};
 
 use super::*;
 use crate::{
-    Capacity, Command, Expiry, KeyList, Levels, ListCommand, PeerRequest, PollCommand, ReadCommand,
-    Rejection, Replicas, Reply, RequestOptions, TraceId, WriteCommand,
+    Capacity, Command, Expiry, KeyList, Levels, ListCommand, NotReady, PeerRequest, PollCommand,
+    ReadCommand, Rejection, Replicas, Reply, RequestOptions, TraceId, WriteCommand,
     testing::{MS, START_MS, id, key, record, start, version},
 };
 
@@ -427,4 +428,24 @@ fn a_node_that_leaves_the_cluster_serves_its_queued_requests_and_rejects_new_one
         case.sync();
     }
     assert!(matches!(case.reply(last), Some(Reply::Written(_))), "{:?}", case.reply(last));
+}
+
+#[test]
+fn a_joining_node_is_not_ready_before_its_membership_is_durable() {
+    let layout = |ids: &[&str]| {
+        let nodes = ids.iter().map(|node| LayoutNode::new(RingNode::new(id(node))));
+        Layout::new(nodes.collect(), 8, 1, 1, 1).unwrap()
+    };
+    let founding = Epoch::founding(layout(&["n2"]));
+    let mut joining = founding.repeated();
+    joining.after = Some(layout(&["n1", "n2"]));
+    let mut case = Case::starting(2, |config| config.layout = Some(EpochState::joining(founding)));
+    case.connect(2);
+    case.node.layout.epochs_mut().unwrap().learn(joining.into(), case.now.instant);
+    // The store never completes the write of the layout.
+    case.pass(Duration::from_secs(3));
+    assert!(case.node.layout().unwrap().is_member);
+    case.command(1, Command::Read(read()));
+    assert_eq!(case.replies, [(1, Rejection::NotAMember.into())]);
+    assert_eq!(case.node.readiness(case.now), Err(NotReady::NotAMember));
 }
