@@ -314,7 +314,7 @@ fn an_aborted_change_can_be_repeated_and_a_removed_node_names_those_that_are_lef
     assert!(second.code == Some(1) && second.stderr.contains(says), "{}", second.stderr);
     layout(cluster.node("n1"), &["abort"]);
     eventually("n4 learns of it", PATIENCE, || {
-        cluster.node("n4").json("/admin/layout")["epoch"] == 2
+        cluster.node("n4").json("/admin/status")["epoch"] == 2
     });
     cluster.kill("n4");
     cluster.spawn("n4");

@@ -101,7 +101,7 @@ fn backups_of_different_epochs_restore_unless_too_many_lack_keys() {
     change(cluster.node("n1"), &["--remove", "n4,n5"]);
     for id in FOUNDERS {
         eventually("the change has ended", PATIENCE, || {
-            cluster.node(id).json("/admin/layout")["epoch"] == 4
+            cluster.node(id).json("/admin/status")["epoch"] == 4
         });
         back_up(&cluster, id, "tuesday");
     }
@@ -143,7 +143,7 @@ fn a_repaired_copy_keeps_the_level_and_the_layout() {
         cluster.node("n1").request("POST", "/admin/layout?weight=n1=2", "").status < 300
     });
     eventually("the change has ended", PATIENCE, || {
-        cluster.node("n1").json("/admin/layout")["epoch"] == 2
+        cluster.node("n1").json("/admin/status")["epoch"] == 2
     });
     write_keys(&cluster);
     cluster.stop("n1");

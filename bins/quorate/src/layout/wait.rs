@@ -39,6 +39,7 @@ pub(super) async fn until_settled(finder: &mut Finder<'_>, timeout: Duration) ->
         let is_over = started.elapsed() >= timeout;
         match outcome {
             Ok(page) if page["state"] == "settled" => {
+                finder.until_all_have_synced().await;
                 print(format!("epoch {}: {}\n", page["epoch"], names(&page["nodes"], "id")))?;
                 return Ok(true);
             }
@@ -93,6 +94,7 @@ async fn latest(finder: &mut Finder<'_>) -> Result<Value> {
         "{} has not learned of the latest epoch, and no other member responds",
         contact.addr
     );
+    finder.note_epoch(page["epoch"].as_u64().unwrap_or(0));
     Ok(page)
 }
 

@@ -1,12 +1,20 @@
 //! Finds a running member for operator requests, starting from the addresses that a command was given.
 
+use std::time::Duration;
+
 use anyhow::{Error, Result, anyhow};
+use futures_util::{StreamExt, stream};
 use quorate_client::{Client, ClientError};
 use serde_json::Value;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::{Nodes, health_timeout, no_node_responds};
 use crate::tls;
+
+/// How long to wait for the nodes to sync an epoch that one of them has reported, and how often to check.
+const SYNCED_WITHIN: Duration = Duration::from_secs(3);
+const CHECK_SYNCED_EVERY: Duration = Duration::from_millis(20);
+const MAX_CONCURRENT_CHECKS: usize = 32;
 
 /// An address for operator requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -99,6 +107,23 @@ impl<'a> Finder<'a> {
     /// The highest epoch that a node has reported, or `None` if no node has responded yet.
     pub(crate) const fn epoch(&self) -> Option<u64> {
         self.epoch
+    }
+
+    /// Notes an epoch that a node has learned. Its status reports that epoch only once it is durable.
+    pub(crate) fn note_epoch(&mut self, epoch: u64) {
+        self.epoch = self.epoch.max(Some(epoch));
+    }
+
+    /// Waits briefly until the nodes that respond have entered the latest known epoch. Until a node has synced that epoch, its
+    /// backups and responses belong to the previous one.
+    pub(crate) async fn until_all_have_synced(&self) {
+        let synced = |target| async move {
+            while self.nodes.contact(target).await.is_ok_and(|it| Some(it.epoch()) < self.epoch) {
+                sleep(CHECK_SYNCED_EVERY).await;
+            }
+        };
+        let all = stream::iter(&self.targets).for_each_concurrent(MAX_CONCURRENT_CHECKS, synced);
+        let _ = timeout(SYNCED_WITHIN, all).await; // a slow or unreachable node catches up later
     }
 
     /// Returns a member in the latest known epoch, which may be one that another node has reported. If no such

@@ -61,6 +61,13 @@ impl Node {
         self.layout.status()
     }
 
+    /// Whether a layout change is in progress. On this node, it lasts until the epoch that ends it is durable.
+    #[must_use]
+    pub fn is_changing_layout(&self) -> bool {
+        self.environment.epoch.change.is_some()
+            || self.layout.epochs().is_some_and(|epochs| epochs.epoch().is_changing())
+    }
+
     /// The disk usage that each node, including this one, has reported in the last few seconds.
     #[must_use]
     pub fn usages(&self, now: Now) -> BTreeMap<NodeId, Usage> {

@@ -430,8 +430,8 @@ fn a_node_that_leaves_the_cluster_serves_its_queued_requests_and_rejects_new_one
     assert!(matches!(case.reply(last), Some(Reply::Written(_))), "{:?}", case.reply(last));
 }
 
-#[test]
-fn a_joining_node_is_not_ready_before_its_membership_is_durable() {
+/// The initial epoch of a cluster that has only n2, and the epoch that starts to add n1.
+fn epochs_of_a_join() -> (Epoch, Epoch) {
     let layout = |ids: &[&str]| {
         let nodes = ids.iter().map(|node| LayoutNode::new(RingNode::new(id(node))));
         Layout::new(nodes.collect(), 8, 1, 1, 1).unwrap()
@@ -439,6 +439,24 @@ fn a_joining_node_is_not_ready_before_its_membership_is_durable() {
     let founding = Epoch::founding(layout(&["n2"]));
     let mut joining = founding.repeated();
     joining.after = Some(layout(&["n1", "n2"]));
+    (founding, joining)
+}
+
+#[test]
+fn a_layout_change_lasts_until_its_end_is_durable() {
+    let (_, joining) = epochs_of_a_join();
+    let ended = joining.ended().unwrap();
+    let mut case = Case::starting(2, |config| config.layout = Some(EpochState::new(joining)));
+    case.node.layout.epochs_mut().unwrap().learn(ended.into(), case.now.instant);
+    // The store never completes the write of the layout.
+    case.pass(MS * 50);
+    assert!(!case.node.layout().unwrap().epoch.is_changing());
+    assert!(case.node.is_changing_layout());
+}
+
+#[test]
+fn a_joining_node_is_not_ready_before_its_membership_is_durable() {
+    let (founding, joining) = epochs_of_a_join();
     let mut case = Case::starting(2, |config| config.layout = Some(EpochState::joining(founding)));
     case.connect(2);
     case.node.layout.epochs_mut().unwrap().learn(joining.into(), case.now.instant);

@@ -377,7 +377,9 @@ impl View<'_> {
         }
         self.node.readiness(self.now).map_err(|reason| match reason {
             NotReady::NotAMember => {
-                let members = self.elsewhere().map(|it| it.members.join(", ")).unwrap_or_default();
+                let Some(members) = self.elsewhere().map(|it| it.members.join(", ")) else {
+                    return "this node is saving the layout that adds it to the cluster".to_owned();
+                };
                 let summary = self.node.layout().map(|layout| self.layout_summary(&layout));
                 format!("{}; the members are at {members}", summary.unwrap_or_default())
             }

@@ -254,7 +254,7 @@ impl NodeApi for ServedNode {
     }
 
     fn is_changing_layout(&self) -> bool {
-        self.handle.inspect(Node::layout).is_some_and(|status| status.epoch.is_changing())
+        self.handle.inspect(Node::is_changing_layout)
     }
 
     fn has_node(&self, node: NodeId) -> bool {

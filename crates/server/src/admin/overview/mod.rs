@@ -246,7 +246,7 @@ impl View<'_> {
             "summary": self.summary_of(&condition),
             "n": n, "r": r, "w": w,
             "epoch": self.node.epoch(),
-            "changing": self.node.layout().is_some_and(|layout| layout.epoch.is_changing()),
+            "changing": self.node.is_changing_layout(),
             "vnodes": ring.vnodes(),
             "fingerprint": format!("{:016x}", ring.fingerprint()),
             "nodes": nodes.collect::<Vec<_>>(),
