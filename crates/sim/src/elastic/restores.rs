@@ -39,9 +39,9 @@ pub fn run_restore(seed: u64, is_logged: bool) -> (ElasticReport, World) {
     let has_equal_backups = run.random.chance(0.25);
     let backups = run.take_backups(has_equal_backups);
     if run.world.broken().is_empty() {
-        run.world.restore_all(&backups, is_kept);
+        let epochs = run.world.restore_all(&backups, is_kept);
         run.clients.retain_acknowledged(is_kept);
-        run.start_restored_nodes();
+        run.start_restored_nodes(&epochs);
         while run.skip_outdated_backups(has_equal_backups) {}
         settle(&mut run.world, &mut run.clients);
         run.change_layouts(1, |_, _| {});
@@ -118,10 +118,19 @@ impl Run {
         backups.into_iter().enumerate().map(last).collect()
     }
 
-    /// Starts the machines in a random order. One member is late, and the others must wait for it.
-    fn start_restored_nodes(&mut self) {
+    /// Starts the machines in a random order. One member is late, and the others must wait for it. `epochs` has the epoch of
+    /// each machine's backup.
+    fn start_restored_nodes(&mut self, epochs: &[u64]) {
         let Self { random, world, clients, .. } = self;
-        let late = *random.pick(&world.members());
+        // The others cannot wait for a node that joined after all of their backups. They would continue the older epoch and
+        // abandon that node's (decision 45).
+        let is_awaited = |late: &usize| {
+            let others = (0..MACHINES).filter(|node| node != late).map(|node| epochs[node]);
+            others.max().is_some_and(|epoch| world.epoch(epoch).is_member(name(*late)))
+        };
+        let members = world.members();
+        let picked = *random.pick(&members);
+        let late = [picked].into_iter().chain(members).find(is_awaited).unwrap_or(picked);
         let mut order: Vec<usize> = (0..MACHINES).filter(|node| *node != late).collect();
         random.shuffle(&mut order);
         for node in order {

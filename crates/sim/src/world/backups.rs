@@ -45,12 +45,17 @@ impl World {
     }
 
     /// Loses every disk and restores each machine from its backup. The invariants then ignore epochs that no backup has, and
-    /// writes to keys that `is_kept` does not select.
-    pub(crate) fn restore_all(&mut self, backups: &[Backup], is_kept: impl Fn(&Key) -> bool) {
+    /// writes to keys that `is_kept` does not select. Returns the epoch of each backup.
+    pub(crate) fn restore_all(
+        &mut self,
+        backups: &[Backup],
+        is_kept: impl Fn(&Key) -> bool,
+    ) -> Vec<u64> {
         (0..self.nodes()).for_each(|node| self.end(node, Loss::Process));
         let epochs = backups.iter().enumerate().map(|(node, backup)| self.restore(node, backup));
-        let latest = epochs.max().unwrap_or(0);
-        self.layouts.restore(latest);
+        let epochs: Vec<u64> = epochs.collect();
+        self.layouts.restore(epochs.iter().copied().max().unwrap_or(0));
         self.retain_acknowledged(is_kept);
+        epochs
     }
 }

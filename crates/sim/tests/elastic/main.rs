@@ -31,9 +31,9 @@ fn watchers_are_told_the_last_changes_while_the_layout_changes() {
 /// `quorate-sim restores` runs more seeds.
 #[test]
 fn a_cluster_is_restored_from_node_backups_of_different_ages() {
-    // In the last three, the owners' backups lack a key; the backup with the latest epoch is restored late; and a node has to
-    // recover again after its peers were declared gone.
-    for seed in [0, 1, 9_100_065, 9_100_135, 9_600_167] {
+    // In the last four, the owners' backups lack a key; the backup with the latest epoch is restored late; a node has to
+    // recover again after its peers were declared gone; and a node has joined after the backups of all others.
+    for seed in [0, 1, 9_100_065, 9_100_135, 9_600_167, 9_700_428] {
         assert_eq!(run_restore(seed, false).0.violations, [""; 0], "seed {seed}");
     }
 }
