@@ -174,6 +174,7 @@ fn abort(args: &AbortArgs) -> Result<ExitCode> {
         let aborted = contact.client.abort_layout_change(&contact.addr, epoch).await;
         aborted.context("nothing was aborted")?;
         let page = wait::until_decided(&mut finder, epoch).await?;
+        finder.until_all_have_synced().await;
         print(format!("epoch {}: {}\n", page["epoch"], names(&page["nodes"], "id")))
     })?;
     Ok(ExitCode::SUCCESS)

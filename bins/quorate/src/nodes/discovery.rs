@@ -37,8 +37,10 @@ pub(crate) struct Finder<'a> {
     nodes: &'a Nodes,
     /// The addresses to try, starting with the member that responded last.
     targets: Vec<Target>,
-    /// The highest epoch that a node has reported, or `None` if no node has responded yet.
-    epoch: Option<u64>,
+    /// The highest epoch that a node has saved, or `None` if no node has responded yet.
+    saved_epoch: Option<u64>,
+    /// The highest epoch that a node has learned. It may not be durable anywhere yet.
+    learned_epoch: u64,
 }
 
 impl Contact {
@@ -101,24 +103,27 @@ impl Nodes {
 impl<'a> Finder<'a> {
     pub(crate) fn new(nodes: &'a Nodes) -> Self {
         let targets = nodes.addrs.iter().map(|addr| Target { id: None, addr: addr.clone() });
-        Self { nodes, targets: targets.collect(), epoch: None }
+        Self { nodes, targets: targets.collect(), saved_epoch: None, learned_epoch: 0 }
     }
 
     /// The highest epoch that a node has reported, or `None` if no node has responded yet.
-    pub(crate) const fn epoch(&self) -> Option<u64> {
-        self.epoch
+    pub(crate) fn epoch(&self) -> Option<u64> {
+        self.saved_epoch.map(|saved| saved.max(self.learned_epoch))
     }
 
-    /// Notes an epoch that a node has learned. Its status reports that epoch only once it is durable.
+    /// Notes an epoch from `/admin/layout`. A node's `/admin/status` reports an epoch only once it is durable.
     pub(crate) fn note_epoch(&mut self, epoch: u64) {
-        self.epoch = self.epoch.max(Some(epoch));
+        self.learned_epoch = self.learned_epoch.max(epoch);
     }
 
-    /// Waits briefly until the nodes that respond have entered the latest known epoch. Until a node has synced that epoch, its
-    /// backups and responses belong to the previous one.
+    /// Waits briefly until the nodes that respond have saved the latest known epoch. Until then, a node's backups and responses
+    /// belong to the previous epoch.
     pub(crate) async fn until_all_have_synced(&self) {
         let synced = |target| async move {
-            while self.nodes.contact(target).await.is_ok_and(|it| Some(it.epoch()) < self.epoch) {
+            while let Ok(Ok(node)) =
+                timeout(health_timeout(false), self.nodes.contact(target)).await
+                && Some(node.epoch()) < self.epoch()
+            {
                 sleep(CHECK_SYNCED_EVERY).await;
             }
         };
@@ -154,8 +159,8 @@ impl<'a> Finder<'a> {
             if follows_peers {
                 peers_of(&contact.status).for_each(|(_, peer)| self.learn(peer));
             }
-            self.epoch = self.epoch.max(Some(contact.epoch()));
-            if contact.is_member() && Some(contact.epoch()) == self.epoch {
+            self.saved_epoch = self.saved_epoch.max(Some(contact.epoch()));
+            if contact.is_member() && Some(contact.epoch()) == self.saved_epoch {
                 self.targets[..tried].rotate_right(1);
                 return Ok(contact);
             }

@@ -169,7 +169,7 @@ fn gauges(view: &View<'_>, registry: &mut Registry) {
     add("log_bytes", "Size of the log", store.wal_bytes);
     add("log_segments", "Segment files in the log", store.segments);
     add("corrupt_frames", "Damaged frames found at startup", store.corrupt_frames);
-    let is_changing = view.node.layout().is_some_and(|layout| layout.epoch.is_changing());
+    let is_changing = view.node.is_changing_layout();
     add("layout_epoch", "Current layout epoch", view.node.epoch());
     add("layout_changing", "1 while a layout change is in progress", u64::from(is_changing));
     add("layout_left_bytes", "Bytes that a layout change has yet to move", view.left_bytes());

@@ -123,7 +123,7 @@ impl Run {
     fn start_restored_nodes(&mut self, epochs: &[u64]) {
         let Self { random, world, clients, .. } = self;
         // The others cannot wait for a node that joined after all of their backups. They would continue the older epoch and
-        // abandon that node's (decision 45).
+        // abandon the one that added it (decision 45).
         let is_awaited = |late: &usize| {
             let others = (0..MACHINES).filter(|node| node != late).map(|node| epochs[node]);
             others.max().is_some_and(|epoch| world.epoch(epoch).is_member(name(*late)))
