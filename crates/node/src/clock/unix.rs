@@ -126,8 +126,11 @@ impl UnixClock {
         let has_all_clocks = !self.is_waiting && (replicas <= 1 || !self.reachable.0.is_empty());
         let has_enough_clocks = self.is_majority(&self.reachable) || has_all_clocks;
         // The last reading of a peer that is down may be outdated, so it can confirm this node's clock but not overrule it.
+        // Being the median is no confirmation: an outdated reading may just be further off in the same direction.
         let is_confirmed = || {
-            self.is_majority(&self.remembered)
+            let max_skew_ms = 2 * self.tolerance_ms.unsigned_abs();
+            let agreeing = self.remembered.0.iter().filter(|it| it.abs_diff(own) <= max_skew_ms);
+            agreeing.count() + 1 >= self.majority
                 && self.is_near(own, self.remembered.range(own, self.majority))
         };
         if has_enough_clocks && self.was_set(own) {

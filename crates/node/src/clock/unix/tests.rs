@@ -135,6 +135,13 @@ fn a_peer_that_is_down_confirms_a_clock_but_overrules_none() {
 }
 
 #[test]
+fn a_peer_that_is_down_does_not_confirm_a_clock_by_being_further_ahead() {
+    let mut observer = Observer::among(AHEAD_MS, &[START_MS, AHEAD_MS + HOUR_MS]);
+    observer.compare(&[Up, Down]);
+    assert_eq!(observer.time().has_expired(Some(START_MS + 1)), None);
+}
+
+#[test]
 fn the_clock_of_a_peer_that_comes_back_does_not_count_until_it_is_read_again() {
     let mut observer = Observer::among(AHEAD_MS, &[AHEAD_MS; 2]);
     observer.compare(&[Down, Down]);
