@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 use super::{Nodes, health_timeout, no_node_responds};
 use crate::tls;
 
-/// How long to wait for the nodes to sync an epoch that one of them has reported, and how often to check.
+/// How long to wait for all nodes to save a new epoch.
 const SYNCED_WITHIN: Duration = Duration::from_secs(3);
 const CHECK_SYNCED_EVERY: Duration = Duration::from_millis(20);
 const MAX_CONCURRENT_CHECKS: usize = 32;

@@ -126,7 +126,7 @@ impl UnixClock {
         let has_all_clocks = !self.is_waiting && (replicas <= 1 || !self.reachable.0.is_empty());
         let has_enough_clocks = self.is_majority(&self.reachable) || has_all_clocks;
         // The last reading of a peer that is down may be outdated, so it can confirm this node's clock but not overrule it.
-        // Being the median is no confirmation: an outdated reading may just be further off in the same direction.
+        // The reading must be close to this clock. A reading that is even further ahead would make a fast clock the median.
         let is_confirmed = || {
             let max_skew_ms = 2 * self.tolerance_ms.unsigned_abs();
             let agreeing = self.remembered.0.iter().filter(|it| it.abs_diff(own) <= max_skew_ms);

@@ -296,7 +296,7 @@ impl Incarnations {
         self.end_recovery(cx);
     }
 
-    /// Whether a [declaration](Self::declare_gone) for `node` is still in force.
+    /// Whether `node` was [declared gone](Self::declare_gone) for the current recovery, and has not returned since.
     pub(crate) fn is_declared_gone(&self, node: NodeId) -> bool {
         self.recovery.gone.contains(&node)
     }

@@ -198,7 +198,7 @@ impl Node {
     /// The first reason why it cannot.
     pub fn readiness(&self, now: Now) -> Result<(), NotReady> {
         let quorum = self.environment.requests.quorum;
-        // Requests use the durable epoch, which may lag the latest known one. The node must be a member in both.
+        // A joining node rejects requests until the epoch that adds it is durable, so check the durable and the latest epoch.
         let is_member = self.environment.epoch.is_member
             && self.layout.epochs().is_none_or(|epochs| epochs.is_member());
         if !is_member {

@@ -107,7 +107,7 @@ impl Names {
         let mut file = Writer::create(folder, 0)?;
         self.recent.sorted_from(&[]).try_for_each(|name| file.push(name))?;
         self.files.push(file.finish()?);
-        // Reuse the table unless it may have outgrown its usual size. The allocator is slow to return freed tables to the system.
+        // Reuse the allocation, because freed memory stays resident. Free it only if a scan was allowed to exceed the limit.
         match self.scan_memory_bytes {
             0 => self.recent.clear(),
             _ => self.recent = NameTable::default(),
