@@ -118,6 +118,10 @@ pub struct ClusterConfig {
     /// Whether any Redis `MULTI` over several keys runs key by key, which is not atomic. Otherwise only one that
     /// consists of reads and unconditional writes does, and others are rejected.
     pub redis_split_transactions: bool,
+    /// Whether the commands of a Redis connection run strictly in order. Otherwise commands on different keys run concurrently.
+    pub redis_ordered_pipelines: bool,
+    /// Whether Redis clients may run Lua scripts.
+    pub redis_allow_scripts: bool,
     /// Human-readable warnings about settings that are valid but risky.
     pub warnings: Vec<String>,
     /// The top-level `peer_addr` and `admin_addr`, as written.
@@ -207,6 +211,8 @@ impl ClusterConfig {
             insecure: false,
             redis_allow_flush: false,
             redis_split_transactions: false,
+            redis_ordered_pipelines: false,
+            redis_allow_scripts: true,
             warnings: Vec::new(),
             default_addrs: [None, None],
             default_redis_addr: None,

@@ -56,6 +56,8 @@ pub(super) const FIELDS: &[&str] = &[
     "redis_addr",
     "redis_allow_flush",
     "redis_split_transactions",
+    "redis_ordered_pipelines",
+    "redis_allow_scripts",
 ];
 pub(super) const NODE_FIELDS: &[&str] =
     &["id", "addr", "peer_addr", "admin_addr", "client_addr", "redis_addr", "zone", "weight"];
@@ -135,6 +137,8 @@ pub(super) fn build(value: Value, folder: &Path, problems: &mut Problems) -> Clu
     });
     fields.set("redis_allow_flush", &mut config.redis_allow_flush, problems, Ok);
     fields.set("redis_split_transactions", &mut config.redis_split_transactions, problems, Ok);
+    fields.set("redis_ordered_pipelines", &mut config.redis_ordered_pipelines, problems, Ok);
+    fields.set("redis_allow_scripts", &mut config.redis_allow_scripts, problems, Ok);
     fields.finish(FIELDS, problems);
     config.warnings = warnings(&config, has_unused_tokens);
     config
