@@ -1,10 +1,10 @@
 //! The key browser.
 
 use base64::{Engine, prelude::BASE64_STANDARD};
-use quorate_tests::{Node, request_with};
+use quorate_tests::{Cluster, Node, PATIENCE, eventually_some, request_with};
 
 use super::Console;
-use crate::expiry;
+use crate::{expiry, siblings};
 
 /// A GIF of one pixel.
 const IMAGE: &str = "R0lGODlhAQABAAAAACH5BAEKAAEALAAAAAABAAEAAAICTAEAOw==";
@@ -208,4 +208,43 @@ fn siblings_are_resolved(console: &mut Console, node: &Node) {
     console.click(".sibling:nth-child(2) .keep");
     console.wait_until_visible("#edit");
     assert_eq!(node.request("GET", "/kv/cart?siblings=true", "").expect_status(200).text(), "eggs");
+}
+
+#[test]
+fn an_edit_keeps_a_sibling_that_only_an_unreachable_owner_has() {
+    let mut cluster = siblings::start(Cluster::of(3));
+    let origin = format!("http://{}", cluster.node("n1").addr());
+    let Some(mut console) = Console::start(origin) else { return };
+    put_with(cluster.node("n1"), "cart?w=3", "Quorate-Context: none", "milk");
+    put_with(cluster.node("n1"), "plain?w=3", "Content-Type: text/plain", "milk");
+    let keys = ["cart", "plain", "absent"];
+    cluster.kill("n1");
+    cluster.kill("n2");
+    for key in keys {
+        put_with(cluster.node("n3"), &format!("{key}?w=1"), "Quorate-Context: none", "tea");
+    }
+    cluster.kill("n3");
+    cluster.spawn("n2");
+    cluster.start("n1");
+
+    for key in keys {
+        console.open(&format!("/ui#/key/{key}"));
+        console.wait_for("h1", key);
+        console.click("#edit");
+        console.fill("#text", "eggs");
+        console.click("#save");
+        console.wait_for("#message", "Saved");
+    }
+    cluster.start("n3");
+    for key in keys {
+        let path = format!("/kv/{key}?siblings=true&r=3");
+        let read = eventually_some("all owners respond", PATIENCE, || {
+            let read = cluster.node("n3").request("GET", &path, "");
+            if read.status < 500 { Ok(read) } else { Err(read.text()) }
+        });
+        let read = read.expect_status(300).json();
+        let values: Vec<_> =
+            read["siblings"].as_array().unwrap().iter().map(|it| it["value"].clone()).collect();
+        assert_eq!(values, ["eggs", "tea"].map(|it| BASE64_STANDARD.encode(it)), "{key}");
+    }
 }

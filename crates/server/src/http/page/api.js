@@ -70,12 +70,9 @@ export async function describeKey(key) {
 }
 
 /** Reads all values of a key, newest first. Each is `{ version, type, expiresMs, data }`. */
-export async function readKey(key) {
-  const result = await exchange(keyPath(key, 'siblings=true'), { allow: [404] }).catch((error) => {
-    // A cluster rejects the parameter until its upgrade is finished.
-    if (error.status === 503) return exchange(keyPath(key), { allow: [404] });
-    throw error;
-  });
+export async function readKey(key, { fromAllOwners = false } = {}) {
+  const query = `siblings=true${fromAllOwners ? '&r=all&sloppy=false' : ''}`;
+  const result = await exchange(keyPath(key, query), { allow: [404] });
   const { status, headers, data } = result;
   let values = status === 404 ? [] : [{ ...attributes(headers), data }];
   if (status === 300) {
@@ -89,24 +86,44 @@ export async function readKey(key) {
   return { values, context: headers.get('Quorate-Context'), exchange: result };
 }
 
+export const versionsOf = (read) => read?.values.map((value) => value.version).join();
+
+/** Whether a key was last written with a context. The incarnation in its version then has its top bit set. */
+const usesContexts = (read) => /\.[89a-f][0-9a-f]{15}$/.test(read.exchange.headers.get('Quorate-Version'));
+
 /**
- * Replaces the values that `seen`, a result of `readKey`, contains. It never replaces any other value. `value` is
+ * Replaces the values that `seen`, a result of `readKey`, contains, and fails with 412 or keeps any others. `value` is
  * `{ data, type, expiresMs, ttlMs }`, or `null` to delete.
+ *
+ * A condition is atomic and allows an expiry, but it replaces a sibling that only a minority of the owners has. A context keeps
+ * that sibling, so it is used whenever there may be one.
  */
 export async function writeKey(key, seen, value) {
-  const headers = {};
-  let query = '';
-  if (seen.values.length > 1) {
-    headers['Quorate-Context'] = seen.context;
-    query = 'siblings=true';
-  } else {
-    if (seen.values.length === 1) headers['If-Match'] = `"${seen.values[0].version}"`;
-    else headers['If-None-Match'] = '*';
-    if (value?.ttlMs) query = `ttl_ms=${value.ttlMs}`;
-    else if (value?.expiresMs) query = `expires_ms=${value.expiresMs}`;
+  const type = value?.type && value.type !== UNTYPED ? { 'Content-Type': value.type } : {};
+  const write = (query, headers) =>
+    exchange(keyPath(key, query), { method: value ? 'PUT' : 'DELETE', headers: { ...headers, ...type }, body: value?.data });
+  const writeWithContext = ({ context }) => write('siblings=true', { 'Quorate-Context': context });
+  if (seen.values.length > 1) return writeWithContext(seen);
+
+  const complete = await readKey(key, { fromAllOwners: true }).catch(() => null);
+  const current = complete ?? await readKey(key);
+  if (versionsOf(current) !== versionsOf(seen)) throw new RequestError(412);
+
+  let expiry = '';
+  if (value?.ttlMs) expiry = `ttl_ms=${value.ttlMs}`;
+  else if (value?.expiresMs) expiry = `expires_ms=${value.expiresMs}`;
+  if (expiry && !complete && usesContexts(current)) {
+    throw new RequestError(503, { detail: 'an expiry would replace any siblings on the owners that are not responding' });
   }
-  if (value?.type && value.type !== UNTYPED) headers['Content-Type'] = value.type;
-  return exchange(keyPath(key, query), { method: value ? 'PUT' : 'DELETE', headers, body: value?.data });
+  if (!expiry && (!complete || usesContexts(current))) {
+    try {
+      return await writeWithContext(current);
+    } catch (error) {
+      // Until its upgrade is finished, a cluster rejects contexts and has no siblings.
+      if (usesContexts(current) || !error.message.includes('quorate upgrade finish')) throw error;
+    }
+  }
+  return write(expiry, seen.values.length ? { 'If-Match': `"${seen.values[0].version}"` } : { 'If-None-Match': '*' });
 }
 
 /** Explains a failed read. */

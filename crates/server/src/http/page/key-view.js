@@ -1,6 +1,6 @@
 // The page of one key, and the page that creates a key.
 
-import { UNTYPED, explainRead, explainWrite, readKey, writeKey } from './api.js';
+import { UNTYPED, explainRead, explainWrite, readKey, versionsOf, writeKey } from './api.js';
 import { showKey } from './bytes.js';
 import { collectionName } from './collection.js';
 import { button, byId, card, facts, fill, h, notice, patch } from './dom.js';
@@ -20,8 +20,6 @@ const EMPTY_VALUE = { data: new Uint8Array(), type: UNTYPED };
 
 /** The request that has just created a key, for the page of that key. */
 let creation = null;
-
-const versionsOf = (read) => read?.values.map((value) => value.version).join();
 
 const attributes = (value) => facts([
   ['Size', size(value.data.length)],
