@@ -102,7 +102,7 @@ fn binary(file: &[u8]) -> PemError {
 /// often arrive reformatted: indented in YAML, with a literal `\n` in environment variables and
 /// JSON, or joined into one line by a web form.
 fn sections(text: &str, kind: &str) -> String {
-    let text = text.replace("\\n", "\n");
+    let text = without_comments(&text.replace("\\n", "\n"));
     // Splitting at the dashes yields the `BEGIN` label, the body and the `END` label in turn.
     let mut parts = text.split("-----").map(str::trim);
     let mut sections = String::new();
@@ -114,6 +114,16 @@ fn sections(text: &str, kind: &str) -> String {
         }
     }
     sections
+}
+
+/// Removes the lines that start with `#`, so that a certificate that is commented out is not trusted.
+fn without_comments(text: &str) -> String {
+    let mut lines: Vec<_> = text.trim().split(['\n', '\r']).collect();
+    // In a file that was joined into one line, the end of a comment is unknown.
+    if lines.len() > 1 {
+        lines.retain(|line| !line.trim_start().starts_with('#'));
+    }
+    lines.join("\n")
 }
 
 fn explained(error: &Error) -> PemError {
@@ -162,6 +172,19 @@ mod tests {
         let both = format!("{CERTIFICATE}{KEY}{CERTIFICATE}");
         assert_eq!(certificates(both.as_bytes()).unwrap().len(), 2);
         assert_eq!(private_key(both.as_bytes()), key);
+    }
+
+    #[test]
+    fn a_certificate_that_is_commented_out_is_skipped() {
+        let old = CERTIFICATE.replace("MIIB", "MIIC");
+        for line_break in ["\n# ", "\n", " ", "\\n"] {
+            let file = format!("# {}\n{CERTIFICATE}", old.replace('\n', line_break));
+            assert_eq!(
+                certificates(file.as_bytes()),
+                certificates(CERTIFICATE.as_bytes()),
+                "{file}"
+            );
+        }
     }
 
     #[test]
