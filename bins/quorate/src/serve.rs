@@ -73,6 +73,20 @@ impl ConfigSource {
             false => ClusterConfig::load_with(self.file(), &self.overrides)?,
         })
     }
+
+    /// Loads the configuration of a running node whose credentials are `current`.
+    fn reload(&self, current: &Access) -> Result<ClusterConfig> {
+        if self.is_to_join && self.file.is_none() {
+            return self.load();
+        }
+        Ok(ClusterConfig::reload(self.file(), &self.overrides, self.is_to_join, current)?)
+    }
+
+    fn log_warnings(&self, config: &ClusterConfig) {
+        for warning in &config.warnings {
+            tracing::warn!("{}: {warning}", self.file().display());
+        }
+    }
 }
 
 fn data_dir(args: &ServeArgs) -> PathBuf {
@@ -99,9 +113,7 @@ fn declare_new_cluster(data_dir: &Path) -> Result<()> {
 /// Runs the node once: loads its configuration, serves requests, and closes its files.
 fn serve(args: &ServeArgs, source: &ConfigSource, signals: &Signals) -> Result<Ended> {
     let (config, file) = (source.load()?, source.file());
-    for warning in &config.warnings {
-        tracing::warn!("{}: {warning}", file.display());
-    }
+    source.log_warnings(&config);
     let id = args.id;
     let join_as = join_as(args, &config)?;
     let member = args.join.as_deref().map(nodes::authority_of);
@@ -357,7 +369,9 @@ impl Reload {
 
     /// Reloads the tokens and secrets. Returns whether any were configured before or after the reload.
     fn replace_access(&self) -> Result<bool> {
-        let access = self.source.load()?.access;
+        let config = self.source.reload(&self.access.current())?;
+        self.source.log_warnings(&config);
+        let access = config.access;
         self.required_auth.check(&access, self.tls.is_some())?;
         let none = Access::default();
         let has_any = access != none || *self.access.current() != none;

@@ -19,6 +19,8 @@ pub struct Access {
     pub operators: Vec<String>,
     /// The secrets of the cluster, which grant the peer and operator roles.
     pub cluster_secrets: Vec<String>,
+    /// Keeps the operator endpoints closed although `operators` is empty.
+    has_revoked_operators: bool,
 }
 
 /// A client's bearer token, which may be read-only or restricted to a key prefix.
@@ -86,6 +88,20 @@ impl Access {
             Some(known) => Principal::limited_client(known.read_only, known.key_prefix.clone()),
             None => Principal::nobody(),
         }
+    }
+
+    /// Removes all operator tokens, without opening the endpoints that they protect.
+    #[doc(hidden)]
+    pub fn revoke_operator_tokens(&mut self) {
+        self.operators.clear();
+        self.has_revoked_operators = true;
+    }
+
+    /// Whether operators need a token even in a cluster without a secret or TLS.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn requires_operator_token(&self) -> bool {
+        self.has_revoked_operators || !self.operators.is_empty()
     }
 
     /// The roles of a token.
@@ -172,6 +188,7 @@ mod tests {
             monitors: tokens(&["sesame-2"]),
             operators: tokens(&["sesame-3", "sesame-1"]),
             cluster_secrets: tokens(&["sesame-4"]),
+            ..Access::default()
         };
         let both = access.rights_of(b"sesame-1");
         assert!(both.client.is_some() && both.is_operator && !both.is_monitor && !both.is_peer);

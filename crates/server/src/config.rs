@@ -9,6 +9,7 @@
 mod access;
 mod build;
 mod checks;
+mod credentials;
 mod fields;
 mod load;
 mod node;
@@ -166,6 +167,13 @@ impl Secret {
     pub fn reveal(&self) -> &str {
         &self.0
     }
+
+    /// Returns the tokens or secrets in the value of an option, without any comments.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn credentials(&self) -> Vec<&str> {
+        credentials::in_option(&self.0)
+    }
 }
 
 impl fmt::Debug for Secret {
@@ -274,9 +282,7 @@ impl ClusterConfig {
     /// # Errors
     /// [`ConfigErrors`] lists every problem in the file or, if the file is valid, in the overrides.
     pub fn load_with(path: impl AsRef<Path>, overrides: &Overrides) -> Result<Self, ConfigErrors> {
-        let may_be_exposed = overrides.insecure || overrides.cluster_secret.is_some();
-        let purpose = if may_be_exposed { Purpose::ExposedNode } else { Purpose::Node };
-        let mut config = load::load(path.as_ref(), purpose)?;
+        let mut config = load::load(path.as_ref(), Purpose::of_node(overrides))?;
         config.apply(overrides)?;
         if config.is_open_to_clients(&config.access) {
             config.warnings.push(OPEN_TO_CLIENTS.to_owned());
@@ -297,10 +303,25 @@ impl ClusterConfig {
         Ok(config)
     }
 
+    /// Loads the configuration of a running node whose credentials are `current`. Unlike at startup, a role may
+    /// have no token left: rejecting the file would keep the revoked tokens valid.
+    #[doc(hidden)]
+    pub fn reload(
+        path: &Path,
+        overrides: &Overrides,
+        is_joining: bool,
+        current: &Access,
+    ) -> Result<Self, ConfigErrors> {
+        let purpose = if is_joining { Purpose::Joining } else { Purpose::of_node(overrides) };
+        let mut config = load::load_replacing(path, purpose, Some(current))?;
+        config.apply(overrides)?;
+        Ok(config)
+    }
+
     /// Parses the node list received from a member. Non-loopback addresses are allowed, because the list does not
     /// include the secret.
     pub(crate) fn parse_told(text: &str) -> Result<Self, ConfigErrors> {
-        load::read(text, "a member", Path::new(""), Purpose::ExposedNode)
+        load::read(text, "a member", Path::new(""), Purpose::ExposedNode, None)
     }
 
     /// Whether other machines can read and write all data without a token, even though peers and operators need

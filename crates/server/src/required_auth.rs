@@ -30,7 +30,7 @@ impl RequiredAuth {
     /// Derives the authentication that a node requires from its tokens, secrets and TLS setting.
     pub(crate) fn of(access: &Access, has_tls: bool) -> Self {
         let operators =
-            has_tls || !access.cluster_secrets.is_empty() || !access.operators.is_empty();
+            has_tls || !access.cluster_secrets.is_empty() || access.requires_operator_token();
         Self { clients: access.clients.is_some(), operators }
     }
 

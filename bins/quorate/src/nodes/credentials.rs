@@ -13,8 +13,12 @@ use crate::{
 /// Returns the client token from `--token`, if any.
 pub(crate) fn token(args: &TokenArgs) -> Result<Option<Token>> {
     let token = args.token.as_ref().map(|token| {
-        // A token that was read from a file often ends with a newline.
-        Token::new(token.reveal().trim())
+        // A token that was read from a file may come with a newline and with comments.
+        let text = match token.credentials()[..] {
+            [only] => only,
+            _ => token.reveal().trim(),
+        };
+        Token::new(text)
             .ok_or_else(|| Usage("the token must consist of visible ASCII characters".into()))
     });
     Ok(token.transpose()?)
@@ -60,5 +64,5 @@ pub(super) fn for_peers(args: &OperatorArgs, config: Option<&ClusterConfig>) -> 
 }
 
 fn first_of(secrets: &Secret) -> String {
-    secrets.reveal().split_whitespace().next().unwrap_or_default().to_owned()
+    secrets.credentials().first().copied().unwrap_or_default().to_owned()
 }

@@ -5,8 +5,9 @@ use rustix::process::geteuid;
 use serde_json::Value;
 
 use super::{
-    Secret,
-    checks::{MAX_NAME_BYTES, check_secret, check_secrets, check_token},
+    MAX_CONFIG_BYTES,
+    checks::{check_secret, check_secrets, check_token},
+    credentials,
     fields::{Fields, Problems, Read},
     text::{self, Unreadable},
 };
@@ -14,40 +15,54 @@ use crate::http::{Access, ClientToken};
 
 const TOKEN_FIELDS: &[&str] = &["token", "file", "read_only", "key_prefix"];
 
-/// Reads the authentication settings. Also returns whether client tokens are listed although
-/// `client_auth` does not require them.
+/// Reads the authentication settings. Also returns warnings about them. `current` has the node's credentials if it
+/// is already running.
 pub(super) fn access(
     fields: &mut Fields,
     folder: &Path,
+    current: Option<&Access>,
     problems: &mut Problems,
-) -> (Access, bool) {
+) -> (Access, Vec<String>) {
     let is_asked = fields.take_checked("client_auth", problems, |auth: String| match &*auth {
         "none" => Ok(false),
         "token" => Ok(true),
         _ => Err(format!("{auth:?} is not an authentication mode; use \"none\" or \"token\"")),
     });
     let is_asked = is_asked.unwrap_or(false);
-    let mut reader = Reader { folder, problems };
+    let mut reader =
+        Reader { folder, problems, is_reload: current.is_some(), warnings: Vec::new() };
     let clients = reader.list(fields, "client_tokens", true, check_token);
     if is_asked && clients.is_empty() && !reader.problems.has("client_tokens[0]") {
         let what = "is \"token\", but client_tokens is empty, so every client would be rejected; add a token";
-        reader.problems.add("client_auth", what);
+        reader.report_no_tokens("client_auth", what);
     }
-    let is_unused = !is_asked && !clients.is_empty();
+    if !is_asked && !clients.is_empty() {
+        let what =
+            "client_tokens are listed, but client_auth is \"none\": clients do not need a token";
+        reader.warnings.push(what.to_owned());
+    }
     // These tokens grant access that otherwise needs the cluster secret, so they must be as hard to guess.
     let strong = |token: String| check_secret(&token).map(|_| token);
     let plain = |tokens: Vec<Token>| tokens.into_iter().map(|token| token.text).collect();
     let mut access = Access::default();
     access.monitors = plain(reader.list(fields, "monitoring_tokens", false, strong));
     access.operators = plain(reader.list(fields, "operator_tokens", false, strong));
+    // An empty list is also the default, so it revokes tokens only if there were some.
+    let had_operators = current.is_some_and(Access::requires_operator_token);
+    let listed = if had_operators { "operator_tokens" } else { "operator_tokens[0]" };
+    if access.operators.is_empty() && current.is_some() && reader.problems.has(listed) {
+        access.revoke_operator_tokens();
+    }
     access.clients = is_asked.then(|| clients.into_iter().map(Token::into_client).collect());
-    access.cluster_secrets = cluster_secrets(fields, folder, problems);
-    (access, is_unused)
+    access.cluster_secrets = cluster_secrets(fields, folder, reader.problems, &mut reader.warnings);
+    (access, reader.warnings)
 }
 
 struct Reader<'a> {
     folder: &'a Path,
     problems: &'a mut Problems,
+    is_reload: bool,
+    warnings: Vec<String>,
 }
 
 struct Token {
@@ -74,38 +89,61 @@ impl Reader<'_> {
         check: fn(String) -> Result<String, String>,
     ) -> Vec<Token> {
         let mut tokens: Vec<Token> = Vec::new();
+        let mut empty_files = Vec::new();
         for (path, value) in fields.take_list(name, self.problems) {
-            for token in self.element(value, &path, has_limits, check) {
+            let Some(found) = self.element(value, &path, has_limits, check) else { continue };
+            if found.is_empty() {
+                empty_files.push(format!("{path}.file"));
+            }
+            for token in found {
                 if tokens.iter().any(|known| known.text == token.text) {
                     self.problems.add(&path, "an earlier element has the same token");
                 }
                 tokens.push(token);
             }
         }
+        for field in empty_files {
+            if tokens.is_empty() {
+                self.report_no_tokens(
+                    &field,
+                    &format!("contains no token, and {name} has no other"),
+                );
+            } else {
+                self.warnings.push(format!("{field}: contains no token"));
+            }
+        }
         tokens
     }
 
+    /// Reports a role that has no token. That is a mistake at startup, and a revocation on a running node.
+    fn report_no_tokens(&mut self, field: &str, what: &str) {
+        if self.is_reload {
+            self.warnings.push(format!("{field}: {what}"));
+        } else {
+            self.problems.add(field, what);
+        }
+    }
+
+    /// Returns the tokens of one element, or `None` if they are invalid or cannot be read.
     fn element(
         &mut self,
         value: Value,
         path: &str,
         has_limits: bool,
         check: fn(String) -> Result<String, String>,
-    ) -> Vec<Token> {
+    ) -> Option<Vec<Token>> {
         let plain = |text| Token { text, is_read_only: false, key_prefix: String::new() };
         if !value.is_object() {
             let token = String::read(value).and_then(check);
             let token = token.inspect_err(|what| self.problems.add(path, what));
-            return token.ok().map(plain).into_iter().collect();
+            return token.ok().map(|text| vec![plain(text)]);
         }
         let mut fields = Fields::of(value, path, self.problems);
         let written = fields.take_checked("token", self.problems, check);
         let folder = self.folder;
         let read = fields.take_checked("file", self.problems, |file: String| {
-            let text = read_secret(&folder.join(&file))?;
-            let tokens = text.split_whitespace().map(|token| check(token.to_owned()));
-            let tokens = tokens.collect::<Result<Vec<_>, _>>()?;
-            if tokens.is_empty() { Err(format!("{file} contains no token")) } else { Ok(tokens) }
+            let tokens = read_credentials(&folder.join(file), &mut self.warnings)?;
+            tokens.into_iter().map(check).collect::<Result<Vec<_>, _>>()
         });
         let [has_token, has_file] = ["token", "file"].map(|it| self.problems.has(&fields.path(it)));
         if has_token == has_file {
@@ -119,12 +157,21 @@ impl Reader<'_> {
         }
         let known = if has_limits { TOKEN_FIELDS } else { &TOKEN_FIELDS[..2] };
         fields.finish(known, self.problems);
-        let texts = read.unwrap_or_default().into_iter().chain(written);
-        texts.map(|text| Token { text, is_read_only, key_prefix: key_prefix.clone() }).collect()
+        let texts = read.or(written.map(|text| vec![text]))?.into_iter();
+        Some(
+            texts
+                .map(|text| Token { text, is_read_only, key_prefix: key_prefix.clone() })
+                .collect(),
+        )
     }
 }
 
-fn cluster_secrets(fields: &mut Fields, folder: &Path, problems: &mut Problems) -> Vec<String> {
+fn cluster_secrets(
+    fields: &mut Fields,
+    folder: &Path,
+    problems: &mut Problems,
+    warnings: &mut Vec<String>,
+) -> Vec<String> {
     if problems.has("cluster_secret") && problems.has("cluster_secret_file") {
         problems.add("cluster_secret_file", "cluster_secret is also set; use only one of them");
     }
@@ -137,10 +184,19 @@ fn cluster_secrets(fields: &mut Fields, folder: &Path, problems: &mut Problems) 
         _ => Err("must be a string, or a list of one or two strings".to_owned()),
     });
     let read = fields.take_checked("cluster_secret_file", problems, |file: String| {
-        check_secrets(&Secret::new(read_secret(&folder.join(file))?))
+        let secrets = read_credentials(&folder.join(file), warnings)?;
+        check_secrets(secrets.iter().map(String::as_str).collect())
     });
     let secrets = written.or(read).unwrap_or_default();
     secrets.iter().map(|secret| secret.reveal().to_owned()).collect()
+}
+
+/// Returns the tokens or secrets in a file.
+fn read_credentials(path: &Path, warnings: &mut Vec<String>) -> Result<Vec<String>, String> {
+    let text = read_secret(path)?;
+    let found = credentials::in_file(&text);
+    warnings.extend(found.warnings.iter().map(|what| format!("{}: {what}", path.display())));
+    Ok(found.words.into_iter().map(str::to_owned).collect())
 }
 
 /// Reads a file of secrets. Fails if other users of the machine can read it.
@@ -162,6 +218,6 @@ fn read_secret(path: &Path) -> Result<String, String> {
     if file.as_ref().ok().filter(is_file).is_some_and(|file| !is_private(file).unwrap_or(false)) {
         return Err(format!("{shown} can be read by other users of this machine; {advice}"));
     }
-    text::read(file, MAX_NAME_BYTES)
+    text::read(file, MAX_CONFIG_BYTES)
         .map_err(|Unreadable { what, .. }| format!("{shown} cannot be read: {what}"))
 }

@@ -15,6 +15,7 @@ use super::{
     fields::{Bytes, Fields, Millis, Problems, Read, Seconds},
     zones,
 };
+use crate::http::Access;
 
 /// Every field of a `nodes.json`; `docs/reference/configuration.md` describes them.
 pub(super) const FIELDS: &[&str] = &[
@@ -64,7 +65,12 @@ pub(super) const NODE_FIELDS: &[&str] =
 pub(super) const TLS_FIELDS: [&str; 3] = ["cert", "key", "ca"];
 
 /// Builds a configuration from the parsed JSON. The result must not be used if anything was added to `problems`.
-pub(super) fn build(value: Value, folder: &Path, problems: &mut Problems) -> ClusterConfig {
+pub(super) fn build(
+    value: Value,
+    folder: &Path,
+    current: Option<&Access>,
+    problems: &mut Problems,
+) -> ClusterConfig {
     let mut fields = Fields::of(value, "", problems);
     let (nodes, [peer_addr, admin_addr, default_redis_addr]) = nodes(&mut fields, problems);
     let default_addrs = [peer_addr, admin_addr];
@@ -126,7 +132,7 @@ pub(super) fn build(value: Value, folder: &Path, problems: &mut Problems) -> Clu
             Err(what) => problems.add(&path, what),
         }
     }
-    let (access, has_unused_tokens) = access(&mut fields, folder, problems);
+    let (access, access_warnings) = access(&mut fields, folder, current, problems);
     config.access = access;
     config.tls = tls(&mut fields, &config.nodes, folder, problems);
     fields.take_checked("admin_auth", problems, |auth: String| {
@@ -140,7 +146,8 @@ pub(super) fn build(value: Value, folder: &Path, problems: &mut Problems) -> Clu
     fields.set("redis_ordered_pipelines", &mut config.redis_ordered_pipelines, problems, Ok);
     fields.set("redis_allow_scripts", &mut config.redis_allow_scripts, problems, Ok);
     fields.finish(FIELDS, problems);
-    config.warnings = warnings(&config, has_unused_tokens);
+    config.warnings = warnings(&config);
+    config.warnings.extend(access_warnings);
     config
 }
 
@@ -304,7 +311,7 @@ fn tls(
     Some(TlsFiles { cert, key, ca })
 }
 
-fn warnings(config: &ClusterConfig, has_unused_tokens: bool) -> Vec<String> {
+fn warnings(config: &ClusterConfig) -> Vec<String> {
     let ClusterConfig { n, r, w, .. } = *config;
     let mut warnings = Vec::new();
     if r + w <= n {
@@ -317,12 +324,6 @@ fn warnings(config: &ClusterConfig, has_unused_tokens: bool) -> Vec<String> {
         warnings.push(format!(
             "w = {w} is not a majority of n = {n}: if clocks differ, an acknowledged write may win over a later one"
         ));
-    }
-    if has_unused_tokens {
-        warnings.push(
-            "client_tokens are listed, but client_auth is \"none\": clients do not need a token"
-                .to_owned(),
-        );
     }
     warnings.extend(zones::similar(&config.nodes).iter().map(ToString::to_string));
     warnings.extend(zones::misspelt(&config.nodes));

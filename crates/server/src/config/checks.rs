@@ -8,8 +8,8 @@ pub(super) const MAX_LIMIT: u64 = 1_000_000;
 /// The upper bound for durations: ten years.
 pub(super) const MAX_SPAN: Duration = Duration::from_secs(10 * 366 * 24 * 3600);
 
-/// The maximum size of a token or a secret file, in bytes.
-pub(super) const MAX_NAME_BYTES: usize = 4096;
+/// The maximum size of a token, in bytes.
+const MAX_TOKEN_BYTES: usize = 4096;
 
 /// The maximum length of a cluster secret, in characters.
 const MAX_SECRET_CHARS: usize = 1024;
@@ -26,9 +26,8 @@ pub(super) fn check_host(host: String) -> Result<String, String> {
     }
 }
 
-/// Validates one secret, or two separated by whitespace.
-pub(super) fn check_secrets(text: &Secret) -> Result<Vec<Secret>, String> {
-    let secrets: Vec<_> = text.reveal().split_whitespace().collect();
+/// Validates a list of one or two secrets.
+pub(super) fn check_secrets(secrets: Vec<&str>) -> Result<Vec<Secret>, String> {
     match secrets.len() {
         1 | 2 => secrets.into_iter().map(check_secret).collect(),
         0 => Err("is empty".to_owned()),
@@ -58,7 +57,7 @@ pub(super) fn check_secret(text: &str) -> Result<Secret, String> {
 }
 
 pub(super) fn check_token(token: String) -> Result<String, String> {
-    let fits = (1..=MAX_NAME_BYTES).contains(&token.len())
+    let fits = (1..=MAX_TOKEN_BYTES).contains(&token.len())
         && token.bytes().all(|byte| byte.is_ascii_graphic());
     if fits {
         Ok(token)

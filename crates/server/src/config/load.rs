@@ -3,12 +3,13 @@ use std::{fs::File, path::Path};
 use serde_json::{Map, Value};
 
 use super::{
-    ClusterConfig, ConfigErrors, MAX_CONFIG_BYTES, Place, Problem,
+    ClusterConfig, ConfigErrors, MAX_CONFIG_BYTES, Overrides, Place, Problem,
     build::build,
     fields::Problems,
     syntax,
     text::{self, Unreadable},
 };
+use crate::http::Access;
 
 /// The reason for loading a configuration, which determines the checks that apply.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -23,9 +24,31 @@ pub(super) enum Purpose {
     Client,
 }
 
+impl Purpose {
+    pub(super) fn of_node(overrides: &Overrides) -> Self {
+        let may_be_exposed = overrides.insecure || overrides.cluster_secret.is_some();
+        if may_be_exposed { Self::ExposedNode } else { Self::Node }
+    }
+}
+
 pub(super) fn load(path: &Path, purpose: Purpose) -> Result<ClusterConfig, ConfigErrors> {
+    load_replacing(path, purpose, None)
+}
+
+/// Loads a file. `current` has the node's credentials if it is already running.
+pub(super) fn load_replacing(
+    path: &Path,
+    purpose: Purpose,
+    current: Option<&Access>,
+) -> Result<ClusterConfig, ConfigErrors> {
     let source = path.display().to_string();
-    read(&text_of(path, &source)?, &source, path.parent().unwrap_or(Path::new("")), purpose)
+    read(
+        &text_of(path, &source)?,
+        &source,
+        path.parent().unwrap_or(Path::new("")),
+        purpose,
+        current,
+    )
 }
 
 pub(super) fn fields(path: &Path) -> Result<Map<String, Value>, ConfigErrors> {
@@ -49,7 +72,7 @@ pub(super) fn parse(
     folder: &Path,
 ) -> Result<ClusterConfig, ConfigErrors> {
     // A caller that read the file itself may have left the byte order mark in the text.
-    read(text.strip_prefix('\u{feff}').unwrap_or(text), source, folder, Purpose::Node)
+    read(text.strip_prefix('\u{feff}').unwrap_or(text), source, folder, Purpose::Node, None)
 }
 
 pub(super) fn read(
@@ -57,11 +80,12 @@ pub(super) fn read(
     source: &str,
     folder: &Path,
     purpose: Purpose,
+    current: Option<&Access>,
 ) -> Result<ClusterConfig, ConfigErrors> {
     let (value, outline) =
         syntax::parse(text).map_err(|(place, what)| whole_file(source, place, what))?;
     let mut problems = Problems::new(outline);
-    let mut config = build(value, folder, &mut problems);
+    let mut config = build(value, folder, current, &mut problems);
     if config.nodes.is_empty() && purpose != Purpose::Joining {
         let what = "a cluster needs at least one node, like {\"id\": \"n1\", \"addr\": \"127.0.0.1:9001\"}";
         problems.add("nodes", what);

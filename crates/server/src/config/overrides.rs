@@ -41,7 +41,8 @@ impl Overrides {
             checked.take("--anti-entropy-interval", self.anti_entropy_interval, check_ae_interval);
         let max = checked.take("--anti-entropy-max", self.anti_entropy_max_per_tick, check_ae_max);
         let timeout = checked.take("--timeout", self.timeout, check_timeout);
-        let secrets = checked.take("--cluster-secret", self.cluster_secret.as_ref(), check_secrets);
+        let secrets = self.cluster_secret.as_ref().map(Secret::credentials);
+        let secrets = checked.take("--cluster-secret", secrets, check_secrets);
         let hosts: Vec<_> = self
             .allowed_hosts
             .iter()

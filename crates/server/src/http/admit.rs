@@ -106,7 +106,7 @@ fn needs_credentials(class: Class, access: &Access, has_tls: bool) -> bool {
         Class::Open | Class::Stream | Class::Discovery => false,
         Class::Client => access.clients.is_some(),
         Class::Peer => authenticates_peers,
-        Class::Monitor | Class::Operator => authenticates_peers || !access.operators.is_empty(),
+        Class::Monitor | Class::Operator => authenticates_peers || access.requires_operator_token(),
     }
 }
 
@@ -127,7 +127,7 @@ pub(super) fn client(parts: &Parts, access: &Access) -> Principal {
 }
 
 /// The token in `Authorization: Bearer`. Other schemes count as no credentials.
-fn bearer_token(headers: &HeaderMap) -> Option<&[u8]> {
+pub(super) fn bearer_token(headers: &HeaderMap) -> Option<&[u8]> {
     let (scheme, token) = headers.get(AUTHORIZATION)?.as_bytes().split_at_checked(7)?;
     scheme.eq_ignore_ascii_case(b"Bearer ").then_some(token.trim_ascii())
 }

@@ -121,3 +121,49 @@ fn a_guarded_cluster_that_lets_every_client_in_is_warned_about_once() {
         assert_eq!(found, expected, "{addr} {more}: {warnings:?}");
     }
 }
+
+#[test]
+fn every_credential_file_may_have_comments() {
+    let fields = r#", "client_auth": "token", "client_tokens": [{"file": "f"}], "cluster_secret_file": "f",
+        "operator_tokens": [{"file": "f"}], "monitoring_tokens": [{"file": "f"}]"#;
+    let hashed = format!("#{A}");
+    for (text, expected, warnings) in [
+        (format!("# retired {B}\n{A} # since May\n"), vec![A], 0),
+        (format!("{A} {B}"), vec![A, B], 0),
+        (hashed.clone(), vec![&*hashed], 4),
+    ] {
+        let (_folder, path) = folder(fields, &[("f", &text)]);
+        let ClusterConfig { access, warnings: found, .. } = ClusterConfig::load(&path).unwrap();
+        let clients = access.clients.iter().flatten().map(|it| it.text().to_owned()).collect();
+        for credentials in [clients, access.operators, access.monitors, access.cluster_secrets] {
+            assert_eq!(credentials, expected);
+        }
+        assert!(found.len() == warnings && !found.concat().contains(A), "{found:?}");
+    }
+}
+
+#[test]
+fn a_reload_may_revoke_the_last_token_of_a_role_which_then_stays_closed() {
+    let mut current = Access::default();
+    current.operators = vec![A.to_owned()];
+    for list in [r#"[{"file": "empty"}]"#, r#"[{"file": "comment"}]"#, "[]"] {
+        let fields = format!(
+            r#", "client_auth": "token", "client_tokens": {list}, "operator_tokens": {list}"#
+        );
+        let (_folder, path) = folder(&fields, &[("empty", ""), ("comment", &format!("# {A}"))]);
+        assert!(ClusterConfig::load(&path).is_err(), "{list}");
+        current =
+            ClusterConfig::reload(&path, &Overrides::default(), false, &current).unwrap().access;
+        assert_eq!(current.clients, Some(Vec::new()));
+        assert!(current.operators.is_empty() && current.requires_operator_token(), "{list}");
+    }
+}
+
+#[test]
+fn a_node_starts_with_an_empty_token_file_if_the_role_has_another_token() {
+    let fields = r#", "client_auth": "token", "client_tokens": [{"file": "empty"}, "kept"]"#;
+    let (_folder, path) = folder(fields, &[("empty", "")]);
+    let config = ClusterConfig::load(&path).unwrap();
+    assert_eq!(config.access.clients, Some(vec![ClientToken::new("kept")]));
+    assert_eq!(config.warnings, ["client_tokens[0].file: contains no token"]);
+}
