@@ -1,6 +1,11 @@
 //! Clusters with a secret, and client tokens.
 
-use std::{fs, os::unix::fs::PermissionsExt};
+use std::{
+    fs,
+    io::{BufRead, BufReader, Write},
+    net::TcpStream,
+    os::unix::fs::PermissionsExt,
+};
 
 use rustix::process::Signal;
 use serde_json::json;
@@ -59,6 +64,8 @@ fn commands_send_the_client_token() {
     assert_eq!((got.code, got.stdout.as_str()), (Some(0), "meow"));
     let exported = run(&["export", "--token", A], &[]);
     assert_eq!((exported.code, exported.stdout.lines().count()), (Some(0), 1), "{exported:?}");
+    let commented = format!("# for the shop\n{A}\n");
+    assert_eq!(run(put, &[("QUORATE_TOKEN", &commented)]).code, Some(0));
     assert_eq!(run(&["delete", "cat", "--token", A], &[]).code, Some(0));
 }
 
@@ -320,4 +327,41 @@ fn sighup_reloads_secrets_and_tokens() {
         cluster.node("n1").log().contains("still using the old tokens and secrets")
     });
     assert_eq!(accepted(&cluster), [false, true, false, true]);
+}
+
+#[test]
+fn emptying_a_token_file_ends_polls_and_watches_and_keeps_the_node_closed() {
+    let mut cluster = Cluster::of(1)
+        .field("client_auth", "token")
+        .field("client_tokens", json!([{ "file": "token" }]))
+        .field("operator_tokens", json!([{ "file": "token" }]))
+        .flag("--new-cluster")
+        .lay_out();
+    let file = cluster.folder().join("token");
+    fs::write(&file, A).unwrap();
+    fs::set_permissions(&file, fs::Permissions::from_mode(0o600)).unwrap();
+    cluster.start("n1");
+    let (node, addr) = (cluster.node("n1"), cluster.node("n1").addr());
+    eventually("polls are served", PATIENCE, || {
+        with_bearer(&cluster, "GET /kv/cat?wait_ms=1", A, "").status == 404
+    });
+    let open = |path: &str| {
+        let mut socket = TcpStream::connect(addr).unwrap();
+        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        let head = format!("GET {path} HTTP/1.0\r\nAuthorization: Bearer {A}\r\n\r\n");
+        socket.write_all(head.as_bytes()).unwrap();
+        BufReader::new(socket).lines().map(Result::unwrap)
+    };
+    let (mut poll, mut watch) = (open("/kv/cat?wait_ms=60000"), open("/watch"));
+    assert_eq!(watch.next().unwrap(), "HTTP/1.0 200 OK");
+
+    fs::write(&file, "").unwrap();
+    assert!(signal(node.pid(), Signal::HUP));
+    assert_eq!(poll.next().unwrap(), "HTTP/1.0 401 Unauthorized");
+    assert!(watch.nth(100).is_none(), "the stream ends");
+    node.wait_for_log("contains no token");
+    for path in ["/kv/cat", "/admin/status", "/debug/hints"] {
+        with_bearer(&cluster, &format!("GET {path}"), A, "").expect_status(401);
+        request(addr, "GET", path, b"").unwrap().expect_status(401);
+    }
 }

@@ -4,6 +4,7 @@ use std::{
 };
 
 use quorate_transport::Secrets;
+use tokio::sync::{Notify, futures::Notified};
 
 use crate::http::Access;
 
@@ -16,6 +17,7 @@ struct Inner {
     current: RwLock<Arc<Access>>,
     /// The cluster secrets from `current`, in the form that the peer handshake uses.
     peers: Option<Secrets>,
+    replaced: Notify,
 }
 
 /// The error from trying to enable or disable the cluster secret on a running node. That requires a
@@ -32,7 +34,11 @@ impl LiveAccess {
     #[must_use]
     pub fn new(access: Access) -> Self {
         let peers = secrets(&access).map(|(first, second)| Secrets::new(first, second));
-        Self(Arc::new(Inner { current: RwLock::new(Arc::new(access)), peers }))
+        Self(Arc::new(Inner {
+            current: RwLock::new(Arc::new(access)),
+            peers,
+            replaced: Notify::new(),
+        }))
     }
 
     /// The tokens and secrets that are currently valid.
@@ -41,8 +47,8 @@ impl LiveAccess {
         Arc::clone(&self.0.current.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Replaces the tokens and secrets. The change applies to new requests and new peer
-    /// connections.
+    /// Replaces the tokens and secrets. The change applies to new requests, to long polls and
+    /// watches in progress, and to new peer connections.
     ///
     /// # Errors
     /// [`NeedsRestart`] if this would enable or disable the cluster secret. Nothing is changed in
@@ -54,7 +60,13 @@ impl LiveAccess {
             _ => return Err(NeedsRestart),
         }
         *self.0.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(access);
+        self.0.replaced.notify_waiters();
         Ok(())
+    }
+
+    /// Completes at the first replacement after this call, even if it is not polled until later.
+    pub(crate) fn replaced(&self) -> Notified<'_> {
+        self.0.replaced.notified()
     }
 
     /// The secrets for the peer handshake.

@@ -325,6 +325,10 @@ impl NodeApi for ServedNode {
         self.environment.access.current()
     }
 
+    fn access_replaced(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.environment.access.replaced())
+    }
+
     fn announce_stop(&self) {
         self.set_stopping();
         self.handle.announce_stop();

@@ -182,7 +182,6 @@ enum Running<'a> {
 /// Executes a batch. If any item is invalid, none is started.
 pub(super) async fn call(
     service: &Service,
-    principal: &Principal,
     parts: &Parts,
     upload: &mut Upload,
 ) -> Result<Answer, Problem> {
@@ -220,6 +219,8 @@ pub(super) async fn call(
     if keys.windows(2).any(|two| two[0] == two[1]) {
         return Err(Problem::bad("items", "a key appears more than once"));
     }
+
+    let principal = &service.current_rights(parts)?;
 
     // No error may be returned from here on.
     let (mut results, mut running) = (Vec::with_capacity(items.len()), VecDeque::new());

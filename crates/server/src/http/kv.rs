@@ -90,9 +90,10 @@ pub(super) fn command(raw_key: &str, parts: &Parts, service: &Service) -> Result
 }
 
 /// Receives the body, executes the command, and waits for its reply. `elapsed` is the part of its timeout that is already used.
+/// `rights` returns the sender's rights once the body has arrived.
 pub(super) async fn execute(
     service: &Service,
-    principal: &Principal,
+    rights: impl FnOnce() -> Result<Principal, Problem>,
     mut command: Box<Command>,
     upload: &mut Upload,
     elapsed: Duration,
@@ -116,7 +117,8 @@ pub(super) async fn execute(
     if let Some(options) = command.options_mut() {
         options.elapsed = elapsed;
     }
-    Submitted::new(service, principal, command).reply(service).await
+    let mut submitted = Submitted::new(service, &rights()?, command);
+    submitted.reply(service).await
 }
 
 /// Renders a successful reply. `headers` are those of the request, and `has_waited` is set for a

@@ -41,6 +41,7 @@ mod page;
 mod params;
 mod problem;
 mod receipt;
+mod revocation;
 mod routes;
 mod settings;
 mod siblings;

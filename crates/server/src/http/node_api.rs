@@ -83,6 +83,11 @@ pub(crate) trait NodeApi: Send + Sync + 'static {
     /// The tokens that are valid now.
     fn access(&self) -> Arc<Access>;
 
+    /// Completes when the tokens are next replaced, if the node can tell.
+    fn access_replaced(&self) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::pending())
+    }
+
     /// Begins shutdown: `/ready` fails, long polls end, and every connection closes after its next
     /// response.
     fn announce_stop(&self);

@@ -27,6 +27,7 @@ use super::{
     listeners::Scope,
     lists, operator, page,
     problem::Problem,
+    revocation,
     throttle::Throttle,
     trace, watch,
 };
@@ -374,13 +375,16 @@ impl Service {
         if let Route::Batch = route {
             self.check_member()?;
             // The batch takes no request slot, because each of its items takes one.
-            return batch::call(self, &self.client(parts), parts, upload).await;
+            return batch::call(self, parts, upload).await;
         }
         let _share = match route.class() {
             Class::Client | Class::Peer | Class::Stream => Some(self.request_place()?),
             // These take no request slot, so that an overloaded node can still be diagnosed.
             Class::Open | Class::Discovery | Class::Monitor | Class::Operator => {
                 self.ignore(upload).await?;
+                // The token may have been revoked while the body arrived.
+                let has_tls = self.settings().tls.is_some();
+                admit::admit(route.class(), None, parts, &self.node.access(), has_tls)?;
                 None
             }
         };
@@ -441,18 +445,30 @@ impl Service {
         pace: &Pace,
     ) -> Result<Answer, Problem> {
         let command = kv::command(raw_key, parts, self)?;
-        let is_poll = matches!(command, Command::Poll(_));
+        let polled_key =
+            if let Command::Poll(poll) = &command { Some(poll.read.key.clone()) } else { None };
         let has_waited = matches!(&command, Command::Write(write) if write.wait_for_owners);
         let timeout = command.options().and_then(|options| options.timeout);
         let (came, elapsed) = self.turn(timeout.unwrap_or(self.settings().timeout), pace).await;
 
         let (method, this) = (&parts.method, self.settings().node);
-        let success = kv::execute(self, &self.client(parts), command.into(), upload, elapsed).await;
+        let execution =
+            kv::execute(self, || self.current_rights(parts), command.into(), upload, elapsed);
+        let success = match &polled_key {
+            Some(key) => {
+                let token = admit::bearer_token(&parts.headers);
+                let poll =
+                    revocation::while_readable(self.node(), token, key.as_bytes(), execution);
+                // Boxed to keep the futures of all other requests small.
+                Box::pin(poll).await?
+            }
+            None => execution.await,
+        };
         let mut result = success.and_then(|it| kv::response(&it, &parts.headers, this, has_waited));
         if method != Method::HEAD {
             result = result.and_then(|response| self.with_room(response));
         }
-        if is_poll {
+        if polled_key.is_some() {
             // The duration of a long poll is not recorded as latency.
             self.set_pace(result.as_ref(), pace);
             return result;
@@ -503,6 +519,11 @@ impl Service {
 
     fn client(&self, parts: &Parts) -> Principal {
         admit::client(parts, &self.node.access())
+    }
+
+    /// The current rights of a client whose request was admitted earlier, or `401`.
+    pub(super) fn current_rights(&self, parts: &Parts) -> Result<Principal, Problem> {
+        revocation::current_rights(self.node(), admit::bearer_token(&parts.headers))
     }
 
     pub(super) fn hosts(&self) -> &Hosts {

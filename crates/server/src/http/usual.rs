@@ -34,7 +34,7 @@ use super::{
     kv,
     listeners::Scope,
     params::{self, KeyParams},
-    receipt,
+    receipt, revocation,
     routes::{FREE_ANSWER_BYTES, Service},
     value,
 };
@@ -58,6 +58,8 @@ pub(super) struct Usual {
     /// Boxed, because most requests have none.
     extras: Option<Box<Extras>>,
     principal: Principal,
+    /// The token of a `PUT`, which is checked again when the body has arrived.
+    token: Option<Box<[u8]>>,
     /// The request's header map, emptied for use in the response. hyper parses the next request into the previous
     /// response's map, so one allocation serves the whole connection.
     headers: HeaderMap,
@@ -128,9 +130,14 @@ impl Usual {
         let key = Key::new(Bytes::copy_from_slice(raw_key.as_bytes())).ok()?;
         let media_type = value::media_type(content_type.filter(|_| is_put), service).ok()?;
         let extras = if has_extras { Some(Extras::of(parts, is_put)?) } else { None };
+        let token = if is_put && tokens == 1 {
+            admit::bearer_token(&parts.headers).map(Box::from)
+        } else {
+            None
+        };
         parts.headers.clear();
         let (method, headers) = (parts.method.clone(), mem::take(&mut parts.headers));
-        Some(Self { key, method, media_type, extras, principal, headers })
+        Some(Self { key, method, media_type, extras, principal, token, headers })
     }
 
     /// Executes the request and builds its response.
@@ -145,7 +152,11 @@ impl Usual {
         let mut upload = Upload::new(&self.headers, body);
         let (came, waited) = service.turn(settings.timeout, pace).await;
         let command = self.command();
-        match kv::execute(service, &self.principal, command, &mut upload, waited).await {
+        let rights = || match &self.token {
+            Some(token) => revocation::current_rights(service.node(), Some(token)),
+            None => Ok(self.principal),
+        };
+        match kv::execute(service, rights, command, &mut upload, waited).await {
             Ok(success) if findings.takes_fields() && has_usual_fields(success.contents()) => {
                 let mut answer = whole(success.contents(), settings, findings);
                 *answer.headers_mut() = self.headers;

@@ -21,7 +21,7 @@ use quorate_runtime::Held;
 use serde::Serialize;
 
 use super::{
-    Answer, NodeApi, admit, answer, failure, json::ShownKey, params, problem::Problem,
+    Answer, NodeApi, admit, answer, failure, json::ShownKey, params, problem::Problem, revocation,
     routes::Service,
 };
 
@@ -114,7 +114,9 @@ fn parse(parts: &Parts) -> Result<WatchCommand, Problem> {
 impl Watch {
     async fn next_batch(&mut self) -> Result<ChangeBatch, Problem> {
         let principal = admit::client(&self.parts, &self.node.access());
-        match self.node.execute(&principal, Command::Watch(self.command.clone()).into()).await {
+        let reply = self.node.execute(&principal, Command::Watch(self.command.clone()).into());
+        let token = admit::bearer_token(&self.parts.headers);
+        match revocation::while_readable(&*self.node, token, &self.command.prefix, reply).await? {
             Ok(Reply::Changes(batch)) => {
                 self.command.continue_after(&batch);
                 Ok(batch)

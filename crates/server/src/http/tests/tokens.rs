@@ -162,3 +162,30 @@ async fn a_route_that_needs_no_token_checks_the_host_of_every_request() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_token_that_is_revoked_while_the_body_arrives_is_rejected() {
+    let server = start().await;
+    let accept_only = |token: &str| {
+        let mut access = Access::default();
+        (access.clients, access.operators) =
+            (Some(vec![ClientToken::new(token)]), vec![token.into()]);
+        *server.backend.access.lock().unwrap() = Some(Arc::new(access));
+    };
+    let body = r#"{"items": [{"op": "get", "key": "cat"}]}"#;
+    for line in ["PUT /kv/cat", "GET /kv/cat", "POST /batch", "POST /admin/snapshot"] {
+        accept_only("old");
+        let mut wire = server.connect().await;
+        let headers = "Host: localhost\r\nAuthorization: Bearer old\r\nExpect: 100-continue";
+        wire.send(format!(
+            "{line} HTTP/1.1\r\n{headers}\r\nContent-Length: {}\r\n\r\n",
+            body.len()
+        ))
+        .await;
+        assert_eq!(wire.reply_to_head().await.status, 100, "{line}");
+        accept_only("new");
+        wire.send(body).await;
+        assert_eq!(wire.reply().await.status, 401, "{line}");
+    }
+    server.backend.assert_not_asked();
+}
