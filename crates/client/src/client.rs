@@ -17,6 +17,7 @@ use crate::{
     PutOptions, Quorums,
     answer::{CallFailure, CallKind},
     held,
+    lock::LockQueues,
     members::Members,
     node::Endpoint,
     pool::{HttpAnswer, HttpCall, Pool, SendState},
@@ -56,6 +57,7 @@ pub struct Client {
     members: Arc<Members>,
     options: ClientOptions,
     quorums: Quorums,
+    pub(crate) lock_queues: LockQueues,
 }
 
 /// The result of a successful write.
@@ -106,7 +108,12 @@ impl Client {
         options: ClientOptions,
     ) -> Result<Self, AddressError> {
         let members = Arc::new(Members::new(addrs, &options, true)?);
-        Ok(Self { members, options, quorums: Quorums::default() })
+        Ok(Self {
+            members,
+            options,
+            quorums: Quorums::default(),
+            lock_queues: LockQueues::default(),
+        })
     }
 
     /// Creates a client that uses only the given addresses and does not discover other nodes. Use
@@ -119,7 +126,12 @@ impl Client {
         options: ClientOptions,
     ) -> Result<Self, AddressError> {
         let members = Arc::new(Members::new(addrs, &options, false)?);
-        Ok(Self { members, options, quorums: Quorums::default() })
+        Ok(Self {
+            members,
+            options,
+            quorums: Quorums::default(),
+            lock_queues: LockQueues::default(),
+        })
     }
 
     /// Sets the default consistency level and quorums for all of this client's requests. Any option
@@ -489,7 +501,12 @@ impl Client {
     /// Creates a client that shares this one's nodes and connections, but not its default quorums.
     pub(crate) fn share(&self) -> Self {
         let (members, options) = (Arc::clone(&self.members), self.options.clone());
-        Self { members, options, quorums: Quorums::default() }
+        Self {
+            members,
+            options,
+            quorums: Quorums::default(),
+            lock_queues: self.lock_queues.clone(),
+        }
     }
 
     pub(crate) const fn members(&self) -> &Arc<Members> {

@@ -74,6 +74,12 @@ pub use watch::{
     WatchStream,
 };
 
+/// Items for the other crates of Quorate. They may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::lock::LockQueues;
+}
+
 /// Compiles the example in the README.
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]

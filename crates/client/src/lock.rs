@@ -3,6 +3,7 @@
 mod error;
 mod http;
 mod machine;
+mod queue;
 mod task;
 
 use std::{
@@ -24,6 +25,7 @@ use self::machine::{LockMachine, Outcome, Phase};
 pub use self::{
     error::{LeaseLost, LockError},
     machine::{LockRequest, LockResponse},
+    queue::LockQueues,
     task::{LockFailure, LockSource},
 };
 use crate::{ClientError, client::instant_after};
@@ -86,6 +88,11 @@ impl LockOptions {
     pub const fn with_timeout(self, timeout: Duration) -> Self {
         Self { timeout, ..self }
     }
+
+    fn check<E>(&self) -> Result<(), LockError<E>> {
+        let is_valid = (MIN_TTL..=MAX_TTL).contains(&self.ttl);
+        if is_valid { Ok(()) } else { Err(LockError::InvalidTtl { ttl: self.ttl }) }
+    }
 }
 
 impl Default for LockOptions {
@@ -103,9 +110,7 @@ impl<E: fmt::Display + Send + 'static> Lock<E> {
         options: &LockOptions,
     ) -> Result<Self, LockError<E>> {
         let LockOptions { ttl, timeout } = *options;
-        if !(MIN_TTL..=MAX_TTL).contains(&ttl) {
-            return Err(LockError::InvalidTtl { ttl });
-        }
+        options.check()?;
         let (now, until) = (Instant::now(), instant_after(timeout));
         let request_timeout = source.request_timeout().min(MAX_REQUEST_TIMEOUT);
         let machine = LockMachine::new(unique_id(), ttl, request_timeout, until, now);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{Lock, LockError, LockFailure, LockOptions, LockRequest, LockResponse, LockSource};
 use crate::{
-    Client, ClientError, Conditional, Consistency, Content, Expires, GetOptions, PutOptions,
+    Change, Client, ClientError, Conditional, Consistency, Content, Expires, GetOptions, PutOptions,
 };
 
 struct HttpSource(Client);
@@ -35,7 +35,7 @@ impl Client {
     /// [`LockError::TimedOut`] if the lock is still taken at the timeout. [`LockError::Failed`] if
     /// the cluster is still unavailable then, or if a request is invalid.
     pub async fn lock(&self, key: &[u8], options: &LockOptions) -> Result<Lock, LockError> {
-        Lock::acquire(HttpSource(self.share()), key, options).await
+        self.lock_queues.acquire(HttpSource(self.share()), key, options).await
     }
 }
 
@@ -57,8 +57,11 @@ impl HttpSource {
             }
             LockRequest::Delete { expected } => client.delete_if(key, &expected, put).await?,
             LockRequest::Wait { known } => {
-                client.wait_for_change(key, Some(&known), timeout).await?;
-                return Ok(LockResponse::Waited);
+                return Ok(match client.wait_for_change(key, Some(&known), timeout).await? {
+                    Change::Found(found) => LockResponse::Found(found.value, found.version),
+                    Change::Absent => LockResponse::Absent,
+                    Change::None => LockResponse::Waited,
+                });
             }
             LockRequest::Read => {
                 let (consistency, timeout) = (Some(Consistency::Atomic), Some(timeout));

@@ -5,7 +5,10 @@
 //! version. After a write with an unknown outcome the current version is therefore unknown, and an
 //! atomic read shows whether the value is still this lock's.
 
-use std::time::Duration;
+use std::{
+    hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use quorate_record::Version;
@@ -21,6 +24,10 @@ const MAX_WAIT: Duration = Duration::from_secs(5);
 /// The delay after a failed request. It doubles up to [`MAX_BACKOFF`], or a tenth of the TTL.
 const MIN_BACKOFF: Duration = Duration::from_millis(10);
 const MAX_BACKOFF: Duration = Duration::from_millis(500);
+/// The limit of the random pause after another client was faster to take a free lock. It doubles with every lost
+/// race, so that only some of many waiters compete at each release.
+const MIN_RACE_PAUSE: Duration = Duration::from_millis(100);
+const MAX_RACE_PAUSE: Duration = Duration::from_secs(1);
 /// The number of requests that may start after a timeout in order to settle an unknown outcome: one
 /// read, and one renewal or delete.
 const LATE_REQUESTS: u8 = 2;
@@ -49,11 +56,11 @@ pub enum LockResponse {
     Written(Version),
     /// The condition of a write has failed, because the value has this version.
     Refused(Version),
-    /// A read has found a value.
+    /// A read or a wait has found a value.
     Found(Bytes, Version),
-    /// A read or a conditional write has found no value.
+    /// A read, a wait or a conditional write has found no value.
     Absent,
-    /// A wait has ended.
+    /// A wait has ended without a change.
     Waited,
 }
 
@@ -135,6 +142,9 @@ pub(super) struct LockMachine {
     /// The description of the last failure, unless a write or a read of a value has completed since.
     last_error: Option<String>,
     backoff: Duration,
+    /// Whether the latest wait has found the lock free.
+    was_free: bool,
+    race_pause: Duration,
     late_requests: u8,
     needs_poll: bool,
 }
@@ -163,6 +173,8 @@ impl LockMachine {
             has_unknown_delete: false,
             last_error: None,
             backoff: MIN_BACKOFF,
+            was_free: false,
+            race_pause: MIN_RACE_PAUSE,
             late_requests: 0,
             needs_poll: true,
         }
@@ -239,7 +251,12 @@ impl LockMachine {
         let may_continue_late = matches!(result, Ok(_) | Err((FailureKind::Indeterminate, _)));
         self.due = now;
         match (self.step, result) {
+            // The lock was renewed or has a new holder, so an attempt would fail.
+            (Step::Wait(known), Ok(LockResponse::Found(_, version))) if version > known => {
+                self.step = Step::Wait(version);
+            }
             (Step::Wait(_), result) => {
+                self.was_free = result == Ok(LockResponse::Absent);
                 self.step = Step::Create;
                 self.due = if result.is_ok() {
                     self.sent + MIN_ATTEMPT_INTERVAL
@@ -299,6 +316,9 @@ impl LockMachine {
             (_, LockResponse::Written(_)) => self.phase = Phase::Ended(Outcome::Released),
             (Step::Create, LockResponse::Refused(current)) if !self.has_unknown_create => {
                 self.step = Step::Wait(current);
+                if self.was_free {
+                    self.pause_after_lost_race(now);
+                }
             }
             // The other version may come from an earlier write of this lock.
             (_, LockResponse::Refused(_)) => self.step = Step::Read,
@@ -306,6 +326,17 @@ impl LockMachine {
             (_, LockResponse::Absent) => self.drop_claim(Step::Create),
             (_, LockResponse::Waited) => unreachable!("no wait is in flight"),
         }
+    }
+
+    fn pause_after_lost_race(&mut self, now: Instant) {
+        let Phase::Acquiring { until } = self.phase else { return };
+        // Leave time for further attempts.
+        let limit = self.race_pause.min(until.saturating_duration_since(now) / 4);
+        // The value contains the random id.
+        let [random, ..] =
+            BuildHasherDefault::<DefaultHasher>::new().hash_one(self.value()).to_le_bytes();
+        self.due = now + limit * u32::from(random) / 256;
+        self.race_pause = (self.race_pause * 2).min(MAX_RACE_PAUSE);
     }
 
     /// Handles a successful create or renewal.

@@ -7,7 +7,7 @@ use quorate_client::{
     LockSource, PutOptions,
 };
 
-use super::{Conditional, Node, NodeError};
+use super::{Change, Conditional, Node, NodeError};
 
 /// The timeout of each request of a lock. An unavailable cluster is retried by the lock itself.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -36,8 +36,13 @@ impl Node {
         key: impl AsRef<[u8]>,
         options: &LockOptions,
     ) -> Result<Lock, LockError> {
-        let node = Self { node: self.node.clone(), owned: None, is_atomic: false };
-        Lock::acquire(NodeSource(node), key.as_ref(), options).await
+        let node = Self {
+            node: self.node.clone(),
+            owned: None,
+            is_atomic: false,
+            lock_queues: self.lock_queues.clone(),
+        };
+        self.lock_queues.acquire(NodeSource(node), key.as_ref(), options).await
     }
 }
 
@@ -59,8 +64,11 @@ impl NodeSource {
             }
             LockRequest::Delete { expected } => node.delete_if(key, &expected, put).await?,
             LockRequest::Wait { known } => {
-                node.wait_for_change(key, Some(&known), timeout).await?;
-                return Ok(LockResponse::Waited);
+                return Ok(match node.wait_for_change(key, Some(&known), timeout).await? {
+                    Change::Found(found) => LockResponse::Found(found.value, found.version),
+                    Change::Absent => LockResponse::Absent,
+                    Change::None => LockResponse::Waited,
+                });
             }
             LockRequest::Read => {
                 let (consistency, timeout) = (Some(Consistency::Atomic), Some(timeout));

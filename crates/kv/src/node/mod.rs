@@ -17,6 +17,7 @@ pub use config::Config;
 pub use error::{NodeError, StartError};
 pub use keys::KeyStream;
 pub use lock::{Lock, LockError};
+use quorate_client::internal::LockQueues;
 use quorate_server::{EmbeddedHandle, EmbeddedNode, ServeError, local::Local};
 use quorate_storage::RealFs;
 pub use reads::{Change, Found, FoundContent};
@@ -48,6 +49,7 @@ pub struct Node {
     owned: Option<EmbeddedNode>,
     /// Whether requests without a consistency level are atomic.
     is_atomic: bool,
+    lock_queues: LockQueues,
 }
 
 impl Node {
@@ -62,7 +64,12 @@ impl Node {
             declare_new_cluster(dir)?;
         }
         let node = EmbeddedNode::start_with(options).await?;
-        Ok(Self { node: node.handle(), owned: Some(node), is_atomic: config.is_atomic })
+        Ok(Self {
+            node: node.handle(),
+            owned: Some(node),
+            is_atomic: config.is_atomic,
+            lock_queues: LockQueues::default(),
+        })
     }
 
     /// Returns the address at which peers, HTTP clients and the `quorate` command reach this node,
