@@ -87,3 +87,16 @@ def test_a_slow_create_is_renewed_before_the_lock_is_handed_out() -> None:
     scene.step("PATCH", ConditionError("", current=None))
     scene.step("PUT", response("5"))
     assert (scene.lease.token, scene.lease.until) == ("5", 30 + 27)
+
+
+def test_a_waiter_makes_no_attempt_after_a_renewal_and_pauses_after_a_lost_race() -> None:
+    scene = Scene(60)
+    scene.step("PUT", ConditionError("", current="1"))
+    scene.step("GET", response("2"))
+    assert scene.step("GET", Answer(404, {}, b"")).headers == {"If-None-Match": '"2"'}
+    assert scene.now == 0
+    scene.step("PUT", ConditionError("", current="4"))
+    lost_at = scene.now
+    scene.step("GET", response("3"))
+    assert lost_at < scene.now <= lost_at + 0.1
+    scene.step("PUT", response("6"))  # a stale replica does not show whether the lock is taken

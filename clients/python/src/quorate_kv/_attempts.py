@@ -54,7 +54,6 @@ class Nodes:
             if not token:
                 raise ValueError("token must not be empty")
             self.headers["Authorization"] = f"Bearer {token}"
-        self._tls = tls
 
     def request(self, at: int, call: Call, target: bytes) -> dict[str, Any]:
         """Return a request to the node with the index `at`, as arguments for httpcore."""
@@ -70,15 +69,6 @@ class Nodes:
         """Make later calls start with another node than the one with the index `at`."""
         if self.first == at:
             self.first = (at + 1) % len(self.addresses)
-
-    def pool_options(self) -> dict[str, Any]:
-        """Return the options for a connection pool of httpcore."""
-        return {
-            "ssl_context": self._tls,
-            "max_connections": None,
-            "max_keepalive_connections": 32,
-            "keepalive_expiry": 5,
-        }
 
 
 @dataclass

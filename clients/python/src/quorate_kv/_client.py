@@ -5,8 +5,6 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING
 
-import httpcore
-
 from quorate_kv._answer import Answer, Value, Written
 from quorate_kv._arguments import check_seconds, to_bytes
 from quorate_kv._attempts import TRANSPORT_ERRORS, Attempts, Nodes
@@ -15,8 +13,10 @@ from quorate_kv._errors import ConditionError, TooManySiblingsError, Unavailable
 from quorate_kv._keys import ListedKey, Pages
 from quorate_kv._lease import Lease
 from quorate_kv._lock import Lock
-from quorate_kv._network import Backend, limited
+from quorate_kv._network import limited
+from quorate_kv._pool import Pool
 from quorate_kv._process import PerProcess
+from quorate_kv._queue import LockQueues
 from quorate_kv._request import Call, Consistency, Options, Replicas, headers_of_write, target
 from quorate_kv._siblings import Merge, Siblings, read_siblings
 from quorate_kv._update import Conflicts, Update
@@ -61,8 +61,8 @@ class Client:
         check_seconds("timeout", timeout)
         self._nodes = Nodes(nodes, tls, token, retries)
         self._timeout = timeout
-        options = self._nodes.pool_options()
-        self._pool = PerProcess(lambda: httpcore.ConnectionPool(**options, network_backend=Backend()))
+        self._pool = PerProcess(lambda: Pool(tls))
+        self._lock_queues = PerProcess(LockQueues)
         self._is_closed = False
 
     def get(
@@ -289,7 +289,7 @@ class Client:
         is still taken after `timeout` seconds; 0 means a single attempt. Leaving it raises `LockLostError` if the lease
         was lost. Locks are neither reentrant nor fair, and nothing else may write their keys.
         """
-        return Lock(Lease(key, ttl, timeout, self._timeout), self._call)
+        return Lock(Lease(key, ttl, timeout, self._timeout), self._call, self._lock_queues.get)
 
     def watch(self, prefix: str | bytes = b"", *, after: str | None = None) -> Watch:
         """Follow the changes to the keys that start with `prefix`, from now on or from the position `after`.
@@ -329,13 +329,13 @@ class Client:
         """Close all connections."""
         self.close()
 
-    def _open_pool(self) -> httpcore.ConnectionPool:
+    def _open_pool(self) -> Pool:
         if self._is_closed:
             raise RuntimeError("the client is closed")
         return self._pool.get()
 
     def _call(self, call: Call) -> Answer:
-        pool = self._open_pool()
+        pool = self._pool.get() if call.is_cleanup else self._open_pool()
         attempts = Attempts(self._nodes, call)
         while True:
             request, limits = attempts.request()

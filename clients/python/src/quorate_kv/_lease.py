@@ -7,8 +7,10 @@ still this lock's. The Rust client has the same rules.
 
 from __future__ import annotations
 
+import random
 import secrets
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from http import HTTPStatus
 from typing import TYPE_CHECKING, Literal
 
 from quorate_kv._arguments import check_seconds
@@ -29,6 +31,10 @@ _WAIT_GRACE_S = 1.0
 """Extra time for the response to a long poll."""
 _MIN_BACKOFF_S = 0.01
 _MAX_BACKOFF_S = 0.5
+_MIN_RACE_PAUSE_S = 0.1
+"""The limit of the random pause after another client was faster to take a free lock. It doubles with every lost race,
+so that only some of many waiters compete at each release."""
+_MAX_RACE_PAUSE_S = 1.0
 _LATE_REQUESTS = 2
 """The requests that may start after a timeout to settle an unknown outcome: a read, and a renewal or a delete."""
 
@@ -59,7 +65,7 @@ class Lease:
         """Why the lease has ended, unless it was released."""
         self.until = 0.0
         """The deadline of the lease while it is held. Otherwise, when to give up acquiring or releasing it."""
-        self._key, self._path = key, target(key, Options())
+        self._key, self.path = key, target(key, Options())
         self._ttl, self._timeout, self._request_timeout = ttl, timeout, min(request_timeout, MAX_TIMEOUT_S)
         self._id = b""
         self._attempts = 0
@@ -72,6 +78,14 @@ class Lease:
         self._last_error: Exception | None = None
         self._backoff = _MIN_BACKOFF_S
         self._late_requests = 0
+        self._was_free = False
+        """Whether the latest wait has found the lock free."""
+        self._race_pause = _MIN_RACE_PAUSE_S
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether the current step is a long poll, which can be canceled without leaving an unknown outcome."""
+        return self._step == "wait"
 
     def start(self, now: float) -> None:
         """Start to acquire the lock."""
@@ -88,20 +102,27 @@ class Lease:
         return self.phase == "held"
 
     def release(self, now: float) -> None:
-        """Start to release the lock, if it is held. A request may be in flight."""
-        if self.is_held(now):
+        """Start to release the lock, or abandon its acquisition. A request may be in flight."""
+        if self.is_held(now) or self.phase == "acquiring":
             self.phase, self.until = "releasing", now + self._request_timeout
             self._due, self._late_requests = now, 0
 
     def poll(self, now: float) -> Call | float | None:
         """Return the next call, the seconds to wait before polling again, or `None` if the lease has ended."""
         is_held = self.is_held(now)
+        if self.phase == "releasing" and self._step in ("create", "wait"):
+            self._end(None)
         if self.phase == "ended":
             return None
         if (pause := min(self._due, self.until) - now) > 0:
             return pause
         # An unresponsive node must leave time to renew through another one.
-        return self._call(now, min((self.until - now) / 2, self._request_timeout) if is_held else self._request_timeout)
+        call = self._call(now, min((self.until - now) / 2, self._request_timeout) if is_held else self._request_timeout)
+        return replace(call, is_cleanup=self.phase == "releasing")
+
+    def interrupted(self, now: float) -> None:
+        """Take in that the call in flight was canceled."""
+        self.handle(IndeterminateError("the request was canceled"), now)
 
     def handle(self, result: Answer | Exception, now: float) -> None:
         """Take in the result of the call in flight."""
@@ -110,10 +131,9 @@ class Lease:
             return
         self._due = now
         if self._step == "wait":
-            self._step = "create"
-            self._due = now + _MAX_BACKOFF_S if isinstance(result, Exception) else self._sent + _MIN_ATTEMPT_INTERVAL_S
+            self._waited(result, now)
         elif isinstance(result, ConditionError):
-            self._refused(result.current)
+            self._refused(result.current, now)
         elif isinstance(result, Exception):
             self._failed(result, now)
         else:
@@ -134,7 +154,7 @@ class Lease:
         if self._step == "wait":
             wait = min(max(self.until - now, 0), _MAX_WAIT_S)
             headers = {"If-None-Match": tag("version", self._other_version)}
-            return Call("GET", self._path, wait + _WAIT_GRACE_S, headers=headers, poll_until=now + wait)
+            return Call("GET", self.path, wait + _WAIT_GRACE_S, headers=headers, poll_until=now + wait)
         if self._step == "read":
             return Call("GET", target(self._key, Options(consistency="atomic", timeout=timeout)), timeout)
         if self._step == "renew":
@@ -146,6 +166,18 @@ class Lease:
     def _value(self) -> bytes:
         """Return the value of the latest attempt. Its number tells a delayed create from the one that has the token."""
         return b"%s-%d" % (self._id, self._attempts)
+
+    def _waited(self, result: Answer | Exception, now: float) -> None:
+        if isinstance(result, Exception):
+            self._step, self._due, self._was_free = "create", now + _MAX_BACKOFF_S, False
+            return
+        self._was_free = result.status == HTTPStatus.NOT_FOUND
+        version = result.headers.get("quorate-version", "")
+        if result.status == HTTPStatus.OK and version > self._other_version:
+            # The lock was renewed or has a new holder, so an attempt would fail.
+            self._other_version = version
+        else:
+            self._step, self._due = "create", self._sent + _MIN_ATTEMPT_INTERVAL_S
 
     def _responded(self, answer: Answer, now: float) -> None:
         try:
@@ -170,10 +202,14 @@ class Lease:
             # The node starts the TTL after the request was sent. The last tenth is a margin for clock drift.
             self.until = self._sent + self._ttl * 0.9
 
-    def _refused(self, current: str | None) -> None:
+    def _refused(self, current: str | None, now: float) -> None:
         self._last_error, self._backoff = None, _MIN_BACKOFF_S
         if current is None or (self._step == "create" and "create" not in self._unknown_steps):
             self._not_ours(current)
+            if self._was_free and self.is_waiting:
+                # Leave time for further attempts.
+                self._due = now + random.uniform(0, min(self._race_pause, (self.until - now) / 4))  # noqa: S311
+                self._race_pause = min(2 * self._race_pause, _MAX_RACE_PAUSE_S)
         else:
             self._step = "read"  # the other version may come from an earlier write of this lock
 
@@ -194,7 +230,7 @@ class Lease:
         """Handle a key that has no value, or another holder's value with this version."""
         if self.phase == "acquiring":
             self._step, self._other_version = ("create", "") if version is None else ("wait", version)
-        elif "delete" in self._unknown_steps:
+        elif "delete" in self._unknown_steps or self.token is None:
             self._end(None)
         else:
             self._end(LockLostError("the key of the lock was deleted or overwritten, or has expired"))

@@ -37,6 +37,8 @@ class Call:
     """For a long poll: the `time.monotonic()` at which the wait ends. Each attempt asks for the time that remains."""
     may_resend: bool = False
     """Whether to retry a write after an unknown outcome."""
+    is_cleanup: bool = False
+    """Whether the call releases a lock, which must work even if the client was closed first."""
 
     @property
     def is_write(self) -> bool:

@@ -20,6 +20,7 @@ if TYPE_CHECKING:
 
     from typing_extensions import Self
 
+    from quorate_kv._pool import AsyncPool, Pool
     from quorate_kv._request import Call
 
 
@@ -56,9 +57,7 @@ class _BaseWatch:
 class Watch(_BaseWatch):
     """An iterator over the events of a watch, for use by one thread. Use it in a `with` block."""
 
-    def __init__(
-        self, watcher: Watcher, pool: Callable[[], httpcore.ConnectionPool], call: Callable[[Call], Answer]
-    ) -> None:
+    def __init__(self, watcher: Watcher, pool: Callable[[], Pool], call: Callable[[Call], Answer]) -> None:
         """For internal use. Call `Client.watch` or `Client.list_and_watch`."""
         super().__init__(watcher)
         self._pool = pool
@@ -143,7 +142,7 @@ class AsyncWatch(_BaseWatch):
     def __init__(
         self,
         watcher: Watcher,
-        pool: Callable[[], httpcore.AsyncConnectionPool],
+        pool: Callable[[], AsyncPool],
         call: Callable[[Call], Awaitable[Answer]],
     ) -> None:
         """For internal use. Call `AsyncClient.watch` or `AsyncClient.list_and_watch`."""
