@@ -140,7 +140,9 @@ fn pipelines_get_the_same_replies_as_from_redis_in_both_protocol_versions() {
     let Some(server) = Server::start().map(RefCell::new) else { return };
     let builder = cluster_of(3).field("redis_allow_flush", true);
     let cluster = builder.field("redis_split_transactions", true).start();
-    let cases = env::var("QUORATE_REDIS_CASES").map_or(16, |cases| cases.parse().unwrap());
+    let default_cases = Config::default().cases.div_ceil(16);
+    let cases =
+        env::var("QUORATE_REDIS_CASES").map_or(default_cases, |cases| cases.parse().unwrap());
     let config =
         Config { cases, max_shrink_iters: 200, failure_persistence: None, ..Config::default() };
     let compared = Cell::new(0);

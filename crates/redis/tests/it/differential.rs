@@ -34,7 +34,8 @@ const HAS_SAME_FLOATS: bool = cfg!(target_arch = "x86_64");
 /// Checks a property against a new server.
 fn check<S: Strategy>(strategy: S, test: impl Fn(&mut Server, S::Value) -> TestCaseResult) {
     let Some(server) = Server::start().map(RefCell::new) else { return };
-    let cases = env::var("QUORATE_REDIS_CASES").map_or(256, |cases| cases.parse().unwrap());
+    let cases = env::var("QUORATE_REDIS_CASES")
+        .map_or(Config::default().cases, |cases| cases.parse().unwrap());
     let mut runner =
         TestRunner::new(Config { cases, failure_persistence: None, ..Config::default() });
     if let Err(failure) = runner.run(&strategy, |value| test(&mut server.borrow_mut(), value)) {
