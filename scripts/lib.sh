@@ -26,7 +26,7 @@ require_linux() {
 }
 
 # The released commits, oldest first.
-releases=(4f40c55 567621f)
+releases=(4f40c55 567621f 4e5f0e99)
 # shellcheck disable=SC2034
 latest_release=${releases[${#releases[@]} - 1]}
 

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use crate::{
     expiry::cluster,
     layout::{change, wait_until_ready_to_join},
-    upgrade::set_program,
+    upgrade::{newest_level, set_program},
 };
 
 /// A stream of server-sent events.
@@ -265,7 +265,7 @@ fn a_token_limits_the_prefix_of_a_watch() {
 }
 
 #[test]
-fn a_mixed_cluster_serves_watches_if_enough_nodes_support_them() {
+fn a_cluster_with_an_earlier_release_serves_watches_if_enough_nodes_support_them() {
     let Ok(earlier) = env::var("QUORATE_EARLIER_BIN") else {
         return skip("QUORATE_EARLIER_BIN is not set; see scripts/upgrade");
     };
@@ -274,12 +274,21 @@ fn a_mixed_cluster_serves_watches_if_enough_nodes_support_them() {
     cluster.start_all();
     let addr = cluster.node("n1").addr();
     // The first release has no levels, so its clusters need a finished upgrade.
-    if cluster.node("n3").request("GET", "/keys", b"").status == 501 {
+    let level = newest_level(cluster.node("n3"));
+    if level == 1 {
         return assert_eq!(Events::try_open(addr, "", "").err(), Some(503));
     }
     let mut events = Events::open(addr, "", "");
     write(cluster.node("n3"), "PUT", "cat");
     events.change_of("cat");
     cluster.kill("n2");
-    assert_eq!(Events::try_open(addr, "", "").err(), Some(503));
+    if level < 4 {
+        return assert_eq!(Events::try_open(addr, "", "").err(), Some(503));
+    }
+    // Each release now depends on the log of the other.
+    for (watcher, writer) in [("n1", "n3"), ("n3", "n1")] {
+        let mut events = Events::open(cluster.node(watcher).addr(), "", "");
+        write(cluster.node(writer), "PUT", writer);
+        events.change_of(writer);
+    }
 }

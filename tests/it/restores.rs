@@ -7,7 +7,7 @@ use quorate_tests::{Cluster, Finished, PATIENCE, eventually, request_with, run, 
 use crate::{
     layout::change,
     moves::{free_addr, grown, join_through, list_nodes, wait_until_all_are_connected},
-    upgrade::set_program,
+    upgrade::{newest_level, set_program},
 };
 
 const KEYS: usize = 60;
@@ -157,7 +157,7 @@ fn a_repaired_copy_keeps_the_level_and_the_layout() {
 }
 
 #[test]
-fn backups_restore_across_releases_in_both_directions() {
+fn backups_restore_from_and_to_an_earlier_release() {
     let Ok(earlier) = env::var("QUORATE_EARLIER_BIN") else {
         return skip("QUORATE_EARLIER_BIN is not set; see scripts/upgrade");
     };
@@ -167,9 +167,14 @@ fn backups_restore_across_releases_in_both_directions() {
     write_keys(&cluster);
     ["n1", "n2"].iter().for_each(|id| back_up(&cluster, id, "monday"));
 
+    let lacks_layout = newest_level(cluster.node("n1")) < 4;
     cluster.stop("n1");
     let warning = restore(&cluster, "n1", "monday").stderr;
-    assert!(warning.contains("neither the cluster's level nor its layout"), "{warning}");
+    assert_eq!(
+        warning.contains("neither the cluster's level nor its layout"),
+        lacks_layout,
+        "{warning}"
+    );
     set_program(&mut cluster, "n1", None);
     cluster.start("n1");
     assert_has_keys(&cluster, "n1");

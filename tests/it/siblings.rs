@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::{
     import::quorate,
-    upgrade::{set_program, start_release},
+    upgrade::{newest_level, set_program, start_release},
 };
 
 /// Starts a cluster, and waits until all its nodes accept contexts.
@@ -245,11 +245,30 @@ fn commands_print_siblings_and_write_with_contexts() {
 }
 
 #[test]
-fn contexts_are_rejected_until_the_upgrade_is_finished() {
+fn contexts_need_level_4_in_an_upgrade_from_an_earlier_release() {
     let Ok(earlier) = env::var("QUORATE_EARLIER_BIN") else {
         return skip("QUORATE_EARLIER_BIN is not set; see scripts/upgrade");
     };
     let mut cluster = start_release(&earlier);
+    if newest_level(cluster.node("n1")) < 4 {
+        return contexts_are_rejected_until_the_upgrade_is_finished(cluster);
+    }
+    wait_for_siblings(&cluster);
+    for id in ["n1", "n2", "n3"] {
+        cluster.stop(id);
+        set_program(&mut cluster, id, None);
+        cluster.start(id);
+        crate::moves::wait_until_all_are_connected(&cluster);
+        cluster.nodes().iter().for_each(|node| add(node, id, &[node.id()]));
+        for node in cluster.nodes() {
+            let mut found = values(node, id);
+            found.sort();
+            assert_eq!(found, ["n1", "n2", "n3"]);
+        }
+    }
+}
+
+fn contexts_are_rejected_until_the_upgrade_is_finished(mut cluster: Cluster) {
     cluster.node("n1").put("k", "old").expect_status(204);
     for id in ["n1", "n2", "n3"] {
         // The earlier release ignores the header, so clients also send the parameter.

@@ -7,7 +7,9 @@ use std::{
 };
 
 use quorate_client::{Client, ClientError, ClientOptions, GetOptions, PutOptions};
-use quorate_tests::{Cluster, PATIENCE, eventually, skip};
+use quorate_tests::{Builder, Cluster, Node, PATIENCE, eventually, skip};
+
+use crate::{moves::wait_until_all_are_connected, siblings::wait_for_siblings};
 
 const CLIENTS: usize = 8;
 const KEYS_OF_A_CLIENT: usize = 50;
@@ -66,9 +68,18 @@ pub(crate) fn set_program(cluster: &mut Cluster, id: &str, path: Option<&str>) {
     cluster.launch_by(id, path.map(launcher).unwrap_or_default());
 }
 
+/// The highest level that a node's binary supports. The first release does not report one.
+pub(crate) fn newest_level(node: &Node) -> u64 {
+    node.json("/admin/status")["newest_level"].as_u64().unwrap_or(1)
+}
+
 /// Starts three nodes with the binary at `path`.
 pub(crate) fn start_release(path: &str) -> Cluster {
-    let mut cluster = Cluster::of(3).lay_out();
+    start_release_with(path, Cluster::of(3))
+}
+
+fn start_release_with(path: &str, builder: Builder) -> Cluster {
+    let mut cluster = builder.lay_out();
     for id in ["n1", "n2", "n3"] {
         set_program(&mut cluster, id, Some(path));
     }
@@ -131,4 +142,45 @@ fn no_request_fails_during_a_rolling_upgrade_and_downgrade() {
             }
         }
     });
+}
+
+#[test]
+fn updates_and_redis_commands_are_forwarded_between_releases() {
+    let Ok(earlier) = env::var("QUORATE_EARLIER_BIN") else {
+        return skip("QUORATE_EARLIER_BIN is not set; see scripts/upgrade");
+    };
+    if newest_level(start_release(&earlier).node("n1")) < 4 {
+        return; // this release has neither forwarding nor a Redis port
+    }
+    let mut cluster = start_release_with(&earlier, Cluster::of(3).redis());
+    wait_for_siblings(&cluster);
+    let mut count = 0;
+    for program in [None, Some(earlier.as_str())] {
+        for id in ["n1", "n2", "n3"] {
+            cluster.stop(id);
+            set_program(&mut cluster, id, program);
+            cluster.start(id);
+            wait_until_all_are_connected(&cluster);
+            for node in cluster.nodes() {
+                count += 1;
+                assert_counters_reach(node, &count.to_string());
+            }
+        }
+    }
+}
+
+/// Increments counters of each kind, under enough keys that every node is the preferred coordinator of some.
+fn assert_counters_reach(node: &Node, expected: &str) {
+    let mut redis = node.redis();
+    for key in 0..8 {
+        let added = node.request("POST", &format!("/kv/http{key}?add=1"), "");
+        assert_eq!(added.expect_status(200).text(), expected, "at {}", node.id());
+        for command in [
+            format!("INCR string{key}"),
+            format!("HINCRBY hash{key} field 1"),
+            format!("EVAL return(redis.call('INCR',KEYS[1])) 1 script{key}"),
+        ] {
+            assert_eq!(redis.run(&command).text, expected, "{command} at {}", node.id());
+        }
+    }
 }

@@ -254,13 +254,18 @@ fn the_command_uses_tls_and_tokens_also_at_discovered_nodes() {
 }
 
 #[test]
-fn the_command_explains_that_a_node_is_too_old() {
+fn the_command_watches_an_earlier_release_or_explains_that_it_is_too_old() {
     let Ok(earlier) = env::var("QUORATE_EARLIER_BIN") else {
         return skip("QUORATE_EARLIER_BIN is not set; see scripts/upgrade");
     };
     let mut cluster = Cluster::of(1).lay_out();
     crate::upgrade::set_program(&mut cluster, "n1", Some(&earlier));
     cluster.start_all();
+    if crate::upgrade::newest_level(cluster.node("n1")) >= 4 {
+        let watch = Watch::start(&cluster, &["k/"], || None);
+        write(cluster.node("n1"), "PUT", "k/new");
+        return assert_eq!(watch.line_with("put"), "put\tk/new\n");
+    }
     let failed = run(&["watch", "--node", &cluster.node("n1").addr().to_string()]);
     assert!(failed.code == Some(1) && failed.stderr.contains("newer version"), "{failed:?}");
 }

@@ -73,7 +73,7 @@ fn replica_states(at: &Node, key: &str) -> Value {
 }
 
 #[test]
-fn nodes_of_the_previous_release_report_their_disk_usage_and_their_replicas() {
+fn nodes_of_an_earlier_release_report_their_disk_usage_and_their_replicas() {
     let Ok(earlier) = env::var("QUORATE_EARLIER_BIN") else {
         return skip("QUORATE_EARLIER_BIN is not set; see scripts/upgrade");
     };
@@ -85,8 +85,9 @@ fn nodes_of_the_previous_release_report_their_disk_usage_and_their_replicas() {
     let current = json!({ "n1": "current", "n2": "current", "n3": "current" });
     eventually("all replicas respond", PATIENCE, || replica_states(node, "probe") == current);
     assert_eq!(figures_of(node, "n2")["version"], env!("CARGO_PKG_VERSION"));
-    // The first release does not report its usage.
-    if cluster.node("n3").request("GET", "/keys", b"").status != 501 {
-        assert_eq!(figures_of(node, "n3")["version"], Value::Null);
+    // The first release does not report its usage, and the second one omits its version.
+    let level = upgrade::newest_level(cluster.node("n3"));
+    if level > 1 {
+        assert_eq!(figures_of(node, "n3")["version"].is_string(), level >= 4);
     }
 }
