@@ -118,6 +118,11 @@ impl Session {
 
     /// Handles the result of [`Command::new`].
     pub fn handle(&mut self, command: Result<Command, Reply>, host: &mut impl Host) -> Action {
+        let ends_transaction = |it: &Command| matches!(it.spec().name(), "exec" | "discard");
+        if command.as_ref().is_ok_and(ends_transaction) && !host.is_authenticated() {
+            // The token may have been revoked since `MULTI`, and a client cannot send another one inside a transaction.
+            (self.transaction, self.watched) = (None, None);
+        }
         let command = command.and_then(|command| self.check(&command, host).map(|()| command));
         let name = command.as_ref().map_or("", |command| command.spec().name());
         let is_script = command.as_ref().is_ok_and(|it| it.spec().family() == Family::Script);

@@ -76,6 +76,21 @@ fn code(lines: &str) -> String {
 }
 
 #[test]
+fn a_transaction_whose_token_is_revoked_fails_and_ends() {
+    let mut session = Session::new(1);
+    let mut run = |line, token: Option<&'static str>| match session
+        .handle(Command::new(words(line)), &mut Tokens(token.map(Bytes::from)))
+    {
+        Action::Reply(reply) => reply,
+        action => panic!("{line}: {action:?}"),
+    };
+    run("MULTI", Some("all"));
+    run("SET a 1", Some("all"));
+    assert!(run("EXEC", None).has_code("NOAUTH"));
+    assert_eq!(run("AUTH app", None), Reply::OK);
+}
+
+#[test]
 fn each_token_allows_only_its_commands_and_keys() {
     for (lines, expected) in [
         ("PING", "NOAUTH"),
