@@ -43,12 +43,14 @@ impl KeyState {
         let handler = command.spec().handler.expect("an operation has only commands for one key");
         self.command_name = command.spec().name();
         let before = command.spec().is_write().then(|| (self.value.clone(), self.is_changed));
-        let reply = handler(self, &command.args()[2..]).unwrap_or_else(|error| error);
         let size = |value: &Option<Value>| value.as_ref().map_or(0, |value| value.bytes.len());
+        let old_bytes = size(&self.value);
+        let mut reply = handler(self, &command.args()[2..]).unwrap_or_else(|error| error);
+        reply.release_value(old_bytes);
         let (bytes, limit_bytes) = (size(&self.value), self.max_value_bytes);
         match before {
             // A value from before the limit was lowered can still be edited, unless it grows.
-            Some(before) if bytes > limit_bytes.max(size(&before.0)) => {
+            Some(before) if bytes > limit_bytes.max(old_bytes) => {
                 (self.value, self.is_changed) = before;
                 Reply::value_too_large(bytes, limit_bytes)
             }

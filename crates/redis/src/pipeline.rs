@@ -1,15 +1,20 @@
 //! The commands of one connection between their arrival and their replies.
 
+mod progress;
+mod resend;
+
 use std::{
     collections::{BTreeMap, VecDeque, btree_map::Entry},
     mem,
     sync::Arc,
 };
 
+use bytes::Bytes;
 use quorate_record::Key;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
-use crate::{Command, Completion, Database, Operation, Plan, Protocol, Reply, error};
+use self::{progress::Progress, resend::Delivery};
+use crate::{Command, Completion, Database, Operation, Plan, Protocol, Reply};
 
 /// The number of keys that have an operation running.
 const MAX_RUNNING: usize = 64;
@@ -19,13 +24,11 @@ const MAX_COMMANDS: usize = 1024;
 const MAX_BYTES: usize = 8 << 20;
 /// The size of the operations of one key that are merged.
 const MAX_BATCH_BYTES: usize = 64 << 10;
-/// The size of the reply to one command with several keys.
-const MAX_REPLY_BYTES: usize = 64 << 20;
 
 /// Decides which operations of a connection run when, and returns the replies in order.
 ///
 /// The operations of one key run in order, and those that are waiting are merged into one. Different
-/// keys run concurrently, except that a transaction runs one key after the other.
+/// keys run concurrently, except that a transaction applies its keys in the order of their last write.
 ///
 /// `T` is a label that is returned with each reply.
 #[derive(Debug)]
@@ -38,10 +41,20 @@ pub struct Pipeline<T> {
     /// The next operation of each key that has none running.
     ready: VecDeque<(Key, Part)>,
     running: usize,
-    /// The operations of a transaction that wait for the one before them.
-    sequence: VecDeque<(Key, Part)>,
+    /// For each transaction by its slot, the stages that wait for the running one.
+    stages: BTreeMap<u64, Stages>,
     bytes: usize,
+    is_ordered: bool,
+    /// In an ordered pipeline, the key of the newest plan, if it has only one.
+    last_key: Option<Bytes>,
+    discards_replies: bool,
+    /// The slot of the first command of the client's current pipeline.
+    start: Option<u64>,
+    has_more_input: bool,
 }
+
+/// Operations with their [stage](Plan::stages), in ascending order.
+type Stages = VecDeque<(usize, Key, Part)>;
 
 /// An operation that the caller executes, and then passes to [`Pipeline::complete`].
 #[derive(Debug)]
@@ -78,24 +91,58 @@ enum State {
     Running(Progress),
 }
 
-#[derive(Debug)]
-struct Progress {
-    plan: Plan,
-    replies: SmallVec<[Vec<Reply>; 1]>,
-    remaining: usize,
-    /// The reply that replaces those of the operations.
-    failure: Option<Reply>,
-    may_have_written: bool,
-}
-
 impl<T> Default for Pipeline<T> {
     fn default() -> Self {
-        let (slots, lanes, ready, sequence) = Default::default();
-        Self { slots, first: 0, lanes, ready, running: 0, sequence, bytes: 0 }
+        Self::new(false)
     }
 }
 
 impl<T> Pipeline<T> {
+    /// With `is_ordered`, commands take effect strictly in order, provided that the caller obeys [`must_wait`](Self::must_wait).
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn new(is_ordered: bool) -> Self {
+        Self {
+            slots: VecDeque::new(),
+            first: 0,
+            lanes: BTreeMap::new(),
+            ready: VecDeque::new(),
+            running: 0,
+            stages: BTreeMap::new(),
+            bytes: 0,
+            is_ordered,
+            last_key: None,
+            discards_replies: false,
+            start: None,
+            has_more_input: false,
+        }
+    }
+
+    /// Whether `command` could overtake an earlier one in an ordered pipeline. Consecutive commands on one key need not wait,
+    /// so they are still merged.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn must_wait(&self, command: &Command) -> bool {
+        self.is_ordered
+            && !self.lanes.is_empty()
+            && self.last_key.as_ref().is_none_or(|key| !command.keys().eq([key]))
+    }
+
+    /// Stops keeping the results of operations, because the client cannot receive them. Writes still run, and reads are skipped.
+    /// The caller must go on taking the replies, which are meaningless.
+    #[doc(hidden)]
+    pub fn discard_replies(&mut self) {
+        self.discards_replies = true;
+        for slot in &mut self.slots {
+            match &mut slot.state {
+                State::Done(reply) => *reply = Reply::Null,
+                State::Running(progress) => progress.discard_replies(),
+            }
+            slot.bytes = slot.state.memory_bytes();
+        }
+        self.bytes = self.slots.iter().map(|slot| slot.bytes).sum();
+    }
+
     /// Whether all replies have been taken.
     #[must_use]
     pub fn is_empty(&self) -> bool {
@@ -105,7 +152,7 @@ impl<T> Pipeline<T> {
     /// Whether another command may be added.
     #[must_use]
     pub fn has_room(&self) -> bool {
-        self.slots.len() < MAX_COMMANDS && self.bytes < MAX_BYTES && self.sequence.is_empty()
+        self.slots.len() < MAX_COMMANDS && self.bytes < MAX_BYTES && self.stages.is_empty()
     }
 
     /// The approximate size of the commands and replies.
@@ -116,28 +163,37 @@ impl<T> Pipeline<T> {
 
     /// Adds a command that has its reply already.
     pub fn push_reply(&mut self, reply: Reply, protocol: Protocol, label: T) {
-        self.push(Slot { label, protocol, bytes: reply.size_bytes(), state: State::Done(reply) });
+        self.push(State::Done(reply), protocol, label);
     }
 
     /// Adds the plan of an [`Action::Run`](crate::Action::Run).
     pub fn push_plan(&mut self, database: Database, mut plan: Plan, protocol: Protocol, label: T) {
-        let slot = self.first + self.slots.len() as u64;
-        let operations = mem::take(&mut plan.operations);
-        let bytes = operations.iter().map(Operation::size_bytes).sum();
-        let (remaining, replies) = (operations.len(), smallvec![Vec::new(); operations.len()]);
+        let slot = self.next_slot();
+        let (operations, stages) = (mem::take(&mut plan.operations), mem::take(&mut plan.stages));
+        let mut progress = Progress::new(plan, &operations);
+        if self.discards_replies {
+            progress.discard_replies();
+        }
+        self.last_key = match &operations[..] {
+            [only] if self.is_ordered => Some(only.key().clone()),
+            _ => None,
+        };
+        let (first_stage, mut later) = (stages.iter().min(), Vec::new());
         for (index, operation) in operations.into_iter().enumerate() {
             let key = database.stored_key(operation.key()).expect("the session has checked it");
             let may_merge = operation.watch.is_none() && !operation.forbids_writes;
             let part = Part { slot, index, operation: Arc::new(operation), may_merge };
-            if plan.is_transaction && index > 0 {
-                self.sequence.push_back((key, part));
-            } else {
+            if stages.get(index) == first_stage {
                 self.enqueue(key, part);
+            } else {
+                later.push((stages[index], key, part));
             }
         }
-        let progress =
-            Progress { plan, replies, remaining, failure: None, may_have_written: false };
-        self.push(Slot { label, protocol, bytes, state: State::Running(progress) });
+        if !later.is_empty() {
+            later.sort_by_key(|(stage, ..)| *stage);
+            self.stages.insert(slot, later.into());
+        }
+        self.push(State::Running(progress), protocol, label);
     }
 
     /// The next operation to start, if there is one that may.
@@ -195,9 +251,7 @@ impl<T> Pipeline<T> {
     /// its remaining operations.
     #[must_use]
     pub fn has_reply(&self) -> bool {
-        let is_running =
-            |slot: &Slot<T>| matches!(slot.state, State::Running(Progress { remaining: 1.., .. }));
-        self.slots.front().is_some_and(|slot| !is_running(slot))
+        self.delivery().is_some_and(|it| it != Delivery::Delayed)
     }
 
     /// Takes the reply to the oldest command, if it has completed. `execute` is that of [`Plan::reply`].
@@ -205,9 +259,7 @@ impl<T> Pipeline<T> {
         &mut self,
         execute: impl FnMut(&Command) -> Reply,
     ) -> Option<(Reply, Protocol, T)> {
-        if !self.has_reply() {
-            return None;
-        }
+        let delivery = self.delivery().filter(|it| *it != Delivery::Delayed)?;
         let Slot { label, protocol, bytes, state } = self.slots.pop_front()?;
         self.first += 1;
         self.bytes -= bytes;
@@ -215,12 +267,17 @@ impl<T> Pipeline<T> {
             State::Done(reply) => reply,
             State::Running(progress) => progress.reply(execute),
         };
-        Some((reply, protocol, label))
+        Some((delivery.apply(reply), protocol, label))
     }
 
-    fn push(&mut self, slot: Slot<T>) {
-        self.bytes += slot.bytes;
-        self.slots.push_back(slot);
+    fn next_slot(&self) -> u64 {
+        self.first + self.slots.len() as u64
+    }
+
+    fn push(&mut self, state: State, protocol: Protocol, label: T) {
+        let bytes = state.memory_bytes();
+        self.bytes += bytes;
+        self.slots.push_back(Slot { label, protocol, bytes, state });
     }
 
     fn enqueue(&mut self, key: Key, part: Part) {
@@ -243,12 +300,12 @@ impl<T> Pipeline<T> {
         }
     }
 
-    /// Collects `part` and the following operations on `key` that can be merged with it. Skips the operations of failed commands.
+    /// Collects `part` and the following operations on `key` that can be merged with it. Skips those that are no longer needed.
     fn take_parts(&mut self, key: &Key, mut part: Part) -> Parts {
         let (mut parts, mut bytes) = (Parts::new(), part.operation.size_bytes());
         loop {
-            match self.slot(&part).state {
-                State::Running(Progress { failure: None, .. }) => parts.push(part),
+            match &self.slot(&part).state {
+                State::Running(progress) if progress.needs(&part.operation) => parts.push(part),
                 _ => self.finish(&part, None),
             }
             let lane = self.lanes.get_mut(key).expect("it was ready");
@@ -268,15 +325,21 @@ impl<T> Pipeline<T> {
         let Slot { state: State::Running(progress), bytes, .. } = self.slot(part) else {
             unreachable!("a command with operations has a plan");
         };
-        progress.remaining -= 1;
-        let added = completion.map_or(0, |it| progress.add(part, it, *bytes));
-        *bytes += added;
-        self.bytes += added;
-        if let Some((_, next)) = self.sequence.front()
-            && next.slot == part.slot
-            && let Some((key, next)) = self.sequence.pop_front()
-        {
-            self.enqueue(key, next);
+        progress.finish(part, completion);
+        let (remaining, new_bytes) = (progress.remaining, progress.memory_bytes());
+        let old_bytes = mem::replace(bytes, new_bytes);
+        self.bytes = self.bytes - old_bytes + new_bytes;
+        if self.stages.get(&part.slot).is_some_and(|later| later.len() == remaining) {
+            self.start_next_stage(part.slot);
+        }
+    }
+
+    fn start_next_stage(&mut self, slot: u64) {
+        let mut later = self.stages.remove(&slot).expect("the transaction has another stage");
+        let count = later.partition_point(|(stage, ..)| *stage == later[0].0);
+        later.drain(..count).for_each(|(_, key, part)| self.enqueue(key, part));
+        if !later.is_empty() {
+            self.stages.insert(slot, later);
         }
     }
 
@@ -286,38 +349,11 @@ impl<T> Pipeline<T> {
     }
 }
 
-impl Progress {
-    /// Returns the size of the replies that it keeps.
-    fn add(&mut self, part: &Part, completion: Completion, bytes_so_far: usize) -> usize {
-        let is_write = !part.operation.is_read_only();
-        let failure = match completion {
-            Completion::Applied(replies) => {
-                self.may_have_written |= is_write;
-                let bytes = replies.iter().map(Reply::size_bytes).sum();
-                if bytes_so_far + bytes <= MAX_REPLY_BYTES {
-                    self.replies[part.index] = replies;
-                    return bytes;
-                }
-                error::fixed("ERR the reply exceeds 64 MiB; read fewer keys at once")
-            }
-            Completion::WatchFailed => Reply::NullArray,
-            Completion::Aborted(reply) | Completion::Rejected(reply) => reply,
-            // A read may have been merged with a write.
-            Completion::Unknown(cause) if !is_write => Reply::error("TRYAGAIN", cause),
-            Completion::Unknown(cause) => {
-                self.may_have_written = true;
-                Reply::indeterminate(cause)
-            }
-        };
-        self.failure.get_or_insert(failure);
-        0
-    }
-
-    fn reply(self, execute: impl FnMut(&Command) -> Reply) -> Reply {
-        match self.failure {
-            None => self.plan.reply(self.replies, execute),
-            Some(failure) if self.may_have_written => failure.after_partial_write(),
-            Some(failure) => failure,
+impl State {
+    fn memory_bytes(&self) -> usize {
+        match self {
+            Self::Done(reply) => reply.memory_bytes(),
+            Self::Running(progress) => progress.memory_bytes(),
         }
     }
 }

@@ -4,7 +4,15 @@ use std::{collections::BTreeMap, mem};
 
 use bytes::Bytes;
 
-use crate::{Command, Operation, Reply, operation::not_for_one_key};
+use crate::{Command, Operation, Reply, error, operation::not_for_one_key};
+
+/// The maximum size of the reply to a transaction, or to a command with several keys.
+pub(crate) const MAX_TOTAL_REPLY_BYTES: usize = 64 << 20;
+/// The part of that size for a transaction's commands without a key. Their replies are all built in one step, during which no
+/// other client is served. It is enough for the largest transaction of `ECHO`s.
+const MAX_KEYLESS_REPLY_BYTES: usize = 16 << 20;
+
+const NO_ROOM: Reply = error::fixed("ERR skipped: the reply to EXEC is too large");
 
 /// A command or a transaction, divided into one [`Operation`] per key.
 ///
@@ -14,7 +22,29 @@ pub struct Plan {
     pub(crate) operations: Vec<Operation>,
     /// One step for each of the client's commands. A single command with one key needs none.
     steps: Vec<Step>,
-    pub(crate) is_transaction: bool,
+    /// For each operation, the position of the command at which it takes effect. Stages run in ascending order, and the operations
+    /// of one stage run concurrently. Empty for a single command with one key.
+    pub(crate) stages: Vec<usize>,
+    is_transaction: bool,
+}
+
+/// The effect of a command on its key. A key's stage is its last command with the strongest effect, so `GET lock` does not move
+/// `DEL lock` forward, and `EXPIRE data` does not move `SET data` back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Effect {
+    Read,
+    Expiry,
+    Write,
+}
+
+impl Effect {
+    fn of(command: &Command) -> Self {
+        match command.spec().name() {
+            "expire" | "pexpire" | "expireat" | "pexpireat" | "persist" | "getex" => Self::Expiry,
+            _ if command.spec().is_write() => Self::Write,
+            _ => Self::Read,
+        }
+    }
 }
 
 /// The source of the reply to one command.
@@ -46,6 +76,7 @@ impl Plan {
             return Ok(Self {
                 operations: vec![operation],
                 steps: Vec::new(),
+                stages: Vec::new(),
                 is_transaction: false,
             });
         }
@@ -56,34 +87,50 @@ impl Plan {
     /// operation, even if no command uses it. An `Err` is a command that has its reply already.
     pub(crate) fn transaction(commands: Vec<Result<Command, Reply>>, watched: &[Bytes]) -> Self {
         let mut indexes = BTreeMap::new();
-        let mut operations = Vec::new();
-        let mut add = |key: &Bytes, command: Option<Command>| {
+        let (mut operations, mut effects) = (Vec::new(), Vec::new());
+        let mut add = |key: &Bytes, command: Option<Command>, position: usize| {
             let index = *indexes.entry(key.clone()).or_insert(operations.len());
             if index == operations.len() {
                 operations.push(Operation::empty(key.clone()));
+                effects.push((Effect::Read, position));
             }
+            let effect = command.as_ref().map_or(Effect::Read, Effect::of);
+            effects[index] = effects[index].max((effect, position));
             operations[index].commands.extend(command);
             index
         };
         for key in watched {
-            add(key, None);
+            add(key, None, 0);
         }
-        let steps = commands.into_iter().map(|command| {
+        let steps = commands.into_iter().enumerate().map(|(position, command)| {
             let parts = match command {
                 Ok(command) if !command.is_for_keys() => return Step::External(command),
                 command => command.and_then(Command::split_by_key),
             };
             let add_part = |part: Command| {
                 let key = part.keys().next().cloned().expect("the command has a key");
-                add(&key, Some(part))
+                add(&key, Some(part), position)
             };
             parts.map_or_else(Step::Done, |it| Step::Keys(it.into_iter().map(add_part).collect()))
         });
         let steps = steps.collect();
-        Self { operations, steps, is_transaction: true }
+        let stages = effects.into_iter().map(|(_, position)| position).collect();
+        Self { operations, steps, stages, is_transaction: true }
+    }
+
+    /// The size of the commands and replies that belong to no operation.
+    pub(crate) fn keyless_bytes(&self) -> usize {
+        let bytes = |step: &Step| match step {
+            Step::Keys(_) => 0,
+            Step::External(command) => command.size_bytes(),
+            Step::Done(reply) => reply.size_bytes(),
+        };
+        self.steps.iter().map(bytes).sum()
     }
 
     /// The operations, in the order in which their keys are first mentioned. Their keys are distinct.
+    ///
+    /// A [`Pipeline`](crate::Pipeline) runs those of a transaction in the order of their last write instead.
     #[must_use]
     pub fn operations(&self) -> &[Operation] {
         &self.operations
@@ -92,7 +139,8 @@ impl Plan {
     /// The reply for the client, given the [replies](crate::Outcome::replies) of each operation.
     ///
     /// `execute` is called, in order, for each command of a transaction that has no key, such as
-    /// `PING`. If a command with several keys has failed for one of them, that error is its reply.
+    /// `PING`. Once their replies have 16 MiB, the remaining ones are skipped and get an error.
+    /// If a command with several keys has failed for one of them, that error is its reply.
     ///
     /// # Panics
     /// If there are fewer replies than the operations have commands.
@@ -105,12 +153,21 @@ impl Plan {
             return replies.into_iter().flatten().next().expect("one reply per command");
         }
         let mut replies: Vec<_> = replies.into_iter().map(Vec::into_iter).collect();
+        let used_bytes = self.keyless_bytes()
+            + replies.iter().flat_map(|it| it.as_slice()).map(Reply::size_bytes).sum::<usize>();
+        let mut room_bytes =
+            MAX_TOTAL_REPLY_BYTES.saturating_sub(used_bytes).min(MAX_KEYLESS_REPLY_BYTES);
         let mut results = self.steps.iter().map(|step| match step {
             Step::Keys(indexes) => {
                 let next = |index: &usize| replies[*index].next().expect("one reply per command");
                 indexes.iter().map(next).reduce(combine).expect("the command has a key")
             }
-            Step::External(command) => execute(command),
+            Step::External(_) if room_bytes == 0 => NO_ROOM,
+            Step::External(command) => {
+                let reply = execute(command);
+                room_bytes = room_bytes.saturating_sub(reply.size_bytes());
+                reply
+            }
             Step::Done(reply) => reply.clone(),
         });
         if self.is_transaction {

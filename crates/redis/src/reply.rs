@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
 use crate::float;
 
@@ -102,12 +102,50 @@ impl Reply {
     /// separately.
     #[must_use]
     pub fn size_bytes(&self) -> usize {
-        16 + match self {
+        self.measure(16)
+    }
+
+    /// The approximate size in memory.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.measure(size_of::<Self>())
+    }
+
+    /// Copies the strings of a reply that is clearly smaller than the value from which they were sliced. A slice keeps the whole
+    /// value in memory, while the limits count only the size of the reply.
+    pub(crate) fn release_value(&mut self, value_bytes: usize) {
+        if self.size_bytes() < value_bytes - value_bytes / 8 {
+            self.copy_strings(&mut BytesMut::with_capacity(self.measure(0)));
+        }
+    }
+
+    fn copy_strings(&mut self, buffer: &mut BytesMut) {
+        match self {
+            Self::Bulk(bytes) => {
+                buffer.extend_from_slice(bytes);
+                *bytes = buffer.split().freeze();
+            }
+            Self::Array(items) | Self::Set(items) => {
+                items.iter_mut().for_each(|item| item.copy_strings(buffer));
+            }
+            Self::Map(pairs) | Self::Pairs(pairs) => {
+                for (first, second) in pairs {
+                    first.copy_strings(buffer);
+                    second.copy_strings(buffer);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// The length of its strings, plus `element_bytes` for each element.
+    fn measure(&self, element_bytes: usize) -> usize {
+        let content_bytes = match self {
             Self::Status(text) | Self::Error(text) | Self::Bulk(text) | Self::Verbatim(text) => {
                 text.len()
             }
-            _ => self.children().map(Self::size_bytes).sum(),
-        }
+            _ => self.children().map(|child| child.measure(element_bytes)).sum(),
+        };
+        element_bytes + content_bytes
     }
 
     pub(crate) fn depth(&self) -> usize {

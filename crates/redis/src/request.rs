@@ -167,6 +167,13 @@ impl RequestParser {
         self.partial.capacity() + self.args_bytes + self.args.capacity() * size_of::<Bytes>()
     }
 
+    /// Whether a request has begun and is not complete.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_inside_request(&self) -> bool {
+        !matches!(self.state, State::Start | State::Failed(_))
+    }
+
     /// Consumes `input` through the end of the next request, and returns its arguments. There is at
     /// least one, because empty requests are skipped. Returns `None` if all of `input` was consumed
     /// without completing a request.

@@ -106,3 +106,22 @@ proptest! {
         prop_assert!(are_errors == [true; 3] || are_errors == [false; 3]);
     }
 }
+
+#[test]
+fn a_small_reply_does_not_keep_a_large_value_in_memory() {
+    let large = "x".repeat(100_000);
+    for (write, line) in [
+        ("HSET k f v large", "HGET k f"),
+        ("HSET k f v large", "HKEYS k"),
+        ("RPUSH k a", "LPOP k"),
+        ("ZADD k 1 a 2", "ZRANGE k 0 0 WITHSCORES"),
+        ("SET k", "GETRANGE k 0 50000"),
+    ] {
+        let mut store = Store::default();
+        store.run(&format!("{write} {large}"));
+        let value = store.values[&b"k"[..]].bytes.clone();
+        let _reply = store.execute(crate::frame::words(line));
+        drop(store);
+        assert!(value.is_unique(), "{line}");
+    }
+}

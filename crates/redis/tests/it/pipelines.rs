@@ -13,6 +13,7 @@ fn command(line: &str) -> Command {
 /// A line with semicolons is a transaction.
 fn pipeline(lines: &[&str]) -> Pipeline<()> {
     let mut pipeline = Pipeline::default();
+    pipeline.mark_start();
     for line in lines {
         let mut transaction = Transaction::default();
         line.split("; ").for_each(|line| drop(transaction.queue(Ok(command(line)))));
@@ -114,4 +115,123 @@ fn a_command_with_many_keys_is_bounded_in_concurrency_and_in_its_reply() {
         count += 1;
     }
     assert!(count < 100 && replies(&mut pipeline)[0].has_code("ERR"));
+}
+
+/// Completes all operations with `reply`, and returns their keys. A space separates the groups that ran concurrently.
+fn run_all(pipeline: &mut Pipeline<()>, reply: &Reply) -> String {
+    let mut groups = Vec::new();
+    loop {
+        let batches = started(pipeline);
+        if batches.is_empty() {
+            return groups.join(" ");
+        }
+        groups.push(batches.iter().map(|it| it.key.to_string()).collect::<String>());
+        for batch in batches {
+            let replies = vec![reply.clone(); batch.operation.commands().len()];
+            pipeline.complete(batch, Completion::Applied(replies));
+        }
+    }
+}
+
+#[test]
+fn a_transaction_applies_its_keys_in_the_order_of_their_last_write() {
+    for (line, expected) in [
+        ("GET a; SET b 1; SET c 1; DEL a", "b c a"),
+        ("SET a 1; SET b 1; DEL a", "b a"),
+        ("SET a 1; DEL b; EXPIRE a 9; GETEX a EX 9; PERSIST a; GET a", "a b"),
+        ("GET a; SET b 1; PEXPIRE a 1", "b a"),
+        ("MSET a 1 b 1 c 1; EXPIRE a 9; EXPIRE b 9; DEL d e", "abc de"),
+        ("MSET a 1 b 1 c 1; DEL a", "bc a"),
+        ("GET a; SET b 1; MGET c d", "a b cd"),
+    ] {
+        assert_eq!(run_all(&mut pipeline(&[line]), &Reply::OK), expected, "{line}");
+    }
+}
+
+#[test]
+fn a_stage_of_a_transaction_waits_for_all_keys_of_the_previous_one() {
+    let mut pipeline = pipeline(&["MSET a 1 b 1; DEL c"]);
+    for batch in started(&mut pipeline) {
+        assert!(pipeline.next_batch().is_none());
+        pipeline.complete(batch, Completion::Applied(vec![Reply::OK]));
+    }
+    assert_eq!(run_all(&mut pipeline, &Reply::OK), "c");
+}
+
+#[test]
+fn in_an_ordered_pipeline_only_commands_on_the_same_key_need_not_wait() {
+    for (first, second, must_wait) in [
+        ("SET a 1", "GET a", false),
+        ("SET a 1", "GET b", true),
+        ("SET a 1", "DEL a b", true),
+        ("SET a 1", "TIME", true),
+        ("DEL a b", "GET b", true),
+    ] {
+        assert!(!pipeline(&[first]).must_wait(&command(second)));
+        let (mut ordered, plan) = (Pipeline::new(true), Plan::new(command(first)).unwrap());
+        ordered.push_plan(Database::default(), plan, Protocol::Resp3, ());
+        assert_eq!(ordered.must_wait(&command(second)), must_wait, "{first}; {second}");
+        run_all(&mut ordered, &Reply::OK);
+        assert!(!ordered.must_wait(&command(second)));
+    }
+}
+
+fn rejected(code: &str) -> Completion {
+    Completion::Rejected(Reply::error(code, "no majority"))
+}
+
+#[test]
+fn the_first_reply_is_retryable_only_if_the_whole_pipeline_had_no_effect() {
+    for (second, completion, has_more_input, code) in [
+        ("INCR b", Completion::Applied(numbers(&[1])), false, "INDETERMINATE"),
+        ("INCR b", Completion::Unknown("timeout".into()), false, "INDETERMINATE"),
+        ("INCR b", rejected("TRYAGAIN"), false, "CLUSTERDOWN"),
+        ("GET b", Completion::Applied(numbers(&[1])), false, "CLUSTERDOWN"),
+        ("GET b", Completion::Applied(numbers(&[1])), true, "INDETERMINATE"),
+    ] {
+        let mut pipeline = pipeline(&["GET a", second]);
+        pipeline.set_more_input(has_more_input);
+        let [a, b] = started(&mut pipeline).try_into().unwrap();
+        pipeline.complete(a, rejected("CLUSTERDOWN"));
+        assert_eq!(pipeline.has_reply(), second == "GET b");
+        pipeline.complete(b, completion);
+        let replies = replies(&mut pipeline);
+        assert!(replies[0].has_code(code), "{second}: {replies:?}");
+    }
+}
+
+#[test]
+fn later_replies_stay_retryable_but_are_never_loading() {
+    let mut pipeline = pipeline(&["INCR a", "GET b", "GET c"]);
+    let ends = [Completion::Applied(numbers(&[1])), rejected("TRYAGAIN"), rejected("LOADING")];
+    for (batch, completion) in started(&mut pipeline).into_iter().zip(ends) {
+        pipeline.complete(batch, completion);
+    }
+    let replies = replies(&mut pipeline);
+    assert!(replies[1].has_code("TRYAGAIN") && replies[2].has_code("CLUSTERDOWN"), "{replies:?}");
+}
+
+#[test]
+fn writes_run_although_their_replies_are_discarded_or_too_large() {
+    let line = "GET a; SET b 1; GET c; DEL d";
+    let mut discarding = pipeline(&[line]);
+    discarding.discard_replies();
+    assert_eq!(run_all(&mut discarding, &Reply::OK), "b d");
+
+    let mut oversized = pipeline(&[line]);
+    assert_eq!(run_all(&mut oversized, &Reply::Bulk(vec![0; 64 << 20].into())), "a b d");
+    assert!(oversized.size_bytes() < 1 << 10);
+    assert!(replies(&mut oversized)[0].has_code("INDETERMINATE"));
+}
+
+#[test]
+fn the_commands_of_a_transaction_that_have_no_key_count_toward_its_limits() {
+    let mut pipeline = pipeline(&[&format!("{}SET a 1", "COMMAND; ".repeat(1_000))]);
+    assert!(pipeline.size_bytes() > 1_000 * command("COMMAND").size_bytes());
+    run_all(&mut pipeline, &Reply::OK);
+    let large = Reply::Bulk(vec![0; 1 << 20].into());
+    let (reply, ..) = pipeline.pop_reply(|_| large.clone()).unwrap();
+    assert!(reply.size_bytes() < 17 << 20);
+    let Reply::Array(items) = reply else { panic!("EXEC has failed") };
+    assert!(items[0] == large && items[999].has_code("ERR") && items[1_000] == Reply::OK);
 }

@@ -1,0 +1,101 @@
+//! The results of one command's operations, until the command has its reply.
+
+use smallvec::{SmallVec, smallvec};
+
+use super::Part;
+use crate::{Command, Completion, Operation, Plan, Reply, error, plan::MAX_TOTAL_REPLY_BYTES};
+
+const TOO_LARGE: Reply = error::fixed("ERR the reply exceeds 64 MiB; read fewer keys at once");
+
+#[derive(Debug)]
+pub(super) struct Progress {
+    plan: Plan,
+    /// The replies of each operation; `None` if they are too large, or cannot be delivered.
+    replies: Option<SmallVec<[Vec<Reply>; 1]>>,
+    command_bytes: usize,
+    reply_bytes: usize,
+    reply_memory_bytes: usize,
+    /// The number of operations that have not ended, and how many of those may write.
+    pub(super) remaining: usize,
+    pub(super) remaining_writes: usize,
+    /// The reply that replaces those of the operations.
+    failure: Option<Reply>,
+    pub(super) may_have_written: bool,
+}
+
+impl Progress {
+    /// `operations` are those that were taken out of `plan`.
+    pub(super) fn new(plan: Plan, operations: &[Operation]) -> Self {
+        let operation_bytes: usize = operations.iter().map(Operation::size_bytes).sum();
+        Self {
+            replies: Some(smallvec![Vec::new(); operations.len()]),
+            command_bytes: plan.keyless_bytes() + operation_bytes,
+            reply_bytes: 0,
+            reply_memory_bytes: 0,
+            remaining: operations.len(),
+            remaining_writes: operations.iter().filter(|it| !it.is_read_only()).count(),
+            failure: None,
+            may_have_written: false,
+            plan,
+        }
+    }
+
+    pub(super) const fn memory_bytes(&self) -> usize {
+        self.command_bytes + self.reply_memory_bytes
+    }
+
+    /// Whether an operation still has to run. Writes run even without a reply, so that a transaction is not left half done.
+    pub(super) fn needs(&self, operation: &Operation) -> bool {
+        self.failure.is_none() && (self.replies.is_some() || !operation.is_read_only())
+    }
+
+    /// Whether the command has failed with an error after which clients retry.
+    pub(super) fn is_retryable(&self) -> bool {
+        !self.may_have_written && self.failure.as_ref().is_some_and(Reply::is_retryable)
+    }
+
+    pub(super) fn discard_replies(&mut self) {
+        (self.replies, self.reply_memory_bytes) = (None, 0);
+    }
+
+    /// Records the end of an operation; `None` if it was not started.
+    pub(super) fn finish(&mut self, part: &Part, completion: Option<Completion>) {
+        let is_write = !part.operation.is_read_only();
+        self.remaining -= 1;
+        self.remaining_writes -= usize::from(is_write);
+        let Some(completion) = completion else { return };
+        let failure = match completion {
+            Completion::Applied(replies) => {
+                self.may_have_written |= is_write;
+                return self.keep(part.index, replies);
+            }
+            Completion::WatchFailed => Reply::NullArray,
+            Completion::Aborted(reply) | Completion::Rejected(reply) => reply,
+            // A read may have been merged with a write.
+            Completion::Unknown(cause) if !is_write => Reply::error("TRYAGAIN", cause),
+            Completion::Unknown(cause) => {
+                self.may_have_written = true;
+                Reply::indeterminate(cause)
+            }
+        };
+        self.failure.get_or_insert(failure);
+    }
+
+    pub(super) fn reply(self, execute: impl FnMut(&Command) -> Reply) -> Reply {
+        let failure = match (self.failure, self.replies) {
+            (None, Some(replies)) => return self.plan.reply(replies, execute),
+            (failure, _) => failure.unwrap_or(TOO_LARGE),
+        };
+        if self.may_have_written { failure.after_partial_write() } else { failure }
+    }
+
+    fn keep(&mut self, index: usize, replies: Vec<Reply>) {
+        let Some(kept) = &mut self.replies else { return };
+        self.reply_bytes += replies.iter().map(Reply::size_bytes).sum::<usize>();
+        if self.command_bytes + self.reply_bytes > MAX_TOTAL_REPLY_BYTES {
+            return self.discard_replies();
+        }
+        self.reply_memory_bytes += replies.iter().map(Reply::memory_bytes).sum::<usize>();
+        kept[index] = replies;
+    }
+}

@@ -1,0 +1,75 @@
+//! Keeps clients from resending a pipeline of which some commands were applied.
+//!
+//! go-redis resends all commands if the first reply is a retryable error, and redis-py does so if any reply is `LOADING`.
+
+use super::{Pipeline, State};
+use crate::Reply;
+
+/// How the reply to the oldest command is delivered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Delivery {
+    Unchanged,
+    /// It waits for the outcome of later writes.
+    Delayed,
+    /// It becomes an error that no client retries.
+    Indeterminate,
+    /// `LOADING` becomes `CLUSTERDOWN`, which has the same meaning.
+    WithoutLoading,
+}
+
+impl<T> Pipeline<T> {
+    /// Notes that the client may have read all replies before it sent the next command, which then starts a pipeline.
+    #[doc(hidden)]
+    pub fn mark_start(&mut self) {
+        self.start = Some(self.next_slot());
+    }
+
+    /// Notes whether the client has sent commands that have not been added yet. Any of them may write.
+    #[doc(hidden)]
+    pub const fn set_more_input(&mut self, has_more_input: bool) {
+        self.has_more_input = has_more_input;
+    }
+
+    /// Returns `None` unless the oldest command has completed.
+    pub(super) fn delivery(&self) -> Option<Delivery> {
+        let is_retryable = match &self.slots.front()?.state {
+            State::Done(reply) => reply.is_retryable(),
+            State::Running(progress) if progress.remaining == 0 => progress.is_retryable(),
+            State::Running(_) => return None,
+        };
+        let plans = || {
+            self.slots.iter().filter_map(|slot| match &slot.state {
+                State::Running(progress) => Some(progress),
+                State::Done(_) => None,
+            })
+        };
+        Some(if !is_retryable || self.start.is_none() {
+            Delivery::Unchanged
+        } else if self.start != Some(self.first) {
+            Delivery::WithoutLoading
+        } else if self.has_more_input || plans().any(|it| it.may_have_written) {
+            Delivery::Indeterminate
+        } else if plans().any(|it| it.remaining_writes > 0) {
+            Delivery::Delayed
+        } else {
+            Delivery::Unchanged
+        })
+    }
+}
+
+impl Delivery {
+    pub(super) fn apply(self, reply: Reply) -> Reply {
+        let Reply::Error(text) = &reply else { return reply };
+        let text = String::from_utf8_lossy(text);
+        match (self, text.strip_prefix("LOADING ")) {
+            (Self::Indeterminate, _) => Reply::error(
+                "INDETERMINATE",
+                format_args!(
+                    "this command had no effect, but the rest of its pipeline may: {text}"
+                ),
+            ),
+            (Self::WithoutLoading, Some(cause)) => Reply::error("CLUSTERDOWN", cause),
+            _ => reply,
+        }
+    }
+}
