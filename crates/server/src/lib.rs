@@ -10,6 +10,7 @@ mod listen;
 mod live_access;
 pub mod log;
 mod open_files;
+mod outage;
 mod own_addresses;
 #[cfg(feature = "redis")]
 mod redis;

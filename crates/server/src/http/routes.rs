@@ -1,6 +1,10 @@
 //! The route table, and what all routes share: authentication, limits and logging.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{
+    fmt,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
 
 use hyper::{
     Method, Request, StatusCode,
@@ -31,6 +35,7 @@ use super::{
     throttle::Throttle,
     trace, watch,
 };
+use crate::outage::Outage;
 
 /// The state that all connections share.
 pub(super) struct Service {
@@ -43,6 +48,7 @@ pub(super) struct Service {
     body_bytes: Budget,
     answer_bytes: Arc<Budget>,
     log: Throttle,
+    outage: Mutex<Outage>,
     started: Instant,
     spread: Spread,
 }
@@ -154,6 +160,7 @@ impl Service {
             body_bytes: Budget::new(settings.limits.max_body_bytes_in_flight),
             answer_bytes: Arc::new(Budget::new(settings.limits.max_answer_bytes_in_flight)),
             log: Throttle::default(),
+            outage: Mutex::default(),
             started: Instant::now(),
             spread: Spread::default(),
             node,
@@ -254,10 +261,16 @@ impl Service {
         let nosniff = HeaderValue::from_static("nosniff");
         answer.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, nosniff);
         answer.headers_mut().insert(CACHE_CONTROL, NO_STORE);
-        if is_withheld || self.is_stopping() {
+        let should_move = answer.status().is_server_error() && self.has_lasting_outage();
+        if is_withheld || should_move || self.is_stopping() {
             answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
         answer
+    }
+
+    fn has_lasting_outage(&self) -> bool {
+        let mut outage = self.outage.lock().unwrap_or_else(PoisonError::into_inner);
+        outage.is_lasting(Instant::now(), || self.node.ready().is_ok())
     }
 
     /// The memory budget for large responses that have not been written yet.
