@@ -4,6 +4,7 @@ mod access;
 mod availability;
 mod backup;
 mod commands;
+mod connections;
 mod differential;
 mod limits;
 

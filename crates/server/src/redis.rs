@@ -3,8 +3,10 @@
 mod client;
 mod connection;
 mod cursors;
+mod input;
 mod keyspace;
 mod listener;
+mod output;
 mod scripts;
 mod stop;
 mod store;
@@ -45,6 +47,7 @@ pub(crate) struct Service {
     node: NodeId,
     started: Instant,
     max_connections: usize,
+    orders_pipelines: bool,
     allows_flush: bool,
     splits_transactions: bool,
 }
@@ -78,6 +81,7 @@ impl Service {
             status,
             started: now().instant,
             max_connections: http.max_connections,
+            orders_pipelines: config.redis_ordered_pipelines,
             allows_flush: config.redis_allow_flush,
             splits_transactions: config.redis_split_transactions,
         }

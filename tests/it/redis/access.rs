@@ -10,6 +10,7 @@ use serde_json::json;
 use super::cluster_of;
 use crate::tls;
 
+const MAX_CONNECTIONS: usize = 8;
 const SET: &str = "return(redis.call('SET',KEYS[1],'script'))";
 
 #[test]
@@ -21,16 +22,21 @@ fn tokens_limit_what_a_client_may_do_over_tls() {
         {"token": "app", "key_prefix": "app/"},
     ]);
     let builder = cluster_of(1).field("client_auth", "token").field("client_tokens", tokens);
-    let (mut cluster, ca) = tls::lay_out_with(builder);
+    let (mut cluster, ca) = tls::lay_out_with(builder.field("max_connections", MAX_CONNECTIONS));
     tls::start(&mut cluster);
     let node = cluster.node("n1");
     let mut roots = RootCertStore::empty();
     roots.add(ca.der().clone()).unwrap();
     let config = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
-    let socket = TcpStream::connect(node.redis_addr()).unwrap();
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
-    let session = ClientConnection::new(Arc::new(config), "127.0.0.1".try_into().unwrap()).unwrap();
-    let mut redis = Connection::new(StreamOwned::new(session, socket));
+    let config = Arc::new(config);
+    let connect = || {
+        let socket = TcpStream::connect(node.redis_addr()).unwrap();
+        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        let session =
+            ClientConnection::new(Arc::clone(&config), "127.0.0.1".try_into().unwrap()).unwrap();
+        Connection::new(StreamOwned::new(session, socket))
+    };
+    let mut redis = connect();
 
     let plaintext = node.redis().try_call(&["AUTH", "all"]);
     assert!(plaintext.as_ref().is_ok_and(|reply| reply.kind != b'+') || plaintext.is_err());
@@ -70,4 +76,8 @@ fn tokens_limit_what_a_client_may_do_over_tls() {
     assert!(signal(node.pid(), Signal::HUP));
     eventually("the token is revoked", PATIENCE, || redis.run("GET a").code() == "NOAUTH");
     redis.expect("AUTH new; GET a", "$1");
+
+    // A proxy's health check must be able to tell a full node from a broken one.
+    let _open: Vec<_> = (1..MAX_CONNECTIONS).map(|_| connect()).collect();
+    connect().expect("PING", "-ERR max number of clients reached");
 }

@@ -99,10 +99,10 @@ impl ServedNode {
         }
     }
 
-    /// Whether the node is ready for clients, apart from its Redis listener.
+    /// Whether the node is ready for clients, apart from its Redis listener. A stopping node serves until its delay has passed.
     #[cfg(feature = "redis")]
     pub(crate) fn can_serve(&self) -> bool {
-        !self.is_stopping() && self.view(|view| view.ready()).is_ok()
+        self.view(|view| view.ready()).is_ok()
     }
 
     /// Samples the history that the web page shows.

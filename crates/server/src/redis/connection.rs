@@ -1,6 +1,7 @@
 //! Serves one connection: reads requests, runs their operations, and writes the replies.
 //!
 //! Many clients send a whole pipeline before they read any reply, so reading continues while replies wait to be written.
+//! However the connection ends, the commands that have started run to their end, so that no transaction is left half done.
 
 use std::{
     future::poll_fn,
@@ -10,7 +11,6 @@ use std::{
     time::Duration,
 };
 
-use bytes::{Buf, BytesMut};
 use futures_util::{
     FutureExt,
     future::{BoxFuture, Fuse, FusedFuture},
@@ -18,32 +18,42 @@ use futures_util::{
 };
 use quorate_redis::{
     Action, Batch, Command, Completion, Family, Host, Pipeline, Reply, RequestLimits,
-    RequestParser, ScriptCommand, Session, Watch,
+    ScriptCommand, Session, Watch,
 };
 use quorate_runtime::Held;
 use tokio::{
-    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
+    io::{AsyncRead, AsyncWrite},
     sync::watch,
-    time::{Instant, Sleep, sleep_until, timeout},
+    task::yield_now,
+    time::{Instant, Sleep, sleep, sleep_until},
 };
 
-use super::{Service, client::Client, keyspace, scripts::Resolved, stop::StopSignal};
+use super::{
+    Service,
+    client::Client,
+    input::{Input, READ_BYTES},
+    keyspace,
+    output::{self, Linger, Output},
+    scripts::Resolved,
+    stop::StopSignal,
+};
 
-/// The size of one read from the socket.
-const READ_BYTES: usize = 16 << 10;
 /// The memory that a connection may use without taking it from the shared budget.
 const OWN_BYTES: usize = 64 << 10;
 /// The size of unsent replies at which no further command is started.
 const MAX_OUTPUT_BYTES: usize = 32 << 20;
-/// How long a closing connection discards input. Closing with unread input would reset the connection, and the client could
-/// lose the last replies.
-const LINGER: Duration = Duration::from_millis(100);
+/// How long the client may read none of those replies before the connection assumes that it is blocked in sending, and reads ahead.
+const READ_AHEAD_AFTER: Duration = Duration::from_millis(100);
+/// The part of the shared budget that reading ahead leaves free.
+const HEADROOM_BYTES: usize = 64 << 20;
+/// How long the client may read nothing once there is no memory to read ahead.
+const DEADLOCK_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a draining connection continues a pipeline. Clients resend all of a pipeline if some of its replies are missing.
+const LAST_PIPELINE: Duration = Duration::from_secs(1);
 
-/// Why a connection ends early.
+/// The limit for which a connection is closed.
 #[derive(Debug, thiserror::Error)]
-enum Closed {
-    #[error(transparent)]
-    Io(#[from] io::Error),
+enum Exceeded {
     #[error("the node has no memory left for large requests and replies")]
     NoMemory,
     #[error("the client did not authenticate, finish its request or read its replies in time")]
@@ -54,20 +64,22 @@ struct Connection<'a> {
     service: &'a Service,
     client: Client<'a>,
     session: Session,
-    parser: RequestParser,
-    input: BytesMut,
+    input: Input,
     /// A command that waits for all earlier ones.
     held: Option<Command>,
     /// A command that all later ones wait for.
     exclusive: Option<(Option<Family>, BoxFuture<'a, Finished>)>,
     pipeline: Pipeline<Option<Family>>,
-    output: Vec<u8>,
-    /// The length of the part of `output` that has been written.
-    written: usize,
+    output: Output,
     memory: Held,
-    /// Whether the client may send more.
-    is_reading: bool,
-    is_flushed: bool,
+    /// Whether replies can still reach the client.
+    is_replying: bool,
+    is_reading_ahead: bool,
+    /// While the connection drains, the time from which it accepts no further command.
+    drain_timer: Option<Pin<Box<Sleep>>>,
+    /// The error to send before closing.
+    last_error: Option<Reply>,
+    linger: Linger,
     /// The start of the authentication timeout; `None` while the client is authenticated.
     anonymous_since: Option<Instant>,
     /// The start of the stall timeout, which runs while the client does not read its replies or does not finish a large request.
@@ -85,14 +97,19 @@ enum Finished {
 enum Event {
     Completed(Batch, Completion),
     Finished(Finished),
-    Read(usize),
-    Written(usize),
-    /// The last reply has been flushed.
-    Ended,
-    Stopping,
+    /// The socket has delivered bytes, or has ended.
+    Read,
+    /// A chunk that was read ahead is ready to be parsed.
+    NextChunk,
+    Written(io::Result<()>),
+    /// The client has stopped reading, and no further command can start.
+    Blocked,
+    Exceeded(Exceeded),
+    Draining,
+    DrainTimedOut,
 }
 
-/// `id` is the number of the connection. The sender of `stopped` is dropped when the listener stops.
+/// `id` is the number of the connection. The sender of `stopped` is dropped when the connection has to drain.
 pub(super) async fn serve(
     mut socket: impl AsyncRead + AsyncWrite + Unpin + Send,
     (id, port): (i64, u16),
@@ -103,41 +120,25 @@ pub(super) async fn serve(
         service,
         client: Client::new(service, port),
         session: Session::new(id),
-        parser: RequestParser::new(RequestLimits::UNAUTHENTICATED),
-        input: BytesMut::new(),
+        input: Input::new(),
         held: None,
         exclusive: None,
-        pipeline: Pipeline::default(),
-        output: Vec::new(),
-        written: 0,
+        pipeline: Pipeline::new(service.orders_pipelines),
+        output: Output::default(),
         memory: service.memory.hold(0).expect("nothing always fits"),
-        is_reading: true,
-        is_flushed: true,
+        is_replying: true,
+        is_reading_ahead: false,
+        drain_timer: None,
+        last_error: None,
+        linger: Linger::IDLE,
         anonymous_since: None,
         stalled_since: None,
         timer: None,
     };
-    let ended = connection.run(&mut socket, StopSignal::new(stopped)).await;
-    // The error would otherwise be taken for the reply to an earlier command, or land inside of one.
-    let may_explain = connection.is_idle();
+    connection.run(&mut socket, StopSignal::new(stopped)).await;
+    let (error, linger) = (connection.last_error.take(), connection.linger);
     drop(connection);
-    let mut last_words = Vec::new();
-    if let Err(why) = &ended {
-        tracing::debug!(%why, "a Redis connection ended early");
-        if matches!(why, Closed::Io(_)) {
-            return;
-        }
-        service.status.disconnects.inc();
-        if may_explain && matches!(why, Closed::NoMemory) {
-            Reply::error("TRYAGAIN", why).encode(Default::default(), &mut last_words);
-        }
-    }
-    let closed = async {
-        socket.write_all(&last_words).await?;
-        socket.shutdown().await?;
-        tokio::io::copy(&mut socket, &mut tokio::io::sink()).await
-    };
-    let _ = timeout(LINGER, Box::pin(closed)).await; // the connection is closed in any case
+    output::close(socket, error, linger).await;
 }
 
 impl<'a> Connection<'a> {
@@ -145,13 +146,13 @@ impl<'a> Connection<'a> {
         &mut self,
         socket: &mut (impl AsyncRead + AsyncWrite + Unpin),
         mut stop: StopSignal,
-    ) -> Result<(), Closed> {
+    ) {
         // Most clients have one operation at a time, which then needs no allocation.
         let (mut first, mut others) = (pin!(Fuse::terminated()), FuturesUnordered::new());
         let store = &self.service.store;
         loop {
             self.advance();
-            self.account()?;
+            self.account();
             while self.may_start()
                 && let Some(batch) = self.pipeline.next_batch()
             {
@@ -163,8 +164,11 @@ impl<'a> Connection<'a> {
             if self.may_start() && self.pipeline.has_reply() {
                 continue;
             }
-            if self.has_ended() {
-                return Ok(());
+            if self.drain_timer.is_some() && !self.has_commands() && !self.input.expects_more() {
+                self.stop_reading();
+            }
+            if !self.input.is_open() && self.input.is_empty() && self.is_idle() {
+                return;
             }
             self.anonymous_since = (!self.client.is_authenticated())
                 .then(|| self.anonymous_since.unwrap_or_else(Instant::now));
@@ -175,22 +179,32 @@ impl<'a> Connection<'a> {
                     completed = others.poll_next_unpin(cx);
                 }
                 match completed {
-                    Poll::Ready(Some((batch, it))) => Poll::Ready(Ok(Event::Completed(batch, it))),
-                    _ => self.poll_event(Pin::new(socket), &mut stop, cx),
+                    Poll::Ready(Some((batch, it))) => Poll::Ready(Event::Completed(batch, it)),
+                    _ => self.poll_event(socket, &mut stop, cx),
                 }
             });
-            match event.await? {
-                Event::Completed(batch, completion) => self.pipeline.complete(batch, completion),
-                Event::Finished(finished) => self.finish(finished),
-                Event::Read(0) => self.is_reading = false,
-                Event::Read(_) => {
-                    self.stalled_since = self.stalled_since.filter(|_| self.has_output());
-                    self.client.refresh();
+            match event.await {
+                Event::Completed(batch, completion) => {
+                    self.stalled_since = None;
+                    self.pipeline.complete(batch, completion);
                 }
-                Event::Written(0) => return Err(io::Error::from(io::ErrorKind::WriteZero).into()),
-                Event::Written(bytes) => self.wrote(bytes),
-                Event::Ended => return Ok(()),
-                Event::Stopping => self.stop_reading(),
+                Event::Finished(finished) => self.finish(finished),
+                Event::Read if self.is_replying => {
+                    self.stalled_since.take_if(|_| self.input.is_open());
+                }
+                // Handling this input never waits for the client, so it could starve other tasks.
+                Event::Read | Event::NextChunk => yield_now().await,
+                Event::Written(Ok(())) => {
+                    (self.stalled_since, self.is_reading_ahead) = (None, false)
+                }
+                Event::Written(Err(error)) => {
+                    tracing::debug!(%error, "cannot write to a Redis connection");
+                    self.stop_replying();
+                }
+                Event::Blocked => self.is_reading_ahead = true,
+                Event::Exceeded(limit) => self.disconnect(&limit),
+                Event::Draining => self.drain(),
+                Event::DrainTimedOut => self.stop_reading(),
             }
         }
     }
@@ -198,63 +212,82 @@ impl<'a> Connection<'a> {
     /// Polls everything except the running operations.
     fn poll_event(
         &mut self,
-        mut socket: Pin<&mut (impl AsyncRead + AsyncWrite + Unpin)>,
+        socket: &mut (impl AsyncRead + AsyncWrite + Unpin),
         stop: &mut StopSignal,
         cx: &mut Context<'_>,
-    ) -> Poll<Result<Event, Closed>> {
+    ) -> Poll<Event> {
         if let Some((_, future)) = &mut self.exclusive
             && let Poll::Ready(finished) = future.poll_unpin(cx)
         {
-            return Poll::Ready(Ok(Event::Finished(finished)));
+            return Poll::Ready(Event::Finished(finished));
         }
-        if self.has_output() {
-            let unsent = &self.output[self.written..];
-            if let Poll::Ready(bytes) = socket.as_mut().poll_write(cx, unsent)? {
-                return Poll::Ready(Ok(Event::Written(bytes)));
-            }
-        } else if !self.is_flushed {
-            self.is_flushed = socket.as_mut().poll_flush(cx)?.is_ready();
-            if self.has_ended() {
-                return Poll::Ready(Ok(Event::Ended));
-            }
+        if let Poll::Ready(result) = self.output.poll_write(socket, cx) {
+            return Poll::Ready(Event::Written(result));
         }
         if stop.poll(cx).is_ready() {
-            return Poll::Ready(Ok(Event::Stopping));
+            return Poll::Ready(Event::Draining);
         }
-        if self.is_reading && self.input.is_empty() {
-            self.input.reserve(READ_BYTES);
-            if let Poll::Ready(bytes) = pin!(socket.read_buf(&mut self.input)).poll(cx)? {
-                return Poll::Ready(Ok(Event::Read(bytes)));
-            }
+        // A client that is gone cannot resend its commands, so they all run.
+        if self.is_replying
+            && self.drain_timer.as_mut().is_some_and(|it| it.poll_unpin(cx).is_ready())
+        {
+            return Poll::Ready(Event::DrainTimedOut);
         }
-        ready!(self.poll_deadline(cx));
-        Poll::Ready(Err(Closed::TooSlow))
-    }
-
-    /// Completes when the connection has waited too long for its client.
-    fn poll_deadline(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let limits = &self.service.limits;
-        let deadline = if let Some(since) = self.anonymous_since {
-            since + limits.head_timeout
-        } else if self.has_output() || (self.memory.amount() > 0 && self.is_idle()) {
-            *self.stalled_since.get_or_insert_with(Instant::now) + limits.write_timeout
-        } else {
+        if self.input.next_chunk() {
+            return Poll::Ready(Event::NextChunk);
+        }
+        if !self.has_commands() && !self.input.has_request() {
+            self.pipeline.mark_start();
+        }
+        if self.may_read() && self.input.poll_read(socket, cx).is_ready() {
+            return Poll::Ready(Event::Read);
+        }
+        let Some((deadline, event)) = self.deadline() else {
             (self.stalled_since, self.timer) = (None, None);
             return Poll::Pending;
         };
         self.timer.take_if(|timer| timer.deadline() != deadline);
-        self.timer.get_or_insert_with(|| Box::pin(sleep_until(deadline))).poll_unpin(cx)
+        ready!(self.timer.get_or_insert_with(|| Box::pin(sleep_until(deadline))).poll_unpin(cx));
+        Poll::Ready(event)
+    }
+
+    /// If the connection waits for its client, returns until when, and what happens then.
+    fn deadline(&mut self) -> Option<(Instant, Event)> {
+        let (limits, too_slow) = (&self.service.limits, Event::Exceeded(Exceeded::TooSlow));
+        if !self.is_replying && self.has_commands() {
+            return None;
+        }
+        if let Some(since) = self.anonymous_since {
+            return Some((since + limits.head_timeout, too_slow));
+        }
+        let is_blocked = !self.may_start() && self.input.is_open() && !self.may_read();
+        let (timeout, event) = if is_blocked && self.is_reading_ahead {
+            (DEADLOCK_TIMEOUT, Event::Exceeded(Exceeded::NoMemory))
+        } else if is_blocked {
+            (READ_AHEAD_AFTER, Event::Blocked)
+        } else if !self.output.is_empty() || (self.memory.amount() > 0 && self.is_idle()) {
+            (limits.write_timeout, too_slow)
+        } else {
+            return None;
+        };
+        Some((*self.stalled_since.get_or_insert_with(Instant::now) + timeout, event))
     }
 
     /// Encodes the replies that are ready, and handles the requests that may start, until neither is left.
     fn advance(&mut self) {
+        if self.held.is_some() || !self.input.is_empty() {
+            self.client.refresh();
+        }
         loop {
+            self.pipeline.set_more_input(self.has_unplanned_commands());
             while self.may_start()
                 && let Some((reply, protocol, family)) =
                     self.pipeline.pop_reply(|it| self.session.execute_local(it, &mut self.client))
             {
-                self.service.count(family, &reply);
-                reply.encode(protocol, &mut self.output);
+                if self.is_replying {
+                    self.service.count(family, &reply);
+                    self.output.push(&reply, protocol);
+                }
             }
             let is_blocked = self.exclusive.is_some() || !self.pipeline.has_room();
             let Some(command) =
@@ -276,7 +309,9 @@ impl<'a> Connection<'a> {
                 Err(reply) => return Some(Err(reply)),
             },
         };
-        if self.session.must_wait(&command) && !self.pipeline.is_empty() {
+        if !self.pipeline.is_empty()
+            && (self.session.must_wait(&command) || self.pipeline.must_wait(&command))
+        {
             self.held = Some(command);
             return None;
         }
@@ -287,13 +322,10 @@ impl<'a> Connection<'a> {
         if self.input.is_empty() {
             return None;
         }
-        self.parser.set_limits(match self.client.is_authenticated() {
+        let parsed = self.input.parse(match self.client.is_authenticated() {
             true => RequestLimits::AUTHENTICATED,
             false => RequestLimits::UNAUTHENTICATED,
         });
-        let mut rest = &self.input[..];
-        let parsed = self.parser.parse(&mut rest);
-        self.input.advance(self.input.len() - rest.len());
         match parsed {
             Ok(args) => args.map(Command::new),
             Err(error) => {
@@ -343,52 +375,85 @@ impl<'a> Connection<'a> {
         self.act(action, family);
     }
 
+    /// Lets the client's current pipeline finish, after which the connection closes.
+    fn drain(&mut self) {
+        self.drain_timer = Some(Box::pin(sleep(LAST_PIPELINE)));
+        if self.is_replying && (!self.is_idle() || self.input.expects_more()) {
+            self.linger = Linger::BUSY;
+        }
+    }
+
     /// Discards the requests that have not started. The client sends them again on another connection.
     fn stop_reading(&mut self) {
-        (self.is_reading, self.held) = (false, None);
-        self.input.clear();
+        (self.held, self.drain_timer) = (None, None);
+        self.input.discard();
+    }
+
+    /// Discards all replies, now and later.
+    fn stop_replying(&mut self) {
+        (self.is_replying, self.is_reading_ahead, self.output) = (false, false, Output::default());
+        self.pipeline.discard_replies();
+    }
+
+    /// Closes the connection as soon as the writes that have started have ended.
+    fn disconnect(&mut self, limit: &Exceeded) {
+        if self.is_replying {
+            tracing::debug!(%limit, "closing a Redis connection");
+            self.service.status.disconnects.inc();
+            // Otherwise the error would be taken for the reply to an earlier command, or land inside of one.
+            if self.is_idle() && matches!(limit, Exceeded::NoMemory) {
+                self.last_error = Some(Reply::error("TRYAGAIN", limit));
+            }
+            self.stop_replying();
+        }
+        self.linger = Linger::REJECTED;
+        self.stop_reading();
+    }
+
+    fn may_read(&self) -> bool {
+        self.input.is_empty()
+            || (self.is_reading_ahead
+                && self.client.is_authenticated()
+                && self.service.memory.has(HEADROOM_BYTES))
     }
 
     fn may_start(&self) -> bool {
         // A client without a token must not use up the shared memory with replies that it does not read.
         let limit_bytes =
             if self.client.is_authenticated() { MAX_OUTPUT_BYTES } else { READ_BYTES };
-        self.output.len() - self.written < limit_bytes
+        self.output.unsent_bytes() < limit_bytes
+    }
+
+    /// Whether a command has been parsed, and has no encoded reply yet.
+    fn has_commands(&self) -> bool {
+        !self.pipeline.is_empty() || self.exclusive.is_some() || self.held.is_some()
+    }
+
+    /// Whether the client has sent commands whose operations the pipeline does not have yet.
+    fn has_unplanned_commands(&self) -> bool {
+        self.input.expects_more()
+            || self.held.is_some()
+            || self.exclusive.is_some()
+            || self.session.queued_bytes() > 0
     }
 
     fn is_idle(&self) -> bool {
-        self.pipeline.is_empty() && self.exclusive.is_none() && self.output.is_empty()
+        !self.has_commands() && self.output.is_empty()
     }
 
-    fn has_output(&self) -> bool {
-        self.written < self.output.len()
-    }
-
-    fn has_ended(&self) -> bool {
-        !self.is_reading && self.input.is_empty() && self.is_idle() && self.is_flushed
-    }
-
-    fn wrote(&mut self, bytes: usize) {
-        (self.stalled_since, self.is_flushed) = (None, false);
-        self.written += bytes;
-        // Moving the rest only once half is written keeps the cost linear.
-        if 2 * self.written >= self.output.len() {
-            self.output.drain(..self.written);
-            self.output.shrink_to(READ_BYTES.max(2 * self.output.len()));
-            self.written = 0;
+    /// Takes the memory that the connection uses from the shared budget, or disconnects the client.
+    fn account(&mut self) {
+        if !self.memory.resize(self.shared_bytes()) {
+            self.disconnect(&Exceeded::NoMemory);
+            self.memory.resize(self.shared_bytes());
         }
     }
 
-    /// Takes the memory that the connection uses from the shared budget.
-    fn account(&mut self) -> Result<(), Closed> {
-        let requests = self.parser.buffered_bytes()
+    fn shared_bytes(&self) -> usize {
+        let requests = self.input.memory_bytes()
             + self.held.as_ref().map_or(0, Command::size_bytes)
             + self.session.queued_bytes();
-        let bytes = requests + self.pipeline.size_bytes() + self.output.len();
-        if self.memory.resize(bytes.saturating_sub(OWN_BYTES)) {
-            Ok(())
-        } else {
-            Err(Closed::NoMemory)
-        }
+        let bytes = requests + self.pipeline.size_bytes() + self.output.memory_bytes();
+        bytes.saturating_sub(OWN_BYTES)
     }
 }

@@ -1,7 +1,10 @@
 //! Accepts connections while the node is ready.
 //!
 //! Redis clients have no readiness probe, but they try the next address if a connection is refused. The socket therefore listens
-//! only while the node is ready. Open connections stay open.
+//! only while the node is ready. Open connections are closed only if the [`Outage`] lasts.
+//!
+//! A proxy may cut all connections to a node that fails its health checks. The socket therefore listens until the connections
+//! start to drain, and a connection above the limit gets a proper error reply.
 
 use std::{
     net::SocketAddr,
@@ -10,16 +13,20 @@ use std::{
     time::Duration,
 };
 
-use quorate_transport::tune;
+use quorate_redis::Reply;
+use socket2::{SockRef, TcpKeepalive};
 use tokio::{
     net::{TcpListener, TcpStream},
     sync::watch,
     task::JoinSet,
-    time::{MissedTickBehavior, interval, sleep, timeout},
+    time::{Instant, MissedTickBehavior, interval, sleep, timeout},
 };
 
-use super::{Service, connection};
-use crate::listen::Bound;
+use super::{
+    Service, connection,
+    output::{self, Linger},
+};
+use crate::{listen::Bound, outage::Outage};
 
 /// How often readiness is checked while the node is not ready, and while it is.
 const CHECK_CLOSED_EVERY: Duration = Duration::from_millis(20);
@@ -28,7 +35,15 @@ const CHECK_OPEN_EVERY: Duration = Duration::from_millis(250);
 /// The pause after the socket could not be opened, or a connection could not be accepted.
 const ERROR_PAUSE: Duration = Duration::from_millis(250);
 
-const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
+/// The time for the TLS handshake of a connection above the limit.
+const REJECTED_HANDSHAKE: Duration = Duration::from_secs(1);
+
+/// Connections have no idle timeout, so only keepalive probes notice a client whose machine is gone. `TCP_USER_TIMEOUT` is not
+/// set, because it also ends the connection of a client that reads nothing while it sends a long pipeline.
+const KEEPALIVE: TcpKeepalive =
+    TcpKeepalive::new().with_time(Duration::from_secs(300)).with_interval(Duration::from_secs(10));
+
+const TOO_MANY_CLIENTS: &str = "max number of clients reached";
 
 /// Serves Redis clients until `shutdown` completes, and then until their commands in progress have replies.
 pub(crate) async fn serve(
@@ -38,12 +53,18 @@ pub(crate) async fn serve(
     shutdown: impl Future<Output = ()>,
 ) {
     let (service, addr) = (Arc::new(service), bound.addr);
-    let (stop, stopped) = watch::channel(());
-    let mut connections = Connections { tasks: JoinSet::new(), last_id: 0, stopped };
+    let mut connections = Connections::default();
     let accepting = async {
         let mut bound = Ok(bound);
         loop {
+            let mut outage = Outage::default();
             while !is_ready() {
+                if outage.is_lasting(Instant::now(), &is_ready) && !connections.stop.is_closed() {
+                    tracing::warn!(
+                        "closing all Redis connections, because the node is still not ready"
+                    );
+                    connections.drain();
+                }
                 sleep(CHECK_CLOSED_EVERY).await;
             }
             match bound.and_then(|bound| bound.listen(service.max_connections)) {
@@ -66,20 +87,29 @@ pub(crate) async fn serve(
         () = accepting => {}
         () = shutdown => {}
     }
-    drop(stop);
+    connections.drain();
     let drained = async { while connections.tasks.join_next().await.is_some() {} };
     if timeout(service.limits.drain, drained).await.is_err() {
         tracing::warn!("drain timed out; closing the remaining Redis connections");
     }
 }
 
+#[derive(Default)]
 struct Connections {
     tasks: JoinSet<()>,
+    /// The connections above the limit, until they have their error.
+    rejections: JoinSet<()>,
     last_id: i64,
-    stopped: watch::Receiver<()>,
+    /// Each connection drains when the sender to which it has subscribed is dropped.
+    stop: watch::Sender<()>,
 }
 
 impl Connections {
+    /// Makes the open connections reply to their commands and close. Later connections are not affected.
+    fn drain(&mut self) {
+        self.stop = watch::Sender::default();
+    }
+
     /// Returns when the node is no longer ready.
     async fn accept(
         &mut self,
@@ -91,6 +121,10 @@ impl Connections {
         let mut checks = pin!(interval(CHECK_OPEN_EVERY));
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
+            // With TLS, a rejection needs a task for the handshake.
+            let may_accept = service.tls.is_none()
+                || self.tasks.len() < service.max_connections
+                || self.has_room_to_reject(service);
             tokio::select! {
                 biased; // reap closed connections before accepting new ones
                 Some(ended) = self.tasks.join_next() => {
@@ -98,10 +132,11 @@ impl Connections {
                         tracing::error!(%error, "a Redis connection failed");
                     }
                 }
+                Some(_) = self.rejections.join_next() => {}
                 _ = checks.tick() => if !is_ready() {
                     return;
                 },
-                accepted = listener.accept() => match accepted {
+                accepted = listener.accept(), if may_accept => match accepted {
                     Ok((socket, _)) => self.start(socket, addr.port(), service),
                     Err(error) => {
                         tracing::warn!(%error, "cannot accept a Redis connection");
@@ -112,22 +147,40 @@ impl Connections {
         }
     }
 
-    fn start(&mut self, socket: TcpStream, port: u16, service: &Arc<Service>) {
-        if self.tasks.len() >= service.max_connections {
-            service.status.disconnects.inc();
+    fn has_room_to_reject(&self, service: &Service) -> bool {
+        self.rejections.len() < service.limits.max_refusals.max(1)
+    }
+
+    fn reject(&mut self, socket: TcpStream, service: &Service) {
+        service.status.disconnects.inc();
+        if !self.has_room_to_reject(service) {
             // The send buffer of a new socket is empty, so this does not block.
-            let _ = socket2::SockRef::from(&socket).send(TOO_MANY_CLIENTS);
+            let _ = SockRef::from(&socket).send(format!("-ERR {TOO_MANY_CLIENTS}\r\n").as_bytes());
             return;
         }
-        // Connections have no idle timeout, so only keepalive probes notice a client whose machine is gone.
-        let keepalive = socket2::TcpKeepalive::new().with_time(Duration::from_secs(300));
-        let tuned = tune(&socket, service.limits.write_timeout)
-            .and_then(|()| socket2::SockRef::from(&socket).set_tcp_keepalive(&keepalive));
+        let (tls, error) = (service.tls.clone(), Some(Reply::error("ERR", TOO_MANY_CLIENTS)));
+        self.rejections.spawn(async move {
+            let Some(tls) = tls else {
+                return output::close(socket, error, Linger::REJECTED).await;
+            };
+            if let Ok(Ok((stream, _))) = timeout(REJECTED_HANDSHAKE, tls.accept(socket)).await {
+                output::close(stream, error, Linger::REJECTED).await;
+            }
+        });
+    }
+
+    fn start(&mut self, socket: TcpStream, port: u16, service: &Arc<Service>) {
+        let tuned = socket
+            .set_nodelay(true)
+            .and_then(|()| SockRef::from(&socket).set_tcp_keepalive(&KEEPALIVE));
         if let Err(error) = tuned {
             tracing::debug!(%error, "cannot set socket options");
         }
+        if self.tasks.len() >= service.max_connections {
+            return self.reject(socket, service);
+        }
         self.last_id += 1;
-        let (id, service, mut stopped) = (self.last_id, Arc::clone(service), self.stopped.clone());
+        let (id, service, mut stopped) = (self.last_id, Arc::clone(service), self.stop.subscribe());
         self.tasks.spawn(async move {
             let Some(tls) = &service.tls else {
                 return connection::serve(socket, (id, port), &service, stopped).await;

@@ -1,4 +1,4 @@
-//! Tells a connection that the listener is stopping.
+//! Tells a connection to close, because the node is stopping or cannot serve it.
 
 use std::task::{Context, Poll, Waker};
 

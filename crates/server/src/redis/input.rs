@@ -1,0 +1,136 @@
+//! The requests that a connection has received and not yet handled.
+
+use std::{
+    collections::VecDeque,
+    pin::pin,
+    task::{Context, Poll, ready},
+};
+
+use bytes::{Buf, Bytes, BytesMut};
+use quorate_redis::{ProtocolError, RequestLimits, RequestParser};
+use tokio::io::{AsyncRead, AsyncReadExt};
+
+/// The size of one read from the socket.
+pub(super) const READ_BYTES: usize = 16 << 10;
+
+pub(super) struct Input {
+    parser: RequestParser,
+    /// The chunk that is being parsed.
+    current: BytesMut,
+    /// The chunks that were read ahead of it.
+    backlog: VecDeque<BytesMut>,
+    /// Whether the last read filled its buffer, so that the socket probably has more.
+    was_full: bool,
+    is_discarding: bool,
+    is_at_end: bool,
+}
+
+impl Input {
+    pub(super) fn new() -> Self {
+        Self {
+            parser: RequestParser::new(RequestLimits::UNAUTHENTICATED),
+            current: BytesMut::new(),
+            backlog: VecDeque::new(),
+            was_full: false,
+            is_discarding: false,
+            is_at_end: false,
+        }
+    }
+
+    /// Whether further requests may arrive.
+    pub(super) const fn is_open(&self) -> bool {
+        !self.is_discarding && !self.is_at_end
+    }
+
+    /// Whether all received bytes have been parsed.
+    pub(super) fn is_empty(&self) -> bool {
+        self.current.is_empty() && self.backlog.is_empty()
+    }
+
+    /// Whether a part of a request has arrived, and has not been returned by [`parse`](Self::parse).
+    pub(super) fn has_request(&self) -> bool {
+        !self.is_empty() || (self.is_open() && self.parser.is_inside_request())
+    }
+
+    /// Whether there is a sign that the client has sent more than the requests that were parsed.
+    pub(super) fn expects_more(&self) -> bool {
+        self.has_request() || self.was_full
+    }
+
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.parser.buffered_bytes() + self.backlog.len() * READ_BYTES
+    }
+
+    /// Drops all unparsed input, now and later. Reading continues, because a client that is still sending may not read its replies.
+    pub(super) fn discard(&mut self) {
+        *self = Self { is_discarding: true, is_at_end: self.is_at_end, ..Self::new() };
+    }
+
+    /// Reads from the socket once. A read error ends the input, and the requests before it remain valid.
+    pub(super) fn poll_read(
+        &mut self,
+        socket: &mut (impl AsyncRead + Unpin),
+        cx: &mut Context<'_>,
+    ) -> Poll<()> {
+        if self.is_at_end {
+            return Poll::Pending;
+        }
+        if self.is_empty() {
+            self.current.reserve(READ_BYTES);
+        } else if self.backlog.back().is_none_or(|chunk| chunk.len() == chunk.capacity()) {
+            self.backlog.push_back(BytesMut::with_capacity(READ_BYTES));
+        }
+        let chunk = self.backlog.back_mut().unwrap_or(&mut self.current);
+        let bytes = ready!(pin!(socket.read_buf(chunk)).poll(cx)).unwrap_or_else(|error| {
+            tracing::debug!(%error, "cannot read from a Redis connection");
+            0
+        });
+        if self.is_discarding {
+            chunk.clear();
+        }
+        (self.is_at_end, self.was_full) = (bytes == 0, chunk.len() == chunk.capacity());
+        Poll::Ready(())
+    }
+
+    /// Moves on to the next chunk if the current one has been parsed, and returns whether it did.
+    pub(super) fn next_chunk(&mut self) -> bool {
+        self.current.is_empty() && self.backlog.pop_front().map(|it| self.current = it).is_some()
+    }
+
+    /// The arguments of the next request that ends in the current chunk.
+    pub(super) fn parse(
+        &mut self,
+        limits: RequestLimits,
+    ) -> Result<Option<Vec<Bytes>>, ProtocolError> {
+        self.parser.set_limits(limits);
+        let mut rest = &self.current[..];
+        let parsed = self.parser.parse(&mut rest);
+        self.current.advance(self.current.len() - rest.len());
+        parsed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn requests_that_were_read_ahead_are_parsed_in_order_and_release_their_memory() {
+        let text: String = (0..10_000).map(|number| format!("ECHO {number}\r\n")).collect();
+        let (mut input, mut socket, mut count) = (Input::new(), text.as_bytes(), 0);
+        while input.is_open() {
+            poll_fn(|cx| input.poll_read(&mut socket, cx)).await;
+        }
+        assert!(input.memory_bytes() + READ_BYTES >= text.len());
+        while input.expects_more() {
+            input.next_chunk();
+            if let Some(args) = input.parse(RequestLimits::AUTHENTICATED).unwrap() {
+                assert_eq!(args[1], count.to_string());
+                count += 1;
+            }
+        }
+        assert_eq!((count, input.memory_bytes()), (10_000, 0));
+    }
+}

@@ -1,0 +1,110 @@
+//! The replies that a connection has not yet written, and closing its socket without losing them.
+
+use std::{
+    io,
+    pin::Pin,
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+
+use quorate_redis::{Protocol, Reply};
+use tokio::{
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
+    time::timeout,
+};
+
+/// The capacity that an empty buffer keeps.
+const KEPT_BYTES: usize = 16 << 10;
+
+#[derive(Default)]
+pub(super) struct Output {
+    buffer: Vec<u8>,
+    /// The length of the part of `buffer` that has been written.
+    written: usize,
+    needs_flush: bool,
+}
+
+impl Output {
+    pub(super) fn push(&mut self, reply: &Reply, protocol: Protocol) {
+        reply.encode(protocol, &mut self.buffer);
+    }
+
+    pub(super) const fn unsent_bytes(&self) -> usize {
+        self.buffer.len() - self.written
+    }
+
+    pub(super) const fn memory_bytes(&self) -> usize {
+        self.buffer.len()
+    }
+
+    /// Whether all replies have been written and flushed.
+    pub(super) const fn is_empty(&self) -> bool {
+        self.buffer.is_empty() && !self.needs_flush
+    }
+
+    /// Completes when some bytes have been written or flushed, and never if there are none.
+    pub(super) fn poll_write(
+        &mut self,
+        socket: &mut (impl AsyncWrite + Unpin),
+        cx: &mut Context<'_>,
+    ) -> Poll<io::Result<()>> {
+        if self.is_empty() {
+            return Poll::Pending;
+        }
+        let mut socket = Pin::new(socket);
+        if self.buffer.is_empty() {
+            return socket.poll_flush(cx).map_ok(|()| self.needs_flush = false);
+        }
+        match ready!(socket.as_mut().poll_write(cx, &self.buffer[self.written..]))? {
+            0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+            bytes => self.written += bytes,
+        }
+        // Moving the rest only once half is written keeps the cost linear.
+        if 2 * self.written >= self.buffer.len() {
+            self.buffer.drain(..self.written);
+            self.buffer.shrink_to(KEPT_BYTES.max(2 * self.buffer.len()));
+            self.written = 0;
+        }
+        self.needs_flush = !self.buffer.is_empty() || socket.poll_flush(cx)?.is_pending();
+        Poll::Ready(Ok(()))
+    }
+}
+
+/// How long a closing connection discards input. Input for a closed socket resets the connection, and the client can then lose
+/// the last replies.
+#[derive(Clone, Copy)]
+pub(super) struct Linger {
+    /// The socket is closed after this time without input.
+    silence: Duration,
+    total: Duration,
+}
+
+impl Linger {
+    /// For a client that has exceeded a limit.
+    pub(super) const REJECTED: Self =
+        Self { silence: Duration::from_millis(100), total: Duration::from_millis(100) };
+    /// For a client that is idle, or has ended the connection itself.
+    pub(super) const IDLE: Self = Self { total: Duration::from_secs(5), ..Self::REJECTED };
+    /// For a client that may send further commands while its replies are in transit.
+    pub(super) const BUSY: Self = Self { silence: Duration::from_secs(1), ..Self::IDLE };
+}
+
+/// Sends `error`, if there is one, and closes the socket.
+pub(super) async fn close(
+    mut socket: impl AsyncRead + AsyncWrite + Unpin,
+    error: Option<Reply>,
+    linger: Linger,
+) {
+    let closed = async {
+        let mut buffer = Vec::new();
+        if let Some(error) = error {
+            error.encode(Protocol::Resp2, &mut buffer);
+            socket.write_all(&buffer).await?;
+        }
+        socket.shutdown().await?;
+        buffer.resize(KEPT_BYTES, 0);
+        while timeout(linger.silence, socket.read(&mut buffer)).await?? > 0 {}
+        io::Result::Ok(())
+    };
+    let _ = timeout(linger.total, Box::pin(closed)).await; // the connection is closed in any case
+}
