@@ -93,9 +93,9 @@ mod kind {
 /// Encodes a message in its [wire format](PeerMessage::format) and appends it to `out`.
 ///
 /// # Panics
-/// If a list is longer than [`MAX_SPANS`] or [`MAX_ITEMS`], a token range is empty, the request is
-/// [`PeerRequest::Unknown`], or a response in the original wire format has a body that only the
-/// extensible format can encode. A node never produces such messages.
+/// If a list is longer than [`MAX_SPANS`] or [`MAX_ITEMS`], a token range is empty, or a response in
+/// the original wire format has a body that only the extensible format can encode. Neither a node
+/// nor [`decode_peer_message`] produces such messages.
 pub fn encode_peer_message(message: &PeerMessage, out: &mut Vec<u8>) {
     if message.format() != WireFormat::Base {
         return tagged::encode(message, out);

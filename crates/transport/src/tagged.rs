@@ -38,6 +38,9 @@ const RESPONSE: u8 = 0xfd;
 /// [`PeerRequest::PromiseToSettle`]. Older receivers skip it and see an ordinary promise request.
 const TO_SETTLE: u8 = 1;
 
+/// The tag with which an unknown request or response is encoded. No release may assign it.
+const UNKNOWN: u16 = 0xfffe;
+
 mod request {
     pub(super) const RAISE_LEVEL: u16 = 1;
     pub(super) const PROMISE: u16 = 2;
@@ -165,7 +168,8 @@ fn encode_request(body: &PeerRequest, out: &mut Vec<u8>) {
             out.extend(request::VERSION_OR_CONTENDED.to_le_bytes());
             put_key(key, out);
         }
-        _ => unreachable!("a node sends no unknown request"),
+        PeerRequest::Unknown => out.extend(UNKNOWN.to_le_bytes()),
+        other => unreachable!("{other:?} is not in the tagged format"),
     }
 }
 
@@ -249,6 +253,7 @@ fn encode_response(body: &PeerResponse, out: &mut Vec<u8>) {
             out.extend(response::UNCOUNTED.to_le_bytes());
             encode_response(body, out);
         }
+        PeerResponse::Unknown => out.extend(UNKNOWN.to_le_bytes()),
         _ => out.extend(response::UNSUPPORTED.to_le_bytes()),
     }
 }

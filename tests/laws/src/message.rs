@@ -30,22 +30,9 @@ pub(crate) fn check_encodings(bytes: &Bytes, message: &PeerMessage) {
     }
     let extended = Bytes::from([bytes, &[0][..]].concat());
     assert_eq!(decode(&extended).as_ref(), Some(message), "with a trailing byte");
-    if !is_unknown(message) {
-        let again = encode(message);
-        assert!(again.len() <= bytes.len(), "a shorter encoding of {message:?}");
-        assert_eq!(decode(&again).as_ref(), Some(message), "after re-encoding");
-    }
-}
-
-/// Whether the message had an unknown tag. The decoder discards its tag and content, so it cannot be re-encoded.
-pub(crate) fn is_unknown(message: &PeerMessage) -> bool {
-    match message {
-        PeerMessage::Request { body, .. } => *body == PeerRequest::Unknown,
-        PeerMessage::Response { body: PeerResponse::Uncounted(body), .. } => {
-            **body == PeerResponse::Unknown
-        }
-        PeerMessage::Response { body, .. } => *body == PeerResponse::Unknown,
-    }
+    let again = encode(message);
+    assert!(again.len() <= bytes.len(), "a shorter encoding of {message:?}");
+    assert_eq!(decode(&again).as_ref(), Some(message), "after re-encoding");
 }
 
 /// Names the format, direction and variant of a message, such as `tagged_request_Watch`, to compare what corpora cover.

@@ -7,11 +7,7 @@ use quorate_transport::{
     encode_peer_frame, next_frame,
 };
 
-use crate::{
-    message::{check_encodings, is_unknown},
-    pieces::Pieces,
-    within,
-};
+use crate::{message::check_encodings, pieces::Pieces, within};
 
 /// The end of a stream of frames.
 #[derive(Debug, PartialEq)]
@@ -38,9 +34,6 @@ pub fn stream(input: &[u8]) {
         (frame, rest) = rest.split_at(FRAME_HEADER_BYTES + body.len());
         assert_eq!(frame[FRAME_HEADER_BYTES..], body[..], "the body of {message:?}");
         check_encodings(body, message);
-        if is_unknown(message) {
-            continue;
-        }
         let mut again = Vec::new();
         encode_peer_frame(message, &mut again).expect("the message fits in a frame");
         // Only the body of a tagged message may differ.

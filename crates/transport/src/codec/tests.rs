@@ -536,6 +536,29 @@ fn messages() -> impl Strategy<Value = PeerMessage> {
     ]
 }
 
+/// A base message has exactly one encoding. A tagged one has several, because the decoder skips
+/// unknown content.
+fn check_reencoding(bytes: Vec<u8>) {
+    let Ok(message) = decoded(bytes.clone()) else { return };
+    match message.format() {
+        WireFormat::Base => assert_eq!(encoded(&message), bytes),
+        _ => assert_eq!(decoded(encoded(&message)), Ok(message)),
+    }
+}
+
+#[test]
+fn a_message_with_any_other_kind_is_rejected_or_can_be_encoded_again() {
+    for wall_ms in [1, 0x7777] {
+        for message in
+            [request(PeerRequest::Ping { wall_ms }), response(PeerResponse::Pong { wall_ms })]
+        {
+            for kind in 0..=u8::MAX {
+                check_reencoding([&[kind], &encoded(&message)[1..]].concat());
+            }
+        }
+    }
+}
+
 proptest! {
     #[test]
     fn decoding_inverts_encoding(message in messages()) {
@@ -550,10 +573,7 @@ proptest! {
         let mut bytes = encoded(&message);
         let at = at.index(bytes.len());
         bytes[at] ^= flip;
-        let bytes = Bytes::from(bytes);
-        if let Ok(message) = decoded(bytes.clone()) {
-            prop_assert_eq!(encoded(&message), bytes);
-        }
+        check_reencoding(bytes);
     }
 
     #[test]
@@ -561,9 +581,6 @@ proptest! {
         kind in prop::sample::select(vec![1u8, 2, 3, 4, 5, 6, 7, 8, 0x81, 0x82, 0x83, 0x84, 0x85, 0x86, 0x87, 0x88, 0xff, 0x20, 0x21, 0xa0, 0xa1, 0xa2, 0x10, 0x11, 0x90, 0x91]),
         rest in prop::collection::vec(prop_oneof![3 => Just(0u8), 1 => any::<u8>()], 0..200),
     ) {
-        let bytes = Bytes::from([vec![kind], rest].concat());
-        if let Ok(message) = decoded(bytes.clone()) {
-            prop_assert_eq!(encoded(&message), bytes);
-        }
+        check_reencoding([vec![kind], rest].concat());
     }
 }

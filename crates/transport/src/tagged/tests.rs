@@ -215,3 +215,20 @@ fn the_messages_of_writes_with_a_context_have_fixed_bytes() {
             .for_each(|len| assert!(matches!(decode(&bytes.slice(..len)), Some(Err(_)))));
     }
 }
+
+/// Sets each byte of a message to every value. Whatever is decoded must survive a round trip.
+pub(super) fn check_changed_bytes(message: &PeerMessage) {
+    let original = encoded(message);
+    for (at, byte) in (0..original.len()).flat_map(|at| (0..=u8::MAX).map(move |byte| (at, byte))) {
+        let mut bytes = original.to_vec();
+        bytes[at] = byte;
+        if let Some(Ok(changed)) = decode(&bytes.into()) {
+            assert_eq!(decode(&encoded(&changed)), Some(Ok(changed)));
+        }
+    }
+}
+
+#[test]
+fn every_decoded_message_can_be_encoded() {
+    messages().iter().for_each(check_changed_bytes);
+}

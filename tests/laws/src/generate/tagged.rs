@@ -1,4 +1,4 @@
-//! Requests and responses in the tagged format. The `Unknown` variants are missing, because they have no encoding.
+//! Requests and responses in the tagged format. The `Unknown` variants are missing, because no node sends them.
 
 use std::time::Duration;
 

@@ -3,7 +3,7 @@ use quorate_node::{Condition, PeerMessage, PeerRequest, PeerResponse, Refusal, W
 use quorate_record::{Key, Record, Version};
 
 use super::*;
-use crate::tagged::{decode, encode};
+use crate::tagged::{decode, encode, tests::check_changed_bytes};
 
 fn messages() -> Vec<PeerMessage> {
     let (key, version): (_, Version) =
@@ -90,4 +90,9 @@ fn the_messages_have_fixed_bytes() {
     assert_eq!(hex(&all[0][17..]), add.replace(' ', ""));
     assert_eq!(hex(&all[6][13..]), "0f00 00 0200 0300 0100 016e 0300".replace(' ', ""));
     assert_eq!(crc32fast::hash(&all.concat()), 1_557_011_395, "{}", hex(&all.concat()));
+}
+
+#[test]
+fn every_decoded_message_can_be_encoded() {
+    messages().iter().for_each(check_changed_bytes);
 }
