@@ -10,7 +10,7 @@ use quorate_quorum::{Condition, PutError};
 use quorate_record::{Attributes, Key, MediaType, NodeId, Record, Version, parse_integer};
 use quorate_redis::Completion;
 
-use crate::{RequestFailure, Update, UpdateError, peer::value_bytes};
+use crate::{Level, RequestFailure, Update, UpdateError, peer::value_bytes};
 
 /// A linearizable operation on one key.
 #[non_exhaustive]
@@ -41,6 +41,9 @@ pub enum KeyAction {
     Delete,
     /// Changes the value.
     Update(Update),
+    /// An action or a Redis command from a later release. The node declines it.
+    #[doc(hidden)]
+    Unknown,
 }
 
 /// The result of applying a [`KeyOperation`] to a record.
@@ -162,11 +165,23 @@ impl KeyOperation {
         self.action == KeyAction::Read
     }
 
+    /// The level from which every node can execute the operation if it is forwarded.
+    pub(crate) fn level(&self) -> Level {
+        match &self.action {
+            KeyAction::Read
+            | KeyAction::Put { .. }
+            | KeyAction::Delete
+            | KeyAction::Update(Update::Add(_) | Update::Expire) => Level::FORWARDING,
+            KeyAction::Update(Update::Redis(operation)) => Level::new(operation.level()),
+            KeyAction::Unknown => Level::new(u32::MAX),
+        }
+    }
+
     pub(crate) fn value_bytes(&self) -> usize {
         match &self.action {
             KeyAction::Put { value, .. } => value.len(),
             KeyAction::Update(update) => update.size_bytes(),
-            KeyAction::Read | KeyAction::Delete => 0,
+            KeyAction::Read | KeyAction::Delete | KeyAction::Unknown => 0,
         }
     }
 
@@ -193,6 +208,7 @@ impl KeyOperation {
                 Ok(updated) => updated,
                 Err(error) => return OperationResult::NotUpdated(error),
             },
+            KeyAction::Unknown => unreachable!("it is declined"),
         };
         OperationResult::Written { version, expires_ms: record.insert(new).expiry_ms(), value }
     }

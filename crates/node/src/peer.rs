@@ -324,7 +324,7 @@ pub enum PeerResponse {
     /// The outcome of a forwarded operation.
     Forwarded(Box<OperationOutcome>),
     /// The sender of a forwarded operation should coordinate it: it is a write of a key that is no
-    /// longer contended, or a read of a large value.
+    /// longer contended, a read of a large value, or an operation that the receiver cannot execute.
     Declined,
     /// The key has recently had conditional writes or updates, so an atomic write should join their
     /// queue.

@@ -9,6 +9,7 @@ use smallvec::SmallVec;
 use crate::{
     Command, Family, Reply, ScriptEngine, Value, error,
     family::{KeyState, script, string},
+    table::{LEVEL_4, SCRIPT_LEVEL},
 };
 
 /// The maximum [size](Reply::size_bytes) of the replies of one operation: the largest value, and a
@@ -195,6 +196,17 @@ impl Operation {
     #[must_use]
     pub fn has_script(&self) -> bool {
         self.commands.iter().any(|command| command.spec().family() == Family::Script)
+    }
+
+    /// The level of a cluster from which every node can execute the operation.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn level(&self) -> u32 {
+        let level = |command: &Command| match command.spec().family() {
+            Family::Script => *SCRIPT_LEVEL,
+            _ => command.spec().level,
+        };
+        self.commands.iter().map(level).fold(LEVEL_4, u32::max)
     }
 
     /// Whether the outcome may depend on the time, apart from whether the value has expired.

@@ -67,6 +67,13 @@ pub(crate) enum Keys {
     AfterUsage,
 }
 
+/// The first level of a cluster at which nodes forward commands to each other.
+pub(crate) const LEVEL_4: u32 = 4;
+
+/// The level of a script, which may call any command.
+pub(crate) static SCRIPT_LEVEL: LazyLock<u32> =
+    LazyLock::new(|| TABLE.iter().map(|spec| spec.level).fold(LEVEL_4, u32::max));
+
 /// An entry of the command table.
 pub struct CommandSpec {
     name: &'static str,
@@ -76,6 +83,10 @@ pub struct CommandSpec {
     pub(crate) keys: Keys,
     /// Executes the command for one key. `None` if the caller executes the command.
     pub(crate) handler: Option<Handler>,
+    /// The level of a cluster from which every node knows the command and all of its options. Below
+    /// it, the command is not forwarded. A new command, or one with a new option, needs a level that
+    /// no earlier release has.
+    pub(crate) level: u32,
 }
 
 impl CommandSpec {
@@ -168,15 +179,40 @@ impl Eq for CommandSpec {}
 
 /// A command that the caller executes.
 const fn external(name: &'static str, arity: i64, family: Family) -> CommandSpec {
-    CommandSpec { name, arity, family, is_write: false, keys: Keys::None, handler: None }
+    CommandSpec {
+        name,
+        arity,
+        family,
+        is_write: false,
+        keys: Keys::None,
+        handler: None,
+        level: LEVEL_4,
+    }
 }
 
-const fn read(name: &'static str, arity: i64, family: Family, handler: Handler) -> CommandSpec {
-    CommandSpec { keys: Keys::First, handler: Some(handler), ..external(name, arity, family) }
+const fn read(
+    name: &'static str,
+    arity: i64,
+    family: Family,
+    handler: Handler,
+    level: u32,
+) -> CommandSpec {
+    CommandSpec {
+        keys: Keys::First,
+        handler: Some(handler),
+        level,
+        ..external(name, arity, family)
+    }
 }
 
-const fn write(name: &'static str, arity: i64, family: Family, handler: Handler) -> CommandSpec {
-    read(name, arity, family, handler).writes()
+const fn write(
+    name: &'static str,
+    arity: i64,
+    family: Family,
+    handler: Handler,
+    level: u32,
+) -> CommandSpec {
+    read(name, arity, family, handler, level).writes()
 }
 
 static TABLE: &[CommandSpec] = &[
@@ -211,90 +247,90 @@ static TABLE: &[CommandSpec] = &[
     external("eval_ro", -3, Family::Script).keys(Keys::Counted),
     external("evalsha_ro", -3, Family::Script).keys(Keys::Counted),
     external("script", -2, Family::Script),
-    read("get", 2, Family::String, string::get),
-    read("mget", -2, Family::String, string::mget).keys(Keys::All),
-    read("strlen", 2, Family::String, string::strlen),
-    read("getrange", 4, Family::String, string::getrange),
-    write("set", -3, Family::String, string::set),
-    write("setnx", 3, Family::String, string::setnx),
-    write("setex", 4, Family::String, string::setex),
-    write("psetex", 4, Family::String, string::psetex),
-    write("mset", -3, Family::String, string::set).keys(Keys::Pairs),
-    write("getset", 3, Family::String, string::getset),
-    write("getdel", 2, Family::String, string::getdel),
-    write("getex", -2, Family::String, string::getex),
-    write("incr", 2, Family::String, string::incr),
-    write("incrby", 3, Family::String, string::incrby),
-    write("decr", 2, Family::String, string::decr),
-    write("decrby", 3, Family::String, string::decrby),
-    write("incrbyfloat", 3, Family::String, string::incrbyfloat),
-    write("append", 3, Family::String, string::append),
-    write("setrange", 4, Family::String, string::setrange),
-    read("exists", -2, Family::Key, key::exists).keys(Keys::All),
-    read("touch", -2, Family::Key, key::exists).keys(Keys::All),
-    read("type", 2, Family::Key, key::type_name),
-    read("memory", -2, Family::Key, key::memory_usage).keys(Keys::AfterUsage),
-    read("ttl", 2, Family::Key, key::ttl),
-    read("pttl", 2, Family::Key, key::pttl),
-    read("expiretime", 2, Family::Key, key::expiretime),
-    read("pexpiretime", 2, Family::Key, key::pexpiretime),
-    write("del", -2, Family::Key, key::del).keys(Keys::All),
-    write("unlink", -2, Family::Key, key::del).keys(Keys::All),
-    write("expire", -3, Family::Key, key::expire),
-    write("pexpire", -3, Family::Key, key::pexpire),
-    write("expireat", -3, Family::Key, key::expireat),
-    write("pexpireat", -3, Family::Key, key::pexpireat),
-    write("persist", 2, Family::Key, key::persist),
-    read("hget", 3, Family::Hash, hash::hget),
-    read("hmget", -3, Family::Hash, hash::hmget),
-    read("hgetall", 2, Family::Hash, hash::hgetall),
-    read("hexists", 3, Family::Hash, hash::hexists),
-    read("hlen", 2, Family::Hash, hash::hlen),
-    read("hkeys", 2, Family::Hash, hash::hkeys),
-    read("hvals", 2, Family::Hash, hash::hvals),
-    read("hstrlen", 3, Family::Hash, hash::hstrlen),
-    read("hscan", -3, Family::Hash, hash::hscan),
-    write("hset", -4, Family::Hash, hash::hset),
-    write("hsetnx", 4, Family::Hash, hash::hsetnx),
-    write("hmset", -4, Family::Hash, hash::hmset),
-    write("hdel", -3, Family::Hash, hash::hdel),
-    write("hincrby", 4, Family::Hash, hash::hincrby),
-    write("hincrbyfloat", 4, Family::Hash, hash::hincrbyfloat),
-    read("smembers", 2, Family::Set, set::smembers),
-    read("sismember", 3, Family::Set, set::sismember),
-    read("smismember", -3, Family::Set, set::smismember),
-    read("scard", 2, Family::Set, set::scard),
-    read("sscan", -3, Family::Set, set::sscan),
-    write("sadd", -3, Family::Set, set::sadd),
-    write("srem", -3, Family::Set, set::srem),
-    write("spop", -2, Family::Set, set::spop),
-    read("llen", 2, Family::List, list::llen),
-    read("lindex", 3, Family::List, list::lindex),
-    read("lrange", 4, Family::List, list::lrange),
-    write("lpush", -3, Family::List, list::lpush),
-    write("rpush", -3, Family::List, list::rpush),
-    write("lpop", -2, Family::List, list::lpop),
-    write("rpop", -2, Family::List, list::rpop),
-    write("ltrim", 4, Family::List, list::ltrim),
-    write("lrem", 4, Family::List, list::lrem),
-    write("lset", 4, Family::List, list::lset),
-    read("zscore", 3, Family::SortedSet, zset::zscore),
-    read("zcard", 2, Family::SortedSet, zset::zcard),
-    read("zcount", 4, Family::SortedSet, zset::zcount),
-    read("zrank", 3, Family::SortedSet, zset::zrank),
-    read("zrevrank", 3, Family::SortedSet, zset::zrevrank),
-    read("zrange", -4, Family::SortedSet, zset::zrange),
-    read("zrevrange", -4, Family::SortedSet, zset::zrevrange),
-    read("zrangebyscore", -4, Family::SortedSet, zset::zrangebyscore),
-    read("zrevrangebyscore", -4, Family::SortedSet, zset::zrevrangebyscore),
-    read("zscan", -3, Family::SortedSet, zset::zscan),
-    write("zadd", -4, Family::SortedSet, zset::zadd),
-    write("zincrby", 4, Family::SortedSet, zset::zincrby),
-    write("zrem", -3, Family::SortedSet, zset::zrem),
-    write("zremrangebyscore", 4, Family::SortedSet, zset::zremrangebyscore),
-    write("zremrangebyrank", 4, Family::SortedSet, zset::zremrangebyrank),
-    write("zpopmin", -2, Family::SortedSet, zset::zpopmin),
-    write("zpopmax", -2, Family::SortedSet, zset::zpopmax),
+    read("get", 2, Family::String, string::get, LEVEL_4),
+    read("mget", -2, Family::String, string::mget, LEVEL_4).keys(Keys::All),
+    read("strlen", 2, Family::String, string::strlen, LEVEL_4),
+    read("getrange", 4, Family::String, string::getrange, LEVEL_4),
+    write("set", -3, Family::String, string::set, LEVEL_4),
+    write("setnx", 3, Family::String, string::setnx, LEVEL_4),
+    write("setex", 4, Family::String, string::setex, LEVEL_4),
+    write("psetex", 4, Family::String, string::psetex, LEVEL_4),
+    write("mset", -3, Family::String, string::set, LEVEL_4).keys(Keys::Pairs),
+    write("getset", 3, Family::String, string::getset, LEVEL_4),
+    write("getdel", 2, Family::String, string::getdel, LEVEL_4),
+    write("getex", -2, Family::String, string::getex, LEVEL_4),
+    write("incr", 2, Family::String, string::incr, LEVEL_4),
+    write("incrby", 3, Family::String, string::incrby, LEVEL_4),
+    write("decr", 2, Family::String, string::decr, LEVEL_4),
+    write("decrby", 3, Family::String, string::decrby, LEVEL_4),
+    write("incrbyfloat", 3, Family::String, string::incrbyfloat, LEVEL_4),
+    write("append", 3, Family::String, string::append, LEVEL_4),
+    write("setrange", 4, Family::String, string::setrange, LEVEL_4),
+    read("exists", -2, Family::Key, key::exists, LEVEL_4).keys(Keys::All),
+    read("touch", -2, Family::Key, key::exists, LEVEL_4).keys(Keys::All),
+    read("type", 2, Family::Key, key::type_name, LEVEL_4),
+    read("memory", -2, Family::Key, key::memory_usage, LEVEL_4).keys(Keys::AfterUsage),
+    read("ttl", 2, Family::Key, key::ttl, LEVEL_4),
+    read("pttl", 2, Family::Key, key::pttl, LEVEL_4),
+    read("expiretime", 2, Family::Key, key::expiretime, LEVEL_4),
+    read("pexpiretime", 2, Family::Key, key::pexpiretime, LEVEL_4),
+    write("del", -2, Family::Key, key::del, LEVEL_4).keys(Keys::All),
+    write("unlink", -2, Family::Key, key::del, LEVEL_4).keys(Keys::All),
+    write("expire", -3, Family::Key, key::expire, LEVEL_4),
+    write("pexpire", -3, Family::Key, key::pexpire, LEVEL_4),
+    write("expireat", -3, Family::Key, key::expireat, LEVEL_4),
+    write("pexpireat", -3, Family::Key, key::pexpireat, LEVEL_4),
+    write("persist", 2, Family::Key, key::persist, LEVEL_4),
+    read("hget", 3, Family::Hash, hash::hget, LEVEL_4),
+    read("hmget", -3, Family::Hash, hash::hmget, LEVEL_4),
+    read("hgetall", 2, Family::Hash, hash::hgetall, LEVEL_4),
+    read("hexists", 3, Family::Hash, hash::hexists, LEVEL_4),
+    read("hlen", 2, Family::Hash, hash::hlen, LEVEL_4),
+    read("hkeys", 2, Family::Hash, hash::hkeys, LEVEL_4),
+    read("hvals", 2, Family::Hash, hash::hvals, LEVEL_4),
+    read("hstrlen", 3, Family::Hash, hash::hstrlen, LEVEL_4),
+    read("hscan", -3, Family::Hash, hash::hscan, LEVEL_4),
+    write("hset", -4, Family::Hash, hash::hset, LEVEL_4),
+    write("hsetnx", 4, Family::Hash, hash::hsetnx, LEVEL_4),
+    write("hmset", -4, Family::Hash, hash::hmset, LEVEL_4),
+    write("hdel", -3, Family::Hash, hash::hdel, LEVEL_4),
+    write("hincrby", 4, Family::Hash, hash::hincrby, LEVEL_4),
+    write("hincrbyfloat", 4, Family::Hash, hash::hincrbyfloat, LEVEL_4),
+    read("smembers", 2, Family::Set, set::smembers, LEVEL_4),
+    read("sismember", 3, Family::Set, set::sismember, LEVEL_4),
+    read("smismember", -3, Family::Set, set::smismember, LEVEL_4),
+    read("scard", 2, Family::Set, set::scard, LEVEL_4),
+    read("sscan", -3, Family::Set, set::sscan, LEVEL_4),
+    write("sadd", -3, Family::Set, set::sadd, LEVEL_4),
+    write("srem", -3, Family::Set, set::srem, LEVEL_4),
+    write("spop", -2, Family::Set, set::spop, LEVEL_4),
+    read("llen", 2, Family::List, list::llen, LEVEL_4),
+    read("lindex", 3, Family::List, list::lindex, LEVEL_4),
+    read("lrange", 4, Family::List, list::lrange, LEVEL_4),
+    write("lpush", -3, Family::List, list::lpush, LEVEL_4),
+    write("rpush", -3, Family::List, list::rpush, LEVEL_4),
+    write("lpop", -2, Family::List, list::lpop, LEVEL_4),
+    write("rpop", -2, Family::List, list::rpop, LEVEL_4),
+    write("ltrim", 4, Family::List, list::ltrim, LEVEL_4),
+    write("lrem", 4, Family::List, list::lrem, LEVEL_4),
+    write("lset", 4, Family::List, list::lset, LEVEL_4),
+    read("zscore", 3, Family::SortedSet, zset::zscore, LEVEL_4),
+    read("zcard", 2, Family::SortedSet, zset::zcard, LEVEL_4),
+    read("zcount", 4, Family::SortedSet, zset::zcount, LEVEL_4),
+    read("zrank", 3, Family::SortedSet, zset::zrank, LEVEL_4),
+    read("zrevrank", 3, Family::SortedSet, zset::zrevrank, LEVEL_4),
+    read("zrange", -4, Family::SortedSet, zset::zrange, LEVEL_4),
+    read("zrevrange", -4, Family::SortedSet, zset::zrevrange, LEVEL_4),
+    read("zrangebyscore", -4, Family::SortedSet, zset::zrangebyscore, LEVEL_4),
+    read("zrevrangebyscore", -4, Family::SortedSet, zset::zrevrangebyscore, LEVEL_4),
+    read("zscan", -3, Family::SortedSet, zset::zscan, LEVEL_4),
+    write("zadd", -4, Family::SortedSet, zset::zadd, LEVEL_4),
+    write("zincrby", 4, Family::SortedSet, zset::zincrby, LEVEL_4),
+    write("zrem", -3, Family::SortedSet, zset::zrem, LEVEL_4),
+    write("zremrangebyscore", 4, Family::SortedSet, zset::zremrangebyscore, LEVEL_4),
+    write("zremrangebyrank", 4, Family::SortedSet, zset::zremrangebyrank, LEVEL_4),
+    write("zpopmin", -2, Family::SortedSet, zset::zpopmin, LEVEL_4),
+    write("zpopmax", -2, Family::SortedSet, zset::zpopmax, LEVEL_4),
 ];
 
 #[cfg(test)]

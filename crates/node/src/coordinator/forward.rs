@@ -19,7 +19,8 @@ use super::{
     write::Entry,
 };
 use crate::{
-    Forward, OperationOutcome, PeerRequest, PeerResponse, Refusal, RequestFailure,
+    Forward, KeyAction, KeyOperation, OperationOutcome, PeerRequest, PeerResponse, Refusal,
+    RequestFailure,
     context::Context,
     ids::IdMap,
     request::KeyRequest,
@@ -105,8 +106,13 @@ impl Coordinator {
             && !self.is_contended(&pending.key, cx)
             && !self.forwarding.is_stopping
             && cx.owns(cx.id, &pending.key);
-        let may_forward =
-            cx.can_forward() && fits && !is_first_create && !buggify!(CoordinateLocally);
+        // The first release of level 4 closes the connection if it cannot decode an operation.
+        let is_known_to_peers = pending.operation.level() <= cx.level;
+        let may_forward = cx.can_forward()
+            && is_known_to_peers
+            && fits
+            && !is_first_create
+            && !buggify!(CoordinateLocally);
         let to = if may_forward { self.forwarding.preferred(&pending.key, cx) } else { cx.id };
         if to == cx.id {
             return self.enqueue(pending, cx);
@@ -218,7 +224,7 @@ impl Coordinator {
         } else if operation.is_blind_write() && !self.is_contended(&key, cx) {
             // A round would renew the contention on the other owners, and their atomic writes would be forwarded forever.
             PeerResponse::Declined
-        } else if !cx.requests.runs_scripts && operation.redis().is_some_and(|it| it.has_script()) {
+        } else if !can_execute(&operation, cx) {
             PeerResponse::Declined
         } else {
             let (sender, began) = (Sender::Peer(origin), cx.now.instant);
@@ -254,6 +260,11 @@ impl Coordinator {
             self.note_contention(&pending.key, cx);
         }
     }
+}
+
+fn can_execute(operation: &KeyOperation, cx: &Context<'_>) -> bool {
+    let has_script = || operation.redis().is_some_and(|it| it.has_script());
+    operation.action != KeyAction::Unknown && (cx.requests.runs_scripts || !has_script())
 }
 
 /// Whether a majority of a key's owners is not marked down.

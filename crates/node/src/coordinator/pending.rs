@@ -62,7 +62,9 @@ impl PendingOperation {
         let (operation, media_type) = match self.operation.action {
             KeyAction::Put { value, media_type } => (Operation::Put(value), media_type),
             KeyAction::Delete => (Operation::Delete, None),
-            KeyAction::Read | KeyAction::Update(_) => unreachable!("it is a blind write"),
+            KeyAction::Read | KeyAction::Update(_) | KeyAction::Unknown => {
+                unreachable!("it is a blind write")
+            }
         };
         let expiry = self.operation.expires_ms.map(Expiry::AtMs);
         KeyRequest {

@@ -88,3 +88,9 @@ fn scripts_and_large_collections_are_not_quick() {
     assert!(is_quick("HSET k f v", None) && is_quick("GETDEL k", Some(&large)));
     assert!(!is_quick("HGET k f", Some(&large)) && !is_quick("EVAL script 1 k", None));
 }
+
+#[test]
+fn every_command_is_forwarded_at_the_newest_level() {
+    // A script has the highest level of any command.
+    assert!(operation("EVAL script 1 k").level() <= crate::Level::NEWEST.number());
+}

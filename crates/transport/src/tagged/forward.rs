@@ -23,6 +23,9 @@ const UPDATE_ERRORS: [UpdateError; 4] = [
     UpdateError::Siblings,
 ];
 
+/// The code with which an unknown action is encoded. No release may assign it.
+const UNKNOWN_ACTION: u8 = 0xff;
+
 pub(super) fn put_forward(forward: &Forward, out: &mut Vec<u8>) {
     let KeyOperation { action, condition, expires_ms, .. } = &forward.operation;
     put_key(&forward.key, out);
@@ -47,6 +50,7 @@ pub(super) fn put_forward(forward: &Forward, out: &mut Vec<u8>) {
             out.push(5);
             redis::put_operation(operation, out);
         }
+        KeyAction::Unknown => out.push(UNKNOWN_ACTION),
         other => unreachable!("{other:?} has no bytes"),
     }
 }
@@ -65,8 +69,11 @@ pub(super) fn read_forward(input: &mut Cursor<'_>) -> Option<Forward> {
         [2] => KeyAction::Delete,
         [3] => KeyAction::Update(Update::Add(i64::from_le_bytes(input.array()?))),
         [4] => KeyAction::Update(Update::Expire),
-        [5] => KeyAction::Update(Update::Redis(redis::read_operation(input)?.into())),
-        _ => return None,
+        [5] => match redis::read_operation(input)? {
+            Some(operation) => KeyAction::Update(Update::Redis(operation.into())),
+            None => KeyAction::Unknown,
+        },
+        _ => KeyAction::Unknown,
     });
     (operation.condition, operation.expires_ms) = (condition, expires_ms);
     Some(Forward::new(key, operation, timeout, deadline_ms))

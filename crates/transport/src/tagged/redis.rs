@@ -26,20 +26,25 @@ pub(super) fn put_operation(operation: &Operation, out: &mut Vec<u8>) {
     }
 }
 
-pub(super) fn read_operation(input: &mut Cursor<'_>) -> Option<Operation> {
+/// Returns `Some(None)` for a well-formed operation that this release cannot execute.
+pub(super) fn read_operation(input: &mut Cursor<'_>) -> Option<Option<Operation>> {
     let key = read_bytes(input)?;
-    let commands = read_list(input, |input| Command::new(read_list(input, read_bytes)?).ok())?;
-    let mut operation = Operation::new(key, commands).ok()?;
-    operation.forbids_writes = input.array()? != [0];
-    operation.watch = match input.array()? {
+    let commands = read_list(input, |input| read_list(input, read_bytes))?;
+    let forbids_writes = input.array()? != [0];
+    let watch = match input.array()? {
         [0] => None,
         [1] => Some(Watch::Value(read_version(input)?)),
         [2] => {
             Some(Watch::Absent { tombstone: input.option(read_version)?, since_ms: input.u64()? })
         }
-        _ => return None,
+        _ => return Some(None),
     };
-    Some(operation)
+    let commands: Result<_, _> = commands.into_iter().map(Command::new).collect();
+    let Ok(mut operation) = commands.and_then(|commands| Operation::new(key, commands)) else {
+        return Some(None);
+    };
+    (operation.forbids_writes, operation.watch) = (forbids_writes, watch);
+    Some(Some(operation))
 }
 
 pub(super) fn put_completion(completion: &Completion, out: &mut Vec<u8>) {
@@ -162,7 +167,7 @@ mod tests {
         let mut operation = Operation::new("c".into(), vec![command]).unwrap();
         let expected = "0100000063 01000000 02000000 0300000044454c 0100000063 00 00";
         assert_eq!(
-            round_trip(&operation, put_operation, read_operation),
+            round_trip(&operation, put_operation, |input| read_operation(input)?),
             expected.replace(' ', "")
         );
 
@@ -171,7 +176,7 @@ mod tests {
             [Watch::Value(version), Watch::Absent { tombstone: Some(version), since_ms: 6 }]
         {
             (operation.watch, operation.forbids_writes) = (Some(watch), true);
-            round_trip(&operation, put_operation, read_operation);
+            round_trip(&operation, put_operation, |input| read_operation(input)?);
         }
     }
 

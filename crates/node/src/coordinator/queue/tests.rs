@@ -319,6 +319,7 @@ fn a_preferred_coordinator_returns_the_operations_that_it_should_not_run() {
     let mut case = Case::preferred();
     assert_eq!(case.serve(add.clone(), START_MS), [PeerResponse::Refused(Refusal::TooLate)]);
     assert_eq!(case.serve(KeyAction::Delete, later), [PeerResponse::Declined]);
+    assert_eq!(case.serve(KeyAction::Unknown, later), [PeerResponse::Declined]);
     assert_eq!(case.serve(add.clone(), later), []);
     assert_eq!(case.serve(KeyAction::Delete, later), []);
     case.coordinator.stop_accepting_forwards();
@@ -327,4 +328,19 @@ fn a_preferred_coordinator_returns_the_operations_that_it_should_not_run() {
     let mut case = Case::preferred();
     ["n2", "n3"].into_iter().for_each(|peer| case.surroundings.mark_down(id(peer)));
     assert_eq!(case.serve(add, later), [PeerResponse::Refused(Refusal::NotOwner)]);
+}
+
+#[test]
+fn an_operation_above_the_level_of_the_cluster_is_not_forwarded() {
+    let mut case = Case::forwarding();
+    let began = case.surroundings.now.instant;
+    let pending = PendingOperation {
+        sender: Sender::Client { request: 1 },
+        key: case.key.clone(),
+        operation: KeyOperation::new(KeyAction::Unknown),
+        began,
+        deadline: began + TIMEOUT,
+    };
+    case.coordinator.route(pending, &mut case.surroundings.context());
+    assert_eq!((case.coordinator.forwarding.len(), case.coordinator.queues.len()), (0, 1));
 }

@@ -96,3 +96,24 @@ fn the_messages_have_fixed_bytes() {
 fn every_decoded_message_can_be_encoded() {
     messages().iter().for_each(check_changed_bytes);
 }
+
+#[test]
+fn a_redis_operation_from_a_later_release_is_decoded_as_unknown() {
+    let request = |action| {
+        let (key, time_left) = (Key::new("c").unwrap(), Duration::ZERO);
+        let forward = Forward::new(key, KeyOperation::new(action), time_left, 4);
+        PeerMessage::Request { id: 7, time_left, body: PeerRequest::Forward(Box::new(forward)) }
+    };
+    let command = quorate_redis::Command::new(vec!["INCR".into(), "c".into()]).unwrap();
+    let operation = quorate_redis::Operation::new("c".into(), vec![command]).unwrap();
+    let known = request(KeyAction::Update(Update::Redis(operation.into())));
+    check_changed_bytes(&known);
+
+    let mut bytes = encoded(&known).to_vec();
+    let at = bytes.windows(4).position(|it| it == b"INCR").unwrap();
+    // A new name, a new arity, and a command that an operation cannot contain in this release.
+    for name in [b"NEXT", b"HGET", b"KEYS"] {
+        bytes[at..at + 4].copy_from_slice(name);
+        assert_eq!(decode(&bytes.clone().into()), Some(Ok(request(KeyAction::Unknown))));
+    }
+}
