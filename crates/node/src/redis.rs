@@ -173,7 +173,7 @@ pub(crate) fn apply(
     if operation.watch.is_some_and(|watch| !is_unchanged(watch, name, latest)) {
         return (Completion::WatchFailed, false);
     }
-    if has_siblings && !operation.is_read_only() && !operation.is_blind_write() {
+    if has_siblings && operation.edits_value() {
         let message =
             "the key has several values; replace them with SET, or resolve its siblings over HTTP";
         return (Completion::Aborted(RedisReply::error("ERR", message)), false);

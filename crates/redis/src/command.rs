@@ -2,7 +2,13 @@
 
 use bytes::Bytes;
 
-use crate::{CommandSpec, Reply, error, family::script, integer, table::Keys, unsupported};
+use crate::{
+    CommandSpec, Reply, error,
+    family::{script, string},
+    integer,
+    table::Keys,
+    unsupported,
+};
 
 /// A request with a known name and an acceptable number of arguments.
 ///
@@ -80,6 +86,14 @@ impl Command {
         self.spec.handler.is_some()
             || matches!(self.spec.name(), "eval" | "eval_ro")
                 && matches!(script::key_of(self), Ok(Some(_)))
+    }
+
+    /// Whether the command has the same outcome for every value, as a plain `SET` has.
+    pub(crate) fn is_blind_write(&self) -> bool {
+        match self.spec.name() {
+            "set" => string::is_blind_set(&self.args[2..]),
+            name => matches!(name, "setex" | "psetex" | "mset"),
+        }
     }
 
     /// Divides a command into equivalent commands with one key each.

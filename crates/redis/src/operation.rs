@@ -167,11 +167,18 @@ impl Operation {
     /// Whether the commands have the same outcome for every value, as a plain `SET` has.
     #[must_use]
     pub fn is_blind_write(&self) -> bool {
-        !self.commands.is_empty()
-            && self.commands.iter().all(|command| match command.spec().name() {
-                "set" => string::is_blind_set(&command.args()[2..]),
-                name => matches!(name, "setex" | "psetex" | "mset"),
-            })
+        !self.commands.is_empty() && self.commands.iter().all(Command::is_blind_write)
+    }
+
+    /// Whether a write may depend on the content of the value that the operation finds. On a key
+    /// with siblings, such a write would discard the values that it has not seen.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn edits_value(&self) -> bool {
+        // A `SET` may fail and leave the old value to later commands, but a delete cannot.
+        let is_delete = |command: &Command| matches!(command.spec().name(), "del" | "unlink");
+        let mut before_delete = self.commands.iter().take_while(|it| !is_delete(it));
+        !self.forbids_writes && before_delete.any(|it| it.spec().is_write() && !it.is_blind_write())
     }
 
     /// If the operation consists only of unconditional `SET`s, returns the last value and its time to live in milliseconds.

@@ -11,6 +11,7 @@ use std::{
 use quorate_planted::{buggify, planted};
 use quorate_quorum::{Failure, Outcome, PutError, Quorum};
 use quorate_record::{Key, MAX_VALUE_BYTES, NodeId};
+use quorate_redis::Completion;
 
 use super::{
     Coordinator,
@@ -19,8 +20,8 @@ use super::{
     write::Entry,
 };
 use crate::{
-    Forward, KeyAction, KeyOperation, OperationOutcome, PeerRequest, PeerResponse, Refusal,
-    RequestFailure,
+    Forward, KeyAction, KeyOperation, OperationOutcome, OperationResult, PeerRequest, PeerResponse,
+    Refusal, RequestFailure,
     context::Context,
     ids::IdMap,
     request::KeyRequest,
@@ -144,6 +145,9 @@ impl Coordinator {
         let Some(pending) = self.forwarding.sent.remove(&id) else { return };
         let now = cx.now.instant;
         let outcome = match response {
+            Ok(PeerResponse::Forwarded(outcome)) if is_aborted_delete(&pending, &outcome) => {
+                return self.take_back(pending, true, cx);
+            }
             Ok(PeerResponse::Forwarded(outcome)) => *outcome,
             Ok(PeerResponse::Declined) => return self.take_back(pending, true, cx),
             // Rounds on this node would only slow the full queue down.
@@ -260,6 +264,14 @@ impl Coordinator {
             self.note_contention(&pending.key, cx);
         }
     }
+}
+
+/// Whether a peer has aborted a Redis operation that only deletes or replaces the value. The first release of level 4 does
+/// that if the key has siblings.
+fn is_aborted_delete(pending: &PendingOperation, outcome: &OperationOutcome) -> bool {
+    let OperationOutcome::Decided { result, .. } = outcome else { return false };
+    matches!(result, OperationResult::Redis { completion: Completion::Aborted(_), .. })
+        && pending.operation.redis().is_some_and(|it| !it.is_read_only() && !it.edits_value())
 }
 
 fn can_execute(operation: &KeyOperation, cx: &Context<'_>) -> bool {

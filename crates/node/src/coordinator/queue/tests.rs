@@ -14,6 +14,8 @@ use crate::{
     testing::{MS, START_MS, Surroundings, id, key, version},
 };
 
+mod redis;
+
 const TIMEOUT: Duration = Duration::from_millis(800);
 
 /// The node n1 of three, and a key whose owners are in the order given.

@@ -1,0 +1,70 @@
+//! Rounds with the operations of Redis clients.
+
+use quorate_redis::{Command, Completion, Reply as RedisReply};
+
+use super::*;
+
+/// An operation on the key `k`. Its commands are separated by semicolons.
+fn update(lines: &str) -> Update {
+    let command =
+        |line: &str| Command::new(line.split(' ').map(|word| word.to_owned().into()).collect());
+    let commands = lines.split("; ").map(|line| command(line).unwrap()).collect();
+    Update::Redis(quorate_redis::Operation::new("k".into(), commands).unwrap().into())
+}
+
+impl Case {
+    fn run(&mut self, request: u64, lines: &str) {
+        let extras = WriteExtras { update: Some(update(lines)), ..WriteExtras::default() };
+        self.start(request, "", extras, TIMEOUT);
+    }
+
+    fn completions(&mut self) -> Vec<Completion> {
+        let completion = |(_, reply)| match reply {
+            Reply::Redis(reply) => reply.completion,
+            other => panic!("{other:?}"),
+        };
+        self.surroundings.replies().into_iter().map(completion).collect()
+    }
+}
+
+fn integers(numbers: &[i64]) -> Completion {
+    Completion::Applied(numbers.iter().copied().map(RedisReply::Integer).collect())
+}
+
+fn siblings() -> Option<Record> {
+    let mut set = SiblingSet::default();
+    for ms in [2, 1] {
+        set.write(&CausalContext::default(), Record::live(past(ms), "7"));
+    }
+    Some(set.to_record())
+}
+
+#[test]
+fn siblings_can_be_deleted_but_not_edited() {
+    for (lines, replies) in [("DEL k", &[1][..]), ("EXISTS k; UNLINK k; INCR k", &[1, 1, 1])] {
+        let mut case = Case::preferred();
+        case.run(1, lines);
+        case.promise(siblings());
+        case.store();
+        assert_eq!(case.completions(), [integers(replies)]);
+    }
+    for lines in ["GETDEL k", "INCR k; DEL k", "SET k 1; INCR k"] {
+        let mut case = Case::preferred();
+        case.run(1, lines);
+        case.promise(siblings());
+        assert!(matches!(case.completions()[..], [Completion::Aborted(_)]), "{lines}");
+    }
+}
+
+#[test]
+fn a_delete_that_an_earlier_release_has_aborted_runs_locally() {
+    let mut case = Case::forwarding();
+    case.run(1, "DEL k");
+    let completion = Completion::Aborted(RedisReply::error("ERR", "the key has several values"));
+    let result = OperationResult::Redis { completion, written: None };
+    let outcome = OperationOutcome::Decided { result, acks: Vec::new(), needed: 2, n: 3 };
+    case.respond("n2", Ok(PeerResponse::Forwarded(Box::new(outcome))));
+    case.promise(siblings());
+    case.store();
+    assert_eq!(case.completions(), [integers(&[1])]);
+}
