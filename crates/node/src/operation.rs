@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_quorum::{Condition, PutError};
 use quorate_record::{Attributes, Key, MediaType, NodeId, Record, Version, parse_integer};
-use quorate_redis::Completion;
+use quorate_redis::{Completion, Environment};
 
 use crate::{Level, RequestFailure, Update, UpdateError, peer::value_bytes};
 
@@ -159,6 +159,34 @@ impl KeyOperation {
     /// Whether this is a put of a key that must be absent.
     pub(crate) fn is_create(&self) -> bool {
         matches!(self.action, KeyAction::Put { .. }) && self.condition == Some(Condition::Absent)
+    }
+
+    /// Whether the operation leaves an absent key as it is, and its result then needs neither a record nor an interpreter.
+    pub(crate) fn needs_value(&self) -> bool {
+        match (&self.condition, self.redis()) {
+            (Some(condition), _) => !condition.holds(None),
+            (None, Some(it)) => !it.may_create() && !it.has_script() && it.watch.is_none(),
+            (None, None) => self.action == KeyAction::Update(Update::Expire),
+        }
+    }
+
+    /// The result if the owners have rejected the condition of the operation's round. Either that is the operation's own
+    /// condition, or the operation [needs a value](Self::needs_value) and there is none. `current` is the version of the value.
+    pub(crate) fn result_without_promise(
+        &self,
+        current: Option<Version>,
+        now_ms: u64,
+    ) -> OperationResult {
+        match (&self.condition, self.redis()) {
+            (Some(_), _) => OperationResult::ConditionFailed { current },
+            (None, Some(operation)) => {
+                let outcome = operation.apply(None, &Environment::new(now_ms, 0));
+                let completion =
+                    outcome.map_or_else(Completion::Aborted, |it| Completion::Applied(it.replies));
+                OperationResult::Redis { completion, written: None }
+            }
+            (None, None) => OperationResult::NotUpdated(UpdateError::NotFound),
+        }
     }
 
     pub(crate) fn is_read(&self) -> bool {

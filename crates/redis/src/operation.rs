@@ -181,6 +181,16 @@ impl Operation {
         !self.forbids_writes && before_delete.any(|it| it.spec().is_write() && !it.is_blind_write())
     }
 
+    /// Whether the operation may write a key that is absent.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn may_create(&self) -> bool {
+        self.commands.iter().any(|command| match command.spec().name() {
+            "set" => !string::needs_existing_key(&command.args()[2..]),
+            _ => command.spec().may_create,
+        })
+    }
+
     /// If the operation consists only of unconditional `SET`s, returns the last value and its time to live in milliseconds.
     /// Storing that value executes the operation, and each command replies with [`Reply::OK`].
     ///

@@ -80,6 +80,8 @@ pub struct CommandSpec {
     arity: i64,
     family: Family,
     is_write: bool,
+    /// Whether the command may write a key that is absent.
+    pub(crate) may_create: bool,
     pub(crate) keys: Keys,
     /// Executes the command for one key. `None` if the caller executes the command.
     pub(crate) handler: Option<Handler>,
@@ -153,7 +155,7 @@ impl CommandSpec {
     }
 
     const fn writes(self) -> Self {
-        Self { is_write: true, ..self }
+        Self { is_write: true, may_create: true, ..self }
     }
 }
 
@@ -186,6 +188,7 @@ const fn external(name: &'static str, arity: i64, family: Family) -> CommandSpec
         is_write: false,
         keys: Keys::None,
         handler: None,
+        may_create: false,
         level: LEVEL_4,
     }
 }
@@ -213,6 +216,17 @@ const fn write(
     level: u32,
 ) -> CommandSpec {
     read(name, arity, family, handler, level).writes()
+}
+
+/// A command that writes only a key that exists.
+const fn edit(
+    name: &'static str,
+    arity: i64,
+    family: Family,
+    handler: Handler,
+    level: u32,
+) -> CommandSpec {
+    CommandSpec { may_create: false, ..write(name, arity, family, handler, level) }
 }
 
 static TABLE: &[CommandSpec] = &[
@@ -257,8 +271,8 @@ static TABLE: &[CommandSpec] = &[
     write("psetex", 4, Family::String, string::psetex, LEVEL_4),
     write("mset", -3, Family::String, string::set, LEVEL_4).keys(Keys::Pairs),
     write("getset", 3, Family::String, string::getset, LEVEL_4),
-    write("getdel", 2, Family::String, string::getdel, LEVEL_4),
-    write("getex", -2, Family::String, string::getex, LEVEL_4),
+    edit("getdel", 2, Family::String, string::getdel, LEVEL_4),
+    edit("getex", -2, Family::String, string::getex, LEVEL_4),
     write("incr", 2, Family::String, string::incr, LEVEL_4),
     write("incrby", 3, Family::String, string::incrby, LEVEL_4),
     write("decr", 2, Family::String, string::decr, LEVEL_4),
@@ -274,13 +288,13 @@ static TABLE: &[CommandSpec] = &[
     read("pttl", 2, Family::Key, key::pttl, LEVEL_4),
     read("expiretime", 2, Family::Key, key::expiretime, LEVEL_4),
     read("pexpiretime", 2, Family::Key, key::pexpiretime, LEVEL_4),
-    write("del", -2, Family::Key, key::del, LEVEL_4).keys(Keys::All),
-    write("unlink", -2, Family::Key, key::del, LEVEL_4).keys(Keys::All),
-    write("expire", -3, Family::Key, key::expire, LEVEL_4),
-    write("pexpire", -3, Family::Key, key::pexpire, LEVEL_4),
-    write("expireat", -3, Family::Key, key::expireat, LEVEL_4),
-    write("pexpireat", -3, Family::Key, key::pexpireat, LEVEL_4),
-    write("persist", 2, Family::Key, key::persist, LEVEL_4),
+    edit("del", -2, Family::Key, key::del, LEVEL_4).keys(Keys::All),
+    edit("unlink", -2, Family::Key, key::del, LEVEL_4).keys(Keys::All),
+    edit("expire", -3, Family::Key, key::expire, LEVEL_4),
+    edit("pexpire", -3, Family::Key, key::pexpire, LEVEL_4),
+    edit("expireat", -3, Family::Key, key::expireat, LEVEL_4),
+    edit("pexpireat", -3, Family::Key, key::pexpireat, LEVEL_4),
+    edit("persist", 2, Family::Key, key::persist, LEVEL_4),
     read("hget", 3, Family::Hash, hash::hget, LEVEL_4),
     read("hmget", -3, Family::Hash, hash::hmget, LEVEL_4),
     read("hgetall", 2, Family::Hash, hash::hgetall, LEVEL_4),
@@ -293,7 +307,7 @@ static TABLE: &[CommandSpec] = &[
     write("hset", -4, Family::Hash, hash::hset, LEVEL_4),
     write("hsetnx", 4, Family::Hash, hash::hsetnx, LEVEL_4),
     write("hmset", -4, Family::Hash, hash::hmset, LEVEL_4),
-    write("hdel", -3, Family::Hash, hash::hdel, LEVEL_4),
+    edit("hdel", -3, Family::Hash, hash::hdel, LEVEL_4),
     write("hincrby", 4, Family::Hash, hash::hincrby, LEVEL_4),
     write("hincrbyfloat", 4, Family::Hash, hash::hincrbyfloat, LEVEL_4),
     read("smembers", 2, Family::Set, set::smembers, LEVEL_4),
@@ -302,18 +316,18 @@ static TABLE: &[CommandSpec] = &[
     read("scard", 2, Family::Set, set::scard, LEVEL_4),
     read("sscan", -3, Family::Set, set::sscan, LEVEL_4),
     write("sadd", -3, Family::Set, set::sadd, LEVEL_4),
-    write("srem", -3, Family::Set, set::srem, LEVEL_4),
-    write("spop", -2, Family::Set, set::spop, LEVEL_4),
+    edit("srem", -3, Family::Set, set::srem, LEVEL_4),
+    edit("spop", -2, Family::Set, set::spop, LEVEL_4),
     read("llen", 2, Family::List, list::llen, LEVEL_4),
     read("lindex", 3, Family::List, list::lindex, LEVEL_4),
     read("lrange", 4, Family::List, list::lrange, LEVEL_4),
     write("lpush", -3, Family::List, list::lpush, LEVEL_4),
     write("rpush", -3, Family::List, list::rpush, LEVEL_4),
-    write("lpop", -2, Family::List, list::lpop, LEVEL_4),
-    write("rpop", -2, Family::List, list::rpop, LEVEL_4),
-    write("ltrim", 4, Family::List, list::ltrim, LEVEL_4),
-    write("lrem", 4, Family::List, list::lrem, LEVEL_4),
-    write("lset", 4, Family::List, list::lset, LEVEL_4),
+    edit("lpop", -2, Family::List, list::lpop, LEVEL_4),
+    edit("rpop", -2, Family::List, list::rpop, LEVEL_4),
+    edit("ltrim", 4, Family::List, list::ltrim, LEVEL_4),
+    edit("lrem", 4, Family::List, list::lrem, LEVEL_4),
+    edit("lset", 4, Family::List, list::lset, LEVEL_4),
     read("zscore", 3, Family::SortedSet, zset::zscore, LEVEL_4),
     read("zcard", 2, Family::SortedSet, zset::zcard, LEVEL_4),
     read("zcount", 4, Family::SortedSet, zset::zcount, LEVEL_4),
@@ -326,11 +340,11 @@ static TABLE: &[CommandSpec] = &[
     read("zscan", -3, Family::SortedSet, zset::zscan, LEVEL_4),
     write("zadd", -4, Family::SortedSet, zset::zadd, LEVEL_4),
     write("zincrby", 4, Family::SortedSet, zset::zincrby, LEVEL_4),
-    write("zrem", -3, Family::SortedSet, zset::zrem, LEVEL_4),
-    write("zremrangebyscore", 4, Family::SortedSet, zset::zremrangebyscore, LEVEL_4),
-    write("zremrangebyrank", 4, Family::SortedSet, zset::zremrangebyrank, LEVEL_4),
-    write("zpopmin", -2, Family::SortedSet, zset::zpopmin, LEVEL_4),
-    write("zpopmax", -2, Family::SortedSet, zset::zpopmax, LEVEL_4),
+    edit("zrem", -3, Family::SortedSet, zset::zrem, LEVEL_4),
+    edit("zremrangebyscore", 4, Family::SortedSet, zset::zremrangebyscore, LEVEL_4),
+    edit("zremrangebyrank", 4, Family::SortedSet, zset::zremrangebyrank, LEVEL_4),
+    edit("zpopmin", -2, Family::SortedSet, zset::zpopmin, LEVEL_4),
+    edit("zpopmax", -2, Family::SortedSet, zset::zpopmax, LEVEL_4),
 ];
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use quorate_record::{Key, NodeId, Record, Version};
 use super::{
     Coordinator,
     pending::{PendingOperation, Sender},
-    round::Round,
+    round::{Round, shared_condition},
     swap::{Purpose, RunningSwap},
 };
 use crate::{
@@ -141,11 +141,7 @@ impl Coordinator {
         cx.note_usage(Capacity::RoundOperations, members.len());
         self.round_counters.rounds += 1;
         self.round_counters.operations += members.len() as u64;
-        let condition = {
-            let mut conditions = self.queues.open(&members).map(|(_, it)| &it.operation.condition);
-            let first = conditions.next().cloned().flatten();
-            if conditions.all(|other| *other == first) { first } else { None }
-        };
+        let condition = shared_condition(self.queues.open(&members).map(|(_, it)| &it.operation));
         let capacity = if expects_more { limit } else { members.len() };
         let purpose = Purpose::Round(Round::new(members, capacity, condition));
         self.begin_swap(id, key.clone(), purpose, deadline, cx);
@@ -274,8 +270,11 @@ impl Coordinator {
                     SwapOutcome::Refused(found) => {
                         let current =
                             found.and_then(|found| found.name.map(|_| found.payload.name()));
-                        let failed = Ok(OperationResult::ConditionFailed { current });
-                        members.iter().map(|id| (*id, failed.clone())).collect()
+                        let now_ms = cx.clock().unix_ms(cx.now);
+                        let result = |(id, it): (u64, &PendingOperation)| {
+                            (id, Ok(it.operation.result_without_promise(current, now_ms)))
+                        };
+                        self.queues.open(&members).map(result).collect()
                     }
                 };
                 self.reply_with(results, (&acks, needed, n), cx);

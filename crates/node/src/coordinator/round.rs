@@ -3,7 +3,7 @@
 use quorate_quorum::{Condition, Outcome, SwapError};
 use quorate_record::{Record, Version};
 
-use crate::{OperationResult, Refusal, evaluation::Evaluation};
+use crate::{KeyOperation, OperationResult, Refusal, evaluation::Evaluation};
 
 /// The operations of a round, and their results in each attempt.
 #[derive(Debug)]
@@ -12,7 +12,7 @@ pub(super) struct Round {
     pub(super) members: Vec<u64>,
     /// The number of versions that each attempt reserves, which limits the number of members.
     pub(super) capacity: usize,
-    /// The condition, if all members that the round began with have the same one. A replica on which it fails makes no promise.
+    /// The [`shared_condition`] of the members that the round began with. A replica on which it fails makes no promise.
     pub(super) condition: Option<Condition<Version>>,
     /// The number of the latest attempt whose evaluation has begun.
     pub(super) attempt: Option<u32>,
@@ -67,6 +67,20 @@ impl Round {
         }
         SwapError { error, name: named.and_then(|it| it.written_by(id)) }
     }
+}
+
+/// A condition without which none of the operations changes the key.
+///
+/// It keeps a command such as `DEL` from leaving a promise for a key that never existed. That promise would later be settled with
+/// a tombstone, which watches report as a delete.
+pub(super) fn shared_condition<'a>(
+    mut operations: impl Iterator<Item = &'a KeyOperation> + Clone,
+) -> Option<Condition<Version>> {
+    let first = &operations.clone().next()?.condition;
+    if first.is_some() && operations.clone().all(|other| other.condition == *first) {
+        return first.clone();
+    }
+    operations.all(KeyOperation::needs_value).then_some(Condition::Present)
 }
 
 #[cfg(test)]

@@ -36,6 +36,19 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
             let acks = holders(&found.version);
             return self.succeed(SwapOutcome::Refused(Some(found.clone())), acks);
         }
+        // Likewise, an atomic read would find the key absent if a majority has no record of it.
+        let without_record: Vec<I> = self
+            .counted()
+            .filter_map(|(node, _, answer)| match answer {
+                Answer::Holds(None | Some(ReplicaRecord { is_held: false, .. })) => {
+                    Some(node.clone())
+                }
+                _ => None,
+            })
+            .collect();
+        if self.is_majority(without_record.iter()) {
+            return self.succeed(SwapOutcome::Refused(None), without_record);
+        }
         let promised: Vec<_> = self
             .counted()
             .filter_map(|(node, _, answer)| match answer {

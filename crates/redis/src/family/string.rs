@@ -93,6 +93,11 @@ pub(crate) fn is_conditional_set(args: &[Bytes]) -> bool {
     Options::parse(&args[1..], true).is_ok_and(|options| options.must_exist.is_some())
 }
 
+/// Whether a `SET` with these arguments after the key has `XX`.
+pub(crate) fn needs_existing_key(args: &[Bytes]) -> bool {
+    Options::parse(&args[1..], true).is_ok_and(|options| options.must_exist == Some(true))
+}
+
 pub(crate) fn get(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
     load(state).map(Reply::bulk_or_null)
 }

@@ -1,7 +1,7 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::unsupported::FEATURES;
+use crate::{Change, Command, Environment, Operation, integer, unsupported::FEATURES};
 
 /// The rows of the first table after a heading of the manual.
 fn manual_rows(heading: &str) -> Vec<&'static str> {
@@ -65,5 +65,16 @@ fn a_new_command_has_a_new_level() {
     for spec in TABLE.iter().filter(|spec| spec.handler.is_some() && spec.level <= LEVEL_4) {
         let entry = format!("{}/{}", spec.name, spec.arity);
         assert!(RELEASED_AT_LEVEL_4.split(' ').any(|it| it == entry), "{entry} needs a new level");
+    }
+}
+
+#[test]
+fn the_table_knows_which_commands_create_a_key() {
+    for spec in TABLE.iter().filter(|spec| spec.handler.is_some() && spec.is_write) {
+        let mut args = vec![spec.name.into()];
+        args.resize(integer::magnitude(spec.arity), "1".into());
+        let operation = Operation::new("1".into(), vec![Command::new(args).unwrap()]).unwrap();
+        let outcome = operation.apply(None, &Environment::new(0, 0)).unwrap();
+        assert_eq!(operation.may_create(), outcome.change != Change::Keep, "{spec:?}");
     }
 }

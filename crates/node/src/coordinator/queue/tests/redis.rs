@@ -68,3 +68,34 @@ fn a_delete_that_an_earlier_release_has_aborted_runs_locally() {
     case.store();
     assert_eq!(case.completions(), [integers(&[1])]);
 }
+
+#[test]
+fn commands_that_leave_a_missing_key_alone_cause_no_promise_and_no_tombstone() {
+    let mut case = Case::preferred();
+    for (request, lines) in (1..).zip(["DEL k", "UNLINK k; SREM k m", "EXPIRE k 5", "SET k v XX"]) {
+        case.run(request, lines);
+    }
+    let null = Completion::Applied(vec![RedisReply::Null]);
+    for expected in [vec![integers(&[0])], vec![integers(&[0, 0]), integers(&[0]), null]] {
+        let swap = case.swap();
+        let Purpose::Round(round) = &case.coordinator.swaps[&swap].purpose else { panic!() };
+        assert_eq!(round.condition, Some(Condition::Present));
+        for (from, held) in [("n1", None), ("n2", Some(Record::buried(past(9).timestamp)))] {
+            assert_eq!(case.completions(), []);
+            let (response, cx) =
+                (Ok(PeerResponse::ConditionFailed(held)), &mut case.surroundings.context());
+            case.coordinator.promise_responded(swap, id(from), 1, response, cx);
+        }
+        assert_eq!(case.completions(), expected);
+    }
+    assert_eq!(case.coordinator.queues.rounds(), 0);
+}
+
+#[test]
+fn a_round_has_no_condition_if_a_member_may_create_the_key() {
+    for lines in ["INCR k", "DEL k; SET k v NX", "EVAL script 1 k"] {
+        let operations =
+            ["DEL k", lines].map(|it| KeyOperation::new(KeyAction::Update(update(it))));
+        assert_eq!(shared_condition(operations.iter()), None, "{lines}");
+    }
+}
