@@ -16,6 +16,10 @@ use crate::{
 /// them.
 const ROUND_DURATION: Duration = Duration::from_millis(50);
 
+/// Once the Redis replies of a round have this size, the remaining operations wait for the next round. Unlike an operation that
+/// has been applied, they can still be rejected if there is no room to send their replies.
+const ROUND_REPLY_BYTES: usize = 32 << 20;
+
 /// The work of an [`Output::Evaluate`](crate::Output::Evaluate).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EvaluationJob {
@@ -92,6 +96,7 @@ impl Attempt {
         environment.max_value_bytes = self.max_value_bytes;
         let (mut record, mut latest) = (self.found.clone(), self.latest);
         let (mut is_changed, mut results) = (false, Vec::new());
+        let mut reply_bytes = 0;
         for ((id, operation), before_last) in operations.zip((0..self.capacity as u64).rev()) {
             if !results.is_empty() && elapsed() > ROUND_DURATION {
                 break;
@@ -121,7 +126,13 @@ impl Attempt {
             if result.as_ref().is_ok_and(|result| result.written().is_some()) {
                 (is_changed, latest) = (true, Some(version));
             }
+            if let Ok(result @ OperationResult::Redis { .. }) = &result {
+                reply_bytes += result.value_bytes();
+            }
             results.push((id, result));
+            if reply_bytes >= ROUND_REPLY_BYTES {
+                break;
+            }
         }
         let record = is_changed.then(|| record.unwrap_or(Record::tombstone(last)));
         let record = record.map(|record| {

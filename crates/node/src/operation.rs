@@ -280,6 +280,16 @@ impl Update {
 }
 
 impl OperationResult {
+    pub(crate) fn value_bytes(&self) -> usize {
+        match self {
+            Self::Read(Some(record)) => value_bytes(record),
+            Self::Redis { completion: Completion::Applied(replies), .. } => {
+                replies.iter().map(quorate_redis::Reply::size_bytes).sum()
+            }
+            _ => 0,
+        }
+    }
+
     /// The version that the operation has written.
     pub(crate) const fn written(&self) -> Option<Version> {
         match self {
@@ -305,14 +315,8 @@ impl OperationResult {
 impl OperationOutcome {
     pub(crate) fn value_bytes(&self) -> usize {
         match self {
-            Self::Decided { result: OperationResult::Read(Some(record)), .. } => {
-                value_bytes(record)
-            }
-            Self::Decided {
-                result: OperationResult::Redis { completion: Completion::Applied(replies), .. },
-                ..
-            } => replies.iter().map(quorate_redis::Reply::size_bytes).sum(),
-            _ => 0,
+            Self::Decided { result, .. } => result.value_bytes(),
+            Self::Failed { .. } => 0,
         }
     }
 }

@@ -217,6 +217,9 @@ impl Driver {
                     if let Some(inbound) = state.inbound.get(&via) {
                         respond(&inbound.outbox, envelope);
                     }
+                    if envelope.message.value_bytes() > 0 {
+                        state.shed_if_congested(via, now);
+                    }
                 }
                 Some(Output::Store {
                     id,
@@ -298,6 +301,13 @@ fn respond(outbox: &Outbox, envelope: &mut Envelope) {
 }
 
 impl State {
+    /// Rejects the forwarded operations of a connection on which responses are piling up.
+    fn shed_if_congested(&mut self, via: u64, now: Now) {
+        if self.inbound.get(&via).is_some_and(|inbound| inbound.outbox.is_congested()) {
+            self.node.reject_forwarded(via, now);
+        }
+    }
+
     fn reply(&mut self, request: u64, reply: Box<Reply>) {
         self.large_reads.end(request);
         if let Some(sender) = self.replies.remove(&request) {

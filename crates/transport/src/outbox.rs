@@ -36,6 +36,10 @@ const SMALL_BYTES: usize = 4 * 1024;
 /// while they are queued, but not once they have been handed over.
 const BATCH_BYTES: usize = 64 * 1024;
 
+/// Deferred responses may total this many times the queue's limit. They often share their values, and
+/// then take much less memory than that.
+const DEFERRED_FACTOR: usize = 16;
+
 /// The resolution with which the queueing time of messages is tracked.
 const MARK_EVERY: Duration = Duration::from_millis(5);
 
@@ -47,6 +51,10 @@ const MARK_EVERY: Duration = Duration::from_millis(5);
 ///
 /// The time that a request spends in the queue is subtracted from its `time_left`. A request that
 /// runs out of time is dropped, because its response would arrive too late.
+///
+/// The response to a write cannot be replaced by a rejection, and its size is known only after the
+/// write. If it does not fit, it is *deferred*: it keeps its place in the queue, but is encoded only
+/// when the writer reaches it.
 ///
 /// Cloning is cheap, and all clones refer to the same queue.
 #[derive(Clone, Debug)]
@@ -99,6 +107,8 @@ struct Shared {
 struct State {
     waiting: VecDeque<Batch>,
     waiting_bytes: usize,
+    /// The size of the deferred responses, which `waiting_bytes` does not include.
+    deferred_bytes: usize,
     spare: Vec<u8>,
     /// The number of bytes that the writer has taken but not yet written.
     in_flight_bytes: usize,
@@ -117,6 +127,8 @@ struct Batch {
     /// Frames before the first mark were queued while the writer was idle, and count as not having
     /// waited.
     marks: Vec<(usize, Instant)>,
+    /// A deferred response. A batch that has one has no frames.
+    deferred: Option<Box<PeerMessage>>,
 }
 
 impl Outbox {
@@ -175,7 +187,37 @@ impl Outbox {
             return Err(SendError::Unspoken);
         }
         let is_small = message.value_bytes() <= SMALL_BYTES;
-        self.queue(is_small, |out| encode_peer_message(message, out))
+        let result = self.queue(is_small, |out| encode_peer_message(message, out));
+        match (result, message) {
+            (Err(SendError::Full { .. }), PeerMessage::Response { .. })
+                if message.overload_substitute().is_none() =>
+            {
+                self.defer(message)
+            }
+            _ => result,
+        }
+    }
+
+    fn defer(&self, response: &PeerMessage) -> Result<(), SendError> {
+        let mut state = self.lock();
+        if state.closed {
+            return Err(SendError::Closed);
+        }
+        if state.deferred_bytes >= self.0.limit_bytes.saturating_mul(DEFERRED_FACTOR) {
+            return Err(SendError::Full { queued_bytes: state.queued_bytes() });
+        }
+        state.deferred_bytes += deferred_bytes(response);
+        let deferred = Some(Box::new(response.clone()));
+        state.waiting.push_back(Batch { deferred, ..Batch::default() });
+        self.wake_writer(state);
+        Ok(())
+    }
+
+    /// Whether responses are deferred. The caller should then reject requests that may add to them.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_congested(&self) -> bool {
+        self.lock().deferred_bytes > 0
     }
 
     /// Announces a layout epoch to the peer, unless it is already the current one.
@@ -225,11 +267,7 @@ impl Outbox {
         let is_writing = state.writing;
         let (batch, is_first) = state.last_batch();
         let end = batch.bytes.len();
-        let framed = match self.0.sealed {
-            true => unsealed_frame(encode, &mut batch.bytes),
-            false => frame(encode, &mut batch.bytes),
-        };
-        if let Err(len_bytes) = framed {
+        if let Err(len_bytes) = self.frame(encode, &mut batch.bytes) {
             return Err(SendError::TooLarge { len_bytes });
         }
         let frame_bytes = batch.bytes.len() - end;
@@ -245,12 +283,20 @@ impl Outbox {
             batch.mark(end, Instant::now());
         }
         state.waiting_bytes += frame_bytes;
+        self.wake_writer(state);
+        Ok(())
+    }
+
+    fn frame(&self, encode: impl FnOnce(&mut Vec<u8>), out: &mut Vec<u8>) -> Result<(), usize> {
+        if self.0.sealed { unsealed_frame(encode, out) } else { frame(encode, out) }
+    }
+
+    fn wake_writer(&self, mut state: MutexGuard<'_, State>) {
         let writer_sleeps = mem::take(&mut state.writer_sleeps);
         drop(state);
         if writer_sleeps {
             self.0.wake.notify_one();
         }
-        Ok(())
     }
 
     /// Whether a message of `len_bytes` would fit in the queue now. Check this before loading a
@@ -292,12 +338,19 @@ impl Outbox {
         loop {
             {
                 let mut state = self.lock();
-                while let Some(batch) = state.waiting.pop_front() {
+                while let Some(mut batch) = state.waiting.pop_front() {
                     state.waiting_bytes -= batch.bytes.len();
                     let framing = if self.0.sealed { Framing::Sealed } else { Framing::Checked };
-                    let bytes = batch.aged(framing);
+                    let deferred = batch.deferred.take();
+                    let mut bytes = batch.aged(framing);
+                    // A deferred response is not counted, so that small messages keep their reserve.
+                    state.in_flight_bytes = bytes.len();
+                    if let Some(response) = deferred {
+                        state.deferred_bytes -= deferred_bytes(&response);
+                        // A message that exceeds the frame size adds nothing, and is dropped.
+                        let _ = self.frame(|out| encode_peer_message(&response, out), &mut bytes);
+                    }
                     if !bytes.is_empty() {
-                        state.in_flight_bytes = bytes.len();
                         state.writing = true;
                         return Some(bytes);
                     }
@@ -340,6 +393,11 @@ impl Outbox {
     }
 }
 
+/// The size that a deferred response counts as, including an allowance for everything but its values.
+fn deferred_bytes(response: &PeerMessage) -> usize {
+    response.value_bytes() + SMALL_BYTES
+}
+
 impl State {
     fn queued_bytes(&self) -> usize {
         self.waiting_bytes + self.in_flight_bytes
@@ -348,9 +406,11 @@ impl State {
     /// Returns the batch to append the next message to, and whether it is at the front of the
     /// queue.
     fn last_batch(&mut self) -> (&mut Batch, bool) {
-        if self.waiting.back().is_none_or(|batch| batch.bytes.len() >= BATCH_BYTES) {
+        let is_complete =
+            |batch: &Batch| batch.bytes.len() >= BATCH_BYTES || batch.deferred.is_some();
+        if self.waiting.back().is_none_or(is_complete) {
             let bytes = mem::take(&mut self.spare);
-            self.waiting.push_back(Batch { bytes, marks: Vec::new() });
+            self.waiting.push_back(Batch { bytes, ..Batch::default() });
         }
         let is_first = self.waiting.len() == 1;
         (self.waiting.back_mut().expect("it was just put there"), is_first)

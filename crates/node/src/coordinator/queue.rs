@@ -15,6 +15,7 @@ use super::{
     Coordinator,
     pending::{PendingOperation, Sender},
     round::{Round, shared_condition},
+    sorted,
     swap::{Purpose, RunningSwap},
 };
 use crate::{
@@ -23,7 +24,7 @@ use crate::{
     evaluation::{Attempt, Evaluation},
     ids::IdMap,
     redis,
-    routing::Timer,
+    routing::{Origin, Timer},
 };
 
 /// The operations that this node coordinates, from their arrival to their reply.
@@ -86,6 +87,17 @@ impl KeyQueues {
         self.waiting.entry(queued.pending.key.clone()).or_default().insert(id);
         self.waiting_bytes += queued.pending.operation.value_bytes();
         true
+    }
+
+    fn remove(&mut self, id: u64) -> Option<PendingOperation> {
+        let QueuedOperation { pending, swap } = self.operations.remove(&id)?;
+        if swap.is_none() {
+            if let Some(waiting) = self.waiting.get_mut(&pending.key) {
+                waiting.remove(&id);
+            }
+            self.waiting_bytes -= pending.operation.value_bytes();
+        }
+        Some(pending)
     }
 
     /// The operations among `ids` that have no reply yet.
@@ -315,15 +327,22 @@ impl Coordinator {
                 let swapping = self.swaps.get(&swap).expect("a round replies to all its members");
                 Ok(swapping.failure_of(id, swapping.swap.timeout_error()))
             }
-            None => {
-                if let Some(waiting) = self.queues.waiting.get_mut(&queued.pending.key) {
-                    waiting.remove(&id);
-                }
-                self.queues.waiting_bytes -= queued.pending.operation.value_bytes();
-                Err(Refusal::Overloaded)
-            }
+            None => Err(Refusal::Overloaded),
         };
         self.dequeue(id, outcome, cx);
+    }
+
+    /// Rejects the operations that were forwarded over a connection, unless their round has begun to apply them.
+    pub(crate) fn reject_forwarded(&mut self, connection: u64, cx: &mut Context<'_>) {
+        let rejected = self.queues.operations.iter().filter(|(_, queued)| {
+            let purpose = queued.swap.map(|swap| &self.swaps[&swap].purpose);
+            matches!(queued.pending.sender, Sender::Peer(Origin::Peer { via, .. }) if via == connection)
+                && matches!(purpose, None | Some(Purpose::Round(Round { attempt: None, .. })))
+        });
+        for id in sorted(rejected.map(|(id, _)| id)) {
+            cx.counters.refused_overloaded += 1;
+            self.dequeue(id, Err(Refusal::Overloaded), cx);
+        }
     }
 
     /// Replies to an operation, unless it has its reply already.
@@ -333,7 +352,7 @@ impl Coordinator {
         outcome: Result<OperationOutcome, Refusal>,
         cx: &mut Context<'_>,
     ) {
-        if let Some(QueuedOperation { pending, .. }) = self.queues.operations.remove(&id) {
+        if let Some(pending) = self.queues.remove(id) {
             cx.clear_timer(pending.deadline, Timer::Operation(id));
             self.finish(pending, outcome, cx);
         }

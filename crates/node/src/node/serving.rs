@@ -302,6 +302,13 @@ impl Node {
         }
     }
 
+    /// Rejects the operations that were forwarded over the connection `via` and have not been applied. A driver calls this
+    /// while it has no room for their outcomes, and then polls the outputs.
+    #[doc(hidden)]
+    pub fn reject_forwarded(&mut self, via: u64, now: Now) {
+        self.coordinate(now, |it, cx| it.reject_forwarded(via, cx));
+    }
+
     /// Whether a request must be deferred, because it could store something that earlier owners have promised to reject.
     fn lacks_promises(&mut self, body: &PeerRequest, now: Now) -> bool {
         let records = match body {

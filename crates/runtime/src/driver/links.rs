@@ -99,6 +99,8 @@ impl Driver {
                         for message in messages {
                             self.handle(state, Input::Received { from, via, epoch, message }, now);
                         }
+                        state.shed_if_congested(via, now);
+                        self.drain(state, now);
                     }
                 });
             }

@@ -216,3 +216,26 @@ fn a_small_message_gets_through_where_a_large_one_does_not() {
         Ok(())
     );
 }
+
+#[tokio::test]
+async fn responses_to_writes_wait_in_order_beyond_the_limit() {
+    use quorate_node::{ClusterId, Instance, OperationOutcome, OperationResult, Process};
+    use quorate_redis::{Completion, Reply};
+    let outcome = |id| {
+        let completion = Completion::Applied(vec![Reply::Bulk(vec![0; 60_000].into())]);
+        let result = OperationResult::Redis { completion, written: None };
+        let outcome = OperationOutcome::Decided { result, acks: Vec::new(), needed: 2, n: 3 };
+        let body = PeerResponse::Forwarded(Box::new(outcome));
+        PeerMessage::Response { id, fence: 0, format: WireFormat::Tagged, body }
+    };
+    let process = Process::new(Instance::new(1), None);
+    let introduction = Introduction::new(process, ClusterId::confirmed(1)).with_extensions();
+    let outbox = Outbox::new(100_000, Protocol::NEWEST, false, Some(&introduction));
+    let accepted = (0..100).take_while(|id| outbox.queue_message(&outcome(*id)).is_ok()).count();
+    assert_eq!((accepted, outbox.is_congested()), (26, true));
+    outbox.queue_message(&pong(26)).unwrap();
+    for id in 0..=26 {
+        assert_eq!(taken(&outbox).await, [id]);
+    }
+    assert_eq!((outbox.queued_bytes(), outbox.is_congested()), (0, false));
+}

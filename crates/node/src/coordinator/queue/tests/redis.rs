@@ -99,3 +99,37 @@ fn a_round_has_no_condition_if_a_member_may_create_the_key() {
         assert_eq!(shared_condition(operations.iter()), None, "{lines}");
     }
 }
+
+#[test]
+fn large_replies_are_spread_over_rounds_and_a_congested_connection_rejects_the_rest() {
+    let mut case = Case::preferred();
+    let found = || Some(Record::live(past(1), vec![0; 8 << 20]));
+    for _ in 0..7 {
+        case.serve(KeyAction::Update(update("GETEX k")), START_MS + 700);
+    }
+    for count in [1, 4] {
+        case.promise(found());
+        assert_eq!(case.surroundings.responses().len(), count);
+    }
+    for (via, count) in [(2, 0), (1, 2)] {
+        case.coordinator.reject_forwarded(via, &mut case.surroundings.context());
+        let rejection = PeerResponse::Refused(Refusal::Overloaded);
+        assert_eq!(case.surroundings.responses(), vec![rejection; count]);
+    }
+    case.promise(found());
+    assert_eq!(case.coordinator.queues.rounds(), 0);
+}
+
+#[test]
+fn a_congested_connection_does_not_reject_an_operation_that_was_applied() {
+    let mut case = Case::preferred();
+    for _ in 0..2 {
+        case.serve(KeyAction::Update(update("INCR k")), START_MS + 700);
+    }
+    case.promise(None);
+    case.coordinator.reject_forwarded(1, &mut case.surroundings.context());
+    assert_eq!(case.surroundings.responses(), [PeerResponse::Refused(Refusal::Overloaded)]);
+    case.store();
+    assert!(matches!(case.surroundings.responses()[..], [PeerResponse::Forwarded(_)]));
+    assert_eq!((case.coordinator.queues.rounds(), case.coordinator.queues.waiting_bytes), (0, 0));
+}
