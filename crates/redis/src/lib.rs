@@ -39,6 +39,7 @@ mod integer;
 mod operation;
 mod pipeline;
 mod plan;
+mod rename;
 mod reply;
 mod request;
 mod script;
@@ -61,6 +62,12 @@ pub use session::{Action, Eval, Host, KeyspaceCommand, Scan, ScriptCommand, Serv
 pub use table::{CommandSpec, Family};
 pub use transaction::Transaction;
 pub use value::{Value, ValueType};
+
+/// Items for the other crates of Quorate. They may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::rename::{Rename, RenameAction, RenameEvent, VersionedValue};
+}
 
 /// Compiles the example in the README.
 #[cfg(doctest)]

@@ -7,6 +7,7 @@ mod input;
 mod keyspace;
 mod listener;
 mod output;
+mod rename;
 mod scripts;
 mod stop;
 mod store;

@@ -86,11 +86,18 @@ fn a_key_with_siblings_reads_as_its_newest_value(cluster: &Cluster) {
         http.request("POST", &path, body.to_string()).expect_status(200).json()["results"][0].take()
     };
     let read = || batch("&siblings=true", json!({"op": "get", "key": "cart"}));
-    let context = read()["context"].take();
-    for value in ["1", "2"].map(|value| BASE64_STANDARD.encode(value)) {
-        let put = json!({"op": "put", "key": "cart", "value": value, "context": context});
-        assert_eq!(batch("", put)["status"], 204);
-    }
+    let add_siblings = || {
+        let context = read()["context"].take();
+        for value in ["1", "2"].map(|value| BASE64_STANDARD.encode(value)) {
+            let put = json!({"op": "put", "key": "cart", "value": value, "context": context});
+            assert_eq!(batch("", put)["status"], 204);
+        }
+    };
+    add_siblings();
+    redis.expect("DEL cart", ":1");
+    add_siblings();
+    redis.expect("SET other 5; RENAME other cart; INCR cart", ":6");
+    add_siblings();
     redis.expect("INCR cart", "-ERR the key has several values");
     redis.expect("RENAME cart other", "-ERR the key has several values");
     // These may be merged into one operation, which the INCR must not fail.

@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
-use quorate_node::{Condition, Expiry, MAX_LISTED, WriteCommand};
-use quorate_record::{Key, Record};
+use quorate_node::{MAX_LISTED, WriteCommand};
 use quorate_redis::{Database, Glob, KeyspaceCommand, Reply, Scan, ValueType};
 
 use super::{
     cursors::{self, Position},
+    rename,
     store::Store,
 };
 
@@ -28,7 +28,7 @@ pub(super) async fn execute(command: KeyspaceCommand, store: &Store) -> Reply {
         KeyspaceCommand::Count(database) => {
             visit(database, b"", store, |_| Ok(())).await.map(Reply::count)
         }
-        KeyspaceCommand::Rename { from, to } => rename(from, to, store).await,
+        KeyspaceCommand::Rename { from, to } => Ok(rename::execute(from, to, store).await),
         KeyspaceCommand::Flush(databases) => {
             let ranges = databases.into_iter().flat_map(|database| database.ranges(b""));
             delete_all(ranges.map(|range| range.prefix().clone()).collect(), store).await
@@ -134,25 +134,4 @@ pub(super) async fn delete_all(prefixes: Vec<Bytes>, store: &Store) -> Result<Re
     deleted
         .await
         .map_err(|error: Reply| if has_started { error.after_partial_write() } else { error })
-}
-
-/// Writes the new key, and then deletes the old one unless it has changed.
-async fn rename(from: Key, to: Key, store: &Store) -> Result<Reply, Reply> {
-    let read = store.read(from.clone()).await?;
-    let Some(Record { version, expires_ms, value: value @ Some(_) }) = read.receipt.found else {
-        return Err(Reply::error("ERR", "no such key"));
-    };
-    if from == to {
-        return Ok(Reply::OK);
-    }
-    if read.sibling_count > 1 {
-        return Err(Reply::error("ERR", "the key has several values; resolve its siblings first"));
-    }
-    let mut write = WriteCommand::new(to, value);
-    (write.expiry, write.media_type) = (expires_ms.map(Expiry::CopiedAtMs), read.media_type);
-    store.write(write).await?;
-    let mut delete = WriteCommand::new(from, None);
-    delete.condition = Some(Condition::AnyOf(vec![version]));
-    store.write(delete).await.map_err(Reply::after_partial_write)?;
-    Ok(Reply::OK)
 }

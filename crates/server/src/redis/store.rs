@@ -58,14 +58,21 @@ impl Store {
         Ok(read.watch(since_ms))
     }
 
+    /// Executes a command for one key with atomic consistency. Fails only if the node has stopped.
+    pub(super) async fn run_atomic(&self, mut command: Command) -> Result<NodeReply, Reply> {
+        *command.options_mut().expect("it is a client's command") = options(Consistency::Atomic);
+        let is_read = matches!(command, Command::Read(_));
+        self.handle.execute(&Principal::client(), command).await.map_err(|Stopped| match is_read {
+            true => Reply::error("TRYAGAIN", Stopped),
+            false => Reply::indeterminate(Stopped),
+        })
+    }
+
     /// Reads a key atomically.
     pub(super) async fn read(&self, key: Key) -> Result<ReadReply, Reply> {
-        let mut read = ReadCommand::new(key);
-        read.options = options(Consistency::Atomic);
-        match self.handle.execute(&Principal::client(), Command::Read(read)).await {
-            Ok(NodeReply::Read(read)) => Ok(read),
-            Ok(failure) => Err(RedisCall::error(&failure)),
-            Err(Stopped) => Err(Reply::error("TRYAGAIN", Stopped)),
+        match self.run_atomic(Command::Read(ReadCommand::new(key))).await? {
+            NodeReply::Read(read) => Ok(read),
+            failure => Err(RedisCall::error(&failure)),
         }
     }
 
@@ -74,13 +81,11 @@ impl Store {
     }
 
     /// Writes a key atomically. Returns whether its condition has held.
-    pub(super) async fn write(&self, mut write: WriteCommand) -> Result<bool, Reply> {
-        write.options = options(Consistency::Atomic);
-        match self.handle.execute(&Principal::client(), Command::Write(write)).await {
-            Ok(NodeReply::Written(_)) => Ok(true),
-            Ok(NodeReply::ConditionFailed { .. }) => Ok(false),
-            Ok(failure) => Err(RedisCall::error(&failure)),
-            Err(Stopped) => Err(Reply::indeterminate(Stopped)),
+    pub(super) async fn write(&self, write: WriteCommand) -> Result<bool, Reply> {
+        match self.run_atomic(Command::Write(write)).await? {
+            NodeReply::Written(_) => Ok(true),
+            NodeReply::ConditionFailed { .. } => Ok(false),
+            failure => Err(RedisCall::error(&failure)),
         }
     }
 

@@ -1,0 +1,221 @@
+//! `RENAME` as a sequence of atomic reads and conditional writes (decision 50).
+//!
+//! An attempt reads the destination, reads the source, copies the value, and deletes the source.
+//! Each write requires that its key is unchanged since the read. The delete decides the outcome:
+//! only one client can delete a version, and by then the copy is durable. If the delete fails, the
+//! attempt restores the destination.
+
+use quorate_record::{Key, Version};
+
+use crate::{Reply, Value, error};
+
+/// The number of attempts that are made however long they take.
+const MIN_ATTEMPTS: u32 = 3;
+/// The number of copies after which the command fails. Other clients can see each of them.
+const MAX_COPIES: u32 = 8;
+/// How often restoring the destination is tried while the store fails.
+const MAX_RESTORES: u32 = 3;
+
+const NO_SUCH_KEY: Reply = error::fixed("ERR no such key");
+const SIBLINGS: Reply = error::fixed("ERR the key has several values; resolve its siblings first");
+const CONTENDED: Reply =
+    error::fixed("TRYAGAIN other clients keep writing these keys, and nothing was renamed");
+
+/// The value that an atomic read has returned.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct VersionedValue {
+    /// The value, or the newest sibling.
+    pub value: Value,
+    /// Its client-visible version.
+    pub version: Version,
+    /// Whether the key has other values too.
+    pub has_siblings: bool,
+}
+
+/// The next step of a [`Rename`]. Any step but the last can end in [`RenameEvent::Failed`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RenameAction {
+    /// Read a key atomically, and report [`RenameEvent::Read`].
+    Read(Key),
+    /// Write a key, and report [`RenameEvent::Written`] or [`RenameEvent::Conflict`].
+    Write {
+        /// The key.
+        key: Key,
+        /// The version that its only value must have, or `None` if it must be absent.
+        expected: Option<Version>,
+        /// The new value, or `None` to delete the key.
+        value: Option<Value>,
+    },
+    /// Delete all values of a key, and report the result as for a write.
+    DeleteSiblings {
+        /// The key.
+        key: Key,
+        /// The version that its newest value must have.
+        newest: Version,
+    },
+    /// Reply to the client. The command has ended.
+    Reply(Reply),
+}
+
+/// The result of a [`RenameAction`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RenameEvent {
+    /// The value of the key, or `None` if it is absent.
+    Read(Option<VersionedValue>),
+    /// The write has succeeded with this version.
+    Written(Version),
+    /// The key did not have the expected version, and nothing was written.
+    Conflict,
+    /// The store has failed. Nothing was written, unless the error is `INDETERMINATE`.
+    Failed(Reply),
+}
+
+/// One `RENAME`, from its first read to its reply.
+#[derive(Clone, Debug)]
+pub struct Rename {
+    from: Key,
+    to: Key,
+    step: Step,
+    /// The destination before the current attempt.
+    previous: Option<VersionedValue>,
+    attempts: u32,
+    copies: u32,
+    /// Whether siblings of the destination were deleted, which cannot be undone.
+    has_deleted_siblings: bool,
+}
+
+#[derive(Clone, Debug)]
+enum Step {
+    ReadDestination,
+    ReadSource,
+    DeleteSiblings {
+        newest: Version,
+    },
+    Copy {
+        source: VersionedValue,
+    },
+    DeleteSource {
+        source: VersionedValue,
+        copy: Version,
+    },
+    /// Afterward, the command fails with `error`, or else makes another attempt.
+    Restore {
+        copy: Version,
+        error: Option<Reply>,
+        tries: u32,
+    },
+    Done(Reply),
+}
+
+impl Rename {
+    /// Starts to move the value of `from` to `to`.
+    #[must_use]
+    pub const fn new(from: Key, to: Key) -> Self {
+        // The destination is read first. In the other order, a second RENAME could move a newer
+        // value between the two reads, and the copy of the older value would destroy it.
+        let step = Step::ReadDestination;
+        Self { from, to, step, previous: None, attempts: 0, copies: 0, has_deleted_siblings: false }
+    }
+
+    /// The action whose result [`handle`](Self::handle) expects next.
+    #[must_use]
+    pub fn action(&self) -> RenameAction {
+        let write = |key: &Key, expected, value: Option<&VersionedValue>| RenameAction::Write {
+            key: key.clone(),
+            expected,
+            value: value.map(|it| it.value.clone()),
+        };
+        let previous = self.previous.as_ref();
+        match &self.step {
+            Step::ReadDestination => RenameAction::Read(self.to.clone()),
+            Step::ReadSource => RenameAction::Read(self.from.clone()),
+            &Step::DeleteSiblings { newest } => {
+                RenameAction::DeleteSiblings { key: self.to.clone(), newest }
+            }
+            // An equal value is written too: it may be a copy that another RENAME is about to undo.
+            Step::Copy { source } => write(&self.to, previous.map(|it| it.version), Some(source)),
+            Step::DeleteSource { source, .. } => write(&self.from, Some(source.version), None),
+            Step::Restore { copy, .. } => write(&self.to, Some(*copy), previous),
+            Step::Done(reply) if self.has_deleted_siblings => {
+                RenameAction::Reply(reply.clone().after_partial_write())
+            }
+            Step::Done(reply) => RenameAction::Reply(reply.clone()),
+        }
+    }
+
+    /// Handles the result of the current action. `is_overdue` is whether the command's timeout has
+    /// passed. That limits further attempts, but never interrupts one.
+    ///
+    /// # Panics
+    /// If the event is not a result of that action.
+    pub fn handle(&mut self, event: RenameEvent, is_overdue: bool) {
+        use RenameEvent::{Conflict, Failed, Read, Written};
+        self.step = match (self.step.clone(), event) {
+            (Step::ReadDestination, Read(previous)) => {
+                self.previous = previous;
+                Step::ReadSource
+            }
+            (Step::ReadSource, Read(None)) => Step::Done(NO_SUCH_KEY),
+            (Step::ReadSource, Read(Some(source))) => self.first_write(source, is_overdue),
+            (Step::DeleteSiblings { .. }, Written(_)) => {
+                self.has_deleted_siblings = true;
+                Step::ReadDestination
+            }
+            (Step::DeleteSiblings { .. } | Step::Copy { .. }, Conflict) => Step::ReadDestination,
+            (Step::Copy { source }, Written(copy)) => {
+                self.copies += 1;
+                Step::DeleteSource { source, copy }
+            }
+            (Step::DeleteSource { .. }, Written(_)) => Step::Done(Reply::OK),
+            (Step::DeleteSource { source, copy }, Conflict) => self.undo(&source, copy, None),
+            // If the delete may still take effect, the copy has to stay.
+            (Step::DeleteSource { source, copy }, Failed(error))
+                if !error.has_code("INDETERMINATE") =>
+            {
+                self.undo(&source, copy, Some(error))
+            }
+            (Step::Restore { error, .. }, Written(_)) => {
+                error.map_or(Step::ReadDestination, Step::Done)
+            }
+            // Another client may have consumed the copy, so another attempt could duplicate it.
+            (Step::Restore { .. }, Conflict) => Step::Done(Reply::indeterminate(
+                "the value was copied but not moved, and the new key has changed since",
+            )),
+            (Step::Restore { copy, error, tries }, Failed(_)) if tries < MAX_RESTORES => {
+                Step::Restore { copy, error, tries: tries + 1 }
+            }
+            (Step::Restore { .. }, Failed(error)) => Step::Done(error.after_partial_write()),
+            (_, Failed(error)) => Step::Done(error),
+            (step, event) => panic!("{event:?} is not a result of {step:?}"),
+        };
+    }
+
+    /// The step after both keys have been read.
+    fn first_write(&mut self, source: VersionedValue, is_overdue: bool) -> Step {
+        self.attempts += 1;
+        if self.from == self.to {
+            Step::Done(Reply::OK)
+        } else if source.has_siblings {
+            Step::Done(SIBLINGS)
+        } else if self.copies >= MAX_COPIES || (is_overdue && self.attempts > MIN_ATTEMPTS) {
+            Step::Done(CONTENDED)
+        } else if let Some(previous) = self.previous.as_ref().filter(|it| it.has_siblings) {
+            // A key with siblings matches no version, so a conditional write cannot replace them.
+            Step::DeleteSiblings { newest: previous.version }
+        } else {
+            Step::Copy { source }
+        }
+    }
+
+    /// The step after a delete that certainly had no effect.
+    fn undo(&self, source: &VersionedValue, copy: Version, error: Option<Reply>) -> Step {
+        if self.previous.as_ref().is_some_and(|previous| previous.value == source.value) {
+            error.map_or(Step::ReadDestination, Step::Done)
+        } else {
+            Step::Restore { copy, error, tries: 1 }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,66 @@
+//! Executes the steps of a [`Rename`] as commands of the node.
+
+use quorate_node::{
+    Command, Condition, Expiry, ReadCommand, RedisCall, RedisReply, Reply as NodeReply,
+    RequestOptions, WriteCommand,
+};
+use quorate_record::{Key, MAX_VALUE_BYTES, Version};
+use quorate_redis::{
+    Completion, Operation, Reply, Value, Watch,
+    internal::{Rename, RenameAction, RenameEvent, VersionedValue},
+};
+use tokio::time::Instant;
+
+use super::store::Store;
+
+pub(super) async fn execute(from: Key, to: Key, store: &Store) -> Reply {
+    let deadline = Instant::now() + store.handle.inspect(|node| node.rules().settings().timeout);
+    let mut rename = Rename::new(from, to);
+    loop {
+        let command = match rename.action() {
+            RenameAction::Read(key) => Command::Read(ReadCommand::new(key)),
+            RenameAction::Write { key, expected, value } => write(key, expected, value),
+            RenameAction::DeleteSiblings { key, newest } => delete_siblings(key, newest),
+            RenameAction::Reply(reply) => return reply,
+        };
+        let event = store.run_atomic(command).await.map_or_else(RenameEvent::Failed, event_of);
+        rename.handle(event, Instant::now() >= deadline);
+    }
+}
+
+fn write(key: Key, expected: Option<Version>, value: Option<Value>) -> Command {
+    let mut write = WriteCommand::new(key, None);
+    write.condition = Some(expected.map_or(Condition::Absent, |it| Condition::AnyOf(vec![it])));
+    if let Some(value) = value {
+        write.expiry = value.expires_ms.map(Expiry::CopiedAtMs);
+        (write.value, write.media_type) = (Some(value.bytes), value.media_type);
+    }
+    Command::Write(write)
+}
+
+/// A `DEL` with a `WATCH`, which is the only condition that compares the newest sibling.
+fn delete_siblings(key: Key, newest: Version) -> Command {
+    let name = bytes::Bytes::copy_from_slice(key.as_bytes());
+    let mut operation = quorate_redis::Command::new(vec!["DEL".into(), name.clone()])
+        .and_then(|delete| Operation::new(name, vec![delete]))
+        .expect("DEL is a command for one key");
+    operation.watch = Some(Watch::Value(newest));
+    RedisCall::new(key, operation.into()).command(RequestOptions::default(), MAX_VALUE_BYTES)
+}
+
+fn event_of(reply: NodeReply) -> RenameEvent {
+    match reply {
+        NodeReply::Read(read) => RenameEvent::Read(read.receipt.found.and_then(|record| {
+            let value = Value::new(record.value?, read.media_type, record.expires_ms);
+            let has_siblings = read.sibling_count > 1;
+            Some(VersionedValue { value, version: record.version, has_siblings })
+        })),
+        NodeReply::Written(written) => RenameEvent::Written(written.receipt.version),
+        NodeReply::Redis(RedisReply { written: Some(version), .. }) => {
+            RenameEvent::Written(version)
+        }
+        NodeReply::Redis(RedisReply { completion: Completion::WatchFailed, .. })
+        | NodeReply::ConditionFailed { .. } => RenameEvent::Conflict,
+        failure => RenameEvent::Failed(RedisCall::error(&failure)),
+    }
+}
