@@ -32,7 +32,7 @@ pub struct VersionedValue {
     pub has_siblings: bool,
 }
 
-/// The next step of a [`Rename`]. Any step but the last can end in [`RenameEvent::Failed`].
+/// The next step of a [`Rename`]. Any read or write can end in [`RenameEvent::Failed`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RenameAction {
     /// Read a key atomically, and report [`RenameEvent::Read`].
@@ -53,6 +53,9 @@ pub enum RenameAction {
         /// The version that its newest value must have.
         newest: Version,
     },
+    /// Wait for a random time of about one attempt, and report [`RenameEvent::Resumed`]. Without
+    /// this, `RENAME a b` and `RENAME b a` would keep undoing each other.
+    Pause,
     /// Reply to the client. The command has ended.
     Reply(Reply),
 }
@@ -66,6 +69,8 @@ pub enum RenameEvent {
     Written(Version),
     /// The key did not have the expected version, and nothing was written.
     Conflict,
+    /// The pause has ended.
+    Resumed,
     /// The store has failed. Nothing was written, unless the error is `INDETERMINATE`.
     Failed(Reply),
 }
@@ -104,6 +109,7 @@ enum Step {
         error: Option<Reply>,
         tries: u32,
     },
+    Pause,
     Done(Reply),
 }
 
@@ -136,6 +142,7 @@ impl Rename {
             Step::Copy { source } => write(&self.to, previous.map(|it| it.version), Some(source)),
             Step::DeleteSource { source, .. } => write(&self.from, Some(source.version), None),
             Step::Restore { copy, .. } => write(&self.to, Some(*copy), previous),
+            Step::Pause => RenameAction::Pause,
             Step::Done(reply) if self.has_deleted_siblings => {
                 RenameAction::Reply(reply.clone().after_partial_write())
             }
@@ -149,7 +156,7 @@ impl Rename {
     /// # Panics
     /// If the event is not a result of that action.
     pub fn handle(&mut self, event: RenameEvent, is_overdue: bool) {
-        use RenameEvent::{Conflict, Failed, Read, Written};
+        use RenameEvent::{Conflict, Failed, Read, Resumed, Written};
         self.step = match (self.step.clone(), event) {
             (Step::ReadDestination, Read(previous)) => {
                 self.previous = previous;
@@ -174,9 +181,7 @@ impl Rename {
             {
                 self.undo(&source, copy, Some(error))
             }
-            (Step::Restore { error, .. }, Written(_)) => {
-                error.map_or(Step::ReadDestination, Step::Done)
-            }
+            (Step::Restore { error, .. }, Written(_)) => error.map_or(Step::Pause, Step::Done),
             // Another client may have consumed the copy, so another attempt could duplicate it.
             (Step::Restore { .. }, Conflict) => Step::Done(Reply::indeterminate(
                 "the value was copied but not moved, and the new key has changed since",
@@ -185,6 +190,7 @@ impl Rename {
                 Step::Restore { copy, error, tries: tries + 1 }
             }
             (Step::Restore { .. }, Failed(error)) => Step::Done(error.after_partial_write()),
+            (Step::Pause, Resumed) => Step::ReadDestination,
             (_, Failed(error)) => Step::Done(error),
             (step, event) => panic!("{event:?} is not a result of {step:?}"),
         };
@@ -210,7 +216,7 @@ impl Rename {
     /// The step after a delete that certainly had no effect.
     fn undo(&self, source: &VersionedValue, copy: Version, error: Option<Reply>) -> Step {
         if self.previous.as_ref().is_some_and(|previous| previous.value == source.value) {
-            error.map_or(Step::ReadDestination, Step::Done)
+            error.map_or(Step::Pause, Step::Done)
         } else {
             Step::Restore { copy, error, tries: 1 }
         }

@@ -69,6 +69,7 @@ impl Store {
             RenameAction::DeleteSiblings { key, newest } if state(&key) == Some((newest, true)) => {
                 self.set(key, None)
             }
+            RenameAction::Pause => RenameEvent::Resumed,
             _ => RenameEvent::Conflict,
         }
     }

@@ -9,18 +9,29 @@ use quorate_redis::{
     Completion, Operation, Reply, Value, Watch,
     internal::{Rename, RenameAction, RenameEvent, VersionedValue},
 };
-use tokio::time::Instant;
+use ring::rand::{SystemRandom, generate};
+use tokio::time::{Instant, sleep};
 
 use super::store::Store;
 
 pub(super) async fn execute(from: Key, to: Key, store: &Store) -> Reply {
-    let deadline = Instant::now() + store.handle.inspect(|node| node.rules().settings().timeout);
+    let mut resumed = Instant::now();
+    let deadline = resumed + store.handle.inspect(|node| node.rules().settings().timeout);
     let mut rename = Rename::new(from, to);
     loop {
         let command = match rename.action() {
             RenameAction::Read(key) => Command::Read(ReadCommand::new(key)),
             RenameAction::Write { key, expected, value } => write(key, expected, value),
             RenameAction::DeleteSiblings { key, newest } => delete_siblings(key, newest),
+            RenameAction::Pause => {
+                let random =
+                    generate(&SystemRandom::new()).expect("the system has a random generator");
+                let [part]: [u8; 1] = random.expose();
+                sleep(resumed.elapsed() * u32::from(part) / 128).await;
+                resumed = Instant::now();
+                rename.handle(RenameEvent::Resumed, resumed >= deadline);
+                continue;
+            }
             RenameAction::Reply(reply) => return reply,
         };
         let event = store.run_atomic(command).await.map_or_else(RenameEvent::Failed, event_of);
