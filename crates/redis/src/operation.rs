@@ -105,6 +105,15 @@ pub enum Completion {
     Unknown(String),
 }
 
+impl Completion {
+    /// Whether a script has stopped at a command that this release does not have.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_unknown_command(&self) -> bool {
+        matches!(self, Self::Applied(replies) if replies.iter().any(script::is_unknown_command))
+    }
+}
+
 impl Environment<'_> {
     /// An environment without scripts, in which no time passes.
     #[must_use]

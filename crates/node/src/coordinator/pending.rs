@@ -141,6 +141,11 @@ impl Coordinator {
                     {
                         PeerResponse::Declined
                     }
+                    // The sender may run a later release.
+                    Ok(OperationOutcome::Decided {
+                        result: OperationResult::Redis { completion, written: None },
+                        ..
+                    }) if completion.has_unknown_command() => PeerResponse::Declined,
                     Ok(outcome) => PeerResponse::Forwarded(Box::new(outcome)),
                     Err(why) => PeerResponse::Refused(why),
                 };

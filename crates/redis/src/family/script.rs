@@ -12,10 +12,17 @@ const SEVERAL_KEYS: Reply = error::fixed("CROSSSLOT a script can have only one k
 const UNDECLARED_KEY: Reply = error::fixed(
     "CROSSSLOT a script can access only the key that it was given in KEYS; nothing was written",
 );
+const UNKNOWN: Reply = error::fixed("ERR Unknown Redis command called from script");
 const NOT_ALLOWED: Reply = error::fixed("ERR This Redis command is not allowed from script");
 const READ_ONLY: Reply = error::fixed("ERR Write commands are not allowed from read-only scripts.");
 const TOO_DEEP: Reply =
     error::fixed("ERR the script's result is nested too deeply; nothing was written");
+
+/// Whether a script has failed because it called a command that this release does not have.
+pub(crate) fn is_unknown_command(reply: &Reply) -> bool {
+    // The interpreter appends the position in the script.
+    matches!((reply, UNKNOWN), (Reply::Error(text), Reply::Error(start)) if text.starts_with(&start))
+}
 
 /// The key of an `EVAL` or an `EVALSHA`, which may be given several times.
 pub(crate) fn key_of(command: &Command) -> Result<Option<&Bytes>, Reply> {

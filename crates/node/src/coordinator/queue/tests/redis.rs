@@ -133,3 +133,22 @@ fn a_congested_connection_does_not_reject_an_operation_that_was_applied() {
     assert!(matches!(case.surroundings.responses()[..], [PeerResponse::Forwarded(_)]));
     assert_eq!((case.coordinator.queues.rounds(), case.coordinator.queues.waiting_bytes), (0, 0));
 }
+
+#[test]
+fn a_forwarded_script_that_stops_at_an_unknown_command_is_declined_unless_it_has_written() {
+    let error = RedisReply::error("ERR", "Unknown Redis command called from script script: 1f");
+    for written in [None, Some(past(1))] {
+        let mut case = Case::preferred();
+        let origin = Origin::Peer { node: id("n2"), via: 1, id: 1, format: WireFormat::Tagged };
+        let (sender, began) = (Sender::Peer(origin), case.surroundings.now.instant);
+        let operation = KeyOperation::new(KeyAction::Update(update("EVAL script 1 k")));
+        let pending = PendingOperation { sender, key: case.key, operation, began, deadline: began };
+        let result = OperationResult::Redis {
+            completion: Completion::Applied(vec![error.clone()]),
+            written,
+        };
+        let outcome = OperationOutcome::Decided { result, acks: Vec::new(), needed: 2, n: 3 };
+        case.coordinator.finish(pending, Ok(outcome), &mut case.surroundings.context());
+        assert_eq!(case.surroundings.responses() == [PeerResponse::Declined], written.is_none());
+    }
+}
