@@ -223,8 +223,6 @@ impl Issuer {
             Err(why) => return self.refuse(&key, &why, cx),
         };
         let Some(queue) = self.keys.get_mut(&key) else { return };
-        // N owners that were separated can then always merge their sets into one record.
-        let limit_bytes = settings.max_value_bytes / cx.ring.owners();
         let mut batch_bytes = 0;
         for waiting in mem::take(&mut queue.waiting) {
             // Each write gets its own copy of the set.
@@ -247,7 +245,7 @@ impl Issuer {
             planted!(IssuerForgetsHorizon, horizon = Timestamp::ZERO);
             // Otherwise a late hint could bring back a value whose tombstone has been purged.
             next.raise_base(horizon);
-            match check_limits(&next, &waiting.write, limit_bytes) {
+            match check_limits(&next, &waiting.write, settings, cx.ring.owners()) {
                 Ok(record) => {
                     self.wants_purge_round |= next.writers() > USUAL_WRITERS * cx.ring.owners();
                     batch_bytes += value_bytes(&record);
@@ -364,11 +362,18 @@ fn with_writer(version: Version, writer: &mut Option<Writer>) -> Version {
 fn check_limits(
     set: &SiblingSet,
     write: &SiblingWrite,
-    limit_bytes: usize,
+    settings: &RequestSettings,
+    owners: usize,
 ) -> Result<Record, SiblingOverflow> {
+    let (limit_values, limit_bytes) = match write.context.is_for_restore(&write.key) {
+        // A backup can hold the merged sets of all owners, or come from a cluster with a smaller N.
+        true => (CausalContext::MAX_RESTORED_SIBLINGS, settings.max_value_bytes),
+        // Owners that were separated can then merge their sets into one record.
+        false => (MAX_SIBLINGS, settings.max_value_bytes / owners),
+    };
     let (values, bytes) = (set.len(), set.siblings().map(|sibling| sibling.value.len()).sum());
     let is_within_limits =
-        write.value.is_none() || (values <= MAX_SIBLINGS && bytes <= limit_bytes);
+        write.value.is_none() || (values <= limit_values && bytes <= limit_bytes);
     let record = is_within_limits.then(|| set.to_record()).filter(Record::is_within_limit);
     record.ok_or(SiblingOverflow { values, bytes, limit_bytes })
 }

@@ -119,6 +119,24 @@ fn the_values_may_have_a_third_of_the_size_limit_and_a_delete_is_always_accepted
 }
 
 #[test]
+fn a_restore_may_leave_as_much_as_a_merge_and_a_client_can_resolve_that() {
+    let (mut case, count) = (Case::new(), 3 * MAX_SIBLINGS);
+    case.settings.max_value_bytes = count;
+    let context = CausalContext::default().for_restore(&key("cart")).to_string();
+    for _ in 0..count {
+        case.submit(context.parse().unwrap(), Some("x"));
+        case.responses();
+    }
+    case.submit(context.parse().unwrap(), Some("x"));
+    case.submit(CausalContext::default().for_restore(&key("other")), Some(""));
+    case.add("");
+    case.responses();
+    assert_eq!((case.set().len(), case.issuer.counts().rejected), (count, 3));
+    case.submit(case.set().context(&key("cart")), Some("all"));
+    assert_eq!(values(&case.responses()[0]), ["all"]);
+}
+
+#[test]
 fn a_write_is_rejected_if_this_node_may_lack_its_own_dots_or_cannot_store_it() {
     let refused = |why| vec![PeerResponse::Refused(why)];
     let mut case = Case::new();

@@ -331,7 +331,7 @@ fn check_context(context: &CausalContext, write: &WriteCommand) -> Result<(), Re
         "a write cannot have both a context and a condition"
     } else if write.expiry.is_some() {
         "a write with a context cannot expire"
-    } else if !context.is_for(&write.key) {
+    } else if !context.is_for(&write.key) && !context.is_for_restore(&write.key) {
         "the context is damaged, or comes from a read of another key"
     } else {
         return Ok(());

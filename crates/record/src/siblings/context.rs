@@ -6,7 +6,7 @@ use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use twox_hash::XxHash3_64;
 
 use super::history::History;
-use crate::{Key, Version, encode_version_with_length};
+use crate::{Key, MAX_SIBLINGS, Version, encode_version_with_length};
 
 /// The text form of the context that has seen nothing.
 const NONE: &str = "none";
@@ -39,6 +39,11 @@ impl CausalContext {
     /// The maximum length of the text form.
     pub const MAX_TEXT_BYTES: usize = 2048;
 
+    /// The maximum number of values that a write [for a restore](Self::for_restore) may leave. It is
+    /// the size of the merge of 32 full replicas.
+    #[doc(hidden)]
+    pub const MAX_RESTORED_SIBLINGS: usize = 32 * MAX_SIBLINGS;
+
     /// If the history is too long, the context leaves out the oldest writers, starting with those
     /// that have no value left. It then replaces less, which never loses a value.
     pub(super) fn new(key: &Key, history: &History, has_value: impl Fn(&Version) -> bool) -> Self {
@@ -66,6 +71,24 @@ impl CausalContext {
     #[must_use]
     pub fn is_for(&self, key: &Key) -> bool {
         *self.0 == Seen::default() || self.0.checksum == checksum(key, self.history())
+    }
+
+    /// Marks a context of `key` for a write that restores a sibling from a backup. Such writes may
+    /// make a set as large as merging can.
+    ///
+    /// The mark is the inverted checksum, so nodes that do not know it can still decode the context.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_restore(mut self, key: &Key) -> Self {
+        self.0.checksum = restore_checksum(key, self.history());
+        self
+    }
+
+    /// Whether this is an intact result of [`for_restore`](Self::for_restore) for `key`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_for_restore(&self, key: &Key) -> bool {
+        self.0.checksum == restore_checksum(key, self.history())
     }
 
     /// The greatest version that the context has seen.
@@ -98,6 +121,10 @@ fn checksum(key: &Key, history: &History) -> [u8; 4] {
     bytes.extend_from_slice(key.as_bytes());
     let [a, b, c, d, ..] = XxHash3_64::oneshot(&bytes).to_le_bytes();
     [a, b, c, d]
+}
+
+fn restore_checksum(key: &Key, history: &History) -> [u8; 4] {
+    checksum(key, history).map(|byte| !byte)
 }
 
 impl fmt::Display for CausalContext {
