@@ -72,8 +72,8 @@ impl Content {
     }
 
     /// Sets an absolute expiry time that was read from a stored value. Unlike with
-    /// [`expiring_at`](Self::expiring_at), it may be more than ten years ahead in a request over
-    /// HTTP. Nodes of releases without the Redis protocol reject the write.
+    /// [`expiring_at`](Self::expiring_at), it may be more than ten years ahead.
+    /// Nodes of releases without the Redis protocol reject the write.
     #[must_use]
     pub fn with_copied_expiry(self, unix_ms: u64) -> Self {
         Self { expiry: Some(Expiry::CopiedAtMs(unix_ms)), ..self }
@@ -163,6 +163,13 @@ impl Content {
             Expiry::AtMs(ms) | Expiry::CopiedAtMs(ms) => Some(ms),
             Expiry::AfterMs(_) => None,
         }
+    }
+
+    /// Whether the expiry was set with [`with_copied_expiry`](Self::with_copied_expiry).
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn has_copied_expiry(&self) -> bool {
+        matches!(self.expiry, Some(Expiry::CopiedAtMs(_)))
     }
 
     /// The media type, if one was set with [`with_type`](Self::with_type).

@@ -158,7 +158,8 @@ impl Node {
 
 pub(super) fn put(key: impl AsRef<[u8]>, content: &Content) -> Result<WriteCommand, NodeError> {
     let mut write = WriteCommand::new(to_key(key)?, Some(content.value().clone()));
-    write.expiry = content.ttl_ms().map(Expiry::AfterMs).or(content.expires_ms().map(Expiry::AtMs));
+    let at = if content.has_copied_expiry() { Expiry::CopiedAtMs } else { Expiry::AtMs };
+    write.expiry = content.ttl_ms().map(Expiry::AfterMs).or(content.expires_ms().map(at));
     if let Some(text) = content.media_type() {
         let invalid = || NodeError::BadRequest(format!("{text:?} is not a media type"));
         write.media_type = Some(MediaType::new(text).ok_or_else(invalid)?);

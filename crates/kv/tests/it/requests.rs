@@ -49,6 +49,10 @@ async fn a_value_keeps_its_type_and_expires() {
     assert_eq!(read.media_type.unwrap().as_str(), "application/json");
     assert_eq!(read.expires_ms, Some(written.expires_ms.unwrap()));
 
+    let latest_ms = (1 << 48) - 1;
+    let copy = Content::new("a").with_copied_expiry(latest_ms);
+    assert_eq!(node.put_content("copy", copy, &options).await.unwrap().expires_ms, Some(latest_ms));
+
     let brief = Content::new("a").with_ttl(Duration::from_millis(50));
     let version = node.put_content("brief", brief, &options).await.unwrap().version;
     assert_eq!(node.wait_for_change("brief", Some(&version), LONG).await.unwrap(), Change::Absent);
