@@ -31,13 +31,14 @@ _SHOWN_CHARS = 200
 _CLIENT_ERROR = 4
 _SERVER_ERROR = 5
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
+_LAST_MS = (datetime.max.replace(tzinfo=timezone.utc) - _EPOCH) // timedelta(milliseconds=1)
 ANY_BYTES = "application/octet-stream"
 """The content type of a value that was stored without one."""
 
 
-def to_datetime(unix_ms: str | int | None) -> datetime | None:
-    """Convert an optional time in milliseconds since the Unix epoch."""
-    return None if unix_ms is None else _EPOCH + timedelta(milliseconds=int(unix_ms))
+def to_datetime(unix_ms: int | None) -> datetime | None:
+    """Convert an optional time in milliseconds since the Unix epoch, up to the latest that `datetime` can hold."""
+    return None if unix_ms is None else _EPOCH + timedelta(milliseconds=min(unix_ms, _LAST_MS))
 
 
 class Value(bytes):
@@ -47,7 +48,9 @@ class Value(bytes):
     receipt: str
     content_type: str
     expires: datetime | None
-    """When the value expires; `None` unless it was written with a `ttl`."""
+    """When the value expires; `None` unless it was written with a `ttl`. It is at most in the year 9999."""
+    expires_ms: int | None
+    """The exact expiry time, in milliseconds since the Unix epoch. Redis clients can set one after the year 9999."""
     sibling_count: int
     """The number of values that the key has. If it is more than 1, `get_siblings` returns all of them."""
 
@@ -60,13 +63,15 @@ class Value(bytes):
         expires: datetime | None = None,
         *,
         sibling_count: int = 1,
+        expires_ms: int | None = None,
     ) -> Self:
         """Create a value from its bytes and the metadata in the response."""
         self = super().__new__(cls, value)
         self.version = version
         self.receipt = receipt
         self.content_type = content_type
-        self.expires = expires
+        self.expires = expires or to_datetime(expires_ms)
+        self.expires_ms = expires_ms
         self.sibling_count = sibling_count
         return self
 
@@ -125,12 +130,13 @@ class Answer:
         """Return the value from a read response, or `None` if the key has no value."""
         if self.status == HTTPStatus.NOT_FOUND:
             return None
+        expires_ms = self.headers.get("quorate-expires")
         return Value(
             self.body,
             self.header("quorate-version"),
             self.header("quorate-receipt"),
             self.headers.get("content-type", ANY_BYTES),
-            to_datetime(self.headers.get("quorate-expires")),
+            expires_ms=None if expires_ms is None else int(expires_ms),
             sibling_count=int(self.headers.get("quorate-siblings", 1)),
         )
 

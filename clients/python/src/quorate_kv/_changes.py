@@ -5,11 +5,14 @@ from __future__ import annotations
 import json
 import re
 from dataclasses import dataclass
-from datetime import datetime, timedelta, timezone
-from typing import Literal, NamedTuple
+from typing import TYPE_CHECKING, Literal, NamedTuple
 
+from quorate_kv._answer import to_datetime
 from quorate_kv._errors import BadAnswerError
 from quorate_kv._keys import ListedKey, key_field
+
+if TYPE_CHECKING:
+    from datetime import datetime
 
 GENERATION_KEYS = 50_000
 """The number of keys in each of the two generations of recent changes."""
@@ -17,8 +20,6 @@ _EXPIRY_MARGIN_MS = 60_000
 """How long an expired key stays in the table of existing keys. It allows for clock skew."""
 
 _VERSION = re.compile(r"([0-9a-f]{16})-([A-Za-z0-9._-]+)\.([0-9a-f]{1,16})")
-_EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
-_LAST_MS = (datetime.max.replace(tzinfo=timezone.utc) - _EPOCH) // timedelta(milliseconds=1)
 
 # These order the events of one version. If the version of a vanished key shows up again, a listing had only missed it.
 _VANISHED, _PUT, _DELETED = range(3)
@@ -81,7 +82,7 @@ class Versions:
             key, version, is_deleted = key_field(fields, "key"), fields["version"], fields["deleted"]
             rank = _Rank.of(version, _DELETED if is_deleted else _PUT, fields.get("order"))
             expires_ms, has_siblings = fields.get("expires_ms"), fields.get("siblings") is True
-            expires = None if expires_ms is None else _EPOCH + timedelta(milliseconds=min(expires_ms, _LAST_MS))
+            expires = to_datetime(expires_ms)
         except (ValueError, KeyError, TypeError, AttributeError, OverflowError, RecursionError) as error:
             raise BadAnswerError("an event is not a valid change") from error
         if not key or not isinstance(is_deleted, bool):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 from numbers import Integral
+from time import time
 from typing import Literal, TypeAlias
 from urllib.parse import quote, urlencode
 
@@ -22,6 +23,8 @@ linearizable, provided that all its reads and writes use this mode.
 MAX_KEY_BYTES = 1024
 MAX_TIMEOUT_S = 60.0
 """The maximum time that a node spends on a request."""
+_DISTANT_EXPIRY_S = 315_360_000 - 60
+"""How far ahead the parameter `expires_ms` may be: ten years, less a minute for clock skew."""
 
 
 @dataclass(frozen=True)
@@ -80,6 +83,8 @@ class Options:
             # before the client's.
             spent = self.timeout * (0.9 if self.wait_for_owners else 1)
             timeout_ms = max(1, int(min(spent, MAX_TIMEOUT_S) * 1000))
+        # Only distant times use the newer parameter, which nodes of earlier releases reject.
+        is_distant = self.expires_ms is not None and self.expires_ms / 1000 > time() + _DISTANT_EXPIRY_S
         given = {
             "r": self.r,
             "w": self.w,
@@ -88,7 +93,7 @@ class Options:
             "timeout_ms": timeout_ms,
             "wait": "owners" if self.wait_for_owners else None,
             "ttl_ms": None if self.ttl is None else round(self.ttl * 1000),
-            "expires_ms": self.expires_ms,
+            "copied_expires_ms" if is_distant else "expires_ms": self.expires_ms,
             "siblings": "true" if self.siblings else None,
         }
         return urlencode({name: value for name, value in given.items() if value is not None})

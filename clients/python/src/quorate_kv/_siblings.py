@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from http import HTTPStatus
 from typing import TYPE_CHECKING
 
-from quorate_kv._answer import ANY_BYTES, Value, to_datetime
+from quorate_kv._answer import ANY_BYTES, Value
 from quorate_kv._arguments import to_bytes
 from quorate_kv._errors import BadAnswerError
 from quorate_kv._request import Call, Options, headers_of_write, target
@@ -43,7 +43,7 @@ def read_siblings(answer: Answer) -> Siblings:
                 sibling["version"],
                 receipt,
                 sibling.get("content_type", ANY_BYTES),
-                to_datetime(sibling.get("expires_ms")),
+                expires_ms=sibling.get("expires_ms"),
                 sibling_count=len(siblings),
             )
             for sibling in siblings

@@ -38,8 +38,8 @@ class Update:
             headers = headers_of_write(if_absent=True)
         else:
             headers = headers_of_write(if_match=old.version, content_type=old.content_type)
-            if self.keep_ttl and old.expires is not None:
-                options = Options(timeout=timeout, expires_ms=round(old.expires.timestamp() * 1000))
+            if self.keep_ttl and old.expires_ms is not None:
+                options = Options(timeout=timeout, expires_ms=old.expires_ms)
         return Call("PUT", target(self.key, options), timeout or client_timeout, to_bytes("value", new), headers)
 
 
