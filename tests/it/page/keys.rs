@@ -151,7 +151,7 @@ fn a_key_is_created_edited_and_deleted_with_the_keyboard(console: &mut Console, 
 
 fn a_concurrent_change_is_not_overwritten(console: &mut Console, node: &Node) {
     let json = "Content-Type: application/json";
-    put_with(node, "dog?ttl_ms=600000", json, "[1]");
+    put_with(node, "dog?copied_expires_ms=281474976710655", json, "[1]");
     let expires = node.get("dog").header("quorate-expires").to_owned();
     console.open("/ui#/new/dog");
     console.click("#save");
@@ -160,7 +160,7 @@ fn a_concurrent_change_is_not_overwritten(console: &mut Console, node: &Node) {
     console.click("#edit");
     console.fill("#text", "[2]");
 
-    put_with(node, &format!("dog?expires_ms={expires}"), json, "[3]");
+    put_with(node, &format!("dog?copied_expires_ms={expires}"), json, "[3]");
     console.click("#save");
     console.wait_for("#message", "someone else has changed this key");
     console.wait_for(".value", "[ 3 ]");

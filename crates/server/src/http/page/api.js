@@ -111,7 +111,7 @@ export async function writeKey(key, seen, value) {
 
   let expiry = '';
   if (value?.ttlMs) expiry = `ttl_ms=${value.ttlMs}`;
-  else if (value?.expiresMs) expiry = `expires_ms=${value.expiresMs}`;
+  else if (value?.expiresMs) expiry = `copied_expires_ms=${value.expiresMs}`;
   if (expiry && !complete && usesContexts(current)) {
     throw new RequestError(503, { detail: 'an expiry would replace any siblings on the owners that are not responding' });
   }
