@@ -5,6 +5,7 @@ mod cluster;
 mod connection;
 mod data;
 mod health;
+mod key_syntax;
 mod membership;
 mod restore;
 mod serve;

@@ -22,6 +22,26 @@ pub(crate) fn bytes(bytes: &[u8]) -> String {
     text
 }
 
+/// Reverses [`bytes`]. Returns `None` if an escape sequence is invalid.
+pub(crate) fn decode(text: &[u8]) -> Option<Vec<u8>> {
+    let digit = |byte: u8| u8::try_from(char::from(byte).to_digit(16)?).ok();
+    let (mut input, mut bytes) = (text.iter().copied(), Vec::new());
+    while let Some(byte) = input.next() {
+        bytes.push(match byte {
+            b'\\' => match input.next()? {
+                b'\\' => b'\\',
+                b't' => b'\t',
+                b'n' => b'\n',
+                b'r' => b'\r',
+                b'x' => digit(input.next()?)? << 4 | digit(input.next()?)?,
+                _ => return None,
+            },
+            _ => byte,
+        });
+    }
+    Some(bytes)
+}
+
 /// Escapes the control characters that JSON allows in strings. The result parses to the same value.
 pub(crate) fn json(json: &str) -> String {
     let mut text = String::with_capacity(json.len());
@@ -44,6 +64,15 @@ fn is_control(char: char) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn decoding_reverses_escaping() {
+        let all: Vec<u8> = (0..=u8::MAX).chain("\u{e9}\u{2028}\\x41".bytes()).collect();
+        assert_eq!(decode(bytes(&all).as_bytes()), Some(all));
+        for invalid in [r"\", r"\q", r"\x4", r"\x+4"] {
+            assert_eq!(decode(invalid.as_bytes()), None, "{invalid}");
+        }
+    }
 
     #[test]
     fn text_is_unchanged_whatever_its_length() {

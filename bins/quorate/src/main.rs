@@ -76,7 +76,7 @@ fn main() -> ExitCode {
 }
 
 fn run(cli: Cli, line: &[OsString]) -> Result<ExitCode> {
-    match cli.command {
+    match cli.command.with_decoded_key()? {
         Command::Cluster(args) => cluster::run(&args, cli.log),
         Command::Serve(args) => serve::run(&args),
         Command::Put(args) => data::put(args.with_value_like_an_option(line)),

@@ -7,7 +7,7 @@ use quorate_client::{CausalContext, Consistency, Position, Replicas};
 use quorate_record::Version;
 use quorate_server::config::parse_duration;
 
-use super::ClientArgs;
+use super::{ClientArgs, key_syntax::KeySyntax};
 
 #[derive(Debug, Args)]
 pub(crate) struct PutArgs {
@@ -52,6 +52,8 @@ pub(crate) struct PutArgs {
     #[arg(short, long, env = "QUORATE_VERBOSE", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) verbose: bool,
     #[command(flatten)]
+    pub(crate) syntax: KeySyntax,
+    #[command(flatten)]
     pub(crate) client: ClientArgs,
 }
 
@@ -79,6 +81,8 @@ pub(crate) struct DeleteArgs {
     #[arg(short, long, env = "QUORATE_VERBOSE", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) verbose: bool,
     #[command(flatten)]
+    pub(crate) syntax: KeySyntax,
+    #[command(flatten)]
     pub(crate) client: ClientArgs,
     /// Delete only if the current value has this version or ETag, with or without quotes. Otherwise exit with 1.
     #[arg(long, env = "QUORATE_IF_MATCH", value_parser = strong_etag, value_name = "VERSION")]
@@ -103,6 +107,8 @@ pub(crate) struct ListArgs {
     #[arg(short = '0', long, env = "QUORATE_NULL", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) null: bool,
     #[command(flatten)]
+    pub(crate) syntax: KeySyntax,
+    #[command(flatten)]
     pub(crate) client: ClientArgs,
 }
 
@@ -125,6 +131,8 @@ pub(crate) struct WatchArgs {
     /// End each entry with a zero byte instead of a newline, for keys that contain newlines.
     #[arg(short = '0', long, env = "QUORATE_NULL", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) null: bool,
+    #[command(flatten)]
+    pub(crate) syntax: KeySyntax,
     #[command(flatten)]
     pub(crate) client: ClientArgs,
 }
@@ -159,6 +167,8 @@ pub(crate) struct KeyArgs {
     /// Print the value's version and the quorum receipt to stderr.
     #[arg(short, long, env = "QUORATE_VERBOSE", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) verbose: bool,
+    #[command(flatten)]
+    pub(crate) syntax: KeySyntax,
     #[command(flatten)]
     pub(crate) client: ClientArgs,
 }

@@ -4,7 +4,7 @@ use std::{ffi::OsString, path::PathBuf};
 
 use clap::Args;
 
-use super::{ClientArgs, OperatorArgs, TokenArgs};
+use super::{ClientArgs, OperatorArgs, TokenArgs, key_syntax::KeySyntax};
 
 #[derive(Debug, Args)]
 pub(crate) struct BackupArgs {
@@ -38,6 +38,8 @@ pub(crate) struct ExportArgs {
     #[arg(long, env = "QUORATE_COMPACT", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) compact: bool,
     #[command(flatten)]
+    pub(crate) syntax: KeySyntax,
+    #[command(flatten)]
     pub(crate) operator: OperatorArgs,
     #[command(flatten)]
     pub(crate) token: TokenArgs,
@@ -64,9 +66,11 @@ pub(crate) struct ImportArgs {
         value_name = "TEXT"
     )]
     pub(crate) prefix: OsString,
-    /// Validate the input and report what the import would do, without writing.
+    /// Validate the input and report what the import would do, without importing anything.
     #[arg(long, env = "QUORATE_IMPORT_DRY_RUN", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) dry_run: bool,
+    #[command(flatten)]
+    pub(crate) syntax: KeySyntax,
     #[command(flatten)]
     pub(crate) client: ClientArgs,
 }

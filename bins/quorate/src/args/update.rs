@@ -7,7 +7,7 @@ use quorate_client::Expires;
 use quorate_record::Version;
 use quorate_server::config::parse_duration;
 
-use super::{ClientArgs, data::strong_etag};
+use super::{ClientArgs, data::strong_etag, key_syntax::KeySyntax};
 
 #[derive(Debug, Args)]
 pub(crate) struct AddArgs {
@@ -25,6 +25,8 @@ pub(crate) struct AddArgs {
     /// Print the new version and the quorum receipt to stderr.
     #[arg(short, long, env = "QUORATE_VERBOSE", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) verbose: bool,
+    #[command(flatten)]
+    pub(crate) syntax: KeySyntax,
     #[command(flatten)]
     pub(crate) client: ClientArgs,
 }
@@ -45,6 +47,8 @@ pub(crate) struct ExpireArgs {
     /// Print the new version and the quorum receipt to stderr.
     #[arg(short, long, env = "QUORATE_VERBOSE", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) verbose: bool,
+    #[command(flatten)]
+    pub(crate) syntax: KeySyntax,
     #[command(flatten)]
     pub(crate) client: ClientArgs,
 }
