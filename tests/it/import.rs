@@ -1,5 +1,8 @@
 //! `quorate import`: repeated imports, `--overwrite`, and internal keys.
 
+pub(crate) mod interrupt;
+mod round_trip;
+
 use std::{
     fs,
     io::Write,
@@ -27,6 +30,20 @@ fn finish(mut child: Child, input: &str) -> Finished {
 
 pub(crate) fn try_import(cluster: &Cluster, options: &[&str], input: &str) -> Finished {
     finish(spawn(cluster, &[&["import", "-"], options].concat()), input)
+}
+
+/// Imports after a dry run, and checks that both have the same exit code, counts and error.
+#[track_caller]
+fn predicted(cluster: &Cluster, options: &[&str], input: &str) -> Finished {
+    let dry = try_import(cluster, &[options, &["--dry-run"]].concat(), input);
+    let real = try_import(cluster, options, input);
+    assert_eq!(
+        (dry.code, dry.stdout.lines().nth(1)),
+        (real.code, real.stdout.lines().nth(1)),
+        "{dry:?} {real:?}"
+    );
+    assert!(real.stderr.ends_with(dry.stderr.trim_start_matches("quorate: ")), "{dry:?} {real:?}");
+    real
 }
 
 /// Imports from a pipe, and returns the counts of the summary.
@@ -113,26 +130,24 @@ fn a_delete_during_an_import_is_kept() {
 }
 
 /// Starts a cluster that accepts values of up to `max_bytes`.
-fn limited(nodes: usize, max_bytes: u64) -> Cluster {
-    let cluster =
-        Cluster::of(nodes).field("max_value_bytes", max_bytes).flag("--new-cluster").start();
+fn limited(max_bytes: u64) -> Cluster {
+    let cluster = Cluster::of(1).field("max_value_bytes", max_bytes).flag("--new-cluster").start();
     let accepts_ttl = || cluster.node("n1").request("PUT", "/kv/x?ttl_ms=1", b"").status == 204;
     eventually("TTLs work", PATIENCE, accepts_ttl);
     cluster
 }
 
-/// Runs an import that writes the few entries of `input`, and fails before it can record that.
+/// Runs an import that writes the few entries of `input`, and stops before it can record that.
 #[track_caller]
 fn interrupt_import(cluster: &Cluster, input: &str) {
     // A large value is written after the others.
     let input = input.to_owned() + &line("large", &"x".repeat(70_000), 1, None);
-    let finished = try_import(cluster, &[], &input);
-    assert!(finished.stderr.contains("cannot import large"), "{finished:?}");
+    interrupt::import_until(cluster, &input, "PUT /kv/large");
 }
 
 #[test]
 fn newer_exports_replace_the_values_of_interrupted_imports_and_keep_those_of_clients() {
-    let cluster = limited(1, 1_024);
+    let cluster = crate::expiry::cluster(1);
     let node = cluster.node("n1");
     let keys = ["a", "b", "changed"];
     let export = |day: &str, at| keys.map(|key| line(key, day, at, None)).concat();
@@ -149,7 +164,7 @@ fn newer_exports_replace_the_values_of_interrupted_imports_and_keep_those_of_cli
 
 #[test]
 fn changes_after_an_interrupted_first_import_are_kept() {
-    let mut cluster = limited(3, 1_024);
+    let mut cluster = crate::expiry::cluster(3);
     cluster.kill("n3"); // so that no tombstone is purged
     let node = cluster.node("n1");
     let export = |day: &str, at| ["a", "changed", "deleted"].map(|key| line(key, day, at, None));
@@ -164,7 +179,7 @@ fn changes_after_an_interrupted_first_import_are_kept() {
 #[test]
 fn expiries_take_no_room_from_the_ledger_and_a_full_ledger_does_not_stop_overwrite() {
     // One part of the ledger has room for three keys.
-    let cluster = limited(1, 121);
+    let cluster = limited(121);
     let (node, expires_ms) = (cluster.node("n1"), Some(now_ms(&cluster) + 3_600_000));
     let is_in_first_part = |key: &String| quorate_ring::token(key.as_bytes()) >> 54 == 0;
     let keys: Vec<_> =
@@ -176,7 +191,7 @@ fn expiries_take_no_room_from_the_ledger_and_a_full_ledger_does_not_stop_overwri
     };
     assert_eq!(import(&cluster, &[], &export(3, 1)), "3 created");
     assert_eq!(import(&cluster, &[], &export(3, 2)), "3 replaced");
-    let full = try_import(&cluster, &[], &export(4, 3));
+    let full = predicted(&cluster, &[], &export(4, 3));
     assert!(full.stderr.contains("cannot write quorate-import/000"), "{full:?}");
     assert_eq!(import(&cluster, &["--overwrite"], &export(4, 3)), "1 created, 3 replaced");
     keys.iter().for_each(|key| assert_eq!(node.get(key).text(), "3"));
@@ -241,7 +256,7 @@ fn overwrite_restores_a_prefix_with_its_types_and_expiries() {
 
 #[test]
 fn overwrite_writes_nothing_unless_the_whole_input_is_acceptable() {
-    let cluster = limited(1, 100_000);
+    let cluster = limited(100_000);
     let node = cluster.node("n1");
     node.put("cat", "client").expect_status(204);
     let good = line("cat", "import", 1, None);
@@ -252,10 +267,62 @@ fn overwrite_writes_nothing_unless_the_whole_input_is_acceptable() {
         (good.clone() + &line("dog", "", 1, Some(now_ms(&cluster) * 1_000)), "ten years"),
         (String::new(), "empty"),
     ] {
-        let Finished { code, stderr, .. } = try_import(&cluster, &["--overwrite"], &input);
+        let Finished { code, stderr, .. } = predicted(&cluster, &["--overwrite"], &input);
         assert!(stderr.contains(cause) && stderr.contains("nothing was imported"), "{stderr}");
         assert_eq!((code, node.get("cat").text()), (Some(1), "client".into()));
     }
+}
+
+#[test]
+fn entries_beyond_the_limits_are_reported_and_all_others_are_imported() {
+    let cluster = limited(100_000);
+    let sibling =
+        |letter: &str| json!({"value": letter.repeat(60_000), "version": "0000000000000001-old.1"});
+    let input = [
+        line("large", &"x".repeat(3 << 20), 1, None),
+        line("late", "", 1, Some(u64::MAX)),
+        json!({"key": "siblings", "siblings": [sibling("a"), sibling("b")]}).to_string(),
+        line("fits", &"x".repeat(100_000), 1, None),
+    ];
+    let Finished { code, stdout, stderr, .. } = predicted(&cluster, &[], &input.concat());
+    assert!(code == Some(1) && stdout.contains("3 rejected"), "{stdout} {stderr}");
+    for key in ["large", "late", "siblings"] {
+        assert!(stderr.contains(&format!("cannot import {key}")), "{stderr}");
+        cluster.node("n1").get(key).expect_status(404);
+    }
+    cluster.node("n1").get("fits").expect_status(200);
+    assert_eq!(import(&cluster, &[], &line("large", "corrected", 1, None)), "1 created");
+}
+
+#[test]
+fn the_ledger_makes_room_for_the_values_of_clients() {
+    let cluster = crate::expiry::cluster(1);
+    let node = cluster.node("n1");
+    let [restored, written] = ["cat", "dog"]
+        .map(|key| format!("quorate-import/{:03x}", quorate_ring::token(key.as_bytes()) >> 54));
+    let keys = [&*written, "quorate-import/probe", &restored];
+    keys[..2].iter().for_each(|key| _ = node.put(key, "client").expect_status(204));
+    let input = line("cat", "", 1, None) + &line("dog", "", 1, None);
+    assert_eq!(import(&cluster, &[], &input), "2 created");
+    assert_eq!(counts(&predicted(&cluster, &[], &line(&restored, "client", 1, None))), "1 created");
+
+    quorate(&cluster, &["delete", "cat"]);
+    quorate(&cluster, &["delete", "dog"]);
+    assert_eq!(import(&cluster, &[], &input), "2 skipped as deleted");
+    assert_eq!(keys.map(|key| node.get(key).text()), ["client"; 3]);
+    assert_eq!(quorate(&cluster, &["export"]).lines().count(), 3);
+}
+
+#[test]
+fn a_prefix_that_misses_a_redis_database_shows_how_to_select_it() {
+    let (cluster, key) = (crate::expiry::cluster(1), r"\xffquorate/db1/user:\x00");
+    quorate(&cluster, &["put", "--escaped", key, "meow"]);
+    let backup = quorate(&cluster, &["export"]);
+    quorate(&cluster, &["delete", "--escaped", key]);
+    let missed = try_import(&cluster, &["--prefix", "user:"], &backup);
+    assert!(missed.stderr.contains(r"--escaped --prefix '\xffquorate/dbN/user:'"), "{missed:?}");
+    import(&cluster, &["--escaped", "--prefix", r"\xffquorate/db1/user:"], &backup);
+    assert_eq!(cluster.node("n1").get(b"\xffquorate/db1/user:\0").text(), "meow");
 }
 
 #[test]
@@ -266,7 +333,7 @@ fn an_unfinished_upgrade_allows_plain_values_and_never_drops_a_content_type() {
     fs::remove_file(cluster.node("n1").data_dir().join("level")).unwrap();
     cluster.start("n1");
     assert_eq!(import(&cluster, &[], &line("cat", "meow", 1, None)), "1 created");
-    for options in [&[][..], &["--overwrite"]] {
+    for options in [&[][..], &["--overwrite"], &["--dry-run"]] {
         let typed = r#"{"key": "dog", "value": "woof", "content_type": "text/plain"}"#;
         let finished = try_import(&cluster, options, typed);
         assert!(finished.stderr.contains("dog has an expiry or a content type"), "{finished:?}");

@@ -188,3 +188,19 @@ fn lines_are_read_as_windows_saves_them_or_the_encoding_is_named() {
     quorate(&cluster, &["import", name]);
     assert_eq!(cluster.node("n1").get("cat").body, b"meow");
 }
+
+#[tokio::test]
+async fn an_export_writes_values_before_it_has_read_all_of_a_page() {
+    let cluster = crate::expiry::cluster(1);
+    let node = cluster.node("n1");
+    for key in 10..30 {
+        node.put(key.to_string(), vec![b'x'; 100_000]).expect_status(204);
+    }
+    let client = Client::new([node.addr()], ClientOptions::default()).unwrap().into();
+    let exported = quorate_transfer::export_listed(&client, 1, 0, b"", |lines, _| {
+        assert!(lines.len() < 200_000);
+        node.delete("29").expect_status(204);
+        Ok(())
+    });
+    assert_eq!(exported.await.unwrap().values, 19);
+}

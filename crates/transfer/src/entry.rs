@@ -9,7 +9,7 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use quorate_client::Content;
 use quorate_record::{
-    Key, KeyError, MAX_EXPIRY_MS, MAX_SIBLINGS, MAX_VALUE_BYTES, MediaType, Sibling, Timestamp,
+    CausalContext, Key, KeyError, MAX_EXPIRY_MS, MAX_VALUE_BYTES, MediaType, Sibling, Timestamp,
     Version, VersionError,
 };
 use serde::{Deserialize, Serialize};
@@ -90,9 +90,10 @@ pub enum EntryError {
     /// The `siblings` field is invalid for the given reason.
     #[error("{0}")]
     Siblings(&'static str),
-    /// The key has this many different values, which is more than writes can produce.
+    /// The key has this many different values, which is more than any cluster accepts.
     #[error(
-        "{0} different siblings exceed the limit of {MAX_SIBLINGS}; merge some of them in the input"
+        "{0} different siblings exceed the limit of {limit}; merge some of them in the input",
+        limit = CausalContext::MAX_RESTORED_SIBLINGS
     )]
     TooManySiblings(usize),
 }
@@ -158,6 +159,11 @@ impl Entry {
         self.expires_ms.is_some() || self.media_type.is_some()
     }
 
+    /// The latest expiry time of any value.
+    pub(crate) fn latest_expiry_ms(&self) -> Option<u64> {
+        self.older.iter().filter_map(|sibling| sibling.expires_ms).chain(self.expires_ms).max()
+    }
+
     /// The size of all values together.
     pub(crate) fn value_bytes(&self) -> usize {
         let older: usize = self.older.iter().map(|sibling| sibling.value.len()).sum();
@@ -214,6 +220,11 @@ impl Entry {
 /// How far ahead an ordinary expiry time may be: ten years, less a minute for clock skew.
 const DISTANT_EXPIRY_MS: u64 = 315_360_000_000 - 60_000;
 
+/// Whether an expiry time is too far ahead for an ordinary write.
+pub(crate) fn is_distant(expires_ms: u64) -> bool {
+    expires_ms > now_ms() + DISTANT_EXPIRY_MS
+}
+
 /// Builds the content of a write.
 pub(crate) fn content(
     value: Bytes,
@@ -225,9 +236,7 @@ pub(crate) fn content(
     match expires_ms {
         None => content,
         // Only distant times use the newer parameter, so that an import into an earlier release works.
-        Some(ms) if ms <= MAX_EXPIRY_MS && ms > now_ms() + DISTANT_EXPIRY_MS => {
-            content.with_copied_expiry(ms)
-        }
+        Some(ms) if ms <= MAX_EXPIRY_MS && is_distant(ms) => content.with_copied_expiry(ms),
         Some(ms) => content.expiring_at(ms),
     }
 }

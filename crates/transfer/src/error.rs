@@ -1,6 +1,7 @@
 use std::{fmt, io};
 
 use quorate_client::ClientError;
+use quorate_record::Key;
 
 /// Why an export or import failed. It is safe to run it again from the start.
 #[derive(Debug, thiserror::Error)]
@@ -41,6 +42,14 @@ pub enum TransferError {
         /// The cluster's response.
         source: ClientError,
     },
+    /// The cluster does not accept some entries. All others have been imported.
+    #[error("the cluster does not accept {count} of the entries{}", reasons(first))]
+    Rejected {
+        /// The number of rejected entries.
+        count: u64,
+        /// The keys of up to 100 of them, each with the reason.
+        first: Vec<(Key, ClientError)>,
+    },
     /// The named key has an expiry or a content type, which the cluster cannot store yet.
     #[error(
         "{0} has an expiry or a content type, which the cluster cannot store before `quorate upgrade finish`"
@@ -49,6 +58,10 @@ pub enum TransferError {
     /// The named key has siblings, which the cluster cannot store yet.
     #[error("{0} has siblings, which the cluster cannot store before `quorate upgrade finish`")]
     SiblingsNeedUpgrade(String),
+}
+
+fn reasons(rejections: &[(Key, ClientError)]) -> String {
+    rejections.iter().map(|(key, reason)| format!("\n  cannot import {key}: {reason}")).collect()
 }
 
 pub(crate) fn failed(doing: &str, key: &dyn fmt::Display, source: ClientError) -> TransferError {

@@ -1,23 +1,20 @@
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    io,
-    sync::Arc,
-};
+mod lines;
 
-use quorate_client::{
-    BatchItem, BatchResult, Client, ClientError, Consistency, HeldKey, KeyStream,
-};
+use std::{collections::BTreeSet, io, sync::Arc};
+
+use quorate_client::{Client, ClientError, HeldKey, KeyStream};
 use quorate_record::{Key, RESERVED_PREFIX};
 use quorate_ring::token;
 
+use self::lines::LineWriter;
 use crate::{
-    Entry, TransferError, entry,
+    TransferError,
     error::failed,
     ledger,
-    patience::{at_once, batch, groups, patiently, read_values},
+    patience::{at_once, patiently},
 };
 
-/// The number of listed keys whose values are read together.
+/// The number of keys that are listed before their values are read.
 const LISTED_AT_ONCE: usize = 1_000;
 
 /// The progress of an export.
@@ -63,10 +60,11 @@ pub async fn export(
     nodes: &[String],
     spare: usize,
     prefix: &[u8],
-    mut sink: impl FnMut(&[u8], Exported) -> io::Result<()>,
+    sink: impl FnMut(&[u8], Exported) -> io::Result<()>,
 ) -> Result<Exported, TransferError> {
     let mut sources: Vec<_> = nodes.iter().cloned().map(Source::new).collect();
-    let (mut held, mut silent, mut done) = (Held::new(), Vec::new(), Exported::default());
+    let (mut held, mut silent, mut lines) =
+        (Held::new(), Vec::new(), LineWriter::new(client, sink));
     while sources.iter().any(|source| source.has_more) {
         // Fetch only from the nodes that are furthest behind. That bounds the buffered keys by how
         // far the other nodes are ahead.
@@ -100,9 +98,9 @@ pub async fn export(
             .into_iter()
             .map(|(_, key)| key)
             .filter(|key| key.as_bytes().starts_with(prefix));
-        write_lines(client, keys.collect(), &mut done, &mut sink).await?;
+        lines.write(&keys.collect::<Vec<_>>()).await?;
     }
-    Ok(done)
+    Ok(lines.done())
 }
 
 /// Exports the same lines as [`export`], but finds the keys with [`Client::list`].
@@ -118,12 +116,13 @@ pub async fn export_listed(
     nodes: usize,
     spare: usize,
     prefix: &[u8],
-    mut sink: impl FnMut(&[u8], Exported) -> io::Result<()>,
+    sink: impl FnMut(&[u8], Exported) -> io::Result<()>,
 ) -> Result<Exported, TransferError> {
-    // Lists hide the reserved keys, but they hold users' data.
-    let hides_reserved = RESERVED_PREFIX.starts_with(prefix) && prefix != RESERVED_PREFIX;
-    let mut done = Exported::default();
-    for prefix in [prefix].into_iter().chain(hides_reserved.then_some(RESERVED_PREFIX)) {
+    // Lists hide the keys with these prefixes, but they hold users' data.
+    let mut hidden = vec![ledger::PREFIX.as_bytes(), RESERVED_PREFIX];
+    hidden.retain(|hidden| hidden.starts_with(prefix) && *hidden != prefix);
+    let mut lines = LineWriter::new(client, sink);
+    for prefix in [&[prefix], &hidden[..]].concat() {
         let mut after = None;
         loop {
             let listed = patiently(|| list_some(client, prefix, after.clone())).await;
@@ -134,17 +133,17 @@ pub async fn export_listed(
             }
             let is_last = keys.len() < LISTED_AT_ONCE;
             after = keys.last().cloned();
-            // Nodes of earlier releases do not hide the reserved keys.
-            if hides_reserved && prefix != RESERVED_PREFIX {
-                keys.retain(|key| !key.as_bytes().starts_with(RESERVED_PREFIX));
+            // Nodes of earlier releases do not hide them.
+            if !hidden.contains(&prefix) {
+                keys.retain(|key| !hidden.iter().any(|hidden| key.as_bytes().starts_with(hidden)));
             }
-            write_lines(client, keys, &mut done, &mut sink).await?;
+            lines.write(&keys).await?;
             if is_last {
                 break;
             }
         }
     }
-    Ok(done)
+    Ok(lines.done())
 }
 
 /// A part of a key listing.
@@ -183,47 +182,6 @@ fn reach_of(sources: &[Source]) -> u64 {
 fn add(held: &mut Held, keys: Vec<(Key, HeldKey)>) {
     let live = keys.into_iter().filter(|(_, held)| !held.is_deleted);
     held.extend(live.map(|(key, _)| (token(key.as_bytes()), key)));
-}
-
-/// Reads the values of `keys`, and passes them to `sink` as lines, in the same order.
-async fn write_lines(
-    client: &Arc<Client>,
-    mut keys: Vec<Key>,
-    done: &mut Exported,
-    sink: &mut impl FnMut(&[u8], Exported) -> io::Result<()>,
-) -> Result<(), TransferError> {
-    keys.retain(|key| !key.as_bytes().starts_with(ledger::PREFIX.as_bytes()));
-    let groups = at_once(groups(keys).into_iter().enumerate(), |(number, keys)| {
-        let client = Arc::clone(client);
-        async move {
-            let reads = keys.iter().map(|key| BatchItem::get(key.as_bytes())).collect();
-            let reads = batch(&client, reads, Consistency::Quorum).await;
-            let mut lines = Vec::new();
-            for (read, key) in reads.into_iter().zip(keys) {
-                lines.extend(line(&client, &key, read).await?);
-            }
-            Ok((number, lines))
-        }
-    });
-    for lines in BTreeMap::from_iter(groups.await?).into_values() {
-        done.values += lines.len() as u64;
-        let lines = lines.concat();
-        done.bytes += lines.len() as u64;
-        sink(&lines, *done).map_err(TransferError::Output)?;
-    }
-    Ok(())
-}
-
-/// Serializes a key's values; `None` if it has none. `read` is the result of the batched read,
-/// unless that failed.
-async fn line(
-    client: &Client,
-    key: &Key,
-    read: Option<BatchResult>,
-) -> Result<Option<Vec<u8>>, TransferError> {
-    let values = read_values(client, key, read, Consistency::Quorum).await?;
-    let entry = Entry::of_siblings(key.clone(), values);
-    Ok(entry.map(|(entry, version)| entry::line(&entry, &version)))
 }
 
 impl Source {

@@ -1,19 +1,25 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
-use quorate_client::{Client, ClientError};
+use quorate_client::{Client, ClientError, Consistency};
+use quorate_record::Key;
 
 use crate::{
     Entry, TransferError,
     buffer::Buffer,
     decision::{Outcome, Policy},
-    entry::now_ms,
+    entry::{now_ms, sibling_digest},
+    error::failed,
     ledger::{self, Id, Noted, StoredPart},
-    patience::{at_once, groups},
-    probe::{Extremes, Probe, require_siblings},
+    limits::Limits,
+    patience::{at_once, groups, read_values},
+    probe::{Probe, require_siblings},
     spool::Spool,
     writer::{Job, Writer, Writes},
 };
+
+/// The maximum number of keys in [`TransferError::Rejected`].
+const MAX_REPORTED: usize = 100;
 
 /// Imports entries, in any order, into a cluster. Imported values get new versions.
 ///
@@ -33,7 +39,11 @@ pub struct Import {
     buffer: Buffer,
     /// The entries of an import that reads its whole input first.
     spool: Spool,
-    extremes: Extremes,
+    limits: Limits,
+    /// The first entries that the cluster has rejected.
+    rejections: Vec<(Key, ClientError)>,
+    /// In a dry run, the last ledger part of the previous batch, which the next batch may add to.
+    unwritten_part: Option<(u64, StoredPart)>,
     probe: Option<Probe>,
     /// Whether the cluster is known to accept writes with a context.
     accepts_siblings: bool,
@@ -42,7 +52,7 @@ pub struct Import {
 
 /// The options of an [`Import`].
 ///
-/// With `overwrite` or `dry_run`, [`Import::add`] never writes to the cluster. It collects the whole
+/// With `overwrite` or `dry_run`, [`Import::add`] never writes an entry. It collects the whole
 /// input, in a private file in the [temporary directory](std::env::temp_dir) if it is large. You can
 /// therefore abandon the import if the input turns out to be invalid.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -52,7 +62,8 @@ pub struct ImportOptions {
     /// key since. If that entry has expired, the key is left unchanged, even if the input also has
     /// an older entry that has not expired.
     pub overwrite: bool,
-    /// Count what the import would do, without writing.
+    /// Count what the import would do, and fail where it would fail. This writes only to an
+    /// internal key, to test what the cluster accepts.
     pub dry_run: bool,
     /// Ignore entries whose key does not start with this.
     pub prefix: Bytes,
@@ -64,8 +75,8 @@ pub struct ImportOptions {
 pub struct Imported {
     /// The number of entries written: the sum of `created`, `replaced` and `deletions`.
     pub written: u64,
-    /// The number of entries skipped: the sum of `kept`, `skipped_as_deleted`, `expired` and
-    /// `duplicates`.
+    /// The number of entries skipped: the sum of `kept`, `skipped_as_deleted`, `expired`,
+    /// `duplicates` and `rejected`.
     pub left: u64,
     /// Entries written to a key that had no value.
     pub created: u64,
@@ -83,6 +94,8 @@ pub struct Imported {
     pub duplicates: u64,
     /// Entries ignored because of [`ImportOptions::prefix`].
     pub outside_prefix: u64,
+    /// Entries that exceed a limit of the cluster, such as `max_value_bytes`.
+    pub rejected: u64,
 }
 
 impl Imported {
@@ -95,6 +108,7 @@ impl Imported {
             Outcome::SkippedAsDeleted => (&mut self.skipped_as_deleted, &mut self.left),
             Outcome::Expired => (&mut self.expired, &mut self.left),
             Outcome::Duplicate => (&mut self.duplicates, &mut self.left),
+            Outcome::Rejected => (&mut self.rejected, &mut self.left),
         };
         *counter += entries;
         *sum += entries;
@@ -113,13 +127,15 @@ impl Import {
     /// Creates an import that writes through `client`.
     #[must_use]
     pub fn with_options(client: Arc<Client>, options: ImportOptions) -> Self {
-        let (buffer, spool, extremes, done) = Default::default();
+        let (buffer, spool, done) = Default::default();
         Self {
+            limits: Limits::new(Arc::clone(&client)),
             client,
             options,
             buffer,
             spool,
-            extremes,
+            rejections: Vec::new(),
+            unwritten_part: None,
             probe: None,
             accepts_siblings: false,
             done,
@@ -133,10 +149,7 @@ impl Import {
     /// # Errors
     /// [`TransferError`] if a request fails.
     pub async fn start(&mut self) -> Result<(), TransferError> {
-        if !self.is_spooled() {
-            self.probe().await?;
-        }
-        Ok(())
+        self.probe().await.map(drop)
     }
 
     /// Whether the import has found that the cluster's upgrade is not finished. Such a cluster has
@@ -158,22 +171,14 @@ impl Import {
         entry.older.retain(|sibling| sibling.expires_ms.is_none_or(|ms| ms > now_ms()));
         if !entry.key.as_bytes().starts_with(&self.options.prefix) {
             self.done.outside_prefix += 1;
-        } else if entry.key.as_bytes().starts_with(ledger::PREFIX.as_bytes()) {
+        } else if ledger::is_ledger_data(&entry.key, entry.value.as_deref().unwrap_or_default()) {
             // Another cluster's ledger would corrupt this one's.
             self.done.count(Outcome::Kept, 1);
         } else if self.is_spooled() {
-            if !entry.has_expired(now_ms()) {
-                self.extremes.include(&entry);
-            }
+            self.validate(&entry).await?;
             self.spool.insert(entry).map_err(TransferError::Spool)?;
         } else {
-            if !entry.older.is_empty() && !self.accepts_siblings {
-                require_siblings(&self.client, &entry.key).await?;
-                self.accepts_siblings = true;
-            }
-            if self.is_degraded() && entry.has_attributes() && !entry.has_expired(now_ms()) {
-                self.require_upgrade(&entry).await?;
-            }
+            self.validate(&entry).await?;
             let is_duplicate = !self.buffer.insert(entry);
             self.done.count(Outcome::Duplicate, is_duplicate.into());
         }
@@ -188,10 +193,14 @@ impl Import {
     ///
     /// # Errors
     /// [`TransferError`] if a request fails or the record of earlier imports is corrupt. It is safe
-    /// to restart the import from the beginning.
+    /// to restart the import from the beginning. [`TransferError::Rejected`] comes after the last batch.
     pub async fn write_some(&mut self) -> Result<bool, TransferError> {
         self.write_batch().await?;
-        Ok(!(self.buffer.is_empty() && self.spool.is_empty()))
+        let has_more = !(self.buffer.is_empty() && self.spool.is_empty());
+        if has_more || self.rejections.is_empty() {
+            return Ok(has_more);
+        }
+        Err(TransferError::Rejected { count: self.done.rejected, first: self.rejections.clone() })
     }
 
     /// The totals so far.
@@ -204,7 +213,7 @@ impl Import {
     ///
     /// # Errors
     /// [`TransferError`] if a request fails or the record of earlier imports is corrupt. It is safe
-    /// to restart the import from the beginning.
+    /// to restart the import from the beginning. [`TransferError::Rejected`] comes after the last batch.
     pub async fn finish(mut self) -> Result<Imported, TransferError> {
         while self.write_some().await? {}
         Ok(self.done)
@@ -219,8 +228,33 @@ impl Import {
             return Ok(probe);
         }
         let probe = Probe::run(&self.client).await?;
-        self.extremes.check(&self.client, probe).await?;
         Ok(*self.probe.insert(probe))
+    }
+
+    /// Checks that the cluster has the features that `entry` needs. An import that overwrites is all
+    /// or nothing, so it also checks the limits before it writes.
+    async fn validate(&mut self, entry: &Entry) -> Result<(), TransferError> {
+        if entry.has_expired(now_ms()) {
+            return Ok(());
+        }
+        if !entry.older.is_empty() && !self.accepts_siblings {
+            require_siblings(&self.client, &entry.key).await?;
+            self.accepts_siblings = true;
+        }
+        if self.is_degraded() && entry.has_attributes() {
+            self.require_upgrade(entry).await?;
+        }
+        let probe = self.probe().await?;
+        if self.options.overwrite
+            && let Err(source) = self.limits.check(entry, probe).await?
+        {
+            // The key may still have the value, from before the limit was lowered.
+            let held = read_values(&self.client, &entry.key, None, Consistency::Quorum).await?;
+            if entry.digests() != held.iter().map(sibling_digest).collect() {
+                return Err(TransferError::Unacceptable { key: entry.key.to_string(), source });
+            }
+        }
+        Ok(())
     }
 
     /// Fails unless the upgrade has been finished since the import started. The cluster would
@@ -233,18 +267,15 @@ impl Import {
         Ok(())
     }
 
-    async fn writer(&mut self) -> Result<Writer, TransferError> {
-        let probe = if self.options.dry_run { None } else { Some(self.probe().await?) };
-        let policy = match self.options.overwrite {
-            true => Policy::Overwrite,
-            false => Policy::Merge { started: probe.map(|probe| probe.started) },
+    fn writer(&self, Probe { started, is_upgraded }: Probe) -> Writer {
+        let ImportOptions { overwrite, dry_run, .. } = self.options;
+        let policy = if overwrite { Policy::Overwrite } else { Policy::Merge { started } };
+        let writes = match dry_run {
+            true => Writes::None,
+            false if is_upgraded && !overwrite => Writes::Conditional,
+            false => Writes::Unconditional,
         };
-        let writes = match probe {
-            None => Writes::None,
-            Some(probe) if probe.is_upgraded && !self.options.overwrite => Writes::Conditional,
-            Some(_) => Writes::Unconditional,
-        };
-        Ok(Writer { client: Arc::clone(&self.client), policy, writes })
+        Writer { client: Arc::clone(&self.client), policy, writes }
     }
 
     async fn write_batch(&mut self) -> Result<(), TransferError> {
@@ -256,18 +287,30 @@ impl Import {
         if batch.is_empty() {
             return Ok(());
         }
-        let writer = self.writer().await?;
+        let probe = self.probe().await?;
+        let writer = self.writer(probe);
+        if !self.options.dry_run {
+            for (_, entry) in &batch {
+                ledger::vacate(&self.client, &entry.key, self.options.overwrite).await?;
+            }
+        }
         let mut parts = self.read_parts(batch.iter().map(|(id, _)| id)).await?;
-        let jobs = batch.into_iter().map(|(id, entry)| {
+        parts.extend(self.unwritten_part.take());
+        let mut jobs = Vec::new();
+        for (id, entry) in batch {
             let stored = &parts[&id.part()];
             let noted = stored.part.get(id, entry.written());
-            Job { id, entry, noted, intent_stored: stored.details_written }
-        });
+            let verdict = self.limits.check(&entry, probe).await?;
+            jobs.push(Job { id, entry, noted, intent_stored: stored.details_written, verdict });
+        }
         let prepared = at_once(groups(jobs), |group| writer.clone().prepare(group)).await?;
         let mut jobs = Vec::new();
         for (job, noted) in prepared.into_iter().flatten() {
             note(&mut parts, job.id, noted);
             jobs.push(job);
+        }
+        if !self.options.overwrite {
+            self.check_parts(&parts, probe).await?;
         }
         // Update the ledger first, so that after an interruption it shows which values this import
         // may have written.
@@ -276,8 +319,19 @@ impl Import {
         for handled in handled.into_iter().flatten() {
             self.done.count(handled.outcome, 1);
             note(&mut parts, handled.id, handled.noted);
+            self.rejections.extend(handled.rejection);
+            self.rejections.truncate(MAX_REPORTED);
         }
-        self.write_parts(parts).await.map(drop)
+        let mut parts = self.write_parts(parts).await?;
+        self.unwritten_part = parts.pop_last().filter(|_| self.options.dry_run);
+        Ok(())
+    }
+
+    /// Fails if a part of the ledger is full.
+    async fn check_parts(&mut self, parts: &Parts, probe: Probe) -> Result<(), TransferError> {
+        let writes = parts.values().filter_map(StoredPart::pending_write);
+        let Some((key, bytes)) = writes.max_by_key(|(_, bytes)| *bytes) else { return Ok(()) };
+        self.limits.check_size(bytes, probe).await?.map_err(|source| failed("write", &key, source))
     }
 
     async fn read_parts(&self, ids: impl Iterator<Item = &Id>) -> Result<Parts, TransferError> {

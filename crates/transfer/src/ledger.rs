@@ -1,16 +1,20 @@
 //! The ledger: a record of imported keys, stored in the cluster under reserved keys, that makes
 //! imports safe to repeat.
 
+mod keys;
 mod stored;
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_record::{Key, Timestamp};
+use quorate_record::{Key, MAX_EXPIRY_MS, Timestamp};
 use quorate_ring::token;
 use twox_hash::XxHash3_64;
 
-pub(crate) use self::stored::StoredPart;
+pub(crate) use self::{
+    keys::{Location, is_ledger_data, is_used_by_imports},
+    stored::{StoredPart, vacate},
+};
 use crate::entry::WrittenAt;
 
 /// The prefix of the keys in which a cluster records its imports.
@@ -176,7 +180,7 @@ impl Part {
                 None if noted.expires_ms.is_some() => (WrittenAt::UNKNOWN, NO_INTENT),
                 None => continue,
             };
-            let expiry = noted.expires_ms.unwrap_or(NO_EXPIRY);
+            let expiry = noted.expires_ms.map_or(NO_EXPIRY, |ms| ms.min(MAX_EXPIRY_MS));
             for number in [id.tag(noted.state), expiry, at.timestamp.bits(), at.ns, digest] {
                 bytes.extend_from_slice(&number.to_be_bytes());
             }

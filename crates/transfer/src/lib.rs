@@ -33,6 +33,7 @@ mod error;
 mod export;
 mod import;
 mod ledger;
+mod limits;
 mod patience;
 mod probe;
 mod reference;

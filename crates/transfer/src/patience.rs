@@ -121,6 +121,12 @@ pub(crate) async fn batch(
     }
 }
 
+/// Reads `keys` in one [`batch`].
+pub(crate) async fn batch_read(client: &Client, keys: &[Key]) -> Vec<Option<BatchResult>> {
+    let items = keys.iter().map(|key| BatchItem::get(key.as_bytes())).collect();
+    batch(client, items, Consistency::Quorum).await
+}
+
 /// Returns all values of a key, newest first. It uses the result of a `batched` read if that has
 /// them, and otherwise reads the key.
 pub(crate) async fn read_values(

@@ -7,14 +7,15 @@ use std::{collections::BTreeSet, sync::Arc};
 use quorate_client::{
     BatchItem, Client, ClientError, Conditional, Consistency, Content, PutOptions,
 };
-use quorate_record::{Sibling, Timestamp, Version};
+use quorate_record::{Key, Sibling, Timestamp, Version};
 
 use crate::{
     Entry, TransferError,
     decision::{Action, Current, Facts, Outcome, Policy},
     entry::{combined_digest, now_ms, sibling_digest},
     error::failed,
-    ledger::{Id, Noted, State},
+    ledger::{Id, Noted, State, is_ledger_data, is_used_by_imports},
+    limits::{Verdict, is_rejection},
     patience::{batch, patiently, read_values, write_options},
 };
 
@@ -28,6 +29,8 @@ pub(crate) struct Job {
     pub(crate) noted: Option<Noted>,
     /// A time by which the record's intent, if any, had been stored.
     pub(crate) intent_stored: Timestamp,
+    /// Whether the cluster accepts the entry's values.
+    pub(crate) verdict: Verdict,
 }
 
 /// The result of reading a job's key.
@@ -44,6 +47,8 @@ pub(crate) struct Handled {
     pub(crate) outcome: Outcome,
     /// The new record for the ledger, if any.
     pub(crate) noted: Option<Noted>,
+    /// The key and the reason, if the outcome is [`Outcome::Rejected`].
+    pub(crate) rejection: Option<(Key, ClientError)>,
 }
 
 /// How an import writes.
@@ -111,12 +116,16 @@ impl Writer {
         for (state, job) in self.read_all(&group).await?.into_iter().zip(group) {
             let current = state.current;
             let (action, outcome) = job.facts_of(state).decide(self.policy);
+            if let (Action::Put, Err(reason)) = (action, &job.verdict) {
+                handled.push(job.rejected(reason.clone()));
+                continue;
+            }
             let is_small = job.entry.value_bytes() <= MAX_GROUPED_BYTES;
             let pending = Pending { job, current, action, outcome };
             match action {
                 Action::Skip => handled.push(self.skipped(&pending.job, current, outcome)),
                 _ if self.writes == Writes::None => {
-                    handled.push(Handled { id: pending.job.id, outcome, noted: None });
+                    handled.push(pending.job.handled(outcome, None));
                 }
                 Action::Delete if current.is_none() => handled.push(pending.done(State::Deleted)),
                 _ if self.involves_siblings(&pending) => {
@@ -152,10 +161,10 @@ impl Writer {
     /// Carries out one write, with retries.
     async fn write(&self, mut pending: Pending) -> Result<Handled, TransferError> {
         loop {
-            let written = patiently(|| self.try_write(&pending)).await;
-            let key = &pending.job.entry.key;
-            if let Some(state) = written.map_err(|source| failed("import", key, source))? {
-                return Ok(pending.done(state));
+            match patiently(|| self.try_write(&pending)).await {
+                Ok(Some(state)) => return Ok(pending.done(state)),
+                Ok(None) => {}
+                Err(error) => return pending.job.write_failed(error),
             }
             // The condition failed: on a client's write, on an earlier attempt whose outcome was
             // unknown, or because the value has expired since it was read.
@@ -236,7 +245,7 @@ impl Writer {
     }
 
     fn skipped(&self, job: &Job, current: Option<Current>, outcome: Outcome) -> Handled {
-        Handled { id: job.id, outcome, noted: job.facts(current).noted_as_skipped(self.policy) }
+        job.handled(outcome, job.facts(current).noted_as_skipped(self.policy))
     }
 }
 
@@ -258,17 +267,40 @@ async fn write_if(
 }
 
 impl Job {
+    const fn handled(&self, outcome: Outcome, noted: Option<Noted>) -> Handled {
+        Handled { id: self.id, outcome, noted, rejection: None }
+    }
+
+    /// The intent stays in the ledger, so the next import treats the entry like an interrupted write.
+    fn rejected(&self, reason: ClientError) -> Handled {
+        Handled {
+            rejection: Some((self.entry.key.clone(), reason)),
+            ..self.handled(Outcome::Rejected, None)
+        }
+    }
+
+    /// Ends the import, unless the error concerns only this entry.
+    fn write_failed(&self, error: ClientError) -> Result<Handled, TransferError> {
+        match is_rejection(&error) {
+            true => Ok(self.rejected(error)),
+            false => Err(failed("import", &self.entry.key, error)),
+        }
+    }
+
     fn facts(&self, current: Option<Current>) -> Facts<'_> {
         self.facts_of(KeyState { current, deleted: None })
     }
 
     fn facts_of(&self, KeyState { current, deleted }: KeyState) -> Facts<'_> {
+        let deleted = deleted.filter(|_| !is_used_by_imports(&self.entry.key));
         Facts { entry: &self.entry, noted: self.noted, current, deleted, now_ms: now_ms() }
     }
 
     /// Compares the values that were read, newest first, with the entry; `None` if there are none.
     fn compare(&self, values: &[Sibling]) -> Option<Current> {
-        let Sibling { version, expires_ms, .. } = *values.first()?;
+        // A dry run does not move the ledger out of the key.
+        let newest = values.first().filter(|it| !is_ledger_data(&self.entry.key, &it.value))?;
+        let Sibling { version, expires_ms, .. } = *newest;
         let held: BTreeSet<_> = values.iter().map(sibling_digest).collect();
         let wanted = self.entry.digests();
         Some(Current {
@@ -285,6 +317,6 @@ impl Job {
 impl Pending {
     fn done(&self, state: State) -> Handled {
         let noted = Some(self.job.facts(self.current).noted_as(state));
-        Handled { id: self.job.id, outcome: self.outcome, noted }
+        self.job.handled(self.outcome, noted)
     }
 }

@@ -2,11 +2,11 @@
 
 use std::fs;
 
-use quorate_tests::{Cluster, run_in};
+use quorate_tests::Cluster;
 use serde_json::{Value, json};
 
 use super::{add, context, read, send, start, values, write};
-use crate::import::{import, quorate, try_import};
+use crate::import::{import, interrupt::import_until, quorate};
 
 /// A line of an export with these values, newest first. `age` orders the lines of one key.
 pub(super) fn line(key: &str, values: &[&str], age: usize) -> String {
@@ -78,29 +78,12 @@ fn an_export_carries_all_siblings_and_a_second_import_adds_none() {
 
 #[test]
 fn an_import_that_failed_between_two_siblings_is_completed_by_the_next() {
-    let mut cluster = start(Cluster::of(1).field("max_value_bytes", 4096));
-    let [a, b, c] = ["a", "b", "c"].map(|letter| letter.repeat(1500));
-    let input = line("k", &[&c, &b, &a], 1);
-    // Only --overwrite and --dry-run check the input in advance.
-    fs::write(cluster.folder().join("large.jsonl"), &input).unwrap();
-    let checked = run_in(cluster.folder(), &["import", "--overwrite", "large.jsonl"], &[]);
-    assert!(checked.code != Some(0) && checked.stderr.contains("entry for k"), "{checked:?}");
-    cluster.node("n1").get("k").expect_status(404);
-    let failed = try_import(&cluster, &[], &input);
-    assert!(
-        failed.stderr.contains("cannot import k") && failed.stderr.contains("409"),
-        "{failed:?}"
-    );
-    assert_eq!(values(cluster.node("n1"), "k"), [&*b, &a]);
-
-    cluster.stop("n1");
-    let config = cluster.folder().join("nodes.json");
-    let mut fields: Value = fs::read_to_string(&config).unwrap().parse().unwrap();
-    fields["max_value_bytes"] = 8192.into();
-    fs::write(config, fields.to_string()).unwrap();
-    cluster.start("n1");
+    let cluster = start(Cluster::of(1));
+    let input = line("k", &["third value", "b", "a"], 1);
+    import_until(&cluster, &input, "third value");
+    assert_eq!(values(cluster.node("n1"), "k"), ["b", "a"]);
     for counts in ["1 replaced", "1 kept"] {
         assert_eq!(import(&cluster, &[], &input), counts);
-        assert_eq!(values(cluster.node("n1"), "k"), [&*c, &b, &a]);
+        assert_eq!(values(cluster.node("n1"), "k"), ["third value", "b", "a"]);
     }
 }

@@ -11,11 +11,13 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
+use quorate_record::RESERVED_PREFIX;
 use quorate_transfer::{Entry, Import, ImportOptions, Imported, Reference, TransferError};
 
 use super::{decode::directory_advice, input::Entries, progress::Progress};
 use crate::{
     args::ImportArgs,
+    escape,
     nodes::{Nodes, block_on},
     terminal::{note, print},
 };
@@ -31,21 +33,39 @@ pub(crate) fn import(args: &ImportArgs) -> Result<ExitCode> {
     let mut options = ImportOptions::default();
     (options.overwrite, options.dry_run) = (args.overwrite, args.dry_run);
     options.prefix = args.prefix.as_bytes().to_vec().into();
-    let done = block_on(async {
+    let (outcome, done, in_databases) = block_on(async {
         nodes.first_alive().await?;
         let import = Import::with_options(Arc::new(nodes.client), options);
-        let mut run = Run { args, import, progress: Progress::new() };
-        run.all().await.map_err(|error| match run.import.done().written {
-            _ if args.dry_run => error,
-            0 if !may_have_written(&error) => error.context("nothing was imported"),
-            _ => error.context("the import is incomplete; run it again"),
-        })
+        let mut run = Run { args, import, progress: Progress::new(), in_databases: 0 };
+        let outcome = run.all().await;
+        Ok((outcome, run.import.done(), run.in_databases))
     })?;
+    let rejection = match outcome {
+        Ok(()) => None,
+        Err(error) if matches!(error.downcast_ref(), Some(TransferError::Rejected { .. })) => {
+            Some(error)
+        }
+        Err(error) if args.dry_run => return Err(error),
+        Err(error) if done.written == 0 && !may_have_written(&error) => {
+            return Err(error.context("nothing was imported"));
+        }
+        Err(error) => return Err(error.context("the import is incomplete; run it again")),
+    };
     print(summary(&done, args.dry_run))?;
     if done.skipped_as_deleted > 0 {
         note("keys that clients have deleted stay deleted; --overwrite brings them back\n");
     }
-    Ok(ExitCode::SUCCESS)
+    if in_databases > 0 {
+        note(&format!(
+            "warning: --prefix has excluded {in_databases} keys that have this prefix in other Redis databases; select \
+             those of database N with --escaped --prefix '\\xffquorate/dbN/{}'\n",
+            escape::bytes(args.prefix.as_bytes())
+        ));
+    }
+    if done.written + done.left == 0 && args.prefix.as_bytes().contains(&b'\\') {
+        note("warning: no key has this prefix; to decode its backslashes, add --escaped\n");
+    }
+    rejection.map_or(Ok(ExitCode::SUCCESS), Err)
 }
 
 /// An import in progress.
@@ -53,12 +73,14 @@ struct Run<'a> {
     args: &'a ImportArgs,
     import: Import,
     progress: Progress,
+    /// The number of entries that match `--prefix` only within their Redis database.
+    in_databases: u64,
 }
 
 impl Run<'_> {
-    async fn all(&mut self) -> Result<Imported> {
+    async fn all(&mut self) -> Result<()> {
         self.import.start().await?;
-        if self.import.is_degraded() {
+        if self.import.is_degraded() && !self.args.overwrite {
             note(
                 "warning: until `quorate upgrade finish`, the import may replace a value that a client writes at the \
                  same moment\n",
@@ -76,7 +98,7 @@ impl Run<'_> {
         while self.import.write_some().await? {
             self.show();
         }
-        Ok(self.import.done())
+        Ok(())
     }
 
     async fn add_reference(&mut self, directories: &[PathBuf]) -> Result<()> {
@@ -125,6 +147,12 @@ impl Run<'_> {
     }
 
     async fn add(&mut self, entry: Entry) -> Result<()> {
+        let (key, prefix) = (entry.key.as_bytes(), self.args.prefix.as_bytes());
+        if !key.starts_with(prefix)
+            && name_in_database(key).is_some_and(|it| it.starts_with(prefix))
+        {
+            self.in_databases += 1;
+        }
         self.import.add(entry).await?;
         self.show();
         Ok(())
@@ -139,6 +167,11 @@ impl Run<'_> {
 /// Whether `error` may have interrupted a batch, whose writes are not counted yet.
 fn may_have_written(error: &anyhow::Error) -> bool {
     matches!(error.downcast_ref(), Some(TransferError::Client { .. } | TransferError::Ledger(_)))
+}
+
+/// The name by which Redis clients know a key that is stored under `\xffquorate/dbN/`.
+fn name_in_database(key: &[u8]) -> Option<&[u8]> {
+    key.strip_prefix(RESERVED_PREFIX)?.strip_prefix(b"db")?.splitn(2, |byte| *byte == b'/').nth(1)
 }
 
 fn is_stdin(path: &Path) -> bool {
@@ -158,9 +191,11 @@ fn summary(done: &Imported, is_dry_run: bool) -> String {
          {duplicates} duplicates",
         done.skipped_as_deleted
     );
-    for (count, what) in
-        [(done.deletions, "deletions"), (done.outside_prefix, "outside the prefix")]
-    {
+    for (count, what) in [
+        (done.deletions, "deletions"),
+        (done.rejected, "rejected"),
+        (done.outside_prefix, "outside the prefix"),
+    ] {
         if count > 0 {
             _ = write!(text, ", {count} {what}");
         }

@@ -1,6 +1,6 @@
 //! The `siblings` field of a line, for keys that have several values.
 
-use quorate_record::{MAX_SIBLINGS, Sibling};
+use quorate_record::{CausalContext, Sibling};
 use serde::{Deserialize, Serialize};
 
 use super::{EntryError, digest, media_type, text, value};
@@ -62,7 +62,7 @@ pub(super) fn importable(forms: Vec<SiblingForm>) -> Result<Vec<Sibling>, EntryE
     values.sort_by_key(|sibling| std::cmp::Reverse(sibling.version));
     let mut seen = std::collections::BTreeSet::new();
     values.retain(|sibling| seen.insert(sibling_digest(sibling)));
-    if values.len() > MAX_SIBLINGS {
+    if values.len() > CausalContext::MAX_RESTORED_SIBLINGS {
         return Err(EntryError::TooManySiblings(values.len()));
     }
     // Only a write without a context can have an expiry, and it replaces all older values.
@@ -114,7 +114,7 @@ mod tests {
 
     #[test]
     fn siblings_that_cannot_be_written_are_rejected_with_the_reason() {
-        let many: Vec<_> = (0..33).map(|number| sibling(number, &number.to_string())).collect();
+        let many: Vec<_> = (0..1025).map(|number| sibling(number, &number.to_string())).collect();
         let mut expiring = sibling(2, "b");
         expiring["expires_ms"] = 9.into();
         for (line, reason) in [
@@ -122,7 +122,7 @@ mod tests {
             (json!({"key": "k", "value": "", "siblings": [sibling(1, "a")]}), "beside"),
             (json!({"key": "k", "siblings": [{"value": "a"}]}), "missing field `version`"),
             (json!({"key": "k", "siblings": [expiring, sibling(1, "a")]}), "only the oldest"),
-            (json!({"key": "k", "siblings": many}), "33 different siblings"),
+            (json!({"key": "k", "siblings": many}), "1025 different siblings"),
         ] {
             let error = read(line).unwrap_err().to_string();
             assert!(error.contains(reason), "{error}");

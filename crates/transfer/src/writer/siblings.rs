@@ -6,15 +6,14 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use quorate_client::{ClientError, Consistency, Content};
-use quorate_record::{CausalContext, Timestamp};
+use quorate_client::{ClientError, Consistency, Content, Written};
+use quorate_record::{CausalContext, Key, Timestamp};
 
 use super::{Handled, Pending, Writer, Writes};
 use crate::{
     TransferError,
     decision::{Action, Current},
     entry::{content, digest, sibling_digest},
-    error::failed,
     ledger::State,
     patience::{patiently, read_options, write_options},
 };
@@ -27,7 +26,7 @@ impl Writer {
 
     pub(super) async fn write_siblings(&self, pending: Pending) -> Result<Handled, TransferError> {
         let written = self.try_write_siblings(&pending).await;
-        written.map_err(|source| failed("import", &pending.job.entry.key, source))
+        written.or_else(|error| pending.job.write_failed(error))
     }
 
     async fn try_write_siblings(&self, pending: &Pending) -> Result<Handled, ClientError> {
@@ -51,9 +50,13 @@ impl Writer {
             older.chain([(newest, &entry.media_type, entry.expires_ms)])
         {
             let media_type = media_type.as_ref();
+            // A write with a context cannot have an expiry, which only the oldest value has. And the
+            // context of a key with very many writers does not cover all values to overwrite.
+            let replaces_all =
+                expires_ms.is_some() || (first.is_none() && self.writes == Writes::Unconditional);
             let write = SiblingWrite {
-                key,
-                context: &before.context,
+                key: &entry.key,
+                context: (!replaces_all).then_some(&before.context),
                 content: content(value.clone(), media_type, expires_ms),
                 digest: digest(value, media_type, expires_ms),
                 replaced: before.values.first().map(|newest| newest.version.timestamp),
@@ -78,29 +81,50 @@ impl Writer {
         let is_retry = AtomicBool::new(false);
         patiently(|| async {
             if is_retry.swap(true, Ordering::Relaxed) {
-                let values = self.client.get_siblings(key, &get).await?.values;
+                let values = self.client.get_siblings(key.as_bytes(), &get).await?.values;
                 let mut newer = values.iter().filter(|it| Some(it.version.timestamp) > *replaced);
                 if let Some(written) = newer.find(|it| sibling_digest(it) == *digest) {
                     return Ok(written.version.timestamp);
                 }
             }
-            let written = match content.expires_ms() {
-                // A write with a context cannot have an expiry. Only the oldest value has one.
-                Some(_) => self.client.put(key, content.clone(), &put).await?,
-                None => self.client.put_with_context(key, context, content.clone(), &put).await?,
+            let written = match context {
+                Some(context) => self.add_sibling(key, context, content).await?,
+                None => self.client.put(key.as_bytes(), content.clone(), &put).await?,
             };
             Ok(written.version.timestamp)
         })
         .await
     }
+
+    /// Marks the context for a restore only if that is needed, because earlier releases reject the mark.
+    async fn add_sibling(
+        &self,
+        key: &Key,
+        context: &CausalContext,
+        content: &Content,
+    ) -> Result<Written, ClientError> {
+        let (client, options) = (&self.client, write_options(Consistency::Quorum));
+        let overflow =
+            match client.put_with_context(key.as_bytes(), context, content.clone(), &options).await
+            {
+                Err(error) if error.is_too_many_siblings() => error,
+                outcome => return outcome,
+            };
+        let context = context.clone().for_restore(key);
+        match client.put_with_context(key.as_bytes(), &context, content.clone(), &options).await {
+            Err(ClientError::BadRequest { status: 400, .. }) => Err(overflow),
+            outcome => outcome,
+        }
+    }
 }
 
 /// The write of one of an entry's values.
 struct SiblingWrite<'a> {
-    key: &'a [u8],
-    context: &'a CausalContext,
+    key: &'a Key,
+    /// `None` for a write that replaces all values.
+    context: Option<&'a CausalContext>,
     content: Content,
     digest: u64,
-    /// The timestamp of the newest value that `context` has seen.
+    /// The timestamp of the newest value that the key had before.
     replaced: Option<Timestamp>,
 }

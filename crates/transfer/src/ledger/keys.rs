@@ -1,0 +1,114 @@
+//! The keys of the ledger, and how its values are distinguished from those of clients.
+//!
+//! Clients can write any key under [`PREFIX`], and their values must be backed up and restored like
+//! all others. If a client uses the key of a part, that part moves to its alternate location.
+
+use quorate_record::{Key, MAX_EXPIRY_MS, RESERVED_PREFIX};
+
+use super::{ENTRY_BYTES, NO_EXPIRY, PARTS_BITS, PREFIX, Part, number};
+
+const DETAILS_SUFFIX: &str = "-details";
+const PROBE: &str = "probe";
+/// A timestamp in the year 2248. A part has no later version, and any eight bytes of text are greater.
+const MAX_STATE_BITS: u64 = 1 << 59;
+
+/// Where a part of the ledger is stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Location {
+    Usual,
+    /// Also under [`PREFIX`], so that the same tokens have access to it.
+    Alternate,
+}
+
+impl Location {
+    pub(crate) fn probe_key(self) -> Key {
+        self.key(PROBE)
+    }
+
+    /// The keys of a part's records and details.
+    pub(super) fn part_keys(self, part: u64) -> [Key; 2] {
+        ["", DETAILS_SUFFIX].map(|suffix| self.key(&format!("{part:03x}{suffix}")))
+    }
+
+    fn key(self, name: &str) -> Key {
+        let infix = if self == Self::Alternate { RESERVED_PREFIX } else { b"" };
+        Key::new([PREFIX.as_bytes(), infix, name.as_bytes()].concat()).expect("names are short")
+    }
+}
+
+/// The location and the number of the part that has this key.
+pub(super) fn part_of(key: &Key) -> Option<(Location, u64)> {
+    let name = key.as_bytes().strip_prefix(PREFIX.as_bytes())?;
+    let (location, name) = match name.strip_prefix(RESERVED_PREFIX) {
+        Some(name) => (Location::Alternate, name),
+        None => (Location::Usual, name),
+    };
+    let part = u64::from_str_radix(str::from_utf8(name.get(..3)?).ok()?, 16).ok()?;
+    (part < 1 << PARTS_BITS && location.part_keys(part).contains(key)).then_some((location, part))
+}
+
+/// Whether imports write and delete this key, unless a client has a value in it.
+pub(crate) fn is_used_by_imports(key: &Key) -> bool {
+    part_of(key).is_some()
+        || key.as_bytes().strip_prefix(PREFIX.as_bytes()) == Some(PROBE.as_bytes())
+}
+
+/// Whether a value belongs to the ledger, and not to a client.
+pub(crate) fn is_ledger_data(key: &Key, value: &[u8]) -> bool {
+    match part_of(key) {
+        None => false,
+        Some((Location::Alternate, _)) => true,
+        Some(_) if key.as_bytes().ends_with(DETAILS_SUFFIX.as_bytes()) => is_details(value),
+        Some((_, part)) => is_records(value, part),
+    }
+}
+
+fn is_records(value: &[u8], part: u64) -> bool {
+    let Some(Part(records)) = Part::from_bytes(value) else { return false };
+    !records.is_empty()
+        && records.iter().all(|(id, noted)| {
+            id.part() == part && id.check != 0 && noted.state.bits() < MAX_STATE_BITS
+        })
+}
+
+fn is_details(value: &[u8]) -> bool {
+    let is_entry = |entry: &[u8]| {
+        entry.len() == ENTRY_BYTES
+            && !matches!(number(entry, 0), 0 | u64::MAX) // a hash
+            && matches!(number(entry, 8), 0..=MAX_EXPIRY_MS | NO_EXPIRY)
+    };
+    !value.is_empty() && value.chunks(ENTRY_BYTES).all(is_entry)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        entry::WrittenAt,
+        ledger::{Id, Noted, State},
+    };
+
+    #[test]
+    fn only_a_part_under_its_own_key_is_ledger_data() {
+        let (mut part, id) = (Part::default(), Id::of(&Key::new("cat").unwrap()));
+        part.note(
+            id,
+            Noted { expires_ms: Some(u64::MAX - 1), ..Noted::new(WrittenAt::UNKNOWN, State::Left) },
+        );
+        let [records, details] = Location::Usual.part_keys(id.part());
+        assert!(is_ledger_data(&records, &part.to_bytes()));
+        assert!(is_ledger_data(&details, &part.details()));
+        let [other, _] = Location::Usual.part_keys(id.part() ^ 1);
+        assert!(!is_ledger_data(&other, &part.to_bytes()));
+
+        for key in (0..1 << PARTS_BITS).flat_map(|part| Location::Usual.part_keys(part)) {
+            assert!(is_used_by_imports(&key));
+            for value in [&b""[..], b"\x02", &[b'a'; 160], &[0; 160], &[0xff; 160]] {
+                assert!(!is_ledger_data(&key, value), "{key} {value:?}");
+            }
+        }
+        for name in ["", "job", "400", "0AB", "+01", "0000", "000-detail"] {
+            assert!(!is_used_by_imports(&Location::Usual.key(name)), "{name}");
+        }
+    }
+}
