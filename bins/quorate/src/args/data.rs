@@ -7,7 +7,7 @@ use quorate_client::{CausalContext, Consistency, Position, Replicas};
 use quorate_record::Version;
 use quorate_server::config::parse_duration;
 
-use super::{ClientArgs, key_syntax::KeySyntax};
+use super::ClientArgs;
 
 #[derive(Debug, Args)]
 pub(crate) struct PutArgs {
@@ -51,8 +51,9 @@ pub(crate) struct PutArgs {
     /// Print the value's version and the quorum receipt to stderr.
     #[arg(short, long, env = "QUORATE_VERBOSE", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) verbose: bool,
-    #[command(flatten)]
-    pub(crate) syntax: KeySyntax,
+    /// Decode escapes such as \xff in the key, as `quorate list` prints them.
+    #[arg(long, env = "QUORATE_PUT_ESCAPED", value_parser = clap::builder::FalseyValueParser::new())]
+    pub(crate) escaped: bool,
     #[command(flatten)]
     pub(crate) client: ClientArgs,
 }
@@ -80,8 +81,9 @@ pub(crate) struct DeleteArgs {
     /// Print the value's version and the quorum receipt to stderr.
     #[arg(short, long, env = "QUORATE_VERBOSE", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) verbose: bool,
-    #[command(flatten)]
-    pub(crate) syntax: KeySyntax,
+    /// Decode escapes such as \xff in the key or prefix, as `quorate list` prints them.
+    #[arg(long, env = "QUORATE_DELETE_ESCAPED", value_parser = clap::builder::FalseyValueParser::new())]
+    pub(crate) escaped: bool,
     #[command(flatten)]
     pub(crate) client: ClientArgs,
     /// Delete only if the current value has this version or ETag, with or without quotes. Otherwise exit with 1.
@@ -106,8 +108,9 @@ pub(crate) struct ListArgs {
     /// End each entry with a zero byte instead of a newline, for keys that contain newlines.
     #[arg(short = '0', long, env = "QUORATE_NULL", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) null: bool,
-    #[command(flatten)]
-    pub(crate) syntax: KeySyntax,
+    /// Decode escapes such as \xff in the prefix, as `quorate list` prints them.
+    #[arg(long, env = "QUORATE_LIST_ESCAPED", value_parser = clap::builder::FalseyValueParser::new())]
+    pub(crate) escaped: bool,
     #[command(flatten)]
     pub(crate) client: ClientArgs,
 }
@@ -131,8 +134,9 @@ pub(crate) struct WatchArgs {
     /// End each entry with a zero byte instead of a newline, for keys that contain newlines.
     #[arg(short = '0', long, env = "QUORATE_NULL", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) null: bool,
-    #[command(flatten)]
-    pub(crate) syntax: KeySyntax,
+    /// Decode escapes such as \xff in the prefix, as `quorate list` prints them.
+    #[arg(long, env = "QUORATE_WATCH_ESCAPED", value_parser = clap::builder::FalseyValueParser::new())]
+    pub(crate) escaped: bool,
     #[command(flatten)]
     pub(crate) client: ClientArgs,
 }
@@ -167,8 +171,9 @@ pub(crate) struct KeyArgs {
     /// Print the value's version and the quorum receipt to stderr.
     #[arg(short, long, env = "QUORATE_VERBOSE", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) verbose: bool,
-    #[command(flatten)]
-    pub(crate) syntax: KeySyntax,
+    /// Decode escapes such as \xff in the key, as `quorate list` prints them.
+    #[arg(long, env = "QUORATE_GET_ESCAPED", value_parser = clap::builder::FalseyValueParser::new())]
+    pub(crate) escaped: bool,
     #[command(flatten)]
     pub(crate) client: ClientArgs,
 }

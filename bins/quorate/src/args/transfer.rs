@@ -4,7 +4,7 @@ use std::{ffi::OsString, path::PathBuf};
 
 use clap::Args;
 
-use super::{ClientArgs, OperatorArgs, TokenArgs, key_syntax::KeySyntax};
+use super::{ClientArgs, OperatorArgs, TokenArgs};
 
 #[derive(Debug, Args)]
 pub(crate) struct BackupArgs {
@@ -37,8 +37,9 @@ pub(crate) struct ExportArgs {
     /// Compress the output with gzip.
     #[arg(long, env = "QUORATE_COMPACT", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) compact: bool,
-    #[command(flatten)]
-    pub(crate) syntax: KeySyntax,
+    /// Decode escapes such as \xff in the prefix, as `quorate list` prints them.
+    #[arg(long, env = "QUORATE_EXPORT_ESCAPED", value_parser = clap::builder::FalseyValueParser::new())]
+    pub(crate) escaped: bool,
     #[command(flatten)]
     pub(crate) operator: OperatorArgs,
     #[command(flatten)]
@@ -69,8 +70,9 @@ pub(crate) struct ImportArgs {
     /// Validate the input and report what the import would do, without importing anything.
     #[arg(long, env = "QUORATE_IMPORT_DRY_RUN", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) dry_run: bool,
-    #[command(flatten)]
-    pub(crate) syntax: KeySyntax,
+    /// Decode escapes such as \xff in the prefix, as `quorate list` prints them.
+    #[arg(long, env = "QUORATE_IMPORT_ESCAPED", value_parser = clap::builder::FalseyValueParser::new())]
+    pub(crate) escaped: bool,
     #[command(flatten)]
     pub(crate) client: ClientArgs,
 }

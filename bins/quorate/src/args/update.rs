@@ -7,7 +7,7 @@ use quorate_client::Expires;
 use quorate_record::Version;
 use quorate_server::config::parse_duration;
 
-use super::{ClientArgs, data::strong_etag, key_syntax::KeySyntax};
+use super::{ClientArgs, data::strong_etag};
 
 #[derive(Debug, Args)]
 pub(crate) struct AddArgs {
@@ -25,8 +25,9 @@ pub(crate) struct AddArgs {
     /// Print the new version and the quorum receipt to stderr.
     #[arg(short, long, env = "QUORATE_VERBOSE", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) verbose: bool,
-    #[command(flatten)]
-    pub(crate) syntax: KeySyntax,
+    /// Decode escapes such as \xff in the key, as `quorate list` prints them.
+    #[arg(long, env = "QUORATE_ADD_ESCAPED", value_parser = clap::builder::FalseyValueParser::new())]
+    pub(crate) escaped: bool,
     #[command(flatten)]
     pub(crate) client: ClientArgs,
 }
@@ -47,8 +48,9 @@ pub(crate) struct ExpireArgs {
     /// Print the new version and the quorum receipt to stderr.
     #[arg(short, long, env = "QUORATE_VERBOSE", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) verbose: bool,
-    #[command(flatten)]
-    pub(crate) syntax: KeySyntax,
+    /// Decode escapes such as \xff in the key, as `quorate list` prints them.
+    #[arg(long, env = "QUORATE_EXPIRE_ESCAPED", value_parser = clap::builder::FalseyValueParser::new())]
+    pub(crate) escaped: bool,
     #[command(flatten)]
     pub(crate) client: ClientArgs,
 }
