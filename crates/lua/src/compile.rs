@@ -7,6 +7,7 @@ use mlua::{Error, chunk::Compiler};
 use crate::{
     ScriptLimits,
     budget::{Limit, thread_cpu_time},
+    bytecode, interrupts,
     vm::Failure,
 };
 
@@ -39,7 +40,8 @@ pub(crate) fn compile(body: &[u8], limits: ScriptLimits) -> Result<Vec<u8>, Fail
                 Err(Failure::Syntax(format!("user_script:{message}")))
             }
             _ if thread_cpu_time() > limits.time => Err(Failure::Exceeded(Limit::Time)),
-            bytecode => Ok(bytecode?),
+            compiled => bytecode::rewrite(&compiled?, interrupts::insert)
+                .ok_or_else(|| Failure::Internal("the bytecode has an unknown format".into())),
         })
         .map_err(|error| Failure::Internal(format!("cannot start the compiler: {error}")))?
         .join()

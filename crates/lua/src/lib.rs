@@ -15,9 +15,11 @@
 //! ```
 
 mod budget;
+mod bytecode;
 mod command;
 mod compile;
 mod engine;
+mod interrupts;
 mod json;
 mod number;
 mod result;

@@ -101,3 +101,11 @@ fn check_compiles_a_script_without_running_it() {
     let Err(Reply::Error(text)) = Luau::default().check(b"\nreturn +") else { panic!("compiled") };
     assert!(text.starts_with(b"ERR Error compiling script (new function): user_script:2: "));
 }
+
+#[test]
+fn an_error_in_a_long_sequence_of_operators_names_its_line() {
+    for lines in 300..308 {
+        let body = format!("local x, t = 1, {{}} {}x = x + t", "x = x + 1\n".repeat(lines));
+        assert_errors(&[(&body, &format!("on @user_script:{}.", lines + 1))]);
+    }
+}
