@@ -50,6 +50,8 @@ pub(crate) struct Budget {
     /// the CPU clock is a system call, which is too slow for every check.
     next_cpu_check: Cell<Duration>,
     exceeded: Cell<Option<Limit>>,
+    /// Whether the script has tried to use something that only Redis offers, since its last command.
+    pub(crate) met_unsupported: Cell<bool>,
 }
 
 impl Budget {
@@ -61,6 +63,7 @@ impl Budget {
             started_cpu: Cell::default(),
             next_cpu_check: Cell::new(Duration::MAX),
             exceeded: Cell::new(None),
+            met_unsupported: Cell::new(false),
         }
     }
 
@@ -70,6 +73,7 @@ impl Budget {
         self.started_cpu.set(thread_cpu_time());
         self.next_cpu_check.set(limits.time);
         self.exceeded.set(None);
+        self.met_unsupported.set(false);
     }
 
     /// The first limit that the run has exceeded.
@@ -115,6 +119,10 @@ impl Budget {
             Value::String(text) if is_out_of_memory_text(&text.as_bytes()) => {
                 Err(self.exceed(Limit::Memory))
             }
+            Value::String(text) if is_nesting_limit_text(&text.as_bytes()) => {
+                self.met_unsupported.set(true);
+                self.check()
+            }
             _ => self.check(),
         }
     }
@@ -134,6 +142,11 @@ fn is_out_of_memory_text(text: &[u8]) -> bool {
     matches!(text, b"not enough memory" | b"error in error handling")
         || text.ends_with(b"memory allocation error: block too big")
         || text.ends_with(b"resulting string too large")
+}
+
+/// Whether an error reports a limit of Luau that is lower than in Lua 5.1, which also has tail calls.
+fn is_nesting_limit_text(text: &[u8]) -> bool {
+    text.ends_with(b"pattern too complex") || text.ends_with(b"stack overflow")
 }
 
 pub(crate) fn thread_cpu_time() -> Duration {

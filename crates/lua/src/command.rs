@@ -19,7 +19,10 @@ pub(crate) fn execute(
         Some(command) if command.is_empty() => {
             Reply::Error("ERR Please specify at least one argument for this redis lib call".into())
         }
-        Some(command) => call(command),
+        Some(command) => {
+            budget.met_unsupported.set(false);
+            call(command)
+        }
         None => {
             Reply::Error("ERR Lua redis lib command arguments must be strings or integers".into())
         }

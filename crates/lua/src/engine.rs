@@ -73,6 +73,7 @@ impl Luau {
             Failure::Exceeded(limit) => {
                 format!("ERR script exceeded {}", limit.describe(self.limits))
             }
+            Failure::Unsupported(reply) => return reply,
             Failure::Internal(text) => format!("ERR script interpreter failed: {text}"),
         };
         Reply::Error(text.into())

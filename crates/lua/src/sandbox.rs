@@ -6,6 +6,9 @@
 //! The libraries are assembled in Lua, in `library/`. An error from a Rust function would reach a
 //! script as userdata, so these functions return their error messages and a Lua wrapper raises them.
 //! They fail only to end the run.
+//!
+//! A function of Luau is wrapped if it differs from that of Lua 5.1, if it could catch the error of a
+//! limit, or if it could run for long without an interrupt, for example as a metamethod.
 
 use std::rc::Rc;
 
@@ -27,16 +30,23 @@ pub(crate) struct Sandbox {
 impl Sandbox {
     pub(crate) fn new(lua: &Lua, budget: &Rc<Budget>) -> Result<Self> {
         let (globals, host) = (lua.create_table()?, host_functions(lua, budget)?);
+        // The machine's own globals never change, which lets the libraries call built-ins directly.
+        lua.globals().set_safeenv(true);
         let load = |source: &str| {
             lua.load(source)
                 .set_name("=library")
                 .set_compiler(Compiler::new().set_debug_level(0))
                 .call::<Value>((&globals, &host))
         };
-        load(include_str!("library/standard.luau"))?;
+        load(include_str!("library/arguments.luau"))?;
+        load(include_str!("library/base.luau"))?;
+        load(include_str!("library/math.luau"))?;
+        load(include_str!("library/string.luau"))?;
+        load(include_str!("library/table.luau"))?;
         load(include_str!("library/bit.luau"))?;
         load(include_str!("library/cjson.luau"))?;
         let run = lua.unpack(load(include_str!("library/redis.luau"))?)?;
+        load(include_str!("library/unsupported.luau"))?;
 
         globals.for_each(|_: Value, value: Value| {
             value.as_table().inspect(|library| library.set_readonly(true));
@@ -70,6 +80,10 @@ fn host_functions(lua: &Lua, budget: &Rc<Budget>) -> Result<Table> {
     };
     add("check_caught", |_, budget, error| budget.check_caught(&error).map(|()| (error, None)))?;
     add("exceed_search_limit", |_, budget, _| Err(budget.exceed(Limit::Search)))?;
+    add("note_unsupported", |_, budget, _| {
+        budget.met_unsupported.set(true);
+        Ok((Value::Nil, None))
+    })?;
     add("encode_json", |lua, budget, value| {
         json::to_lua_result(json::encode(lua, budget, &value))
     })?;

@@ -21,12 +21,16 @@ const MAX_CACHED_SOURCE_BYTES: usize = 1 << 20;
 const MAX_GARBAGE_BYTES: usize = 1 << 20;
 /// A machine with a larger heap is discarded after its run.
 const MAX_IDLE_BYTES: usize = 16 << 20;
+/// Spreads similar seeds apart (Fibonacci hashing).
+const SEED_MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// Why a script has no reply of its own.
+/// Why a script has not run to its end.
 #[derive(Debug)]
 pub(crate) enum Failure {
     Syntax(String),
     Exceeded(Limit),
+    /// The script has ended with this error because it needs something that only Redis offers.
+    Unsupported(Reply),
     Internal(String),
 }
 
@@ -100,7 +104,12 @@ impl Vm {
         }
         self.lua.set_memory_limit(0)?;
         self.sandbox.set_arguments(None, None)?;
-        Ok(reply?)
+        match reply? {
+            error @ Reply::Error(_) if self.budget.met_unsupported.get() => {
+                Err(Failure::Unsupported(error))
+            }
+            reply => Ok(reply),
+        }
     }
 
     /// Frees the garbage of earlier runs. Returns false if the machine should be discarded instead.
@@ -127,8 +136,8 @@ impl Vm {
         let budget = &*self.budget;
         let (keys, args) = (self.string_array(script.keys)?, self.string_array(script.args)?);
         self.sandbox.set_arguments(Some(keys), Some(args))?;
-        #[expect(clippy::cast_possible_truncation, reason = "Luau's seed has 32 bits")]
-        let seed = (script.seed ^ (script.seed >> 32)) as i32;
+        // The state of `math.random` has 48 bits.
+        let seed = script.seed.wrapping_mul(SEED_MULTIPLIER) >> 16;
         let (is_ok, value, line): (bool, Value, u32) = self.lua.scope(|scope| {
             let execute = scope.create_function_mut(|lua, (args, count): (Table, usize)| {
                 command::execute(lua, budget, &args, count, call)

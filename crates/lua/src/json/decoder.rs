@@ -22,11 +22,14 @@ impl<'a> Decoder<'a> {
     fn value(&mut self, depth: usize) -> Result<Value, JsonError> {
         self.budget.check()?;
         match self.peek() {
-            Some(b'[' | b'{') if depth == MAX_DEPTH => Err(JsonError::Invalid(format!(
-                "Found too many nested data structures ({}) at character {}",
-                depth + 1,
-                self.position + 1
-            ))),
+            Some(b'[' | b'{') if depth == MAX_DEPTH => {
+                self.budget.met_unsupported.set(true);
+                Err(JsonError::Invalid(format!(
+                    "Found too many nested data structures ({}) at character {}",
+                    depth + 1,
+                    self.position + 1
+                )))
+            }
             Some(b'[') => self.array(depth + 1),
             Some(b'{') => self.object(depth + 1),
             Some(b'"') => self.string(),

@@ -32,6 +32,7 @@ impl Encoder<'_> {
             Value::Boolean(flag) => self.out.extend(flag.to_string().bytes()),
             Value::String(text) => self.string(&text.as_bytes())?,
             Value::Table(_) if depth == MAX_DEPTH => {
+                self.budget.met_unsupported.set(true);
                 let message = format!("Cannot serialise, excessive nesting ({})", depth + 1);
                 return Err(JsonError::Invalid(message));
             }

@@ -65,6 +65,7 @@ end
 
 function redis.setresp(version)
     if tonumber(version) == 3 then
+        host.note_unsupported()
         raise("redis.setresp(3) is not supported: scripts receive replies in RESP2")
     elseif tonumber(version) ~= 2 then
         raise("RESP version must be 2 or 3.")
@@ -73,22 +74,15 @@ end
 
 local error_line
 
--- Library code has no line numbers, so the first frame that has one belongs to the script.
 local function record_line(raised)
-    for level = 2, 10 do
-        local line = debug.info(level, "l")
-        if line and line > 0 then
-            error_line = line
-            break
-        end
-    end
+    error_line = host.arguments.script_line()
     return raised
 end
 
 -- Returns whether the script succeeded, its result or error, and the line of the error.
 local function run(script, execute_command, seed)
     execute, error_line = execute_command, 1
-    math.randomseed(seed)
+    host.set_random_state(seed)
     local is_ok, result = xpcall(script, record_line)
     return is_ok, result, error_line
 end

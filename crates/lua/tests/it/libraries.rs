@@ -1,9 +1,9 @@
 //! `redis`, `cjson`, `bit`, and the standard functions that the sandbox wraps.
 
 use quorate_lua::Luau;
-use quorate_redis::{Script, ScriptEngine};
+use quorate_redis::{Reply, Script, ScriptEngine};
 
-use crate::store::{assert_errors, assert_replies};
+use crate::store::{assert_errors, assert_replies, patient_limits};
 
 #[test]
 fn the_redis_library_has_the_usual_helpers() {
@@ -19,11 +19,8 @@ fn the_redis_library_has_the_usual_helpers() {
 }
 
 #[test]
-fn resp3_and_shebang_lines_are_rejected() {
-    assert_errors(&[
-        ("redis.setresp(3)", "not supported"),
-        ("#!lua flags=no-writes\nreturn 1", "not supported"),
-    ]);
+fn a_shebang_line_is_rejected() {
+    assert_errors(&[("#!lua flags=no-writes\nreturn 1", "not supported")]);
 }
 
 #[test]
@@ -35,6 +32,7 @@ fn wrapped_standard_functions_keep_their_behavior() {
         ("for word in ('a b'):gmatch('%a') do return word end", "$1|a|"),
         ("local t = {2, 3, 1} table.sort(t) return t", "*3|:1|:2|:3|"),
         ("local t = {1, 2} table.sort(t, function(a, b) return a > b end) return t", "*2|:2|:1|"),
+        ("local a, b = 1 return `{a} {b}%`", "$6|1 nil%|"),
         ("return table.foreachi({5}, math.max)", ":5|"),
     ]);
 }
@@ -86,12 +84,38 @@ fn cjson_rejects_invalid_input() {
         ("cjson.encode({[true] = 1})", "table key must be a number or string"),
         ("cjson.encode(1 / 0)", "must not be NaN or Inf"),
         ("cjson.encode(type)", "Cannot serialise function"),
-        ("local t = {} t[1] = t cjson.encode(t)", "excessive nesting"),
         ("cjson.decode('[1,')", "Expected value but found T_END at character 4"),
         ("cjson.decode('{a')", "Expected object key string but found invalid token"),
         ("cjson.decode('1 2')", "Expected the end"),
         ("cjson.decode('\"a')", "unexpected end of string"),
         (r#"cjson.decode([["\ud800"]])"#, "escape code"),
-        ("cjson.decode(('['):rep(1e5))", "too many nested data structures"),
     ]);
+}
+
+#[test]
+fn the_writes_of_a_script_are_discarded_if_it_stops_at_an_unsupported_feature() {
+    let run = |body: &str| {
+        Luau::new(patient_limits()).run(Script::new(body.as_bytes(), &[], &[]), &mut |_| Reply::OK)
+    };
+    for (body, expected) in [
+        ("cmsgpack.pack(1)", "nonexistent global variable 'cmsgpack'"),
+        ("return {err = select(2, pcall(function() return struct end))}", "'struct'"),
+        ("redis.set_repl(redis.REPL_ALL)", "attempt to call a nil value"),
+        ("cjson.encode_sparse_array(true)", "attempt to call a nil value"),
+        ("redis.setresp(3)", "not supported"),
+        ("local t = {} t[1] = t cjson.encode(t)", "excessive nesting"),
+        ("cjson.decode(('['):rep(1e5))", "too many nested data structures"),
+        ("('a'):rep(300):find(('a?'):rep(300))", "pattern too complex"),
+        ("local function f(n) if n > 0 then return f(n - 1) end end f(1e5)", "stack overflow"),
+    ] {
+        let Err(Reply::Error(text)) = run(body) else { panic!("{body}: {:?}", run(body)) };
+        assert!(String::from_utf8_lossy(&text).contains(expected), "{body}: {text:?}");
+    }
+    for body in [
+        "return misspelled",
+        "return redis.set_repl",
+        "if not redis.set_repl then redis.call('SET') end error('rejected')",
+    ] {
+        assert!(run(body).is_ok(), "{body}");
+    }
 }

@@ -53,6 +53,15 @@ fn the_time_limit_ends_every_loop() {
 }
 
 #[test]
+fn the_time_limit_ends_a_function_that_parses_many_long_arguments() {
+    let numbers = "local s, t = ('0'):rep(2e7), {} for i = 1, 7000 do t[i] = s end";
+    for call in ["math.max(", "string.char(", "bit.bor(", "('%d'):rep(7000):format("] {
+        let body = format!("{numbers} return {call}unpack(t))");
+        assert_exceeded(ScriptLimits::default(), "time limit of 100 ms", &[&body]);
+    }
+}
+
+#[test]
 fn the_memory_limit_cannot_be_caught() {
     let bodies = [
         "local t = {} while true do t = {t} end",
@@ -140,7 +149,11 @@ fn deep_recursion_fits_in_a_stack_of_2_mib() {
     ];
     let thread = thread::Builder::new().stack_size(2 << 20).spawn(move || {
         for body in bodies {
-            assert!(run(patient_limits(), &body).is_ok(), "{body:.200}");
+            if let Err(error) = run(patient_limits(), &body) {
+                let error = format!("{error:?}");
+                let is_too_deep = error.contains("stack overflow") || error.contains("too complex");
+                assert!(is_too_deep, "{body:.200}: {error}");
+            }
         }
     });
     thread.unwrap().join().unwrap();

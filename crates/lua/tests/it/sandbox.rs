@@ -23,7 +23,7 @@ fn the_globals_are_exactly_the_documented_ones() {
 #[test]
 fn reading_an_undefined_global_is_an_error() {
     assert_errors(&[
-        ("return os", "user_script:1: Script attempted to access nonexistent global variable 'os'"),
+        ("return io", "user_script:1: Script attempted to access nonexistent global variable 'io'"),
         ("--!optimize 2\nreturn bit32.band(1, 1)", "nonexistent global variable 'bit32'"),
     ]);
 }
