@@ -8,6 +8,7 @@ use crate::{
     integer,
     table::Keys,
     unsupported,
+    workload::TokenId,
 };
 
 /// A request with a known name and an acceptable number of arguments.
@@ -18,6 +19,8 @@ use crate::{
 pub struct Command {
     spec: &'static CommandSpec,
     args: Vec<Bytes>,
+    /// The sender of a script, on the node to which it is connected.
+    pub(crate) token: Option<TokenId>,
 }
 
 impl Command {
@@ -43,7 +46,7 @@ impl Command {
         {
             return Err(error::subcommand(spec.name(), &rest[0], &["usage"]));
         }
-        Ok(Self { spec, args })
+        Ok(Self { spec, args, token: None })
     }
 
     /// The command's entry in the command table.
@@ -108,6 +111,6 @@ impl Command {
         if !groups.remainder().is_empty() {
             return Err(error::wrong_arity(self.spec.name()));
         }
-        Ok(groups.map(|group| Self { spec: self.spec, args: [name, group].concat() }).collect())
+        Ok(groups.map(|group| Self { args: [name, group].concat(), ..self }).collect())
     }
 }

@@ -43,11 +43,13 @@ mod rename;
 mod reply;
 mod request;
 mod script;
+mod script_clock;
 mod session;
 mod table;
 mod transaction;
 mod unsupported;
 mod value;
+mod workload;
 
 pub use command::Command;
 pub use database::{Database, KeyRange};
@@ -66,7 +68,11 @@ pub use value::{Value, ValueType};
 /// Items for the other crates of Quorate. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::rename::{Rename, RenameAction, RenameEvent, VersionedValue};
+    pub use crate::{
+        rename::{Rename, RenameAction, RenameEvent, VersionedValue},
+        script_clock::ScriptClock,
+        workload::{TokenId, Workload},
+    };
 }
 
 /// Compiles the example in the README.

@@ -67,6 +67,9 @@ pub struct Environment<'a> {
     pub scripts: Option<&'a dyn ScriptEngine>,
     /// A monotonic clock, with which an operation that runs for too long is aborted.
     pub elapsed: &'a dyn Fn() -> Duration,
+    /// The clock of `TIME` in scripts, in microseconds since the Unix epoch. The default is `now_ms`.
+    #[doc(hidden)]
+    pub clock_us: Option<&'a dyn Fn() -> u64>,
 }
 
 /// The result of applying an [`Operation`].
@@ -119,7 +122,14 @@ impl Environment<'_> {
     #[must_use]
     pub const fn new(now_ms: u64, seed: u64) -> Self {
         let elapsed = &|| Duration::ZERO;
-        Self { now_ms, seed, max_value_bytes: MAX_VALUE_BYTES, scripts: None, elapsed }
+        Self {
+            now_ms,
+            seed,
+            max_value_bytes: MAX_VALUE_BYTES,
+            scripts: None,
+            elapsed,
+            clock_us: None,
+        }
     }
 }
 
@@ -233,6 +243,13 @@ impl Operation {
             _ => command.spec().level,
         };
         self.commands.iter().map(level).fold(LEVEL_4, u32::max)
+    }
+
+    /// Whether a script of the operation has the name of the `TIME` command in a string.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn calls_time(&self) -> bool {
+        self.commands.iter().any(script::calls_time)
     }
 
     /// Whether the outcome may depend on the time, apart from whether the value has expired.

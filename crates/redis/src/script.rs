@@ -34,7 +34,8 @@ pub trait ScriptEngine: Debug + Send + Sync {
     /// stay.
     ///
     /// # Errors
-    /// The error reply for a script that has exceeded a limit. The caller discards its writes.
+    /// The error reply for a script that has exceeded a limit, or has stopped at a feature of Redis that
+    /// the interpreter lacks. The caller discards its writes.
     fn run(
         &self,
         script: Script<'_>,

@@ -38,6 +38,11 @@ pub trait Host {
     /// Whether clients may delete all keys of database 0.
     fn allows_flush(&self) -> bool;
 
+    /// Whether clients may load and run scripts.
+    fn allows_scripts(&self) -> bool {
+        true
+    }
+
     /// Whether any transaction with several keys runs key by key.
     fn splits_transactions(&self) -> bool;
 

@@ -4,8 +4,8 @@ use bytes::Bytes;
 
 use super::KeyState;
 use crate::{
-    Command, CommandSpec, Environment, Reply, Script, error, integer, plan::combine,
-    session::connection,
+    Command, Environment, Family, Reply, Script, error, integer, plan::combine,
+    session::connection, unsupported,
 };
 
 const SEVERAL_KEYS: Reply = error::fixed("CROSSSLOT a script can have only one key");
@@ -37,7 +37,14 @@ pub(crate) fn key_of(command: &Command) -> Result<Option<&Bytes>, Reply> {
     if command.keys().all(|other| Some(other) == key) { Ok(key) } else { Err(SEVERAL_KEYS) }
 }
 
-/// Runs a script. If it exceeds a limit or accesses another key, its writes are undone.
+/// Whether a command is a script with the string literal `time`, in any case.
+pub(crate) fn calls_time(command: &Command) -> bool {
+    let parts = || command.args()[1].split(|byte| b"'\"[]".contains(byte));
+    command.spec().family() == Family::Script && parts().any(|it| it.eq_ignore_ascii_case(b"time"))
+}
+
+/// Runs a script. Its writes are undone if it accesses another key, or if it stops where Redis would
+/// continue: at a limit, or at something that Quorate leaves out.
 pub(crate) fn eval(
     state: &mut KeyState,
     command: &Command,
@@ -52,8 +59,10 @@ pub(crate) fn eval(
         let called = parse(args)?;
         let spec = called.spec();
         if spec.handler.is_none() {
-            let reply = connection::stateless(&called, environment.now_ms.saturating_mul(1000));
-            return reply.ok_or(NOT_ALLOWED);
+            let now_us = environment
+                .clock_us
+                .map_or(environment.now_ms.saturating_mul(1000), |clock| clock());
+            return connection::stateless(&called, now_us).ok_or(NOT_ALLOWED);
         }
         if called.keys().any(|key| Some(key) != keys.first()) {
             has_other_key = true;
@@ -68,8 +77,17 @@ pub(crate) fn eval(
         let replies = called.split_by_key()?.into_iter().map(|part| state.execute(&part));
         Ok(replies.reduce(combine).expect("the command has a key"))
     };
-    let result = match engine.run(script, &mut |args| call(args).unwrap_or_else(|error| error)) {
+    // A script that goes on to another command has handled the error.
+    let mut is_last_unsupported = false;
+    let result = engine.run(script, &mut |args| {
+        let reply = call(args).unwrap_or_else(|error| error);
+        is_last_unsupported =
+            reply == UNKNOWN || reply == NOT_ALLOWED || unsupported::is_size_limit(&reply);
+        reply
+    });
+    let result = match result {
         _ if has_other_key => Err(UNDECLARED_KEY),
+        Ok(error @ Reply::Error(_)) if is_last_unsupported => Err(error),
         Ok(reply) if reply.depth() > Reply::MAX_DEPTH => Err(TOO_DEEP),
         result => result,
     };
@@ -80,9 +98,10 @@ pub(crate) fn eval(
 }
 
 fn parse(args: Vec<Bytes>) -> Result<Command, Reply> {
-    let is_known = args.first().is_some_and(|name| CommandSpec::find(name).is_some());
-    Command::new(args).map_err(|_| match is_known {
-        true => error::fixed("ERR Wrong number of args calling Redis command from script"),
-        false => error::fixed("ERR Unknown Redis command called from script"),
+    Command::new(args).map_err(|error| match error {
+        Reply::Error(text) if text.starts_with(b"ERR wrong number of arguments") => {
+            error::fixed("ERR Wrong number of args calling Redis command from script")
+        }
+        _ => UNKNOWN,
     })
 }

@@ -6,6 +6,7 @@ use super::{Host, keyspace::is_flush_mode};
 use crate::{
     Command, Environment, Reply, error,
     family::{KeyState, keyword, script},
+    workload::TokenId,
 };
 
 /// The maximum number of arguments of `SCRIPT EXISTS`. Each costs an atomic read.
@@ -30,6 +31,11 @@ pub struct Eval(Command);
 
 impl ScriptCommand {
     pub(super) fn parse(command: Command, host: &impl Host) -> Result<Self, Reply> {
+        if !host.allows_scripts() {
+            return Err(error::fixed(
+                "NOPERM scripts are disabled by the setting redis_allow_scripts",
+            ));
+        }
         if command.spec().name() != "script" {
             script::key_of(&command)?;
             return Ok(Self::Eval(Eval(command)));
@@ -75,6 +81,15 @@ impl Eval {
         let name = if self.0.spec().is_write() { "eval" } else { "eval_ro" };
         let args = [name.into(), body].into_iter().chain(self.0.args()[2..].iter().cloned());
         Command::new(args.collect()).expect("all forms have the same arguments")
+    }
+
+    /// Like [`with_body`](Self::with_body), and counts the run toward the token's share of the workers.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_body_and_token(self, body: Bytes, token: TokenId) -> Command {
+        let mut command = self.with_body(body);
+        command.token = Some(token);
+        command
     }
 
     /// Runs a command from [`with_body`](Self::with_body) that has no key.

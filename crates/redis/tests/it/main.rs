@@ -10,5 +10,6 @@ mod frame;
 mod operations;
 mod pipelines;
 mod plans;
+mod scripts;
 mod sessions;
 mod store;

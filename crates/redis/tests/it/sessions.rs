@@ -178,7 +178,7 @@ fn a_script_writes_nothing_if_it_exceeds_a_limit_or_its_rights() {
     environment.scripts = Some(&Lines);
     for (name, body, forbids_writes, code, is_written) in [
         ("EVAL", "SET k 1\nLPOP k", false, "WRONGTYPE", true),
-        ("EVAL", "SET k 1\nKEYS *", false, "ERR", true),
+        ("EVAL", "SET k 1\nKEYS *", false, "ERR", false),
         ("EVAL", "SET k 1\nstop", false, "LIMIT", false),
         ("EVAL", "SET k 1\nGET other\nPING", false, "CROSSSLOT", false),
         ("EVAL", "SET k 1", true, "NOPERM", false),
