@@ -2,12 +2,15 @@
 
 use std::time::{Duration, Instant};
 
-use quorate_record::{Record, Timestamp, Version};
-use quorate_redis::{Environment, ScriptEngine};
+use quorate_record::{NodeId, Record, Timestamp, Version};
+use quorate_redis::{
+    Environment, ScriptEngine,
+    internal::{ScriptClock, Workload},
+};
 
 use crate::{
     KeyOperation, OperationResult, Refusal,
-    clock::UnixTime,
+    clock::{NodeClock, UnixTime},
     coordinator::{first_expiry_ms, without_expired},
     redis,
 };
@@ -20,12 +23,18 @@ const ROUND_DURATION: Duration = Duration::from_millis(50);
 /// has been applied, they can still be rejected if there is no room to send their replies.
 const ROUND_REPLY_BYTES: usize = 32 << 20;
 
+/// The limit of [`EvaluationJob::delay`]. Nodes whose clocks differ by more follow the majority's clock.
+const MAX_DELAY_MS: u64 = 50;
+/// The age of a record at which the clock of its writer no longer matters.
+const RECENT_MS: u64 = 5_000;
+
 /// The work of an [`Output::Evaluate`](crate::Output::Evaluate).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EvaluationJob {
     pub(crate) attempt: Attempt,
     pub(crate) operations: Vec<(u64, KeyOperation)>,
     pub(crate) deadline: Instant,
+    delay: Duration,
 }
 
 /// The result of an [`EvaluationJob`], for [`Input::Evaluated`](crate::Input::Evaluated).
@@ -63,6 +72,38 @@ pub(crate) struct Evaluation {
 }
 
 impl EvaluationJob {
+    pub(crate) fn new(
+        attempt: Attempt,
+        operations: Vec<(u64, KeyOperation)>,
+        deadline: Instant,
+        clock: &NodeClock,
+    ) -> Self {
+        let mut redis = operations.iter().filter_map(|(_, it)| it.redis());
+        let previous = attempt.recent_other_writer().filter(|_| redis.any(|it| it.calls_time()));
+        // Offsets are measured in whole milliseconds, by two clocks.
+        let delay_ms = previous.map_or(0, |node| {
+            clock.offset_ms(node).map_or(MAX_DELAY_MS, |ms| ms.unsigned_abs() + 2).min(MAX_DELAY_MS)
+        });
+        Self { attempt, operations, deadline, delay: Duration::from_millis(delay_ms) }
+    }
+
+    /// How long the driver waits before it runs the job. When the coordinator of a key changes, this lets the new one's clock
+    /// pass the `TIME` that scripts have seen on the previous one.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn delay(&self) -> Duration {
+        self.delay
+    }
+
+    /// The client and the script whose share of the workers the job uses.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn workload(&self) -> Workload {
+        Workload::of(
+            self.operations.iter().filter_map(|(_, it)| it.redis()).flat_map(|it| it.commands()),
+        )
+    }
+
     /// After this time, all operations of the job have timed out, and the driver may drop it.
     #[must_use]
     pub const fn deadline(&self) -> Instant {
@@ -76,29 +117,48 @@ impl EvaluationJob {
         scripts: Option<&dyn ScriptEngine>,
         elapsed: &dyn Fn() -> Duration,
     ) -> Evaluated {
+        let (clock, now_us) =
+            (ScriptClock::default(), self.attempt.time.earliest_ms().saturating_mul(1000));
+        let clock_us = || clock.next_us(now_us);
+        let mut environment = Environment::new(0, 0);
+        (environment.scripts, environment.elapsed) = (scripts, elapsed);
+        environment.clock_us = Some(&clock_us);
+        self.run_in(&environment)
+    }
+
+    /// Does the work with the interpreter and the clocks of `environment`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn run_in(self, environment: &Environment<'_>) -> Evaluated {
         let operations = self.operations.iter().map(|(id, operation)| (*id, operation));
-        let evaluation = self.attempt.evaluate(operations, scripts, elapsed);
+        let evaluation = self.attempt.evaluate(operations, Some(environment));
         Evaluated { attempt: self.attempt, evaluation }
     }
 }
 
 impl Attempt {
-    /// Applies operations in order.
+    /// The node that has written the current record, if that is recent and not this node's.
+    fn recent_other_writer(&self) -> Option<NodeId> {
+        let Version { timestamp, writer } = self.latest.filter(|it| !it.is_buried())?;
+        let is_recent = self.last.timestamp.wall_ms() < timestamp.wall_ms() + RECENT_MS;
+        (is_recent && writer.node != self.last.writer.node).then_some(writer.node)
+    }
+
+    /// Applies operations in order. Those that are not quick need the interpreter and the clocks of a `worker`.
     pub(crate) fn evaluate<'a>(
         &self,
         operations: impl Iterator<Item = (u64, &'a KeyOperation)>,
-        scripts: Option<&dyn ScriptEngine>,
-        elapsed: &dyn Fn() -> Duration,
+        worker: Option<&Environment<'_>>,
     ) -> Evaluation {
         let (last, time) = (self.last, self.time);
-        let mut environment = Environment::new(time.earliest_ms(), 0);
-        (environment.scripts, environment.elapsed) = (scripts, elapsed);
+        let mut environment = worker.copied().unwrap_or(Environment::new(0, 0));
+        environment.now_ms = time.earliest_ms();
         environment.max_value_bytes = self.max_value_bytes;
         let (mut record, mut latest) = (self.found.clone(), self.latest);
         let (mut is_changed, mut results) = (false, Vec::new());
         let mut reply_bytes = 0;
         for ((id, operation), before_last) in operations.zip((0..self.capacity as u64).rev()) {
-            if !results.is_empty() && elapsed() > ROUND_DURATION {
+            if !results.is_empty() && (environment.elapsed)() > ROUND_DURATION {
                 break;
             }
             match time.has_expired(record.as_ref().and_then(first_expiry_ms)) {
@@ -149,5 +209,89 @@ impl Evaluation {
     pub(crate) fn written_by(&self, id: u64) -> Option<Version> {
         let (_, result) = self.results.iter().find(|(member, _)| *member == id)?;
         result.as_ref().ok()?.written()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use bytes::Bytes;
+    use quorate_record::Writer;
+    use quorate_redis::{Command, Completion, Operation, Reply, Script};
+
+    use super::*;
+    use crate::{
+        KeyAction, Update,
+        testing::{Surroundings, id, origin, version},
+    };
+
+    /// Every script returns the microseconds of `TIME`.
+    #[derive(Debug)]
+    struct Microseconds;
+
+    impl ScriptEngine for Microseconds {
+        fn check(&self, _: &[u8]) -> Result<(), Reply> {
+            Ok(())
+        }
+
+        fn run(
+            &self,
+            _: Script<'_>,
+            call: &mut dyn FnMut(Vec<Bytes>) -> Reply,
+        ) -> Result<Reply, Reply> {
+            let Reply::Array(time) = call(vec!["TIME".into()]) else { panic!("no time") };
+            Ok(time[1].clone())
+        }
+    }
+
+    /// A round of two operations that each run a script twice.
+    fn job(script: &'static str, latest: Option<Version>) -> EvaluationJob {
+        let command = Command::new(["EVAL", script, "1", "k"].map(Bytes::from).into()).unwrap();
+        let operation = Arc::new(Operation::new("k".into(), vec![command; 2]).unwrap());
+        let operation = KeyOperation::new(KeyAction::Update(Update::Redis(operation)));
+        let mut surroundings = Surroundings::new(1);
+        let cx = surroundings.context();
+        let (last, time) = (version(9_000), cx.unix_time(1));
+        let attempt = Attempt {
+            id: (1, 1),
+            found: None,
+            latest,
+            last,
+            capacity: 2,
+            time,
+            max_value_bytes: 9,
+        };
+        EvaluationJob::new(
+            attempt,
+            vec![(1, operation.clone()), (2, operation)],
+            origin(),
+            cx.clock(),
+        )
+    }
+
+    #[test]
+    fn the_time_advances_within_a_round() {
+        let evaluated = job("", None).run(Some(&Microseconds), &Duration::default);
+        let times = evaluated.evaluation.results.into_iter().flat_map(|(_, result)| match result {
+            Ok(OperationResult::Redis { completion: Completion::Applied(it), .. }) => it,
+            other => panic!("{other:?}"),
+        });
+        assert_eq!(
+            times.collect::<Vec<_>>(),
+            ["0", "1", "2", "3"].map(|it| Reply::Bulk(it.into()))
+        );
+    }
+
+    #[test]
+    fn only_a_script_that_reads_the_time_waits_for_the_clock_of_the_previous_coordinator() {
+        let writer = Writer { node: id("other"), incarnation: 1 };
+        let by_other = |ms| Some(Version { writer, ..version(ms) });
+        let waits = |script, latest| !job(script, latest).delay().is_zero();
+        assert!(waits("redis.call('Time')", by_other(8_999)));
+        assert!(!waits("local time = ARGV[1]", by_other(8_999)));
+        for latest in [None, Some(version(8_999)), by_other(1)] {
+            assert!(!waits("redis.call('Time')", latest));
+        }
     }
 }

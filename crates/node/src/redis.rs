@@ -7,6 +7,7 @@ use quorate_quorum::{GetError, Outcome, PutError};
 use quorate_record::{Key, MediaType, Record, Version};
 use quorate_redis::{
     Change, Completion, Environment, Operation, Reply as RedisReply, Value, Watch,
+    internal::Workload,
 };
 
 use crate::{
@@ -66,6 +67,13 @@ impl RedisCall {
     pub fn is_quick(&self, reply: &Reply) -> bool {
         let Reply::Read(read) = reply else { return true };
         is_quick([&*self.operation], read.receipt.found.as_ref())
+    }
+
+    /// The client and the script whose share of the workers a slow [`completion`](Self::completion) uses.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn workload(&self) -> Workload {
+        Workload::of(self.operation.commands())
     }
 
     /// How the operation has ended, given the reply to its command.

@@ -18,12 +18,17 @@ pub fn set_clock_offset_ms(offset_ms: i64) {
 }
 
 /// The current monotonic and wall-clock time.
-#[expect(clippy::disallowed_methods, reason = "the driver is where time comes from")]
 #[must_use]
 pub fn now() -> Now {
+    precise_now().0
+}
+
+/// The current time, and the microseconds that its wall-clock time leaves out.
+#[expect(clippy::disallowed_methods, reason = "the driver is where time comes from")]
+pub(crate) fn precise_now() -> (Now, u64) {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let wall_ms = u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX);
     #[cfg(feature = "test-clock")]
     let wall_ms = wall_ms.saturating_add_signed(OFFSET_MS.load(Ordering::Relaxed));
-    Now { instant: Instant::now(), wall_ms }
+    (Now { instant: Instant::now(), wall_ms }, u64::from(since_epoch.subsec_micros() % 1000))
 }

@@ -8,6 +8,7 @@ mod large_reads;
 mod links;
 mod members;
 mod memory;
+mod shares;
 mod timers;
 mod workers;
 

@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_node::{RedisCall, Reply as NodeReply};
-use quorate_redis::{Command, Completion, Environment, Eval, Reply, ScriptEngine};
+use quorate_redis::{
+    Command, Completion, Environment, Eval, Reply,
+    internal::{TokenId, Workload},
+};
 
 use crate::{Handle, clock::now, driver::random};
 
@@ -20,14 +23,16 @@ impl Handle {
             return call.completion(reply, &Environment::new(now_ms, 0));
         }
         // Boxed, so that the futures of other operations stay small.
-        let completion = Box::pin(self.on_worker(now_ms, move |it| call.completion(reply, it)));
+        let completion =
+            Box::pin(self.on_worker(call.workload(), now_ms, move |it| call.completion(reply, it)));
         completion.await.unwrap_or_else(Completion::Rejected)
     }
 
     /// Runs an `EVAL` that has no key.
     pub async fn run_script(&self, command: Command) -> Reply {
+        let workload = Workload::of([&command]);
         let run = move |it: &Environment<'_>| Eval::run_without_key(&command, it);
-        self.on_worker(self.unix_ms(), run).await.unwrap_or_else(|error| error)
+        self.on_worker(workload, self.unix_ms(), run).await.unwrap_or_else(|error| error)
     }
 
     /// Checks that a script compiles.
@@ -35,7 +40,22 @@ impl Handle {
     /// # Errors
     /// The reply for the client.
     pub async fn check_script(&self, body: Bytes) -> Result<(), Reply> {
-        self.on_worker(0, move |it| it.scripts.ok_or(Eval::UNSUPPORTED)?.check(&body)).await?
+        self.check_script_for(None, body).await
+    }
+
+    /// Like [`check_script`](Self::check_script), within a token's share of the workers.
+    #[doc(hidden)]
+    pub async fn check_script_for(&self, token: Option<TokenId>, body: Bytes) -> Result<(), Reply> {
+        let workload = Workload::of_script(token, &body);
+        self.on_worker(workload, 0, move |it| it.scripts.ok_or(Eval::UNSUPPORTED)?.check(&body))
+            .await?
+    }
+
+    /// The reply to `TIME`, in microseconds since the Unix epoch.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn redis_time_us(&self) -> u64 {
+        self.0.script_clock()()
     }
 
     fn unix_ms(&self) -> u64 {
@@ -44,15 +64,15 @@ impl Handle {
 
     async fn on_worker<T: Send + 'static>(
         &self,
+        workload: Workload,
         now_ms: u64,
         work: impl FnOnce(&Environment<'_>) -> T + Send + 'static,
     ) -> Result<T, Reply> {
-        let work = move |scripts: Option<&dyn ScriptEngine>, elapsed: &dyn Fn() -> Duration| {
-            let mut environment = Environment::new(now_ms, random());
-            (environment.scripts, environment.elapsed) = (scripts, elapsed);
+        let work = move |mut environment: Environment<'_>| {
+            (environment.now_ms, environment.seed) = (now_ms, random());
             work(&environment)
         };
-        let done = self.0.workers.run(now().instant + WORKER_TIMEOUT, work).await;
+        let done = self.0.on_worker(workload, now().instant + WORKER_TIMEOUT, work).await;
         done.ok_or_else(|| Reply::error("TRYAGAIN", "too many scripts are running on this node"))
     }
 }

@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    time::{Duration, Instant},
+    time::Instant,
 };
 
 use quorate_planted::planted;
@@ -203,12 +203,12 @@ impl Coordinator {
             operations.clone().filter_map(|(_, it)| it.redis()),
             attempt.found.as_ref(),
         ) {
-            let evaluation = attempt.evaluate(operations, None, &Duration::default);
+            let evaluation = attempt.evaluate(operations, None);
             return self.end_evaluation(attempt.id.1, evaluation, swapping, cx);
         }
         let operations = operations.map(|(id, operation)| (id, operation.clone())).collect();
         let deadline = self.queues.latest_deadline(&round.members).unwrap_or(now);
-        cx.evaluate(EvaluationJob { attempt, operations, deadline });
+        cx.evaluate(EvaluationJob::new(attempt, operations, deadline, cx.clock()));
     }
 
     /// Continues a round with the result of its job.

@@ -1,27 +1,25 @@
 //! Runs scripts, and Redis commands on large collections, off the event loop.
 
-use std::{
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{sync::Arc, time::Instant};
 
 use quorate_node::{EvaluationJob, Input};
-use quorate_redis::ScriptEngine;
+use quorate_redis::{
+    Environment, ScriptEngine,
+    internal::{ScriptClock, Workload},
+};
 use tokio::{
-    sync::{Semaphore, mpsc},
+    sync::mpsc,
     task::{JoinSet, spawn_blocking},
-    time::timeout_at,
+    time::{sleep, timeout_at},
 };
 
-use super::{Driver, blocking::joined};
-use crate::clock::now;
-
-/// The number of jobs that run at a time. It bounds the memory of scripts.
-const MAX_RUNNING: usize = 4;
+use super::{Driver, blocking::joined, shares::Shares};
+use crate::clock::{now, precise_now};
 
 pub(crate) struct Workers {
     pub(crate) scripts: Option<Arc<dyn ScriptEngine>>,
-    permits: Arc<Semaphore>,
+    shares: Shares,
+    clock: Arc<ScriptClock>,
     /// Unbounded, because each job belongs to a running round, and is dropped when that times out.
     jobs: mpsc::UnboundedSender<Box<EvaluationJob>>,
 }
@@ -32,31 +30,49 @@ impl Workers {
     /// Also returns the receiver for [`Driver::evaluate`].
     pub(super) fn new(scripts: Option<Arc<dyn ScriptEngine>>) -> (Self, Jobs) {
         let (jobs, queued) = mpsc::unbounded_channel();
-        (Self { scripts, permits: Arc::new(Semaphore::new(MAX_RUNNING)), jobs }, queued)
+        (Self { scripts, shares: Shares::default(), clock: Arc::default(), jobs }, queued)
     }
 
     pub(super) fn queue(&self, job: Box<EvaluationJob>) {
         let _ = self.jobs.send(job); // the node may be stopping
     }
-
-    /// Runs `work` with the interpreter and a stopwatch. Returns `None` if no worker was free before `deadline`.
-    pub(crate) async fn run<T: Send + 'static>(
-        &self,
-        deadline: Instant,
-        work: impl FnOnce(Option<&dyn ScriptEngine>, &dyn Fn() -> Duration) -> T + Send + 'static,
-    ) -> Option<T> {
-        let permit = Arc::clone(&self.permits).acquire_owned();
-        let permit = timeout_at(deadline.into(), permit).await.ok()?;
-        let scripts = self.scripts.clone();
-        let thread = spawn_blocking(move || {
-            let (_permit, started) = (permit, now().instant);
-            work(scripts.as_deref(), &|| now().instant - started)
-        });
-        Some(joined(thread.await).await)
-    }
 }
 
 impl Driver {
+    /// Runs `work` with the interpreter and the clocks. Returns `None` if no worker was free before `deadline`.
+    pub(crate) async fn on_worker<T: Send + 'static>(
+        &self,
+        workload: Workload,
+        deadline: Instant,
+        work: impl FnOnce(Environment<'_>) -> T + Send + 'static,
+    ) -> Option<T> {
+        let permits =
+            timeout_at(deadline.into(), self.workers.shares.acquire(workload)).await.ok()?;
+        let (scripts, clock_us) = (self.workers.scripts.clone(), self.script_clock());
+        let thread = spawn_blocking(move || {
+            let (_permits, started) = (permits, now().instant);
+            let elapsed = || now().instant - started;
+            let mut environment = Environment::new(0, 0);
+            (environment.scripts, environment.elapsed) = (scripts.as_deref(), &elapsed);
+            environment.clock_us = Some(&clock_us);
+            work(environment)
+        });
+        Some(joined(thread.await).await)
+    }
+
+    /// The clock of `TIME`: the node's Unix time in microseconds. Reading it does not lock the node.
+    pub(crate) fn script_clock(&self) -> impl Fn() -> u64 + Send + use<> {
+        let (start, start_us) = self.inspect(|node| {
+            let (now, fraction_us) = precise_now();
+            (now.instant, u128::from(node.unix_ms(now)) * 1000 + u128::from(fraction_us))
+        });
+        let clock = Arc::clone(&self.workers.clock);
+        move || {
+            let now_us = start_us + (now().instant - start).as_micros();
+            clock.next_us(now_us.try_into().unwrap_or(u64::MAX))
+        }
+    }
+
     /// Runs the jobs that the node outputs.
     pub(super) async fn evaluate(self: Arc<Self>, mut jobs: Jobs) {
         let mut running = JoinSet::new();
@@ -65,7 +81,10 @@ impl Driver {
                 Some(job) = jobs.recv() => {
                     let driver = Arc::clone(&self);
                     running.spawn(async move {
-                        driver.workers.run(job.deadline(), |scripts, elapsed| job.run(scripts, elapsed)).await
+                        if !job.delay().is_zero() {
+                            sleep(job.delay()).await;
+                        }
+                        driver.on_worker(job.workload(), job.deadline(), |it| job.run_in(&it)).await
                     });
                 }
                 Some(ended) = running.join_next() => {

@@ -22,7 +22,7 @@ fn evaluated(operations: &[KeyOperation], found: Option<Record>, ms: u64) -> Eva
     let (latest, last) = (found.as_ref().map(|it| it.version), version(ms));
     let attempt =
         Attempt { id: (1, 1), found, latest, last, capacity: 10, time, max_value_bytes: 100 };
-    attempt.evaluate((0..).zip(operations), None, &Default::default)
+    attempt.evaluate((0..).zip(operations), None)
 }
 
 fn results(evaluation: &Evaluation) -> Vec<OperationResult> {
