@@ -50,6 +50,7 @@ pub(crate) struct Service {
     max_connections: usize,
     orders_pipelines: bool,
     allows_flush: bool,
+    allows_scripts: bool,
     splits_transactions: bool,
 }
 
@@ -84,6 +85,7 @@ impl Service {
             max_connections: http.max_connections,
             orders_pipelines: config.redis_ordered_pipelines,
             allows_flush: config.redis_allow_flush,
+            allows_scripts: config.redis_allow_scripts,
             splits_transactions: config.redis_split_transactions,
         }
     }

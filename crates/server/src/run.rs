@@ -177,7 +177,7 @@ async fn serve(
     runtime.snapshot_interval = config.snapshot_interval;
     runtime.scrub_interval = config.scrub_interval;
     #[cfg(feature = "scripting")]
-    {
+    if config.redis_allow_scripts {
         runtime.scripts = Some(Arc::new(quorate_lua::Luau::default()));
     }
     let mut runtime = Runtime::start(runtime).map_err(|error| failed(error.into()))?;

@@ -7,7 +7,7 @@ use quorate_quorum::Quorum;
 use quorate_redis::{Host, ServerInfo};
 use quorate_runtime::{Access, Principal, now};
 
-use super::Service;
+use super::{Service, scripts::Caller};
 
 /// An open connection, which the metrics count.
 pub(super) struct Client<'a> {
@@ -24,6 +24,11 @@ impl<'a> Client<'a> {
         service.status.connections.inc();
         let access = service.access.current();
         Self { service, port, principal: access.client(None), access, password: None }
+    }
+
+    /// This client as a user of the script cache.
+    pub(super) fn caller(&self) -> Caller {
+        self.service.scripts.caller(self.password.as_deref(), self.allows(b"", true))
     }
 
     /// Applies a change of the tokens, so that a revoked one stops working on open connections too.
@@ -68,19 +73,22 @@ impl Host for Client<'_> {
         self.service.allows_flush
     }
 
+    fn allows_scripts(&self) -> bool {
+        self.service.allows_scripts
+    }
+
     fn splits_transactions(&self) -> bool {
         self.service.splits_transactions
     }
 
     fn info(&self) -> ServerInfo {
         let (service, now) = (self.service, now());
-        let (rules, now_ms) =
-            service.store.handle.inspect(|node| (node.rules(), node.unix_ms(now)));
+        let rules = service.store.handle.inspect(|node| node.rules());
         let mut info = ServerInfo::default();
         (info.version, info.node, info.port) =
             (env!("CARGO_PKG_VERSION"), service.node.to_string(), self.port);
         info.uptime_s = (now.instant - service.started).as_secs();
-        info.now_us = now_ms.saturating_mul(1000);
+        info.now_us = service.store.handle.redis_time_us();
         info.connections = usize::try_from(service.status.connections.get()).unwrap_or(0);
         info.max_connections = service.max_connections;
         info.max_value_bytes = rules.settings().max_value_bytes;

@@ -17,8 +17,8 @@ use futures_util::{
     stream::{FuturesUnordered, StreamExt},
 };
 use quorate_redis::{
-    Action, Batch, Command, Completion, Family, Host, Pipeline, Reply, RequestLimits,
-    ScriptCommand, Session, Watch,
+    Action, Batch, Command, Completion, Family, Host, Pipeline, Reply, RequestLimits, Session,
+    Watch,
 };
 use quorate_runtime::Held;
 use tokio::{
@@ -352,9 +352,7 @@ impl<'a> Connection<'a> {
                 keyspace::execute(command, store).map(Finished::Reply).boxed()
             }
             Action::Script(command) => {
-                let may_keep =
-                    matches!(command, ScriptCommand::Load(_)) && self.client.allows(b"", true);
-                scripts.execute(command, may_keep, store).map(Finished::Script).boxed()
+                scripts.execute(command, self.client.caller(), store).map(Finished::Script).boxed()
             }
         };
         self.exclusive = Some((family, future));
