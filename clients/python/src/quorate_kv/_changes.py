@@ -5,14 +5,12 @@ from __future__ import annotations
 import json
 import re
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Literal, NamedTuple
+from datetime import datetime  # noqa: TC003 - `typing.get_type_hints` needs it at run time
+from typing import Literal, NamedTuple
 
 from quorate_kv._answer import to_datetime
 from quorate_kv._errors import BadAnswerError
 from quorate_kv._keys import ListedKey, key_field
-
-if TYPE_CHECKING:
-    from datetime import datetime
 
 GENERATION_KEYS = 50_000
 """The number of keys in each of the two generations of recent changes."""
