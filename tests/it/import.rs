@@ -295,6 +295,29 @@ fn entries_beyond_the_limits_are_reported_and_all_others_are_imported() {
 }
 
 #[test]
+fn a_dry_run_with_a_read_only_token_says_what_it_does_not_check() {
+    let (writer, reader) = ("all-keys-for-writing", "all-keys-for-reading");
+    let cluster = Cluster::of(1)
+        .field("client_auth", "token")
+        .field("client_tokens", json!([writer, {"token": reader, "read_only": true}]))
+        .flag("--new-cluster")
+        .start();
+    let cat = line("cat", "meow", 1, None);
+    assert_eq!(counts(&predicted(&cluster, &["--token", writer], &cat)), "1 created");
+
+    let siblings = ["a", "b"].map(|it| json!({"value": it, "version": "0000000000000001-old.1"}));
+    let input = format!("{cat}{}\n", json!({"key": "dog", "siblings": siblings}));
+    for mode in [&[][..], &["--overwrite"]] {
+        let options = [mode, &["--dry-run", "--token", reader]].concat();
+        let dry = try_import(&cluster, &options, &input);
+        assert_eq!(counts(&dry), "1 created, 1 kept");
+        assert!(dry.stderr.contains("does not check"), "{dry:?}");
+    }
+    let real = try_import(&cluster, &["--token", reader], "");
+    assert!(real.code != Some(0) && real.stderr.contains("403"), "{real:?}");
+}
+
+#[test]
 fn the_ledger_makes_room_for_the_values_of_clients() {
     let cluster = crate::expiry::cluster(1);
     let node = cluster.node("n1");

@@ -54,8 +54,8 @@ pub(crate) enum Policy {
     /// Entries always win.
     Overwrite,
     /// Newer values and clients' changes win. `started` is the cluster's time at the start of the
-    /// import.
-    Merge { started: Timestamp },
+    /// import; a dry run that cannot write does not know it.
+    Merge { started: Option<Timestamp> },
 }
 
 /// Everything that is known about an entry's key.
@@ -75,7 +75,7 @@ impl Facts<'_> {
         if self.is_unfinished() {
             return self.apply();
         }
-        let is_from_this_run = |at: Timestamp| at > started;
+        let is_from_this_run = |at: Timestamp| started.is_some_and(|started| at > started);
         let held = self.current.map(|current| current.version.timestamp);
         let imported = self.noted.and_then(|noted| match noted.state {
             State::Written(version) => Some(version),
@@ -226,7 +226,7 @@ mod tests {
     use super::*;
 
     const NOW_MS: u64 = 50_000;
-    const MERGE: Policy = Policy::Merge { started: Timestamp::from_wall_ms(40_000) };
+    const MERGE: Policy = Policy::Merge { started: Some(Timestamp::from_wall_ms(40_000)) };
     const IMPORTED: State = State::Written(Timestamp::from_wall_ms(100));
 
     fn entry(at_ms: u64, expires_ms: Option<u64>) -> Entry {

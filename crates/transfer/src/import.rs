@@ -45,6 +45,8 @@ pub struct Import {
     /// In a dry run, the last ledger part of the previous batch, which the next batch may add to.
     unwritten_part: Option<(u64, StoredPart)>,
     probe: Option<Probe>,
+    /// Why a dry run has no `probe`.
+    probe_error: Option<ClientError>,
     /// Whether the cluster is known to accept writes with a context.
     accepts_siblings: bool,
     done: Imported,
@@ -63,7 +65,8 @@ pub struct ImportOptions {
     /// an older entry that has not expired.
     pub overwrite: bool,
     /// Count what the import would do, and fail where it would fail. This writes only to an
-    /// internal key, to test what the cluster accepts.
+    /// internal key, to test what the cluster accepts. If it cannot, it continues
+    /// [without these tests](Import::unchecked_reason).
     pub dry_run: bool,
     /// Ignore entries whose key does not start with this.
     pub prefix: Bytes,
@@ -137,6 +140,7 @@ impl Import {
             rejections: Vec::new(),
             unwritten_part: None,
             probe: None,
+            probe_error: None,
             accepts_siblings: false,
             done,
         }
@@ -158,6 +162,13 @@ impl Import {
     #[must_use]
     pub fn is_degraded(&self) -> bool {
         self.probe.is_some_and(|probe| !probe.is_upgraded)
+    }
+
+    /// Why a dry run could not make test writes, for example because its token is read-only. It then
+    /// assumes that the cluster's limits and features allow every entry.
+    #[must_use]
+    pub const fn unchecked_reason(&self) -> Option<&ClientError> {
+        self.probe_error.as_ref()
     }
 
     /// Adds an entry to the buffer. If the buffer is then full, writes batches of entries until it
@@ -223,18 +234,24 @@ impl Import {
         self.options.overwrite || self.options.dry_run
     }
 
-    async fn probe(&mut self) -> Result<Probe, TransferError> {
-        if let Some(probe) = self.probe {
-            return Ok(probe);
+    /// Probes the cluster once. Returns `None` in a dry run that cannot write.
+    async fn probe(&mut self) -> Result<Option<Probe>, TransferError> {
+        if self.probe.is_none() && self.probe_error.is_none() {
+            match Probe::run(&self.client).await {
+                Ok(probe) => self.probe = Some(probe),
+                Err(TransferError::Client { source, .. }) if self.options.dry_run => {
+                    self.probe_error = Some(source);
+                }
+                Err(error) => return Err(error),
+            }
         }
-        let probe = Probe::run(&self.client).await?;
-        Ok(*self.probe.insert(probe))
+        Ok(self.probe)
     }
 
     /// Checks that the cluster has the features that `entry` needs. An import that overwrites is all
     /// or nothing, so it also checks the limits before it writes.
     async fn validate(&mut self, entry: &Entry) -> Result<(), TransferError> {
-        if entry.has_expired(now_ms()) {
+        if self.probe_error.is_some() || entry.has_expired(now_ms()) {
             return Ok(());
         }
         if !entry.older.is_empty() && !self.accepts_siblings {
@@ -244,8 +261,8 @@ impl Import {
         if self.is_degraded() && entry.has_attributes() {
             self.require_upgrade(entry).await?;
         }
-        let probe = self.probe().await?;
         if self.options.overwrite
+            && let Some(probe) = self.probe().await?
             && let Err(source) = self.limits.check(entry, probe).await?
         {
             // The key may still have the value, from before the limit was lowered.
@@ -267,7 +284,9 @@ impl Import {
         Ok(())
     }
 
-    fn writer(&self, Probe { started, is_upgraded }: Probe) -> Writer {
+    fn writer(&self, probe: Option<Probe>) -> Writer {
+        let started = probe.map(|probe| probe.started);
+        let is_upgraded = probe.is_some_and(|probe| probe.is_upgraded);
         let ImportOptions { overwrite, dry_run, .. } = self.options;
         let policy = if overwrite { Policy::Overwrite } else { Policy::Merge { started } };
         let writes = match dry_run {
@@ -300,7 +319,10 @@ impl Import {
         for (id, entry) in batch {
             let stored = &parts[&id.part()];
             let noted = stored.part.get(id, entry.written());
-            let verdict = self.limits.check(&entry, probe).await?;
+            let verdict = match probe {
+                Some(probe) => self.limits.check(&entry, probe).await?,
+                None => Ok(()),
+            };
             jobs.push(Job { id, entry, noted, intent_stored: stored.details_written, verdict });
         }
         let prepared = at_once(groups(jobs), |group| writer.clone().prepare(group)).await?;
@@ -309,7 +331,9 @@ impl Import {
             note(&mut parts, job.id, noted);
             jobs.push(job);
         }
-        if !self.options.overwrite {
+        if !self.options.overwrite
+            && let Some(probe) = probe
+        {
             self.check_parts(&parts, probe).await?;
         }
         // Update the ledger first, so that after an interruption it shows which values this import

@@ -1,5 +1,5 @@
 //! Finds out whether the cluster accepts an entry, without touching the entry's key. Every kind of
-//! import uses these checks, so a dry run rejects the same entries as the real one.
+//! import uses these checks, so a dry run that can write rejects the same entries as the real one.
 
 use std::sync::Arc;
 

@@ -80,6 +80,12 @@ struct Run<'a> {
 impl Run<'_> {
     async fn all(&mut self) -> Result<()> {
         self.import.start().await?;
+        if let Some(reason) = self.import.unchecked_reason() {
+            note(&format!(
+                "warning: this dry run does not check whether the cluster accepts the entries' sizes, expiry times, \
+                 content types and siblings, because its test write failed: {reason}\n"
+            ));
+        }
         if self.import.is_degraded() && !self.args.overwrite {
             note(
                 "warning: until `quorate upgrade finish`, the import may replace a value that a client writes at the \
