@@ -320,6 +320,8 @@ bugs! {
         "A round stores the write of an operation that was rejected while another thread was evaluating it.";
     FastReadIgnoresExpiry, "fast-read-ignores-expiry",
         "On the fast path, a read returns a value that has expired.";
+    NewerRecordAcksWriteBack, "newer-record-acks-write-back",
+        "An atomic read that writes back the record of a round counts a replica that has a newer record.";
 }
 
 impl Bug {

@@ -12,7 +12,8 @@ use crate::{
     elastic::{
         ElasticMix,
         scripts::{
-            self, Script, backups, changes, floors, machines, promises, purges, siblings, votes,
+            self, Script, backups, changes, floors, machines, promises, purges, rounds, siblings,
+            votes,
         },
     },
     run_elastic, run_restore, run_with,
@@ -210,6 +211,7 @@ fn setting(bug: Bug) -> Setting {
         Bug::RepliedBeforeDurable => Setting::Profile("updates", 0),
         Bug::ReadOnlyRoundUnsettled => Setting::Profile("updates", 135),
         Bug::TimedOutOperationStored => Setting::Profile("redis", 65),
+        Bug::NewerRecordAcksWriteBack => Setting::Script(rounds::add_joins_after_a_write),
         Bug::FastReadIgnoresExpiry => Setting::Path(FastPath::AllNodes, "updates", 1),
     }
 }

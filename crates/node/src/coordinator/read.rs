@@ -16,7 +16,9 @@ use super::{
     expiry::{first_expiry_ms, without_expired},
     participants, patience,
     pending::{PendingOperation, Sender},
-    replace_timer, was_sent,
+    replace_timer,
+    swap::may_be_from_round,
+    was_sent,
 };
 use crate::{
     Capacity, KeyAction, KeyOperation, PeerRequest, PeerResponse, PutOutcome, ReadReply, Refusal,
@@ -51,9 +53,9 @@ pub(super) struct Read {
     /// The replicas that have no record but a purge horizon.
     absent: Vec<NodeId>,
     atomic: bool,
-    /// The version that this atomic read writes back before it replies.
-    written_back: Option<Version>,
-    /// Whether a promise keeps replicas from storing the record that was found.
+    /// The record that this atomic read writes back before it replies.
+    written_back: Option<Record>,
+    /// Whether a promise or a newer record keeps replicas from storing the record that was found.
     is_passed_over: bool,
     /// The nodes that the fast path has already contacted.
     already_sent: Vec<NodeId>,
@@ -250,9 +252,10 @@ impl Coordinator {
         let outcome = match outcome {
             Ok(PeerResponse::Merged(outcomes)) if outcomes.len() == 1 => outcomes.first(),
             Ok(PeerResponse::Put(outcome)) => {
-                // A promise keeps the replica from storing what an atomic read has written back.
-                if let (PutOutcome::Below(_), Some(read)) = (outcome, self.reads.get_mut(&id)) {
+                let blocked = self.reads.get_mut(&id).filter(|read| read.is_blocked_by(outcome));
+                if let Some(read) = blocked {
                     read.is_passed_over = true;
+                    return self.read_event(id, GetEvent::RepairFailed { from }, cx);
                 }
                 Some(outcome)
             }
@@ -269,7 +272,7 @@ impl Coordinator {
     /// took effect: a conditional write may have passed over it.
     fn has_passed_over(&mut self, id: u64, record: &Record) -> bool {
         let Some(read) = self.reads.get_mut(&id) else { return false };
-        let is_greater = read.written_back.is_some_and(|version| version < record.version);
+        let is_greater = read.written_back.as_ref().is_some_and(|it| it.version < record.version);
         read.is_passed_over |= is_greater;
         is_greater
     }
@@ -362,7 +365,7 @@ impl Coordinator {
                     let within = time_left.max(REPAIR_TIMEOUT);
                     let key = read.key.clone();
                     let body = if read.atomic && cx.has_promises {
-                        read.written_back = Some(payload.version);
+                        read.written_back = Some(payload.clone());
                         PeerRequest::WriteBack { key, record: payload }
                     } else {
                         PeerRequest::Merge { records: vec![(key, payload)] }
@@ -504,6 +507,21 @@ impl Read {
             is_passed_over: false,
             already_sent: Vec::new(),
             kept: Vec::new(),
+        }
+    }
+
+    /// Whether this outcome of a write-back leaves it open if the record ever takes effect.
+    ///
+    /// A write that is superseded can be ordered just before the newer one, because it began before that one ended. The record of
+    /// a round cannot: an operation may have joined the round after the newer write was acknowledged.
+    fn is_blocked_by(&self, outcome: &PutOutcome) -> bool {
+        match outcome {
+            PutOutcome::Below(_) => true,
+            PutOutcome::Superseded(_) => {
+                planted!(NewerRecordAcksWriteBack, return false);
+                self.written_back.as_ref().is_some_and(may_be_from_round)
+            }
+            PutOutcome::Stored | PutOutcome::Refused(_) => false,
         }
     }
 

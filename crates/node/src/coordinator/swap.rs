@@ -450,9 +450,17 @@ fn stored(
 ) -> Record {
     let (written, media_type) = record.into_written();
     let mut attributes = Attributes::default();
-    (attributes.name, attributes.media_type) = (name, media_type);
     attributes.over = replaced(version, over);
+    // A key's first value replaces nothing. It names itself, so that `may_be_from_round` recognizes it.
+    attributes.name = name.or(attributes.over.is_empty().then_some(version));
+    attributes.media_type = media_type;
     Record { version, ..written }.with_attributes(&attributes)
+}
+
+/// Whether a round may have written this record. A tombstone does not show its origin.
+pub(super) fn may_be_from_round(record: &Record) -> bool {
+    let Attributes { name, over, .. } = record.attributes();
+    !record.is_sibling_set() && (record.is_tombstone() || name.is_some() || !over.is_empty())
 }
 
 pub(super) fn majorities(cx: &Context<'_>) -> Quorum {

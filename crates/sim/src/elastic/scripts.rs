@@ -6,13 +6,14 @@ pub(crate) mod floors;
 pub(crate) mod machines;
 pub(crate) mod promises;
 pub(crate) mod purges;
+pub(crate) mod rounds;
 pub(crate) mod siblings;
 pub(crate) mod votes;
 
 use std::time::Duration;
 
 use quorate_layout::{Layout, Question};
-use quorate_node::{NodeOptions, Operation, PeerRequest};
+use quorate_node::{NodeOptions, Operation, PeerRequest, Reply};
 use quorate_record::Key;
 
 use super::{Clients, ElasticMix, MACHINES, STEP, clients::Acks, report, run_for, settle, start};
@@ -94,6 +95,16 @@ impl Scripted {
         });
     }
 
+    /// Runs until a command that was submitted to the world has ended, and returns its reply.
+    fn reply_to(&mut self, request: u64) -> Option<Reply> {
+        loop {
+            match self.world.take_result(request) {
+                Some(result) => return result.reply.ok(),
+                None => self.world.step(),
+            }
+        }
+    }
+
     fn wait_ms(&mut self, ms: u64) {
         let until = self.world.now() + Duration::from_millis(ms);
         while self.world.now() < until {
@@ -127,9 +138,7 @@ impl Scripted {
     }
 
     fn holds_back(&mut self) -> &mut HoldsBack {
-        self.world
-            .holds_back
-            .get_or_insert(HoldsBack { base: |_, _, _| false, tagged: |_, _, _| false })
+        self.world.holds_back.get_or_insert_default()
     }
 
     /// Writes keys with different owners, each of which a single owner or fallback may acknowledge.
@@ -203,6 +212,7 @@ mod tests {
             purges::horizon_rises_during_a_recovery,
             purges::old_copy_has_a_deleted_value,
             purges::writes_arrive_after_a_purge_round,
+            rounds::add_joins_after_a_write,
             siblings::base_passes_a_lost_dot,
             siblings::dots_follow_plain_writes,
             siblings::greater_set_lacks_a_value,

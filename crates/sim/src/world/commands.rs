@@ -139,8 +139,13 @@ impl World {
         self.next_request += 1;
         let request = self.next_request;
         self.deliver_command(node, Submission { request, command, deadline: None });
-        let place = self.results.iter().position(|result| result.request == request);
-        self.results.remove(place.expect("the node replies at once")).reply
+        self.take_result(request).expect("the node replies at once").reply
+    }
+
+    /// Returns the result of one command, if it has ended.
+    pub(crate) fn take_result(&mut self, request: u64) -> Option<CommandResult> {
+        let place = self.results.iter().position(|result| result.request == request)?;
+        Some(self.results.remove(place))
     }
 
     fn send_command(&mut self, node: usize, command: Command, deadline: Option<Deadline>) -> u64 {

@@ -19,11 +19,19 @@ const HELD_BACK_US: u64 = 25_000;
 /// Selects requests by sender, receiver and body.
 pub(crate) type RequestFilter = fn(usize, usize, &PeerRequest) -> bool;
 
-/// Which requests stay in the network. A script sets the filter for each [format](quorate_node::WireFormat) separately.
+/// Which messages stay in the network. A script sets the filter for each [format](quorate_node::WireFormat) separately.
 #[derive(Clone, Copy)]
 pub(crate) struct HoldsBack {
     pub(crate) base: RequestFilter,
     pub(crate) tagged: RequestFilter,
+    /// Selects responses by sender and receiver.
+    pub(crate) responses: fn(usize, usize) -> bool,
+}
+
+impl Default for HoldsBack {
+    fn default() -> Self {
+        Self { base: |_, _, _| false, tagged: |_, _, _| false, responses: |_, _| false }
+    }
 }
 
 impl HoldsBack {
@@ -31,7 +39,7 @@ impl HoldsBack {
         let Some(Ok(Packet { message: PeerMessage::Request { body, .. }, .. })) =
             Packet::decode(frames.clone())
         else {
-            return false;
+            return (self.responses)(from, to);
         };
         let is_base = body.format() == quorate_node::WireFormat::Base;
         (if is_base { self.base } else { self.tagged })(from, to, &body)

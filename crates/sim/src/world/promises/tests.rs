@@ -97,7 +97,7 @@ fn two_nodes_whose_tables_are_full_of_different_open_promises_make_room() {
     // The peer stays up, so each node keeps making promises until its table is full. The held-back requests are dropped
     // when the connections close.
     let tagged = |_, _, request: &_| matches!(request, PeerRequest::Promise { .. });
-    world.holds_back = Some(HoldsBack { base: |_, _, _| false, tagged });
+    world.holds_back = Some(HoldsBack { tagged, ..HoldsBack::default() });
     assert_eq!(create(&mut world, 0..3 * LIMIT), 0);
     assert_eq!(world.promise_counts(), [LIMIT, LIMIT, 0]);
     world.end(0, Loss::Process);
@@ -136,7 +136,7 @@ fn failed_conditions_on_absent_keys_do_not_fill_the_tables() {
 fn a_rebuilt_node_adopts_a_floor_above_the_promises_that_it_missed() {
     let mut world = two_of_three();
     let tagged = |_, _, request: &_| matches!(request, PeerRequest::ListPromises { .. });
-    world.holds_back = Some(HoldsBack { base: |_, _, _| false, tagged });
+    world.holds_back = Some(HoldsBack { tagged, ..HoldsBack::default() });
     world.lose_disk(2);
     world.start(2).expect("it starts");
     world.run_for(SECOND);
