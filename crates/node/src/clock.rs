@@ -94,6 +94,11 @@ impl NodeClock {
         self.unix.time(replicas, now)
     }
 
+    /// Whether the [Unix time](Self::unix_time) depends on a peer that has yet to report its clock.
+    pub(crate) fn awaits_deciding_clock(&self, now: Now) -> bool {
+        self.unix.awaits_deciding_clock(now)
+    }
+
     /// The latest expiry that has passed for every node; 0 if that is not known.
     pub(crate) fn expired_everywhere_ms(&self, now: Now) -> u64 {
         self.unix.expired_everywhere_ms(now)

@@ -18,6 +18,9 @@ use quorate_record::NodeId;
 use super::time::{PeerClock, StartTime, at, elapsed_ms, epoch};
 use crate::Now;
 
+/// Clocks are read in whole milliseconds, so equal clocks can appear to differ by this much.
+const RESOLUTION_MS: u64 = 2;
+
 /// Lower and upper bounds on the current Unix time, in milliseconds. They are equal unless the
 /// nodes' clocks disagree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,7 +64,8 @@ pub(super) struct UnixClock {
     started: Instant,
     /// The number of nodes that form a majority of the cluster.
     majority: usize,
-    /// Half of `max_clock_skew_ms`. The writer and the reader of a value may each be off by this much.
+    /// Half of `max_clock_skew_ms`. If too few correct clocks are reachable, the writer and the reader of a value may each be off by
+    /// this much.
     tolerance_ms: i64,
     /// The wall-clock times that peers have sent just before a status response that has not arrived
     /// yet.
@@ -142,8 +146,10 @@ impl UnixClock {
             };
         }
         if has_enough_clocks {
-            let middle = earliest.midpoint(latest);
-            let mut choices = [own, middle].into_iter();
+            // Where the reachable clocks leave a choice, the last readings of the others decide.
+            let remembered = corrected(own, self.remembered.range(own, self.majority));
+            let choices = [remembered, own].map(|time| corrected(time, (earliest, latest)));
+            let mut choices = choices.into_iter().chain([earliest.midpoint(latest)]);
             if let Some(time) = choices.find(|time| self.is_near(*time, (earliest, latest))) {
                 return UnixTime::exactly(at(time, elapsed_ms));
             }
@@ -167,6 +173,13 @@ impl UnixClock {
         }
         let (earliest, _) = self.reachable.range(own, self.majority);
         at(earliest.saturating_sub(self.tolerance_ms), elapsed_ms)
+    }
+
+    /// Whether the clocks that are known so far disagree, and a peer whose clock may decide has yet to report it.
+    pub(super) fn awaits_deciding_clock(&self, now: Now) -> bool {
+        let own = epoch(now.wall_ms, elapsed_ms(self.started, now.instant));
+        let (earliest, latest) = self.reachable.range(own, self.majority);
+        self.is_waiting && earliest.abs_diff(latest) > RESOLUTION_MS
     }
 
     /// Whether `peer` is known to report its wall clock.
@@ -242,6 +255,12 @@ impl UnixClock {
     fn is_near(&self, time: StartTime, (earliest, latest): (StartTime, StartTime)) -> bool {
         time.saturating_sub(earliest).max(latest.saturating_sub(time)) <= self.tolerance_ms
     }
+}
+
+/// Returns the time in the range that is closest to `time`, unless the difference is too small to measure.
+fn corrected(time: StartTime, (earliest, latest): (StartTime, StartTime)) -> StartTime {
+    let closest = time.max(earliest).min(latest);
+    if closest.abs_diff(time) <= RESOLUTION_MS { time } else { closest }
 }
 
 impl Reading {

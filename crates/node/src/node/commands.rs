@@ -225,7 +225,8 @@ impl Node {
             || (self.is_settled()
                 && self.level.heard() == self.level.reached()
                 && self.can_read(quorum.r().max(quorum.w()))
-                && self.clock(now).expiry_ms.is_some())
+                && self.clock(now).expiry_ms.is_some()
+                && !self.environment.clock.awaits_deciding_clock(now))
     }
 
     /// Whether the node still holds the commands of clients.

@@ -49,8 +49,8 @@ impl Observer {
 }
 
 #[test]
-fn a_node_uses_its_own_clock_while_a_majority_is_near() {
-    for peers_ms in [[START_MS + 4_000; 2], [BEHIND_MS, START_MS - 5_000], [BEHIND_MS, AHEAD_MS]] {
+fn a_node_uses_its_own_clock_unless_a_majority_contradicts_it() {
+    for peers_ms in [[START_MS + 2; 2], [START_MS + 3_000, START_MS], [BEHIND_MS, AHEAD_MS]] {
         assert_eq!(Observer::among(START_MS, &peers_ms).time(), RIGHT, "{peers_ms:?}");
     }
     assert_eq!(Observer::new(1, START_MS).time(), RIGHT);
@@ -58,7 +58,16 @@ fn a_node_uses_its_own_clock_while_a_majority_is_near() {
 
 #[test]
 fn a_node_that_a_majority_contradicts_uses_their_time() {
-    for wall_ms in [0, BEHIND_MS, START_MS + 5_001, AHEAD_MS, u64::MAX] {
+    for wall_ms in [
+        0,
+        BEHIND_MS,
+        START_MS - 3_000,
+        START_MS + 3,
+        START_MS + 3_000,
+        START_MS + 5_001,
+        AHEAD_MS,
+        u64::MAX,
+    ] {
         assert_eq!(Observer::among(wall_ms, &[START_MS; 2]).time(), RIGHT, "{wall_ms}");
         assert_eq!(Observer::among(wall_ms, &[START_MS; 3]).time(), RIGHT, "{wall_ms}");
         let two_are_wrong = [START_MS, wall_ms, START_MS, START_MS];
@@ -177,7 +186,38 @@ fn a_slow_response_does_not_look_like_skew() {
 #[test]
 fn a_value_may_be_purged_only_when_it_has_expired_for_the_slowest_coordinator() {
     let fast = Observer::among(AHEAD_MS, &[START_MS, START_MS - 5_000]);
-    let slow = Observer::among(START_MS - 5_000, &[AHEAD_MS, START_MS]);
+    let mut slow = Observer::new(3, START_MS - 5_000);
+    slow.hear(1, START_MS);
+    slow.compare(&[Down, Up]);
     assert_eq!(fast.clock.expired_everywhere_ms(fast.now), START_MS - 5_000);
     assert_eq!(slow.time().agreed_ms(), Some(START_MS - 5_000));
+}
+
+#[test]
+fn a_small_jump_of_the_own_clock_does_not_move_the_time() {
+    let mut observer = Observer::among(START_MS, &[START_MS; 2]);
+    observer.now.wall_ms += 3_000;
+    assert_eq!(observer.time(), RIGHT);
+}
+
+#[test]
+fn a_peer_that_is_down_decides_between_two_clocks_that_are_close() {
+    let mut fast = Observer::among(START_MS + 3_000, &[START_MS; 2]);
+    let mut right = Observer::among(START_MS, &[START_MS + 3_000, START_MS]);
+    for observer in [&mut fast, &mut right] {
+        observer.compare(&[Up, Down]);
+        assert_eq!(observer.time(), RIGHT);
+    }
+}
+
+#[test]
+fn a_starting_node_awaits_a_third_clock_only_if_two_disagree() {
+    for (wall_ms, third, expected) in
+        [(START_MS, Up, false), (START_MS + 3_000, Up, true), (START_MS + 3_000, Down, false)]
+    {
+        let mut observer = Observer::new(3, wall_ms);
+        observer.hear(0, START_MS);
+        observer.compare(&[Up, third]);
+        assert_eq!(observer.clock.awaits_deciding_clock(observer.now), expected);
+    }
 }
