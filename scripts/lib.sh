@@ -194,9 +194,9 @@ within() {
 # Whether node $1 is ready. For a cluster with TLS, QUORATE_SCRIPT_CA names the CA certificate, and curl is required.
 is_ready() {
     if [[ -n ${QUORATE_SCRIPT_CA:-} ]]; then
-        curl --silent --fail --noproxy '*' --max-time 10 --cacert "$QUORATE_SCRIPT_CA" "https://$(addr_of "$1")/ready" >/dev/null
+        curl --silent --fail --noproxy '*' --max-time 10 --cacert "$QUORATE_SCRIPT_CA" "https://$(addr_of "$1")/ready?strict=true" >/dev/null
     else
-        [[ $(status_of GET "$(addr_of "$1")" /ready) == 200 ]]
+        [[ $(status_of GET "$(addr_of "$1")" '/ready?strict=true') == 200 ]]
     fi
 }
 
@@ -263,7 +263,7 @@ await_node() {
     local end=$((SECONDS + ${2:-30}))
     until is_ready "$1"; do
         pid_of "$1" >/dev/null || fail "$1 has ended: $(tail -n 3 "$data_dir/$1.log")"
-        ((SECONDS < end)) || fail "$1 is not ready: $(body_of GET "$(addr_of "$1")" /ready)"
+        ((SECONDS < end)) || fail "$1 is not ready: $(body_of GET "$(addr_of "$1")" '/ready?strict=true')"
         sleep 0.1
     done
 }

@@ -34,7 +34,7 @@ def timed(name: str) -> Iterator[None]:
 def is_ready(cluster: LocalCluster, node: str) -> bool:
     """Return whether a node serves reads."""
     try:
-        return cluster.request(node, "GET", "/ready")[0] == HTTPStatus.OK
+        return cluster.request(node, "GET", "/ready?strict=true")[0] == HTTPStatus.OK
     except OSError:
         return False
 

@@ -424,6 +424,11 @@ paths:
       tags: [probes]
       summary: Check readiness
       security: []
+      parameters:
+        - name: strict
+          in: query
+          description: Require a read quorum for every key, and not only for half of the key space.
+          schema: {type: boolean, default: false}
       responses:
         "200":
           description: The node is ready for traffic.

@@ -305,7 +305,7 @@ impl Node {
     /// Whether the node reports that it is ready.
     #[must_use]
     pub fn is_ready(&self) -> bool {
-        self.try_request("GET", "/ready", b"").is_ok_and(|reply| reply.status == 200)
+        self.try_request("GET", "/ready?strict=true", b"").is_ok_and(|reply| reply.status == 200)
     }
 
     /// Starts a second process with this node's id, on a free port and with its data in `data_dir`.

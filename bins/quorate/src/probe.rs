@@ -10,10 +10,11 @@ use crate::{
 
 /// Runs `quorate probe`: checks the readiness or health of the given nodes, until one passes.
 pub(crate) fn run(args: ProbeArgs) -> Result<ExitCode> {
-    let ProbeArgs { probe, node, config, authority } = args;
+    let ProbeArgs { probe, strict, node, config, authority } = args;
     let node = NodeArgs { node: Some(node), config, authority };
     let nodes = Nodes::for_clients(&ClientArgs { node, token: TokenArgs { token: None } })?;
     let (path, failure) = match probe {
+        Probe::Ready if strict => ("/ready?strict=true", "is not ready for all keys"),
         Probe::Ready => ("/ready", "is not ready"),
         Probe::Health => ("/health", "does not respond"),
     };

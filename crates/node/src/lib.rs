@@ -84,3 +84,9 @@ pub use usage::{Activity, Usage};
 pub use watch::{
     ChangeBatch, KeyChange, LogChanges, LogCursor, LogPage, LogRead, LogStart, WatchPosition,
 };
+
+/// Items for the other Quorate crates. They may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::node::ReadyFor;
+}

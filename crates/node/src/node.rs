@@ -10,11 +10,7 @@
 //! | `peers`, `processes` | connections |
 //! | `background`, `layouts`, `levels`, `promises` | work that no client waits for |
 
-use std::{
-    mem,
-    sync::{Mutex, OnceLock},
-    time::Instant,
-};
+use std::{mem, sync::OnceLock, time::Instant};
 
 use quorate_membership::Membership;
 use quorate_planted::buggify;
@@ -23,7 +19,8 @@ use quorate_record::NodeId;
 
 pub use self::{
     reader::Reader,
-    status::{NotReady, PeerStatus},
+    readiness::{NotReady, ReadyFor},
+    status::PeerStatus,
 };
 use crate::{
     Counters, Input, Level, NodeConfig, Now, Output, PeerMessage, PeerResponse, PutOutcome,
@@ -74,6 +71,7 @@ mod peers;
 mod processes;
 mod promises;
 mod reader;
+mod readiness;
 mod responses;
 mod serving;
 mod settling;
@@ -115,8 +113,9 @@ pub struct Node {
     parts_wake: OnceLock<Option<Instant>>,
     /// Whether the coordinator has reported something to other parts since they last ran.
     parts_have_work: bool,
-    /// The inputs and the result of the latest full check in [`can_read`](Self::can_read).
-    readable: Mutex<Option<(status::Voters, bool)>>,
+    /// The share of keys whose owners vote, and the share whose owners accept this node's versions.
+    voter_shares: readiness::KeyShares,
+    clock_shares: readiness::KeyShares,
     /// The time of the latest input.
     pub(crate) now: Now,
 }
@@ -170,7 +169,8 @@ impl Node {
             fast: FastPath::default(),
             parts_wake: OnceLock::new(),
             parts_have_work: false,
-            readable: Mutex::default(),
+            voter_shares: readiness::KeyShares::default(),
+            clock_shares: readiness::KeyShares::default(),
             coordinator: Coordinator::new(&limits),
             replica: Replica::default(),
             issuer: Issuer::default(),

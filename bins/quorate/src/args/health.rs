@@ -12,6 +12,9 @@ pub(crate) struct ProbeArgs {
     /// The check to run.
     #[arg(value_enum, default_value_t = Probe::Ready)]
     pub(crate) probe: Probe,
+    /// Require a quorum for every key, and not only for half of them. Use this during rolling restarts and restores.
+    #[arg(long, env = "QUORATE_STRICT", value_parser = clap::builder::FalseyValueParser::new())]
+    pub(crate) strict: bool,
     /// The node to check. With several addresses, separated by commas, the check passes if one node passes it.
     #[arg(
         long,

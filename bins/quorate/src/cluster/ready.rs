@@ -22,7 +22,7 @@ pub(super) fn client(config: &ClusterConfig, members: &[Member]) -> Result<Clien
 pub(super) async fn wait_for_all(config: &ClusterConfig, members: &[Member]) -> Result<()> {
     let client = client(config, members)?;
     for Member { addr, .. } in members {
-        while client.get_text(addr, "/ready").await.is_err() {
+        while client.get_text(addr, "/ready?strict=true").await.is_err() {
             sleep(ASK_EVERY).await;
         }
     }

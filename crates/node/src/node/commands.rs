@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_record::{Key, NodeId, Version};
 
-use super::Node;
+use super::{Node, readiness::KeyShare};
 use crate::{
     Command, ListRequest, Now, PeerRequest, PollCommand, Rejection, Reply, RequestOptions,
     RequestRules, Scope, SiblingCounts,
@@ -253,6 +253,8 @@ impl Node {
         }
     }
 
+    /// Rejects a request that cannot get a quorum, until the node has reached one for half of the keys.
+    ///
     /// A request that asks for more replicas than the default quorum does not wait for those.
     fn check_ready(
         &mut self,
@@ -269,15 +271,23 @@ impl Node {
         let is_write = matches!(command.scope(), Scope::WriteKey(_));
         let needed = if is_write { quorum.w() } else { quorum.r() };
         let needed = needed.min(max_needed);
-        if !self.startup.has_had_quorum(needed) && !self.can_read(needed) {
-            return Err(match self.check(command, now) {
-                // The level of a cluster that is still forming may be too low.
-                Ok(()) | Err(Rejection::NeedsUpgrade(_)) => Rejection::NotReady { needed },
-                Err(invalid) => invalid,
-            });
+        if self.startup.has_had_quorum(needed)
+            || self.share_with_voters(needed) >= KeyShare::AtLeastHalf
+        {
+            self.startup.note_quorum(needed);
+            return Ok(());
         }
-        self.startup.note_quorum(needed);
-        Ok(())
+        if let Scope::ReadKey(key) | Scope::WriteKey(key) = command.scope() {
+            let owners = self.environment.ring.owners_of_key(key.as_bytes());
+            if owners.filter(|owner| self.is_voter(**owner)).count() >= needed {
+                return Ok(());
+            }
+        }
+        Err(match self.check(command, now) {
+            // The level of a cluster that is still forming may be too low.
+            Ok(()) | Err(Rejection::NeedsUpgrade(_)) => Rejection::NotReady { needed },
+            Err(invalid) => invalid,
+        })
     }
 }
 

@@ -1,9 +1,6 @@
 //! Read-only views of a node, for its driver and for operators.
 
-use std::{
-    sync::PoisonError,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use quorate_antientropy::RoundsStats;
 use quorate_hints::HintBook;
@@ -15,7 +12,7 @@ use quorate_ring::Ring;
 use super::Node;
 use crate::{
     Capacity, ClockStatus, Comparison, Counters, HorizonStatus, NodeOptions, Now, OwnedRange,
-    Process, RecoveryStatus, RoundCounters, ranges,
+    RecoveryStatus, RoundCounters, ranges,
 };
 
 /// The state of a peer, as one node sees it.
@@ -39,35 +36,6 @@ pub struct PeerStatus {
     /// How far the peer's clock is ahead of this node's time, in milliseconds, with an error of up to half a round trip.
     pub clock_offset_ms: Option<i64>,
 }
-
-/// Why load balancers should not send requests to a node.
-#[non_exhaustive]
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum NotReady {
-    /// The node has left the cluster, or has not joined it yet.
-    NotAMember,
-    /// A peer has accepted another process as this node.
-    SecondProcess {
-        /// The peer.
-        seen_by: NodeId,
-        /// The other process.
-        process: Process,
-    },
-    /// The node is being rebuilt from its peers.
-    Recovering(RecoveryStatus),
-    /// Clocks differ so much that too few replicas accept this node's writes.
-    ClockSkew,
-    /// Some keys have fewer voting replicas than a default read needs.
-    TooFewReplicas {
-        /// The default read quorum.
-        needed: usize,
-    },
-    /// The node has just started, and these peers have not connected to it yet. They may be using an old address.
-    NotReachedBy(Vec<NodeId>),
-}
-
-/// The inputs of [`Node::can_read`]: the ring's fingerprint, the read quorum, and which nodes vote.
-pub(super) type Voters = (u64, usize, Vec<bool>);
 
 impl Node {
     /// The id and the incarnation of this node.
@@ -191,62 +159,6 @@ impl Node {
     pub fn is_pressed(&self, now: Instant) -> bool {
         self.admission.load(now).is_overloaded
     }
-
-    /// Whether the node can serve requests with the default quorum for all keys.
-    ///
-    /// # Errors
-    /// The first reason why it cannot.
-    pub fn readiness(&self, now: Now) -> Result<(), NotReady> {
-        let quorum = self.environment.requests.quorum;
-        // A joining node rejects requests until the epoch that adds it is durable, so check the durable and the latest epoch.
-        let is_member = self.environment.epoch.is_member
-            && self.layout.epochs().is_none_or(|epochs| epochs.is_member());
-        if !is_member {
-            Err(NotReady::NotAMember)
-        } else if let Some((seen_by, process)) = self.rival() {
-            Err(NotReady::SecondProcess { seen_by, process })
-        } else if let Some(recovery) = self.recovery() {
-            Err(NotReady::Recovering(recovery))
-        } else if !self.can_issue(quorum.w(), now) {
-            Err(NotReady::ClockSkew)
-        } else if !self.can_read(quorum.r()) {
-            Err(NotReady::TooFewReplicas { needed: quorum.r() })
-        } else {
-            let peers = self.reachability.awaited(&self.environment.peers, now.instant);
-            if peers.is_empty() { Ok(()) } else { Err(NotReady::NotReachedBy(peers)) }
-        }
-    }
-
-    /// Whether every key has at least `r` voting owners that are up, counting this node.
-    #[must_use]
-    pub fn can_read(&self, r: usize) -> bool {
-        let votes = |id: NodeId| {
-            let is_peer_voting =
-                || self.environment.peers.is_up(id) && !self.incarnations.is_recovering(id);
-            let is_own = id == self.environment.id;
-            !self.is_disputed(id) && if is_own { self.is_settled() } else { is_peer_voting() }
-        };
-        let ring = &self.environment.ring;
-        let voting: Vec<bool> = ring.nodes().iter().map(|node| votes(node.id)).collect();
-        let non_voting = voting.iter().filter(|votes| !**votes).count();
-        // Even if all non-voting nodes own the same key, enough of its owners are left.
-        if non_voting + r <= ring.owners() {
-            return true;
-        }
-        // Checking every range is expensive, and load balancers poll every second, so the result is cached.
-        let mut cached = self.readable.lock().unwrap_or_else(PoisonError::into_inner);
-        let inputs = (ring.fingerprint(), r, voting);
-        match &*cached {
-            Some((before, can_read)) if *before == inputs => *can_read,
-            _ => {
-                let votes = |place: &usize| inputs.2[*place];
-                let can_read =
-                    ring.arcs().all(|(_, owners)| owners.places().filter(votes).count() >= r);
-                *cached = Some((inputs, can_read));
-                can_read
-            }
-        }
-    }
 }
 
 /// Peers and clocks.
@@ -287,20 +199,6 @@ impl Node {
     pub fn clock(&self, now: Now) -> ClockStatus {
         let floor_ms = self.incarnations.latest_floor().wall_ms();
         self.environment.clock.status(floor_ms, now)
-    }
-
-    /// Whether clock skew permits writes: `w` owners of every key accept this node's versions, and this node accepts theirs.
-    ///
-    /// If not, some clocks were or are wrong, and [`Command::DeclareTime`](crate::Command::DeclareTime) helps.
-    #[must_use]
-    pub fn can_issue(&self, w: usize, now: Now) -> bool {
-        let behind = self.environment.clock.behind();
-        let accepts = |owner: &&NodeId| !behind.contains(owner);
-        let skew_ms = self.environment.options.max_clock_skew_ms;
-        let limit_ms = self.environment.clock.now_ms(now).saturating_add(skew_ms);
-        self.incarnations.latest_floor().wall_ms() <= limit_ms
-            && (behind.len() + w <= self.environment.ring.owners()
-                || self.environment.ring.arcs().all(|(_, it)| it.filter(accepts).count() >= w))
     }
 }
 

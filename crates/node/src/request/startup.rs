@@ -22,7 +22,7 @@ pub(crate) struct Startup {
     held: BTreeMap<u64, Held>,
     /// The size of all values that have been held. The hold is short, so it is never reduced.
     value_bytes: usize,
-    /// The largest quorum that all keys have had at some time since the start.
+    /// The largest quorum that half of the keys have had at some time since the start.
     largest_quorum: usize,
 }
 
@@ -102,7 +102,7 @@ impl Startup {
         mem::take(&mut self.held).into_iter().map(release).collect()
     }
 
-    /// Whether all keys have had `replicas` voting owners at some time since the start.
+    /// Whether half of the keys have had `replicas` voting owners at some time since the start.
     pub(crate) const fn has_had_quorum(&self, replicas: usize) -> bool {
         self.largest_quorum >= replicas
     }

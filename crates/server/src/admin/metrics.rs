@@ -12,7 +12,7 @@ use prometheus_client::{
 };
 use quorate_histogram::Histogram;
 use quorate_membership::PeerState;
-use quorate_node::SiblingCounts;
+use quorate_node::{SiblingCounts, internal::ReadyFor};
 
 use crate::{
     admin::host::Host,
@@ -173,7 +173,11 @@ fn gauges(view: &View<'_>, registry: &mut Registry) {
     add("layout_epoch", "Current layout epoch", view.node.epoch());
     add("layout_changing", "1 while a layout change is in progress", u64::from(is_changing));
     add("layout_left_bytes", "Bytes that a layout change has yet to move", view.left_bytes());
-    add("ready", "1 if the node is ready to serve requests", u64::from(view.ready().is_ok()));
+    add(
+        "ready",
+        "1 if the node is ready to serve requests",
+        u64::from(view.ready(ReadyFor::Requests).is_ok()),
+    );
 }
 
 fn disk(host: &Host, registry: &mut Registry) {

@@ -8,7 +8,10 @@ use std::{
 use quorate_layout::RestoreWait;
 use quorate_local::{DataDir, HINTS_DIR};
 use quorate_membership::PeerState;
-use quorate_node::{ClusterId, Comparison, Level, Node, NotReady, Now, PeerStatus, RecoveryStatus};
+use quorate_node::{
+    ClusterId, Comparison, Level, Node, NotReady, Now, PeerStatus, RecoveryStatus,
+    internal::ReadyFor,
+};
 use quorate_record::{Key, NodeId};
 use quorate_runtime::Handle;
 use quorate_runtime::ScrubStatus;
@@ -255,8 +258,8 @@ impl View<'_> {
             "epoch": self.node.epoch(),
             "member": self.node.layout().is_none_or(|layout| layout.is_member),
             "newest_level": Level::NEWEST.number(),
-            "state": if self.ready().is_ok() { "ready" } else { "not ready" },
-            "reason": self.ready().err(),
+            "state": if self.ready(ReadyFor::Requests).is_ok() { "ready" } else { "not ready" },
+            "reason": self.ready(ReadyFor::Requests).err(),
             "summary": self.summary(),
             "uptime_ms": millis(self.now.instant.saturating_duration_since(self.environment.started)),
             "n": n, "r": r, "w": w,
@@ -369,13 +372,12 @@ impl View<'_> {
         })
     }
 
-    /// Whether this node is ready for requests: it counts toward quorums, and every key has enough
-    /// replicas for a read.
-    pub(crate) fn ready(&self) -> Result<(), String> {
+    /// Whether this node is ready for these requests, or else the reason for operators.
+    pub(crate) fn ready(&self, requests: ReadyFor) -> Result<(), String> {
         if let Some(why) = self.data_dir.store().poisoned() {
             return Err(why.to_string());
         }
-        self.node.readiness(self.now).map_err(|reason| match reason {
+        self.node.readiness_for(requests, self.now).map_err(|reason| match reason {
             NotReady::NotAMember => {
                 let Some(members) = self.elsewhere().map(|it| it.members.join(", ")) else {
                     return "this node is saving the layout that adds it to the cluster".to_owned();

@@ -12,7 +12,7 @@ use std::{
 use futures_util::future::BoxFuture;
 use hyper::{Method, Request, StatusCode, body::Incoming};
 use quorate_layout::LayoutChange;
-use quorate_node::{Command, Node, Refusal, Rejection, Reply, RequestRules};
+use quorate_node::{Command, Node, Refusal, Rejection, Reply, RequestRules, internal::ReadyFor};
 use quorate_record::{Key, NodeId};
 use quorate_runtime::{Access, Handle, PendingReply, Principal, Stopped, now};
 use quorate_storage::BackupError;
@@ -99,10 +99,10 @@ impl ServedNode {
         }
     }
 
-    /// Whether the node is ready for clients, apart from its Redis listener. A stopping node serves until its delay has passed.
-    #[cfg(feature = "redis")]
+    /// Whether the node can serve Redis commands, which need a majority whatever R and W are. A stopping node serves until its delay
+    /// has passed.
     pub(crate) fn can_serve(&self) -> bool {
-        self.view(|view| view.ready()).is_ok()
+        self.view(|view| view.ready(ReadyFor::AtomicRequests)).is_ok()
     }
 
     /// Samples the history that the web page shows.
@@ -239,10 +239,10 @@ impl NodeApi for ServedNode {
         self.view(|view| metrics::text(view, &host))
     }
 
-    fn ready(&self) -> Result<(), String> {
-        self.view(|view| view.ready())?;
+    fn ready(&self, requests: ReadyFor) -> Result<(), String> {
+        self.view(|view| view.ready(requests))?;
         match &self.environment.redis {
-            Some(redis) if !redis.is_listening.load(Ordering::Relaxed) => {
+            Some(redis) if !redis.is_listening.load(Ordering::Relaxed) && self.can_serve() => {
                 Err("the Redis listener is not open yet".to_owned())
             }
             _ => Ok(()),

@@ -7,7 +7,7 @@ use hyper::{Method, Request, StatusCode, body::Incoming};
 use quorate_node::{
     ChangingOwners, ClientRequest, Command, Consistency, Expiry, Feature, Level, Operation,
     ReadCommand, Refusal, Rejection, Reply, RequestRules, RequestSettings, WriteCommand,
-    WriteDetails,
+    WriteDetails, internal::ReadyFor,
 };
 use quorate_record::{Key, NodeId};
 use quorate_runtime::{Access, ClientToken, PendingReply, Principal, now};
@@ -224,7 +224,7 @@ impl NodeApi for BackendAdapter {
         self.backend.metrics()
     }
 
-    fn ready(&self) -> Result<(), String> {
+    fn ready(&self, _: ReadyFor) -> Result<(), String> {
         self.backend.ready()
     }
 

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
 use hyper::{Method, Request, StatusCode, body::Incoming};
-use quorate_node::{Command, Refusal, Rejection, RequestRules};
+use quorate_node::{Command, Refusal, Rejection, RequestRules, internal::ReadyFor};
 use quorate_record::{Key, NodeId, Record};
 use quorate_runtime::{Access, PendingReply, Principal};
 use serde_json::Value;
@@ -51,7 +51,7 @@ pub(crate) trait NodeApi: Send + Sync + 'static {
     /// All metrics in the Prometheus text format.
     fn metrics(&self) -> String;
 
-    fn ready(&self) -> Result<(), String>;
+    fn ready(&self, requests: ReadyFor) -> Result<(), String>;
 
     /// Where clients should go instead, if this node is not a member.
     fn elsewhere(&self) -> Option<Elsewhere>;

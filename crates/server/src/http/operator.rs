@@ -1,6 +1,6 @@
 use bytes::Bytes;
 use hyper::{Method, StatusCode};
-use quorate_node::{Command, Reply};
+use quorate_node::{Command, Reply, internal::ReadyFor};
 use quorate_record::{Key, NodeId};
 use quorate_runtime::Principal;
 
@@ -14,12 +14,18 @@ pub(super) fn health() -> Answer {
     answer::text(Bytes::from_static(b"ok\n"))
 }
 
-/// `GET /ready`: whether a load balancer should send requests to this node.
-pub(super) fn ready(service: &Service) -> Result<Answer, Problem> {
+/// `GET /ready`: whether a load balancer should send requests to this node. With `strict=true`, every key must have a quorum.
+pub(super) fn ready(service: &Service, query: &str) -> Result<Answer, Problem> {
+    // Other parameters are ignored, because some health checkers add their own.
+    let strict = query.split('&').find(|pair| pair.split('=').next() == Some("strict"));
+    let requests = match params::named(strict.unwrap_or_default(), ["strict"])? {
+        [Some(text)] if params::flag("strict", &text)? => ReadyFor::AllKeys,
+        _ => ReadyFor::Requests,
+    };
     if service.is_stopping() {
         return Err(Problem::unavailable("the node is stopping, but still serves requests"));
     }
-    match service.node().ready() {
+    match service.node().ready(requests) {
         Ok(()) => Ok(answer::text(Bytes::from_static(b"ready\n"))),
         Err(reason) => Err(Problem::unavailable(reason)),
     }

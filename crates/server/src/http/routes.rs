@@ -14,7 +14,7 @@ use hyper::{
     },
     http::request::Parts,
 };
-use quorate_node::{Command, Rejection};
+use quorate_node::{Command, Rejection, internal::ReadyFor};
 use quorate_runtime::{Budget, Held, Principal, SMALL_VALUE_BYTES, Share};
 use tokio::time::{Instant, sleep_until};
 
@@ -270,7 +270,7 @@ impl Service {
 
     fn has_lasting_outage(&self) -> bool {
         let mut outage = self.outage.lock().unwrap_or_else(PoisonError::into_inner);
-        outage.is_lasting(Instant::now(), || self.node.ready().is_ok())
+        outage.is_lasting(Instant::now(), || self.node.ready(ReadyFor::Requests).is_ok())
     }
 
     /// The memory budget for large responses that have not been written yet.
@@ -404,7 +404,7 @@ impl Service {
         let query = parts.uri.query().unwrap_or_default();
         match route {
             // HAProxy's default HTTP health check is `OPTIONS /`.
-            Route::Index if parts.method == Method::OPTIONS => operator::ready(self),
+            Route::Index if parts.method == Method::OPTIONS => operator::ready(self, query),
             Route::Index => Ok(index::index(&parts.headers)),
             Route::Ui => Ok(page::page()),
             Route::UiFile { name } => page::file(name),
@@ -420,7 +420,7 @@ impl Service {
             Route::Cluster => cluster::call(self, &self.client(parts), query).await,
             Route::Overview => operator::overview(self, query).await,
             Route::Health => Ok(operator::health()),
-            Route::Ready => operator::ready(self),
+            Route::Ready => operator::ready(self, query),
             Route::Metrics => {
                 if self.node.is_changing_layout() {
                     operator::collect_usage(self).await; // for the bytes still to be moved

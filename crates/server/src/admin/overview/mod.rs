@@ -16,7 +16,7 @@ use hyper::{Method, StatusCode};
 
 use quorate_layout::Epoch;
 use quorate_membership::PeerState;
-use quorate_node::{Activity, PeerStatus};
+use quorate_node::{Activity, PeerStatus, internal::ReadyFor};
 use quorate_record::{Key, NodeId};
 use quorate_ring::Ring;
 use serde_json::{Value, json};
@@ -101,7 +101,7 @@ impl View<'_> {
         let (id, status) = (self.node.writer().node, self.node.layout());
         if status.as_ref().is_some_and(|status| !status.is_member) {
             summary.text += &format!(" This node, {id}, is not a member.");
-        } else if summary.level == Level::Ok && self.ready().is_err() {
+        } else if summary.level == Level::Ok && self.ready(ReadyFor::Requests).is_err() {
             summary.level = Level::Degraded;
             summary.text += &format!(" This node, {id}, is not ready; see /ready for the reason.");
         }
