@@ -53,6 +53,14 @@ impl<I: Clone + Ord> Owners<I> {
         self.owners.iter().map(|(owner, _)| owner)
     }
 
+    /// Removes owners that are permanently lost. The quorums stay the same.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without(mut self, lost: &[I]) -> Self {
+        self.owners.retain(|(owner, _)| !lost.contains(owner));
+        self
+    }
+
     pub(crate) fn are_distinct(&self) -> bool {
         are_distinct(&self.iter().chain(&self.fallbacks).collect::<Vec<_>>())
     }

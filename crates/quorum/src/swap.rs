@@ -188,7 +188,7 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
             closed: false,
             actions: VecDeque::new(),
         };
-        if swap.owners.is_empty() {
+        if !swap.has_enough_owners() {
             swap.fail(false);
         } else {
             swap.actions.push_back(SwapAction::Issue { above });
@@ -228,7 +228,7 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
             self.perhaps.push((version.clone(), name.clone()));
             planted!(RelocatedBlindly, self.perhaps.pop());
         }
-        if self.owners.is_empty() {
+        if !self.has_enough_owners() {
             self.step = Step::Pausing;
             return self.fail(false);
         }
@@ -432,12 +432,24 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
         self.step = Step::Writing { then };
     }
 
+    /// Whether enough owners are left for the operation to succeed. If not, its promises would only block their recovery.
+    fn has_enough_owners(&self) -> bool {
+        !self.owners.is_empty() && self.is_majority(self.owners.iter().map(|(owner, _)| owner))
+    }
+
     /// Whether `nodes` include a majority of the owners in every layout.
+    ///
+    /// If a layout has permanently lost that majority, [`Goal::Settle`] needs all of its remaining owners instead. They have
+    /// everything that is left, and a promise would otherwise keep new owners from ever receiving it.
     fn is_majority<'a>(&'a self, nodes: impl Iterator<Item = &'a I> + Clone) -> bool {
         let has_majority = |(layout, quorum): (InLayout, Quorum)| {
             let owns =
                 |node: &&I| self.owners.iter().any(|(owner, of)| owner == *node && of.has(layout));
-            nodes.clone().filter(owns).count() >= Quorum::majority(quorum.n())
+            let mut needed = Quorum::majority(quorum.n());
+            if matches!(self.goal, Goal::Settle) {
+                needed = needed.min(self.owners.iter().filter(|(_, of)| of.has(layout)).count());
+            }
+            nodes.clone().filter(owns).count() >= needed
         };
         planted!(PromisedByUnion, {
             if matches!(self.step, Step::Promising) {

@@ -42,8 +42,8 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) enum Purpose {
     /// The operations of clients.
     Round(Round),
-    /// This node as a replica, which has made this promise.
-    Settle { promise: Version },
+    /// This node as a replica, which has made `promise`. It is being rebuilt without the owners in `gone`.
+    Settle { promise: Version, gone: Vec<NodeId> },
 }
 
 #[derive(Debug)]
@@ -65,9 +65,15 @@ pub(super) struct RunningSwap {
 
 impl Coordinator {
     /// Writes the current value of a key again, which fulfills this replica's open promise for it. Ends in [`Report::Settled`].
-    pub(crate) fn settle_key(&mut self, key: Key, promise: Version, cx: &mut Context<'_>) {
+    pub(crate) fn settle_key(
+        &mut self,
+        key: Key,
+        promise: Version,
+        gone: Vec<NodeId>,
+        cx: &mut Context<'_>,
+    ) {
         let (id, deadline) = (cx.fresh_id(), cx.now.instant + SETTLE_TIMEOUT);
-        self.begin_swap(id, key, Purpose::Settle { promise }, deadline, cx);
+        self.begin_swap(id, key, Purpose::Settle { promise, gone }, deadline, cx);
     }
 
     pub(super) fn begin_swap(
@@ -82,10 +88,10 @@ impl Coordinator {
         let timeout = deadline.saturating_duration_since(now);
         let (goal, above) = match purpose {
             Purpose::Round(_) => (Goal::Update, None),
-            Purpose::Settle { promise } => (Goal::Settle, Some(promise)),
+            Purpose::Settle { promise, .. } => (Goal::Settle, Some(promise)),
         };
         let jitter = quorate_ring::token(cx.id.as_str().as_bytes()) ^ id;
-        let swap = Swap::start_in(owners(&key, cx), goal, above, jitter, timeout, now)
+        let swap = Swap::start_in(owners(&key, &purpose, cx), goal, above, jitter, timeout, now)
             .merging(|one, other| Record::merge_siblings(&one.payload, &other.payload).map(found));
         let swapping = RunningSwap {
             purpose,
@@ -106,7 +112,10 @@ impl Coordinator {
     pub(super) fn relocate_swap(&mut self, id: u64, cx: &mut Context<'_>) {
         let Some(mut swapping) = self.swaps.remove(&id) else { return };
         swapping.calls.clear();
-        swapping.swap.relocate(owners(&swapping.key, cx), Version::buried(cx.epoch.floor));
+        swapping.swap.relocate(
+            owners(&swapping.key, &swapping.purpose, cx),
+            Version::buried(cx.epoch.floor),
+        );
         self.run_swap(id, swapping, cx);
     }
 
@@ -468,8 +477,12 @@ pub(super) fn majorities(cx: &Context<'_>) -> Quorum {
     Quorum::new(n, majority, majority, false).expect("a majority is a quorum")
 }
 
-fn owners(key: &Key, cx: &Context<'_>) -> Owners<NodeId> {
-    participants(key, majorities(cx), true, cx)
+fn owners(key: &Key, purpose: &Purpose, cx: &Context<'_>) -> Owners<NodeId> {
+    let owners = participants(key, majorities(cx), true, cx);
+    match purpose {
+        Purpose::Round(_) => owners,
+        Purpose::Settle { gone, .. } => owners.without(gone),
+    }
 }
 
 /// The recent versions that a record replaces, newest first. Only requests that began before the replacement need them.

@@ -301,6 +301,11 @@ impl Incarnations {
         self.recovery.gone.contains(&node)
     }
 
+    /// The nodes that were declared gone for the recovery in progress.
+    pub(crate) fn rebuilt_without(&self) -> Vec<NodeId> {
+        self.recovery.gone.iter().copied().filter(|_| !self.is_voting()).collect()
+    }
+
     /// Ends the recovery if enough exchanges are complete. The node then votes for all of its keys.
     pub(crate) fn end_recovery(&mut self, cx: &mut Context<'_>) {
         if self.recovery.retry_at.is_some_and(|at| at <= cx.now.instant) {

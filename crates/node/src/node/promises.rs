@@ -37,7 +37,8 @@ impl Node {
             self.incarnations.persist_floor(floor, cx);
         }
         for (key, version) in cleanup.settle {
-            self.coordinate(now, |it, cx| it.settle_key(key, version, cx));
+            let gone = self.incarnations.rebuilt_without();
+            self.coordinate(now, |it, cx| it.settle_key(key, version, gone, cx));
         }
     }
 

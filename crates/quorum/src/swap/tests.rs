@@ -390,3 +390,33 @@ fn an_update_that_finds_its_own_record_is_not_evaluated_again() {
     );
     assert_eq!(*outcome(&actions(&mut swap)[3..]), SwapOutcome::Written { name: 10 });
 }
+
+/// Starts a swap while the owners 4 and 5 replace the lost owners 2 and 3.
+fn after_losing_a_majority(goal: Goal<u64>, now: Instant) -> Machine {
+    let quorum = Quorum::new(3, 2, 2, false).unwrap();
+    let owners = Owners::of_two((&[1], quorum), (&[1, 4, 5], quorum), []);
+    Swap::start_in(owners, goal, None, 7, TIMEOUT, now)
+}
+
+#[test]
+fn a_key_that_has_lost_its_majority_is_settled_with_all_remaining_owners() {
+    let now = origin();
+    let mut swap = after_losing_a_majority(Goal::Settle, now);
+    swap.handle(SwapEvent::Issued { version: 10 }, now);
+    actions(&mut swap);
+    handle(&mut swap, [promised(4, 1, None), promised(5, 1, None)], now);
+    assert_eq!(actions(&mut swap), [], "only the remaining old owner has the value");
+    handle(&mut swap, [promised(1, 1, held(4, "old"))], now);
+    let record = SwapRecord::Again { version: 10, found: held(4, "old") };
+    let writes = [1, 4, 5].map(|to| SwapAction::Write { to, round: 2, record: record.clone() });
+    assert_eq!(actions(&mut swap), writes);
+    handle(&mut swap, [stored(1, 2), stored(4, 2)], now);
+    assert_eq!(*outcome(&actions(&mut swap)), SwapOutcome::Read(held(4, "old")));
+}
+
+#[test]
+fn an_update_of_a_key_that_has_lost_its_majority_requests_no_promise() {
+    let mut swap = after_losing_a_majority(Goal::Update, origin());
+    let error = PutError::TooFewReplicas { needed: 2, acked: 0, outcome: Outcome::Rejected };
+    assert_eq!(actions(&mut swap), [SwapAction::Reply(Err(SwapError { error, name: None }))]);
+}

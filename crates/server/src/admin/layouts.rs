@@ -266,8 +266,12 @@ impl View<'_> {
             status.epoch.voters().partition(|node| self.is_down(*node));
         if down.len() >= up.len() {
             let lost = listed(down.iter().chain(&status.epoch.lost).copied()).replace(", ", ",");
+            let joining = match listed(self.joining(status)) {
+                none if none.is_empty() => none,
+                nodes => format!("; ready to join: {nodes}"),
+            };
             return format!(
-                "nothing can be decided without a majority: start {}, or if their data is permanently lost, quorate layout force --lost {lost}",
+                "nothing can be decided without a majority: start {}, or if their data is permanently lost, quorate layout force --lost {lost}{joining}",
                 listed(down)
             );
         }
