@@ -39,7 +39,11 @@ pub(super) fn of_change(
             .contains(&node)
             .then(|| format!("{node} is down, and the change cannot finish until it is back")),
     });
-    running.chain(down).chain(missing_zones(after)).collect()
+    running
+        .chain(down)
+        .chain(missing_zones(after))
+        .chain(few_copies(&epoch.before, after))
+        .collect()
 }
 
 /// The nodes that send or receive data in the change.
@@ -50,6 +54,18 @@ fn involved(epoch: &Epoch, after: &Layout, lost: &[NodeId]) -> BTreeSet<NodeId> 
     let receivers = placement.receivers();
     let sources = receivers.iter().flat_map(|node| placement.sources_of(*node));
     sources.chain(receivers.iter().copied()).collect()
+}
+
+/// Warns if the cluster grows, but keeps too few copies to survive the loss of a node.
+fn few_copies(before: &Layout, after: &Layout) -> Option<String> {
+    let (nodes, wanted) = (after.nodes().len(), after.nodes().len().min(3));
+    let consequence = match after.n() {
+        1 => "only one copy, which is lost with its node",
+        _ => "only two copies, and atomic requests need both",
+    };
+    (nodes > before.nodes().len() && after.n() < wanted).then(|| {
+        format!("each key will have {consequence}. Adding nodes does not add copies; use --n {wanted}, now or in a later change")
+    })
 }
 
 /// Warns if only some nodes of `layout` have a zone.
@@ -108,6 +124,19 @@ mod tests {
     fn a_remaining_node_that_is_down_matters_only_if_it_sends_or_receives_data() {
         assert_eq!(warnings("n1 n2 n3 n4 n5", &[], &["n2"]), ["n2 is down"]);
         assert!(warnings("n1 n2 n3 n4", &[], &["n2"]).is_empty());
+    }
+
+    #[test]
+    fn a_cluster_that_grows_should_have_three_copies() {
+        let sized = |nodes, n| {
+            Layout::new(layout("n1 n2 n3 n4").nodes()[..nodes].to_vec(), 16, n, n, n).unwrap()
+        };
+        let warning = |before, after| few_copies(&before, &after).unwrap_or_default();
+        assert!(warning(sized(1, 1), sized(2, 1)).contains("--n 2"));
+        assert!(warning(sized(1, 1), sized(4, 1)).contains("--n 3"));
+        assert!(warning(sized(2, 2), sized(3, 2)).contains("--n 3"));
+        assert_eq!(warning(sized(1, 1), sized(4, 3)), "");
+        assert_eq!(warning(sized(4, 1), sized(3, 1)), "");
     }
 
     #[test]
