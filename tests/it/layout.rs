@@ -57,7 +57,7 @@ impl Drop for StopOnDrop<'_> {
 
 /// Runs `quorate layout` with these arguments at a node.
 #[track_caller]
-fn layout(node: &Node, args: &[&str]) -> String {
+pub(crate) fn layout(node: &Node, args: &[&str]) -> String {
     let addr = node.addr().to_string();
     let done = run(&[&["layout"], args, &["--node", &addr]].concat());
     assert_eq!(done.code, Some(0), "quorate layout {args:?}: {}{}", done.stdout, done.stderr);

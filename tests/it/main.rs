@@ -42,6 +42,7 @@ mod metrics;
 mod moves;
 mod names;
 mod new_cluster;
+mod outages;
 mod outputs;
 mod overload;
 mod ownership;

@@ -6,6 +6,7 @@
 //! - An id is provisional until a node has heard the same id from all others.
 //! - The smaller of two provisional ids wins, and a confirmed id replaces a provisional one.
 //! - Nodes reject each other only if they have different confirmed ids.
+//! - A node that founds a cluster alone confirms its id when another node wants to join; see [`founding`](crate::founding).
 
 use std::collections::BTreeSet;
 
@@ -89,8 +90,11 @@ impl Agreement {
         theirs: ClusterId,
         members: impl IntoIterator<Item = NodeId>,
     ) -> bool {
-        let before = self.id;
-        self.id = before.merged_with(theirs);
+        let (before, mut members) = (self.id, members.into_iter().peekable());
+        // The only member keeps its id, because a joining node may have confirmed it already.
+        if members.peek().is_some() || theirs.is_confirmed {
+            self.id = before.merged_with(theirs);
+        }
         if self.id.number != before.number {
             self.same.clear();
         }
@@ -99,12 +103,17 @@ impl Agreement {
         } else {
             self.same.remove(&from);
         }
-        if !self.id.is_confirmed && members.into_iter().all(|member| self.same.contains(&member)) {
+        if !self.id.is_confirmed && members.all(|member| self.same.contains(&member)) {
             self.id.is_confirmed = true;
         }
         let is_changed = self.id != before;
         self.is_new |= is_changed;
         is_changed
+    }
+
+    /// Confirms the id of a cluster that has no other member.
+    pub(crate) fn confirm(&mut self) {
+        self.is_new |= !std::mem::replace(&mut self.id.is_confirmed, true);
     }
 
     /// Returns the id once after each change, so that it is persisted.
@@ -178,6 +187,15 @@ mod tests {
         assert!(!node.id().is_confirmed(), "n3 may be about to confirm another one");
         node.heard(id("n3"), ClusterId::provisional(5), members());
         assert_eq!(node.id(), ClusterId::confirmed(5));
+    }
+
+    #[test]
+    fn the_only_member_gives_up_its_id_only_for_a_confirmed_one() {
+        for (theirs, expected) in [(ClusterId::provisional(3), 5), (ClusterId::confirmed(7), 7)] {
+            let mut node = Agreement::new(ClusterId::provisional(5));
+            node.heard(id("n2"), theirs, []);
+            assert_eq!(node.id(), ClusterId::confirmed(expected));
+        }
     }
 
     #[test]

@@ -378,6 +378,10 @@ impl Instances {
         self.cluster.as_ref().map(Agreement::id)
     }
 
+    pub(crate) fn confirm_cluster_id(&mut self) {
+        self.cluster.iter_mut().for_each(Agreement::confirm);
+    }
+
     pub(crate) fn take_new_cluster_id(&mut self) -> Option<ClusterId> {
         self.cluster.as_mut()?.take_new_id()
     }

@@ -12,6 +12,7 @@ mod coordinator;
 mod counters;
 mod evaluation;
 mod fast;
+mod founding;
 mod handoff;
 mod ids;
 mod incarnation;
@@ -88,5 +89,5 @@ pub use watch::{
 /// Items for the other Quorate crates. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::node::ReadyFor;
+    pub use crate::{founding::FOUNDER_REDIAL, node::ReadyFor};
 }

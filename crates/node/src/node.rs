@@ -32,6 +32,7 @@ use crate::{
     context::{Context, CurrentEpoch, Environment},
     coordinator::{Coordinator, Report},
     fast::FastPath,
+    founding::Founding,
     handoff::{Handoff, HintWaiter},
     incarnation::Incarnations,
     instances::Instances,
@@ -88,6 +89,7 @@ mod tests;
 pub struct Node {
     pub(crate) environment: Environment,
     startup: Startup,
+    founding: Founding,
     reachability: Reachability,
     polls: Polls,
     admission: Admission,
@@ -143,7 +145,7 @@ impl Node {
         }
         // After the layout: a node that is alone in it decides the id of the cluster.
         if let Some((process, cluster)) = identity {
-            node.set_identity(process, cluster);
+            node.start_identity(process, cluster, now);
         }
         node
     }
@@ -163,6 +165,7 @@ impl Node {
         let mut node = Self {
             now,
             startup: Startup::new(start),
+            founding: Founding::default(),
             reachability: Reachability::new(start),
             polls: Polls::default(),
             admission: Admission::new(&options, &limits),

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use quorate_quorum::Quorum;
 use quorate_record::{Key, NodeId, Version};
 
 use super::{Node, readiness::KeyShare};
 use crate::{
     Command, ListRequest, Now, PeerRequest, PollCommand, Rejection, Reply, RequestOptions,
-    RequestRules, Scope, SiblingCounts,
+    RequestRules, Scope, SiblingCounts, WriteCommand,
     context::Environment,
     request::{KeyRequest, PollStep, StepWaiter},
     routing::Origin,
@@ -81,6 +82,9 @@ impl Node {
         now: Now,
     ) -> Result<bool, Rejection> {
         let rules = self.rules();
+        if self.founding.awaits_layout(now.instant) && command.options().is_some() {
+            return Err(Rejection::NotReady { needed: 1 });
+        }
         if let Some(options) = command.options().filter(|it| it.needs_ready_cluster) {
             self.check_ready(&command, options, now)?;
         }
@@ -223,6 +227,7 @@ impl Node {
         let quorum = self.environment.requests.quorum;
         self.startup.is_overdue(now.instant)
             || (self.is_settled()
+                && !self.may_lack_members(now)
                 && self.level.heard() == self.level.reached()
                 && self.can_read(quorum.r().max(quorum.w()))
                 && self.clock(now).expiry_ms.is_some()
@@ -268,8 +273,13 @@ impl Node {
             return Ok(());
         }
         let quorum = self.rules().quorum(options, false)?;
-        let is_write = matches!(command.scope(), Scope::WriteKey(_));
-        let needed = if is_write { quorum.w() } else { quorum.r() };
+        let needed = match command {
+            Command::Update(_) | Command::Write(WriteCommand { condition: Some(_), .. }) => {
+                Quorum::majority(quorum.n())
+            }
+            _ if matches!(command.scope(), Scope::WriteKey(_)) => quorum.w(),
+            _ => quorum.r(),
+        };
         let needed = needed.min(max_needed);
         if self.startup.has_had_quorum(needed)
             || self.share_with_voters(needed) >= KeyShare::AtLeastHalf

@@ -18,6 +18,7 @@ use super::Node;
 use crate::{
     Capacity, LayoutStatus, Level, Now, Output, PeerRequest, PeerResponse, Refusal, StoreOp, Usage,
     context::{Change, CurrentEpoch},
+    founding::Founding,
     layout::EarlyMessage,
     quorums::Resize,
     routing::{StoreWaiter, Waiter},
@@ -275,6 +276,7 @@ impl Node {
                 _ => self.end_call(id, Err(Failure::Unknown), now),
             }
         }
+        self.founding = Founding::Done;
         self.replica.begin_epoch();
         self.issuer.change_writer();
         self.adoptions.begin_epoch();

@@ -3,14 +3,40 @@
 use quorate_record::NodeId;
 
 use super::Node;
-use crate::{ClusterId, Facts, Level, Now, PeerMessage, PeerResponse, Process};
+use crate::{
+    ClusterId, Facts, Level, Now, PeerMessage, PeerResponse, Process,
+    founding::{AWAIT_MEMBERS, Founding},
+    routing::Timer,
+};
 
 impl Node {
     pub(crate) fn set_identity(&mut self, process: Process, cluster: ClusterId) {
-        let is_alone =
-            self.environment.ring.nodes().iter().all(|node| node.id == self.environment.id);
-        let cluster = if is_alone { ClusterId::confirmed(cluster.number()) } else { cluster };
         self.instances.identify(process, cluster);
+        self.confirm_cluster_if_alone();
+    }
+
+    /// Like [`set_identity`](Self::set_identity), but a new node that is alone first waits for the members of an existing cluster.
+    pub(super) fn start_identity(&mut self, process: Process, cluster: ClusterId, now: Now) {
+        let is_new = self.epoch() == 0 && !self.is_settled() && !cluster.is_confirmed();
+        if !(is_new && self.is_alone() && self.layout.epochs().is_some()) {
+            return self.set_identity(process, cluster);
+        }
+        self.instances.identify(process, cluster);
+        self.founding = Founding::Alone { since: now.instant };
+        let cx = context!(self, now);
+        let timer = Timer::Held(cx.fresh_id()); // of no command: it ends the hold of all
+        cx.set_timer(now.instant + AWAIT_MEMBERS, timer);
+    }
+
+    /// From now on, a node that is the only member rejects the nodes of any existing cluster.
+    pub(super) fn confirm_cluster_if_alone(&mut self) {
+        if self.is_alone() {
+            self.instances.confirm_cluster_id();
+        }
+    }
+
+    fn is_alone(&self) -> bool {
+        self.environment.ring.nodes().iter().all(|node| node.id == self.environment.id)
     }
 
     /// The process that runs this node; `None` without [`NodeConfig::identity`](crate::NodeConfig::identity).
@@ -83,8 +109,13 @@ impl Node {
         if let Some(known) = facts.known {
             self.incarnations.note_knowledge(from, known);
         }
+        let cluster = self.cluster_id().map(ClusterId::number);
         let cx = context!(self, now);
         let news = self.instances.told(from, facts, cx);
+        let is_other_cluster = self.instances.cluster_id().map(ClusterId::number) != cluster;
+        if is_other_cluster && matches!(self.founding, Founding::Alone { .. }) {
+            self.founding = Founding::Rejoining { since: now.instant };
+        }
         if news.is_accepted_again && cx.is_voting {
             let why = format!("{from} accepts this process after another one has run as this node");
             self.incarnations.start_incarnation(why, cx);

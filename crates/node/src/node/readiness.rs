@@ -45,6 +45,8 @@ pub enum NotReady {
     },
     /// The node has just started, and these peers have not connected to it yet. They may be using an old address.
     NotReachedBy(Vec<NodeId>),
+    /// The node has started alone with an empty data directory, and is finding out whether its cluster exists already.
+    Founding,
 }
 
 /// How much of the key space has a quorum.
@@ -129,6 +131,8 @@ impl Node {
             Err(NotReady::NotAMember)
         } else if let Some((seen_by, process)) = self.rival() {
             Err(NotReady::SecondProcess { seen_by, process })
+        } else if self.may_lack_members(now) {
+            Err(NotReady::Founding)
         } else if let Some(recovery) = self.recovery() {
             Err(NotReady::Recovering(recovery))
         } else if self.share_accepting_versions(w, now) < required {
@@ -153,6 +157,11 @@ impl Node {
     #[must_use]
     pub fn can_issue(&self, w: usize, now: Now) -> bool {
         self.share_accepting_versions(w, now) == KeyShare::All
+    }
+
+    /// Whether the cluster may have members that this node does not know yet; see [`founding`](crate::founding).
+    pub(super) fn may_lack_members(&self, now: Now) -> bool {
+        self.founding.awaits_members(now.instant) || self.founding.awaits_layout(now.instant)
     }
 
     /// Whether a node, which may be this one, is up and counts toward quorums.

@@ -6,9 +6,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorate_layout::Epoch;
-use quorate_node::{Facts, LayoutStatus, Node};
+use quorate_layout::{Epoch, Layout};
+use quorate_node::{Facts, LayoutStatus, Node, internal::FOUNDER_REDIAL};
 use quorate_record::NodeId;
+use quorate_ring::{Ring, RingNode};
 use quorate_transport::{Address, Dialer, Link, PeerLinks};
 
 use super::Driver;
@@ -40,6 +41,15 @@ fn nodes_of(status: &LayoutStatus) -> BTreeMap<NodeId, Option<&str>> {
     ready_to_join(status, now().instant).chain(members).collect()
 }
 
+/// Whether `node` founded the cluster with this fingerprint alone, with its current zone and weight or with the defaults.
+fn is_sole_founder(node: NodeId, layout: &Layout, fingerprint: u64) -> bool {
+    let current = layout.nodes().iter().map(|it| &it.place).find(|place| place.id == node);
+    current.cloned().into_iter().chain([RingNode::new(node)]).any(|place| {
+        Ring::new(vec![place], layout.vnodes(), 1)
+            .is_ok_and(|ring| ring.fingerprint() == fingerprint)
+    })
+}
+
 impl Driver {
     /// The node's lock must not be taken while this one is held.
     pub(crate) fn addresses(&self) -> MutexGuard<'_, AddressBook> {
@@ -51,7 +61,7 @@ impl Driver {
         // Hold the lock, because on another thread a link could connect before it has been added.
         self.update(|state, now| {
             if let Some(status) = state.node.layout() {
-                self.dial(dialer, &nodes_of(&status));
+                self.dial(dialer, &nodes_of(&status), &status.epoch);
             }
             self.drain(state, now);
         });
@@ -123,7 +133,7 @@ impl Driver {
         }
         self.addresses().make_room(|node| wanted.contains_key(&node));
         // Hold the lock, because on another thread a link could connect before it has been added.
-        self.update(|_, _| self.dial(dialer, &wanted));
+        self.update(|_, _| self.dial(dialer, &wanted, &status.epoch));
 
         let idle = links.iter().filter(|link| !link.is_connected()).map(Link::peer);
         for peer in idle.filter(|peer| !wanted.contains_key(peer)).collect::<Vec<_>>() {
@@ -133,14 +143,20 @@ impl Driver {
     }
 
     /// Creates or updates the links to these nodes. A node whose address is unknown gets its link when it is announced.
-    fn dial(&self, dialer: &Dialer, nodes: &BTreeMap<NodeId, Option<&str>>) {
+    fn dial(&self, dialer: &Dialer, nodes: &BTreeMap<NodeId, Option<&str>>, epoch: &Epoch) {
         let mut new = Vec::new();
         for (&node, in_layout) in nodes.iter().filter(|(node, _)| **node != dialer.identity.node) {
             let addrs = self.addresses().dial_order(node, *in_layout);
             match self.links.get(node) {
                 _ if addrs.is_empty() => {}
                 Some(link) => link.set_addresses(addrs),
-                None => new.push(dialer.link_any(node, addrs)),
+                None => {
+                    let mut dialer = dialer.clone();
+                    if is_sole_founder(node, &epoch.before, dialer.identity.fingerprint) {
+                        dialer.options.longest_wait = FOUNDER_REDIAL;
+                    }
+                    new.push(dialer.link_any(node, addrs));
+                }
             }
         }
         if !new.is_empty() {

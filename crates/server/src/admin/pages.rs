@@ -401,6 +401,7 @@ impl View<'_> {
                 listed(peers),
                 self.dialed_at(self.node.writer().node).unwrap_or_default()
             ),
+            NotReady::Founding => "checking whether this node belongs to an existing cluster".to_owned(),
             NotReady::ClockSkew => self.refused_versions(),
             NotReady::TooFewReplicas { needed } => self.too_few_replicas(needed),
             other => format!("{other:?}"),
