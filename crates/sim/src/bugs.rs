@@ -8,15 +8,10 @@ use std::{
 use quorate_planted::{Bug, plant};
 
 use crate::{
-    FastPath, Profile, Scenario, Settings,
-    elastic::{
-        ElasticMix,
-        scripts::{
-            self, Script, backups, changes, floors, machines, promises, purges, rounds, siblings,
-            votes,
-        },
+    ElasticMix, FastPath, Profile, Scenario, Settings, run_elastic, run_restore, run_with,
+    scripts::{
+        self, Script, backups, changes, floors, machines, promises, purges, rounds, siblings, votes,
     },
-    run_elastic, run_restore, run_with,
 };
 
 /// A planted bug that was found.

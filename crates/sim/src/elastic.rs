@@ -1,24 +1,26 @@
 //! Clusters whose layout changes while clients are served and faults happen.
 
 mod audit;
-mod clients;
+pub(crate) mod clients;
 mod faults;
 mod mix;
 mod operator;
 mod restores;
-#[cfg(any(test, feature = "planted-bugs"))]
-pub(crate) mod scripts;
 
 use std::time::Duration;
 
 use self::{clients::Clients, faults::Faults, operator::Operator};
 pub use self::{mix::ElasticMix, restores::run_restore};
-use crate::{Random, Settings, World, carts::Carts, limits, name, watchers::Watchers};
+use crate::{
+    Random, Settings, World,
+    actors::{carts::Carts, watchers::Watchers},
+    limits, name,
+};
 
 /// The number of machines, including those that are not members of the cluster.
-const MACHINES: usize = 6;
+pub(crate) const MACHINES: usize = 6;
 /// Faults, the operator and clients act once per step, and the nodes' states are checked after each step.
-const STEP: Duration = Duration::from_millis(25);
+pub(crate) const STEP: Duration = Duration::from_millis(25);
 const STEPS: u32 = 320;
 /// How long a cluster may take to converge, both at its start and after the last fault.
 const MAX_SETTLING: Duration = Duration::from_secs(120);
@@ -173,7 +175,7 @@ fn run(
 }
 
 /// Advances time by `span`, then checks the replies and the nodes' states.
-fn run_for(world: &mut World, clients: &mut Clients, span: Duration) {
+pub(crate) fn run_for(world: &mut World, clients: &mut Clients, span: Duration) {
     clients.watchers.act(world);
     clients.carts.act(world);
     world.run_for(span);
@@ -182,7 +184,7 @@ fn run_for(world: &mut World, clients: &mut Clients, span: Duration) {
 }
 
 /// Waits until no change is in progress and all replicas are equal.
-fn settle(world: &mut World, clients: &mut Clients) {
+pub(crate) fn settle(world: &mut World, clients: &mut Clients) {
     let until = world.now() + MAX_SETTLING;
     while world.broken().is_empty() {
         let Some(why) = audit::unsettled(world, clients) else {
@@ -221,13 +223,13 @@ fn are_served(world: &mut World, clients: &mut Clients, is_write: bool) -> bool 
     clients.are_answered() && clients.counts().1 == failed
 }
 
-fn report(world: &mut World, clients: &Clients) -> ElasticReport {
+pub(crate) fn report(world: &mut World, clients: &Clients) -> ElasticReport {
     clients.judge(world);
     let (violations, epochs) = (world.broken().to_vec(), world.latest_epoch());
     ElasticReport { violations, epochs, requests: clients.counts(), lost_disks: 0 }
 }
 
-fn start(world: &mut World, node: usize) {
+pub(crate) fn start(world: &mut World, node: usize) {
     if let Err(error) = world.start(node) {
         world.breaks(format!("{} does not start: {error}", name(node)));
     }

@@ -36,9 +36,9 @@
 //! assert!(report.is_ok(), "{:?}", report.violations);
 //! ```
 
+mod actors;
 #[cfg(feature = "planted-bugs")]
 pub mod bugs;
-mod carts;
 pub mod check;
 mod clock;
 mod compat;
@@ -47,32 +47,27 @@ mod describe;
 mod elastic;
 mod expiries;
 mod fault;
+mod faults;
 mod limits;
-mod lists;
 mod liveness;
 mod machine;
-mod nemesis;
 mod network;
-mod operator;
 mod options;
-mod polls;
 mod process;
 mod profile;
 mod random;
-mod rot;
 mod run;
 mod scenario;
+#[cfg(any(test, feature = "planted-bugs"))]
+mod scripts;
 mod settings;
 mod shrink;
-mod swaps;
 mod trace;
 mod undelivered;
-mod updates;
 mod value;
-mod watchers;
-mod workload;
 mod world;
 
+pub use actors::workload::Told;
 pub use compat::*;
 pub use coverage::Coverage;
 pub use elastic::{
@@ -94,7 +89,6 @@ pub use scenario::Scenario;
 pub use settings::{FastPath, Settings};
 pub use shrink::shrink;
 pub use trace::Trace;
-pub use workload::Told;
 pub use world::{CommandResult, Deadline, NoReply, World, WorldOptions, layouts::layout, name};
 
 /// Compiles the example in the README.

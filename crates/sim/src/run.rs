@@ -11,17 +11,19 @@ use quorate_record::{Key, NodeId, Record, Version};
 
 use crate::{
     Coverage, Fault, Loss, Random, Scenario, Settings, Told, World,
-    carts::{Carts, Tolerance, is_cart},
+    actors::{
+        carts::{Carts, Tolerance, is_cart},
+        operator::Operator,
+        watchers::Watchers,
+        workload::Workload,
+    },
     check::{self, Last, Violation},
     describe::{describe_key, describe_record},
     expiries::{ClockHistory, LONGEST_TTL_MS},
+    faults::Nemesis,
     limits, name,
-    nemesis::Nemesis,
     network::micros,
-    operator::Operator,
     options,
-    watchers::Watchers,
-    workload::Workload,
 };
 
 /// The result of a run.

@@ -58,7 +58,7 @@ impl Undelivered {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{name, swaps::Swaps};
+    use crate::{actors::swaps::Swaps, name};
 
     fn version(number: u8) -> Version {
         format!("0191f3c2a4b7000{number}-n1.5f0c21aa").parse().unwrap()

@@ -6,7 +6,7 @@ use quorate_quorum::Quorum;
 use quorate_record::{Key, Version};
 
 use super::{Clients, MACHINES, clients::is_atomic};
-use crate::{World, carts::is_cart, name};
+use crate::{World, actors::carts::is_cart, name};
 
 /// Checks the invariants that must hold at every moment.
 pub(super) fn check(world: &mut World, clients: &Clients) {

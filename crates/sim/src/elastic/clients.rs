@@ -11,10 +11,12 @@ use quorate_record::{Key, Version};
 use super::{ElasticMix, MACHINES, happens};
 use crate::{
     CommandResult, Deadline, Fault, Profile, Random, Scenario, World,
-    carts::{Carts, Tolerance},
-    swaps::Swaps,
+    actors::{
+        carts::{Carts, Tolerance},
+        swaps::Swaps,
+        watchers::Watchers,
+    },
     value::Values,
-    watchers::Watchers,
 };
 
 /// The number of keys for ordinary requests. It is large enough that a missed write is not overwritten before it is
@@ -22,17 +24,17 @@ use crate::{
 const KEYS: u64 = 24;
 /// The number of keys for atomic and conditional requests.
 const SWAPPED_KEYS: u64 = 2;
-pub(super) const TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(super) struct Clients {
+pub(crate) struct Clients {
     mix: ElasticMix,
     random: Random,
     acknowledged: BTreeMap<Key, Acknowledged>,
     open: BTreeMap<u64, OpenRequest>,
-    pub(super) swaps: Swaps,
-    pub(super) values: Values,
-    pub(super) watchers: Watchers,
-    pub(super) carts: Carts,
+    pub(crate) swaps: Swaps,
+    pub(crate) values: Values,
+    pub(crate) watchers: Watchers,
+    pub(crate) carts: Carts,
     /// Whether the atomic requests are those of the update workload.
     has_updates: bool,
     succeeded: u64,
@@ -41,16 +43,16 @@ pub(super) struct Clients {
 
 /// The greatest acknowledged versions of a key.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Acknowledged {
+pub(crate) struct Acknowledged {
     /// The greatest version that a strict quorum acknowledged. Every strict read must return it or a newer one.
-    pub(super) strictly: Option<Version>,
+    pub(crate) strictly: Option<Version>,
     /// The greatest version that any quorum acknowledged, strict or not. It must not be lost.
-    pub(super) at_all: Option<Version>,
+    pub(crate) at_all: Option<Version>,
 }
 
 /// The quorum of a request, relative to the layout of its coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Acks {
+pub(crate) enum Acks {
     /// R and W of the layout, without fallbacks.
     Strict,
     /// R and W of the layout, with fallbacks: the defaults of a server.
@@ -69,7 +71,7 @@ struct OpenRequest {
 }
 
 impl Clients {
-    pub(super) fn new(seed: u64, mix: ElasticMix, atomic_timeout: Duration) -> Self {
+    pub(crate) fn new(seed: u64, mix: ElasticMix, atomic_timeout: Duration) -> Self {
         let profile = Profile::named("swaps").expect("there is one for conditions");
         let mut scenario = Scenario::draw(seed, &profile);
         (scenario.keys, scenario.hot, scenario.deletes) = (SWAPPED_KEYS, 0.3, 0.2);
@@ -96,22 +98,22 @@ impl Clients {
     }
 
     /// Replaces the conditional writes with bursts of requests for keys with updates.
-    pub(super) fn send_updates(&mut self) {
+    pub(crate) fn send_updates(&mut self) {
         self.has_updates = true;
         self.swaps.send_only_updates();
     }
 
-    pub(super) fn acknowledged(&self) -> &BTreeMap<Key, Acknowledged> {
+    pub(crate) fn acknowledged(&self) -> &BTreeMap<Key, Acknowledged> {
         &self.acknowledged
     }
 
     /// Stops requiring the acknowledged writes of the keys that `is_kept` does not select.
-    pub(super) fn retain_acknowledged(&mut self, is_kept: impl Fn(&Key) -> bool) {
+    pub(crate) fn retain_acknowledged(&mut self, is_kept: impl Fn(&Key) -> bool) {
         let lost = self.acknowledged.iter_mut().filter(|(key, _)| !is_kept(key));
         lost.for_each(|(_, acknowledged)| *acknowledged = Acknowledged::default());
     }
 
-    pub(super) fn keys(&self) -> impl Iterator<Item = Key> {
+    pub(crate) fn keys(&self) -> impl Iterator<Item = Key> {
         self.acknowledged
             .keys()
             .cloned()
@@ -119,16 +121,16 @@ impl Clients {
             .chain(self.carts.keys().cloned())
     }
 
-    pub(super) fn are_answered(&self) -> bool {
+    pub(crate) fn are_answered(&self) -> bool {
         self.open.is_empty() && self.swaps.are_answered() && self.carts.are_answered()
     }
 
     /// How many requests have succeeded, and how many failed.
-    pub(super) fn counts(&self) -> (u64, u64) {
+    pub(crate) fn counts(&self) -> (u64, u64) {
         (self.succeeded, self.failed)
     }
 
-    pub(super) fn step(&mut self, world: &mut World) {
+    pub(crate) fn step(&mut self, world: &mut World) {
         let (ordinary, swaps) = match self.mix {
             ElasticMix::Conditions | ElasticMix::Expiry => (0.0, 25.0),
             ElasticMix::Hints => (20.0, 0.0),
@@ -167,12 +169,12 @@ impl Clients {
     }
 
     /// The keys of the atomic workload.
-    pub(super) fn atomic_keys() -> impl Iterator<Item = Key> {
+    pub(crate) fn atomic_keys() -> impl Iterator<Item = Key> {
         (0..SWAPPED_KEYS).map(Swaps::key)
     }
 
     /// Sends a read to a member, or a write on the condition that the key is unchanged since a client last saw it.
-    pub(super) fn use_atomic_key(&mut self, world: &mut World, key: Key, is_write: bool) {
+    pub(crate) fn use_atomic_key(&mut self, world: &mut World, key: Key, is_write: bool) {
         let node = *self.random.pick(&world.members());
         if is_write {
             let (value, bytes) = self.values.make(&key, 8);
@@ -184,7 +186,7 @@ impl Clients {
         }
     }
 
-    pub(super) fn submit(
+    pub(crate) fn submit(
         &mut self,
         world: &mut World,
         node: usize,
@@ -208,7 +210,7 @@ impl Clients {
         self.open.insert(world.submit_with_deadline(node, command, Deadline::after(TIMEOUT)), open);
     }
 
-    pub(super) fn take_results(&mut self, world: &mut World) {
+    pub(crate) fn take_results(&mut self, world: &mut World) {
         for result in world.take_results() {
             if self.watchers.take_result(&result, world) {
                 continue;
@@ -275,7 +277,7 @@ impl Clients {
     }
 
     /// Checks the histories of atomic and conditional requests, and the results of list requests.
-    pub(super) fn judge(&self, world: &mut World) {
+    pub(crate) fn judge(&self, world: &mut World) {
         let (violations, tables) = self.swaps.judge(&world.clock_history(), world.coverage());
         tables.into_iter().for_each(|table| world.remark(|| table));
         violations.into_iter().for_each(|what| world.breaks(what));
@@ -289,6 +291,6 @@ impl Clients {
 }
 
 /// Whether all requests for a key are atomic or conditional.
-pub(super) fn is_atomic(key: &Key) -> bool {
+pub(crate) fn is_atomic(key: &Key) -> bool {
     !key.as_bytes().starts_with(b"plain")
 }

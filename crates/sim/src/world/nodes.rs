@@ -6,9 +6,9 @@ use quorate_node::{EvaluationJob, Input, Output, PeerMessage};
 
 use super::{World, agenda::Happening, name};
 use crate::{
+    actors::updates::Scripts,
     network::{Way, micros},
     process::Process,
-    updates::Scripts,
 };
 
 /// The lag of an event loop on a machine of normal speed.

@@ -7,7 +7,7 @@ use quorate_record::{Hint, Key, NodeId, Version};
 use quorate_storage::ReadError;
 
 use super::{World, name};
-use crate::{carts::is_cart, machine::Machine, process::Process};
+use crate::{actors::carts::is_cart, machine::Machine, process::Process};
 
 impl World {
     /// Records a request to keep a hint.

@@ -7,7 +7,7 @@ use quorate_node::{Envelope, Output, PeerMessage, PeerRequest, StoreOp};
 use quorate_record::{Hint, Key, Version};
 
 use super::World;
-use crate::carts::is_cart;
+use crate::actors::carts::is_cart;
 
 /// An ordinary record that a coordinator has sent.
 #[derive(Debug)]

@@ -242,7 +242,7 @@ fn promises_promptness(scenario: &Scenario) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::swaps::Swaps;
+    use crate::actors::swaps::Swaps;
 
     fn changed_us(state: State, writes: &[KeyWrite]) -> Option<u64> {
         let (key, known, wait) = (Swaps::key(0), Seen { state, at_us: 10 }, Duration::ZERO);

@@ -13,14 +13,16 @@ use quorate_record::{Key, Version};
 
 use crate::{
     CommandResult, Coverage, Deadline, Fault, NoReply, Random, Scenario, World,
+    actors::{
+        lists::{self, Listing},
+        polls::KeyWrite,
+        updates::Updates,
+    },
     coverage::{SEARCHES, SEARCHES_ABANDONED},
     expiries::{ClockHistory, Expiries},
-    lists::{self, Listing},
     name,
     network::micros,
     options,
-    polls::KeyWrite,
-    updates::Updates,
     value::Values,
 };
 

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use quorate_node::{KeyList, ListCommand};
 use quorate_record::Key;
 
-use crate::swaps::{ABSENT, Op};
+use crate::actors::swaps::{ABSENT, Op};
 
 /// A list, and when it was requested and returned.
 #[derive(Debug)]

@@ -5,7 +5,8 @@ use std::{collections::BTreeMap, time::Duration};
 use quorate_node::{Command, Level, PeerRequest, Reply};
 
 use crate::{
-    CommandResult, Deadline, Random, Scenario, Settings, World, name, network::micros, swaps::Swaps,
+    CommandResult, Deadline, Random, Scenario, Settings, World, actors::swaps::Swaps, name,
+    network::micros,
 };
 
 /// The deadline for every command of the operator.

@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 
 use super::history::{Call, Op, Register, Told};
-use crate::{expiries::ClockHistory, swaps::Verdict};
+use crate::{actors::swaps::Verdict, expiries::ClockHistory};
 
 /// A set of operations, as one bit for each index.
 type OpSet = u128;

@@ -11,12 +11,14 @@ use quorate_record::{Key, MediaType, Record};
 
 use crate::{
     CommandResult, Deadline, Fault, NoReply, Random, Scenario, Settings, World,
+    actors::{
+        polls::{KeyWrite, Polls},
+        swaps::Swaps,
+    },
     check::{Call, History, OpId, OpOutcome, OpRequest},
     name,
     network::micros,
     options,
-    polls::{KeyWrite, Polls},
-    swaps::Swaps,
     value::Values,
 };
 

@@ -6,7 +6,7 @@ use quorate_node::{Command, NodeOptions, Operation, PeerRequest, WriteCommand};
 use quorate_record::Key;
 
 use super::{Acks, Scripted, plain_keys, start, without_grace};
-use crate::carts::{self, Carts};
+use crate::actors::carts::{self, Carts};
 
 /// The node that does not own the cart in a cluster of four.
 const OUTSIDER: usize = 3;

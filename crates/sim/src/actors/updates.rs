@@ -23,12 +23,12 @@ use self::{
 };
 use crate::{
     CommandResult, Coverage, Deadline, Fault, NoReply, Random, Scenario, World,
+    actors::swaps::{MAX_STEPS, Verdict},
     coverage::{SEARCHES, SEARCHES_ABANDONED},
     expiries::{ClockHistory, Expiries},
     name,
     network::micros,
     options,
-    swaps::{MAX_STEPS, Verdict},
 };
 
 /// The number of keys that are in use at a time.

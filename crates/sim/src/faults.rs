@@ -3,6 +3,7 @@
 mod clocks;
 mod partitions;
 mod processes;
+mod rot;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -178,7 +179,7 @@ impl Nemesis {
         let Some(&victim) = self.victims.first() else { return };
         for _ in 0..TIMES {
             let files = world.files(victim).clone();
-            if let Some((file, at)) = crate::rot::damage(&files, Fault::BitRot, &mut self.random) {
+            if let Some((file, at)) = rot::damage(&files, Fault::BitRot, &mut self.random) {
                 world.note_damage(victim, Fault::BitRot, &file, at);
             }
         }
@@ -428,7 +429,7 @@ impl Nemesis {
                 // Stop the victim first, because a running node does not reread data that it has already loaded.
                 self.down(victim, Loss::Process, world);
                 let files = world.files(victim).clone();
-                let Some((file, at)) = crate::rot::damage(&files, fault, &mut self.random) else {
+                let Some((file, at)) = rot::damage(&files, fault, &mut self.random) else {
                     return;
                 };
                 world.note_damage(victim, fault, &file, at);

@@ -3,7 +3,7 @@
 use quorate_node::{Level, Operation, PeerRequest, WriteCommand};
 
 use super::{Scripted, moves_records, start, votes};
-use crate::{Loss, layout, swaps::Swaps};
+use crate::{Loss, actors::swaps::Swaps, layout};
 
 #[derive(Clone, Copy, PartialEq)]
 enum Atomic {

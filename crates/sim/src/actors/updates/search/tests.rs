@@ -4,10 +4,12 @@ use quorate_record::{Timestamp, Version};
 use super::*;
 use crate::{
     Random,
+    actors::{
+        swaps::MAX_STEPS,
+        updates::history::{ADD_BITS, Value},
+    },
     clock::START_MS,
     name,
-    swaps::MAX_STEPS,
-    updates::history::{ADD_BITS, Value},
 };
 
 fn version(number: u64) -> Version {

@@ -16,8 +16,16 @@ use quorate_layout::{Layout, Question};
 use quorate_node::{NodeOptions, Operation, PeerRequest, Reply};
 use quorate_record::Key;
 
-use super::{Clients, ElasticMix, MACHINES, STEP, clients::Acks, report, run_for, settle, start};
-use crate::{World, WorldOptions, name, world::HoldsBack};
+use crate::{
+    World, WorldOptions,
+    elastic::{
+        ElasticMix, MACHINES, STEP,
+        clients::{Acks, Clients},
+        report, run_for, settle, start,
+    },
+    name,
+    world::HoldsBack,
+};
 
 pub(crate) type Script = fn(&mut Scripted);
 
