@@ -1,10 +1,88 @@
-//! The clients and operators of a run.
+//! The clients and operators of a run, and its fault injector, behind one interface.
 
+pub(crate) mod audit;
+pub(crate) mod backups;
 pub(crate) mod carts;
-pub(crate) mod lists;
-pub(crate) mod operator;
-pub(crate) mod polls;
+mod layout;
+mod lists;
+mod operator;
+pub(crate) mod plain;
+mod polls;
 pub(crate) mod swaps;
 pub(crate) mod updates;
 pub(crate) mod watchers;
 pub(crate) mod workload;
+
+use self::{
+    audit::Audit, backups::Backups, carts::Carts, layout::LayoutOperator, operator::Operator,
+    plain::PlainClients, watchers::Watchers, workload::Workload,
+};
+use crate::{CommandResult, Scenario, Settings, World, faults::Nemesis};
+
+/// Something that acts on a world at times of its choosing.
+pub(crate) trait Actor {
+    /// When it acts next; `None` while it waits for results, or has nothing left to do.
+    fn next_us(&self) -> Option<u64>;
+
+    /// Does what is due.
+    fn act(&mut self, world: &mut World);
+
+    /// Processes the result of a command. Returns whether this actor sent it.
+    fn take_result(&mut self, _result: &CommandResult, _world: &mut World) -> bool {
+        false
+    }
+
+    /// Starts nothing new from now on.
+    fn stop(&mut self);
+}
+
+/// All actors of a run. Those that its settings do not ask for never act.
+pub(crate) struct Actors {
+    pub(crate) nemesis: Nemesis,
+    pub(crate) workload: Workload,
+    pub(crate) operator: Operator,
+    pub(crate) watchers: Watchers,
+    pub(crate) carts: Carts,
+    pub(crate) plain: PlainClients,
+    pub(crate) audit: Audit,
+    pub(crate) backups: Backups,
+    layout: Option<LayoutOperator>,
+}
+
+impl Actors {
+    /// Creates the actors, and starts the faults that last for the whole run.
+    pub(crate) fn new(scenario: &Scenario, settings: Settings, world: &mut World) -> Self {
+        let seed = scenario.seed;
+        Self {
+            nemesis: Nemesis::new(scenario, settings, world),
+            workload: Workload::new(scenario, settings),
+            operator: Operator::new(scenario, settings),
+            watchers: match settings.has_watchers {
+                true => Watchers::new(seed, world),
+                false => Watchers::default(),
+            },
+            carts: match settings.has_siblings {
+                true => Carts::new(seed, world),
+                false => Carts::default(),
+            },
+            plain: PlainClients::new(scenario, settings),
+            audit: Audit::new(scenario, settings),
+            backups: Backups::new(scenario, settings),
+            layout: settings.layout_changes.map(|mix| LayoutOperator::new(scenario, mix)),
+        }
+    }
+
+    /// The actors, in the order in which they act if several are due.
+    pub(crate) fn all(&mut self) -> impl Iterator<Item = &mut dyn Actor> {
+        let Self { nemesis, workload, operator, watchers, carts, plain, audit, backups, layout } =
+            self;
+        let always: [&mut dyn Actor; 8] =
+            [nemesis, workload, operator, watchers, carts, plain, audit, backups];
+        always.into_iter().chain(layout.as_mut().map(|it| it as &mut dyn Actor))
+    }
+
+    /// Whether no request for a key is open.
+    pub(crate) fn are_answered(&self) -> bool {
+        self.workload.are_answered() && self.plain.are_answered() && self.carts.are_answered()
+    }
+}

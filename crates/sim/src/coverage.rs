@@ -41,6 +41,9 @@ pub(crate) const RARE: &[&str] = &[
     "state: corrupt frame caught",
 ];
 
+/// The coverage name for layout changes that ended in their new layout.
+pub(crate) const CHANGES_COMPLETED: &str = "state: layout change completed";
+
 /// The coverage name for key histories that the `cas` checker has searched for a linearization.
 pub(crate) const SEARCHES: &str = "cas: histories searched";
 /// The coverage name for searches that reached their step limit without a verdict.

@@ -206,6 +206,9 @@ faults! {
     SecondProcess, Loss, "second process of a node";
     /// How often per minute a node goes down, and a node of another cluster with the same id connects to its peers.
     OtherCluster, Loss, "node of another cluster";
+
+    /// How often per minute the messages from one node to another are delayed, usually for less than a second.
+    Stall, Partition, "link stalled";
 }
 
 impl fmt::Display for Fault {

@@ -18,7 +18,8 @@ use quorate_storage::{
 
 use self::partitions::{between, count_handoff};
 use crate::{
-    Fault, FileOptions, Loss, NetworkOptions, Random, Scenario, World, name, network::micros,
+    Fault, FileOptions, Loss, NetworkOptions, Random, Scenario, Settings, World, actors::Actor,
+    name, network::micros,
 };
 
 /// A scheduled action of the nemesis (the fault injector).
@@ -78,12 +79,32 @@ pub(crate) struct Nemesis {
     /// Whether clocks are set to true time when the faults end, even if versions are ahead of that. Otherwise they are
     /// set ahead of all versions.
     corrects_clocks: bool,
+    /// Whether the layout changes. A change waits for every node, so faults are shorter then.
+    changes_layouts: bool,
 }
 
 const HOUR_US: i64 = 3_600_000_000;
 
+impl Actor for Nemesis {
+    fn next_us(&self) -> Option<u64> {
+        self.agenda.first_key_value().map(|(&(at_us, _), _)| at_us)
+    }
+
+    fn act(&mut self, world: &mut World) {
+        let now_us = world.now_us();
+        while let Some(entry) = self.agenda.first_entry().filter(|entry| entry.key().0 <= now_us) {
+            let plan = entry.remove();
+            self.carry_out(plan, world);
+        }
+    }
+
+    fn stop(&mut self) {
+        self.agenda.clear();
+    }
+}
+
 impl Nemesis {
-    pub(crate) fn new(scenario: &Scenario, world: &mut World) -> Self {
+    pub(crate) fn new(scenario: &Scenario, settings: Settings, world: &mut World) -> Self {
         let mut random = Random::stream(scenario.seed, "process");
         let mut victims: Vec<usize> = (0..scenario.nodes).collect();
         random.shuffle(&mut victims);
@@ -103,6 +124,7 @@ impl Nemesis {
             copies: BTreeMap::new(),
             max_ahead_us: 0,
             corrects_clocks: scenario.corrects_clocks(),
+            changes_layouts: settings.layout_changes.is_some(),
         };
         for node in 0..world.nodes() {
             nemesis.set_up_clock(node, world);
@@ -149,20 +171,6 @@ impl Nemesis {
         }
     }
 
-    /// The time of the next scheduled action.
-    pub(crate) fn next_us(&self) -> Option<u64> {
-        self.agenda.first_key_value().map(|(&(at_us, _), _)| at_us)
-    }
-
-    /// Carries out the actions that are due.
-    pub(crate) fn act(&mut self, world: &mut World) {
-        let now_us = world.now_us();
-        while let Some(entry) = self.agenda.first_entry().filter(|entry| entry.key().0 <= now_us) {
-            let plan = entry.remove();
-            self.carry_out(plan, world);
-        }
-    }
-
     /// Ends all faults: restarts every node, and repairs the network and the disks. All clocks are set to one time,
     /// which is ahead of every issued version, or is the true time if the scenario corrects clocks.
     pub(crate) fn heal(&mut self, world: &mut World) {
@@ -195,11 +203,16 @@ impl Nemesis {
         world.mend_machines();
         // After a restart a node may issue versions a few seconds ahead of its clock, and repeated restarts add up.
         const MARGIN_US: i64 = 60_000_000;
-        let ahead_us = if self.corrects_clocks { 0 } else { self.max_ahead_us + MARGIN_US };
+        let ahead_us = match self.corrects_clocks {
+            true => 0,
+            // These runs go on to check expiries, which a jump would blur.
+            false if self.changes_layouts => self.max_ahead_us,
+            false => self.max_ahead_us + MARGIN_US,
+        };
         // Set all clocks, because responsive nodes outside the core could form a majority.
         (0..world.nodes()).for_each(|node| world.set_clock_ahead(node, ahead_us));
         for &node in core {
-            if world.is_poisoned(node) {
+            if world.is_poisoned(node) || world.is_stopping(node) {
                 world.end(node, Loss::Process);
             }
             if let Err(error) = world.start(node) {
@@ -218,7 +231,11 @@ impl Nemesis {
     }
 
     fn plan_in(&mut self, span: Duration, plan: Plan, world: &World) {
-        self.plan(world.now_us() + micros(span), plan);
+        self.plan(world.now_us() + micros(self.shortened(span)), plan);
+    }
+
+    fn shortened(&self, span: Duration) -> Duration {
+        if self.changes_layouts { span / 4 } else { span }
     }
 
     fn plan_strike(&mut self, fault: Fault, now_us: u64) {
@@ -270,7 +287,7 @@ impl Nemesis {
             }
             Plan::Clog { node, span } => {
                 let others = (0..world.nodes()).filter(|&other| other != node);
-                others.for_each(|other| world.clog(node, other, span));
+                others.for_each(|other| world.clog(node, other, self.shortened(span)));
             }
             Plan::CrashAgain { node, times } => {
                 let loss = self.any_loss();
@@ -323,6 +340,11 @@ impl Nemesis {
                 let span = self.random.between(ms(100), ms(10_000));
                 self.plan_in(ms(0), Plan::Clog { node, span }, world);
             }
+            Fault::Stall => {
+                let to = (node + 1 + self.random.index(nodes - 1)) % nodes;
+                let longest = ms(*self.random.pick(&[200, 200, 600, 1_500, 5_000]));
+                world.hold_up(node, to, self.random.between(longest / 4, longest));
+            }
             Fault::Swizzle => self.swizzle(world),
             Fault::Ragged => self.ragged(node, world),
             Fault::CrashLoop => self.plan_in(ms(0), Plan::CrashAgain { node, times: 4 }, world),
@@ -359,7 +381,7 @@ impl Nemesis {
                     .random
                     .pick(&[500, 500, 500, 3_000, 3_000, 3_000, 10_000, 10_000, 60_000]);
                 let span = self.random.between(ms(100), ms(longest));
-                world.pause(node, span);
+                world.pause(node, self.shortened(span));
             }
             Fault::Slow => {
                 let times = u32::try_from(self.random.within(2..=100)).expect("at most 100");
@@ -436,7 +458,7 @@ impl Nemesis {
             }
             Fault::SecondProcess | Fault::OtherCluster if world.has_extra() => return,
             Fault::SecondProcess | Fault::OtherCluster | Fault::Wipe | Fault::OldCopy
-                if !world.all_count() =>
+                if !world.survives_loss_of(node) =>
             {
                 return;
             }

@@ -71,7 +71,7 @@ pub use actors::workload::Told;
 pub use compat::*;
 pub use coverage::Coverage;
 pub use elastic::{
-    ElasticMix, ElasticReport, run_elastic, run_elastic_watched, run_elastic_with_late_reads,
+    ElasticReport, run_elastic, run_elastic_watched, run_elastic_with_late_reads,
     run_elastic_with_siblings, run_elastic_with_updates, run_restore,
 };
 pub use fault::{Family, Fault};
@@ -80,7 +80,7 @@ pub use liveness::{run_liveness, run_liveness_with};
 pub use machine::Loss;
 pub use network::NetworkOptions;
 pub use process::FileOptions;
-pub use profile::Profile;
+pub use profile::{Profile, layouts::ElasticMix};
 pub use quorate_node::Level;
 pub use quorate_planted::Site;
 pub use random::Random;

@@ -31,10 +31,13 @@ pub fn run_liveness(scenario: &Scenario, with_log: bool) -> RunReport {
 /// quorums.
 ///
 /// If the scenario starts the nodes of a new cluster one by one, the core must serve requests even if some of the other
-/// nodes have never run.
+/// nodes have never run. A run whose layout changes has no fixed core, and ends with requests to the whole cluster instead.
 #[must_use]
 pub fn run_liveness_with(scenario: &Scenario, settings: Settings, with_log: bool) -> RunReport {
     let mut run = Run::new(scenario, settings, with_log);
+    if settings.layout_changes.is_some() {
+        return run.complete().0;
+    }
     if scenario.begins_in_part() {
         return run_beginning(run, scenario);
     }
@@ -44,12 +47,12 @@ pub fn run_liveness_with(scenario: &Scenario, settings: Settings, with_log: bool
     let needed = scenario.quorum.r().max(scenario.quorum.w());
     let core = choose(&run.world, &keys(scenario), needed, &mut random);
     let members: Vec<String> = core.members.iter().map(|&node| name(node).to_string()).collect();
-    run.nemesis.heal_core(&mut run.world, &core.members);
+    run.actors.nemesis.heal_core(&mut run.world, &core.members);
     if scenario.corrects_clocks() {
         // A majority learns how far versions have advanced only after all nodes have been in contact.
         run.world.remark(|| "all are well until they know the time".to_owned());
         let all: Vec<usize> = (0..run.world.nodes()).collect();
-        run.nemesis.heal_core(&mut run.world, &all);
+        run.actors.nemesis.heal_core(&mut run.world, &all);
         run.world.run_for(longest_pause(&run.world, &all) + TO_SETTLE);
         run.world.declare_time_if_needed();
         run.world.run_for(CATCH_UP);
@@ -59,7 +62,7 @@ pub fn run_liveness_with(scenario: &Scenario, settings: Settings, with_log: bool
         // Recovering core nodes wait for nodes outside the core that may have data that no other node has.
         run.world.remark(|| "all are well until those count that stay so".to_owned());
         let all: Vec<usize> = (0..run.world.nodes()).collect();
-        run.nemesis.heal_core(&mut run.world, &all);
+        run.actors.nemesis.heal_core(&mut run.world, &all);
         run.world.run_for(longest_pause(&run.world, &all) + TO_SETTLE);
         if !counts(&run.world) {
             run.world.breaks("a core is not filled although all nodes are well".to_owned());
@@ -83,7 +86,7 @@ fn demand_all(mut run: Run, scenario: &Scenario, core: &Core, mut random: Random
         let node = *random.pick(&core.members);
         demand(&mut run.world, node, &request, scenario.timeout);
     }
-    run.report(Vec::new(), Vec::new())
+    run.report(Vec::new(), Vec::new()).0
 }
 
 /// Starts a new cluster in which only the core nodes keep running. The others never start, or run for less than a

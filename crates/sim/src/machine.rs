@@ -39,6 +39,8 @@ pub(crate) struct Machine {
     pub(crate) life: u64,
     /// The time until which the machine is paused.
     pub(crate) paused_until_us: u64,
+    /// Whether the process has announced that it will stop.
+    pub(crate) is_stopping: bool,
     /// How many times longer than usual everything takes.
     pub(crate) slowness: u32,
     /// If set, the process ends after executing this many more outputs of its node.
@@ -88,6 +90,7 @@ impl Machine {
             has_new_cluster_flag: false,
             life: 0,
             paused_until_us: 0,
+            is_stopping: false,
             slowness: 1,
             ends_after_actions: None,
             power_fails_after_operations: None,
@@ -145,6 +148,7 @@ impl Machine {
         self.process = None;
         self.fs = fs;
         self.life += 1;
+        self.is_stopping = false;
         self.paused_until_us = 0;
         self.ends_after_actions = None;
         self.power_fails_after_operations = None;

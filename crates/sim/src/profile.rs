@@ -1,5 +1,7 @@
 //! Profiles: which faults a run can have, and how many.
 
+pub(crate) mod layouts;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::RangeInclusive,
@@ -9,7 +11,11 @@ use std::{
 use quorate_node::Level;
 use quorate_planted::Site;
 
-use crate::{Settings, coverage::RARE, fault::Fault};
+use crate::{
+    Settings,
+    coverage::{CHANGES_COMPLETED, RARE},
+    fault::Fault,
+};
 
 /// The ranges from which [scenarios](crate::Scenario) are drawn.
 #[derive(Clone, Debug)]
@@ -238,7 +244,7 @@ impl Profile {
     pub fn all() -> Vec<Self> {
         let every = [NETWORK, PARTITION, PROCESS, CLOCK, DISK, ROT, CLIENT];
         let rotting = [NETWORK, PROCESS, ROT, &[(Fault::Kill, 4.0, 12.0)]];
-        vec![
+        let with_fixed_layout = vec![
             Self {
                 rot: 0.1,
                 ..Self::of(
@@ -569,7 +575,8 @@ impl Profile {
                 "the requests of the profile updates, mostly as Redis commands, transactions and scripts",
                 &[TTLS, &[(Fault::Redis, 0.5, 1.0)]].concat(),
             ),
-        ]
+        ];
+        [with_fixed_layout, layouts::profiles()].concat()
     }
 
     /// The profile of this name.
@@ -595,7 +602,7 @@ impl Profile {
                 has_small_limits: true,
                 ..default
             },
-            _ => default,
+            name => layouts::settings(name),
         }
     }
 
@@ -609,7 +616,11 @@ impl Profile {
         let armed =
             |site: &&Site| has_sites && is_reachable(site) && !self.without_sites.contains(site);
         let sites = Site::ALL.iter().filter(armed).map(|site| site.name());
-        let rare = if self.name == Self::default().name { RARE } else { &[] };
+        let rare = match self.settings().layout_changes {
+            Some(_) => &[CHANGES_COMPLETED],
+            None if self.name == Self::default().name => RARE,
+            None => &[],
+        };
         faults.map(|(fault, _)| fault.name()).chain(sites).chain(rare.iter().copied()).collect()
     }
 

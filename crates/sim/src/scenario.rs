@@ -190,6 +190,9 @@ impl Scenario {
             scenario.odd_quorums = 0.0;
             scenario.files.sync = SyncPolicy::Always;
         }
+        if let Some(mix) = profile.settings().layout_changes {
+            mix.adapt(&mut scenario);
+        }
         if scenario.rots() {
             let mut random = Random::stream(seed, "rot");
             // Corrupt fewer nodes than a write quorum, unless the profile asks for more.
@@ -276,7 +279,7 @@ impl Scenario {
     }
 }
 
-fn majorities(n: usize) -> Quorum {
+pub(crate) fn majorities(n: usize) -> Quorum {
     let majority = Quorum::majority(n);
     Quorum::new(n, majority, majority, false).expect("between 1 and n")
 }

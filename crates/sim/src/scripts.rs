@@ -17,36 +17,37 @@ use quorate_node::{NodeOptions, Operation, PeerRequest, Reply};
 use quorate_record::Key;
 
 use crate::{
-    World, WorldOptions,
-    elastic::{
-        ElasticMix, MACHINES, STEP,
-        clients::{Acks, Clients},
-        report, run_for, settle, start,
-    },
+    ElasticMix, Scenario, World, WorldOptions,
+    actors::{audit::Audit, plain::Acks},
     name,
+    profile::layouts::MACHINES,
+    run::Run,
     world::HoldsBack,
 };
 
 pub(crate) type Script = fn(&mut Scripted);
 
-/// A cluster whose only faults are those that a script injects.
-pub(crate) struct Scripted {
-    world: World,
-    clients: Clients,
-}
+/// A run whose only requests and faults are those of a script.
+pub(crate) type Scripted = Run;
 
 /// Runs a script, lets the cluster settle, and returns the violations. The seed decides the delays.
 pub(crate) fn run(script: Script, seed: u64) -> Vec<String> {
     let world =
         World::before_start(WorldOptions { seed, nodes: MACHINES, ..WorldOptions::default() });
-    let mut cluster =
-        Scripted { world, clients: Clients::new(seed, ElasticMix::Disks, Duration::from_secs(20)) };
+    let profile = ElasticMix::Disks.profile();
+    let mut scenario =
+        Scenario { timeout: Duration::from_secs(20), ..Scenario::draw(seed, &profile) };
+    // The checkers must know that disks may be lost.
+    scenario.faults.retain(|fault, _| *fault == crate::Fault::Wipe);
+    let audit = Audit::new(&scenario, profile.settings());
+    let mut cluster = Run::in_world(world, scenario, profile.settings());
+    cluster.actors.all().for_each(|actor| actor.stop());
+    cluster.actors.audit = audit;
     script(&mut cluster);
-    let Scripted { mut world, mut clients } = cluster;
-    world.holds_back = None;
-    world.join_all();
-    settle(&mut world, &mut clients);
-    report(&mut world, &clients).violations
+    cluster.world.holds_back = None;
+    cluster.world.join_all();
+    cluster.settle();
+    cluster.judge().0.violations
 }
 
 /// Whether a request transfers records between nodes, or begins an anti-entropy exchange that may do so.
@@ -83,7 +84,7 @@ impl Scripted {
     /// Starts a cluster of `members` nodes, and `joining` further nodes that are ready to join it.
     fn begin(&mut self, members: usize, joining: usize) {
         self.world.change_layouts(members, 3);
-        (members..members + joining).for_each(|node| start(&mut self.world, node));
+        self.world.start_all(members..members + joining);
         self.wait_ms(2_000);
     }
 
@@ -114,10 +115,7 @@ impl Scripted {
     }
 
     fn wait_ms(&mut self, ms: u64) {
-        let until = self.world.now() + Duration::from_millis(ms);
-        while self.world.now() < until {
-            run_for(&mut self.world, &mut self.clients, STEP);
-        }
+        self.run_for(Duration::from_millis(ms));
     }
 
     /// Runs until `holds` returns `true`. Panics after 20 s of virtual time.
@@ -152,7 +150,7 @@ impl Scripted {
     /// Writes keys with different owners, each of which a single owner or fallback may acknowledge.
     fn write_with_one_ack(&mut self, node: usize) {
         for key in plain_keys().take(24) {
-            self.clients.submit(
+            self.actors.plain.submit(
                 &mut self.world,
                 node,
                 key,
@@ -164,7 +162,7 @@ impl Scripted {
 
     fn lose_disk(&mut self, node: usize) {
         self.world.lose_disk(node);
-        start(&mut self.world, node);
+        self.world.start_all([node]);
     }
 
     fn change(&mut self, node: usize, after: Layout, lost: Option<usize>) {
@@ -186,57 +184,59 @@ impl Scripted {
 
     fn submit(&mut self, node: usize, operation: Operation) {
         let key = Key::new("plain").expect("a short key");
-        self.clients.submit(&mut self.world, node, key, operation, Acks::Strict);
+        self.actors.plain.submit(&mut self.world, node, key, operation, Acks::Strict);
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-
-    #[test]
-    fn no_script_breaks_a_promise_without_a_planted_bug() {
-        let scripts = [
-            backups::owners_have_outdated_backups,
-            changes::earlier_owners_miss_the_end,
-            changes::leaving_node_has_the_hints,
-            changes::lost_node_is_empty_at_an_abort,
-            changes::lost_node_reads,
-            changes::new_owner_has_the_hints,
-            changes::one_owner_has_the_writes,
-            changes::only_joining_nodes_are_reached,
-            changes::read_outlasts_a_change,
-            changes::reads_shrink,
-            floors::slow_write_is_repeated_below_a_floor,
-            floors::slow_write_meets_new_owners,
-            machines::error_precedes_a_power_failure,
-            machines::second_process_starts,
-            promises::earlier_owners_miss_the_write,
-            promises::later_owners_miss_the_write,
-            promises::promise_is_lost_with_a_disk,
-            promises::promise_outlasts_two_owners,
-            promises::read_meets_an_open_promise,
-            promises::write_back_is_late,
-            purges::horizon_rises_during_a_recovery,
-            purges::old_copy_has_a_deleted_value,
-            purges::writes_arrive_after_a_purge_round,
-            rounds::add_joins_after_a_write,
-            siblings::base_passes_a_lost_dot,
-            siblings::dots_follow_plain_writes,
-            siblings::greater_set_lacks_a_value,
-            siblings::issuer_forgets_a_dot,
-            siblings::old_copy_meets_a_new_set,
-            siblings::slow_write_follows_a_dot,
-            votes::owner_forgets_an_ack,
-            votes::purge_during_a_vote,
-            votes::second_disk_is_lost,
-            votes::voter_forgets_a_decision,
-            votes::voter_forgets_an_open_vote,
-        ];
-        for (number, script) in scripts.into_iter().enumerate() {
-            for seed in 0..3 {
-                assert_eq!(run(script, seed), [""; 0], "script {number}, seed {seed}");
+    /// Defines a test for each script: it has no violation without a planted bug.
+    macro_rules! scripts {
+        ($($module:ident::$script:ident,)+) => {$(
+            #[test]
+            fn $script() {
+                for seed in 0..3 {
+                    assert_eq!(super::run(super::$module::$script, seed), [""; 0], "seed {seed}");
+                }
             }
-        }
+        )+};
+    }
+
+    scripts! {
+        backups::owners_have_outdated_backups,
+        changes::earlier_owners_miss_the_end,
+        changes::leaving_node_has_the_hints,
+        changes::lost_node_is_empty_at_an_abort,
+        changes::lost_node_reads,
+        changes::new_owner_has_the_hints,
+        changes::one_owner_has_the_writes,
+        changes::only_joining_nodes_are_reached,
+        changes::read_outlasts_a_change,
+        changes::reads_shrink,
+        floors::slow_write_is_repeated_below_a_floor,
+        floors::slow_write_meets_new_owners,
+        machines::error_precedes_a_power_failure,
+        machines::second_process_starts,
+        promises::earlier_owners_miss_the_write,
+        promises::later_owners_miss_the_write,
+        promises::promise_is_lost_with_a_disk,
+        promises::promise_outlasts_two_owners,
+        promises::read_meets_an_open_promise,
+        promises::write_back_is_late,
+        purges::horizon_rises_during_a_recovery,
+        purges::old_copy_has_a_deleted_value,
+        purges::writes_arrive_after_a_purge_round,
+        rounds::add_joins_after_a_write,
+        siblings::base_passes_a_lost_dot,
+        siblings::dots_follow_plain_writes,
+        siblings::greater_set_lacks_a_value,
+        siblings::issuer_forgets_a_dot,
+        siblings::old_copy_meets_a_new_set,
+        siblings::slow_write_follows_a_dot,
+        votes::owner_forgets_an_ack,
+        votes::purge_during_a_vote,
+        votes::second_disk_is_lost,
+        votes::voter_forgets_a_decision,
+        votes::voter_forgets_an_open_vote,
     }
 }

@@ -2,6 +2,8 @@
 
 use quorate_node::Level;
 
+use crate::ElasticMix;
+
 /// The settings of a run that its seed does not decide. The default is a new cluster as it is shipped.
 ///
 /// [`Profile::settings`](crate::Profile::settings) returns those that a profile needs.
@@ -24,6 +26,10 @@ pub struct Settings {
     pub has_siblings: bool,
     /// Whether reads miss the page cache, so that they complete late and out of order, or are rejected.
     pub has_late_reads: bool,
+    /// How an operator changes the layout; `None` if it stays the same.
+    pub layout_changes: Option<ElasticMix>,
+    /// Whether all disks are lost after the layout changes, and the cluster is restored from node backups.
+    pub restores_cluster: bool,
 }
 
 /// Which nodes use the fast path for plain reads and writes.
@@ -50,6 +56,8 @@ impl Default for Settings {
             has_watchers: false,
             has_siblings: false,
             has_late_reads: false,
+            layout_changes: None,
+            restores_cluster: false,
         }
     }
 }

@@ -1,5 +1,6 @@
 //! A cluster of real nodes in one thread, with virtual time.
 
+mod acknowledged;
 mod agenda;
 pub(crate) mod backups;
 mod clocks;
@@ -125,6 +126,7 @@ pub struct World {
     broken: Vec<String>,
     pub(crate) broken_keys: BTreeSet<Key>,
     purges: Purges,
+    pub(crate) required: BTreeMap<Key, acknowledged::Acknowledged>,
     plain_writes: BTreeMap<Key, BTreeMap<Version, PlainWrite>>,
     /// Requests between nodes that match this filter stay in the network until the filter changes.
     pub(crate) holds_back: Option<HoldsBack>,
@@ -187,6 +189,7 @@ impl World {
             broken: Vec::new(),
             broken_keys: BTreeSet::new(),
             purges: Purges::default(),
+            required: BTreeMap::new(),
             plain_writes: BTreeMap::new(),
             holds_back: None,
             writes_arrive_once: false,

@@ -13,6 +13,7 @@ use quorate_record::{Key, MAX_SIBLINGS, MediaType, Record, SiblingSet};
 
 pub(crate) use self::check::Tolerance;
 use self::check::{Ending, History, Read, Write};
+use super::Actor;
 use crate::{CommandResult, Deadline, NoReply, Random, World, network::micros};
 
 const PREFIX: &str = "cart";
@@ -75,6 +76,68 @@ pub(crate) fn is_cart(key: &Key) -> bool {
     key.as_bytes().starts_with(PREFIX.as_bytes())
 }
 
+impl Actor for Carts {
+    fn next_us(&self) -> Option<u64> {
+        self.clients.iter().filter_map(|client| client.next_us).min()
+    }
+
+    fn act(&mut self, world: &mut World) {
+        for number in 0..self.clients.len() {
+            let client = &mut self.clients[number];
+            if client.next_us.take_if(|at_us| *at_us <= world.now_us()).is_some() {
+                let mut random = Random::stream(client.random.number(), "request");
+                let node = random.index(world.nodes());
+                let command = self.draw(&mut random);
+                self.submit(Some(number), node, command, world);
+            }
+        }
+    }
+
+    fn take_result(&mut self, result: &CommandResult, world: &mut World) -> bool {
+        let Some(Open { client, start_us, is_strict, request }) = self.open.remove(&result.request)
+        else {
+            return false;
+        };
+        world.check_accepted_as_valid(result);
+        if let Some(client) = client.and_then(|number| self.clients.get_mut(number)) {
+            // A long pause lets a deleted key be purged.
+            let think_us = if client.random.chance(0.02) { 3_000_000 } else { self.mix.think_us };
+            client.next_us = Some(world.now_us() + client.random.below(think_us));
+        }
+        let during_us = start_us..micros(result.at);
+        match (request, &result.reply) {
+            (Request::Write { key, index }, reply) => {
+                let history = self.histories.get_mut(&key).expect("it was submitted");
+                history.writes[index].ending = ending(reply, is_strict, during_us.end, world);
+            }
+            (Request::Read { key }, Ok(Reply::Read(reply))) => {
+                let siblings = *reply.siblings.clone().expect("the read has asked for them");
+                match siblings.values.len() {
+                    0 | 1 => {}
+                    2..=MAX_SIBLINGS => world.coverage().count("state: siblings read"),
+                    _ => world.coverage().count("state: siblings merged beyond their limit"),
+                }
+                let values = siblings.values.iter().map(|it| (it.value.clone(), it.version));
+                let read = Read { during_us, is_strict, values: values.collect() };
+                self.histories.entry(key.clone()).or_default().reads.push(read);
+                self.seen.entry(key).or_default().push(siblings);
+            }
+            (Request::List, Ok(Reply::Listed(list))) if list.is_complete => {
+                for (key, history) in &mut self.histories {
+                    let is_listed = list.keys.iter().any(|(listed, _)| listed == key);
+                    history.lists.push((during_us.clone(), is_listed));
+                }
+            }
+            _ => {}
+        }
+        true
+    }
+
+    fn stop(&mut self) {
+        self.clients.clear();
+    }
+}
+
 impl Carts {
     pub(crate) fn new(seed: u64, world: &World) -> Self {
         let mut random = Random::stream(seed, "carts");
@@ -97,34 +160,8 @@ impl Carts {
         Key::new(format!("{PREFIX}{number}")).expect("a short key")
     }
 
-    pub(crate) fn keys(&self) -> impl Iterator<Item = &Key> {
-        self.histories.keys()
-    }
-
-    pub(crate) fn next_us(&self) -> Option<u64> {
-        self.clients.iter().filter_map(|client| client.next_us).min()
-    }
-
     pub(crate) fn are_answered(&self) -> bool {
         self.open.is_empty()
-    }
-
-    /// Sends no more requests.
-    pub(crate) fn stop(&mut self) {
-        self.clients.clear();
-    }
-
-    /// Sends the requests that are due.
-    pub(crate) fn act(&mut self, world: &mut World) {
-        for number in 0..self.clients.len() {
-            let client = &mut self.clients[number];
-            if client.next_us.take_if(|at_us| *at_us <= world.now_us()).is_some() {
-                let mut random = Random::stream(client.random.number(), "request");
-                let node = random.index(world.nodes());
-                let command = self.draw(&mut random);
-                self.submit(Some(number), node, command, world);
-            }
-        }
     }
 
     fn draw(&mut self, random: &mut Random) -> Command {
@@ -213,52 +250,6 @@ impl Carts {
             (options.timeout.unwrap_or(TIMEOUT), options.consistency.is_some());
         let id = world.submit_with_deadline(node, command, Deadline::after(timeout));
         self.open.insert(id, Open { client, start_us, is_strict, request });
-    }
-
-    /// Processes the result of a command. Returns whether it has succeeded; `None` if these clients did not send it.
-    pub(crate) fn take_result(
-        &mut self,
-        result: &CommandResult,
-        world: &mut World,
-    ) -> Option<bool> {
-        let Open { client, start_us, is_strict, request } = self.open.remove(&result.request)?;
-        world.check_accepted_as_valid(result);
-        if let Some(client) = client.and_then(|number| self.clients.get_mut(number)) {
-            // A long pause lets a deleted key be purged.
-            let think_us = if client.random.chance(0.02) { 3_000_000 } else { self.mix.think_us };
-            client.next_us = Some(world.now_us() + client.random.below(think_us));
-        }
-        let during_us = start_us..micros(result.at);
-        match (request, &result.reply) {
-            (Request::Write { key, index }, reply) => {
-                let history = self.histories.get_mut(&key).expect("it was submitted");
-                history.writes[index].ending = ending(reply, is_strict, during_us.end, world);
-            }
-            (Request::Read { key }, Ok(Reply::Read(reply))) => {
-                let siblings = *reply.siblings.clone().expect("the read has asked for them");
-                match siblings.values.len() {
-                    0 | 1 => {}
-                    2..=MAX_SIBLINGS => world.coverage().count("state: siblings read"),
-                    _ => world.coverage().count("state: siblings merged beyond their limit"),
-                }
-                let values = siblings.values.iter().map(|it| (it.value.clone(), it.version));
-                let read = Read { during_us, is_strict, values: values.collect() };
-                self.histories.entry(key.clone()).or_default().reads.push(read);
-                self.seen.entry(key).or_default().push(siblings);
-            }
-            (Request::List, Ok(Reply::Listed(list))) if list.is_complete => {
-                for (key, history) in &mut self.histories {
-                    let is_listed = list.keys.iter().any(|(listed, _)| listed == key);
-                    history.lists.push((during_us.clone(), is_listed));
-                }
-            }
-            _ => return Some(false),
-        }
-        let is_decided = |reply: &Reply| {
-            !matches!(reply, Reply::WriteFailed { .. } | Reply::Rejected(_))
-                || matches!(reply, Reply::Rejected(Rejection::TooManySiblings(_)))
-        };
-        Some(result.reply.as_ref().is_ok_and(is_decided))
     }
 
     /// Checks the invariant `siblings` for every read, and for the records that the owners have converged to.

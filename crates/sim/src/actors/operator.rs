@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use quorate_node::{Command, Level, PeerRequest, Reply};
 
+use super::Actor;
 use crate::{
     CommandResult, Deadline, Random, Scenario, Settings, World, actors::swaps::Swaps, name,
     network::micros,
@@ -25,34 +26,20 @@ pub(crate) struct Operator {
     /// `None` once a node has confirmed the upgrade, or if there is none.
     next_upgrade_us: Option<u64>,
     has_requested_upgrade: bool,
+    is_stopped: bool,
     open: BTreeMap<u64, Command>,
 }
 
-impl Operator {
-    pub(crate) fn new(scenario: &Scenario, settings: Settings) -> Self {
-        let mut random = Random::stream(scenario.seed, "operator");
-        Self {
-            // Inspect only in some runs, because the extra anti-entropy exchanges would hide bugs in hints and read
-            // repair.
-            next_inspection_us: random.chance(0.2).then_some(500_000),
-            next_upgrade_us: settings.finishes_upgrade.then(|| random.within(100_000..=3_000_000)),
-            has_requested_upgrade: false,
-            keys: scenario.keys,
-            loses_disks: scenario.loses_disks(),
-            has_anti_entropy: scenario.node.anti_entropy_interval.is_some(),
-            open: BTreeMap::new(),
-            settings,
-            random,
-        }
+impl Actor for Operator {
+    fn next_us(&self) -> Option<u64> {
+        [self.next_inspection_us, self.next_upgrade_us]
+            .into_iter()
+            .flatten()
+            .min()
+            .filter(|_| !self.is_stopped)
     }
 
-    /// When the operator acts next.
-    pub(crate) fn next_us(&self) -> Option<u64> {
-        [self.next_inspection_us, self.next_upgrade_us].into_iter().flatten().min()
-    }
-
-    /// Sends the command that is due.
-    pub(crate) fn act(&mut self, world: &mut World) {
+    fn act(&mut self, world: &mut World) {
         let now_us = world.now_us();
         let command = if self.next_upgrade_us.is_some_and(|at_us| at_us <= now_us) {
             if !std::mem::replace(&mut self.has_requested_upgrade, true) {
@@ -76,8 +63,7 @@ impl Operator {
         self.open.insert(world.submit_with_deadline(node, command.clone(), DEADLINE), command);
     }
 
-    /// Takes the result of a command. Returns `false` if the command is not the operator's.
-    pub(crate) fn take_result(&mut self, result: &CommandResult, world: &mut World) -> bool {
+    fn take_result(&mut self, result: &CommandResult, world: &mut World) -> bool {
         let Some(command) = self.open.remove(&result.request) else { return false };
         match (&command, &result.reply) {
             (Command::FinishUpgrade, Ok(Reply::Upgrade(Ok(Level::NEWEST)))) => {
@@ -92,6 +78,30 @@ impl Operator {
             (_, Ok(reply)) => world.breaks(format!("[answers] {command:?} ends in {reply:?}")),
         }
         true
+    }
+
+    fn stop(&mut self) {
+        self.is_stopped = true;
+    }
+}
+
+impl Operator {
+    pub(crate) fn new(scenario: &Scenario, settings: Settings) -> Self {
+        let mut random = Random::stream(scenario.seed, "operator");
+        Self {
+            // Inspect only in some runs, because the extra anti-entropy exchanges would hide bugs in hints and read
+            // repair.
+            next_inspection_us: random.chance(0.2).then_some(500_000),
+            next_upgrade_us: settings.finishes_upgrade.then(|| random.within(100_000..=3_000_000)),
+            has_requested_upgrade: false,
+            is_stopped: false,
+            keys: scenario.keys,
+            loses_disks: scenario.loses_disks(),
+            has_anti_entropy: scenario.node.anti_entropy_interval.is_some(),
+            open: BTreeMap::new(),
+            settings,
+            random,
+        }
     }
 
     /// Checks that all nodes are at the expected level once all faults have ended. Finishes the upgrade first if it is

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use quorate_node::{
-    Command, Condition, Consistency, ListCommand, ReadCommand, Reply, WriteCommand,
+    Command, Condition, Consistency, ListCommand, ReadCommand, Reply, UpdateReply, WriteCommand,
 };
 use quorate_quorum::Outcome;
 use quorate_record::{Key, Version};
@@ -128,14 +128,13 @@ impl Swaps {
         }
     }
 
-    /// Makes [`submit_any`](Self::submit_any) send only requests for keys with updates.
-    pub(crate) fn send_only_updates(&mut self) {
-        self.scenario.faults.extend([(Fault::Update, 1.0), (Fault::Condition, 0.2)]);
+    /// The key of a request that has no reply yet.
+    fn key_of(&self, request: u64) -> Option<&Key> {
+        self.waiting.get(&request).map(|(_, key, _)| key).or(self.updates.key_of(request))
     }
 
-    /// The key of a request that has no reply yet.
-    pub(crate) fn key_of(&self, request: u64) -> Option<&Key> {
-        self.waiting.get(&request).map(|(_, key, _)| key).or(self.updates.key_of(request))
+    pub(crate) fn has_sent(&self, request: u64) -> bool {
+        self.key_of(request).is_some() || self.listing.contains_key(&request)
     }
 
     pub(crate) fn are_answered(&self) -> bool {
@@ -284,6 +283,14 @@ impl Swaps {
         world: &mut World,
         values: &Values,
     ) -> Option<(usize, bool)> {
+        // A value that expires vanishes without a delete.
+        if let Some(key) = self.key_of(result.request)
+            && self.scenario.of(Fault::Expiry) == 0.0
+            && let Ok(Reply::Written(written) | Reply::Updated(UpdateReply { written, .. })) =
+                &result.reply
+        {
+            world.require(key.clone(), written.receipt.version, true);
+        }
         if let Some(ended) = self.updates.take_result(result, world) {
             return Some(ended);
         }

@@ -11,6 +11,7 @@ use std::{
 use quorate_node::{Command, KeyChange, Rejection, Reply, WatchCommand};
 use quorate_record::{Key, Timestamp, Version};
 
+use super::Actor;
 use crate::{CommandResult, Deadline, Random, World};
 
 /// The prefixes of the watchers. The last two select some keys of the layout runs and of the other runs.
@@ -52,30 +53,12 @@ struct Watcher {
     last: BTreeMap<Key, KeyChange>,
 }
 
-impl Watchers {
-    /// Creates watchers, and sets the retention of the nodes to one of `retentions`. Call it before any node starts.
-    pub(crate) fn new(seed: u64, retentions: &[Duration], world: &mut World) -> Self {
-        let retention = *Random::stream(seed, "watch retention").pick(retentions);
-        world.config.requests.watch_retention = retention;
-        let watcher = |(number, prefix): (usize, &'static str)| {
-            let mut random = Random::stream(seed, &format!("watcher {number}"));
-            let mut command = WatchCommand::new(prefix.into());
-            command.options.timeout = Some(TIMEOUT);
-            let (node, next_us) = (random.index(world.nodes()), Some(random.below(1_000_000)));
-            let (before, told, last) = Default::default();
-            Watcher { random, command, node, request: None, next_us, before, told, last }
-        };
-        let watchers = PREFIXES.into_iter().enumerate().map(watcher).collect();
-        let is_retained = retention > Duration::from_secs(300);
-        Self { watchers, is_active: true, is_retained, ..Self::default() }
-    }
-
-    pub(crate) fn next_us(&self) -> Option<u64> {
+impl Actor for Watchers {
+    fn next_us(&self) -> Option<u64> {
         self.watchers.iter().filter(|_| self.is_active).filter_map(|it| it.next_us).min()
     }
 
-    /// Sends and cancels the commands that are due.
-    pub(crate) fn act(&mut self, world: &mut World) {
+    fn act(&mut self, world: &mut World) {
         let now_us = world.now_us();
         let is_due =
             |it: &&mut Watcher| self.is_active && it.next_us.is_some_and(|at| at <= now_us);
@@ -92,13 +75,7 @@ impl Watchers {
         }
     }
 
-    /// Sends no more commands until [`check`](Self::check).
-    pub(crate) fn pause(&mut self) {
-        self.is_active = false;
-    }
-
-    /// Processes the result of a command. Returns whether it was a watcher's.
-    pub(crate) fn take_result(&mut self, result: &CommandResult, world: &mut World) -> bool {
+    fn take_result(&mut self, result: &CommandResult, world: &mut World) -> bool {
         let is_its = |watcher: &Watcher| watcher.request == Some(result.request);
         let Some(number) = self.watchers.iter().position(is_its) else { return false };
         self.note_losses(world);
@@ -139,6 +116,27 @@ impl Watchers {
         true
     }
 
+    fn stop(&mut self) {
+        self.is_active = false;
+    }
+}
+
+impl Watchers {
+    pub(crate) fn new(seed: u64, world: &World) -> Self {
+        let retention = world.config.requests.watch_retention;
+        let watcher = |(number, prefix): (usize, &'static str)| {
+            let mut random = Random::stream(seed, &format!("watcher {number}"));
+            let mut command = WatchCommand::new(prefix.into());
+            command.options.timeout = Some(TIMEOUT);
+            let (node, next_us) = (random.index(world.nodes()), Some(random.below(1_000_000)));
+            let (before, told, last) = Default::default();
+            Watcher { random, command, node, request: None, next_us, before, told, last }
+        };
+        let watchers = PREFIXES.into_iter().enumerate().map(watcher).collect();
+        let is_retained = retention > Duration::from_secs(300);
+        Self { watchers, is_active: true, is_retained, ..Self::default() }
+    }
+
     fn note_losses(&mut self, world: &World) {
         for node in 0..world.nodes() {
             let Some(incarnation) = world.node(node).map(|it| it.writer().incarnation) else {
@@ -151,7 +149,7 @@ impl Watchers {
 
     /// Lets each watcher catch up, and checks `told`. The replicas must have converged, and no other command may be open.
     pub(crate) fn check(&mut self, world: &mut World) {
-        self.pause();
+        self.stop();
         for number in 0..self.watchers.len() {
             let until = world.now() + CATCH_UP;
             while world.broken().is_empty() {

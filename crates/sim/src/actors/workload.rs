@@ -9,6 +9,7 @@ use quorate_node::{Command, Consistency, ReadCommand, Reply, RequestOptions, Wri
 use quorate_quorum::{Outcome, Quorum};
 use quorate_record::{Key, MediaType, Record};
 
+use super::Actor;
 use crate::{
     CommandResult, Deadline, Fault, NoReply, Random, Scenario, Settings, World,
     actors::{
@@ -87,40 +88,12 @@ struct Request {
     command: Command,
 }
 
-impl Workload {
-    pub(crate) fn new(scenario: &Scenario, settings: Settings) -> Self {
-        let pollers: &[usize] =
-            if settings.stresses_polls { &[2, 4, 8] } else { &[0, 0, 0, 0, 1, 3] };
-        let pollers = *Random::stream(scenario.seed, "pollers").pick(pollers);
-        Self {
-            random: Random::stream(scenario.seed, "workload"),
-            stresses_polls: settings.stresses_polls,
-            left: scenario.operations,
-            due: (0..scenario.clients + pollers).map(|client| ((START_US, client), None)).collect(),
-            rest_until_us: None,
-            quiet_until_us: 0,
-            waiting: BTreeMap::new(),
-            values: Values::default(),
-            polls: Polls::default(),
-            swaps: Swaps::new(scenario),
-            history: History::new(scenario.owners),
-            told: Told::default(),
-            scenario: scenario.clone(),
-        }
-    }
-
-    /// When a client sends its next request; `None` while all are waiting.
-    pub(crate) fn next_us(&self) -> Option<u64> {
+impl Actor for Workload {
+    fn next_us(&self) -> Option<u64> {
         self.due.first_key_value().filter(|_| self.left > 0).map(|(&(at_us, _), _)| at_us)
     }
 
-    /// Whether all operations have ended.
-    pub(crate) fn is_over(&self) -> bool {
-        self.left == 0 && self.waiting.is_empty() && self.swaps.are_answered()
-    }
-
-    /// Sends the requests that are due.
-    pub(crate) fn act(&mut self, world: &mut World) {
+    fn act(&mut self, world: &mut World) {
         while let Some(entry) =
             self.due.first_entry().filter(|due| self.left > 0 && due.key().0 <= world.now_us())
         {
@@ -145,10 +118,93 @@ impl Workload {
         }
     }
 
+    fn take_result(&mut self, result: &CommandResult, world: &mut World) -> bool {
+        if !self.waiting.contains_key(&result.request) && !self.swaps.has_sent(result.request) {
+            return false;
+        }
+        world.check_accepted_as_valid(result);
+        self.polls.take_result(result, world);
+        let at_us = micros(result.at);
+        if let Some((client, has_succeeded)) = self.swaps.take_result(result, world, &self.values) {
+            self.request_ended(client, has_succeeded, at_us, None);
+            return true;
+        }
+        let waiting = self.waiting.remove(&result.request).filter(|waiting| !waiting.is_gone);
+        let Some(Waiting { client, op, attempt, .. }) = waiting else { return true };
+        let outcome = self.outcome(op, &result.reply, world);
+        let has_succeeded = matches!(
+            outcome,
+            Some(OpOutcome::Acked { .. } | OpOutcome::Found { .. } | OpOutcome::Absent { .. })
+        );
+        let is_unknown = matches!(outcome, None | Some(OpOutcome::Indeterminate { .. }));
+        match outcome {
+            Some(outcome) => self.history.answer(op, at_us, outcome),
+            None => self.history.abandon(op),
+        }
+        let retries = is_unknown && self.random.chance(self.scenario.of(Fault::Retry));
+        self.request_ended(client, has_succeeded, at_us, attempt.filter(|_| retries));
+        true
+    }
+
+    fn stop(&mut self) {
+        self.left = 0;
+    }
+}
+
+impl Workload {
+    pub(crate) fn new(scenario: &Scenario, settings: Settings) -> Self {
+        let pollers: &[usize] =
+            if settings.stresses_polls { &[2, 4, 8] } else { &[0, 0, 0, 0, 1, 3] };
+        let pollers = *Random::stream(scenario.seed, "pollers").pick(pollers);
+        Self {
+            random: Random::stream(scenario.seed, "workload"),
+            stresses_polls: settings.stresses_polls,
+            left: scenario.operations,
+            due: (0..scenario.clients + pollers).map(|client| ((START_US, client), None)).collect(),
+            rest_until_us: None,
+            quiet_until_us: 0,
+            waiting: BTreeMap::new(),
+            values: Values::default(),
+            polls: Polls::default(),
+            swaps: Swaps::new(scenario),
+            history: History::new(scenario.owners),
+            told: Told::default(),
+            scenario: scenario.clone(),
+        }
+    }
+
+    /// Whether all operations have ended.
+    pub(crate) fn is_over(&self) -> bool {
+        self.left == 0 && self.are_answered()
+    }
+
+    pub(crate) fn are_answered(&self) -> bool {
+        self.waiting.is_empty() && self.swaps.are_answered()
+    }
+
     /// Cancels all open long polls, and returns whether there were any.
     pub(crate) fn cancel_polls(&self, world: &mut World) -> bool {
         self.polls.open().for_each(|request| world.cancel(request));
         self.polls.open().next().is_some()
+    }
+
+    /// Sends an atomic read that is not one of the scenario's operations.
+    pub(crate) fn read_atomically(&mut self, node: usize, key: Key, world: &mut World) {
+        self.swaps.submit_read((0, node), key, world);
+    }
+
+    /// Sends an atomic write that is not one of the scenario's operations. Its condition, if any, is that the key is unchanged.
+    pub(crate) fn write_atomically(
+        &mut self,
+        node: usize,
+        key: Key,
+        has_condition: bool,
+        world: &mut World,
+    ) {
+        let (value, bytes) = self.values.make(&key, 8);
+        let mut write = WriteCommand::new(key, Some(bytes));
+        write.condition = has_condition.then(|| self.swaps.condition(&write.key));
+        self.swaps.submit_write((0, node), value, write, world);
     }
 
     fn is_poller(&self, client: usize) -> bool {
@@ -199,30 +255,6 @@ impl Workload {
         let request =
             OpRequest { key, coordinator: name(node), call, needed, sloppy: quorum.sloppy() };
         self.history.invoke(request, world.now_us())
-    }
-
-    /// Passes the result of a command to its client.
-    pub(crate) fn take_result(&mut self, result: &CommandResult, world: &mut World) {
-        world.check_accepted_as_valid(result);
-        self.polls.take_result(result, world);
-        let at_us = micros(result.at);
-        if let Some((client, has_succeeded)) = self.swaps.take_result(result, world, &self.values) {
-            return self.request_ended(client, has_succeeded, at_us, None);
-        }
-        let waiting = self.waiting.remove(&result.request).filter(|waiting| !waiting.is_gone);
-        let Some(Waiting { client, op, attempt, .. }) = waiting else { return };
-        let outcome = self.outcome(op, &result.reply, world);
-        let has_succeeded = matches!(
-            outcome,
-            Some(OpOutcome::Acked { .. } | OpOutcome::Found { .. } | OpOutcome::Absent { .. })
-        );
-        let is_unknown = matches!(outcome, None | Some(OpOutcome::Indeterminate { .. }));
-        match outcome {
-            Some(outcome) => self.history.answer(op, at_us, outcome),
-            None => self.history.abandon(op),
-        }
-        let retries = is_unknown && self.random.chance(self.scenario.of(Fault::Retry));
-        self.request_ended(client, has_succeeded, at_us, attempt.filter(|_| retries));
     }
 
     fn request_ended(

@@ -2,7 +2,7 @@
 
 use quorate_node::Operation;
 
-use super::{MACHINES, Scripted, start};
+use super::{MACHINES, Scripted};
 use crate::{layout, world::backups::Backup};
 
 /// The owners of a key are restored from backups that were taken before they received it, and then from later ones.
@@ -19,7 +19,7 @@ pub(crate) fn owners_have_outdated_backups(cluster: &mut Scripted) {
     let current = back_up_all(cluster);
     for backups in [outdated, current] {
         cluster.world.restore_all(&backups, |_| true);
-        (0..MACHINES).for_each(|node| start(&mut cluster.world, node));
+        cluster.world.start_all(0..MACHINES);
         cluster.wait_ms(5_000);
     }
 }

@@ -4,7 +4,7 @@ use quorate_layout::Layout;
 use quorate_node::{Operation, PeerRequest};
 use quorate_record::Key;
 
-use super::{Acks, Scripted, moves_records, plain_keys, start};
+use super::{Acks, Scripted, moves_records, plain_keys};
 use crate::{Loss, layout, name};
 
 /// New owners respond to a read before they have received their data, and the layout change completes while the read
@@ -55,7 +55,7 @@ pub(crate) fn one_owner_has_the_writes(cluster: &mut Scripted) {
     cluster.wait_ms(50);
     // Kill the node before it stores hints for the other owners.
     cluster.world.end(2, Loss::Process);
-    start(&mut cluster.world, 2);
+    cluster.world.start_all([2]);
     cluster.change(0, layout(3..6, 3), None);
     cluster.wait_ms(15_000);
 }
@@ -112,7 +112,7 @@ pub(crate) fn new_owner_has_the_hints(cluster: &mut Scripted) {
     cluster.holds_back().base = |_, to, request| {
         (to != 0 || !matches!(request, PeerRequest::Put { .. })) && moves_records(request)
     };
-    cluster.clients.submit(
+    cluster.actors.plain.submit(
         &mut cluster.world,
         3,
         key,

@@ -36,7 +36,7 @@ fn write_at_the_end_of_a_change(cluster: &mut Scripted) {
     cluster.wait_ms(800);
     cluster.holds_back().base = |from, to, request| (from < 3 || to < 3) && moves_records(request);
     let key = Key::new("plain-late").expect("a short key");
-    cluster.clients.submit(
+    cluster.actors.plain.submit(
         &mut cluster.world,
         3,
         key,

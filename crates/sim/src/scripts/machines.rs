@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_node::{NodeOptions, Operation};
 use quorate_storage::fault::{Crash, Fault, FaultKind};
 
-use super::{Acks, Scripted, plain_keys, start};
+use super::{Acks, Scripted, plain_keys};
 use crate::{FileOptions, Loss, name};
 
 /// A second process of the third node starts on a copy of its disk, while the original process is still responsive.
@@ -42,7 +42,7 @@ pub(crate) fn error_precedes_a_power_failure(cluster: &mut Scripted) {
         files.set_fault(Some(Fault { at, kind: FaultKind::Io, sticky: false, seed: at }));
         write_large_values(cluster, 6);
         cluster.world.end(2, Loss::Power(Crash::Nothing));
-        start(&mut cluster.world, 2);
+        cluster.world.start_all([2]);
         if !cluster.world.broken().is_empty() {
             return;
         }
@@ -53,7 +53,7 @@ pub(crate) fn error_precedes_a_power_failure(cluster: &mut Scripted) {
 fn write_large_values(cluster: &mut Scripted, count: usize) {
     for key in plain_keys().take(count) {
         let put = Operation::Put(vec![7; 6 << 10].into());
-        cluster.clients.submit(&mut cluster.world, 0, key, put, Acks::Strict);
+        cluster.actors.plain.submit(&mut cluster.world, 0, key, put, Acks::Strict);
         cluster.wait_ms(25);
     }
 }

@@ -1,8 +1,8 @@
 //! Rare schedules of conditional writes. The first three nodes own the key.
 
-use quorate_node::{Level, Operation, PeerRequest, WriteCommand};
+use quorate_node::{Level, Operation, PeerRequest};
 
-use super::{Scripted, moves_records, start, votes};
+use super::{Scripted, moves_records, votes};
 use crate::{Loss, actors::swaps::Swaps, layout};
 
 #[derive(Clone, Copy, PartialEq)]
@@ -17,11 +17,11 @@ enum Atomic {
 pub(crate) fn read_meets_an_open_promise(cluster: &mut Scripted) {
     promise_above_a_half_written_value(cluster);
     cluster.world.end(3, Loss::Process);
-    start(&mut cluster.world, 3);
+    cluster.world.start_all([3]);
     cluster.holds_back().base = |_, _, request| moves_records(request) && !is_write(request);
-    let (succeeded, _) = cluster.clients.counts();
+    let succeeded = cluster.actors.workload.told.succeeded;
     submit(cluster, 2, Atomic::Read);
-    if cluster.clients.counts().0 == succeeded {
+    if cluster.actors.workload.told.succeeded == succeeded {
         cluster.world.breaks("[unblocked] a promise keeps a key from being read".to_owned());
     }
 }
@@ -96,7 +96,7 @@ fn promise_above_a_half_written_value(cluster: &mut Scripted) {
     cluster.holds_back().tagged = |from, to, _| (from, to) == (3, 2);
     submit(cluster, 2, Atomic::Write);
     cluster.world.end(2, Loss::Process);
-    start(&mut cluster.world, 2);
+    cluster.world.start_all([2]);
     cluster.wait_ms(200);
     submit(cluster, 3, Atomic::WriteIfUnchanged);
 }
@@ -109,17 +109,12 @@ fn read_in_the_end(cluster: &mut Scripted) {
 
 /// Sends a request, and gives it time to get as far as it can.
 fn submit(cluster: &mut Scripted, node: usize, what: Atomic) {
-    let Scripted { world, clients } = cluster;
+    let Scripted { world, actors, .. } = cluster;
     let key = (0..u64::MAX).map(Swaps::key).find(|key| !world.owners_of(key).contains(&3));
     let key = key.expect("the fourth node does not own all keys");
-    if what == Atomic::Read {
-        clients.swaps.submit_read((0, node), key, world);
-    } else {
-        let (value, bytes) = clients.values.make(&key, 8);
-        let condition = (what == Atomic::WriteIfUnchanged).then(|| clients.swaps.condition(&key));
-        let mut write = WriteCommand::new(key, Some(bytes));
-        write.condition = condition;
-        clients.swaps.submit_write((0, node), value, write, world);
+    match what {
+        Atomic::Read => actors.workload.read_atomically(node, key, world),
+        _ => actors.workload.write_atomically(node, key, what == Atomic::WriteIfUnchanged, world),
     }
     cluster.wait_ms(200);
 }

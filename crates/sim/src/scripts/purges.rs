@@ -3,7 +3,7 @@
 use quorate_node::{NodeOptions, Operation, PeerRequest};
 use quorate_record::Key;
 
-use super::{Acks, Scripted, plain_keys, start, without_grace};
+use super::{Acks, Scripted, plain_keys, without_grace};
 
 /// An old copy of a disk brings back a value whose tombstone all owners have purged.
 pub(crate) fn old_copy_has_a_deleted_value(cluster: &mut Scripted) {
@@ -14,7 +14,7 @@ pub(crate) fn old_copy_has_a_deleted_value(cluster: &mut Scripted) {
     let copy = cluster.world.copy_disk(2);
     cluster.delete_and_purge();
     cluster.world.restore_disk(2, copy);
-    start(&mut cluster.world, 2);
+    cluster.world.start_all([2]);
     cluster.wait_ms(2_000);
 }
 
@@ -87,7 +87,7 @@ fn write_others(cluster: &mut Scripted) {
 /// Sends the requests to the fourth node.
 fn submit_all(cluster: &mut Scripted, keys: impl Iterator<Item = Key>, operation: &Operation) {
     for key in keys {
-        cluster.clients.submit(&mut cluster.world, 3, key, operation.clone(), Acks::Strict);
+        cluster.actors.plain.submit(&mut cluster.world, 3, key, operation.clone(), Acks::Strict);
     }
     cluster.wait_ms(50);
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_node::{Command, NodeOptions, Operation, PeerRequest, WriteCommand};
 use quorate_record::Key;
 
-use super::{Acks, Scripted, plain_keys, start, without_grace};
+use super::{Acks, Scripted, plain_keys, without_grace};
 use crate::actors::carts::{self, Carts};
 
 /// The node that does not own the cart in a cluster of four.
@@ -19,13 +19,13 @@ pub(crate) fn old_copy_meets_a_new_set(cluster: &mut Scripted) {
     cluster.add_item(0, &key);
     let copy = cluster.world.copy_disk(2);
     cluster.send(0, Command::Read(carts::read(key.clone())));
-    let mut delete = cluster.clients.carts.write(key.clone(), true);
-    delete.context = Some(cluster.clients.carts.last_read(&key).context);
+    let mut delete = cluster.actors.carts.write(key.clone(), true);
+    delete.context = Some(cluster.actors.carts.last_read(&key).context);
     cluster.send(0, Command::Write(delete));
     cluster.wait_until("the set is purged", |world| (0..3).all(|node| world.tombstones(node) == 0));
     cluster.add_item(1, &key);
     cluster.world.restore_disk(2, copy);
-    start(&mut cluster.world, 2);
+    cluster.world.start_all([2]);
     cluster.wait_ms(2_000);
 }
 
@@ -51,12 +51,12 @@ pub(crate) fn slow_write_follows_a_dot(cluster: &mut Scripted) {
     cluster.begin(4, 0);
     let key = cluster.of_first_three((0..).map(Carts::key));
     let deleted = cluster.of_first_three(plain_keys());
-    cluster.clients.submit(&mut cluster.world, 0, deleted, Operation::Delete, Acks::Strict);
+    cluster.actors.plain.submit(&mut cluster.world, 0, deleted, Operation::Delete, Acks::Strict);
     cluster.wait_ms(1_500);
     cluster.holds_back().base = |_, _, request| matches!(request, PeerRequest::RaiseFloor);
     cluster.wait_ms(1_500);
     cluster.add_item(0, &key);
-    let write = cluster.clients.carts.write(key, false);
+    let write = cluster.actors.carts.write(key, false);
     cluster.send(OUTSIDER, Command::Write(write));
 }
 
@@ -64,8 +64,8 @@ pub(crate) fn slow_write_follows_a_dot(cluster: &mut Scripted) {
 pub(crate) fn dots_follow_plain_writes(cluster: &mut Scripted) {
     cluster.begin(3, 0);
     for key in (0..20).map(Carts::key) {
-        let plain = cluster.clients.carts.write(key.clone(), false);
-        cluster.clients.carts.submit(None, 0, Command::Write(plain), &mut cluster.world);
+        let plain = cluster.actors.carts.write(key.clone(), false);
+        cluster.actors.carts.submit(None, 0, Command::Write(plain), &mut cluster.world);
         cluster.add_item(0, &key);
     }
 }
@@ -129,7 +129,7 @@ impl Scripted {
     /// Lets the first three nodes raise their purge horizons to the current time.
     fn purge_at_owners(&mut self, node: usize) {
         let key = self.of_first_three(plain_keys());
-        self.clients.submit(&mut self.world, node, key, Operation::Delete, Acks::Strict);
+        self.actors.plain.submit(&mut self.world, node, key, Operation::Delete, Acks::Strict);
         self.wait_ms(100);
         self.wait_until("the tombstone is purged", |world| {
             (0..3).all(|node| world.tombstones(node) == 0)
@@ -138,7 +138,7 @@ impl Scripted {
 
     /// The write of a new value by a client that has seen nothing.
     fn item(&mut self, key: &Key) -> WriteCommand {
-        let mut write = self.clients.carts.write(key.clone(), false);
+        let mut write = self.actors.carts.write(key.clone(), false);
         write.context = Some(Default::default());
         write
     }
@@ -149,7 +149,7 @@ impl Scripted {
     }
 
     fn send(&mut self, node: usize, command: Command) {
-        self.clients.carts.submit(None, node, command, &mut self.world);
+        self.actors.carts.submit(None, node, command, &mut self.world);
         self.wait_ms(200);
     }
 }

@@ -73,7 +73,7 @@ pub(crate) fn owner_forgets_an_ack(cluster: &mut Scripted) {
     let key = plain_keys().find(|key| !cluster.world.owners_of(key).contains(&3));
     let key = key.expect("the fourth node does not own all keys");
     cluster.holds_back().base = |from, to, request| from == 3 && to != 1 && moves_records(request);
-    cluster.clients.submit(
+    cluster.actors.plain.submit(
         &mut cluster.world,
         3,
         key,

@@ -117,7 +117,12 @@ impl World {
         self.remark(|| format!("{} is stopping", name(node)));
         let now_us = self.now_us;
         self.open.values_mut().filter(|it| it.node == node).for_each(|it| it.end_wait(now_us));
+        self.machines[node].is_stopping = true;
         self.input(node, Input::Stopping);
+    }
+
+    pub(crate) fn is_stopping(&self, node: usize) -> bool {
+        self.machines[node].is_stopping
     }
 
     /// Returns the commands that have ended since the last call.

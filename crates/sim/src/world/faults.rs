@@ -64,6 +64,16 @@ impl World {
         Duration::from_micros(self.machines[node].paused_until_us.saturating_sub(self.now_us))
     }
 
+    /// The time until all pauses have ended, and the messages that are delayed now have arrived.
+    pub(crate) fn until_delays_end(&self) -> Duration {
+        let is_late = |it: &Happening| {
+            matches!(it, Happening::Arrive { replayed: false, .. } | Happening::Broken { .. })
+        };
+        let arrivals = self.agenda.iter().filter(|it| is_late(&it.0.what)).map(|it| it.0.at_us);
+        let last_us = arrivals.chain(self.machines.iter().map(|it| it.paused_until_us)).max();
+        Duration::from_micros(last_us.unwrap_or(0).saturating_sub(self.now_us))
+    }
+
     /// Pauses a machine.
     pub fn pause(&mut self, node: usize, span: Duration) {
         self.remark(|| format!("{} is paused for {span:?}", name(node)));

@@ -11,6 +11,7 @@ use quorate_record::{Key, NodeId, Version, Writer};
 use quorate_ring::{Ring, RingNode};
 
 use super::{World, name};
+use crate::coverage::CHANGES_COMPLETED;
 
 /// The epochs of a cluster, collected from all nodes.
 #[derive(Default)]
@@ -29,6 +30,8 @@ pub(super) struct Layouts {
     promised_by: BTreeMap<Version, Option<Vec<usize>>>,
     /// The latest epoch in the backups, if the whole cluster was restored.
     restored: Option<u64>,
+    /// The latest epoch that was proposed to declare a node lost, whether or not it has been decided.
+    giving_up_in: Option<u64>,
 }
 
 struct Decided {
@@ -60,7 +63,7 @@ impl Layouts {
 
     /// Notes a restore of all nodes whose latest backup has the epoch `number`. No disk has the later epochs anymore.
     pub(super) fn restore(&mut self, number: u64) {
-        self.restored = Some(number);
+        (self.restored, self.giving_up_in) = (Some(number), None);
         self.decided.retain(|decided, _| *decided <= number);
         self.filled.retain(|(epoch, _)| *epoch <= number);
     }
@@ -179,6 +182,17 @@ impl World {
         self.counts(node) && self.epoch_of_member(node) == Some(self.latest_epoch())
     }
 
+    /// Whether a member may lose its data. Only one may be without it at a time, and a node that is declared lost counts as one.
+    pub(crate) fn survives_loss_of(&self, node: usize) -> bool {
+        let members = self.members();
+        let votes = |it: &usize| {
+            self.votes_in_latest_epoch(*it) || (*it == node && self.latest_epoch() > 0)
+        };
+        self.layouts.giving_up_in < Some(self.latest_epoch())
+            && members.contains(&node)
+            && members.iter().all(votes)
+    }
+
     /// Submits a change to the layout `after` to a node.
     ///
     /// # Errors
@@ -190,10 +204,15 @@ impl World {
         lost: impl IntoIterator<Item = NodeId>,
     ) -> Result<(), Option<ChangeError>> {
         let change = LayoutChange::new(self.node(node).ok_or(None)?.epoch(), after).without(lost);
-        match self.execute_now(node, Command::ChangeLayout(Box::new(change))) {
+        let giving_up_in = (!change.lost.is_empty()).then_some(change.on_epoch + 1);
+        let outcome = match self.execute_now(node, Command::ChangeLayout(Box::new(change))) {
             Ok(Reply::Layout(outcome)) => outcome.map_err(Some),
             _ => Err(None),
+        };
+        if !matches!(outcome, Err(Some(_))) {
+            self.layouts.giving_up_in = self.layouts.giving_up_in.max(giving_up_in);
         }
+        outcome
     }
 
     /// Requests that a node abort the change in progress. Returns whether it has started to.
@@ -232,6 +251,10 @@ impl World {
             ));
         }
         if is_new {
+            let change = number.checked_sub(1).and_then(|it| self.layouts.decided.get(&it));
+            if change.is_some_and(|it| it.epoch.after.as_ref() == Some(&epoch.before)) {
+                self.coverage.count(CHANGES_COMPLETED);
+            }
             self.check_epochs();
         }
         if moves_too_much {

@@ -93,6 +93,7 @@ impl World {
     /// Stops requiring the acknowledged writes of the keys that `is_kept` does not select.
     pub(crate) fn retain_acknowledged(&mut self, is_kept: impl Fn(&Key) -> bool) {
         self.purges.acknowledged.retain(|key, _| is_kept(key));
+        self.required.retain(|key, _| is_kept(key));
     }
 
     /// The greatest version of each key that was on its way to a store.

@@ -5,22 +5,57 @@ use std::collections::BTreeSet;
 use quorate_quorum::Quorum;
 use quorate_record::{Key, Version};
 
-use super::{Clients, MACHINES, clients::is_atomic};
-use crate::{World, actors::carts::is_cart, name};
+use super::{Actor, carts::is_cart, plain::is_plain};
+use crate::{Scenario, Settings, World, name};
 
-/// Checks the invariants that must hold at every moment.
-pub(super) fn check(world: &mut World, clients: &Clients) {
-    world.check_epochs();
-    let voting_in: Vec<Option<u64>> = (0..MACHINES)
+/// Checks the nodes' states at short intervals while the layout changes.
+pub(crate) struct Audit {
+    next_us: Option<u64>,
+    interval_us: u64,
+    /// Whether files are corrupted, so that a quorum may miss a write until it is repaired.
+    rots: bool,
+}
+
+impl Audit {
+    pub(crate) fn new(scenario: &Scenario, settings: Settings) -> Self {
+        Self {
+            next_us: settings.layout_changes.map(|_| 0),
+            interval_us: 25_000,
+            rots: scenario.rots(),
+        }
+    }
+}
+
+impl Actor for Audit {
+    fn next_us(&self) -> Option<u64> {
+        self.next_us
+    }
+
+    fn act(&mut self, world: &mut World) {
+        world.check_epochs();
+        check_required(world, self.rots);
+        // A violation would be reported again each time.
+        self.next_us = world.broken().is_empty().then(|| world.now_us() + self.interval_us);
+    }
+
+    /// The invariants must also hold while the cluster recovers, but less happens then.
+    fn stop(&mut self) {
+        self.interval_us = 100_000;
+    }
+}
+
+/// Checks that every acknowledged write is stored, and that no quorum can miss it.
+fn check_required(world: &mut World, rots: bool) {
+    let voting_in: Vec<Option<u64>> = (0..world.nodes())
         .map(|node| world.epoch_of_member(node).filter(|_| world.counts(node)))
         .collect();
     let epochs: BTreeSet<u64> = voting_in.iter().flatten().copied().collect();
-    for (key, acknowledged) in clients.acknowledged() {
-        if let Some(version) = acknowledged.strictly
+    for (key, acknowledged) in &world.required {
+        if let Some(version) = acknowledged.strictly.filter(|_| !rots)
             && let Some(epoch) =
                 epochs.iter().find(|epoch| may_miss(world, **epoch, &voting_in, key, version))
         {
-            let held: Vec<_> = (0..MACHINES)
+            let held: Vec<_> = (0..world.nodes())
                 .map(|node| world.version(node, key).map(|it| it.to_string()))
                 .collect();
             return world.breaks(format!(
@@ -51,7 +86,7 @@ fn may_miss(
 ) -> bool {
     world.owners_in(epoch, key).all(|(layout, owners)| {
         // Atomic requests use majorities, regardless of R and W.
-        let r = if is_atomic(key) { Quorum::majority(layout.n()) } else { layout.r() };
+        let r = if is_plain(key) { layout.r() } else { Quorum::majority(layout.n()) };
         let voting = owners.filter(|node| voting_in[*node] == Some(epoch));
         voting.filter(|node| lacks(world, *node, key, version)).nth(r - 1).is_some()
     })
@@ -79,12 +114,9 @@ fn is_held(world: &World, key: &Key, version: Version) -> bool {
 }
 
 /// Describes why the cluster has not converged yet after the last fault; `None` if it has.
-pub(super) fn unsettled(world: &World, clients: &Clients) -> Option<String> {
+pub(crate) fn unsettled(world: &World) -> Option<String> {
     let (epoch, members) = (world.latest()?, world.members());
     let number = epoch.number;
-    if !clients.are_answered() {
-        return Some("[answers] a request is never answered".to_owned());
-    }
     if epoch.is_changing() {
         let progress = |node: &usize| {
             let mut reports = world.node(*node)?.layout()?.progress.into_iter();
@@ -106,7 +138,7 @@ pub(super) fn unsettled(world: &World, clients: &Clients) -> Option<String> {
     if let Some(node) = first(&|node| world.horizon(node) < epoch.floor) {
         return Some(format!("[horizon] {node} never learns what earlier owners have purged"));
     }
-    clients.keys().find_map(|key| {
+    world.newest_versions().into_keys().find_map(|key| {
         let owners = world.owners_of(&key).into_iter();
         // Sibling sets with the same version can differ.
         let content =
@@ -118,8 +150,8 @@ pub(super) fn unsettled(world: &World, clients: &Clients) -> Option<String> {
 }
 
 /// Checks that the converged replicas hold at least the acknowledged version of each key.
-pub(super) fn check_settled(world: &mut World, clients: &Clients) {
-    for (key, acknowledged) in clients.acknowledged() {
+pub(crate) fn check_settled(world: &mut World) {
+    for (key, acknowledged) in &world.required.clone() {
         let owner = world.owners_of(key)[0];
         if let Some(version) = acknowledged.at_all.filter(|it| lacks(world, owner, key, *it)) {
             let held = world.version(owner, key);

@@ -8,32 +8,32 @@ use quorate_quorum::Quorum;
 use quorate_record::NodeId;
 use quorate_ring::RingNode;
 
-use super::{ElasticMix, MACHINES, happens, start};
-use crate::{Random, World, name};
+use super::Actor;
+use crate::{ElasticMix, Random, Scenario, World, name, network::micros};
+
+/// The operator looks at the cluster this often.
+const STEP: Duration = Duration::from_millis(25);
 
 /// Without faults, a layout change that moves no data must complete within this time.
 const MAX_EMPTY_CHANGE: Duration = Duration::from_secs(1);
 
-pub(super) struct Operator {
+pub(super) struct LayoutOperator {
     mix: ElasticMix,
     random: Random,
-    /// The number of the epoch that was proposed to declare a node lost, whether or not it has been decided yet.
-    given_up: Option<u64>,
+    /// Whether the run tolerates lost disks, so that a node may be declared lost.
+    loses_disks: bool,
+    next_us: Option<u64>,
     /// The number of the latest epoch, and its deadline if it is a layout change that moves no data.
     watched: (u64, Option<Duration>),
 }
 
-impl Operator {
-    pub(super) fn new(seed: u64, mix: ElasticMix) -> Self {
-        Self { mix, random: Random::stream(seed, "operator"), given_up: None, watched: (0, None) }
+impl Actor for LayoutOperator {
+    fn next_us(&self) -> Option<u64> {
+        self.next_us
     }
 
-    pub(super) fn has_given_up_a_node(&self) -> bool {
-        self.given_up.is_some()
-    }
-
-    pub(super) fn step(&mut self, world: &mut World) {
-        self.given_up.take_if(|epoch| *epoch < world.latest_epoch());
+    fn act(&mut self, world: &mut World) {
+        self.next_us = Some(world.now_us() + micros(STEP));
         if self.mix == ElasticMix::Calm {
             self.watch(world);
         }
@@ -42,15 +42,37 @@ impl Operator {
             ElasticMix::Horizons => (1.5, 0.4),
             _ => (3.0, 0.4),
         };
-        if happens(&mut self.random, changes) {
+        if self.happens(changes) {
             self.change(world);
         }
-        if happens(&mut self.random, aborts) {
-            world.abort_layout_change(self.random.index(MACHINES));
+        if self.happens(aborts) {
+            world.abort_layout_change(self.random.index(world.nodes()));
         }
-        if happens(&mut self.random, 12.0) {
+        if self.happens(12.0) {
             self.empty(world);
         }
+    }
+
+    fn stop(&mut self) {
+        self.next_us = None;
+    }
+}
+
+impl LayoutOperator {
+    pub(super) fn new(scenario: &Scenario, mix: ElasticMix) -> Self {
+        let random = Random::stream(scenario.seed, "layout operator");
+        Self {
+            mix,
+            random,
+            loses_disks: scenario.loses_disks(),
+            next_us: Some(0),
+            watched: (0, None),
+        }
+    }
+
+    /// Draws whether an event with an average rate of `per_second` occurs in this step.
+    fn happens(&mut self, per_second: f64) -> bool {
+        self.random.chance(per_second * STEP.as_secs_f64())
     }
 
     fn watch(&mut self, world: &mut World) {
@@ -66,38 +88,29 @@ impl Operator {
     /// Picks a random machine, and restarts it with an empty disk if its node reports that it may be stopped or was
     /// declared lost.
     fn empty(&mut self, world: &mut World) {
-        let node = self.random.index(MACHINES);
+        let node = self.random.index(world.nodes());
         let is_lost = world.latest().is_some_and(|epoch| epoch.lost.contains(&name(node)));
         let is_idle = world.node(node).is_some_and(|node| node.open_requests() == 0);
         let may_stop = is_idle && status(world, node).is_some_and(|status| status.may_stop);
         if may_stop || (is_lost && self.random.chance(0.2)) {
             world.lose_disk(node);
-            start(world, node);
+            world.start_all([node]);
         }
     }
 
     /// Plans a layout change from one node's view of the cluster, and submits it to that node.
     fn change(&mut self, world: &mut World) {
-        let asked = self.random.index(MACHINES);
+        let asked = self.random.index(world.nodes());
         let Some(status) = status(world, asked) else { return };
         if status.epoch.is_changing() || !status.is_member {
             return;
         }
         let Some(after) = self.draw_layout(&status) else { return };
-        let members = world.members();
-        let others_vote = |node: usize| {
-            members.iter().all(|other| *other == node || world.votes_in_latest_epoch(*other))
-        };
-        let lost = members
-            .iter()
-            .copied()
-            .find(|&node| node != asked && !after.has(name(node)) && others_vote(node));
-        let may_give_up = self.mix.loses_disks() && self.given_up.is_none();
-        let lost = lost.filter(|_| may_give_up && self.random.chance(0.3));
-        let is_rejected = matches!(world.change_layout(asked, after, lost.map(name)), Err(Some(_)));
-        if !is_rejected && lost.is_some() {
-            self.given_up = Some(status.epoch.number + 1);
-        }
+        let may_be_lost =
+            |&node: &usize| node != asked && !after.has(name(node)) && world.survives_loss_of(node);
+        let lost = world.members().into_iter().find(may_be_lost);
+        let lost = lost.filter(|_| self.loses_disks && self.random.chance(0.3));
+        let _ = world.change_layout(asked, after, lost.map(name)); // many are rejected
     }
 
     fn draw_layout(&mut self, status: &LayoutStatus) -> Option<Layout> {

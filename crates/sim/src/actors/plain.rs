@@ -1,0 +1,160 @@
+//! Clients of plain requests in runs whose layout changes.
+//!
+//! The [history checkers](crate::check) assume fixed quorum sizes, so these clients compare versions instead.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use quorate_node::{
+    Command, Operation, ReadCommand, ReadReply, Replicas, Reply, WriteCommand, WriteReply,
+};
+use quorate_record::{Key, Version};
+
+use super::Actor;
+use crate::{
+    CommandResult, Deadline, ElasticMix, Random, Scenario, Settings, Told, World, network::micros,
+};
+
+/// Enough keys that a missed write is not overwritten before it is noticed.
+const KEYS: u64 = 24;
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(crate) struct PlainClients {
+    mix: Option<ElasticMix>,
+    random: Random,
+    /// Whether files are corrupted, so that reads may miss a write until it is repaired.
+    rots: bool,
+    next_us: Option<u64>,
+    open: BTreeMap<u64, OpenRequest>,
+    pub(crate) told: Told,
+}
+
+/// The quorum of a request, relative to the layout of its coordinator.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Acks {
+    /// R and W of the layout, without fallbacks.
+    Strict,
+    /// R and W of the layout, with fallbacks: the defaults of a server.
+    Sloppy,
+    /// One owner or fallback acknowledges a write.
+    One,
+}
+
+struct OpenRequest {
+    key: Key,
+    is_strict: bool,
+    /// Whether its coordinator was a member when it began.
+    is_at_member: bool,
+    /// The greatest version that a strict quorum had acknowledged when the request began.
+    least: Option<Version>,
+}
+
+impl Actor for PlainClients {
+    fn next_us(&self) -> Option<u64> {
+        self.next_us
+    }
+
+    fn act(&mut self, world: &mut World) {
+        let Some(mix) = self.mix else { return };
+        let pause = self.random.span(Duration::from_secs(1) / mix.plain_requests_per_s());
+        self.next_us = Some(world.now_us() + micros(pause));
+        let key = Key::new(format!("plain{}", self.random.below(KEYS))).expect("a short key");
+        let deletes = if mix == ElasticMix::Horizons { 25 } else { 10 };
+        let operation = match self.random.below(100) {
+            share if share < deletes => Operation::Delete,
+            ..65 => Operation::Put(format!("value{}", self.random.number()).into()),
+            _ => Operation::Get,
+        };
+        let acks = match mix == ElasticMix::Hints && operation != Operation::Get {
+            true => *self.random.pick(&[Acks::One, Acks::Sloppy]),
+            false => Acks::Strict,
+        };
+        // Requests also go to nodes that are in an old epoch or were removed.
+        let node = self.random.index(world.nodes());
+        self.submit(world, node, key, operation, acks);
+    }
+
+    fn take_result(&mut self, result: &CommandResult, world: &mut World) -> bool {
+        let CommandResult { request, reply, .. } = result;
+        let Some(OpenRequest { key, is_strict, is_at_member, least }) = self.open.remove(request)
+        else {
+            return false;
+        };
+        world.check_accepted_as_valid(result);
+        match reply {
+            Ok(Reply::Written(WriteReply { receipt, .. })) => {
+                if is_strict && least >= Some(receipt.version) {
+                    world.breaks(format!("[order] #{request} writes {key} below {least:?}"));
+                }
+                world.require(key, receipt.version, is_strict);
+                self.told.succeeded += 1;
+            }
+            Ok(Reply::Read(ReadReply { receipt, .. })) => {
+                let live = receipt.found.as_ref().filter(|record| !record.is_tombstone());
+                let found = live.map(|record| record.version);
+                if found.or(world.last_delete(&key)) < least {
+                    world.breaks(format!(
+                        "[regular] #{request} finds {found:?} of {key}, and {least:?} was acknowledged"
+                    ));
+                }
+                self.told.succeeded += 1;
+            }
+            _ => {
+                if self.mix == Some(ElasticMix::Calm) && is_at_member {
+                    world.breaks(format!("[served] #{request} fails without a fault: {reply:?}"));
+                }
+                self.told.failed += 1;
+            }
+        }
+        true
+    }
+
+    fn stop(&mut self) {
+        self.next_us = None;
+    }
+}
+
+impl PlainClients {
+    pub(crate) fn new(scenario: &Scenario, settings: Settings) -> Self {
+        Self {
+            mix: settings.layout_changes,
+            random: Random::stream(scenario.seed, "clients"),
+            rots: scenario.rots(),
+            next_us: settings.layout_changes.map(|_| 0),
+            open: BTreeMap::new(),
+            told: Told::default(),
+        }
+    }
+
+    pub(crate) fn are_answered(&self) -> bool {
+        self.open.is_empty()
+    }
+
+    pub(crate) fn submit(
+        &mut self,
+        world: &mut World,
+        node: usize,
+        key: Key,
+        operation: Operation,
+        acks: Acks,
+    ) {
+        let least = world.required.get(&key).and_then(|it| it.strictly).filter(|_| !self.rots);
+        let is_at_member = world.epoch_of_member(node).is_some();
+        let is_strict = acks == Acks::Strict;
+        let open = OpenRequest { key: key.clone(), is_strict, is_at_member, least };
+        let mut command = match operation {
+            Operation::Get => Command::Read(ReadCommand::new(key)),
+            Operation::Put(value) => Command::Write(WriteCommand::new(key, Some(value))),
+            Operation::Delete => Command::Write(WriteCommand::new(key, None)),
+        };
+        let options = command.options_mut().expect("it is a client's command");
+        options.timeout = Some(TIMEOUT);
+        options.sloppy = is_strict.then_some(false);
+        options.w = (acks == Acks::One).then_some(Replicas::Count(1));
+        self.open.insert(world.submit_with_deadline(node, command, Deadline::after(TIMEOUT)), open);
+    }
+}
+
+/// Whether these clients use a key. The requests for other audited keys are atomic.
+pub(super) fn is_plain(key: &Key) -> bool {
+    key.as_bytes().starts_with(b"plain")
+}

@@ -1,0 +1,69 @@
+//! Builds the world of a run, and starts its nodes.
+
+use std::time::Duration;
+
+use super::restore;
+use crate::{ElasticMix, Fault, Random, Scenario, Settings, World, limits, options};
+
+/// How long the founders of a cluster whose layout will change may take to meet.
+const FOUNDED_WITHIN: Duration = Duration::from_secs(30);
+
+pub(super) fn world(scenario: &Scenario, settings: Settings, with_log: bool) -> World {
+    let mut options = scenario.world();
+    if settings.has_small_limits {
+        limits::shrink_options(scenario.seed, &mut options.node);
+    }
+    if settings.stresses_polls && Random::stream(scenario.seed, "sync time").chance(0.5) {
+        // With slow syncs, a watch often begins while all owners are still syncing a write.
+        options.sync_time = Duration::from_millis(30);
+    }
+    let mut world = World::before_start(options);
+    world.writes_arrive_once = scenario.atomic;
+    if with_log {
+        world.keep_log();
+    }
+    world.set_defaults(options::default_quorum(scenario), scenario.timeout);
+    world.set_level(settings.level);
+    world.config.fast_path = settings.fast_path;
+    if settings.has_late_reads {
+        world.delay_reads();
+        world.set_read_faults(settings.layout_changes != Some(ElasticMix::Calm));
+    }
+    if settings.has_small_limits {
+        limits::shrink_capacities(scenario.seed, &mut world);
+    }
+    let has_many_keys = settings.layout_changes.is_some() && scenario.of(Fault::Update) > 0.0;
+    if scenario.has_conditions() && !has_many_keys {
+        // In the end, a run whose layout changes requires a write of each key to succeed.
+        let least = if settings.layout_changes.is_some() { scenario.keys + 1 } else { 2 };
+        world.shrink_promise_tables(least..=2 * scenario.keys);
+    }
+    if settings.has_watchers {
+        // A run that waits for its tombstones to be purged cannot have the default retention.
+        let retention = &mut world.config.requests.watch_retention;
+        let long = if scenario.forgets { Duration::from_secs(20) } else { *retention };
+        *retention =
+            *Random::stream(scenario.seed, "watch retention").pick(&[Duration::ZERO, long]);
+    }
+    if settings.layout_changes.is_some() {
+        found_with_spare_machines(scenario, &mut world);
+    } else if !scenario.begins_in_part() {
+        world.start_all(0..scenario.nodes);
+    }
+    if settings.restores_cluster {
+        restore::write_kept_keys(&mut world);
+    }
+    world
+}
+
+/// Founds the cluster on some of the machines. The others wait to join it.
+fn found_with_spare_machines(scenario: &Scenario, world: &mut World) {
+    let mut random = Random::stream(scenario.seed, "founders");
+    let founders = (scenario.owners + random.index(3)).min(scenario.nodes);
+    world.change_layouts(founders, scenario.owners);
+    world.set_join_option(random.below(3) == 0);
+    world.start_all(founders..scenario.nodes);
+    while !(0..founders).all(|node| world.counts(node)) && world.now() < FOUNDED_WITHIN {
+        world.run_for(Duration::from_millis(500));
+    }
+}
