@@ -104,6 +104,16 @@ pub(crate) enum Command {
     },
     /// Enable planted bugs one at a time, and check that each is found. Needs a build with `--features planted-bugs`.
     Bugs(BugHunt),
+    /// Print a seed that finds each planted bug, keeping the recorded one if it still does.
+    BugSeeds,
+    /// Print the round trips, syncs and peer traffic of each kind of request.
+    Costs,
+    /// Check that stored data levels off under steady traffic of keys that expire or are deleted.
+    Steady {
+        /// A half-open range of seeds, such as 0..8.
+        #[arg(long, value_parser = parse_seeds, default_value = "0..8")]
+        seeds: Range<u64>,
+    },
 }
 
 /// Which planted bugs to search for, and how many seeds to try.

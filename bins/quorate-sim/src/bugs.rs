@@ -22,17 +22,34 @@ pub(crate) fn run(options: &BugHunt) -> Result<bool> {
         [] => Bug::ALL.to_vec(),
         names => names.iter().map(|name| named(name)).collect::<Result<_>>()?,
     };
+    println!("{:<28} {:>6} {:>6}  {:<8} found by", "bug", "first", "median", "profile");
+    Ok(search(&bugs, options.jobs.get(), |bug| look_for(bug, options)))
+}
+
+/// Prints each bug with a seed that finds it. Returns whether all were found.
+pub(crate) fn print_seeds() -> bool {
+    search(Bug::ALL, 2, |bug| {
+        let (profile, recorded) = known(bug);
+        match hunt(bug, &profile, [recorded].into_iter().chain(0..2_000)) {
+            Some(found) => (format!("{bug} {}", found.seed), true),
+            None => (format!("{bug} NOT FOUND"), false),
+        }
+    })
+}
+
+/// Calls `look_for` with each bug on several threads, and prints its lines. Returns whether it has found all bugs.
+fn search(bugs: &[Bug], jobs: u8, look_for: impl Fn(Bug) -> (String, bool) + Sync) -> bool {
     // A panic in the code under test counts as finding the bug, so suppress its message.
     std::panic::set_hook(Box::new(|_| {}));
-    println!("{:<28} {:>6} {:>6}  {:<8} found by", "bug", "first", "median", "profile");
     let (next, all_found) = (AtomicUsize::new(0), AtomicBool::new(true));
     let (sender, lines) = mpsc::channel();
     thread::scope(|scope| {
-        for _ in 0..options.jobs.get() {
-            let (sender, next, bugs, all_found) = (sender.clone(), &next, &bugs, &all_found);
+        for _ in 0..jobs {
+            let (sender, next, look_for, all_found) =
+                (sender.clone(), &next, &look_for, &all_found);
             scope.spawn(move || {
                 while let Some(&bug) = bugs.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    let (line, found) = look_for(bug, options);
+                    let (line, found) = look_for(bug);
                     all_found.fetch_and(found, Ordering::Relaxed);
                     if sender.send(line).is_err() {
                         return;
@@ -43,7 +60,7 @@ pub(crate) fn run(options: &BugHunt) -> Result<bool> {
         drop(sender);
         lines.into_iter().for_each(|line| println!("{line}"));
     });
-    Ok(all_found.into_inner())
+    all_found.into_inner()
 }
 
 fn named(name: &str) -> Result<Bug> {

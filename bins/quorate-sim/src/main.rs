@@ -85,6 +85,11 @@ fn dispatch(command: Command) -> Result<bool> {
                 false => quorate_simulator::run_elastic(seed, log),
             }))
         }
+        Command::Costs => {
+            print!("{}", quorate_simulator::internal::cost_table());
+            Ok(true)
+        }
+        Command::Steady { seeds } => Ok(seeds.filter(|seed| !is_bounded(*seed)).count() == 0),
         Command::Restores { seeds, jobs, log } => {
             Ok(layouts::run(seeds, None, jobs.get().into(), |seed| {
                 quorate_simulator::run_restore(seed, log)
@@ -92,9 +97,23 @@ fn dispatch(command: Command) -> Result<bool> {
         }
         #[cfg(feature = "planted-bugs")]
         Command::Bugs(hunt) => bugs::run(&hunt),
+        #[cfg(feature = "planted-bugs")]
+        Command::BugSeeds => Ok(bugs::print_seeds()),
         #[cfg(not(feature = "planted-bugs"))]
-        Command::Bugs(_) => anyhow::bail!("this binary was built without the feature planted-bugs"),
+        Command::Bugs(_) | Command::BugSeeds => {
+            anyhow::bail!("this binary was built without the feature planted-bugs")
+        }
     }
+}
+
+/// Runs steady traffic, and prints the known exceptions and the violations. Returns whether there are no violations.
+fn is_bounded(seed: u64) -> bool {
+    let mut world = quorate_simulator::internal::run_steady_traffic(seed);
+    for (name, _) in world.coverage().iter().filter(|(name, _)| name.starts_with("exception: ")) {
+        println!("seed {seed}: {name}");
+    }
+    world.broken().iter().for_each(|what| println!("seed {seed}: BROKEN: {what}"));
+    world.broken().is_empty()
 }
 
 /// Prints the result of one run.

@@ -142,6 +142,12 @@ impl Purge {
 
     /// Starts a round, or postpones it unless all nodes can report.
     pub(crate) fn begin(&mut self, all_report: bool, cx: &mut Context<'_>) {
+        planted!(
+            PurgesOnlyOnce,
+            if self.rounds > 0 {
+                return self.rest(cx.now.instant);
+            }
+        );
         // During a layout change, the new owners have reported no floor yet.
         let is_settled = cx.epoch.is_member && cx.epoch.change.is_none();
         if cx.is_voting && !cx.load.is_overloaded && all_report && is_settled {

@@ -322,6 +322,14 @@ bugs! {
         "On the fast path, a read returns a value that has expired.";
     NewerRecordAcksWriteBack, "newer-record-acks-write-back",
         "An atomic read that writes back the record of a round counts a replica that has a newer record.";
+    ReadyOnlyForAllKeys, "ready-only-for-all-keys",
+        "A node is not ready while any key lacks a quorum.";
+    ReadKeepsItsReplicas, "read-keeps-its-replicas",
+        "A read does not try another replica after one has failed.";
+    PurgesOnlyOnce, "purges-only-once",
+        "A node starts no further purge round after its first.";
+    KnownValueFetched, "known-value-fetched",
+        "A read does not name the version that its coordinator holds, so replicas always send the value.";
 }
 
 impl Bug {

@@ -284,6 +284,7 @@ impl<I: Clone + Ord, P: Clone + Ord> Get<I, P> {
                 }
             }
             GetEvent::Failed { from } => {
+                planted!(ReadKeepsItsReplicas, self.candidates.clear());
                 self.remove_waiting(&from);
             }
             GetEvent::Void { from } => {

@@ -209,6 +209,10 @@ faults! {
 
     /// How often per minute the messages from one node to another are delayed, usually for less than a second.
     Stall, Partition, "link stalled";
+    /// The maximum round trip between zones, in milliseconds. The nodes are in two to four zones, at unequal distances.
+    Distance, Network, "zones far apart";
+    /// How often per minute a machine fails and stays down until all faults end. At most two do.
+    Outage, Process, "node down for good";
 }
 
 impl fmt::Display for Fault {

@@ -73,6 +73,8 @@ pub(crate) struct Nemesis {
     /// to fail to start.
     full: BTreeSet<usize>,
     failing: BTreeSet<usize>,
+    /// The nodes that stay down until all faults end.
+    broken_down: BTreeSet<usize>,
     /// Earlier copies of disks.
     copies: BTreeMap<usize, FaultFs>,
     pub(crate) max_ahead_us: i64,
@@ -121,6 +123,7 @@ impl Nemesis {
             options: scenario.node.clone(),
             full: BTreeSet::new(),
             failing: BTreeSet::new(),
+            broken_down: BTreeSet::new(),
             copies: BTreeMap::new(),
             max_ahead_us: 0,
             corrects_clocks: scenario.corrects_clocks(),
@@ -200,6 +203,7 @@ impl Nemesis {
         world.end_extra();
         *world.network() = NetworkOptions::default();
         world.join_all();
+        world.clear_distances();
         world.mend_machines();
         // After a restart a node may issue versions a few seconds ahead of its clock, and repeated restarts add up.
         const MARGIN_US: i64 = 60_000_000;
@@ -354,6 +358,11 @@ impl Nemesis {
                 self.plan_in(wait, Plan::Stop { node }, world);
             }
             Fault::Kill => self.down(node, Loss::Process, world),
+            Fault::Outage if self.broken_down.len() == 2 => return,
+            Fault::Outage => {
+                self.broken_down.insert(node);
+                world.end(node, self.any_loss());
+            }
             Fault::PowerLoss => {
                 let loss = self.power_loss();
                 self.down(node, loss, world);
@@ -511,6 +520,7 @@ fn strikes(fault: Fault) -> bool {
     !matches!(
         fault,
         Delay
+            | Distance
             | Loss
             | Duplication
             | Corruption

@@ -37,14 +37,17 @@
 //! ```
 
 mod actors;
+mod bounded;
 #[cfg(feature = "planted-bugs")]
 pub mod bugs;
 pub mod check;
 mod clock;
 mod compat;
+mod cost;
 mod coverage;
 mod describe;
 mod elastic;
+mod exceptions;
 mod expiries;
 mod fault;
 mod faults;
@@ -90,6 +93,15 @@ pub use settings::{FastPath, Settings};
 pub use shrink::shrink;
 pub use trace::Trace;
 pub use world::{CommandResult, Deadline, NoReply, World, WorldOptions, layouts::layout, name};
+
+/// Items for `quorate-sim` and the tests. They may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::{
+        bounded::run_steady_traffic,
+        cost::{RECORDED_COSTS, cost_table},
+    };
+}
 
 /// Compiles the example in the README.
 #[cfg(doctest)]

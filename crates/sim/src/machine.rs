@@ -39,6 +39,8 @@ pub(crate) struct Machine {
     pub(crate) life: u64,
     /// The time until which the machine is paused.
     pub(crate) paused_until_us: u64,
+    /// When the process was started; `u64::MAX` while there is none.
+    pub(crate) started_us: u64,
     /// Whether the process has announced that it will stop.
     pub(crate) is_stopping: bool,
     /// How many times longer than usual everything takes.
@@ -90,6 +92,7 @@ impl Machine {
             has_new_cluster_flag: false,
             life: 0,
             paused_until_us: 0,
+            started_us: u64::MAX,
             is_stopping: false,
             slowness: 1,
             ends_after_actions: None,
@@ -148,7 +151,7 @@ impl Machine {
         self.process = None;
         self.fs = fs;
         self.life += 1;
-        self.is_stopping = false;
+        (self.started_us, self.is_stopping) = (u64::MAX, false);
         self.paused_until_us = 0;
         self.ends_after_actions = None;
         self.power_fails_after_operations = None;

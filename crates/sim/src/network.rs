@@ -72,6 +72,8 @@ pub(crate) struct Network {
     walls: Vec<u32>,
     /// The time until which messages are delayed, for each directed pair of nodes.
     clogs_us: Vec<u64>,
+    /// The fixed delay of each directed pair of nodes.
+    distances_us: Vec<u64>,
     connections: BTreeMap<u64, Connection>,
     /// The connection that a node has dialled to another.
     dialled: BTreeMap<(usize, usize), u64>,
@@ -95,6 +97,7 @@ impl Network {
             nodes,
             walls: vec![0; nodes * nodes],
             clogs_us: vec![0; nodes * nodes],
+            distances_us: vec![0; nodes * nodes],
             connections: BTreeMap::new(),
             dialled: BTreeMap::new(),
             failures: BTreeMap::new(),
@@ -121,6 +124,16 @@ impl Network {
     pub(crate) fn clog(&mut self, from: usize, to: usize, until_us: u64) {
         let clog = &mut self.clogs_us[from * self.nodes + to];
         *clog = until_us.max(*clog);
+    }
+
+    pub(crate) fn set_distances(&mut self, distance: impl Fn(usize, usize) -> Duration) {
+        for (pair, distance_us) in self.distances_us.iter_mut().enumerate() {
+            *distance_us = micros(distance(pair / self.nodes, pair % self.nodes));
+        }
+    }
+
+    pub(crate) fn has_distances(&self) -> bool {
+        self.distances_us.iter().any(|it| *it > 0)
     }
 
     pub(crate) fn is_open(&self, from: usize, to: usize) -> bool {
@@ -209,9 +222,10 @@ impl Network {
             delay +=
                 self.random.span(self.options.longest_spike / 5).min(self.options.longest_spike);
         }
-        let clog_us =
-            self.ends(number, way).map_or(0, |(from, to)| self.clogs_us[from * self.nodes + to]);
-        let mut arrives_us = (now_us + micros(delay)).max(clog_us);
+        let pair = self.ends(number, way).map(|(from, to)| from * self.nodes + to);
+        let (clog_us, distance_us) =
+            pair.map_or((0, 0), |it| (self.clogs_us[it], self.distances_us[it]));
+        let mut arrives_us = (now_us + distance_us + micros(delay)).max(clog_us);
         let overtakes = self.random.chance(self.options.reordering);
         if let Some(connection) = self.connections.get_mut(&number)
             && !overtakes

@@ -225,6 +225,22 @@ const UPDATES: &[(Fault, f64, f64)] =
 /// Values that expire, and the clock faults under which each expires within a known time.
 const TTLS: &[(Fault, f64, f64)] =
     &[(Fault::Expiry, 0.05, 0.6), (Fault::Offset, 0.0, 1_000.0), (Fault::Drift, 0.0, 500.0)];
+/// Rare faults, between which most requests must succeed.
+const DEPLOYED: &[(Fault, f64, f64)] = &[
+    (Fault::Outage, 4.0, 20.0),
+    (Fault::Kill, 0.0, 4.0),
+    (Fault::Pause, 0.0, 4.0),
+    (Fault::Isolate, 0.0, 3.0),
+    (Fault::DiskFull, 0.0, 4.0),
+    (Fault::Offset, 0.0, 100.0),
+];
+const DISTANCE: &[(Fault, f64, f64)] = &[(Fault::Distance, 20.0, 500.0)];
+const SESSIONS: &[(Fault, f64, f64)] = &[
+    (Fault::Update, 0.2, 0.8),
+    (Fault::Redis, 0.5, 1.0),
+    (Fault::Condition, 0.1, 0.4),
+    (Fault::Expiry, 0.1, 0.5),
+];
 const CLIENT: &[(Fault, f64, f64)] = &[(Fault::Cancel, 0.0, 0.1), (Fault::Retry, 0.0, 0.5)];
 
 /// Injection sites to disable in runs without anti-entropy: those that lose a hint, which only anti-entropy could
@@ -575,6 +591,16 @@ impl Profile {
                 "the requests of the profile updates, mostly as Redis commands, transactions and scripts",
                 &[TTLS, &[(Fault::Redis, 0.5, 1.0)]].concat(),
             ),
+            Self::of_deployment("outages", "3 to 12 nodes, of which up to two stay down", &[DEPLOYED]),
+            Self {
+                timeout: Duration::from_secs(5),
+                operations: 300..=600,
+                ..Self::of_deployment("regions", "the profile outages in zones that are up to 250 ms apart", &[DEPLOYED, DISTANCE])
+            },
+            Self {
+                atomic: 1.0,
+                ..Self::of_deployment("sessions", "the profile outages with Redis commands, updates and TTLs", &[DEPLOYED, SESSIONS])
+            },
         ];
         [with_fixed_layout, layouts::profiles()].concat()
     }
@@ -636,6 +662,21 @@ impl Profile {
             swarm: 1.0,
             sloppy: 0.0,
             sites: 0.1,
+            ..Self::of(name, about, families)
+        }
+    }
+
+    /// A profile without injection sites, so that the invariant `available` applies to every run.
+    fn of_deployment(
+        name: &'static str,
+        about: &'static str,
+        families: &[&[(Fault, f64, f64)]],
+    ) -> Self {
+        Self {
+            nodes: &[3, 3, 5, 6, 9, 12],
+            swarm: 1.0,
+            sites: 0.0,
+            atomic: 0.3,
             ..Self::of(name, about, families)
         }
     }

@@ -2,6 +2,7 @@
 
 mod acknowledged;
 mod agenda;
+mod available;
 pub(crate) mod backups;
 mod clocks;
 mod commands;
@@ -11,8 +12,10 @@ mod expiry_tests;
 mod extra;
 mod faults;
 mod handshakes;
+mod health;
 mod late_reads;
 pub(crate) mod layouts;
+mod meter;
 mod nodes;
 mod owed;
 mod plain_writes;
@@ -126,6 +129,10 @@ pub struct World {
     broken: Vec<String>,
     pub(crate) broken_keys: BTreeSet<Key>,
     purges: Purges,
+    health: health::Health,
+    availability: available::Availability,
+    /// The work of requests; `None` while it is not being counted.
+    pub(crate) meter: Option<meter::Meter>,
     pub(crate) required: BTreeMap<Key, acknowledged::Acknowledged>,
     plain_writes: BTreeMap<Key, BTreeMap<Version, PlainWrite>>,
     /// Requests between nodes that match this filter stay in the network until the filter changes.
@@ -189,6 +196,9 @@ impl World {
             broken: Vec::new(),
             broken_keys: BTreeSet::new(),
             purges: Purges::default(),
+            health: health::Health::default(),
+            availability: available::Availability::default(),
+            meter: None,
             required: BTreeMap::new(),
             plain_writes: BTreeMap::new(),
             holds_back: None,

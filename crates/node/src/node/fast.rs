@@ -319,7 +319,9 @@ impl Node {
         let body = match read.write {
             Some(_) => PeerRequest::Version { key },
             None => {
-                PeerRequest::Get { key, from_hints: false, known: own.as_ref().map(Record::stamp) }
+                let mut known = own.as_ref().map(Record::stamp);
+                planted!(KnownValueFetched, known = None);
+                PeerRequest::Get { key, from_hints: false, known }
             }
         };
         let time_left = deadline.saturating_duration_since(now.instant);

@@ -2,6 +2,7 @@
 
 use std::sync::{Mutex, PoisonError};
 
+use quorate_planted::planted;
 use quorate_quorum::Quorum;
 use quorate_record::NodeId;
 use quorate_ring::Ring;
@@ -122,7 +123,8 @@ impl Node {
             ReadyFor::Requests | ReadyFor::AllKeys => [quorum.r(), quorum.w()],
         };
         // A node that has just started is probably about to reach the remaining keys.
-        let needs_all = requests == ReadyFor::AllKeys || self.is_starting(now);
+        let mut needs_all = requests == ReadyFor::AllKeys || self.is_starting(now);
+        planted!(ReadyOnlyForAllKeys, needs_all = true);
         let required = if needs_all { KeyShare::All } else { KeyShare::AtLeastHalf };
         // A joining node rejects requests until the epoch that adds it is durable, so check the durable and the latest epoch.
         let is_member = self.environment.epoch.is_member

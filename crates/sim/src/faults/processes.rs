@@ -38,7 +38,7 @@ impl Nemesis {
     }
 
     pub(super) fn start(&mut self, node: usize, world: &mut World) {
-        if world.is_running(node) {
+        if world.is_running(node) || self.broken_down.contains(&node) {
             return;
         }
         let (in_recovery, back) =
@@ -102,6 +102,7 @@ impl Nemesis {
         } else {
             let snapshot = self.random.chance(0.02);
             world.keep_house(node, snapshot);
+            world.check_ready(node);
         }
         let wait = self.random.between(ms(300), ms(1_500));
         self.plan_in(wait, Plan::KeepHouse { node }, world);

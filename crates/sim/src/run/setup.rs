@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::restore;
-use crate::{ElasticMix, Fault, Random, Scenario, Settings, World, limits, options};
+use crate::{ElasticMix, Fault, Random, Scenario, Settings, Site, World, limits, options};
 
 /// How long the founders of a cluster whose layout will change may take to meet.
 const FOUNDED_WITHIN: Duration = Duration::from_secs(30);
@@ -21,6 +21,12 @@ pub(super) fn world(scenario: &Scenario, settings: Settings, with_log: bool) -> 
     world.writes_arrive_once = scenario.atomic;
     if with_log {
         world.keep_log();
+    }
+    if scenario.of(Fault::Distance) > 0.0 {
+        world.set_zones(&zone_delays(scenario));
+    }
+    if !rejects_requests(scenario, settings) {
+        world.check_availability();
     }
     world.set_defaults(options::default_quorum(scenario), scenario.timeout);
     world.set_level(settings.level);
@@ -54,6 +60,26 @@ pub(super) fn world(scenario: &Scenario, settings: Settings, with_log: bool) -> 
         restore::write_kept_keys(&mut world);
     }
     world
+}
+
+/// Whether the run makes healthy nodes reject or delay requests on purpose.
+fn rejects_requests(scenario: &Scenario, settings: Settings) -> bool {
+    use Site::{CallTimesOut, LooksDown, PeersRest, RefuseClient, RefusePeer};
+    let sites = [RefuseClient, RefusePeer, LooksDown, CallTimesOut, PeersRest];
+    sites.iter().any(|site| scenario.sites.contains(site))
+        || scenario.has_extra_processes()
+        || settings.has_small_limits
+        || settings.has_late_reads
+}
+
+/// Draws the one-way delays between zones.
+fn zone_delays(scenario: &Scenario) -> Vec<Vec<Duration>> {
+    let mut random = Random::stream(scenario.seed, "zones");
+    let zones = 2 + random.index(3);
+    let longest = Duration::from_secs_f64(scenario.of(Fault::Distance) / 2e3);
+    let mut delay =
+        |from, to| if from == to { Duration::ZERO } else { random.between(longest / 8, longest) };
+    (0..zones).map(|from| (0..zones).map(|to| delay(from, to)).collect()).collect()
 }
 
 /// Founds the cluster on some of the machines. The others wait to join it.

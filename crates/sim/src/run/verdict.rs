@@ -108,7 +108,7 @@ impl Run {
         violations: Vec<String>,
         tables: Vec<String>,
     ) -> (RunReport, World) {
-        for fault in [Fault::Delay, Fault::Reordering, Fault::Spike] {
+        for fault in [Fault::Delay, Fault::Distance, Fault::Reordering, Fault::Spike] {
             if self.scenario.of(fault) > 0.0 {
                 self.world.coverage().count(fault.name());
             }
@@ -168,6 +168,7 @@ impl Run {
             Fault::Swizzle,
             Fault::Ragged,
             Fault::Stall,
+            Fault::Outage,
             // There is also no bound if clocks can be arbitrarily wrong.
             Fault::Leap,
             Fault::FarFuture,

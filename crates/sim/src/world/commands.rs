@@ -193,6 +193,7 @@ impl World {
             _ => None,
         };
         self.open.insert(request, OpenCommand { node, deadline, due_us, written_key });
+        self.note_request(node, request, &command);
         self.count_variant(command.variant());
         self.input(node, Input::Command { request, command: Box::new(command) });
     }
@@ -259,6 +260,7 @@ impl World {
     }
 
     fn finish(&mut self, request: u64, reply: Result<Reply, NoReply>) {
+        self.check_available(request, reply.as_ref().ok());
         self.results.push(CommandResult { request, at: self.now(), reply });
     }
 }

@@ -56,7 +56,13 @@ impl World {
         });
     }
 
-    pub(super) fn count_store_result(&mut self, result: &StoreResult) {
+    pub(super) fn count_store_result(&mut self, node: usize, result: &StoreResult) {
+        // The disk is full or has failed, or a limit of the store is reached.
+        if let StoreResult::Written(PutOutcome::Refused(_))
+        | StoreResult::Read(PeerResponse::Refused(_)) = result
+        {
+            self.note_node_fault(node, self.now_us);
+        }
         match result {
             StoreResult::Written(PutOutcome::Refused(Refusal::DiskFull)) => {
                 self.coverage.count("state: write refused by a full disk");

@@ -81,6 +81,7 @@ impl World {
         let machine = &mut self.machines[node];
         machine.paused_until_us = machine.paused_until_us.max(until_us);
         let until_us = machine.paused_until_us;
+        self.note_node_fault(node, until_us);
         self.postpone_deadlines(node, until_us);
     }
 

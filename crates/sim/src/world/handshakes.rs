@@ -92,6 +92,7 @@ impl World {
         self.network.connect_as(connection, from, to, life);
         self.trace.note(&[self.now_us, 8, from as u64, to as u64]);
         self.remark(|| format!("{} is connected to {peer}", name(from)));
+        self.note_link_fault(from, to, self.now_us);
         self.check_ends(from, to);
         self.input(from, Input::Facts { from: peer, facts });
         if self.network.connection(connection).is_some() {

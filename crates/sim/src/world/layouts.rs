@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
+    time::Duration,
 };
 
 use quorate_layout::{ChangeError, Epoch, EpochState, Layout, LayoutChange, LayoutNode, Placement};
@@ -97,6 +98,22 @@ impl World {
         self.start_all(0..first);
     }
 
+    /// Deals the machines over as many zones as `delays` has rows. `delays[a][b]` is added to each message from zone `a` to zone
+    /// `b`. Call it before any node starts.
+    pub(crate) fn set_zones(&mut self, delays: &[Vec<Duration>]) {
+        let (zone, before) = (|node: usize| node % delays.len(), &self.config.founding);
+        let place = |node| RingNode::new(name(node)).with_zone(format!("zone{}", zone(node)));
+        let nodes = (0..self.nodes()).map(place).map(LayoutNode::new).collect();
+        let layout = Layout::new(nodes, before.vnodes(), before.n(), before.r(), before.w());
+        self.found(layout.expect("the sizes are as before"));
+        self.network.set_distances(|from, to| delays[zone(from)][zone(to)]);
+    }
+
+    /// Removes the delays between zones.
+    pub(crate) fn clear_distances(&mut self) {
+        self.network.set_distances(|_, _| Duration::ZERO);
+    }
+
     pub(super) fn founding_ring(&self) -> &Ring<NodeId> {
         self.decided(0).placement.before()
     }
@@ -119,6 +136,11 @@ impl World {
 
     pub(crate) fn latest_epoch(&self) -> u64 {
         self.layouts.latest().epoch.number
+    }
+
+    /// The numbers of the adopted epochs from `first` on.
+    pub(super) fn epochs_from(&self, first: u64) -> impl Iterator<Item = u64> {
+        self.layouts.decided.range(first..).map(|(number, _)| *number)
     }
 
     /// Sets whether members are started as with `serve --join`.

@@ -22,6 +22,7 @@ impl World {
 
     /// Like [`input`](Self::input); with `None` it executes the outputs that a node has after its start.
     pub(super) fn drive(&mut self, node: usize, input: Option<Input>) {
+        self.observe_health(node);
         // Take the process out of its machine during the call, so that the rest of the world can be borrowed.
         let Some(mut process) = self.machines[node].process.take() else { return };
         self.note_clock(node);

@@ -21,7 +21,7 @@ impl World {
     }
 
     /// The number of promises on each node; 0 on one that is down.
-    fn promise_counts(&self) -> Vec<usize> {
+    pub(crate) fn promise_counts(&self) -> Vec<usize> {
         let processes = self.machines.iter().map(|machine| machine.process.as_ref());
         processes.map(|process| process.map_or(0, |it| it.store().promises())).collect()
     }

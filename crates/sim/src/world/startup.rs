@@ -191,6 +191,7 @@ impl World {
         })?;
         let has_noticed_damage = self.check_recovery(node, &started);
         let machine = &mut self.machines[node];
+        machine.started_us = self.now_us;
         machine.process = Some(Box::new(Process::new(started, &machine.options)));
         self.check_answered_for(node);
         self.check_owed(node);

@@ -54,7 +54,7 @@ impl World {
                 let at_us = self.now_us + micros(self.disk.span(4 * SCAN_TIME));
                 return self.plan(at_us, Happening::Stored { node, life, id, result });
             }
-            self.count_store_result(&result);
+            self.count_store_result(node, &result);
             self.machines[node].applying.remove(&id);
             self.machines[node].promising.remove(&id);
             self.handle(node, process, Input::Stored { id, result });
@@ -149,11 +149,12 @@ impl World {
             self.plan(micros(again).max(self.now_us), Happening::Turn { node, life, which });
         }
         self.trace.note(&[self.now_us, 10, node as u64, which as u64, results.len() as u64]);
+        self.meter_sync(node, &results);
         for (id, result) in results {
             if self.machines[node].life != life {
                 return; // the process ended while it handled an earlier result
             }
-            self.count_store_result(&result);
+            self.count_store_result(node, &result);
             if let StoreResult::Written(outcome) = &result {
                 self.check_written(node, id, outcome);
                 self.note_promise(node, id, outcome);
@@ -232,6 +233,7 @@ impl World {
         self.coverage.count("state: promise made");
         self.note_promised_by(node, version);
         self.promised.insert(version);
+        self.availability.note_promise(&key, self.now_us);
         let promised = self.machines[node].promised.entry(key).or_insert(version);
         *promised = version.max(*promised);
     }
@@ -253,6 +255,9 @@ impl World {
         }
         let life = self.machines[node].life;
         let at_us = self.now_us + 20 + micros(takes);
+        if self.is_late(at_us) {
+            self.note_node_fault(node, at_us);
+        }
         self.plan(at_us, Happening::Turn { node, life, which });
     }
 }

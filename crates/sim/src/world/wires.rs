@@ -208,6 +208,8 @@ impl World {
         if arrives_once {
             passages[1..].fill(None);
         }
+        self.note_passage(number, passages[0]);
+        self.meter_message(&envelope.message);
         if passages[0].is_none() {
             return self.coverage.count("fault: message lost");
         }

@@ -1,17 +1,25 @@
 //! The simulator finds all planted bugs.
 
-use std::thread;
+use std::{
+    io::{self, Write},
+    thread,
+};
 
 use quorate_planted::Bug;
 use quorate_simulator::bugs::{hunt, known};
 
 /// How many seeds to try per bug. The recorded seed finds it at once, unless the simulator or the node has changed
 /// since.
-const MAX_SEEDS: u64 = 400;
+const MAX_SEEDS: u64 = 2_000;
 
 fn is_missed(bug: &Bug) -> bool {
     let (profile, seed) = known(*bug);
-    hunt(*bug, &profile, seed..seed + MAX_SEEDS).is_none()
+    let found = hunt(*bug, &profile, seed..seed + MAX_SEEDS);
+    if found.as_ref().is_some_and(|found| found.seed != seed) {
+        // Unlike `eprintln!`, this is not captured if the test passes.
+        let _ = writeln!(io::stderr(), "the recorded seed of {bug} is stale; run `just seeds`");
+    }
+    found.is_none()
 }
 
 #[test]

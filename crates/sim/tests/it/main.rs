@@ -5,5 +5,6 @@ mod bugs;
 mod compat;
 mod coverage;
 mod disasters;
+mod resources;
 mod runs;
 mod worlds;

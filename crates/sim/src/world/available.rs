@@ -1,0 +1,198 @@
+//! The invariant `available`.
+//!
+//! A request for a key succeeds if its node and a quorum of the key's owners have been healthy and connected from shortly before
+//! it began, its timeout allows the round trips, and no stated limit is reached. A node for which this holds for half of the keys
+//! reports that it is ready. [`exceptions`](crate::exceptions) lists the known violations.
+
+use std::collections::BTreeMap;
+
+use quorate_node::{
+    Command, Consistency, NotReady, Refusal, Rejection, Reply, Scope, internal::ReadyFor,
+};
+use quorate_quorum::Quorum;
+use quorate_record::{Key, NodeId};
+
+use super::{World, name};
+use crate::{describe::describe_reply, exceptions::FailedRequest};
+
+/// How long before a request the faults must have ended. The failure detector needs a few pings to notice that.
+const LEAD_US: u64 = 2_000_000;
+
+#[derive(Debug, Default)]
+pub(super) struct Availability {
+    is_checked: bool,
+    open: BTreeMap<u64, Request>,
+    keys: BTreeMap<Key, KeyActivity>,
+}
+
+#[derive(Debug)]
+struct Request {
+    node: usize,
+    key: Key,
+    epoch: u64,
+    start_us: u64,
+    /// The number of owners that it needs; `None` if it may fail in any case.
+    needed: Option<usize>,
+    is_write: bool,
+    is_atomic: bool,
+    has_context: bool,
+}
+
+#[derive(Debug, Default)]
+struct KeyActivity {
+    last_reply_us: u64,
+    last_promise_us: Option<u64>,
+}
+
+impl Availability {
+    pub(super) fn note_promise(&mut self, key: &Key, now_us: u64) {
+        self.keys.entry(key.clone()).or_default().last_promise_us = Some(now_us);
+    }
+}
+
+impl World {
+    pub(crate) fn check_availability(&mut self) {
+        self.availability.is_checked = true;
+    }
+
+    /// Notes a command that a running node is about to get.
+    pub(super) fn note_request(&mut self, number: usize, id: u64, command: &Command) {
+        let Some(node) = self.node(number).filter(|_| self.availability.is_checked) else { return };
+        let (Scope::ReadKey(key) | Scope::WriteKey(key), Some(options)) =
+            (command.scope(), command.options())
+        else {
+            return;
+        };
+        let (is_round, has_context) = match command {
+            Command::Write(write) => (write.condition.is_some(), write.context.is_some()),
+            command => (matches!(command, Command::Update(_)), false),
+        };
+        let is_write = matches!(command.scope(), Scope::WriteKey(_));
+        let has_time = options.timeout.is_none_or(|it| it >= self.config.requests.timeout);
+        let quorum = node.rules().quorum(options, is_round).ok().filter(|_| has_time);
+        let request = Request {
+            node: number,
+            key: key.clone(),
+            epoch: node.epoch(),
+            start_us: self.now_us,
+            needed: quorum.map(|it| if is_write { it.w() } else { it.r() }),
+            is_write,
+            is_atomic: is_round || options.consistency == Some(Consistency::Atomic),
+            has_context,
+        };
+        self.availability.open.insert(id, request);
+    }
+
+    /// Checks the end of a command.
+    pub(super) fn check_available(&mut self, id: u64, reply: Option<&Reply>) {
+        let Some(request) = self.availability.open.remove(&id) else { return };
+        if let Some(reply) = reply.filter(|_| self.has_had_quorum(&request)) {
+            self.coverage.count("available: requests checked");
+            if let Some(failure) = self.failure(&request, reply) {
+                match failure.exception() {
+                    Some(exception) => self.coverage.count(exception.name()),
+                    None => {
+                        let (node, reply) = (name(request.node), describe_reply(reply));
+                        self.breaks(format!("[available] #{id} fails at {node} with a healthy quorum: {reply}; {failure:?}"));
+                    }
+                }
+            }
+        }
+        self.availability.keys.entry(request.key).or_default().last_reply_us = self.now_us;
+    }
+
+    /// Whether a request has had a healthy quorum in every layout since it began.
+    fn has_had_quorum(&self, request: &Request) -> bool {
+        let (Some(needed), since_us) = (request.needed, request.start_us.saturating_sub(LEAD_US))
+        else {
+            return false;
+        };
+        let is_fixed = self.latest_epoch() == 0;
+        let mut layouts =
+            self.epochs_from(request.epoch).flat_map(|it| self.owners_in(it, &request.key));
+        layouts.all(|(layout, owners)| {
+            // A request that spans a change of N, R or W can need the default quorum of another layout.
+            let default = if request.is_write { layout.w() } else { layout.r() };
+            let needed = if is_fixed {
+                needed
+            } else {
+                needed.max(default).max(Quorum::majority(layout.n()))
+            };
+            owners.filter(|owner| self.are_connected(request.node, *owner, since_us)).count()
+                >= needed
+        })
+    }
+
+    /// The circumstances of a failure; `None` if the request has succeeded or has reached a stated limit.
+    fn failure(&self, request: &Request, reply: &Reply) -> Option<FailedRequest> {
+        let refusal = match reply {
+            Reply::ReadFailed(failure) => failure.reason.clone(),
+            Reply::WriteFailed { failure, .. } => failure.reason.clone(),
+            Reply::Rejected(Rejection::Refused(refusal)) => Some(refusal.clone()),
+            Reply::Rejected(
+                Rejection::NeedsUpgrade(_) | Rejection::TooManySiblings(_) | Rejection::Cancelled,
+            ) => return None,
+            Reply::Rejected(_) => None,
+            _ => return None,
+        };
+        if matches!(refusal, Some(Refusal::ClockAhead | Refusal::TooFarAhead))
+            && self.has_had_clock_skew()
+        {
+            return None;
+        }
+        let Request { node, key, start_us, .. } = request;
+        let (since_us, activity) =
+            (start_us.saturating_sub(LEAD_US), self.availability.keys.get(key));
+        let layouts = self.epochs_from(request.epoch).flat_map(|it| self.owners_in(it, key));
+        let nodes: Vec<usize> = layouts.flat_map(|(_, owners)| owners).chain([*node]).collect();
+        let is_cut_off =
+            |one: &usize| nodes.iter().any(|other| !self.are_connected(*one, *other, since_us));
+        Some(FailedRequest {
+            refusal,
+            is_write: request.is_write,
+            is_atomic: request.is_atomic,
+            has_context: request.has_context,
+            has_rounds: activity.is_some_and(|it| it.last_promise_us.is_some()),
+            has_raced: activity.is_some_and(|it| it.last_reply_us >= *start_us)
+                || self.availability.open.values().any(|other| other.key == *key),
+            has_faulty_owner: nodes.iter().any(is_cut_off),
+            has_distance: self.network.has_distances(),
+            has_new_epoch: self.latest_epoch() > request.epoch,
+            has_short_grace: self.options.node.write_grace < self.config.requests.timeout,
+        })
+    }
+
+    /// Whether clocks have differed so much that nodes may reject requests, as `max_clock_skew_ms` allows.
+    fn has_had_clock_skew(&self) -> bool {
+        let clocks = self.clock_history();
+        clocks.ahead_us.0.abs_diff(clocks.ahead_us.1) > clocks.max_skew_us / 2
+    }
+
+    /// Checks that each healthy node that reaches a read quorum for half of the keys reports that it is ready.
+    pub(crate) fn check_ready(&mut self, number: usize) {
+        let since_us = self.now_us.saturating_sub(LEAD_US);
+        let is_checked = self.availability.is_checked && self.is_healthy(number, since_us);
+        let Some(node) = self.node(number).filter(|_| is_checked) else { return };
+        let reaches = |id: &NodeId| {
+            self.number_of(*id).is_some_and(|it| self.are_connected(number, it, since_us))
+        };
+        let why = match node.readiness_for(ReadyFor::Requests, self.now_at(number)) {
+            Ok(()) => return self.coverage.count("available: nodes found ready"),
+            Err(NotReady::ClockSkew) if self.has_had_clock_skew() => return,
+            Err(NotReady::NotReachedBy(peers)) if !peers.iter().any(reaches) => return,
+            // It is saving an epoch that changes its role.
+            Err(_) if node.layout().is_some_and(|it| it.epoch.number > node.epoch()) => return,
+            Err(why) => why,
+        };
+        let r = node.rules().settings().quorum.r();
+        let served = node.ring().arcs().filter_map(|(tokens, owners)| {
+            (owners.filter(|id| reaches(id)).count() >= r).then(|| tokens.end() - tokens.start())
+        });
+        if served.sum::<u64>() > u64::MAX / 2 {
+            self.breaks(format!(
+                "[available] {} can serve most keys, and is not ready: {why:?}",
+                name(number)
+            ));
+        }
+    }
+}
