@@ -50,6 +50,13 @@ pub(super) fn low_bits(number: u64) -> u32 {
 }
 
 impl WatchPosition {
+    /// The timestamp below which all changes have been reported.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn since(&self) -> Timestamp {
+        self.since
+    }
+
     /// Encodes the position in at most 3 KiB.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {

@@ -8,8 +8,8 @@ use std::{
     time::Duration,
 };
 
-use quorate_node::{Command, KeyChange, Rejection, Reply, WatchCommand};
-use quorate_record::{Key, Timestamp, Version};
+use quorate_node::{Command, KeyChange, Rejection, Reply, WatchCommand, WatchPosition};
+use quorate_record::{Key, Version};
 
 use super::Actor;
 use crate::{CommandResult, Deadline, Random, World};
@@ -34,8 +34,8 @@ pub(crate) struct Watchers {
     is_retained: bool,
     /// The incarnation in which each node was first seen.
     incarnations: BTreeMap<usize, u64>,
-    /// Whether a node has purged something or started a new incarnation.
-    may_be_gone: bool,
+    /// Whether a node has started a new incarnation, or its files were corrupted.
+    has_lost_data: bool,
 }
 
 struct Watcher {
@@ -45,6 +45,8 @@ struct Watcher {
     request: Option<u64>,
     /// When to send the next command, or to cancel the open one.
     next_us: Option<u64>,
+    /// When the watch was requested.
+    began_us: u64,
     /// The newest version of each key that was on its way to any store when the watch began.
     before: BTreeMap<Key, Version>,
     /// The reported versions of each key, and whether they are deletes.
@@ -100,7 +102,7 @@ impl Actor for Watchers {
                 pause_us = *watcher.random.pick(&[0, 300_000, 2_000_000, 10_000_000]);
             }
             Ok(Reply::Rejected(Rejection::PositionGone)) => {
-                if self.is_retained && !self.may_be_gone {
+                if !self.has_lost_data && !watcher.may_miss_purge(self.is_retained, world) {
                     world.breaks(format!(
                         "[told] #{} is gone, but nothing was lost",
                         result.request
@@ -130,7 +132,17 @@ impl Watchers {
             command.options.timeout = Some(TIMEOUT);
             let (node, next_us) = (random.index(world.nodes()), Some(random.below(1_000_000)));
             let (before, told, last) = Default::default();
-            Watcher { random, command, node, request: None, next_us, before, told, last }
+            Watcher {
+                random,
+                command,
+                node,
+                request: None,
+                next_us,
+                began_us: 0,
+                before,
+                told,
+                last,
+            }
         };
         let watchers = PREFIXES.into_iter().enumerate().map(watcher).collect();
         let is_retained = retention > Duration::from_secs(300);
@@ -142,7 +154,7 @@ impl Watchers {
             let Some(incarnation) = world.node(node).map(|it| it.writer().incarnation) else {
                 continue;
             };
-            self.may_be_gone |= world.horizon(node) > Timestamp::ZERO
+            self.has_lost_data |= world.is_damaged(node)
                 || *self.incarnations.entry(node).or_insert(incarnation) != incarnation;
         }
     }
@@ -179,7 +191,20 @@ impl Watchers {
 }
 
 impl Watcher {
+    /// Whether a purge may have removed a change after this watcher's position.
+    fn may_miss_purge(&self, is_retained: bool, world: &World) -> bool {
+        // A node delays purging for its watchers by its clock, and forgets them when it restarts.
+        let is_protected = is_retained
+            && world.clock_history().starts_us.last() < Some(&self.began_us)
+            && !world.has_had_clock_skew();
+        let since = self.command.after.as_ref().map(WatchPosition::since).unwrap_or_default();
+        !is_protected && world.highest_horizon() > since
+    }
+
     fn submit(&mut self, world: &mut World) {
+        if self.command.after.is_none() {
+            self.began_us = world.now_us();
+        }
         let (command, deadline) = (Command::Watch(self.command.clone()), Deadline::after(TIMEOUT));
         let wait = KEEP_ALIVE - TIMEOUT;
         self.request =

@@ -163,7 +163,7 @@ impl World {
     }
 
     /// Whether clocks have differed so much that nodes may reject requests, as `max_clock_skew_ms` allows.
-    fn has_had_clock_skew(&self) -> bool {
+    pub(crate) fn has_had_clock_skew(&self) -> bool {
         let clocks = self.clock_history();
         clocks.ahead_us.0.abs_diff(clocks.ahead_us.1) > clocks.max_skew_us / 2
     }

@@ -13,6 +13,8 @@ use crate::actors::carts::is_cart;
 #[derive(Debug)]
 pub(crate) struct PlainWrite {
     pub(crate) at_us: u64,
+    /// Whether its version was promised, so that it may repeat an older record.
+    pub(crate) is_of_round: bool,
     /// The value and its client-visible version; `None` for a tombstone.
     pub(crate) value: Option<(Bytes, Version)>,
 }
@@ -39,8 +41,13 @@ impl World {
         };
         let written = record.clone().as_written();
         let value = written.value.map(|value| (value, written.version));
+        let is_of_round = self.promised.contains(&record.version);
         let writes = self.plain_writes.entry(key.clone()).or_default();
-        writes.entry(record.version).or_insert(PlainWrite { at_us: self.now_us, value });
+        writes.entry(record.version).or_insert(PlainWrite {
+            at_us: self.now_us,
+            is_of_round,
+            value,
+        });
     }
 
     /// The ordinary records that coordinators have sent for a key, by version.

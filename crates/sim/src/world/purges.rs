@@ -18,6 +18,7 @@ pub(super) struct Purges {
     expiries: BTreeMap<(Key, Version), u64>,
     /// The purge horizon of each node when it was last checked.
     judged: BTreeMap<usize, Timestamp>,
+    highest_horizon: Timestamp,
     /// The greatest version of each key that was on its way to a store.
     newest: BTreeMap<Key, Version>,
 }
@@ -101,6 +102,11 @@ impl World {
         self.purges.newest.clone()
     }
 
+    /// The highest purge horizon that any node has had.
+    pub(crate) fn highest_horizon(&self) -> Timestamp {
+        self.purges.highest_horizon
+    }
+
     /// The greatest acknowledged version of a key.
     pub(crate) fn last_acknowledged(&self, key: &Key) -> Option<Version> {
         self.purges.acknowledged.get(key).map(|(version, _)| *version)
@@ -125,6 +131,7 @@ impl World {
     pub(super) fn check_horizon(&mut self, node: usize) {
         let Some(process) = &self.machines[node].process else { return };
         let horizon = horizon_of(process);
+        self.purges.highest_horizon = self.purges.highest_horizon.max(process.store().horizon());
         let judged = self.purges.judged.insert(node, horizon).unwrap_or_default();
         if horizon <= judged {
             return;

@@ -162,7 +162,7 @@ impl Check<'_> {
             _ if plain.at_us > during_us.end => false,
             Some((other, _)) if other == value => false,
             // A conditional or atomic request may write an older record again. It sees only what a majority holds.
-            _ if !is_strict => true,
+            _ if !is_strict && plain.is_of_round => true,
             Some((_, name)) => *name > version,
             None => may_be_deleted(),
         };
