@@ -117,5 +117,23 @@ dist *targets:
 lint:
     scripts/lint
 
-# Run the linters and tests, as before a commit
-check: lint test
+# Run formatting, clippy and the unit tests, as before a commit
+check:
+    scripts/check/quick
+
+# Run everything that must pass before a merge
+ci:
+    .ci/run
+
+# Update the listings of public items in api/ (--release: mark them as released)
+api *args:
+    cargo doc --quiet --workspace --no-deps
+    scripts/check/api.py --update "$@"
+
+# Update the seeds that find the planted bugs
+seeds:
+    found=$(scripts/sim bug-seeds) && echo "$found" | LC_ALL=C sort >crates/sim/bug-seeds.txt
+
+# Update the table of round trips, syncs and peer bytes per request
+costs:
+    table=$(scripts/sim costs) && echo "$table" >crates/sim/costs.txt

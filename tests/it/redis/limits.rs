@@ -76,7 +76,6 @@ fn an_oversized_set_fails_alone_when_it_is_combined_with_others() {
 }
 
 #[test]
-#[ignore = "waits for timeouts of up to 30 s"]
 fn only_clients_that_stall_are_disconnected() {
     let cluster = start();
     let node = cluster.node("n1");
