@@ -78,7 +78,6 @@ fn the_first_node_of_a_grown_cluster_rejoins_after_it_loses_its_disk() {
         if are_peers_late {
             cluster.kill_all();
             cluster.start("n1");
-            cluster.node("n1").put("alone", "kept").expect_status(204);
         }
         cluster.start_all();
         eventually("n1 has the layout", PATIENCE, || {
@@ -87,7 +86,16 @@ fn the_first_node_of_a_grown_cluster_rejoins_after_it_loses_its_disk() {
         expect_keys(cluster.node("n1"));
         assert_eq!(cluster.node("n1").held_value("k0"), Some(b"1".to_vec()));
     }
-    assert_eq!(cluster.node("n2").get("alone").expect_status(200).text(), "kept");
+
+    // A write on the empty store must not replace the cluster's value.
+    cluster.kill_all();
+    fs::remove_dir_all(cluster.node("n1").data_dir()).unwrap();
+    cluster.start("n1");
+    cluster.node("n1").request("POST", "/kv/k0?add=5", "").expect_status(200);
+    cluster.spawn("n2");
+    cluster.spawn("n3");
+    cluster.node("n2").wait_for_log("421");
+    expect_keys(cluster.node("n2"));
 }
 
 #[test]

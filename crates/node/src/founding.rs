@@ -2,7 +2,8 @@
 //!
 //! The configuration of such a node may list only itself, so with an empty data directory it looks like a new cluster. Only its
 //! peers know better, and they keep dialing it. It therefore gives them time to connect before it serves clients, and keeps its
-//! cluster id provisional so that it accepts them later too.
+//! cluster id provisional so that it accepts them later too. That ends with its first write, which is based on an empty store
+//! and must never replace the records of an existing cluster.
 
 use std::time::{Duration, Instant};
 
@@ -12,7 +13,7 @@ pub const FOUNDER_REDIAL: Duration = Duration::from_millis(150);
 /// How long a new node that is alone holds requests. It is below half of the default timeout, which limits the hold too.
 pub(crate) const AWAIT_MEMBERS: Duration = FOUNDER_REDIAL.saturating_mul(2);
 
-/// How long it waits for the layout of an existing cluster. None comes if the peer was only waiting to join.
+/// How long it waits for the layout of an existing cluster if a peer wants to join. That peer may be all that is left of it.
 const AWAIT_LAYOUT: Duration = Duration::from_secs(10);
 
 /// The state of a node that may be founding a cluster alone.
@@ -21,7 +22,7 @@ pub(crate) enum Founding {
     /// The node knows its cluster.
     #[default]
     Done,
-    /// No peer has connected yet.
+    /// No member has connected, and nothing was written yet.
     Alone { since: Instant },
     /// A peer has shown that the cluster exists already.
     Rejoining { since: Instant },
@@ -34,7 +35,7 @@ impl Founding {
     }
 
     /// Whether the node is about to learn that it is not the only member.
-    pub(crate) fn awaits_layout(self, now: Instant) -> bool {
-        matches!(self, Self::Rejoining { since } if now < since + AWAIT_LAYOUT)
+    pub(crate) fn awaits_layout(self, has_joining_peer: impl Fn() -> bool, now: Instant) -> bool {
+        matches!(self, Self::Rejoining { since } if now < since + AWAIT_LAYOUT || !has_joining_peer())
     }
 }

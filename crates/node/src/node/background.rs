@@ -39,8 +39,6 @@ impl Node {
 
     pub(super) fn raise_horizon(&mut self, horizon: Option<Timestamp>, now: Now) {
         if let Some(horizon) = horizon {
-            // In an existing cluster, this horizon would make records look deleted that this node has never seen.
-            self.confirm_cluster_if_alone();
             self.incarnations.raise_horizon(horizon, context!(self, now));
         }
     }

@@ -10,6 +10,7 @@ use crate::{
     Command, ListRequest, Now, PeerRequest, PollCommand, Rejection, Reply, RequestOptions,
     RequestRules, Scope, SiblingCounts, WriteCommand,
     context::Environment,
+    founding::Founding,
     request::{KeyRequest, PollStep, StepWaiter},
     routing::Origin,
 };
@@ -82,8 +83,8 @@ impl Node {
         now: Now,
     ) -> Result<bool, Rejection> {
         let rules = self.rules();
-        if self.founding.awaits_layout(now.instant) && command.options().is_some() {
-            return Err(Rejection::NotReady { needed: 1 });
+        if !matches!(self.founding, Founding::Done) {
+            self.admit_while_founding(&command, now)?;
         }
         if let Some(options) = command.options().filter(|it| it.needs_ready_cluster) {
             self.check_ready(&command, options, now)?;

@@ -4,7 +4,7 @@ use quorate_record::NodeId;
 
 use super::Node;
 use crate::{
-    ClusterId, Facts, Level, Now, PeerMessage, PeerResponse, Process,
+    ClusterId, Command, Facts, Level, Now, PeerMessage, PeerResponse, Process, Rejection, Scope,
     founding::{AWAIT_MEMBERS, Founding},
     routing::Timer,
 };
@@ -12,7 +12,9 @@ use crate::{
 impl Node {
     pub(crate) fn set_identity(&mut self, process: Process, cluster: ClusterId) {
         self.instances.identify(process, cluster);
-        self.confirm_cluster_if_alone();
+        if self.is_alone() {
+            self.instances.confirm_cluster_id();
+        }
     }
 
     /// Like [`set_identity`](Self::set_identity), but a new node that is alone first waits for the members of an existing cluster.
@@ -28,11 +30,28 @@ impl Node {
         cx.set_timer(now.instant + AWAIT_MEMBERS, timer);
     }
 
-    /// From now on, a node that is the only member rejects the nodes of any existing cluster.
-    pub(super) fn confirm_cluster_if_alone(&mut self) {
-        if self.is_alone() {
-            self.instances.confirm_cluster_id();
+    /// Whether the cluster may have members that this node does not know yet; see [`founding`](crate::founding).
+    pub(super) fn may_lack_members(&self, now: Now) -> bool {
+        let has_joining_peer =
+            || self.layout.epochs().is_some_and(|it| it.joining().next().is_some());
+        self.founding.awaits_members(now.instant)
+            || self.founding.awaits_layout(has_joining_peer, now.instant)
+    }
+
+    /// Rejects a client's request if the cluster may exist already. The first write founds a new one.
+    pub(super) fn admit_while_founding(
+        &mut self,
+        command: &Command,
+        now: Now,
+    ) -> Result<(), Rejection> {
+        if command.options().is_some() && self.may_lack_members(now) {
+            return Err(Rejection::NotReady { needed: 1 });
         }
+        if matches!(command.scope(), Scope::WriteKey(_)) {
+            self.instances.confirm_cluster_id();
+            self.founding = Founding::Done;
+        }
+        Ok(())
     }
 
     fn is_alone(&self) -> bool {

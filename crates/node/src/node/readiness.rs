@@ -161,11 +161,6 @@ impl Node {
         self.share_accepting_versions(w, now) == KeyShare::All
     }
 
-    /// Whether the cluster may have members that this node does not know yet; see [`founding`](crate::founding).
-    pub(super) fn may_lack_members(&self, now: Now) -> bool {
-        self.founding.awaits_members(now.instant) || self.founding.awaits_layout(now.instant)
-    }
-
     /// Whether a node, which may be this one, is up and counts toward quorums.
     pub(super) fn is_voter(&self, id: NodeId) -> bool {
         let is_peer_voting =
