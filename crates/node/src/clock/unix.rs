@@ -75,6 +75,8 @@ pub(super) struct UnixClock {
     reachable: Clocks,
     /// The clocks of the reachable peers, plus the last readings of the peers that are down.
     remembered: Clocks,
+    /// The last readings of all peers, including those that are back and have yet to report again.
+    last_known: Clocks,
     /// The lowest and highest offset that this node's wall clock had when the reachable peers last
     /// reported their clocks.
     own_at_readings: (StartTime, StartTime),
@@ -110,6 +112,7 @@ impl UnixClock {
             readings: BTreeMap::new(),
             reachable: Clocks::default(),
             remembered: Clocks::default(),
+            last_known: Clocks::default(),
             own_at_readings: (StartTime::MAX, StartTime::MIN),
             is_waiting: nodes > 1,
         }
@@ -145,17 +148,20 @@ impl UnixClock {
                 latest_ms: at(latest, elapsed_ms),
             };
         }
+        let likeliest = corrected(own, self.last_known.range(own, self.majority));
         if has_enough_clocks {
             // Where the reachable clocks leave a choice, the last readings of the others decide.
-            let remembered = corrected(own, self.remembered.range(own, self.majority));
-            let choices = [remembered, own].map(|time| corrected(time, (earliest, latest)));
+            let choices = [likeliest, own].map(|time| corrected(time, (earliest, latest)));
             let mut choices = choices.into_iter().chain([earliest.midpoint(latest)]);
             if let Some(time) = choices.find(|time| self.is_near(*time, (earliest, latest))) {
                 return UnixTime::exactly(at(time, elapsed_ms));
             }
         }
         if is_confirmed() {
-            UnixTime::exactly(at(own, elapsed_ms))
+            UnixTime::exactly(at(
+                corrected(own, self.remembered.range(own, self.majority)),
+                elapsed_ms,
+            ))
         } else if has_enough_clocks {
             UnixTime { earliest_ms: at(earliest, elapsed_ms), latest_ms: at(latest, elapsed_ms) }
         } else {
@@ -218,9 +224,11 @@ impl UnixClock {
         let (Clocks(reachable), Clocks(remembered)) = (&mut self.reachable, &mut self.remembered);
         reachable.clear();
         remembered.clear();
+        self.last_known.0.clear();
         self.is_waiting = false;
         self.own_at_readings = (StartTime::MAX, StartTime::MIN);
         for (peer, state) in peers {
+            self.last_known.0.extend(self.readings.get(&peer).map(|it| it.nearest_to(own)));
             match (self.readings.get_mut(&peer), state) {
                 (Some(reading), PeerState::Down) => {
                     reading.is_current = false;
@@ -238,6 +246,7 @@ impl UnixClock {
         remembered.extend_from_slice(reachable);
         reachable.sort_unstable();
         remembered.sort_unstable();
+        self.last_known.0.sort_unstable();
     }
 
     /// Whether this node's clock has been adjusted since a reachable peer last reported its clock.

@@ -205,8 +205,10 @@ fn a_peer_that_is_down_decides_between_two_clocks_that_are_close() {
     let mut fast = Observer::among(START_MS + 3_000, &[START_MS; 2]);
     let mut right = Observer::among(START_MS, &[START_MS + 3_000, START_MS]);
     for observer in [&mut fast, &mut right] {
-        observer.compare(&[Up, Down]);
-        assert_eq!(observer.time(), RIGHT);
+        for states in [[Up, Down], [Up, Up], [Down, Down]] {
+            observer.compare(&states);
+            assert_eq!(observer.time(), RIGHT, "{states:?}");
+        }
     }
 }
 
