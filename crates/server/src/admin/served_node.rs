@@ -242,7 +242,10 @@ impl NodeApi for ServedNode {
     fn ready(&self, requests: ReadyFor) -> Result<(), String> {
         self.view(|view| view.ready(requests))?;
         match &self.environment.redis {
-            Some(redis) if !redis.is_listening.load(Ordering::Relaxed) && self.can_serve() => {
+            Some(redis)
+                if !redis.is_listening.load(Ordering::Relaxed)
+                    && (requests == ReadyFor::AllKeys || self.can_serve()) =>
+            {
                 Err("the Redis listener is not open yet".to_owned())
             }
             _ => Ok(()),
