@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 /// The maximum delay between attempts to connect to a node that founded its cluster alone.
 pub const FOUNDER_REDIAL: Duration = Duration::from_millis(150);
 
-/// How long a new node that is alone holds requests. It is below half of the default timeout, which limits the hold too.
+/// How long a new node that is alone holds requests.
 pub(crate) const AWAIT_MEMBERS: Duration = FOUNDER_REDIAL.saturating_mul(2);
 
 /// How long it waits for the layout of an existing cluster if a peer wants to join. That peer may be all that is left of it.
@@ -23,7 +23,7 @@ pub(crate) enum Founding {
     #[default]
     Done,
     /// No member has connected, and nothing was written yet.
-    Alone { since: Instant },
+    Alone { holds_until: Instant },
     /// A peer has shown that the cluster exists already.
     Rejoining { since: Instant },
 }
@@ -31,7 +31,7 @@ pub(crate) enum Founding {
 impl Founding {
     /// Whether the members of an existing cluster may be about to connect.
     pub(crate) fn awaits_members(self, now: Instant) -> bool {
-        matches!(self, Self::Alone { since } if now < since + AWAIT_MEMBERS)
+        matches!(self, Self::Alone { holds_until } if now < holds_until)
     }
 
     /// Whether the node is about to learn that it is not the only member.

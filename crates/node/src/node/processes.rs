@@ -24,10 +24,13 @@ impl Node {
             return self.set_identity(process, cluster);
         }
         self.instances.identify(process, cluster);
-        self.founding = Founding::Alone { since: now.instant };
+        // A request is held for at most half of its timeout.
+        let holds_until =
+            now.instant + AWAIT_MEMBERS.min(self.environment.requests.timeout * 3 / 8);
+        self.founding = Founding::Alone { holds_until };
         let cx = context!(self, now);
         let timer = Timer::Held(cx.fresh_id()); // of no command: it ends the hold of all
-        cx.set_timer(now.instant + AWAIT_MEMBERS, timer);
+        cx.set_timer(holds_until, timer);
     }
 
     /// Whether the cluster may have members that this node does not know yet; see [`founding`](crate::founding).
