@@ -17,8 +17,8 @@ use futures_util::{
     stream::{FuturesUnordered, StreamExt},
 };
 use quorate_redis::{
-    Action, Batch, Command, Completion, Family, Host, Pipeline, Reply, RequestLimits, Session,
-    Watch,
+    Action, Batch, Command, Completion, Family, Host, KeyspaceCommand, Pipeline, Reply,
+    RequestLimits, Session, Watch,
 };
 use quorate_runtime::Held;
 use tokio::{
@@ -46,6 +46,8 @@ const MAX_OUTPUT_BYTES: usize = 32 << 20;
 const READ_AHEAD_AFTER: Duration = Duration::from_millis(100);
 /// The part of the shared budget that reading ahead leaves free.
 const HEADROOM_BYTES: usize = 64 << 20;
+/// This much is read ahead even without that headroom, so that a client that has sent everything is not taken for blocked.
+const MIN_READ_AHEAD_BYTES: usize = 256 << 10;
 /// How long the client may read nothing once there is no memory to read ahead.
 const DEADLOCK_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a draining connection continues a pipeline. Clients resend all of a pipeline if some of its replies are missing.
@@ -190,7 +192,9 @@ impl<'a> Connection<'a> {
                 }
                 Event::Finished(finished) => self.finish(finished),
                 Event::Read if self.is_replying => {
-                    self.stalled_since.take_if(|_| self.input.is_open());
+                    // A client that reads nothing cannot keep its replies in memory with an occasional request.
+                    let is_progress = self.may_start() || self.input.is_streaming();
+                    self.stalled_since.take_if(|_| self.input.is_open() && is_progress);
                 }
                 // Handling this input never waits for the client, so it could starve other tasks.
                 Event::Read | Event::NextChunk => yield_now().await,
@@ -348,6 +352,10 @@ impl<'a> Connection<'a> {
                 return self.pipeline.push_plan(database, plan, protocol, family);
             }
             Action::Watch(key) => store.watch(key).map(Finished::Watch).boxed(),
+            // Nobody would get the result of these scans.
+            Action::Keyspace(
+                KeyspaceCommand::Scan(..) | KeyspaceCommand::Keys(..) | KeyspaceCommand::Count(_),
+            ) if !self.is_replying => return,
             Action::Keyspace(command) => {
                 keyspace::execute(command, store).map(Finished::Reply).boxed()
             }
@@ -412,7 +420,8 @@ impl<'a> Connection<'a> {
         self.input.is_empty()
             || (self.is_reading_ahead
                 && self.client.is_authenticated()
-                && self.service.memory.has(HEADROOM_BYTES))
+                && (self.input.memory_bytes() < MIN_READ_AHEAD_BYTES
+                    || self.service.memory.has(HEADROOM_BYTES)))
     }
 
     fn may_start(&self) -> bool {

@@ -57,6 +57,11 @@ impl Input {
         self.has_request() || self.was_full
     }
 
+    /// Whether the last read has completed a chunk.
+    pub(super) const fn is_streaming(&self) -> bool {
+        self.was_full
+    }
+
     pub(super) fn memory_bytes(&self) -> usize {
         self.parser.buffered_bytes() + self.backlog.len() * READ_BYTES
     }
