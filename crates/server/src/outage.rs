@@ -13,6 +13,9 @@ const GRACE: Duration = Duration::from_secs(10);
 /// The minimum time between two checks of readiness, which lock the node.
 const CHECK_EVERY: Duration = Duration::from_millis(250);
 
+/// After this time without a check, the node has probably been ready in between.
+const FORGET_AFTER: Duration = Duration::from_secs(60);
+
 /// Tracks for how long every check has found the node not ready.
 #[derive(Debug, Default)]
 pub(crate) struct Outage {
@@ -24,7 +27,9 @@ impl Outage {
     /// Whether clients should move to another node. Calls `is_ready` unless it has done so recently.
     pub(crate) fn is_lasting(&mut self, now: Instant, is_ready: impl FnOnce() -> bool) -> bool {
         if self.checked_at.is_none_or(|at| now >= at + CHECK_EVERY) {
-            self.checked_at = Some(now);
+            if self.checked_at.replace(now).is_some_and(|at| now > at + FORGET_AFTER) {
+                self.since = None;
+            }
             self.since = (!is_ready()).then(|| self.since.unwrap_or(now));
         }
         self.since.is_some_and(|since| now >= since + GRACE)
@@ -42,5 +47,6 @@ mod tests {
             outage.is_lasting(start + Duration::from_secs(*second), || [9, 18, 31].contains(second))
         };
         assert_eq!((0..40).filter(is_lasting).collect::<Vec<_>>(), [29, 30]);
+        assert!(!outage.is_lasting(start + 2 * FORGET_AFTER, || false));
     }
 }
