@@ -42,12 +42,16 @@ pub(crate) fn run(args: &ServeArgs) -> Result<ExitCode> {
         overrides: args.overrides.clone().into(),
         is_to_join: args.join.is_some(),
     };
+    let mut config = source.load()?;
     loop {
-        let ended = serve(args, &source, &signals)?;
+        let access = LiveAccess::new(config.access.clone());
+        let ended = serve(args, &source, config, access.clone(), &signals)?;
         let may_restart = signals.may_restart();
         match ended {
             Ended::ToBeginAnew(why) if may_restart => {
                 tracing::warn!("starts a new incarnation: {why}");
+                // A role whose tokens were all revoked must stay closed.
+                config = source.reload(&access.current())?;
             }
             Ended::ToBeginAnew(_) | Ended::Stopped => return Ok(ExitCode::SUCCESS),
         }
@@ -110,9 +114,15 @@ fn declare_new_cluster(data_dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Runs the node once: loads its configuration, serves requests, and closes its files.
-fn serve(args: &ServeArgs, source: &ConfigSource, signals: &Signals) -> Result<Ended> {
-    let (config, file) = (source.load()?, source.file());
+/// Runs the node once: opens its files, serves requests, and closes them.
+fn serve(
+    args: &ServeArgs,
+    source: &ConfigSource,
+    config: ClusterConfig,
+    access: LiveAccess,
+    signals: &Signals,
+) -> Result<Ended> {
+    let file = source.file();
     source.log_warnings(&config);
     let id = args.id;
     let join_as = join_as(args, &config)?;
@@ -132,7 +142,6 @@ fn serve(args: &ServeArgs, source: &ConfigSource, signals: &Signals) -> Result<E
     let tls = config.load_tls(id, file)?;
     let scheme = if tls.is_some() { "https" } else { "http" };
     let data_dir = data_dir(args);
-    let access = LiveAccess::new(config.access.clone());
     let (required_auth, probe) = match cluster_auth(args, &known, join.as_ref())? {
         ClusterAuth::Reported(required) => (Some(required), None),
         ClusterAuth::NotNeeded => (None, None),
