@@ -361,7 +361,7 @@ impl Coordinator {
                     self.begin_evaluation((id, round), &mut swapping, version, found, cx);
                 }
                 SwapAction::Write { to, round, record } => {
-                    let record = swapping.record(record);
+                    let record = swapping.record(record, cx.epoch.floor);
                     swapping.sent = Some(record.clone());
                     let body =
                         PeerRequest::Put { key: swapping.key.clone(), record, hint_for: None };
@@ -429,9 +429,13 @@ impl RunningSwap {
         }
     }
 
-    fn record(&self, record: SwapRecord<Version, Record>) -> Record {
+    fn record(&self, record: SwapRecord<Version, Record>, epoch_floor: Timestamp) -> Record {
         match record {
-            SwapRecord::New { version, over } => {
+            SwapRecord::New { version, mut over } => {
+                // The owners have neither a record nor a purge horizon. Earlier owners have purged only below the epoch's floor.
+                if over.is_empty() {
+                    over.push(Version::buried(epoch_floor));
+                }
                 let new = self.round().and_then(Round::record).expect("it was evaluated");
                 stored(new.clone(), version, None, over)
             }
@@ -460,16 +464,13 @@ fn stored(
     let (written, media_type) = record.into_written();
     let mut attributes = Attributes::default();
     attributes.over = replaced(version, over);
-    // A key's first value replaces nothing. It names itself, so that `may_be_from_round` recognizes it.
-    attributes.name = name.or(attributes.over.is_empty().then_some(version));
-    attributes.media_type = media_type;
+    (attributes.name, attributes.media_type) = (name, media_type);
     Record { version, ..written }.with_attributes(&attributes)
 }
 
 /// Whether a round may have written this record. A tombstone does not show its origin.
 pub(super) fn may_be_from_round(record: &Record) -> bool {
-    let Attributes { name, over, .. } = record.attributes();
-    !record.is_sibling_set() && (record.is_tombstone() || name.is_some() || !over.is_empty())
+    !record.is_sibling_set() && (record.is_tombstone() || !record.attributes().over.is_empty())
 }
 
 pub(super) fn majorities(cx: &Context<'_>) -> Quorum {
