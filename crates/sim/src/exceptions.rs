@@ -17,6 +17,8 @@ pub(crate) enum Exception {
     DistanceAsLoad,
     /// Anti-entropy copies expired values back to owners that have purged them.
     ExpiredValuesRepaired,
+    /// Anti-entropy sends tombstones to an owner that has purged them since it last reported its horizon.
+    PurgedTombstonesSent,
     /// While a node is down, nothing is purged, and its hints pile up.
     PurgeWaitsForAllNodes,
 }
@@ -30,6 +32,7 @@ impl Exception {
             Self::FaultyIssuer => "exception: write with a context and a faulty owner",
             Self::DistanceAsLoad => "exception: distance taken for load",
             Self::ExpiredValuesRepaired => "exception: expired values repaired",
+            Self::PurgedTombstonesSent => "exception: purged tombstones sent",
             Self::PurgeWaitsForAllNodes => "exception: no purge while a node is down",
         }
     }
@@ -39,7 +42,6 @@ impl Exception {
 #[derive(Debug)]
 pub(crate) struct FailedRequest {
     pub(crate) refusal: Option<Refusal>,
-    pub(crate) is_write: bool,
     pub(crate) is_atomic: bool,
     pub(crate) has_context: bool,
     /// Whether an owner has ever made a promise for the key.
@@ -49,8 +51,6 @@ pub(crate) struct FailedRequest {
     /// Whether one of the key's owners, or a link between them, had a fault.
     pub(crate) has_faulty_owner: bool,
     pub(crate) has_distance: bool,
-    pub(crate) has_new_epoch: bool,
-    pub(crate) has_short_grace: bool,
 }
 
 impl FailedRequest {
@@ -89,6 +89,9 @@ impl Growth {
         Some(match self {
             Self { quantity: Quantity::Records | Quantity::Hints, has_node_down: true, .. } => {
                 Exception::PurgeWaitsForAllNodes
+            }
+            Self { quantity: Quantity::RecordsCopied, has_expiry: false, has_node_down: false } => {
+                Exception::PurgedTombstonesSent
             }
             Self { quantity: Quantity::RecordsCopied, has_expiry: true, has_node_down: false } => {
                 Exception::ExpiredValuesRepaired

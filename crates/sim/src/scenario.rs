@@ -133,6 +133,10 @@ impl Scenario {
         // floor.
         let grace_ms = *Random::stream(seed, "grace").pick(&[0, 0, 0, 200, 2_600]);
         scenario.node.write_grace = Duration::from_millis(grace_ms);
+        if profile.faults.contains_key(&Fault::Outage) {
+            // These profiles resemble deployments, so they have the grace period of a server.
+            scenario.node.write_grace = 2 * profile.timeout + Duration::from_secs(1);
+        }
         if profile.forgets {
             scenario.deletes = *Random::stream(seed, "deletes").pick(&[0.1, 0.3, 0.5]);
         }

@@ -64,8 +64,8 @@ pub(super) fn world(scenario: &Scenario, settings: Settings, with_log: bool) -> 
 
 /// Whether the run makes healthy nodes reject or delay requests on purpose.
 fn rejects_requests(scenario: &Scenario, settings: Settings) -> bool {
-    use Site::{CallTimesOut, LooksDown, PeersRest, RefuseClient, RefusePeer};
-    let sites = [RefuseClient, RefusePeer, LooksDown, CallTimesOut, PeersRest];
+    use Site::{CallTimesOut, LooksDown, PeersRest, QueueClient, RefuseClient, RefusePeer};
+    let sites = [RefuseClient, QueueClient, RefusePeer, LooksDown, CallTimesOut, PeersRest];
     sites.iter().any(|site| scenario.sites.contains(site))
         || scenario.has_extra_processes()
         || settings.has_small_limits

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use quorate_node::{
     Command, Consistency, NotReady, Refusal, Rejection, Reply, Scope, internal::ReadyFor,
 };
-use quorate_quorum::Quorum;
+use quorate_quorum::{PutError, Quorum};
 use quorate_record::{Key, NodeId};
 
 use super::{World, name};
@@ -127,6 +127,11 @@ impl World {
     fn failure(&self, request: &Request, reply: &Reply) -> Option<FailedRequest> {
         let refusal = match reply {
             Reply::ReadFailed(failure) => failure.reason.clone(),
+            Reply::WriteFailed { failure, .. }
+                if matches!(failure.error, PutError::ClockTooFar { .. }) =>
+            {
+                Some(Refusal::TooFarAhead)
+            }
             Reply::WriteFailed { failure, .. } => failure.reason.clone(),
             Reply::Rejected(Rejection::Refused(refusal)) => Some(refusal.clone()),
             Reply::Rejected(
@@ -140,6 +145,12 @@ impl World {
         {
             return None;
         }
+        // A server derives the grace period from its timeout. Many runs shorten it, so that write floors overtake writes.
+        if refusal == Some(Refusal::TooLate)
+            && self.options.node.write_grace < 2 * self.config.requests.timeout
+        {
+            return None;
+        }
         let Request { node, key, start_us, .. } = request;
         let (since_us, activity) =
             (start_us.saturating_sub(LEAD_US), self.availability.keys.get(key));
@@ -149,7 +160,6 @@ impl World {
             |one: &usize| nodes.iter().any(|other| !self.are_connected(*one, *other, since_us));
         Some(FailedRequest {
             refusal,
-            is_write: request.is_write,
             is_atomic: request.is_atomic,
             has_context: request.has_context,
             has_rounds: activity.is_some_and(|it| it.last_promise_us.is_some()),
@@ -157,8 +167,6 @@ impl World {
                 || self.availability.open.values().any(|other| other.key == *key),
             has_faulty_owner: nodes.iter().any(is_cut_off),
             has_distance: self.network.has_distances(),
-            has_new_epoch: self.latest_epoch() > request.epoch,
-            has_short_grace: self.options.node.write_grace < self.config.requests.timeout,
         })
     }
 

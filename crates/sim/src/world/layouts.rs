@@ -333,7 +333,9 @@ impl World {
         let Some(nodes) = promised.and_then(Option::take) else { return };
         let has_majorities = self.owners_in(epoch, key).all(|(_, owners)| {
             let (have, have_not): (Vec<_>, Vec<_>) = owners.partition(|it| nodes.contains(it));
+            // After the loss of a majority, all owners that are left settle the key.
             have.len() > have_not.len()
+                || have_not.iter().all(|it| self.epoch(epoch).lost.contains(&name(*it)))
         });
         if !has_majorities {
             self.breaks(format!("[promise] {key} {version} is written on too few promises"));

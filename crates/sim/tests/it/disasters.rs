@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use quorate_layout::LayoutChange;
-use quorate_node::{Command, PeerResponse, ReadCommand, Replicas, Reply, WriteCommand};
+use quorate_node::{
+    Command, PeerResponse, ReadCommand, Replicas, Reply, UpdateCommand, WriteCommand,
+};
 use quorate_record::Key;
 use quorate_simulator::{Loss, World, WorldOptions, layout, name};
 
@@ -36,6 +38,14 @@ fn cluster(seed: u64) -> World {
     world
 }
 
+/// Leaves an open promise for each key on the first node, which must be the only one that is running.
+fn fail_updates(world: &mut World) {
+    for number in 0..KEYS {
+        let reply = execute(world, 0, Command::Update(UpdateCommand::add(key(number), 1)));
+        assert!(matches!(reply, Reply::WriteFailed { .. }), "{reply:?}");
+    }
+}
+
 fn assert_serves_all_keys(world: &mut World, node: usize) {
     for number in 0..KEYS {
         let reply = execute(world, node, Command::Read(ReadCommand::new(key(number))));
@@ -49,6 +59,7 @@ pub(crate) fn declare_a_node_gone(seed: u64) -> World {
     let mut world = cluster(seed);
     world.end(2, Loss::Process);
     world.lose_disk(1);
+    fail_updates(&mut world);
     world.start(1).expect("it starts");
     world.run_for(SETTLE);
     assert!(!world.counts(1), "the lost node may have had writes that the first one lacks");
@@ -77,6 +88,7 @@ pub(crate) fn inspect_replicas(seed: u64) -> World {
 pub(crate) fn force_a_layout(seed: u64) -> World {
     let mut world = cluster(seed);
     (1..3).for_each(|node| world.end(node, Loss::Process));
+    fail_updates(&mut world);
     (3..5).for_each(|node| world.start(node).expect("it starts"));
     world.run_for(SETTLE);
     let after = layout([0, 3, 4], 3);

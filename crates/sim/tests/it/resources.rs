@@ -19,7 +19,11 @@ fn steady_traffic_levels_off_apart_from_the_known_exceptions() {
         assert_eq!(world.broken(), [""; 0], "seed {seed}");
         coverage.merge(world.coverage());
     }
-    for name in ["exception: expired values repaired", "exception: no purge while a node is down"] {
+    for name in [
+        "exception: expired values repaired",
+        "exception: purged tombstones sent",
+        "exception: no purge while a node is down",
+    ] {
         assert!(coverage.of(name) > 0, "`{name}` no longer occurs, so remove it");
     }
 }
