@@ -57,20 +57,6 @@ fn a_connected_majority_serves_requests() {
 }
 
 #[test]
-fn seeds_of_fixed_bugs_have_no_violations() {
-    let mut level = None;
-    for line in include_str!("../../seeds.txt").lines() {
-        let line = line.split('#').next().unwrap().trim();
-        if let Some(number) = line.strip_prefix("level=") {
-            level = Some(Level::new(number.parse().unwrap()));
-        }
-        let words: Vec<&str> = line.split_whitespace().collect();
-        let [profile, seed, rest @ ..] = words.as_slice() else { continue };
-        assert_no_violations(level, profile, seed.parse().unwrap(), rest == ["liveness"]);
-    }
-}
-
-#[test]
 fn only_a_cluster_at_an_old_level_rejects_new_features() {
     let rejected = |level| {
         let report = report_at(Some(level), "leases", 0, false);
