@@ -57,9 +57,18 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
             })
             .collect();
         let by = promised.iter().map(|(node, _)| node);
-        if self.is_majority(by.clone()) {
-            self.decide(&promised);
-        } else if !self.may_reach(by) && !self.waits_for_all() {
+        if self.is_majority(by) {
+            return self.decide(&promised);
+        }
+        // If a majority disagrees about the condition, the other owners may never respond. The
+        // next attempt asks for promises without the condition, so that this majority suffices.
+        let responded = || {
+            self.counted()
+                .filter(|(_, _, answer)| matches!(answer, Answer::Promised(_) | Answer::Holds(_)))
+                .map(|(node, ..)| node)
+        };
+        let is_undecidable = self.is_majority(responded()) || !self.may_reach(responded());
+        if is_undecidable && !self.waits_for_all() {
             self.try_again(now);
         }
     }
