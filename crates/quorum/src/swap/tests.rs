@@ -313,6 +313,24 @@ fn an_owner_where_the_condition_fails_has_not_acknowledged() {
 }
 
 #[test]
+fn a_majority_that_disagrees_about_the_condition_is_asked_again_before_the_deadline() {
+    let now = origin();
+    let mut swap = start(Condition::Absent, now);
+    handle(&mut swap, [promised(1, 1, None), holds(2, held(4, "here"))], now);
+    swap.handle(SwapEvent::TimerFired, now + TIMEOUT / 2);
+    assert!(matches!(actions(&mut swap)[..], [SwapAction::Issue { .. }]));
+}
+
+#[test]
+fn a_missing_key_needs_no_promises_while_an_owner_is_down() {
+    let now = origin();
+    let mut swap = start(Condition::Present, now);
+    swap.set_down(|owner| *owner == 3, now);
+    handle(&mut swap, [holds(1, None), holds(2, None)], now);
+    assert_eq!(*outcome(&actions(&mut swap)), SwapOutcome::Refused(None));
+}
+
+#[test]
 fn lost_races_are_contention_and_unreachable_owners_are_not() {
     let now = origin();
     let below = |from| SwapEvent::Below { from, round: 1, by: 11 };
