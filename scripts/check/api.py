@@ -8,8 +8,6 @@ other line is permanent, and an exhaustive type that was released cannot gain a 
 Signatures are not compared: scripts/semver and scripts/released-tests check those.
 """
 
-from __future__ import annotations
-
 import argparse
 import html
 import os
@@ -95,7 +93,7 @@ def main() -> None:
             problems.append(f"api/{listing.name} is out of date: run `just api`")
     if problems:
         sys.exit("\n".join(problems))
-    print(f"the public items of {len(crates)} crates match api/")
+    sys.stdout.write(f"the public items of {len(crates)} crates match api/\n")
 
 
 if __name__ == "__main__":
