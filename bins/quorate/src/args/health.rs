@@ -13,7 +13,7 @@ pub(crate) struct ProbeArgs {
     #[arg(value_enum, default_value_t = Probe::Ready)]
     pub(crate) probe: Probe,
     /// Require a quorum for every key, and not only for half of them. Use this during rolling restarts and restores.
-    #[arg(long, env = "QUORATE_STRICT", value_parser = clap::builder::FalseyValueParser::new())]
+    #[arg(long, env = "QUORATE_PROBE_STRICT", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) strict: bool,
     /// The node to check. With several addresses, separated by commas, the check passes if one node passes it.
     #[arg(
