@@ -62,6 +62,10 @@ fn moves_records(request: &PeerRequest) -> bool {
 }
 
 /// Whether a request belongs to the second (accept) phase of a vote on an epoch.
+fn asks_for_progress(request: &PeerRequest) -> bool {
+    matches!(request, PeerRequest::Layout(it) if matches!(it.body, Question::Progress))
+}
+
 fn is_accept(request: &PeerRequest) -> bool {
     matches!(request, PeerRequest::Layout(it) if matches!(it.body, Question::Accept(..)))
 }
@@ -205,6 +209,7 @@ mod tests {
     scripts! {
         backups::owners_have_outdated_backups,
         changes::earlier_owners_miss_the_end,
+        changes::filled_owner_loses_its_disk,
         changes::leaving_node_has_the_hints,
         changes::lost_node_is_empty_at_an_abort,
         changes::lost_node_reads,

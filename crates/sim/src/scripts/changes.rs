@@ -148,3 +148,21 @@ pub(crate) fn lost_node_is_empty_at_an_abort(cluster: &mut Scripted) {
     assert!(cluster.world.abort_layout_change(0));
     cluster.wait_ms(2_000);
 }
+
+/// A new owner reports that it is filled, and loses its disk before the other new owner is filled.
+pub(crate) fn filled_owner_loses_its_disk(cluster: &mut Scripted) {
+    cluster.begin(3, 2);
+    cluster.submit(0, Operation::Put("value".into()));
+    cluster.wait_ms(100);
+    cluster.holds_back().base =
+        |from, to, request| (from == 4 || to == 4) && moves_records(request);
+    cluster.change(0, layout([0, 3, 4], 3), None);
+    cluster.wait_ms(8_000);
+    cluster.holds_back().base = |from, to, request| from.max(to) >= 3 && moves_records(request);
+    cluster.holds_back().tagged = |_, to, request| to == 3 && super::asks_for_progress(request);
+    cluster.lose_disk(3);
+    cluster.wait_ms(2_000);
+    cluster.holds_back().base =
+        |from, to, request| (from == 3 || to == 3) && moves_records(request);
+    cluster.wait_ms(20_000);
+}
