@@ -306,9 +306,9 @@ fn a_skipped_owner_is_reported_as_lacking_the_record_at_once() {
 fn an_owner_where_the_condition_fails_has_not_acknowledged() {
     let now = origin();
     let mut swap = start(Condition::Absent, now);
-    handle(&mut swap, [promised(1, 1, None), holds(2, held(4, "here"))], now);
+    handle(&mut swap, [holds(2, held(4, "here"))], now);
     swap.handle(SwapEvent::TimerFired, now + TIMEOUT);
-    let error = PutError::TimedOut { needed: 2, acked: 1, outcome: Outcome::Rejected };
+    let error = PutError::TimedOut { needed: 2, acked: 0, outcome: Outcome::Rejected };
     assert_eq!(actions(&mut swap), [SwapAction::Reply(Err(SwapError { error, name: None }))]);
 }
 
