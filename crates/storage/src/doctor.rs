@@ -23,24 +23,32 @@ mod overlay;
 mod read_only;
 mod salvage;
 
-use std::io;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::{
+    io,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
-use self::logs::Logs;
-use self::overlay::Overlay;
-use crate::fs::Fs;
-use crate::hint_log::{HintLog, HintLogOptions};
-use crate::layout_file::LayoutFile;
-use crate::log::{Drive, LogOptions};
-use crate::meta::{Meta, MetaError};
-use crate::note::{AddressNote, ClusterNote, LevelNote, ScrubNote};
-use crate::recovery::OpenError;
-use crate::store::snapshot::{self, BadSnapshot, snapshot_number, snapshot_path};
-use crate::store::{Store, StoreOptions};
+use self::{logs::Logs, overlay::Overlay};
+use crate::{
+    data_dir::{
+        layout_file::LayoutFile,
+        meta::{Meta, MetaError},
+        note::{AddressNote, ClusterNote, LevelNote, ScrubNote},
+    },
+    fs::Fs,
+    hint_log::{HintLog, HintLogOptions},
+    log::{Drive, LogOptions, recovery::OpenError},
+    store::{
+        Store, StoreOptions,
+        snapshot::{self, BadSnapshot, snapshot_number, snapshot_path},
+    },
+};
 
-pub use self::read_only::ReadOnlyFs;
-pub use self::salvage::{SalvageError, Salvaged, salvage};
+pub use self::{
+    read_only::ReadOnlyFs,
+    salvage::{SalvageError, Salvaged, salvage},
+};
 
 /// The former name of [`FileProblem`].
 #[deprecated(note = "use `FileProblem`")]

@@ -12,17 +12,24 @@
 mod content;
 mod world;
 
-use std::io;
-use std::ops::Range;
-use std::path::Path;
-use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::{
+    io,
+    ops::Range,
+    path::Path,
+    sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::AtomicU64},
+};
 
-use self::content::{Content, to_index};
-use self::world::{Change, Inode, World, is_root};
-use crate::frame::{ALIGN_BYTES, FrameHeader};
-use crate::fs::{File, Fs};
-use crate::segment::{DATA_OFFSET, epoch, index};
+use self::{
+    content::{Content, to_index},
+    world::{Change, Inode, World, is_root},
+};
+use crate::{
+    fs::{File, Fs},
+    log::{
+        frame::{ALIGN_BYTES, FrameHeader},
+        segment::{DATA_OFFSET, epoch, index},
+    },
+};
 
 /// The sector size: the unit that the simulated device writes atomically.
 pub const SECTOR_BYTES: u64 = 512;

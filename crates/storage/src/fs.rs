@@ -1,10 +1,11 @@
 //! The file system abstraction. The log and the store do all their I/O through [`Fs`].
 
-use std::fs;
-use std::io;
-use std::os::unix::fs::{DirBuilderExt, FileExt};
-use std::path::Path;
-use std::sync::Arc;
+use std::{
+    fs, io,
+    os::unix::fs::{DirBuilderExt, FileExt},
+    path::Path,
+    sync::Arc,
+};
 
 use rustix::io::Errno;
 

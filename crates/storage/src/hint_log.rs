@@ -5,11 +5,13 @@ mod pages;
 mod replay;
 mod state;
 
-use std::io;
-use std::ops::Range;
-use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::{
+    io,
+    ops::Range,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use quorate_histogram::Histogram;
@@ -19,19 +21,25 @@ use quorate_record::{
     encode_hint,
 };
 
-use self::held::Spot;
-use self::replay::Replayed;
-use self::state::{Removal, Slot, State, supersedes};
-use crate::capacity::{Capacities, StoreCapacity};
-use crate::completion::Completion;
-use crate::fs::Fs;
-use crate::log::{Log, LogOptions, LogStats, SyncPolicy};
-use crate::page_cache::{ReadMode, if_cached};
-use crate::queue::{LogAddress, LogError};
-use crate::read::ReadError;
-use crate::recovery::{Damage, OpenError};
-use crate::segment::DATA_OFFSET;
-use crate::store::random;
+use self::{
+    held::Spot,
+    replay::Replayed,
+    state::{Removal, Slot, State, supersedes},
+};
+use crate::{
+    capacity::{Capacities, StoreCapacity},
+    fs::Fs,
+    log::{
+        Log, LogOptions, LogStats, SyncPolicy,
+        completion::Completion,
+        page_cache::{ReadMode, if_cached},
+        queue::{LogAddress, LogError},
+        read::ReadError,
+        recovery::{Damage, OpenError},
+        segment::DATA_OFFSET,
+    },
+    store::random,
+};
 
 /// The kind of a frame that adds a hint.
 pub(crate) const KIND_ADD: u8 = 1;

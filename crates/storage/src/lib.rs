@@ -23,47 +23,35 @@
 //! ```
 
 mod capacity;
-mod completion;
-mod dir_lock;
+mod data_dir;
 pub mod doctor;
 pub mod fault;
-mod frame;
 pub mod fs;
 mod hint_log;
-mod in_flight;
-mod index;
-mod layout_file;
 mod log;
-mod meta;
-mod newest;
-mod note;
-mod page_cache;
-mod queue;
-mod read;
-mod recovery;
-mod release;
-mod released;
-mod segment;
-mod segments;
-mod space;
 mod store;
-mod writer;
 
 pub use capacity::{Capacities, StoreCapacity};
-pub use completion::Completion;
-pub use dir_lock::{DirLock, LockError, lock_dir, lock_dir_unchanged};
+pub use data_dir::{
+    dir_lock::{DirLock, LockError, lock_dir, lock_dir_unchanged},
+    layout_file::LayoutFile,
+    meta::{Meta, MetaError},
+    note::{AddressNote, ClusterNote, LevelNote, ScrubNote},
+};
 pub use fs::RealFs;
 pub use hint_log::{HintLog, HintLogOptions, HintLogStats, HintsRecovered, MaintainError};
-pub use layout_file::LayoutFile;
-pub use log::{Drive, Log, LogOptions, LogStats, OwnTurn, SyncPolicy};
-pub use meta::{Meta, MetaError};
-pub use note::{AddressNote, ClusterNote, LevelNote, ScrubNote};
-pub use queue::{LogAddress, LogError, Progress, Ticket, WrittenFrame};
 #[expect(deprecated, reason = "the former names are exported too")]
-pub use queue::{Place, Written};
-pub use read::{ReadError, Walked};
-pub use recovery::{Damage, Frame, OpenError, Recovery};
-pub use segments::SegmentInfo;
+pub use log::queue::Place;
+#[expect(deprecated, reason = "the former names are exported too")]
+pub use log::queue::Written;
+pub use log::{
+    Drive, Log, LogOptions, LogStats, OwnTurn, SyncPolicy,
+    completion::Completion,
+    queue::{LogAddress, LogError, Progress, Ticket, WrittenFrame},
+    read::{ReadError, Walked},
+    recovery::{Damage, Frame, OpenError, Recovery},
+    segments::SegmentInfo,
+};
 pub use store::{
     Applied, Attachments, BUCKETS, BackupError, BackupInfo, Bounds, CompactError,
     DEFAULT_MAX_PROMISES, ExpiredValues, LogMark, MAX_NOTES_BYTES, PromiseSurvey, Recovered,

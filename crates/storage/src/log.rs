@@ -1,31 +1,53 @@
 //! The public interface of the log.
 
+pub(crate) mod completion;
 mod cork;
+pub(crate) mod frame;
+pub(crate) mod in_flight;
+pub(crate) mod newest;
 mod options;
 mod own_turn;
+pub(crate) mod page_cache;
+pub(crate) mod queue;
+pub(crate) mod read;
+pub(crate) mod recovery;
+pub(crate) mod release;
+pub(crate) mod released;
+pub(crate) mod segment;
+pub(crate) mod segments;
+pub(crate) mod space;
+pub(crate) mod writer;
 
-use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::thread::JoinHandle;
-use std::time::Duration;
+use std::{
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    thread::JoinHandle,
+    time::Duration,
+};
 
 use quorate_histogram::{Histogram, SharedHistogram};
 
-use crate::frame::frame_bytes;
-use crate::fs::{Fs, create_dir_durably};
-use crate::queue::{LogError, Progress, Shared, SyncsAnswered, Ticket};
-use crate::recovery::{
-    BeforeLoss, Damage, Frame, OpenError, RecoverOptions, Recovery, Replay, recover,
+use crate::{
+    fs::{Fs, create_dir_durably},
+    log::{
+        frame::frame_bytes,
+        queue::{LogError, Progress, Shared, SyncsAnswered, Ticket},
+        recovery::{
+            BeforeLoss, Damage, Frame, OpenError, RecoverOptions, Recovery, Replay, recover,
+        },
+        release::Release,
+        released::Released,
+        segment::{DATA_OFFSET, segment_path},
+        segments::{SegmentInfo, Segments, Slot},
+        space::{Space, SpaceOptions},
+        writer::{ActiveFile, Turn, Writer},
+    },
 };
-use crate::release::Release;
-use crate::released::Released;
-use crate::segment::{DATA_OFFSET, segment_path};
-use crate::segments::{SegmentInfo, Segments, Slot};
-use crate::space::{Space, SpaceOptions};
-use crate::writer::{ActiveFile, Turn, Writer};
 
-pub use self::options::{Drive, LogOptions, LogStats, SyncPolicy};
-pub use self::own_turn::OwnTurn;
+pub use self::{
+    options::{Drive, LogOptions, LogStats, SyncPolicy},
+    own_turn::OwnTurn,
+};
 
 /// A crash-safe append-only log of opaque payloads. Each payload is stored as a frame with a sequence number,
 /// starting at 1.

@@ -6,6 +6,7 @@ mod backup;
 mod cache;
 mod changes;
 mod compaction;
+pub(crate) mod index;
 mod list;
 mod maintenance;
 mod name_table;
@@ -21,44 +22,55 @@ pub(crate) mod snapshot;
 mod snapshots;
 mod usage;
 
-use std::io;
-use std::ops::RangeInclusive;
-use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::{
+    io,
+    ops::RangeInclusive,
+    path::{Path, PathBuf},
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 
 use quorate_histogram::Histogram;
 use quorate_planted::buggify;
 use quorate_record::{Digest, Key, Record, Sketch, Stamp, Timestamp, Version, encode_record};
 
-use self::compaction::{Compaction, Threshold};
-use self::maintenance::Maintenance;
-use self::shards::{Arrival, Incoming, Outcome, Shards, encode_promise};
 pub(crate) use self::shards::{Notes, decode_promise};
-use self::snapshots::Snapshots;
-use crate::capacity::{Capacities, StoreCapacity};
-use crate::completion::Completion;
-use crate::fs::Fs;
-use crate::index::{self, ENTRY_BYTES, Entry, Position, SHARDS, Shard, TooManyWriters, shard_of};
-use crate::log::{Drive, Log, OwnTurn};
-use crate::page_cache::{ReadMode, if_cached};
-use crate::queue::{LogError, Ticket};
-use crate::read::ReadError;
-use crate::recovery::OpenError;
+use self::{
+    compaction::{Compaction, Threshold},
+    maintenance::Maintenance,
+    shards::{Arrival, Incoming, Outcome, Shards, encode_promise},
+    snapshots::Snapshots,
+};
+use crate::{
+    capacity::{Capacities, StoreCapacity},
+    fs::Fs,
+    log::{
+        Drive, Log, OwnTurn,
+        completion::Completion,
+        page_cache::{ReadMode, if_cached},
+        queue::{LogError, Ticket},
+        read::ReadError,
+        recovery::OpenError,
+    },
+    store::index::{ENTRY_BYTES, Entry, Position, SHARDS, Shard, TooManyWriters, shard_of},
+};
 
-pub use self::backup::{Attachments, BackupError, BackupInfo, Restored, VerifiedBackup, restore};
-pub use self::changes::{LogMark, StoredChanges};
-pub use self::compaction::{CompactError, Step};
-pub use self::list::StoredKey;
-pub(crate) use self::open::random;
-pub use self::options::StoreOptions;
-pub(crate) use self::partial::PartialCopy;
-pub use self::partial::remove_unfinished_backups;
-pub use self::promises::{DEFAULT_MAX_PROMISES, PromiseSurvey, UnfulfilledPromise};
-pub use self::read::{Scanned, ScrubPosition, Scrubbed};
-pub use self::reports::{Applied, ExpiredValues, Recovered, SnapshotError, StoreStats};
-pub use self::snapshot::SnapshotInfo;
+pub use self::{
+    backup::{Attachments, BackupError, BackupInfo, Restored, VerifiedBackup, restore},
+    changes::{LogMark, StoredChanges},
+    compaction::{CompactError, Step},
+    list::StoredKey,
+    options::StoreOptions,
+    partial::remove_unfinished_backups,
+    promises::{DEFAULT_MAX_PROMISES, PromiseSurvey, UnfulfilledPromise},
+    read::{Scanned, ScrubPosition, Scrubbed},
+    reports::{Applied, ExpiredValues, Recovered, SnapshotError, StoreStats},
+    snapshot::SnapshotInfo,
+};
+pub(crate) use self::{open::random, partial::PartialCopy};
 
 /// The kind of a frame that holds a record.
 pub(crate) const KIND_RECORD: u8 = 1;

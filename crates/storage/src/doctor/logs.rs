@@ -1,21 +1,23 @@
 //! Checks the files of the record log and the hint log.
 
-use std::path::Path;
-use std::sync::Arc;
+use std::{path::Path, sync::Arc};
 
 use bytes::Bytes;
 use quorate_record::{decode_hint, decode_record_view};
 
-use super::overlay::Overlay;
-use super::{Diagnosis, FORGETS, FileProblem, REPLICAS};
-use crate::fs::Fs;
-use crate::hint_log::{KIND_ADD, KIND_REMOVE};
-use crate::log::{Log, LogOptions};
-use crate::newest::NewestFile;
-use crate::recovery::{Damage, Frame};
-use crate::released::ReleasedFile;
-use crate::segment::{DATA_OFFSET, segment_number, segment_path};
-use crate::store::{KIND_CEILING, KIND_NOTES, KIND_PROMISE, KIND_RECORD, Notes, decode_promise};
+use super::{Diagnosis, FORGETS, FileProblem, REPLICAS, overlay::Overlay};
+use crate::{
+    fs::Fs,
+    hint_log::{KIND_ADD, KIND_REMOVE},
+    log::{
+        Log, LogOptions,
+        newest::NewestFile,
+        recovery::{Damage, Frame},
+        released::ReleasedFile,
+        segment::{DATA_OFFSET, segment_number, segment_path},
+    },
+    store::{KIND_CEILING, KIND_NOTES, KIND_PROMISE, KIND_RECORD, Notes, decode_promise},
+};
 
 /// A kind of log, defined by how its frames are validated.
 pub(super) struct Logs {

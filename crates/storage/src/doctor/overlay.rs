@@ -1,12 +1,16 @@
 //! A copy-on-write file system: it reads from another file system, and keeps all changes in memory.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::io;
-use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
 
-use crate::fs::{File, Fs};
-use crate::segment::index;
+use crate::{
+    fs::{File, Fs},
+    log::segment::index,
+};
 
 const PAGE_BYTES: u64 = 4096;
 

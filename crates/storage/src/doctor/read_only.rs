@@ -1,8 +1,6 @@
 //! A read-only view of the real file system.
 
-use std::io;
-use std::path::Path;
-use std::sync::Arc;
+use std::{io, path::Path, sync::Arc};
 
 use crate::fs::{File, Fs, RealFs};
 

@@ -1,26 +1,29 @@
 //! Copies all readable records and hints into a new directory.
 
-use std::io;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::time::Duration;
+use std::{
+    io,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::Bytes;
 use quorate_record::{Timestamp, decode_record};
 
-use super::overlay::Overlay;
-use super::{DoctorError, manual_hints, manual_log};
-use crate::fs::Fs;
-use crate::hint_log::HintLog;
-use crate::layout_file::LayoutFile;
-use crate::log::{Log, SyncPolicy};
-use crate::meta::{Meta, MetaError};
-use crate::note::{AddressNote, LevelNote};
-use crate::queue::LogError;
-use crate::read::ReadError;
-use crate::recovery::OpenError;
-use crate::store::{
-    KIND_CEILING, KIND_NOTES, KIND_RECORD, Notes, PartialCopy, SnapshotError, Store, StoreOptions,
+use super::{DoctorError, manual_hints, manual_log, overlay::Overlay};
+use crate::{
+    data_dir::{
+        layout_file::LayoutFile,
+        meta::{Meta, MetaError},
+        note::{AddressNote, LevelNote},
+    },
+    fs::Fs,
+    hint_log::HintLog,
+    log::{Log, SyncPolicy, queue::LogError, read::ReadError, recovery::OpenError},
+    store::{
+        KIND_CEILING, KIND_NOTES, KIND_RECORD, Notes, PartialCopy, SnapshotError, Store,
+        StoreOptions,
+    },
 };
 
 /// How many hints are copied per batch.
@@ -192,7 +195,7 @@ fn records(
 /// Writes all submitted requests, and returns the first error.
 fn settle(
     store: &Store,
-    done: &mut Vec<crate::completion::Completion<crate::store::Applied>>,
+    done: &mut Vec<crate::log::completion::Completion<crate::store::Applied>>,
 ) -> Result<(), LogError> {
     store.turn(Duration::ZERO);
     store.take_completions(done);

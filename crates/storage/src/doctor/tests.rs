@@ -1,12 +1,13 @@
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::time::Duration;
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
 
 use quorate_record::{Hint, HintKind, Key, NodeId, Record, Timestamp, Version, Writer};
 
 use super::*;
-use crate::fault::FaultFs;
-use crate::segment::segment_path;
+use crate::{fault::FaultFs, log::segment::segment_path};
 
 const DIR: &str = "/n1";
 
@@ -172,7 +173,7 @@ fn a_file_of_another_version_is_found_and_named() {
     let path = segment_path(&Path::new(DIR).join("log"), 1);
     fs.tamper(&path, |bytes| {
         bytes[8] = 99;
-        let crc = crate::frame::checksum(0, &bytes[..40]).to_le_bytes();
+        let crc = crate::log::frame::checksum(0, &bytes[..40]).to_le_bytes();
         bytes[40..44].copy_from_slice(&crc);
     })
     .unwrap();

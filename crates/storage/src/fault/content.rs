@@ -1,7 +1,6 @@
 //! The contents of a simulated file.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 pub(super) const PAGE_BYTES: usize = 4096;
 

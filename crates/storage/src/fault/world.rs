@@ -1,15 +1,19 @@
 //! The state of a simulated file system: the visible contents, the durable contents, and the unsynced changes between
 //! them.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::io;
-use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    path::{Path, PathBuf},
+    sync::atomic::{AtomicU64, Ordering},
+};
 
 use rustix::io::Errno;
 
-use super::content::{Content, PAGE_BYTES, pages, to_index};
-use super::{Allocation, Crash, Fault, FaultKind, SECTOR_BYTES};
+use super::{
+    Allocation, Crash, Fault, FaultKind, SECTOR_BYTES,
+    content::{Content, PAGE_BYTES, pages, to_index},
+};
 
 #[derive(Clone, Default)]
 pub(super) struct World {

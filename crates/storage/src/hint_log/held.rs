@@ -1,15 +1,13 @@
 //! The in-memory index of hints. It stores each hint's log address in about 26 bytes.
 
-use std::collections::BTreeMap;
-use std::hash::Hasher;
+use std::{collections::BTreeMap, hash::Hasher};
 
 use quorate_planted::planted;
 use quorate_record::{Hint, HintKind, Key, NodeId, Timestamp};
 use siphasher::sip::SipHasher13;
 
 use super::pages::Pages;
-use crate::frame::ALIGN_BYTES;
-use crate::queue::LogAddress;
+use crate::log::{frame::ALIGN_BYTES, queue::LogAddress};
 
 /// The alignment of frames. The index stores offsets and lengths as multiples of it.
 const UNIT_BYTES: u64 = ALIGN_BYTES as u64;

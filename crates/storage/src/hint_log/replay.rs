@@ -1,19 +1,28 @@
 //! Replays the frames of a hint log when it is opened.
 
-use std::io;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::{
+    io,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use quorate_record::{Hint, Key, NodeId, decode_hint};
 
-use super::held::Spot;
-use super::state::{Removal, State, supersedes};
-use super::{KIND_ADD, KIND_REMOVE, hint_in};
-use crate::fs::{File, Fs};
-use crate::read::{ReadError, read_frame};
-use crate::recovery::Frame;
-use crate::segment::segment_path;
+use super::{
+    KIND_ADD, KIND_REMOVE,
+    held::Spot,
+    hint_in,
+    state::{Removal, State, supersedes},
+};
+use crate::{
+    fs::{File, Fs},
+    log::{
+        read::{ReadError, read_frame},
+        recovery::Frame,
+        segment::segment_path,
+    },
+};
 
 /// Applies frames to the index in order. When a frame affects an existing hint, the earlier frame is read again from
 /// disk, because keeping all hints in memory could use too much of it.

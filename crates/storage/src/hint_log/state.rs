@@ -5,9 +5,11 @@ use std::collections::{BTreeMap, VecDeque};
 use quorate_record::{Hint, HintSummary, HintsHeld, Key, NodeId, Version};
 
 use super::held::{Held, Share, Spot};
-use crate::completion::Completion;
-use crate::in_flight::InFlight;
-use crate::queue::{LogAddress, Progress, Ticket};
+use crate::log::{
+    completion::Completion,
+    in_flight::InFlight,
+    queue::{LogAddress, Progress, Ticket},
+};
 
 /// The target node and key of a hint. Each slot holds at most one hint.
 pub(crate) type Slot = (NodeId, Key);

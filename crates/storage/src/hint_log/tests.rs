@@ -3,9 +3,13 @@ use std::collections::BTreeMap;
 use quorate_record::{Timestamp, Writer};
 
 use super::*;
-use crate::fault::{Crash, Fault, FaultFs, FaultKind};
-use crate::log::Drive;
-use crate::queue::{LogAddress, Progress, Ticket, WrittenFrame};
+use crate::{
+    fault::{Crash, Fault, FaultFs, FaultKind},
+    log::{
+        Drive,
+        queue::{LogAddress, Progress, Ticket, WrittenFrame},
+    },
+};
 
 const DIR: &str = "/data/hints";
 

@@ -3,7 +3,7 @@
 use std::sync::MutexGuard;
 
 use super::Log;
-use crate::writer::Writer;
+use crate::log::writer::Writer;
 
 /// A guard that lets the calling thread write queued frames itself, instead of leaving that to the
 /// log's background writer thread.

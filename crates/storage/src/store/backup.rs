@@ -7,23 +7,28 @@
 mod manifest;
 mod restore;
 
-use std::collections::BTreeMap;
-use std::io;
-use std::path::{Path, PathBuf};
-use std::sync::PoisonError;
+use std::{
+    collections::BTreeMap,
+    io,
+    path::{Path, PathBuf},
+    sync::PoisonError,
+};
 
 use self::manifest::{Listed, Manifest};
 pub use self::restore::{Restored, VerifiedBackup, restore};
-use super::partial::PartialCopy;
-use super::{Core, Store};
-use crate::frame::checksum;
-use crate::fs::{Fs, create_dir_durably};
-use crate::meta::{Meta, MetaError};
-use crate::newest::{Newest, NewestFile};
-use crate::queue::LogError;
-use crate::recovery::OpenError;
-use crate::released::ReleasedFile;
-use crate::segment::{index, segment_path};
+use super::{Core, Store, partial::PartialCopy};
+use crate::{
+    data_dir::meta::{Meta, MetaError},
+    fs::{Fs, create_dir_durably},
+    log::{
+        frame::checksum,
+        newest::{Newest, NewestFile},
+        queue::LogError,
+        recovery::OpenError,
+        released::ReleasedFile,
+        segment::{index, segment_path},
+    },
+};
 
 const FORMAT_VERSION: u32 = 1;
 

@@ -1,9 +1,11 @@
 //! A size-limited cache of recently read frames.
 
-use std::collections::{HashMap, VecDeque};
-use std::num::Wrapping;
+use std::{
+    collections::{HashMap, VecDeque},
+    num::Wrapping,
+};
 
-use crate::index::{BuildPositionHasher, Position};
+use crate::store::index::{BuildPositionHasher, Position};
 
 /// The approximate memory overhead per cached frame.
 const OVERHEAD_BYTES: u64 = 128;

@@ -6,11 +6,15 @@
 use quorate_record::{Key, Timestamp, decode_record_head};
 
 use super::{Core, KIND_RECORD, Store, StoredKey};
-use crate::frame::{FrameHeader, HEADER_BYTES};
-use crate::index::SHARDS;
-use crate::queue::LogAddress;
-use crate::read::ReadError;
-use crate::segment::{DATA_OFFSET, Window};
+use crate::{
+    log::{
+        frame::{FrameHeader, HEADER_BYTES},
+        queue::LogAddress,
+        read::ReadError,
+        segment::{DATA_OFFSET, Window},
+    },
+    store::index::SHARDS,
+};
 
 /// The number of index entries copied per lock acquisition.
 const BATCH_ENTRIES: usize = 512;

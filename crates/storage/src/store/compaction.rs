@@ -6,22 +6,22 @@
 //! frames that replace its contents are durable. Tombstones, the clock ceiling and the notes are copied like records.
 //! A segment with an unreadable live frame is kept.
 
-use std::io;
-use std::sync::atomic::Ordering;
+use std::{io, sync::atomic::Ordering};
 
 use quorate_planted::{buggify, planted};
 use quorate_record::{Key, Timestamp, decode_record_view};
 
-use super::read::len;
-use super::shards::encode_promise;
-use super::usage::Named;
-use super::{Core, KIND_RECORD, StoreOptions};
-use crate::frame::frame_bytes;
-use crate::index::{Position, SHARDS};
-use crate::queue::{LogAddress, LogError};
-use crate::read::ReadError;
-use crate::segment::DATA_OFFSET;
-use crate::segments::SegmentInfo;
+use super::{Core, KIND_RECORD, StoreOptions, read::len, shards::encode_promise, usage::Named};
+use crate::{
+    log::{
+        frame::frame_bytes,
+        queue::{LogAddress, LogError},
+        read::ReadError,
+        segment::DATA_OFFSET,
+        segments::SegmentInfo,
+    },
+    store::index::{Position, SHARDS},
+};
 
 /// The result of one compaction step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,19 +1,23 @@
 //! Lists keys in byte order.
 
-use std::io;
-use std::sync::{MutexGuard, PoisonError};
+use std::{
+    io,
+    sync::{MutexGuard, PoisonError},
+};
 
 use quorate_record::{Key, MAX_HEAD_BYTES, Version, decode_record_head};
 
-use super::name_table::NameTable;
-use super::names::{NameFile, Names, Scan, merge};
-use super::read::len;
-use super::{Core, KIND_RECORD, LogMark};
-use crate::capacity::StoreCapacity;
-use crate::frame::frame_bytes;
-use crate::index::{Entry, Position, SHARDS};
-use crate::log::Drive;
-use crate::read::ReadError;
+use super::{
+    Core, KIND_RECORD, LogMark,
+    name_table::NameTable,
+    names::{NameFile, Names, Scan, merge},
+    read::len,
+};
+use crate::{
+    capacity::StoreCapacity,
+    log::{Drive, frame::frame_bytes, read::ReadError},
+    store::index::{Entry, Position, SHARDS},
+};
 
 /// The maximum initial capacity of the vector for a page of keys.
 const USUAL_PAGE: usize = 1_000;

@@ -1,12 +1,16 @@
 //! The background compaction thread, which throttles itself while client writes need the disk.
 
-use std::io;
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
-use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::{
+    io,
+    sync::{Arc, Condvar, Mutex, PoisonError},
+    thread::JoinHandle,
+    time::{Duration, Instant},
+};
 
-use super::Core;
-use super::compaction::{Step, Threshold, Waste};
+use super::{
+    Core,
+    compaction::{Step, Threshold, Waste},
+};
 
 /// The bytes of a segment that one step scans. A client write waits for at most one step's frames.
 const STEP_BYTES: u64 = 32 << 10;

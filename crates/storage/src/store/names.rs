@@ -4,12 +4,13 @@
 //! size are merged, so there are few files and each name is rewritten only a few times. The files are unlinked as
 //! soon as they are created, so they disappear when the process exits; the log has all keys.
 
-use std::io;
-use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::{
+    io,
+    path::PathBuf,
+    sync::{Arc, Mutex, PoisonError},
+};
 
-use super::LogMark;
-use super::name_table::NameTable;
+use super::{LogMark, name_table::NameTable};
 use crate::fs::{File, Fs};
 
 /// The size of the blocks in which files are read and written. A block has a checksum, length-prefixed names, and

@@ -1,30 +1,36 @@
 //! Opens a store: loads the newest valid snapshot, then replays the rest of the log.
 
-use std::hash::{BuildHasher, RandomState};
-use std::io;
-use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::{
+    hash::{BuildHasher, RandomState},
+    io,
+    path::Path,
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+};
 
 use quorate_planted::planted;
 use quorate_record::{Key, Stamp, Timestamp, Version, decode_record_view};
 
-use super::compaction::Compaction;
-use super::names::Folder;
-use super::shards::{Expiry, Notes, Scratch, Shards, decode_promise};
-use super::snapshot::{
-    self, BadSnapshot, Contents, snapshot_number, snapshot_path, unfinished_path,
-};
 use super::{
     Core, KIND_CEILING, KIND_NOTES, KIND_PROMISE, KIND_RECORD, Recovered, Snapshots, StoreOptions,
+    compaction::Compaction,
+    names::Folder,
+    shards::{Expiry, Notes, Scratch, Shards, decode_promise},
+    snapshot::{self, BadSnapshot, Contents, snapshot_number, snapshot_path, unfinished_path},
 };
-use crate::fs::{Fs, create_dir_durably, durable_replace};
-use crate::index::{Entry, SHARDS, Secret, Shard, TooManyWriters, Writers, shard_of};
-use crate::log::{Log, LogOptions};
-use crate::queue::LogAddress;
-use crate::recovery::{BeforeLoss, Damage, Frame, OpenError, Recovery};
-use crate::segment::index;
-use crate::segments::SegmentInfo;
+use crate::{
+    fs::{Fs, create_dir_durably, durable_replace},
+    log::{
+        Log, LogOptions,
+        queue::LogAddress,
+        recovery::{BeforeLoss, Damage, Frame, OpenError, Recovery},
+        segment::index,
+        segments::SegmentInfo,
+    },
+    store::index::{Entry, SHARDS, Secret, Shard, TooManyWriters, Writers, shard_of},
+};
 
 impl Core {
     pub(super) fn open(

@@ -4,9 +4,11 @@
 //! is killed, they stay behind, along with a marker file `unfinished`, which is created first and removed when the
 //! copy is complete.
 
-use std::fs::read_dir;
-use std::io;
-use std::path::{Path, PathBuf};
+use std::{
+    fs::read_dir,
+    io,
+    path::{Path, PathBuf},
+};
 
 use crate::fs::{Fs, RealFs, create_dir_durably};
 

@@ -6,9 +6,11 @@ use quorate_record::{Key, Timestamp, Version};
 #[cfg(doc)]
 use super::Applied;
 use super::{Store, too_many_writers};
-use crate::capacity::StoreCapacity;
-use crate::index::{SHARDS, shard_of};
-use crate::queue::LogError;
+use crate::{
+    capacity::StoreCapacity,
+    log::queue::LogError,
+    store::index::{SHARDS, shard_of},
+};
 
 /// The default [limit](Store::set_max_promises) on the number of Paxos promises that a store keeps.
 /// A promise is a commitment, made for a conditional write, to reject older records of a key.

@@ -1,16 +1,16 @@
 //! Reads records: looks up their addresses in the index, and reads them from the log.
 
-use std::cell::RefCell;
-use std::ops::RangeInclusive;
+use std::{cell::RefCell, ops::RangeInclusive};
 
 use bytes::Bytes;
 use quorate_planted::planted;
 use quorate_record::{Digest, Key, Record, RecordView, Sketch, Stamp, Version, decode_record_view};
 
 use super::{Core, KIND_RECORD};
-use crate::index::{Entry, Position, SHARDS, shard_of};
-use crate::page_cache::ReadMode;
-use crate::read::ReadError;
+use crate::{
+    log::{page_cache::ReadMode, read::ReadError},
+    store::index::{Entry, Position, SHARDS, shard_of},
+};
 
 /// A batch of records, and the number of damaged records that were skipped.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

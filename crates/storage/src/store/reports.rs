@@ -1,16 +1,11 @@
 //! The results, errors and statistics that a store reports.
 
-use std::io;
-use std::path::PathBuf;
-use std::sync::atomic::Ordering;
+use std::{io, path::PathBuf, sync::atomic::Ordering};
 
 use quorate_record::{Timestamp, Version};
 
-use super::Core;
-use super::snapshot::SnapshotInfo;
-use crate::log::SyncPolicy;
-use crate::queue::LogError;
-use crate::recovery::Damage;
+use super::{Core, snapshot::SnapshotInfo};
+use crate::log::{SyncPolicy, queue::LogError, recovery::Damage};
 
 /// The result of a completed write. A stored record is as durable as the sync policy guarantees.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -13,33 +13,46 @@ mod prefetch;
 mod promises;
 mod siblings;
 
-use std::collections::BTreeSet;
-use std::ops::{Bound, RangeInclusive};
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::{
+    collections::BTreeSet,
+    ops::{Bound, RangeInclusive},
+    sync::{
+        Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
+    },
+};
 
 use quorate_planted::planted;
 use quorate_record::{Key, Record, Stamp, Timestamp, Version};
 
-use self::added::Added;
-pub(crate) use self::expiries::Expiry;
-use self::latest::Latest;
-use self::moves::Moves;
-pub(crate) use self::notes::Notes;
-use self::part::{Cause, Part, Settled, Verdict};
-use self::promises::Promise;
-pub(crate) use self::promises::{decode_promise, encode_promise};
-pub(crate) use self::siblings::Incoming;
-use super::ExpiredValues;
-use super::promises::{PromiseSurvey, UnfulfilledPromise};
-use super::usage::Usage;
-use super::{Applied, Bounds};
-use crate::capacity::{Capacities, StoreCapacity};
-use crate::completion::Completion;
-use crate::index::{
-    Counts, Entry, Position, SHARDS, Secret, Shard, TooManyWriters, Writers, shard_of,
+use self::{
+    added::Added,
+    latest::Latest,
+    moves::Moves,
+    part::{Cause, Part, Settled, Verdict},
+    promises::Promise,
 };
-use crate::queue::{LogAddress, LogError, Progress, Ticket};
+pub(crate) use self::{
+    expiries::Expiry,
+    notes::Notes,
+    promises::{decode_promise, encode_promise},
+    siblings::Incoming,
+};
+use super::{
+    Applied, Bounds, ExpiredValues,
+    promises::{PromiseSurvey, UnfulfilledPromise},
+    usage::Usage,
+};
+use crate::{
+    capacity::{Capacities, StoreCapacity},
+    log::{
+        completion::Completion,
+        queue::{LogAddress, LogError, Progress, Ticket},
+    },
+    store::index::{
+        Counts, Entry, Position, SHARDS, Secret, Shard, TooManyWriters, Writers, shard_of,
+    },
+};
 
 /// The submission tag of clock ceiling frames. Record frames use their shard number as the tag.
 const CEILING_TAG: u64 = SHARDS as u64;

@@ -3,19 +3,25 @@
 //! A snapshot is used either completely or not at all. Each block's checksum is seeded with the previous one, so the
 //! last checksum covers all blocks, their order and their number.
 
-use std::io;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::{
+    io,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use quorate_planted::{buggify, planted};
 use quorate_record::{Key, MAX_KEY_BYTES, MAX_NODE_ID_BYTES, NodeId, Timestamp, Version, Writer};
 
 use super::shards::{Expiry, Notes, Shards, decode_promise, encode_promise};
-use crate::frame::checksum;
-use crate::fs::{File, Fs, durable_replace};
-use crate::index::{ENTRY_BYTES, Entry, SHARDS, Secret, WriterId, Writers};
-use crate::queue::{LogAddress, LogError};
-use crate::recovery::OpenError;
+use crate::{
+    fs::{File, Fs, durable_replace},
+    log::{
+        frame::checksum,
+        queue::{LogAddress, LogError},
+        recovery::OpenError,
+    },
+    store::index::{ENTRY_BYTES, Entry, SHARDS, Secret, WriterId, Writers},
+};
 
 const MAGIC: [u8; 8] = *b"QUORSNAP";
 const FORMAT_VERSION: u32 = 5;

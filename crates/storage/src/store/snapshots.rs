@@ -1,10 +1,14 @@
 //! Creates snapshots, and removes the older ones that they replace.
 
-use std::io;
-use std::sync::{MutexGuard, PoisonError};
+use std::{
+    io,
+    sync::{MutexGuard, PoisonError},
+};
 
-use super::snapshot::{Unpublished, publish, snapshot_number, snapshot_path, unfinished_path};
-use super::{Core, SnapshotError, SnapshotInfo};
+use super::{
+    Core, SnapshotError, SnapshotInfo,
+    snapshot::{Unpublished, publish, snapshot_number, snapshot_path, unfinished_path},
+};
 use crate::fs::is_full;
 
 /// The newest snapshot, the next snapshot number, and the number written since the store was opened.

@@ -1,13 +1,18 @@
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::atomic::{AtomicU64, Ordering},
+};
 
 use quorate_record::{NodeId, Writer};
 
-use super::snapshot::{BadSnapshot, publish, snapshot_number, unfinished_path};
-use super::*;
-use crate::fault::{Crash, Fault, FaultFs, FaultKind, last_frame};
-use crate::log::{LogOptions, SyncPolicy};
-use crate::queue::LogAddress;
+use super::{
+    snapshot::{BadSnapshot, publish, snapshot_number, unfinished_path},
+    *,
+};
+use crate::{
+    fault::{Crash, Fault, FaultFs, FaultKind, last_frame},
+    log::{LogOptions, SyncPolicy, queue::LogAddress},
+};
 
 mod changes;
 mod compaction;
@@ -266,7 +271,7 @@ fn prefetching_takes_any_keys_and_waits_for_no_lock() {
     let before = contents(&store);
     // Some keys are absent, and each appears twice.
     let keys: Vec<Key> = (2..100).map(|number| key(number / 2)).collect();
-    let locked = store.core.shards.part(crate::index::shard_of(store.token(&keys[0])));
+    let locked = store.core.shards.part(crate::store::index::shard_of(store.token(&keys[0])));
     (0..keys.len()).for_each(|count| store.prefetch(&keys[..count]));
     drop(locked);
     assert_eq!(contents(&store), before);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::index::Entry;
+use crate::store::index::Entry;
 
 /// Totals over the frames of one segment that the index points to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

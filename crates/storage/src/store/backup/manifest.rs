@@ -1,14 +1,15 @@
 //! The manifest of a backup: its owner, and every file with a checksum.
 
-use std::io;
-use std::path::Path;
+use std::{io, path::Path};
 
 use quorate_record::NodeId;
 
 use super::{BackupError, FORMAT_VERSION, failed, for_pieces};
-use crate::frame::checksum;
-use crate::fs::{Fs, write_anew};
-use crate::meta::Meta;
+use crate::{
+    data_dir::meta::Meta,
+    fs::{Fs, write_anew},
+    log::frame::checksum,
+};
 
 /// The file name of the manifest.
 const MANIFEST: &str = "backup";

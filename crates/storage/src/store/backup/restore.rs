@@ -1,15 +1,14 @@
 //! Verifies a backup, and creates a data directory from it.
 
-use std::io;
-use std::path::Path;
+use std::{io, path::Path};
 
 use quorate_record::NodeId;
 
-use super::manifest::{Listed, Manifest};
-use super::{ATTACHMENT_PREFIX, Attachments, BackupError, begin_copy, copy, failed, for_pieces};
-use crate::frame::checksum;
-use crate::fs::Fs;
-use crate::meta::Meta;
+use super::{
+    ATTACHMENT_PREFIX, Attachments, BackupError, begin_copy, copy, failed, for_pieces,
+    manifest::{Listed, Manifest},
+};
+use crate::{data_dir::meta::Meta, fs::Fs, log::frame::checksum};
 
 /// The result of a successful [`restore`].
 #[derive(Clone, Debug, PartialEq, Eq)]

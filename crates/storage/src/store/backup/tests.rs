@@ -1,13 +1,14 @@
-use std::sync::Arc;
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use quorate_record::{Key, NodeId, Record, Timestamp, Version, Writer};
 
 use super::*;
-use crate::doctor;
-use crate::fault::{Crash, Fault, FaultFs, FaultKind};
-use crate::log::{Drive, LogOptions};
-use crate::store::StoreOptions;
+use crate::{
+    doctor,
+    fault::{Crash, Fault, FaultFs, FaultKind},
+    log::{Drive, LogOptions},
+    store::StoreOptions,
+};
 
 const TO: &str = "/backups/monday";
 

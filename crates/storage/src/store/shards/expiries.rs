@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use quorate_record::Timestamp;
 
-use crate::index::{Entry, Position, Shard};
+use crate::store::index::{Entry, Position, Shard};
 
 /// The expiry time of one value. The content hash covers the expiry time, so this cannot match a value that expires
 /// at another time.

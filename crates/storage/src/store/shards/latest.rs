@@ -1,10 +1,16 @@
 use std::collections::VecDeque;
 
-use super::moves::Moves;
-use super::part::{Cause, Settled};
-use crate::frame::frame_bytes;
-use crate::queue::{LogAddress, LogError, Ticket};
-use crate::store::Applied;
+use super::{
+    moves::Moves,
+    part::{Cause, Settled},
+};
+use crate::{
+    log::{
+        frame::frame_bytes,
+        queue::{LogAddress, LogError, Ticket},
+    },
+    store::Applied,
+};
 
 /// A value of which the store keeps only the maximum, such as the clock ceiling: its durable value, and the updates
 /// in flight.

@@ -1,8 +1,10 @@
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{
+    Mutex,
+    atomic::{AtomicU64, Ordering},
+};
 
 use super::lock;
-use crate::queue::LogError;
+use crate::log::queue::LogError;
 
 /// Tracks the frames that compaction is copying.
 #[derive(Default)]

@@ -1,18 +1,28 @@
-use std::cmp;
-use std::collections::{HashMap, VecDeque};
-use std::hint::black_box;
+use std::{
+    cmp,
+    collections::{HashMap, VecDeque},
+    hint::black_box,
+};
 
 use quorate_planted::planted;
 
-use super::Account;
-use super::expiries::{Expiries, Expiry};
-use super::moves::Moves;
-use super::promises::Promises;
-use crate::completion::Completion;
-use crate::index::{BuildPositionHasher, Entry, Merged, Position, Shard, Writers};
-use crate::queue::{LogAddress, LogError, WrittenFrame};
-use crate::store::Applied;
-use crate::store::cache::Cache;
+use super::{
+    Account,
+    expiries::{Expiries, Expiry},
+    moves::Moves,
+    promises::Promises,
+};
+use crate::{
+    log::{
+        completion::Completion,
+        queue::{LogAddress, LogError, WrittenFrame},
+    },
+    store::{
+        Applied,
+        cache::Cache,
+        index::{BuildPositionHasher, Entry, Merged, Position, Shard, Writers},
+    },
+};
 
 /// The state of one shard. The fields are ordered by use, so that a lookup finds its data in the same cache line as
 /// the lock.

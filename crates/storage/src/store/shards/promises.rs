@@ -7,8 +7,10 @@ use std::collections::HashMap;
 
 use quorate_record::{Key, Timestamp, Version, decode_version, encode_version_with_length};
 
-use crate::index::{BuildPositionHasher, Entry, Position, Writers};
-use crate::queue::LogAddress;
+use crate::{
+    log::queue::LogAddress,
+    store::index::{BuildPositionHasher, Entry, Position, Writers},
+};
 
 /// A commitment, made for a conditional write, to reject records of one key that are older than a
 /// version.

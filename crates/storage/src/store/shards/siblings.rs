@@ -3,21 +3,31 @@
 //! A merge starts from the durable record. While a write of the key is in flight, later records wait, and are then
 //! merged into one write. A record that fails therefore leaves no trace in another one.
 
-use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
-use std::sync::{Arc, MutexGuard};
-use std::{io, mem};
+use std::{
+    collections::BTreeMap,
+    io, mem,
+    sync::{Arc, MutexGuard, atomic::Ordering},
+};
 
 use quorate_planted::planted;
 use quorate_record::{Key, Record, SiblingSet, Stamp, Timestamp, Version};
 
-use super::part::{Cause, Part, Verdict};
-use super::{Arrival, Shards, lock};
-use crate::completion::Completion;
-use crate::index::{Entry, Position, shard_of};
-use crate::queue::{LogError, Ticket};
-use crate::read::ReadError;
-use crate::store::{Applied, Bounds, too_many_writers};
+use super::{
+    Arrival, Shards, lock,
+    part::{Cause, Part, Verdict},
+};
+use crate::{
+    log::{
+        completion::Completion,
+        queue::{LogError, Ticket},
+        read::ReadError,
+    },
+    store::{
+        Applied, Bounds,
+        index::{Entry, Position, shard_of},
+        too_many_writers,
+    },
+};
 
 /// A record that has to be merged.
 pub(crate) struct Incoming {

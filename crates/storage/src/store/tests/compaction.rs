@@ -174,7 +174,7 @@ fn a_segment_that_is_being_read_is_not_recycled() {
     }
     assert!(!store.core.log.segments.has(place.segment));
     let read_at = |buf: &mut [u8], offset| file.read_at(buf, offset);
-    crate::read::read_frame(read_at, place, bytes, &mut Vec::new()).unwrap();
+    crate::log::read::read_frame(read_at, place, bytes, &mut Vec::new()).unwrap();
     assert_eq!(get(&store, 0), Some(record(1)));
 }
 

@@ -1,7 +1,7 @@
 //! Tests of the cost of operations, measured in index entries visited, which is deterministic, unlike time.
 
 use super::*;
-use crate::index::VISITED;
+use crate::store::index::VISITED;
 
 /// More than the size of a leaf: enough visits to find and remove one entry.
 const FEW: u64 = 300;

@@ -144,7 +144,7 @@ fn torn() -> FaultFs {
     drop(store);
     let (segment, frame) = (1..)
         .map_while(|number| {
-            let path = crate::segment::segment_path(&Path::new(DIR).join("log"), number);
+            let path = crate::log::segment::segment_path(&Path::new(DIR).join("log"), number);
             fs.contents(&path).ok().map(|bytes| (number, path, bytes))
         })
         .filter_map(|(number, path, bytes)| last_frame(&bytes, number).map(|frame| (path, frame)))

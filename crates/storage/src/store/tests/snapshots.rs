@@ -140,7 +140,7 @@ fn a_snapshot_of_another_version_is_refused() {
     let (fs, _) = with_snapshot();
     fs.tamper(&snapshots(&fs).pop().unwrap(), |bytes| {
         bytes[8] = 9;
-        let crc = crate::frame::checksum(0, &bytes[..40]);
+        let crc = crate::log::frame::checksum(0, &bytes[..40]);
         bytes[40..44].copy_from_slice(&crc.to_le_bytes());
     })
     .unwrap();
@@ -180,7 +180,7 @@ fn the_bytes_of_a_snapshot_are_frozen() {
     let bytes = fs.contents(&store.snapshot().unwrap().path).unwrap();
     assert_eq!(bytes[..24], *b"QUORSNAP\x03\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0");
     assert_eq!(bytes[24..40], [7; 16]);
-    let mut chain = crate::frame::checksum(0, &bytes[..40]);
+    let mut chain = crate::log::frame::checksum(0, &bytes[..40]);
     assert_eq!(bytes[40..48], [chain.to_le_bytes(), [0; 4]].concat());
     let position = store.core.position(key(1).as_bytes());
     let [token, check] = [position.token, position.check].map(u64::to_le_bytes);
@@ -204,7 +204,7 @@ fn the_bytes_of_a_snapshot_are_frozen() {
     let mut at = 48;
     for (number, block) in blocks.iter().enumerate() {
         let len = u32::try_from(block.len()).unwrap().to_le_bytes();
-        chain = crate::frame::checksum(crate::frame::checksum(chain, &len), block);
+        chain = crate::log::frame::checksum(crate::log::frame::checksum(chain, &len), block);
         let expected = [&len[..], &chain.to_le_bytes(), block].concat();
         assert_eq!(bytes[at..at + expected.len()], expected, "block {number}");
         at += expected.len();

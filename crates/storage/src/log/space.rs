@@ -1,0 +1,500 @@
+//! Preallocates disk space for the log by writing zeros ahead of the writer.
+//!
+//! Syncing a growing file must also persist its metadata, which costs several times as much as syncing blocks that
+//! were written before. Segments therefore have a fixed size, are zero-filled ahead of the writer, and are recycled
+//! when their frames are no longer needed. On file systems that overwrite in place, a full disk is detected here,
+//! before any frame is written.
+//!
+//! [`Space`] opens its own file handles. Linux reports a failed write-back once per open file description, so a sync
+//! on a shared handle could consume the error for a frame that the writer is about to acknowledge.
+
+use std::{
+    collections::VecDeque,
+    io,
+    path::{Path, PathBuf},
+    sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
+};
+
+use quorate_planted::planted;
+
+use crate::{
+    fs::{
+        File, Fs, durable_remove, durable_replace, is_full, is_out_of_descriptors, is_out_of_memory,
+    },
+    log::segment::spare_path,
+};
+
+/// A file that will become a segment.
+pub(crate) struct Spare {
+    pub(crate) path: PathBuf,
+    pub(crate) file: Arc<dyn File>,
+    /// The number of leading bytes that are allocated: already written, with no holes.
+    pub(crate) ready: u64,
+    pub(crate) end: u64,
+    /// Whether the file contains stale frames.
+    pub(crate) recycled: bool,
+}
+
+/// An error from preallocating space.
+#[derive(Debug)]
+pub(crate) enum SpaceError {
+    /// The disk is full. Retry later.
+    Full,
+    /// File descriptors or memory ran out before anything was changed. Retry later.
+    Exhausted(io::Error),
+    /// The device failed, so its contents can no longer be trusted.
+    Failed(io::Error),
+}
+
+impl From<io::Error> for SpaceError {
+    fn from(error: io::Error) -> Self {
+        if is_full(&error) {
+            SpaceError::Full
+        } else if is_out_of_descriptors(&error) || is_out_of_memory(&error) {
+            SpaceError::Exhausted(error)
+        } else {
+            SpaceError::Failed(error)
+        }
+    }
+}
+
+impl SpaceError {
+    /// Classifies a failed file sync. On a full disk, the unsynced data is lost as after any other error, but the
+    /// device still works, so the data can be written again.
+    pub(crate) fn of_sync(error: io::Error) -> Self {
+        if is_full(&error) { SpaceError::Full } else { SpaceError::Failed(error) }
+    }
+
+    /// Classifies a failed directory sync. Directory entries are metadata: on a full disk, they either stay in the
+    /// transaction that the next sync commits, or the file system becomes read-only. The sync can therefore be
+    /// retried, as it can after running out of file descriptors.
+    pub(crate) fn of_dir_sync(error: io::Error) -> Self {
+        if is_out_of_descriptors(&error) {
+            SpaceError::Exhausted(error)
+        } else {
+            SpaceError::of_sync(error)
+        }
+    }
+}
+
+/// Syncs a log's directory, which makes the names of new files durable.
+pub(crate) fn sync_log_dir(fs: &dyn Fs, dir: &Path) -> Result<(), SpaceError> {
+    planted!(RenameNotSynced, return Ok(()));
+    fs.sync_dir(dir).map_err(SpaceError::of_dir_sync)
+}
+
+/// The preallocation settings, taken from the log's options.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SpaceOptions {
+    pub(crate) segment_bytes: u64,
+    pub(crate) ahead_bytes: u64,
+    pub(crate) chunk_bytes: u64,
+    pub(crate) max_spares: usize,
+}
+
+/// The preallocated space ahead of the writer. Calls to [`Space::step`] replenish it.
+pub(crate) struct Space {
+    fs: Arc<dyn Fs>,
+    dir: PathBuf,
+    options: SpaceOptions,
+    zeros: Vec<u8>,
+    state: Mutex<State>,
+    changed: Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    active: Option<Ground>,
+    next: Option<Spare>,
+    /// Whether the writer has taken the next file but not yet made it active. No further file is
+    /// created during that time: it would not be needed for a whole segment, and would take the
+    /// place of a recycled file among the spares.
+    is_switching: bool,
+    /// Recycled segment files that are ready for reuse.
+    idle: VecDeque<Spare>,
+    /// The numbers of spare files left by an earlier process or a failed attempt. Their state on disk is unknown.
+    found: VecDeque<u64>,
+    next_spare: u64,
+    working: bool,
+    closed: bool,
+    /// A device error from background preallocation that the writer has not seen yet.
+    failed: Option<io::Error>,
+}
+
+/// The preallocation state of the active segment.
+struct Ground {
+    file: Arc<dyn File>,
+    head: u64,
+    ready: u64,
+    end: u64,
+}
+
+/// One step of preallocation.
+enum Job {
+    Nothing,
+    Active(Arc<dyn File>, u64, u64),
+    Next(Arc<dyn File>, u64, u64),
+    Create,
+}
+
+/// The maximum size of one write of zeros. Linux keeps the data from one call in one large folio of its page cache,
+/// and accounts the whole folio as rewritten whenever a frame is written into it.
+const MAX_ZEROS_BYTES: u64 = 16 << 10;
+
+impl Space {
+    pub(crate) fn new(
+        fs: Arc<dyn Fs>,
+        dir: &Path,
+        options: SpaceOptions,
+        spares: Vec<u64>,
+    ) -> Self {
+        let next_spare = spares.iter().max().map_or(1, |number| number + 1);
+        let zeros_bytes = options.chunk_bytes.min(MAX_ZEROS_BYTES);
+        let zeros = vec![0; usize::try_from(zeros_bytes).expect("a few KiB fit into memory")];
+        let state = State { found: spares.into(), next_spare, ..State::default() };
+        Self {
+            fs,
+            dir: dir.to_path_buf(),
+            options,
+            zeros,
+            state: Mutex::new(state),
+            changed: Condvar::new(),
+        }
+    }
+
+    /// Removes spare files from earlier runs that exceed `max_spares`.
+    pub(crate) fn drop_surplus(&self) -> io::Result<()> {
+        loop {
+            let number = {
+                let mut state = self.lock();
+                if state.found.len() <= self.options.max_spares {
+                    return Ok(());
+                }
+                state.found.pop_back()
+            };
+            if let Some(number) = number {
+                durable_remove(&*self.fs, &spare_path(&self.dir, number))?;
+            }
+        }
+    }
+
+    /// Makes `file` the active segment, whose last frame ends at `head`. The handle must not be shared with the
+    /// writer.
+    pub(crate) fn set_active(&self, file: Arc<dyn File>, head: u64, ready: u64, end: u64) {
+        let mut state = self.lock();
+        (state.active, state.is_switching) = (Some(Ground { file, head, ready, end }), false);
+        drop(state);
+        self.changed.notify_all();
+    }
+
+    /// Records the writer's position, so that preallocation stays ahead of it.
+    pub(crate) fn set_head(&self, head: u64) {
+        let mut state = self.lock();
+        if let Some(active) = &mut state.active {
+            active.head = head;
+        }
+        if self.is_behind(&state) {
+            self.changed.notify_all();
+        }
+    }
+
+    /// Ends the active segment at `head`, so that the next frame starts a new one.
+    pub(crate) fn end_active(&self, head: u64) {
+        if let Some(active) = &mut self.lock().active {
+            (active.head, active.end) = (head, head);
+        }
+        self.changed.notify_all();
+    }
+
+    /// Ensures that the active segment is preallocated up to `end`, doing the work on this thread if necessary.
+    /// Returns the offset up to which it is preallocated.
+    pub(crate) fn reserve(&self, end: u64) -> Result<u64, SpaceError> {
+        let mut state = self.lock();
+        loop {
+            let Some(active) = &state.active else { return Err(SpaceError::Full) };
+            // Do not wait for a running job if there is already enough space: on a full disk it may take seconds to
+            // fail.
+            if active.ready >= end {
+                return Ok(active.ready);
+            }
+            if state.working {
+                state = self.wait_idle(state);
+                continue;
+            }
+            let (file, from) = (active.file.clone(), active.ready);
+            let len = self.options.chunk_bytes.max(end - from).min(active.end - from);
+            self.run(state, &Job::Active(file, from, len))?;
+            state = self.lock();
+        }
+    }
+
+    /// Takes the file for the next segment, preallocated to at least `ready` bytes.
+    pub(crate) fn take_next(&self, ready: u64) -> Result<Spare, SpaceError> {
+        let mut state = self.lock();
+        loop {
+            if let Some(next) = state.next.take_if(|next| next.ready >= ready) {
+                state.is_switching = true;
+                return Ok(next);
+            }
+            if state.working {
+                state = self.wait_idle(state);
+                continue;
+            }
+            let job = match &state.next {
+                Some(next) => {
+                    let len = self.options.chunk_bytes.max(ready - next.ready);
+                    Job::Next(next.file.clone(), next.ready, len.min(next.end - next.ready))
+                }
+                None => Job::Create,
+            };
+            self.run(state, &job)?;
+            state = self.lock();
+        }
+    }
+
+    /// Returns a file from [`Self::take_next`] that could not be used.
+    pub(crate) fn return_next(&self, spare: Spare) {
+        let mut state = self.lock();
+        (state.next, state.is_switching) = (Some(spare), false);
+    }
+
+    /// Preallocates one chunk if too little space is ready ahead of the writer. Returns whether it did any work.
+    pub(crate) fn step(&self) -> Result<bool, SpaceError> {
+        let state = self.wait_idle(self.lock());
+        let job = self.job(&state);
+        if matches!(job, Job::Nothing) {
+            return Ok(false);
+        }
+        self.run(state, &job)?;
+        Ok(true)
+    }
+
+    /// Runs one step as the background thread would: a device error is saved for the writer's next turn.
+    pub(crate) fn step_aside(&self) {
+        if let Err(SpaceError::Failed(error)) = self.step() {
+            self.lock().failed = Some(error);
+        }
+    }
+
+    /// Runs the background preallocation loop until [`Self::close`] is called.
+    pub(crate) fn run_background(&self, mut on_failure: impl FnMut()) {
+        let mut stalled = false;
+        loop {
+            let mut state = self.lock();
+            while !state.closed && (stalled || state.working || !self.is_behind(&state)) {
+                state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
+                stalled = false;
+            }
+            if state.closed {
+                return;
+            }
+            drop(state);
+            match self.step() {
+                Ok(_) => {}
+                // The writer gets the same error if it needs this space. Its progress wakes this thread for a retry.
+                Err(SpaceError::Full | SpaceError::Exhausted(_)) => stalled = true,
+                Err(SpaceError::Failed(error)) => {
+                    self.lock().failed = Some(error);
+                    on_failure();
+                    return;
+                }
+            }
+        }
+    }
+
+    /// Takes the error that stopped background preallocation, if there is one.
+    pub(crate) fn take_failure(&self) -> Option<io::Error> {
+        self.lock().failed.take()
+    }
+
+    pub(crate) fn close(&self) {
+        self.lock().closed = true;
+        self.changed.notify_all();
+    }
+
+    /// Turns the released segment at `path` into a spare. Removes it instead if there are enough spares or it is not
+    /// `reusable`. Its first `allocated_bytes` are known to have no holes; the rest is zero-filled before reuse.
+    pub(crate) fn recycle(
+        &self,
+        path: &Path,
+        allocated_bytes: u64,
+        reusable: bool,
+    ) -> io::Result<()> {
+        let number = {
+            let mut state = self.lock();
+            let kept = state.idle.len() + state.found.len() + usize::from(state.next.is_some());
+            if kept >= self.options.max_spares || !reusable {
+                None
+            } else {
+                state.next_spare += 1;
+                Some(state.next_spare - 1)
+            }
+        };
+        let Some(number) = number else { return durable_remove(&*self.fs, path) };
+        let file = self.fs.open(path)?;
+        let end = file.size()?;
+        if end != self.options.segment_bytes || !file.avoid_copy_on_write() {
+            return durable_remove(&*self.fs, path);
+        }
+        let spare = spare_path(&self.dir, number);
+        durable_replace(&*self.fs, path, &spare)?;
+        let ready = allocated_bytes.min(end);
+        self.lock().idle.push_back(Spare { path: spare, file, ready, end, recycled: true });
+        Ok(())
+    }
+
+    /// Returns the number of spare files.
+    pub(crate) fn spares(&self) -> usize {
+        let state = self.lock();
+        state.idle.len() + state.found.len() + usize::from(state.next.is_some())
+    }
+
+    fn is_behind(&self, state: &State) -> bool {
+        !matches!(self.job(state), Job::Nothing)
+    }
+
+    fn job(&self, state: &State) -> Job {
+        let Some(active) = &state.active else { return Job::Nothing };
+        let ahead = self.options.ahead_bytes;
+        let target = (active.head + ahead).min(active.end);
+        if active.ready < target {
+            let len = self.options.chunk_bytes.min(active.end - active.ready);
+            return Job::Active(active.file.clone(), active.ready, len);
+        }
+        let missing = (active.head + ahead).saturating_sub(active.end);
+        match &state.next {
+            _ if missing == 0 || state.is_switching || active.ready < active.end => Job::Nothing,
+            None => Job::Create,
+            Some(next) if next.ready < missing.min(next.end) => {
+                let len = self.options.chunk_bytes.min(next.end - next.ready);
+                Job::Next(next.file.clone(), next.ready, len)
+            }
+            Some(_) => Job::Nothing,
+        }
+    }
+
+    /// Runs a job, releasing the lock during I/O. Only one job runs at a time.
+    fn run<'a>(&'a self, mut state: MutexGuard<'a, State>, job: &Job) -> Result<(), SpaceError> {
+        state.working = true;
+        let mut outcome = Ok(());
+        let mut created = None;
+        match job {
+            Job::Nothing => {}
+            Job::Active(file, from, len) | Job::Next(file, from, len) => {
+                drop(state);
+                outcome = self.fill(&**file, *from, *len);
+                state = self.lock();
+            }
+            Job::Create => {
+                if let Some(spare) = state.idle.pop_front() {
+                    created = Some(spare);
+                } else {
+                    let found = state.found.pop_front();
+                    let number = found.unwrap_or(state.next_spare);
+                    if found.is_none() {
+                        state.next_spare += 1;
+                    }
+                    drop(state);
+                    match self.create(number) {
+                        Ok(spare) => created = Some(spare),
+                        Err(error) => outcome = Err(error),
+                    }
+                    state = self.lock();
+                    // The file may have been partly created, so the next attempt reuses its name.
+                    if created.is_none() {
+                        state.found.push_front(number);
+                    }
+                }
+            }
+        }
+        if outcome.is_ok() {
+            match job {
+                Job::Nothing => {}
+                // The writer may have switched to another file in the meantime.
+                Job::Active(file, from, len) => {
+                    if let Some(active) =
+                        state.active.as_mut().filter(|active| Arc::ptr_eq(&active.file, file))
+                    {
+                        active.ready = from + len;
+                    }
+                }
+                Job::Next(file, from, len) => {
+                    if let Some(next) =
+                        state.next.as_mut().filter(|next| Arc::ptr_eq(&next.file, file))
+                    {
+                        next.ready = from + len;
+                    }
+                }
+                Job::Create => state.next = created,
+            }
+        }
+        state.working = false;
+        drop(state);
+        self.changed.notify_all();
+        outcome
+    }
+
+    fn fill(&self, file: &dyn File, from: u64, len: u64) -> Result<(), SpaceError> {
+        let mut done = 0;
+        while done < len {
+            let left = usize::try_from(len - done).unwrap_or(usize::MAX);
+            let zeros = &self.zeros[..left.min(self.zeros.len())];
+            file.write_at(zeros, from + done)?;
+            done += zeros.len() as u64;
+        }
+        // If this fails on a full disk, a retry rewrites the zeros before syncing again.
+        file.sync_data().map_err(SpaceError::of_sync)
+    }
+
+    fn create(&self, number: u64) -> Result<Spare, SpaceError> {
+        let path = spare_path(&self.dir, number);
+        let end = self.options.segment_bytes;
+        // Truncate any leftover file first. After a failed sync, its length may exist only in memory, marked clean,
+        // and no sync would persist it unless it changes.
+        let file = self.fs.create(&path)?;
+        file.avoid_copy_on_write();
+        file.set_len(end)?;
+        // Sync now, so that a failure makes the next attempt recreate the file. Later syncs cover only later writes.
+        file.sync_data().map_err(SpaceError::of_sync)?;
+        self.fs.sync_dir(&self.dir).map_err(SpaceError::of_dir_sync)?;
+        Ok(Spare { path, file, ready: 0, end, recycled: false })
+    }
+
+    fn wait_idle<'a>(&self, mut state: MutexGuard<'a, State>) -> MutexGuard<'a, State> {
+        while state.working {
+            state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
+        }
+        state
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fault::FaultFs;
+
+    #[test]
+    fn no_file_is_created_while_the_writer_goes_on_to_the_next_segment() {
+        const END: u64 = 16 << 10;
+        let (fs, dir) = (FaultFs::new(), Path::new("/log"));
+        fs.create_dir_all(dir).unwrap();
+        let options = SpaceOptions {
+            segment_bytes: END,
+            ahead_bytes: 4_096,
+            chunk_bytes: 4_096,
+            max_spares: 1,
+        };
+        let space = Space::new(Arc::new(fs), dir, options, Vec::new());
+        space.set_active(space.take_next(END).unwrap().file, END, END, END);
+        let next = space.take_next(4_096).unwrap();
+        assert!(!space.step().unwrap());
+        assert_eq!(space.spares(), 0);
+        space.set_active(next.file, END, END, END);
+        assert!(space.step().unwrap());
+        assert_eq!(space.spares(), 1);
+    }
+}
