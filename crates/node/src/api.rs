@@ -20,11 +20,19 @@ macro_rules! name_variants {
 
 mod command;
 mod config;
+pub(crate) mod counters;
 mod input;
 mod limits;
+pub(crate) mod node_options;
+pub(crate) mod notes;
+pub(crate) mod operation;
 mod options;
+pub(crate) mod outcome;
 mod output;
+pub(crate) mod peer;
 mod reply;
+pub(crate) mod store;
+pub(crate) mod trace;
 
 pub(crate) use self::limits::TimesFull;
 pub use self::{

@@ -3,6 +3,13 @@
 //! Each part owns its state. It gets a [`Context`] with each call, through which it reads shared state and requests effects.
 //! Parts do not call each other: `node.rs` passes data between them.
 
+pub(crate) mod by_node;
+pub(crate) mod clock;
+pub(crate) mod ids;
+pub(crate) mod quorums;
+pub(crate) mod ranges;
+pub(crate) mod routing;
+
 use std::{
     collections::BTreeSet,
     time::{Duration, Instant},
@@ -18,13 +25,14 @@ use quorate_ring::Ring;
 use crate::{
     Capacity, ChangingOwners, Counters, EvaluationJob, Level, Limits, NodeOptions, Now, Output,
     PeerRequest, PeerResponse, PutOutcome, Reply, RequestSettings, StoreOp,
-    admission::Load,
     api::TimesFull,
-    clock::{NodeClock, UnixTime},
-    handoff::HintWaiter,
-    quorums::Resize,
-    request::StepWaiter,
-    routing::{Internal, Origin, Routing, StoreWaiter, Timer, Waiter},
+    context::{
+        clock::{NodeClock, UnixTime},
+        quorums::Resize,
+        routing::{Internal, Origin, Routing, StoreWaiter, Timer, Waiter},
+    },
+    repair::handoff::HintWaiter,
+    request::{StepWaiter, admission::Load},
 };
 
 /// The state that all parts share. They access it through a [`Context`].

@@ -1,13 +1,18 @@
 //! This node as a replica: validates writes, and serves reads.
 
+pub(crate) mod issuer;
+pub(crate) mod promises;
+
 use quorate_planted::planted;
 use quorate_record::{Key, NodeId, Record, Stamp, Timestamp};
 
 use crate::{
     MAX_ITEMS, PeerResponse, PutOutcome, Refusal, StoreOp,
-    context::Context,
-    ids::IdMap,
-    routing::{Origin, Routing, StoreWaiter},
+    context::{
+        Context,
+        ids::IdMap,
+        routing::{Origin, Routing, StoreWaiter},
+    },
 };
 
 #[derive(Debug, Default)]
@@ -286,7 +291,7 @@ impl Replica {
 mod tests {
     use super::*;
     use crate::{
-        routing::Internal,
+        context::routing::Internal,
         testing::{START_MS, Surroundings, key, record},
     };
 

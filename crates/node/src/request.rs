@@ -1,6 +1,13 @@
 //! Client requests between the [`Command`](crate::Command) that a front end submits and the coordinator that runs them.
 
+pub(crate) mod admission;
+pub(crate) mod coordinator;
+pub(crate) mod evaluation;
+pub(crate) mod fast;
+pub(crate) mod inspection;
+pub(crate) mod lists;
 mod polls;
+pub(crate) mod redis;
 mod rules;
 mod shared_reads;
 mod startup;

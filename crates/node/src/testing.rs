@@ -10,11 +10,13 @@ use quorate_ring::{Ring, RingNode};
 use crate::{
     Capacity, Counters, Envelope, Level, Limits, NodeOptions, Now, Output, PeerMessage,
     PeerRequest, PeerResponse, Reply, RequestSettings, StoreOp,
-    admission::Load,
     api::TimesFull,
-    clock::NodeClock,
-    context::{Context, CurrentEpoch, Environment},
-    routing::{Internal, Routing, StoreWaiter},
+    context::{
+        Context, CurrentEpoch, Environment,
+        clock::NodeClock,
+        routing::{Internal, Routing, StoreWaiter},
+    },
+    request::admission::Load,
 };
 
 pub(crate) const MS: Duration = Duration::from_millis(1);

@@ -13,6 +13,7 @@ mod stream;
 mod streams;
 #[cfg(test)]
 mod tests;
+pub(crate) mod waits;
 
 pub(crate) use self::{
     log_reads::{Bounds, LogReads},

@@ -1,6 +1,6 @@
 //! The capacities of a node's tables, queues and batches.
 
-use crate::fast::MAX_SLOTS;
+use crate::request::fast::MAX_SLOTS;
 
 /// Declares each capacity once: `Variant, field = default, minimum;`.
 macro_rules! limits {

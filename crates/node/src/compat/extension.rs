@@ -15,7 +15,7 @@ use quorate_record::{Key, NodeId, Record, Timestamp, Version};
 
 use crate::{
     ConditionalReply, KeyList, KeyListEntry, Level, Levels, PromiseTable, PutOutcome, Refusal,
-    UpgradeError, Usage, peer::value_bytes,
+    UpgradeError, Usage, api::peer::value_bytes,
 };
 
 /// A peer message of a kind that was added after [`Message`](crate::Message). Both kinds share the

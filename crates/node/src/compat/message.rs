@@ -7,7 +7,7 @@ use quorate_record::{Digest, Key, NodeId, Record, Stamp, Timestamp, Version};
 
 use crate::{
     PutOutcome, Refusal, Standing,
-    peer::{all_value_bytes, value_bytes},
+    api::peer::{all_value_bytes, value_bytes},
 };
 
 /// A request from one node to another, or its response.

@@ -15,8 +15,8 @@ use crate::{
     ClusterId, Command, Expiry, Facts, Input, Level, Levels, ListRequest, Node, NodeConfig,
     NodeOptions, Notes, Now, Output, PeerMessage, Process, PromiseTable, Refusal, StoreOp,
     StoreResult, Usage, Verdict, WireFormat,
+    context::routing::StoreWaiter,
     request::{KeyRequest, WriteExtras},
-    routing::StoreWaiter,
 };
 
 /// Starting a node.

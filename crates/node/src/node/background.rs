@@ -7,7 +7,7 @@ use quorate_record::{NodeId, Timestamp};
 use super::Node;
 use crate::{
     Now,
-    anti_entropy::{Ended, Wanted},
+    repair::anti_entropy::{Ended, Wanted},
 };
 
 impl Node {

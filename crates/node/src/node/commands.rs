@@ -9,10 +9,9 @@ use super::{Node, readiness::KeyShare};
 use crate::{
     Command, ListRequest, Now, PeerRequest, PollCommand, Rejection, Reply, RequestOptions,
     RequestRules, Scope, SiblingCounts, WriteCommand,
-    context::Environment,
-    founding::Founding,
+    cluster::founding::Founding,
+    context::{Environment, routing::Origin},
     request::{KeyRequest, PollStep, StepWaiter},
-    routing::Origin,
 };
 
 impl Node {
@@ -127,7 +126,7 @@ impl Node {
                 None
             }
             Command::InspectReplica { node, key } => {
-                crate::inspection::start(request, node, key, context!(self, now));
+                crate::request::inspection::start(request, node, key, context!(self, now));
                 None
             }
             Command::FinishUpgrade => {

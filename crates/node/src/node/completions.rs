@@ -5,12 +5,11 @@ use quorate_record::{Key, Timestamp};
 use super::Node;
 use crate::{
     Capacity, Notes, Now, PeerResponse, Refusal, StoreResult,
-    anti_entropy::{self, Question},
-    context::Context,
-    incarnation::SavedFor,
-    promises::{self, adoption},
+    cluster::incarnation::SavedFor,
+    context::{Context, routing::StoreWaiter},
+    repair::anti_entropy::{self, Question},
     replica,
-    routing::StoreWaiter,
+    replica::promises::{self, adoption},
     watch::Bounds,
 };
 

@@ -1,4 +1,4 @@
-//! Runs requests on the [fast path](crate::fast), and hands them over to the coordinator when something unexpected happens.
+//! Runs requests on the [fast path](crate::request::fast), and hands them over to the coordinator when something unexpected happens.
 
 use std::time::{Duration, Instant};
 
@@ -11,15 +11,21 @@ use super::Node;
 use crate::{
     Capacity, Level, Now, Operation, Output, PeerRequest, PeerResponse, PutOutcome, ReadReply,
     Reply, StoreOp, StoreResult, WriteReply,
-    context::Environment,
-    coordinator::{HandedOverRead, HandedOverWrite, resolve_ttl},
-    fast::{
-        Compared, FastRead, FastRequest, FastWrite, MAX_OWN_DELAY, MAX_OWNERS, call_id, place_of,
+    api::peer::value_bytes,
+    context::{
+        Environment,
+        routing::{Origin, StoreWaiter, Waiter},
     },
-    peer::value_bytes,
     replica,
-    request::{KeyRequest, record_of},
-    routing::{Origin, StoreWaiter, Waiter},
+    request::{
+        KeyRequest,
+        coordinator::{HandedOverRead, HandedOverWrite, resolve_ttl},
+        fast::{
+            Compared, FastRead, FastRequest, FastWrite, MAX_OWN_DELAY, MAX_OWNERS, call_id,
+            place_of,
+        },
+        record_of,
+    },
 };
 
 /// Starting requests.

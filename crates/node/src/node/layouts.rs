@@ -17,11 +17,12 @@ use quorate_record::NodeId;
 use super::Node;
 use crate::{
     Capacity, LayoutStatus, Level, Now, Output, PeerRequest, PeerResponse, Refusal, StoreOp, Usage,
-    context::{Change, CurrentEpoch},
-    founding::Founding,
-    layout::EarlyMessage,
-    quorums::Resize,
-    routing::{StoreWaiter, Waiter},
+    cluster::{founding::Founding, layout::EarlyMessage},
+    context::{
+        Change, CurrentEpoch,
+        quorums::Resize,
+        routing::{StoreWaiter, Waiter},
+    },
 };
 
 /// The timeout of a request about epochs. The request is then retried.

@@ -5,7 +5,12 @@ use quorate_quorum::Failure;
 use quorate_record::NodeId;
 
 use super::Node;
-use crate::{Now, context::Environment, coordinator::Coordinator, incarnation, instances::Changes};
+use crate::{
+    Now,
+    cluster::{incarnation, instances::Changes},
+    context::Environment,
+    request::coordinator::Coordinator,
+};
 
 impl Node {
     pub(super) fn connected(&mut self, peer: NodeId, incarnation: u64, now: Now) {

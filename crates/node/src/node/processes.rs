@@ -5,8 +5,8 @@ use quorate_record::NodeId;
 use super::Node;
 use crate::{
     ClusterId, Command, Facts, Level, Now, PeerMessage, PeerResponse, Process, Rejection, Scope,
-    founding::{AWAIT_MEMBERS, Founding},
-    routing::Timer,
+    cluster::founding::{AWAIT_MEMBERS, Founding},
+    context::routing::Timer,
 };
 
 impl Node {
@@ -33,7 +33,7 @@ impl Node {
         cx.set_timer(holds_until, timer);
     }
 
-    /// Whether the cluster may have members that this node does not know yet; see [`founding`](crate::founding).
+    /// Whether the cluster may have members that this node does not know yet; see [`founding`](crate::cluster::founding).
     pub(super) fn may_lack_members(&self, now: Now) -> bool {
         let has_joining_peer =
             || self.layout.epochs().is_some_and(|it| it.joining().next().is_some());

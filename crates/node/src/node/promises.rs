@@ -3,7 +3,9 @@
 use quorate_record::NodeId;
 
 use super::Node;
-use crate::{Now, PromiseTable, layout::DeferredRequest, promises::adoption::Progress};
+use crate::{
+    Now, PromiseTable, cluster::layout::DeferredRequest, replica::promises::adoption::Progress,
+};
 
 impl Node {
     /// Reviews the promise table when that is due, and adopts the promises of other owners if this node needs them.

@@ -2,8 +2,8 @@
 
 use super::Node;
 use crate::{
-    fast::is_fast,
-    routing::{Origin, StoreWaiter},
+    context::routing::{Origin, StoreWaiter},
+    request::fast::is_fast,
 };
 
 /// The receiver of a record that the store reads for a client's request.

@@ -9,9 +9,11 @@ use quorate_record::{NodeId, Timestamp};
 use super::Node;
 use crate::{
     Now, PeerResponse, Standing,
-    context::Environment,
-    coordinator::Coordinator,
-    routing::{Call, Waiter},
+    context::{
+        Environment,
+        routing::{Call, Waiter},
+    },
+    request::coordinator::Coordinator,
 };
 
 impl Node {
@@ -91,7 +93,7 @@ impl Node {
                 self.streams.responded(stream, to, outcome, context!(self, now))
             }
             Waiter::Inspection { request } => {
-                crate::inspection::finish(request, outcome.ok(), context!(self, now));
+                crate::request::inspection::finish(request, outcome.ok(), context!(self, now));
             }
             Waiter::Usage { id } => {
                 self.layout.usages.answered(id, to, outcome.ok(), context!(self, now));

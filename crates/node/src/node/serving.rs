@@ -7,11 +7,12 @@ use quorate_record::{Key, NodeId};
 use super::{Node, settling};
 use crate::{
     Level, Now, PeerMessage, PeerRequest, PeerResponse, Refusal,
-    fast::is_fast,
-    layout::{DeferredRequest, EarlyMessage},
-    promises::{self, adoption},
-    purge, replica,
-    routing::{Origin, Waiter},
+    cluster::layout::{DeferredRequest, EarlyMessage},
+    context::routing::{Origin, Waiter},
+    repair::purge,
+    replica,
+    replica::promises::{self, adoption},
+    request::fast::is_fast,
 };
 
 impl Node {

@@ -5,9 +5,11 @@
 use super::Node;
 use crate::{
     Now, PeerRequest, PeerResponse, PutOutcome, StoreResult,
-    context::Environment,
-    fast::is_fast,
-    routing::{Internal, Origin, StoreWaiter, Waiter},
+    context::{
+        Environment,
+        routing::{Internal, Origin, StoreWaiter, Waiter},
+    },
+    request::fast::is_fast,
 };
 
 impl Node {

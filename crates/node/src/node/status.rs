@@ -12,7 +12,7 @@ use quorate_ring::Ring;
 use super::Node;
 use crate::{
     Capacity, ClockStatus, Comparison, Counters, HorizonStatus, NodeOptions, Now, OwnedRange,
-    RecoveryStatus, RoundCounters, ranges,
+    RecoveryStatus, RoundCounters, context::ranges,
 };
 
 /// The state of a peer, as one node sees it.

@@ -1,6 +1,6 @@
 //! Long polls.
 //!
-//! A poll reads its key. While the result is what the client knows, it [watches](crate::waits) the key on all owners and then
+//! A poll reads its key. While the result is what the client knows, it [watches](crate::watch::waits) the key on all owners and then
 //! reads again. The reply is always the result of an ordinary read, so it has the consistency that the client asked for.
 
 use std::time::{Duration, Instant};
@@ -11,8 +11,8 @@ use quorate_record::{Key, Record, Version};
 
 use super::{KeyRequest, StepWaiter, shared_reads::SharedReads};
 use crate::{
-    Capacity, Refusal, Rejection, Reply, context::Context, ids::IdMap, quorums::Resize,
-    routing::Timer,
+    Capacity, Refusal, Rejection, Reply,
+    context::{Context, ids::IdMap, quorums::Resize, routing::Timer},
 };
 
 /// An owner may have stored a record that reads do not return yet. The pause before the next read starts at this duration,

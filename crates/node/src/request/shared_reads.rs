@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, mem, time::Duration};
 use quorate_record::Key;
 
 use super::KeyRequest;
-use crate::{ids::IdMap, quorums::Resize};
+use crate::context::{ids::IdMap, quorums::Resize};
 
 /// The repeated reads that are in progress.
 #[derive(Debug, Default)]

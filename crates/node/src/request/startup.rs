@@ -9,7 +9,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{Capacity, Command, WriteCommand, context::Context, routing::Timer};
+use crate::{
+    Capacity, Command, WriteCommand,
+    context::{Context, routing::Timer},
+};
 
 /// How long after its start a node holds commands. A node that is not ready by then may stay so for a long time.
 const MAX_HOLD: Duration = Duration::from_secs(2);

@@ -11,8 +11,10 @@ use quorate_record::{Key, Timestamp};
 use super::position::low_bits;
 use crate::{
     Capacity, KeyListEntry, PeerResponse, Refusal, RequestRules, StoreOp,
-    context::Context,
-    routing::{Origin, StoreWaiter, Timer},
+    context::{
+        Context,
+        routing::{Origin, StoreWaiter, Timer},
+    },
 };
 
 /// The longest time from issuing a version to its acknowledgement: the longest timeout, and room for clock differences.

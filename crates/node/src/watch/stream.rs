@@ -19,8 +19,9 @@ use super::{
     position::{NodeCursor, NodeHash},
 };
 use crate::{
-    Capacity, KeyListEntry, PeerRequest, PeerResponse, Rejection, context::Context,
-    lists::hidden_prefix, routing::Waiter,
+    Capacity, KeyListEntry, PeerRequest, PeerResponse, Rejection,
+    context::{Context, routing::Waiter},
+    request::lists::hidden_prefix,
 };
 
 /// How long a node waits for a change before it responds with a new cursor.

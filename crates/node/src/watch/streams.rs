@@ -13,7 +13,8 @@ use quorate_record::NodeId;
 
 use super::stream::{Step, Stream, Waiting};
 use crate::{
-    Capacity, PeerResponse, Rejection, Reply, WatchCommand, context::Context, routing::Timer,
+    Capacity, PeerResponse, Rejection, Reply, WatchCommand,
+    context::{Context, routing::Timer},
 };
 
 /// How long a watch is kept without a command.

@@ -7,7 +7,7 @@ use quorate_record::Timestamp;
 use super::*;
 use crate::{
     KeyListEntry, PeerRequest, PeerResponse, Refusal, Rejection, Reply, WatchCommand, WireFormat,
-    routing::{Origin, StoreWaiter},
+    context::routing::{Origin, StoreWaiter},
     testing::{MS, START_MS, Surroundings, id, key, version},
 };
 

@@ -1,0 +1,378 @@
+//! The level of a cluster, which decides the formats and messages that its nodes may use.
+//!
+//! A later release can write data that an earlier one cannot read. During a rolling upgrade the level does not change, so the
+//! upgrade can be rolled back. The level rises when an operator finishes the upgrade. It also rises if all data directories were
+//! created by releases that support the newer level, because then there is nothing to roll back to.
+//!
+//! The level never falls. Peers learn it from each other's [`Facts`](crate::Facts).
+
+use std::{
+    collections::BTreeMap,
+    fmt,
+    time::{Duration, Instant},
+};
+
+use quorate_quorum::Failure;
+use quorate_record::NodeId;
+
+use crate::{
+    PeerRequest, PeerResponse, Refusal, Reply, StoreOp,
+    context::{
+        Context,
+        routing::{Origin, StoreWaiter, Waiter},
+    },
+};
+
+/// How long a peer's report of its levels stays valid. Peers report them with each status, twice a second.
+const MAX_AGE: Duration = Duration::from_secs(5);
+/// How long the operator waits for the nodes to persist the new level.
+const RAISE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The delay before a failed write of the level is retried.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// A set of formats and messages. Each level includes those below it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Level(u32);
+
+/// The levels of one node.
+#[non_exhaustive]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Levels {
+    /// The level that the cluster has reached.
+    pub reached: Level,
+    /// The newest level of the release that created the node's data directory.
+    pub founded: Level,
+    /// The newest level of the release that runs the node.
+    pub newest: Level,
+}
+
+/// Why an upgrade cannot be finished yet.
+#[non_exhaustive]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum UpgradeError {
+    /// These nodes are down, or have not reported their version yet.
+    #[error("{} not up: start {}, and try again", list(.0), if .0.len() == 1 { "it" } else { "them" })]
+    NotUp(Vec<NodeId>),
+    /// These nodes run an earlier release.
+    #[error("{} still run an earlier version: upgrade them first", list(.0))]
+    Older(Vec<NodeId>),
+    /// These nodes have not confirmed the new level. They will learn it from their peers.
+    #[error("the upgrade is finished, but not confirmed by {} yet", list(.0))]
+    Unconfirmed(Vec<NodeId>),
+    /// The level could not be written to the disk.
+    #[error("the new level could not be persisted: {0}")]
+    Refused(Refusal),
+    /// The driver does not support levels.
+    #[error("this program does not support it")]
+    Unsupported,
+}
+
+fn list(nodes: &[NodeId]) -> String {
+    let names: Vec<_> = nodes.iter().map(NodeId::as_str).collect();
+    names.join(", ")
+}
+
+impl Level {
+    /// The level of the first release.
+    pub const OLDEST: Self = Self(1);
+    /// The first level with conditional writes.
+    pub const PROMISES: Self = Self(2);
+    /// The first level with expiring values and media types.
+    pub const EXPIRY: Self = Self(3);
+    /// The first level with layout changes.
+    pub const LAYOUTS: Self = Self(3);
+    /// The first level with writes that keep concurrent values as siblings.
+    pub const SIBLINGS: Self = Self(4);
+    /// The first level at which a coordinator forwards writes to another one.
+    pub const FORWARDING: Self = Self(4);
+    /// The newest level that this release supports.
+    pub const NEWEST: Self = Self(4);
+
+    /// The level with this number, at least [`OLDEST`](Self::OLDEST).
+    #[must_use]
+    pub const fn new(number: u32) -> Self {
+        if number < Self::OLDEST.0 { Self::OLDEST } else { Self(number) }
+    }
+
+    /// The level as a number.
+    #[must_use]
+    pub const fn number(self) -> u32 {
+        self.0
+    }
+}
+
+impl fmt::Display for Level {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl Levels {
+    /// The levels of a node that runs this release, given those that its data directory has recorded.
+    #[must_use]
+    pub const fn new(reached: Level, founded: Level) -> Self {
+        Self { reached, founded, newest: Level::NEWEST }
+    }
+
+    /// The levels of a node with a new data directory.
+    #[must_use]
+    pub const fn of_new_folder() -> Self {
+        Self::new(Level::OLDEST, Level::NEWEST)
+    }
+}
+
+/// Tracks and raises the level of the cluster.
+#[derive(Debug, Default)]
+pub(crate) struct ClusterLevel {
+    /// The persisted levels; `None` if the driver does not support levels.
+    own: Option<Levels>,
+    wanted: Option<Level>,
+    is_saving: bool,
+    retry_at: Option<Instant>,
+    /// Requests that get their response once the level is durable.
+    waiting: Vec<Origin>,
+    peers: BTreeMap<NodeId, (Levels, Instant)>,
+    finishing: BTreeMap<u64, Finishing>,
+}
+
+/// An operator's request to finish an upgrade.
+#[derive(Debug)]
+struct Finishing {
+    request: u64,
+    responses_due: usize,
+    unconfirmed: Vec<NodeId>,
+    refusal: Option<Refusal>,
+}
+
+impl ClusterLevel {
+    pub(crate) fn start(&mut self, levels: Levels) {
+        self.own = Some(Levels { newest: Level::NEWEST, ..levels });
+    }
+
+    /// The levels to report to peers.
+    pub(crate) fn levels(&self) -> Option<Levels> {
+        self.own
+    }
+
+    /// The level that the cluster has reached.
+    pub(crate) fn reached(&self) -> Level {
+        self.own.map_or(Level::OLDEST, |own| own.reached)
+    }
+
+    /// The highest level that this node has heard of. It may not be durable here yet.
+    pub(crate) fn heard(&self) -> Level {
+        self.reached().max(self.wanted.unwrap_or(Level::OLDEST))
+    }
+
+    /// Notes the levels that a peer has reported.
+    pub(crate) fn told(&mut self, peer: NodeId, levels: Levels, now: Instant) {
+        self.peers.insert(peer, (levels, now));
+        self.want(levels.reached);
+    }
+
+    /// Forgets a peer's levels when a connection opens or closes: the peer may run another release now.
+    pub(crate) fn parted(&mut self, peer: NodeId) {
+        self.peers.remove(&peer);
+    }
+
+    /// Schedules a rise to this level.
+    pub(crate) fn want(&mut self, level: Level) {
+        if level > self.reached() && level <= Level::NEWEST {
+            self.wanted = self.wanted.max(Some(level));
+        }
+    }
+
+    /// Whether all members have reported that their data directories were created by a release with the newest level.
+    fn is_all_new(&self, cx: &Context<'_>) -> bool {
+        let is_new = |levels: &Levels| levels.founded >= Level::NEWEST;
+        let mut others = cx.ring.nodes().iter().filter(|node| node.id != cx.id);
+        self.own.as_ref().is_some_and(is_new)
+            && others.all(|node| self.peers.get(&node.id).is_some_and(|(levels, _)| is_new(levels)))
+    }
+
+    /// Whether there is a newer level than the one reached, and none is being persisted.
+    pub(crate) fn may_rise(&self) -> bool {
+        self.own.is_some_and(|own| own.reached < Level::NEWEST) && !self.is_saving
+    }
+
+    /// Persists a new level if there is one. `is_new_cluster` is true if this node votes in a cluster that an operator has
+    /// declared new.
+    pub(crate) fn run(&mut self, is_new_cluster: bool, cx: &mut Context<'_>) {
+        let Some(own) = self.own else { return };
+        let is_founded_now = is_new_cluster && own.founded >= Level::NEWEST;
+        if is_founded_now || self.is_all_new(cx) {
+            self.want(Level::NEWEST);
+        }
+        let Some(wanted) = self.wanted else { return };
+        if self.retry_at.is_some_and(|at| cx.now.instant < at) {
+            return;
+        }
+        self.is_saving = true;
+        let levels = Levels { reached: wanted, ..own };
+        cx.store(StoreOp::SaveLevels { levels }, StoreWaiter::Levels { levels });
+    }
+
+    /// Handles the result of persisting the levels.
+    pub(crate) fn saved(
+        &mut self,
+        levels: Levels,
+        outcome: &Result<(), Refusal>,
+        cx: &mut Context<'_>,
+    ) {
+        self.is_saving = false;
+        match outcome {
+            Ok(()) => {
+                self.own = Some(levels);
+                self.wanted = self.wanted.filter(|wanted| *wanted > levels.reached);
+                self.retry_at = None;
+            }
+            Err(_) => self.retry_at = Some(cx.now.instant + RETRY_AFTER),
+        }
+        if self.wanted.is_some() && outcome.is_ok() {
+            return;
+        }
+        let response = match outcome {
+            Ok(()) => PeerResponse::Level(levels.reached),
+            Err(why) => PeerResponse::Refused(why.clone()),
+        };
+        for origin in std::mem::take(&mut self.waiting) {
+            cx.respond(origin, response.clone());
+        }
+    }
+
+    /// Handles a request to rise to this level.
+    pub(crate) fn raise(&mut self, origin: Origin, level: Level, cx: &mut Context<'_>) {
+        if self.own.is_none() || level > Level::NEWEST {
+            cx.respond(origin, PeerResponse::Unsupported);
+        } else if level <= self.reached() {
+            cx.respond(origin, PeerResponse::Level(self.reached()));
+        } else {
+            self.want(level);
+            self.retry_at = None;
+            self.waiting.push(origin);
+        }
+    }
+
+    /// Raises all nodes to the newest level, and replies to `request` once they have confirmed it.
+    pub(crate) fn finish(&mut self, request: u64, cx: &mut Context<'_>) {
+        if let Err(why) = self.check_members(cx) {
+            return cx.reply(request, Reply::Upgrade(Err(why)));
+        }
+        let nodes: Vec<NodeId> = cx.ring.nodes().iter().map(|node| node.id).collect();
+        let (id, responses_due) = (cx.fresh_id(), nodes.len());
+        let finishing =
+            Finishing { request, responses_due, unconfirmed: Vec::new(), refusal: None };
+        self.finishing.insert(id, finishing);
+        for node in nodes {
+            let body = PeerRequest::RaiseLevel { level: Level::NEWEST };
+            cx.call_within(RAISE_TIMEOUT, node, body, Waiter::RaiseLevel { id });
+        }
+    }
+
+    /// Checks that all members are up and support the newest level.
+    fn check_members(&self, cx: &Context<'_>) -> Result<(), UpgradeError> {
+        if self.own.is_none() {
+            return Err(UpgradeError::Unsupported);
+        }
+        let is_newest = |peer: &NodeId| {
+            let told = self.peers.get(peer).filter(|(_, at)| cx.now.instant < *at + MAX_AGE);
+            told.is_some_and(|(levels, _)| levels.newest >= Level::NEWEST)
+        };
+        let peers = cx.peers.iter().map(|(peer, _)| peer);
+        let (up, down): (Vec<_>, Vec<_>) = peers.partition(|peer| cx.peers.is_up(*peer));
+        if !down.is_empty() {
+            return Err(UpgradeError::NotUp(down));
+        }
+        let older: Vec<_> = up.into_iter().filter(|peer| !is_newest(peer)).collect();
+        if older.is_empty() { Ok(()) } else { Err(UpgradeError::Older(older)) }
+    }
+
+    /// Handles a node's response to the request to rise, or its failure.
+    pub(crate) fn confirmed(
+        &mut self,
+        id: u64,
+        from: NodeId,
+        outcome: Result<PeerResponse, Failure>,
+        cx: &mut Context<'_>,
+    ) {
+        let Some(finishing) = self.finishing.get_mut(&id) else { return };
+        finishing.responses_due -= 1;
+        match outcome {
+            Ok(PeerResponse::Level(_)) => {}
+            Ok(PeerResponse::Refused(why)) if from == cx.id => finishing.refusal = Some(why),
+            _ => finishing.unconfirmed.push(from),
+        }
+        if finishing.responses_due > 0 {
+            return;
+        }
+        let Some(Finishing { request, unconfirmed, refusal, .. }) = self.finishing.remove(&id)
+        else {
+            return;
+        };
+        let outcome = match refusal {
+            Some(why) => Err(UpgradeError::Refused(why)),
+            None if unconfirmed.is_empty() => Ok(self.reached()),
+            None => Err(UpgradeError::Unconfirmed(unconfirmed)),
+        };
+        cx.reply(request, Reply::Upgrade(outcome));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{MS, Surroundings, id};
+
+    const OLD: Levels = Levels::new(Level::OLDEST, Level::OLDEST);
+
+    /// The level of n1 after its peers have told theirs.
+    fn levels(own: Levels, told: &[(&str, Levels)], surroundings: &mut Surroundings) -> Level {
+        let mut part = ClusterLevel::default();
+        part.start(own);
+        for (peer, levels) in told {
+            part.told(id(peer), *levels, surroundings.now.instant);
+        }
+        part.run(false, &mut surroundings.context());
+        for (request, waiter) in surroundings.stores() {
+            let StoreOp::SaveLevels { levels } = request else { panic!("{request:?}") };
+            assert_eq!(waiter, StoreWaiter::Levels { levels });
+            part.saved(levels, &Ok(()), &mut surroundings.context());
+        }
+        part.reached()
+    }
+
+    #[test]
+    fn a_cluster_whose_folders_are_all_new_is_at_the_newest_level_and_an_upgraded_one_is_not() {
+        let mut surroundings = Surroundings::new(3);
+        let new = Levels::of_new_folder();
+        for (own, told, expected) in [
+            (new, [("n2", new), ("n3", new)], Level::NEWEST),
+            (new, [("n2", new), ("n3", OLD)], Level::OLDEST),
+            (OLD, [("n2", new), ("n3", new)], Level::OLDEST),
+            (OLD, [("n2", OLD), ("n3", Levels::new(Level::NEWEST, Level::OLDEST))], Level::NEWEST),
+        ] {
+            assert_eq!(levels(own, &told, &mut surroundings), expected, "{told:?}");
+        }
+        assert_eq!(levels(new, &[("n2", new)], &mut surroundings), Level::OLDEST, "n3 is absent");
+    }
+
+    #[test]
+    fn an_upgrade_is_not_finished_while_a_member_is_older_or_has_not_told_its_version() {
+        let mut surroundings = Surroundings::new(3);
+        let mut part = ClusterLevel::default();
+        part.start(OLD);
+        let older = Levels { newest: Level::OLDEST, ..OLD };
+        part.told(id("n2"), older, surroundings.now.instant);
+        let refused = |part: &ClusterLevel, surroundings: &mut Surroundings| {
+            part.check_members(&surroundings.context()).unwrap_err()
+        };
+        let both = UpgradeError::Older(["n2", "n3"].map(id).to_vec());
+        assert_eq!(refused(&part, &mut surroundings), both);
+        part.told(id("n2"), OLD, surroundings.now.instant);
+        assert_eq!(refused(&part, &mut surroundings), UpgradeError::Older(vec![id("n3")]));
+        part.told(id("n3"), OLD, surroundings.now.instant);
+        assert_eq!(part.check_members(&surroundings.context()), Ok(()));
+        surroundings.pass(MS * 6_000);
+        assert_eq!(refused(&part, &mut surroundings), both, "they may be other programs by now");
+    }
+}

@@ -1,0 +1,310 @@
+//! Admission control: limits how many client requests run at once, and queues or rejects the others.
+
+mod background;
+mod limiter;
+mod queue;
+
+use std::time::{Duration, Instant};
+
+use quorate_histogram::Histogram;
+use quorate_membership::{Membership, PeerState};
+use quorate_planted::buggify;
+use quorate_record::NodeId;
+
+use self::{
+    limiter::Limiter,
+    queue::{Queue, Queued},
+};
+use crate::{
+    Capacity, Limits, NodeOptions, Refusal,
+    context::{Context, quorums::Resize, routing::Timer},
+    request::KeyRequest,
+};
+
+/// A request is rejected immediately if its expected time in the queue exceeds this fraction of its timeout.
+const MAX_EXPECTED_WAIT: Fraction = Fraction(5, 8);
+/// A request is rejected after it has been queued for this fraction of its timeout, because it needs the rest to run.
+const MAX_WAIT: Fraction = Fraction(6, 8);
+/// The typical request timeout, as a multiple of the target latency. Longer timeouts are capped at this when the
+/// allowed queue time is computed.
+const TIMEOUT_IN_TARGETS: u32 = 4;
+
+const _: () = assert!(MAX_EXPECTED_WAIT.0 * MAX_WAIT.1 < MAX_WAIT.0 * MAX_EXPECTED_WAIT.1);
+const _: () = assert!(MAX_WAIT.0 * TIMEOUT_IN_TARGETS <= MAX_WAIT.1 * (TIMEOUT_IN_TARGETS - 1));
+
+/// A fraction of a timeout: numerator and denominator.
+#[derive(Clone, Copy)]
+struct Fraction(u32, u32);
+
+impl Fraction {
+    fn of(self, time: Duration) -> Duration {
+        time * self.0 / self.1
+    }
+}
+
+/// Admits, queues or rejects client requests.
+#[derive(Debug)]
+pub(crate) struct Admission {
+    limiter: Limiter,
+    queue: Queue,
+    waits: Histogram,
+}
+
+/// The current client load. Background work uses it to slow down in favor of clients.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Load {
+    /// Whether requests were recently queued or rejected, in which case background work waits.
+    pub(crate) is_overloaded: bool,
+    /// How long background work pauses after each batch.
+    pub(crate) pause: Duration,
+    /// The current limit on concurrent client requests.
+    pub(crate) limit: usize,
+}
+
+impl Admission {
+    pub(crate) fn new(options: &NodeOptions, limits: &Limits) -> Self {
+        let limiter =
+            Limiter::new(limits.min_admitted, options.max_in_flight, options.target_latency);
+        Self { limiter, queue: Queue::default(), waits: Histogram::default() }
+    }
+
+    pub(crate) fn load(&self, now: Instant) -> Load {
+        Load {
+            is_overloaded: self.limiter.is_overloaded(now),
+            pause: self.limiter.pause(now),
+            limit: self.limiter.limit(),
+        }
+    }
+
+    /// The current limit on concurrent requests.
+    pub(crate) fn limit(&self) -> usize {
+        self.limiter.limit()
+    }
+
+    /// Adapts the quorums of queued requests to a new layout.
+    pub(crate) fn resize(&mut self, resize: Resize) {
+        self.queue.resize(resize);
+    }
+
+    pub(crate) fn queued(&self) -> usize {
+        self.queue.len()
+    }
+
+    /// A histogram of the time that requests were queued before they were admitted.
+    pub(crate) fn waits(&self) -> &Histogram {
+        &self.waits
+    }
+
+    /// Whether enough requests are running that the driver should report the lag of its event loop.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.limiter.is_busy()
+    }
+
+    /// Returns the request if it may start now. Otherwise returns `None`, and either rejects the request or queues it
+    /// until [`next`](Self::next) returns it. `open` is the number of requests that the node has open.
+    pub(crate) fn admit(
+        &mut self,
+        request: u64,
+        body: KeyRequest,
+        open: usize,
+        cx: &mut Context<'_>,
+    ) -> Option<KeyRequest> {
+        let now = cx.now.instant;
+        if open >= cx.options.max_requests || buggify!(RefuseClient) {
+            refuse(request, cx);
+            return None;
+        }
+        if self.queue.len() == 0 && !buggify!(QueueClient) && self.limiter.enter(now) {
+            self.waits.add(Duration::ZERO);
+            return Some(body);
+        }
+        if self.limiter.is_at_minimum() {
+            cx.note_full(Capacity::MinAdmitted);
+        }
+        // Cap the timeout, so that clients with long timeouts cannot build up a long queue that delays everyone else.
+        let time = body.timeout.min(TIMEOUT_IN_TARGETS * cx.options.target_latency);
+        let queued = Queued { request, body, arrived: now, until: now + MAX_WAIT.of(time) };
+        let is_too_large = self.queue.bytes_with(&queued) > cx.limits.queued_bytes;
+        if is_too_large {
+            cx.note_full(Capacity::QueuedBytes);
+        }
+        let is_full =
+            is_too_large || self.limiter.running() + self.queue.len() >= cx.options.max_in_flight;
+        if is_full || self.expected_wait(now) > MAX_EXPECTED_WAIT.of(time) {
+            refuse(request, cx);
+            return None;
+        }
+        let id = cx.fresh_id();
+        cx.set_timer(queued.until, Timer::Queued(id));
+        self.queue.push(id, queued);
+        None
+    }
+
+    /// Estimates how long a new request would be queued: the greater of the oldest queued request's wait so far, and
+    /// the time that the limiter needs to work off the current queue.
+    fn expected_wait(&self, now: Instant) -> Duration {
+        let waited =
+            self.queue.first().map(|(_, first)| now.saturating_duration_since(first.arrived));
+        waited.unwrap_or_default().max(self.limiter.time_for(self.queue.len()))
+    }
+
+    /// Dequeues the next request if a slot is free, and subtracts its queue time from its timeout. Rejects requests
+    /// that have waited too long.
+    pub(crate) fn next(&mut self, cx: &mut Context<'_>) -> Option<(u64, KeyRequest)> {
+        let now = cx.now.instant;
+        while let Some((id, first)) = self.queue.first() {
+            let until = first.until;
+            let is_late = until <= now;
+            if !is_late && (buggify!(QueueClient) || !self.limiter.enter(now)) {
+                return None;
+            }
+            cx.clear_timer(until, Timer::Queued(id));
+            if is_late {
+                self.waited_too_long(id, cx);
+                continue;
+            }
+            let Queued { request, mut body, arrived, .. } = self.queue.remove(id)?;
+            let waited = now.saturating_duration_since(arrived);
+            self.waits.add(waited);
+            body.timeout -= waited;
+            return Some((request, body));
+        }
+        None
+    }
+
+    /// Rejects a request that has reached its maximum wait.
+    pub(crate) fn waited_too_long(&mut self, id: u64, cx: &mut Context<'_>) {
+        if let Some(Queued { request, .. }) = self.queue.remove(id) {
+            refuse(request, cx);
+        }
+    }
+
+    /// Records that this node is taking part in a client request, even if a peer coordinates it.
+    pub(crate) fn serves(&mut self, now: Instant) {
+        self.limiter.serves(now);
+    }
+
+    /// Releases the slot of a request that has been replied to.
+    pub(crate) fn left(&mut self) {
+        self.limiter.left();
+    }
+
+    /// Records the latency of a successful request.
+    pub(crate) fn succeeded(&mut self, took: Duration) {
+        self.limiter.succeeded(took);
+    }
+
+    /// Records a timeout. It counts as a sign of overload only if requests are queued and all peers are up.
+    ///
+    /// The latencies of successful requests would not reveal that overload: a request that was queued has little time
+    /// left, so only the fast ones succeed.
+    pub(crate) fn timed_out(&mut self, peers: &Membership<NodeId>) {
+        if self.queue.len() > 0 && peers.iter().all(|(_, state)| state == PeerState::Up) {
+            self.limiter.timed_out();
+        }
+    }
+
+    /// Records the lag of the driver's event loop.
+    pub(crate) fn lagged(&mut self, by: Duration) {
+        self.limiter.lagged(by);
+    }
+}
+
+fn refuse(request: u64, cx: &mut Context<'_>) {
+    cx.counters.refused_overloaded += 1;
+    cx.reply(request, Refusal::Overloaded);
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_quorum::Quorum;
+
+    use super::*;
+    use crate::{
+        Operation,
+        testing::{MS, Surroundings, key},
+    };
+
+    fn read() -> KeyRequest {
+        KeyRequest {
+            key: key("cat"),
+            operation: Operation::Get,
+            quorum: Quorum::new(3, 2, 2, true).unwrap(),
+            atomic: false,
+            wait_for_owners: false,
+            extras: None,
+            timeout: MS * 800,
+        }
+    }
+
+    /// Creates an `Admission` whose two slots are both taken. `max_in_flight` limits running and queued requests
+    /// together.
+    fn admission(surroundings: &mut Surroundings, max_in_flight: usize) -> Admission {
+        let mut admission = Admission::new(
+            &NodeOptions { max_in_flight: 2, ..NodeOptions::default() },
+            &Limits::default(),
+        );
+        surroundings.options().max_in_flight = max_in_flight;
+        for request in [1, 2] {
+            assert!(admission.admit(request, read(), 0, &mut surroundings.context()).is_some());
+        }
+        admission
+    }
+
+    #[test]
+    fn requests_wait_for_their_turn_and_get_what_is_left_of_their_time() {
+        let mut surroundings = Surroundings::new(3);
+        let mut admission = admission(&mut surroundings, 4);
+        for request in [3, 4] {
+            assert!(admission.admit(request, read(), 0, &mut surroundings.context()).is_none());
+        }
+        assert_eq!((admission.queued(), surroundings.actions()), (2, vec![]));
+        assert!(admission.next(&mut surroundings.context()).is_none(), "two are running");
+        surroundings.pass(MS * 10);
+        admission.left();
+        let (request, body) = admission.next(&mut surroundings.context()).expect("there is room");
+        assert_eq!((request, body.timeout), (3, MS * 790));
+        let waits = admission.waits();
+        assert_eq!((waits.count(), waits.sum()), (3, MS * 10), "two did not wait");
+        assert!(admission.next(&mut surroundings.context()).is_none());
+    }
+
+    #[test]
+    fn a_request_without_room_in_the_queue_is_refused_at_once() {
+        let mut surroundings = Surroundings::new(3);
+        let mut admission = admission(&mut surroundings, 2);
+        assert!(admission.admit(3, read(), 0, &mut surroundings.context()).is_none());
+        let reply = Box::new(Refusal::Overloaded.into());
+        assert_eq!(surroundings.actions(), [crate::Output::Reply { request: 3, reply }]);
+        assert_eq!(surroundings.counters().refused_overloaded, 1);
+    }
+
+    #[test]
+    fn a_write_is_refused_while_the_queued_values_leave_no_room_for_it() {
+        let mut surroundings = Surroundings::new(3);
+        let mut admission = admission(&mut surroundings, 10);
+        surroundings.limits().queued_bytes = 7;
+        let write = || KeyRequest { operation: Operation::Put("meow".into()), ..read() };
+        for (request, body) in [(3, write()), (4, write()), (5, read())] {
+            admission.admit(request, body, 0, &mut surroundings.context());
+        }
+        assert_eq!(surroundings.replies(), [(4, Refusal::Overloaded.into())]);
+        assert_eq!(surroundings.times_full(Capacity::QueuedBytes), 1);
+
+        admission.left();
+        assert!(admission.next(&mut surroundings.context()).is_some());
+        admission.admit(6, write(), 0, &mut surroundings.context());
+        assert_eq!((admission.queued(), surroundings.replies()), (2, vec![]));
+    }
+
+    #[test]
+    fn a_request_that_has_waited_too_long_is_refused() {
+        let mut surroundings = Surroundings::new(3);
+        let mut admission = admission(&mut surroundings, 4);
+        admission.admit(3, read(), 0, &mut surroundings.context());
+        surroundings.pass(MS * 600);
+        admission.left();
+        assert!(admission.next(&mut surroundings.context()).is_none());
+        assert_eq!((admission.queued(), surroundings.actions().len()), (0, 1));
+    }
+}

@@ -1,0 +1,548 @@
+//! Coordinates reads.
+
+use std::{
+    mem,
+    time::{Duration, Instant},
+};
+
+use quorate_planted::planted;
+use quorate_quorum::{
+    Failure, Get, GetAction, GetError, GetEvent, GetReceipt, Quorum, ReadOptions, Repair,
+};
+use quorate_record::{Key, NodeId, Record, Version};
+
+use super::{
+    Coordinator, Report,
+    expiry::{first_expiry_ms, without_expired},
+    participants, patience,
+    pending::{PendingOperation, Sender},
+    replace_timer,
+    swap::may_be_from_round,
+    was_sent,
+};
+use crate::{
+    Capacity, KeyAction, KeyOperation, PeerRequest, PeerResponse, PutOutcome, ReadReply, Refusal,
+    Reply, RequestFailure,
+    context::{
+        Context,
+        quorums::Resize,
+        routing::{Timer, Waiter},
+    },
+    request::KeyRequest,
+};
+
+/// A read repair gets at least this time, since it may be sent at the deadline of the read.
+const REPAIR_TIMEOUT: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub(super) struct Read {
+    pub(super) request: u64,
+    pub(super) key: Key,
+    /// The client's quorum, and whether the read is atomic.
+    quorum: (Quorum, bool),
+    get: Get<NodeId, Record>,
+    /// The client has its reply, or will get it from the round that has taken over.
+    has_replied: bool,
+    timeout: Duration,
+    deadline: Instant,
+    timer: Option<Instant>,
+    /// The read hedges this long after `asked`; see [`Own`].
+    hedge_after: Duration,
+    asked: Instant,
+    calls: Vec<u64>,
+    reason: Option<Refusal>,
+    own: Own,
+    /// The replicas that have no record but a purge horizon.
+    absent: Vec<NodeId>,
+    atomic: bool,
+    /// The record that this atomic read writes back before it replies.
+    written_back: Option<Record>,
+    /// Whether a promise or a newer record keeps replicas from storing the record that was found.
+    is_passed_over: bool,
+    /// The nodes that the fast path has already contacted.
+    already_sent: Vec<NodeId>,
+    /// Only the planted bug `EarlierAnswersKept` uses this, to replay events in a later epoch.
+    kept: Vec<GetEvent<NodeId, Record>>,
+}
+
+/// A read that the fast path hands over.
+#[derive(Debug)]
+pub(crate) struct HandedOverRead {
+    pub(crate) request: u64,
+    pub(crate) key: Key,
+    /// The client's quorum, and whether the read is atomic.
+    pub(crate) quorum: (Quorum, bool),
+    pub(crate) timeout: Duration,
+    pub(crate) began: Instant,
+    /// The local record.
+    pub(crate) own: Record,
+    /// The replica that was contacted, at the time `asked` and with the id `call`.
+    pub(crate) to: NodeId,
+    pub(crate) asked: Instant,
+    pub(crate) call: u64,
+    pub(crate) hedge_after: Duration,
+}
+
+/// The local record of the key that is read.
+///
+/// The local read is quick, so the requests to peers wait for it. They then name its version, and a peer with the same version,
+/// which is the usual case, need not send the value.
+#[derive(Debug, Default)]
+enum Own {
+    /// There is no local record, or it was not requested.
+    #[default]
+    Unknown,
+    Awaited {
+        /// The peers to contact once the local read has ended.
+        held_back: Vec<NodeId>,
+    },
+    Known(Record),
+}
+
+impl Own {
+    /// The local record, if it has the version that a replica has reported.
+    fn with_version(&self, version: Version) -> Option<&Record> {
+        match self {
+            Self::Known(record) if record.version == version => Some(record),
+            _ => None,
+        }
+    }
+}
+
+impl Coordinator {
+    pub(super) fn start_read(&mut self, request: u64, body: KeyRequest, cx: &mut Context<'_>) {
+        cx.counters.reads += 1;
+        let KeyRequest { key, quorum, atomic, timeout, .. } = body;
+        let deadline = cx.now.instant + timeout;
+        self.begin_read(request, key, (quorum, atomic), timeout, deadline, cx);
+    }
+
+    /// Restarts a read with the new owners, unless the client already has its reply.
+    pub(super) fn relocate_read(&mut self, id: u64, resize: Resize, cx: &mut Context<'_>) {
+        let Some(read) = self.reads.remove(&id) else { return };
+        if let Some(at) = read.timer {
+            cx.clear_timer(at, Timer::Read(id));
+        }
+        if !read.has_replied {
+            let Read { request, key, quorum, timeout, deadline, kept, .. } = *read;
+            let quorum = (resize.quorum(quorum.0), quorum.1);
+            let id = self.begin_read(request, key, quorum, timeout, deadline, cx);
+            planted!(
+                EarlierAnswersKept,
+                kept.into_iter().for_each(|event| self.read_event(id, event, cx))
+            );
+        }
+    }
+
+    /// Returns the id of the read.
+    pub(crate) fn begin_read(
+        &mut self,
+        request: u64,
+        key: Key,
+        quorum: (Quorum, bool),
+        timeout: Duration,
+        deadline: Instant,
+        cx: &mut Context<'_>,
+    ) -> u64 {
+        let now = cx.now.instant;
+        self.count_read();
+        let hedge_after = self.hedge_after(deadline.saturating_duration_since(now));
+        let times = (timeout, deadline);
+        let read = Read::new(request, key, quorum, times, (now, hedge_after), cx);
+        let id = cx.fresh_id();
+        self.run_read(id, Box::new(read), cx);
+        id
+    }
+
+    /// Continues a read from the fast path. Its pending call must already be registered for this `id`.
+    pub(crate) fn take_over_read(&mut self, id: u64, taken: HandedOverRead, cx: &mut Context<'_>) {
+        let HandedOverRead {
+            request,
+            key,
+            quorum,
+            timeout,
+            began,
+            own,
+            to,
+            asked,
+            call,
+            hedge_after,
+        } = taken;
+        let times = (timeout, began + timeout);
+        let mut read = Read::new(request, key, quorum, times, (began, hedge_after), cx);
+        read.asked = asked;
+        read.calls.push(call);
+        read.already_sent = vec![cx.id, to];
+        read.own = Own::Known(own.clone());
+        let _ = cx.observe_version(own.version.timestamp); // as with any response
+        read.get.handle(GetEvent::Answer { from: cx.id, found: Some(own) }, cx.now.instant);
+        self.run_read(id, Box::new(read), cx);
+    }
+
+    pub(crate) fn read_responded(
+        &mut self,
+        id: u64,
+        from: NodeId,
+        sent: Instant,
+        outcome: Result<PeerResponse, Failure>,
+        cx: &mut Context<'_>,
+    ) {
+        if from == cx.id {
+            let own = match &outcome {
+                Ok(PeerResponse::Found(Some(record))) if !record.version.is_buried() => {
+                    Own::Known(record.clone())
+                }
+                _ => Own::Unknown,
+            };
+            self.send_held_back(id, own, cx);
+        } else if outcome.is_ok() {
+            self.hedge.answered(cx.now.instant.saturating_duration_since(sent));
+        }
+        let outcome = match outcome {
+            Ok(PeerResponse::Version(Some(version))) => {
+                let same = self.reads.get(&id).and_then(|read| read.own.with_version(version));
+                same.cloned()
+                    .map(|record| PeerResponse::Found(Some(record)))
+                    .ok_or(Failure::Unknown)
+            }
+            outcome => outcome,
+        };
+        let event = match outcome {
+            Ok(PeerResponse::Found(Some(record))) if self.has_passed_over(id, &record) => {
+                GetEvent::Failed { from }
+            }
+            Ok(PeerResponse::Found(found)) => {
+                if let Some(record) = &found {
+                    // Keep later versions of this node above it. A version that is too far ahead is ignored.
+                    let _ = cx.observe_version(record.version.timestamp);
+                    if record.version.is_buried()
+                        && let Some(read) = self.reads.get_mut(&id)
+                    {
+                        read.absent.push(from);
+                    }
+                }
+                GetEvent::Answer { from, found }
+            }
+            Ok(PeerResponse::Refused(why)) => {
+                if let Some(read) = self.reads.get_mut(&id) {
+                    read.reason = Some(why);
+                }
+                GetEvent::Failed { from }
+            }
+            Ok(_) | Err(_) => GetEvent::Failed { from },
+        };
+        self.read_event(id, event, cx);
+    }
+
+    /// Contacts the peers that were waiting for the local read.
+    fn send_held_back(&mut self, id: u64, own: Own, cx: &mut Context<'_>) {
+        let Some(read) = self.reads.get_mut(&id) else { return };
+        let Own::Awaited { held_back } = &mut read.own else { return };
+        let held_back = mem::take(held_back);
+        read.own = own;
+        read.asked = cx.now.instant;
+        held_back.into_iter().for_each(|to| read.ask(id, to, false, cx));
+    }
+
+    pub(crate) fn read_repair_responded(
+        &mut self,
+        id: u64,
+        from: NodeId,
+        outcome: &Result<PeerResponse, Failure>,
+        cx: &mut Context<'_>,
+    ) {
+        let outcome = match outcome {
+            Ok(PeerResponse::Merged(outcomes)) if outcomes.len() == 1 => outcomes.first(),
+            Ok(PeerResponse::Put(outcome)) => {
+                let blocked = self.reads.get_mut(&id).filter(|read| read.is_blocked_by(outcome));
+                if let Some(read) = blocked {
+                    read.is_passed_over = true;
+                    return self.read_event(id, GetEvent::RepairFailed { from }, cx);
+                }
+                Some(outcome)
+            }
+            _ => None,
+        };
+        let event = match outcome {
+            Some(PutOutcome::Stored | PutOutcome::Superseded(_)) => GetEvent::Repaired { from },
+            _ => GetEvent::RepairFailed { from },
+        };
+        self.read_event(id, event, cx);
+    }
+
+    /// Whether this record is newer than the one that an atomic read is writing back. That does not prove that the older one ever
+    /// took effect: a conditional write may have passed over it.
+    fn has_passed_over(&mut self, id: u64, record: &Record) -> bool {
+        let Some(read) = self.reads.get_mut(&id) else { return false };
+        let is_greater = read.written_back.as_ref().is_some_and(|it| it.version < record.version);
+        read.is_passed_over |= is_greater;
+        is_greater
+    }
+
+    pub(crate) fn read_timer_fired(&mut self, id: u64, cx: &mut Context<'_>) {
+        if let Some(read) = self.reads.get_mut(&id) {
+            read.timer = None;
+        }
+        // If the local read is still pending, the requests to peers no longer wait for it.
+        self.send_held_back(id, Own::Unknown, cx);
+        // Peers that were held back are not late yet, because they were contacted later.
+        if let Some(read) = self.reads.get_mut(&id) {
+            let late_at = (read.asked + read.hedge_after).min(read.deadline);
+            if cx.now.instant < late_at {
+                read.timer = Some(late_at);
+                return cx.set_timer(late_at, Timer::Read(id));
+            }
+        }
+        self.read_event(id, GetEvent::TimerFired, cx);
+    }
+
+    pub(super) fn read_event(
+        &mut self,
+        id: u64,
+        event: GetEvent<NodeId, Record>,
+        cx: &mut Context<'_>,
+    ) {
+        if let Some(mut read) = self.reads.remove(&id) {
+            planted!(EarlierAnswersKept, read.kept.push(event.clone()));
+            read.get.handle(event, cx.now.instant);
+            self.run_read(id, read, cx);
+        }
+    }
+
+    /// Lets a read react to a peer that was marked down.
+    pub(super) fn resume_read(&mut self, id: u64, cx: &mut Context<'_>) {
+        if let Some(read) = self.reads.remove(&id) {
+            self.run_read(id, read, cx);
+        }
+    }
+
+    fn run_read(&mut self, id: u64, mut read: Box<Read>, cx: &mut Context<'_>) {
+        let now = cx.now.instant;
+        if read.is_passed_over {
+            read.skip_down_replicas(cx);
+        }
+        let mut continues_as_swap = read.is_passed_over;
+        planted!(ReadGivesUpAtPromise, continues_as_swap = false);
+        let mut deletes_expired = read.atomic && cx.has_promises;
+        planted!(ExpiredLeftAsItIs, deletes_expired = false);
+        while let Some(action) = read.get.poll_action() {
+            match action {
+                GetAction::Send { to, .. } if read.is_passed_over && cx.is_marked_down(to) => {
+                    read.get.handle(GetEvent::Failed { from: to }, now);
+                }
+                GetAction::Send { to, hedge: true, .. } if !self.hedge.spend() => {
+                    cx.note_full(Capacity::HedgeBurst);
+                    self.report_overdue(&read.calls, cx);
+                    read.get.handle(GetEvent::Declined { from: to }, now);
+                }
+                GetAction::Send { to, from_hints: false, hedge: false }
+                    if was_sent(&mut read.already_sent, to) => {}
+                GetAction::Send { to, from_hints, hedge } => {
+                    if hedge {
+                        cx.counters.hedges += 1;
+                        self.report_overdue(&read.calls, cx);
+                    }
+                    match &mut read.own {
+                        Own::Unknown if to == cx.id && !from_hints => {
+                            read.own = Own::Awaited { held_back: Vec::new() };
+                        }
+                        Own::Awaited { held_back } if !from_hints && !hedge => {
+                            held_back.push(to);
+                            continue;
+                        }
+                        _ => {}
+                    }
+                    read.ask(id, to, from_hints, cx);
+                }
+                // A replica without a record needs no implicit tombstone.
+                GetAction::Repair { to, payload }
+                    if payload.version.is_buried() && read.absent.contains(&to) =>
+                {
+                    read.get.handle(GetEvent::Repaired { from: to }, now);
+                }
+                GetAction::Repair { to, payload } => {
+                    cx.counters.read_repairs += 1;
+                    cx.counters.tombstone_repairs += u64::from(payload.is_tombstone());
+                    let time_left = read.deadline.saturating_duration_since(now);
+                    let within = time_left.max(REPAIR_TIMEOUT);
+                    let key = read.key.clone();
+                    let body = if read.atomic && cx.has_promises {
+                        read.written_back = Some(payload.clone());
+                        PeerRequest::WriteBack { key, record: payload }
+                    } else {
+                        PeerRequest::Merge { records: vec![(key, payload)] }
+                    };
+                    cx.call_within(within, to, body, Waiter::ReadRepair { id });
+                }
+                GetAction::SetTimer { at } => {
+                    replace_timer(read.timer.replace(at), at, Timer::Read(id), cx);
+                }
+                GetAction::Reply(Err(GetError::TooFewReplicas { .. })) if continues_as_swap => {
+                    read.has_replied = true;
+                    self.route(read.as_operation(), cx);
+                }
+                // Delete the expired value. Otherwise a coordinator whose clock is behind would return it again.
+                GetAction::Reply(Ok(receipt))
+                    if deletes_expired
+                        && has_expired(&receipt, cx) == Some(true)
+                        && !receipt.found.as_ref().is_some_and(Record::is_sibling_set) =>
+                {
+                    read.has_replied = true;
+                    self.route(read.as_operation(), cx);
+                }
+                GetAction::Reply(Ok(receipt)) if has_expired(&receipt, cx).is_none() => {
+                    read.has_replied = true;
+                    cx.counters.refused_clock_ahead += 1;
+                    self.reply(read.request, Refusal::ClockAhead, cx);
+                }
+                GetAction::Reply(result) => {
+                    read.has_replied = true;
+                    match &result {
+                        Ok(_) => {
+                            let began = read.deadline - read.timeout;
+                            let took = now.saturating_duration_since(began);
+                            self.reports.push_back(Report::Succeeded { took });
+                        }
+                        Err(GetError::TimedOut { .. }) => self.reports.push_back(Report::TimedOut),
+                        Err(_) => {}
+                    }
+                    let reason = read.reason.clone();
+                    let reply = match result {
+                        Ok(mut receipt) => {
+                            let is_buried = |found: &mut Record| found.version.is_buried();
+                            if receipt.found.take_if(is_buried).is_some() {
+                                receipt.repaired.retain(|node| !read.absent.contains(node));
+                            }
+                            if has_expired(&receipt, cx) == Some(true) {
+                                receipt.found = receipt.found.as_ref().and_then(without_expired);
+                            }
+                            let changing_owners = cx.changing_owners(&read.key);
+                            Reply::Read(ReadReply { changing_owners, ..ReadReply::new(receipt) })
+                        }
+                        Err(error) => Reply::ReadFailed(RequestFailure::new(error, reason, false)),
+                    };
+                    self.reply(read.request, reply, cx);
+                }
+            }
+        }
+        if read.get.is_done() {
+            read.calls.iter().for_each(|call| cx.drop_call(*call));
+            if let Some(at) = read.timer {
+                cx.clear_timer(at, Timer::Read(id));
+            }
+        } else {
+            self.reads.insert(id, read);
+        }
+    }
+}
+
+/// Whether a value that a read has found has expired; `None` if that depends on which clock is right.
+fn has_expired(receipt: &GetReceipt<NodeId, Record>, cx: &Context<'_>) -> Option<bool> {
+    match receipt.found.as_ref().and_then(first_expiry_ms) {
+        None => Some(false),
+        expiry_ms => cx.unix_time(receipt.r).has_expired(expiry_ms),
+    }
+}
+
+impl Read {
+    /// This atomic read as an operation of a round, which determines the current value despite promises.
+    fn as_operation(&self) -> PendingOperation {
+        PendingOperation {
+            sender: Sender::Client { request: self.request },
+            key: self.key.clone(),
+            operation: KeyOperation::new(KeyAction::Read),
+            began: self.deadline - self.timeout,
+            deadline: self.deadline,
+        }
+    }
+
+    /// A read that started at `began`, and hedges after `hedge_after`.
+    fn new(
+        request: u64,
+        key: Key,
+        (quorum, atomic): (Quorum, bool),
+        (timeout, deadline): (Duration, Instant),
+        (began, hedge_after): (Instant, Duration),
+        cx: &Context<'_>,
+    ) -> Self {
+        let time_left = deadline.saturating_duration_since(began);
+        // This node first, then prompt peers, then by distance; a stable sort keeps the ring order among equals.
+        let owners = participants(&key, quorum, false, cx).sorted_by_key(|&node| {
+            let distance = (!cx.peers.is_prompt(node), cx.peers.rtt(node));
+            (node != cx.id).then_some(distance)
+        });
+        let mut repair = if atomic { Repair::Blocking } else { cx.options.read_repair };
+        planted!(
+            NoWriteBack,
+            if atomic {
+                repair = Repair::Async
+            }
+        );
+        let options = ReadOptions {
+            repair,
+            hedge_after: Some(hedge_after),
+            patience: patience(time_left),
+            timeout: time_left,
+        };
+        let get = Get::start_in(owners, |&node| cx.is_down(node), options, began);
+        let get = get.merging(|one: &Record, other| {
+            planted!(ReadKeepsGreaterSet, return None);
+            one.merge_siblings(other)
+        });
+        Self {
+            request,
+            key,
+            quorum: (quorum, atomic),
+            get,
+            has_replied: false,
+            timeout,
+            deadline,
+            timer: None,
+            hedge_after,
+            asked: began,
+            calls: Vec::new(),
+            reason: None,
+            own: Own::default(),
+            absent: Vec::new(),
+            atomic,
+            written_back: None,
+            is_passed_over: false,
+            already_sent: Vec::new(),
+            kept: Vec::new(),
+        }
+    }
+
+    /// Whether this outcome of a write-back leaves it open if the record ever takes effect.
+    ///
+    /// A write that is superseded can be ordered just before the newer one, because it began before that one ended. The record of
+    /// a round cannot: an operation may have joined the round after the newer write was acknowledged.
+    fn is_blocked_by(&self, outcome: &PutOutcome) -> bool {
+        match outcome {
+            PutOutcome::Below(_) => true,
+            PutOutcome::Superseded(_) => {
+                planted!(NewerRecordAcksWriteBack, return false);
+                self.written_back.as_ref().is_some_and(may_be_from_round)
+            }
+            PutOutcome::Stored | PutOutcome::Refused(_) => false,
+        }
+    }
+
+    /// Gives up on pending requests to replicas that are marked down. A read that has met a promise does not need them: it
+    /// continues as a conditional write among the others.
+    fn skip_down_replicas(&mut self, cx: &Context<'_>) {
+        let pending = self.calls.iter().filter_map(|call| cx.unanswered(*call));
+        for (from, _) in pending.filter(|(replica, _)| cx.is_marked_down(*replica)) {
+            self.get.handle(GetEvent::Failed { from }, cx.now.instant);
+        }
+    }
+
+    fn ask(&mut self, id: u64, to: NodeId, from_hints: bool, cx: &mut Context<'_>) {
+        let known = match &self.own {
+            Own::Known(record) if !from_hints && to != cx.id => Some(record.stamp()),
+            _ => None,
+        };
+        let time_left = self.deadline.saturating_duration_since(cx.now.instant);
+        let body = PeerRequest::Get { key: self.key.clone(), from_hints, known };
+        self.calls.push(cx.call(time_left, to, body, Waiter::Read { id }));
+    }
+}

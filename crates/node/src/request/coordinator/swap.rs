@@ -1,0 +1,512 @@
+//! Runs CASPaxos: sends the requests of a [`Swap`] to the owners, and feeds it their responses.
+//!
+//! A swap runs for a [round](super::round) of client operations, or for this replica when it settles an open promise.
+
+use std::time::{Duration, Instant};
+
+use quorate_planted::planted;
+use quorate_quorum::{
+    Failure, Goal, Owners, Quorum, ReplicaRecord, Swap, SwapAction, SwapError, SwapEvent,
+    SwapRecord,
+};
+use quorate_record::{
+    Attributes, ClockError, Hint, HintKind, Key, MAX_REPLACED, NodeId, Record, SiblingSet,
+    Timestamp, Version,
+};
+
+use super::{
+    Coordinator, Report,
+    expiry::{first_expiry_ms, without_expired},
+    participants, replace_timer,
+    round::Round,
+    version_wait::VersionWait,
+    write,
+};
+use crate::{
+    OperationOutcome, PeerRequest, PeerResponse, PutOutcome, Refusal, RequestFailure,
+    context::{
+        Context,
+        clock::UnixTime,
+        routing::{Timer, Waiter},
+    },
+    repair::handoff::HintWaiter,
+    replica::promises::found,
+};
+
+/// A value lists the version that it replaced, and earlier versions up to this age.
+const REPLACED_WITHIN_MS: u64 = 10_000;
+
+/// The timeout for settling a key.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// What a swap runs for.
+#[derive(Debug)]
+pub(super) enum Purpose {
+    /// The operations of clients.
+    Round(Round),
+    /// This node as a replica, which has made `promise`. It is being rebuilt without the owners in `gone`.
+    Settle { promise: Version, gone: Vec<NodeId> },
+}
+
+#[derive(Debug)]
+pub(super) struct RunningSwap {
+    pub(super) purpose: Purpose,
+    pub(super) key: Key,
+    pub(super) swap: Swap<NodeId, Version, Record>,
+    /// The record that was sent last.
+    sent: Option<Record>,
+    /// The next version has to exceed this.
+    exceed: Timestamp,
+    /// The Unix time at the start. Values that had expired by then count as deleted.
+    began_at: UnixTime,
+    end: Instant,
+    timer: Option<Instant>,
+    calls: Vec<u64>,
+    reason: Option<Refusal>,
+}
+
+impl Coordinator {
+    /// Writes the current value of a key again, which fulfills this replica's open promise for it. Ends in [`Report::Settled`].
+    pub(crate) fn settle_key(
+        &mut self,
+        key: Key,
+        promise: Version,
+        gone: Vec<NodeId>,
+        cx: &mut Context<'_>,
+    ) {
+        let (id, deadline) = (cx.fresh_id(), cx.now.instant + SETTLE_TIMEOUT);
+        self.begin_swap(id, key, Purpose::Settle { promise, gone }, deadline, cx);
+    }
+
+    pub(super) fn begin_swap(
+        &mut self,
+        id: u64,
+        key: Key,
+        purpose: Purpose,
+        deadline: Instant,
+        cx: &mut Context<'_>,
+    ) {
+        let now = cx.now.instant;
+        let timeout = deadline.saturating_duration_since(now);
+        let (goal, above) = match purpose {
+            Purpose::Round(_) => (Goal::Update, None),
+            Purpose::Settle { promise, .. } => (Goal::Settle, Some(promise)),
+        };
+        let jitter = quorate_ring::token(cx.id.as_str().as_bytes()) ^ id;
+        let swap = Swap::start_in(owners(&key, &purpose, cx), goal, above, jitter, timeout, now)
+            .merging(|one, other| Record::merge_siblings(&one.payload, &other.payload).map(found));
+        let swapping = RunningSwap {
+            purpose,
+            key,
+            swap,
+            sent: None,
+            exceed: Timestamp::ZERO,
+            began_at: cx.unix_time(Quorum::majority(cx.ring.owners())),
+            end: now + 2 * timeout,
+            timer: None,
+            calls: Vec::new(),
+            reason: None,
+        };
+        self.run_swap(id, Box::new(swapping), cx);
+    }
+
+    /// Continues a swap with the new owners. It takes a higher version, and checks whether its last write has taken effect.
+    pub(super) fn relocate_swap(&mut self, id: u64, cx: &mut Context<'_>) {
+        let Some(mut swapping) = self.swaps.remove(&id) else { return };
+        swapping.calls.clear();
+        swapping.swap.relocate(
+            owners(&swapping.key, &swapping.purpose, cx),
+            Version::buried(cx.epoch.floor),
+        );
+        self.run_swap(id, swapping, cx);
+    }
+
+    /// A request for a promise has ended.
+    pub(crate) fn promise_responded(
+        &mut self,
+        id: u64,
+        from: NodeId,
+        round: u32,
+        outcome: Result<PeerResponse, Failure>,
+        cx: &mut Context<'_>,
+    ) {
+        let event = outcome.map(|response| self.swap_event_of(id, from, round, response));
+        self.swap_responded(id, from, round, event, cx);
+    }
+
+    /// A request to store the record of a conditional write has ended.
+    pub(crate) fn swap_write_responded(
+        &mut self,
+        id: u64,
+        from: NodeId,
+        round: u32,
+        outcome: Result<PeerResponse, Failure>,
+        cx: &mut Context<'_>,
+    ) {
+        let event = outcome.map(|response| self.write_event_of(id, from, round, response));
+        self.swap_responded(id, from, round, event, cx);
+    }
+
+    fn swap_responded(
+        &mut self,
+        id: u64,
+        from: NodeId,
+        round: u32,
+        event: Result<SwapEvent<NodeId, Version, Record>, Failure>,
+        cx: &mut Context<'_>,
+    ) {
+        let event = event.unwrap_or_else(|failure| SwapEvent::Failed {
+            from,
+            round,
+            is_certain: failure == Failure::Refused,
+        });
+        if let SwapEvent::Below { by, .. } = &event {
+            cx.counters.below += 1;
+            // Keep later versions of this node above it. A version that is too far ahead is ignored.
+            let _ = cx.observe_version(by.timestamp);
+        }
+        self.swap_event(id, event, cx);
+    }
+
+    /// Converts the response to a request for a promise.
+    fn swap_event_of(
+        &mut self,
+        id: u64,
+        from: NodeId,
+        round: u32,
+        response: PeerResponse,
+    ) -> SwapEvent<NodeId, Version, Record> {
+        let (votes, response) = match response {
+            PeerResponse::Uncounted(response) => (false, *response),
+            response => (true, response),
+        };
+        match response {
+            PeerResponse::Promised(Some(record)) | PeerResponse::ConditionFailed(Some(record))
+                if self.is_expiry_disputed(id, &record) =>
+            {
+                self.note_swap_refusal(id, Refusal::ClockAhead);
+                SwapEvent::Failed { from, round, is_certain: true }
+            }
+            PeerResponse::Promised(held) => {
+                let found = held.map(|record| self.seen(id, record));
+                SwapEvent::Promised { from, round, votes, found }
+            }
+            // Replicas do not judge expiry, so the promise must be requested again without the condition.
+            PeerResponse::ConditionFailed(Some(record)) if self.has_expired(id, &record) => {
+                SwapEvent::Failed { from, round, is_certain: true }
+            }
+            PeerResponse::ConditionFailed(held) => {
+                SwapEvent::Holds { from, round, votes, found: held.map(found) }
+            }
+            PeerResponse::Below(at) => SwapEvent::Below { from, round, by: Version::buried(at) },
+            PeerResponse::Refused(why) => {
+                self.note_swap_refusal(id, why);
+                SwapEvent::Failed { from, round, is_certain: true }
+            }
+            _ => SwapEvent::Failed { from, round, is_certain: true },
+        }
+    }
+
+    /// Whether a value had expired when the request began.
+    fn has_expired(&self, id: u64, record: &Record) -> bool {
+        let swapping = self.swaps.get(&id);
+        swapping.and_then(|it| it.began_at.has_expired(first_expiry_ms(record))) == Some(true)
+    }
+
+    /// Whether the outcome of a client's request would depend on which clock is right. A replica that settles a key has no
+    /// outcome to report, and keeps such a value.
+    fn is_expiry_disputed(&self, id: u64, record: &Record) -> bool {
+        let swapping = self.swaps.get(&id).filter(|it| it.round().is_some());
+        swapping.is_some_and(|it| it.began_at.has_expired(first_expiry_ms(record)).is_none())
+    }
+
+    /// Interprets a replica's record. An expired value is rewritten as a tombstone: otherwise a coordinator whose clock is behind
+    /// would return it again.
+    fn seen(&mut self, id: u64, record: Record) -> ReplicaRecord<Version, Record> {
+        if !self.has_expired(id, &record) {
+            return found(record);
+        }
+        if let Some(rest) = without_expired(&record) {
+            return found(rest);
+        }
+        let payload = Record::tombstone(record.version);
+        let deleted = ReplicaRecord { name: None, is_held: false, payload, ..found(record) };
+        planted!(ExpiredLeftAsItIs, return deleted);
+        if let Some(swapping) = self.swaps.get_mut(&id) {
+            swapping.swap.write_in_any_case();
+        }
+        deleted
+    }
+
+    /// Converts the response to a write. A newer record on the replica is not an ack, because the condition has not seen it.
+    fn write_event_of(
+        &mut self,
+        id: u64,
+        from: NodeId,
+        round: u32,
+        response: PeerResponse,
+    ) -> SwapEvent<NodeId, Version, Record> {
+        let (votes, response) = match response {
+            PeerResponse::Uncounted(response) => (false, *response),
+            response => (true, response),
+        };
+        match response {
+            PeerResponse::Put(PutOutcome::Stored) => SwapEvent::Stored { from, round, votes },
+            // The replica has merged the record into a sibling set.
+            PeerResponse::Put(PutOutcome::Superseded(by)) if by.is_dot() => {
+                let sent = self.swaps.get(&id).and_then(|swapping| swapping.sent.as_ref());
+                match sent.is_some_and(Record::is_sibling_set) {
+                    true => SwapEvent::Stored { from, round, votes },
+                    false => SwapEvent::Failed { from, round, is_certain: false },
+                }
+            }
+            PeerResponse::Put(PutOutcome::Superseded(by)) => SwapEvent::Below { from, round, by },
+            PeerResponse::Put(PutOutcome::Below(at)) => {
+                SwapEvent::Below { from, round, by: Version::buried(at) }
+            }
+            // A damaged record cannot be merged with a sibling set. Its repair fetches what the other owners have stored, and
+            // another attempt would only block that with a greater promise.
+            PeerResponse::Put(PutOutcome::Refused(Refusal::Damaged))
+                if self.swaps.get(&id).is_some_and(|it| it.round().is_none()) =>
+            {
+                SwapEvent::Stored { from, round, votes: false }
+            }
+            PeerResponse::Put(PutOutcome::Refused(why)) | PeerResponse::Refused(why) => {
+                self.note_swap_refusal(id, why);
+                // A duplicate of the message may still be accepted.
+                SwapEvent::Failed { from, round, is_certain: false }
+            }
+            _ => SwapEvent::Failed { from, round, is_certain: false },
+        }
+    }
+
+    pub(super) fn note_swap_refusal(&mut self, id: u64, why: Refusal) {
+        if let Some(swap) = self.swaps.get_mut(&id) {
+            swap.reason = Some(why);
+        }
+    }
+
+    pub(crate) fn swap_timer_fired(&mut self, id: u64, cx: &mut Context<'_>) {
+        if let Some(swap) = self.swaps.get_mut(&id) {
+            swap.timer = None;
+        }
+        self.swap_event(id, SwapEvent::TimerFired, cx);
+    }
+
+    pub(super) fn swap_event(
+        &mut self,
+        id: u64,
+        event: SwapEvent<NodeId, Version, Record>,
+        cx: &mut Context<'_>,
+    ) {
+        if let Some(mut swapping) = self.swaps.remove(&id) {
+            swapping.swap.set_down(|owner| cx.is_marked_down(*owner), cx.now.instant);
+            swapping.swap.handle(event, cx.now.instant);
+            self.run_swap(id, swapping, cx);
+        }
+    }
+
+    /// Stops waiting for owners that are marked down.
+    pub(super) fn skip_down_owners(&mut self, id: u64, cx: &mut Context<'_>) {
+        if let Some(mut swapping) = self.swaps.remove(&id) {
+            swapping.swap.set_down(|owner| cx.is_marked_down(*owner), cx.now.instant);
+            self.run_swap(id, swapping, cx);
+        }
+    }
+
+    /// Gives a swap the versions for its next attempt.
+    pub(super) fn issue_swap_version(&mut self, id: u64, cx: &mut Context<'_>) {
+        let Some(swapping) = self.swaps.get(&id) else { return };
+        let is_too_far = write::is_too_far_ahead(&swapping.key, majorities(cx), cx)
+            || cx.observe_version(swapping.exceed).is_err();
+        let count = swapping.round().map_or(1, |round| round.capacity);
+        match (!is_too_far).then(|| reserve_versions(count, cx)) {
+            Some(Ok(Some((first, last)))) => {
+                self.swap_event(id, SwapEvent::Reserved { first, last }, cx)
+            }
+            Some(Ok(None)) => self.version_waits.push_back(VersionWait::Swap { swap: id }),
+            Some(Err(_)) | None => {
+                self.note_swap_refusal(id, Refusal::ClockAhead);
+                self.swap_event(id, SwapEvent::NotIssued, cx);
+            }
+        }
+    }
+
+    pub(super) fn run_swap(
+        &mut self,
+        id: u64,
+        mut swapping: Box<RunningSwap>,
+        cx: &mut Context<'_>,
+    ) {
+        let mut needs_version = false;
+        while let Some(action) = swapping.swap.poll_action() {
+            let time_left = swapping.end.saturating_duration_since(cx.now.instant);
+            match action {
+                SwapAction::Issue { above } => {
+                    let above = above.map_or(Timestamp::ZERO, |above| above.timestamp);
+                    swapping.exceed = swapping.exceed.max(above);
+                    needs_version = true;
+                }
+                SwapAction::Ask { to, round, version, is_first } => {
+                    let key = swapping.key.clone();
+                    let body = match swapping.round() {
+                        Some(Round { condition, .. }) => {
+                            let condition = condition.clone().filter(|_| is_first);
+                            PeerRequest::Promise { key, version, condition }
+                        }
+                        None => PeerRequest::PromiseToSettle { key, version },
+                    };
+                    let waiter = Waiter::Promise { id, round };
+                    swapping.calls.push(cx.call(time_left, to, body, waiter));
+                }
+                SwapAction::Evaluate { round, version, found } => {
+                    self.begin_evaluation((id, round), &mut swapping, version, found, cx);
+                }
+                SwapAction::Write { to, round, record } => {
+                    let record = swapping.record(record, cx.epoch.floor);
+                    swapping.sent = Some(record.clone());
+                    let body =
+                        PeerRequest::Put { key: swapping.key.clone(), record, hint_for: None };
+                    let waiter = Waiter::SwapWrite { id, round };
+                    swapping.calls.push(cx.call(time_left, to, body, waiter));
+                }
+                SwapAction::Lacking { node } => {
+                    if let Some(record) = swapping.sent.clone() {
+                        let (key, kind, added_ms) =
+                            (swapping.key.clone(), HintKind::BEST_EFFORT, cx.now.wall_ms);
+                        let hint = Hint { target: node, key, record, kind, added_ms };
+                        // No write has this id, so nothing waits for the outcome.
+                        let round = quorate_quorum::Round::First;
+                        let waiter = HintWaiter::Write { id, replica: node, round };
+                        self.reports.push_back(Report::KeepHint { hint, waiter });
+                    }
+                }
+                SwapAction::SetTimer { at } => {
+                    replace_timer(swapping.timer.replace(at), at, Timer::Swap(id), cx);
+                }
+                SwapAction::Reply(result) if swapping.round().is_some() => {
+                    self.end_round(&mut swapping, result, cx);
+                }
+                SwapAction::Reply(result) => {
+                    let (key, is_success) = (swapping.key.clone(), result.is_ok());
+                    self.reports.push_back(Report::Settled { key, is_success });
+                }
+                _ => {}
+            }
+        }
+        if swapping.swap.is_done() {
+            swapping.calls.iter().for_each(|call| cx.drop_call(*call));
+            if let Some(at) = swapping.timer {
+                cx.clear_timer(at, Timer::Swap(id));
+            }
+            return;
+        }
+        self.swaps.insert(id, swapping);
+        if needs_version {
+            self.issue_swap_version(id, cx);
+        }
+    }
+}
+
+impl RunningSwap {
+    /// Lets the swap run until `deadline`, for an operation that has joined its round.
+    pub(super) fn extend_deadline(&mut self, deadline: Instant) {
+        self.swap.extend_deadline(deadline);
+        self.end = self.end.max(deadline);
+    }
+
+    /// The outcome of the operation `id` if the swap fails with `error`.
+    pub(super) fn failure_of(&self, id: u64, error: SwapError<Version>) -> OperationOutcome {
+        let SwapError { error, name } = self.round().map_or(error, |it| it.error_of(id, error));
+        // An explicit refusal, such as a full disk, is the better explanation.
+        let is_contended = self.swap.is_contended() && self.reason.is_none();
+        let failure = RequestFailure::new(error, self.reason.clone(), is_contended);
+        OperationOutcome::Failed { failure, version: name }
+    }
+
+    const fn round(&self) -> Option<&Round> {
+        match &self.purpose {
+            Purpose::Round(round) => Some(round),
+            Purpose::Settle { .. } => None,
+        }
+    }
+
+    fn record(&self, record: SwapRecord<Version, Record>, epoch_floor: Timestamp) -> Record {
+        match record {
+            SwapRecord::New { version, mut over } => {
+                // The owners have neither a record nor a purge horizon. Earlier owners have purged only below the epoch's floor.
+                if over.is_empty() {
+                    over.push(Version::buried(epoch_floor));
+                }
+                let new = self.round().and_then(Round::record).expect("it was evaluated");
+                stored(new.clone(), version, None, over)
+            }
+            // An ordinary record would replace the concurrent values that this majority lacks.
+            SwapRecord::Again { version, found: Some(found) } if found.payload.is_sibling_set() => {
+                let mut set = SiblingSet::from(&found.payload);
+                set.raise_version(version);
+                set.to_record()
+            }
+            SwapRecord::Again { version, found: Some(found) } if found.name.is_some() => {
+                stored(found.payload.clone(), version, found.name, found.replaced())
+            }
+            SwapRecord::Again { version, .. } => Record::tombstone(version),
+        }
+    }
+}
+
+/// The content of `record` under the promised `version`, with the versions that it replaces. `name` is the client-visible version
+/// of a value that is written back unchanged.
+fn stored(
+    record: Record,
+    version: Version,
+    name: Option<Version>,
+    over: impl IntoIterator<Item = Version>,
+) -> Record {
+    let (written, media_type) = record.into_written();
+    let mut attributes = Attributes::default();
+    attributes.over = replaced(version, over);
+    (attributes.name, attributes.media_type) = (name, media_type);
+    Record { version, ..written }.with_attributes(&attributes)
+}
+
+/// Whether a round may have written this record. A tombstone does not show its origin.
+pub(super) fn may_be_from_round(record: &Record) -> bool {
+    !record.is_sibling_set() && (record.is_tombstone() || !record.attributes().over.is_empty())
+}
+
+pub(super) fn majorities(cx: &Context<'_>) -> Quorum {
+    let (n, majority) = (cx.ring.owners(), Quorum::majority(cx.ring.owners()));
+    Quorum::new(n, majority, majority, false).expect("a majority is a quorum")
+}
+
+fn owners(key: &Key, purpose: &Purpose, cx: &Context<'_>) -> Owners<NodeId> {
+    let owners = participants(key, majorities(cx), true, cx);
+    match purpose {
+        Purpose::Round(_) => owners,
+        Purpose::Settle { gone, .. } => owners.without(gone),
+    }
+}
+
+/// The recent versions that a record replaces, newest first. Only requests that began before the replacement need them.
+fn replaced(version: Version, by: impl IntoIterator<Item = Version>) -> Vec<Version> {
+    let is_recent = |past: &Version| {
+        let age_ms = version.timestamp.wall_ms().saturating_sub(past.timestamp.wall_ms());
+        age_ms <= REPLACED_WITHIN_MS
+    };
+    let mut by = by.into_iter();
+    let latest = by.next();
+    let others = by.take(MAX_REPLACED - 1).take_while(is_recent);
+    latest.into_iter().chain(others).collect()
+}
+
+/// Issues `count` consecutive versions, and returns the first and the last; `None` if the clock is not ready.
+fn reserve_versions(
+    count: usize,
+    cx: &mut Context<'_>,
+) -> Result<Option<(Version, Version)>, ClockError> {
+    let Some(first) = cx.issue_version() else { return Ok(None) };
+    let Some(between) = (count as u64).checked_sub(2) else { return Ok(Some((first, first))) };
+    cx.observe_version(Timestamp::from_bits(first.timestamp.bits().saturating_add(between)))?;
+    Ok(cx.issue_version().map(|last| (first, last)))
+}

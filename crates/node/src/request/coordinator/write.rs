@@ -1,0 +1,534 @@
+//! Coordinates unconditional writes.
+
+use std::{
+    mem,
+    time::{Duration, Instant},
+};
+
+use quorate_planted::planted;
+use quorate_quorum::{
+    Failure, Outcome, Put, PutAction, PutError, PutEvent, PutReceipt, Quorum, Round,
+};
+use quorate_record::{Hint, HintKind, Key, NodeId, Record, Timestamp, Version};
+
+use super::{
+    Coordinator, Report, participants, patience, pending::PendingOperation, preference,
+    replace_timer, version_wait::VersionWait, was_sent,
+};
+use crate::{
+    Operation, PeerRequest, PeerResponse, PutOutcome, Refusal, Reply, RequestFailure, WriteReply,
+    api::peer::value_bytes,
+    context::{
+        Context,
+        quorums::Resize,
+        routing::{Timer, Waiter},
+    },
+    repair::handoff::HintWaiter,
+    request::{KeyRequest, record_of},
+};
+
+#[derive(Debug)]
+pub(super) struct Write {
+    pub(super) request: u64,
+    key: Key,
+    record: Record,
+    quorum: Quorum,
+    put: Put<NodeId, Version>,
+    timeout: Duration,
+    /// The time by which the state machine is done, including its work after the reply.
+    end: Instant,
+    /// The next version has to exceed this.
+    exceed: Timestamp,
+    timer: Option<Instant>,
+    calls: Vec<u64>,
+    reason: Option<Refusal>,
+    atomic: bool,
+    wait_for_owners: bool,
+    /// The replicas that the fast path has already sent the record to.
+    already_sent: Vec<NodeId>,
+    /// Whether the fast path has already replied to the client.
+    had_replied: bool,
+    /// The operation to queue instead of this write if an owner reports contention. `None` once it is too late to switch.
+    as_operation: Option<Box<PendingOperation>>,
+}
+
+/// How a write has come to the coordinator.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Entry {
+    New,
+    /// It is a new atomic write, and only the owners know whether its key is contended.
+    MaybeContended,
+    /// The preferred coordinator has declined it.
+    Declined,
+}
+
+/// A write that the fast path hands over.
+#[derive(Debug)]
+pub(crate) struct HandedOverWrite {
+    pub(crate) request: u64,
+    pub(crate) key: Key,
+    pub(crate) record: Record,
+    pub(crate) quorum: Quorum,
+    pub(crate) atomic: bool,
+    pub(crate) timeout: Duration,
+    pub(crate) began: Instant,
+    /// All owners, each with its pending call, or `None` if it has stored the record.
+    pub(crate) owners: Vec<(NodeId, Option<u64>)>,
+    pub(crate) has_replied: bool,
+}
+
+impl Coordinator {
+    pub(super) fn start_write(
+        &mut self,
+        request: u64,
+        mut body: KeyRequest,
+        deadline: Instant,
+        entry: Entry,
+        cx: &mut Context<'_>,
+    ) {
+        if is_too_far_ahead(&body.key, body.quorum, cx) {
+            cx.counters.refused_clock_ahead += 1;
+            return self.reply(request, Refusal::ClockAhead, cx);
+        }
+        // An atomic write gets its version after the replicas have reported theirs.
+        let mut atomic = body.atomic;
+        planted!(NoFirstPhase, atomic = false);
+        let version = match atomic {
+            true => cx.clock().greatest_version(),
+            false => match cx.issue_version() {
+                Some(version) => version,
+                None => return self.wait_to_start(request, body, deadline, cx),
+            },
+        };
+        cx.counters.writes += u64::from(entry != Entry::Declined);
+        let as_operation = (entry == Entry::MaybeContended)
+            .then(|| Box::new(PendingOperation::of(request, body.clone(), cx.now.instant)));
+        let operation = mem::replace(&mut body.operation, Operation::Delete);
+        let record = record_of(operation, version, body.extras.as_deref());
+        self.write_record(
+            request,
+            KeyRequest { atomic, ..body },
+            record,
+            deadline,
+            as_operation,
+            cx,
+        );
+    }
+
+    /// Sends the record of a write to the owners.
+    pub(super) fn write_record(
+        &mut self,
+        request: u64,
+        body: KeyRequest,
+        record: Record,
+        deadline: Instant,
+        as_operation: Option<Box<PendingOperation>>,
+        cx: &mut Context<'_>,
+    ) {
+        let KeyRequest { key, quorum, atomic, wait_for_owners, .. } = body;
+        let version = record.version;
+        let (now, timeout) = (cx.now.instant, deadline.saturating_duration_since(cx.now.instant));
+        let owners = participants(&key, quorum, true, cx);
+        let is_down = |node: &NodeId| cx.is_down(*node);
+        let put = Put::start_in(owners, atomic, is_down, version, patience(timeout), timeout, now);
+        let write = Write {
+            request,
+            key,
+            record,
+            quorum,
+            put,
+            timeout,
+            end: deadline + timeout,
+            exceed: Timestamp::ZERO,
+            timer: None,
+            calls: Vec::new(),
+            reason: None,
+            atomic,
+            wait_for_owners,
+            already_sent: Vec::new(),
+            had_replied: false,
+            as_operation,
+        };
+        let id = cx.fresh_id();
+        self.run_write(id, Box::new(write), cx);
+    }
+
+    /// Continues a write from the fast path, with the same version. Its pending calls must already be registered for this `id`.
+    pub(crate) fn take_over_write(
+        &mut self,
+        id: u64,
+        taken: HandedOverWrite,
+        cx: &mut Context<'_>,
+    ) {
+        let HandedOverWrite {
+            request,
+            key,
+            record,
+            quorum,
+            atomic,
+            timeout,
+            began,
+            owners,
+            has_replied,
+        } = taken;
+        let was_sent = |node: &NodeId| owners.iter().any(|(owner, _)| owner == node);
+        let is_down = |node: &NodeId| !was_sent(node) && cx.is_down(*node);
+        let nodes = participants(&key, quorum, true, cx);
+        let (version, patience) = (record.version, patience(timeout));
+        let mut put = Put::start_in(nodes, false, is_down, version, patience, timeout, began);
+        if atomic {
+            put = put.after_version_query();
+        }
+        for (owner, _) in owners.iter().filter(|(_, call)| call.is_none()) {
+            let stored = PutEvent::Stored { from: *owner, round: Round::First };
+            put.handle(stored, cx.now.instant);
+        }
+        let write = Write {
+            request,
+            key,
+            record,
+            quorum,
+            put,
+            timeout,
+            end: began + 2 * timeout,
+            exceed: Timestamp::ZERO,
+            timer: None,
+            calls: owners.iter().filter_map(|(_, call)| *call).collect(),
+            reason: None,
+            atomic,
+            wait_for_owners: false,
+            already_sent: owners.into_iter().map(|(owner, _)| owner).collect(),
+            had_replied: has_replied,
+            as_operation: None,
+        };
+        self.run_write(id, Box::new(write), cx);
+    }
+
+    /// Restarts the current round of a write with the new owners and the same version.
+    pub(super) fn relocate_write(&mut self, id: u64, resize: Resize, cx: &mut Context<'_>) {
+        let Some(mut write) = self.writes.remove(&id) else { return };
+        write.calls.clear();
+        write.quorum = resize.quorum(write.quorum);
+        let owners = participants(&write.key, write.quorum, true, cx);
+        write.put.relocate(owners, |node| cx.is_down(*node), cx.now.instant);
+        self.run_write(id, write, cx);
+    }
+
+    pub(crate) fn write_responded(
+        &mut self,
+        id: u64,
+        from: NodeId,
+        round: Round,
+        outcome: Result<PeerResponse, Failure>,
+        cx: &mut Context<'_>,
+    ) {
+        self.owner_responded(id, from, round, &outcome, cx);
+        let event = match outcome {
+            Ok(PeerResponse::Version(holds)) => PutEvent::Told { from, holds },
+            Ok(response @ (PeerResponse::Contended | PeerResponse::Unsupported))
+                if round == Round::Asking =>
+            {
+                return self.version_withheld(id, from, &response, cx);
+            }
+            Ok(PeerResponse::Put(PutOutcome::Below(floor))) => {
+                observe_floor(floor, cx);
+                PutEvent::Below { from, round, by: Version::buried(floor) }
+            }
+            Ok(PeerResponse::Uncounted(response)) => match *response {
+                PeerResponse::Put(PutOutcome::Stored | PutOutcome::Superseded(_))
+                | PeerResponse::Version(_) => PutEvent::Uncounted { from, round },
+                // The node has not stored the record, whether it votes or not.
+                PeerResponse::Put(PutOutcome::Below(floor)) => {
+                    observe_floor(floor, cx);
+                    PutEvent::Failed { from, round, failure: Failure::Refused }
+                }
+                PeerResponse::Put(PutOutcome::Refused(why)) | PeerResponse::Refused(why) => {
+                    self.refused(id, from, round, why)
+                }
+                _ => PutEvent::Failed { from, round, failure: Failure::Unknown },
+            },
+            Ok(PeerResponse::Put(PutOutcome::Stored)) => PutEvent::Stored { from, round },
+            Ok(PeerResponse::Put(PutOutcome::Superseded(by))) => {
+                // An atomic write has one version only.
+                let plain = self.writes.get(&id).is_some_and(|write| !write.atomic);
+                let again = plain && round > Round::First;
+                cx.counters.superseded_again += u64::from(again);
+                PutEvent::Superseded { from, round, by }
+            }
+            Ok(PeerResponse::Put(PutOutcome::Refused(why)) | PeerResponse::Refused(why)) => {
+                self.refused(id, from, round, why)
+            }
+            Ok(_) => PutEvent::Failed { from, round, failure: Failure::Unknown },
+            Err(failure) => PutEvent::Failed { from, round, failure },
+        };
+        self.write_event(id, event, cx);
+    }
+
+    /// Handles an owner that has not reported its version to an atomic write. If the key is contended and the write has not
+    /// chosen a version yet, it joins the key's queue. Otherwise the owner gets an ordinary request.
+    fn version_withheld(
+        &mut self,
+        id: u64,
+        from: NodeId,
+        response: &PeerResponse,
+        cx: &mut Context<'_>,
+    ) {
+        let Some(mut write) = self.writes.remove(&id) else { return };
+        if let Some(pending) = write.as_operation.take_if(|_| *response == PeerResponse::Contended)
+        {
+            write.release(id, cx);
+            return self.route(*pending, cx);
+        }
+        let (body, round) = (PeerRequest::Version { key: write.key.clone() }, Round::Asking);
+        let time_left = write.end.saturating_duration_since(cx.now.instant);
+        write.calls.push(cx.call(time_left, from, body, Waiter::Write { id, round }));
+        self.writes.insert(id, write);
+    }
+
+    fn refused(
+        &mut self,
+        id: u64,
+        from: NodeId,
+        round: Round,
+        why: Refusal,
+    ) -> PutEvent<NodeId, Version> {
+        let failure = certainty(&why);
+        self.note_refusal(id, why);
+        PutEvent::Failed { from, round, failure }
+    }
+
+    /// Handles the outcome of storing a hint for a write.
+    pub(crate) fn hint_completed(
+        &mut self,
+        id: u64,
+        replica: NodeId,
+        round: Round,
+        outcome: &PutOutcome,
+        cx: &mut Context<'_>,
+    ) {
+        let event = match outcome {
+            PutOutcome::Stored | PutOutcome::Superseded(_) => PutEvent::HintKept { replica, round },
+            PutOutcome::Refused(_) | PutOutcome::Below(_) => {
+                PutEvent::HintRefused { replica, round }
+            }
+        };
+        self.write_event(id, event, cx);
+    }
+
+    pub(crate) fn write_timer_fired(&mut self, id: u64, cx: &mut Context<'_>) {
+        if let Some(write) = self.writes.get_mut(&id) {
+            write.timer = None;
+            let calls = write.calls.clone();
+            self.report_overdue(&calls, cx);
+        }
+        self.write_event(id, PutEvent::TimerFired, cx);
+    }
+
+    pub(super) fn note_refusal(&mut self, id: u64, why: Refusal) {
+        if let Some(write) = self.writes.get_mut(&id) {
+            write.reason = Some(why);
+        }
+    }
+
+    pub(super) fn write_event(
+        &mut self,
+        id: u64,
+        event: PutEvent<NodeId, Version>,
+        cx: &mut Context<'_>,
+    ) {
+        if let Some(mut write) = self.writes.remove(&id) {
+            let event = write.interpret(event);
+            write.put.handle(event, cx.now.instant);
+            self.run_write(id, write, cx);
+        }
+    }
+
+    /// Gives the write its next version, which exceeds all that replicas have reported.
+    pub(super) fn issue_next_version(&mut self, id: u64, cx: &mut Context<'_>) {
+        let Some(exceed) = self.writes.get(&id).map(|write| write.exceed) else { return };
+        if cx.observe_version(exceed).is_err() {
+            return self.write_event(id, PutEvent::RestampFailed, cx);
+        }
+        // The clock may have been set since the write began.
+        let too_far_ahead = |write: &Write| is_too_far_ahead(&write.key, write.quorum, cx);
+        if self.writes.get(&id).is_some_and(|write| too_far_ahead(write)) {
+            self.note_refusal(id, Refusal::ClockAhead);
+            return self.write_event(id, PutEvent::RestampFailed, cx);
+        }
+        let Some(version) = cx.issue_version() else {
+            return self.version_waits.push_back(VersionWait::Next { write: id });
+        };
+        if let Some(write) = self.writes.get_mut(&id) {
+            cx.counters.second_rounds += u64::from(!write.atomic);
+            write.record.version = version;
+        }
+        self.write_event(id, PutEvent::Restamped { version }, cx);
+    }
+
+    fn run_write(&mut self, id: u64, mut write: Box<Write>, cx: &mut Context<'_>) {
+        let mut needs_version = false;
+        while let Some(action) = write.put.poll_action() {
+            match action {
+                PutAction::Send { to, hint_for: None, .. }
+                    if was_sent(&mut write.already_sent, to) => {}
+                PutAction::Reply(_) if write.had_replied => {}
+                PutAction::Send { to, hint_for, round } => {
+                    let (key, record) = (write.key.clone(), write.record.clone());
+                    let body = match round {
+                        Round::Asking if write.as_operation.is_some() => {
+                            PeerRequest::VersionOrContended { key }
+                        }
+                        Round::Asking => PeerRequest::Version { key },
+                        _ => PeerRequest::Put { key, record, hint_for },
+                    };
+                    let time_left = write.end.saturating_duration_since(cx.now.instant);
+                    write.calls.push(cx.call(time_left, to, body, Waiter::Write { id, round }));
+                }
+                PutAction::Restamp { above } => {
+                    (write.exceed, write.as_operation) = (above.timestamp, None);
+                    needs_version = true;
+                }
+                PutAction::KeepHint { replica, round } => {
+                    let hint = Hint {
+                        target: replica,
+                        key: write.key.clone(),
+                        record: write.record.clone(),
+                        kind: HintKind::Courtesy,
+                        added_ms: cx.now.wall_ms,
+                    };
+                    let waiter = HintWaiter::Write { id, replica, round };
+                    self.reports.push_back(Report::KeepHint { hint, waiter });
+                }
+                PutAction::SetTimer { at } => {
+                    replace_timer(write.timer.replace(at), at, Timer::Write(id), cx);
+                }
+                PutAction::Reply(result) => {
+                    write.as_operation = None;
+                    match &result {
+                        Ok(_) => {
+                            let began = write.end - 2 * write.timeout;
+                            let took = cx.now.instant.saturating_duration_since(began);
+                            self.reports.push_back(Report::Succeeded { took });
+                        }
+                        Err(PutError::TimedOut { .. }) => self.reports.push_back(Report::TimedOut),
+                        Err(_) => {}
+                    }
+                    match result {
+                        Ok(receipt) => self.write_succeeded(id, &write, receipt, cx),
+                        Err(error) => self.reply(write.request, write.failed(error), cx),
+                    }
+                }
+            }
+        }
+        if write.put.is_done() {
+            return write.release(id, cx);
+        }
+        self.writes.insert(id, write);
+        if needs_version {
+            self.issue_next_version(id, cx);
+        }
+    }
+
+    /// Replies to a write that has met its quorum, unless its client waits for further owners.
+    fn write_succeeded(
+        &mut self,
+        id: u64,
+        write: &Write,
+        receipt: PutReceipt<NodeId, Version>,
+        cx: &mut Context<'_>,
+    ) {
+        // The expiry of a set is that of other values.
+        let expires_ms = write.record.expiry_ms().filter(|_| !write.record.is_sibling_set());
+        let changing_owners = cx.changing_owners(&write.key);
+        let written = WriteReply { receipt, expires_ms, changing_owners };
+        if write.wait_for_owners && !written.receipt.lacking.is_empty() {
+            let deadline = write.end - write.timeout;
+            return self.wait_for_owners(
+                id,
+                write.request,
+                write.key.clone(),
+                written,
+                deadline,
+                cx,
+            );
+        }
+        self.reply(write.request, Reply::Written(written), cx);
+    }
+}
+
+impl Write {
+    /// The size of the record, if it is a sibling set.
+    pub(super) fn sibling_bytes(&self) -> usize {
+        if self.record.is_sibling_set() { value_bytes(&self.record) } else { 0 }
+    }
+
+    /// Drops the write's calls and its timer.
+    fn release(&self, id: u64, cx: &mut Context<'_>) {
+        self.calls.iter().for_each(|call| cx.drop_call(*call));
+        if let Some(at) = self.timer {
+            cx.clear_timer(at, Timer::Write(id));
+        }
+    }
+
+    /// Adapts an event to sibling sets. A replica merges a record into a newer set, so the record is stored there. And a set
+    /// keeps its version: only its issuer could give the value another dot.
+    fn interpret(&mut self, event: PutEvent<NodeId, Version>) -> PutEvent<NodeId, Version> {
+        match event {
+            PutEvent::Superseded { from, round, .. } if self.record.is_sibling_set() => {
+                PutEvent::Stored { from, round }
+            }
+            PutEvent::Below { from, round, .. } if self.record.is_sibling_set() => {
+                PutEvent::Failed { from, round, failure: Failure::Refused }
+            }
+            PutEvent::Superseded { by, .. } if by.is_dot() => {
+                self.put.note_merged();
+                event
+            }
+            event => event,
+        }
+    }
+
+    fn failed(&self, mut error: PutError) -> Reply {
+        if self.record.is_sibling_set() {
+            // The issuer has stored it.
+            error = error.with_outcome(Outcome::Indeterminate);
+        }
+        let is_contended =
+            matches!(error, PutError::TooFewReplicas { .. }) && self.put.is_contended();
+        let failure = RequestFailure::new(error, self.reason.clone(), is_contended);
+        Reply::WriteFailed { failure, version: None, is_conditional: false }
+    }
+}
+
+/// Advances the clock past the floor of a replica that has rejected a write, even if this write is not retried. A floor that is
+/// too far ahead is ignored.
+fn observe_floor(floor: Timestamp, cx: &mut Context<'_>) {
+    cx.counters.below += 1;
+    let _ = cx.observe_version(floor);
+}
+
+/// Whether too many of a key's nodes would reject the next version for a write to succeed.
+///
+/// Such a write must not start. Only this node would hold the record, and it would hide the writes that the others acknowledge
+/// until their clocks catch up.
+pub(crate) fn is_too_far_ahead(key: &Key, quorum: Quorum, cx: &Context<'_>) -> bool {
+    if cx.clock().is_accepted_by_all(cx.now) {
+        return false;
+    }
+    let refuses = |node: &NodeId| cx.clock().is_refused_by(*node, cx.now);
+    let is_up = |node| node == cx.id || cx.peers.is_up(node);
+    let mut nodes = preference(key, cx);
+    if !quorum.sloppy() {
+        nodes.truncate(quorum.n());
+    }
+    let accept = |node: &&NodeId| is_up(**node) && !refuses(node);
+    nodes.iter().any(refuses) && nodes.iter().filter(accept).count() < quorum.w()
+}
+
+/// Whether a node that has rejected a record for this reason certainly does not hold it.
+pub(super) fn certainty(why: &Refusal) -> Failure {
+    match why {
+        Refusal::LogFailed => Failure::Unknown,
+        _ => Failure::Refused,
+    }
+}

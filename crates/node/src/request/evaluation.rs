@@ -1,0 +1,299 @@
+//! Applies the operations of a round to the record of their key. The driver does this on another thread if it may take long.
+
+use std::time::{Duration, Instant};
+
+use quorate_record::{NodeId, Record, Timestamp, Version};
+use quorate_redis::{
+    Environment, ScriptEngine,
+    internal::{ScriptClock, Workload},
+};
+
+use crate::{
+    KeyOperation, OperationResult, Refusal,
+    context::clock::{NodeClock, UnixTime},
+    request::{
+        coordinator::{first_expiry_ms, without_expired},
+        redis,
+    },
+};
+
+/// After this time, the remaining operations wait for the next round. Otherwise a round of slow operations would outlast all of
+/// them.
+const ROUND_DURATION: Duration = Duration::from_millis(50);
+
+/// Once the Redis replies of a round have this size, the remaining operations wait for the next round. Unlike an operation that
+/// has been applied, they can still be rejected if there is no room to send their replies.
+const ROUND_REPLY_BYTES: usize = 32 << 20;
+
+/// The limit of [`EvaluationJob::delay`]. Nodes whose clocks differ by more follow the majority's clock.
+const MAX_DELAY_MS: u64 = 50;
+/// The age of a record at which the clock of its writer no longer matters.
+const RECENT_MS: u64 = 5_000;
+
+/// The work of an [`Output::Evaluate`](crate::Output::Evaluate).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EvaluationJob {
+    pub(crate) attempt: Attempt,
+    pub(crate) operations: Vec<(u64, KeyOperation)>,
+    pub(crate) deadline: Instant,
+    delay: Duration,
+}
+
+/// The result of an [`EvaluationJob`], for [`Input::Evaluated`](crate::Input::Evaluated).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Evaluated {
+    pub(crate) attempt: Attempt,
+    pub(crate) evaluation: Evaluation,
+}
+
+/// An attempt of a round for which a majority has promised.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Attempt {
+    /// The id of the swap, and its number for this attempt.
+    pub(crate) id: (u64, u32),
+    pub(crate) found: Option<Record>,
+    /// The version of `found`. It is also set for a value that has expired, and to the purge horizon if there is no record.
+    pub(crate) latest: Option<Version>,
+    /// The reserved versions are the `capacity` consecutive ones up to `last`. Each write gets one of them, and the write whose
+    /// value is stored gets `last`.
+    pub(crate) last: Version,
+    pub(crate) capacity: usize,
+    pub(crate) time: UnixTime,
+    pub(crate) max_value_bytes: usize,
+}
+
+/// The effect of applying operations to a record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Evaluation {
+    /// The version that the attempt has promised.
+    pub(crate) version: Version,
+    /// The record to store; `None` if nothing has changed.
+    pub(crate) record: Option<Record>,
+    /// The result of each operation that was applied, by id.
+    pub(crate) results: Vec<(u64, Result<OperationResult, Refusal>)>,
+}
+
+impl EvaluationJob {
+    pub(crate) fn new(
+        attempt: Attempt,
+        operations: Vec<(u64, KeyOperation)>,
+        deadline: Instant,
+        clock: &NodeClock,
+    ) -> Self {
+        let mut redis = operations.iter().filter_map(|(_, it)| it.redis());
+        let previous = attempt.recent_other_writer().filter(|_| redis.any(|it| it.calls_time()));
+        // Offsets are measured in whole milliseconds, by two clocks.
+        let delay_ms = previous.map_or(0, |node| {
+            clock.offset_ms(node).map_or(MAX_DELAY_MS, |ms| ms.unsigned_abs() + 2).min(MAX_DELAY_MS)
+        });
+        Self { attempt, operations, deadline, delay: Duration::from_millis(delay_ms) }
+    }
+
+    /// How long the driver waits before it runs the job. When the coordinator of a key changes, this lets the new one's clock
+    /// pass the `TIME` that scripts have seen on the previous one.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn delay(&self) -> Duration {
+        self.delay
+    }
+
+    /// The client and the script whose share of the workers the job uses.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn workload(&self) -> Workload {
+        Workload::of(
+            self.operations.iter().filter_map(|(_, it)| it.redis()).flat_map(|it| it.commands()),
+        )
+    }
+
+    /// After this time, all operations of the job have timed out, and the driver may drop it.
+    #[must_use]
+    pub const fn deadline(&self) -> Instant {
+        self.deadline
+    }
+
+    /// Does the work. `elapsed` returns the time since the call began.
+    #[must_use]
+    pub fn run(
+        self,
+        scripts: Option<&dyn ScriptEngine>,
+        elapsed: &dyn Fn() -> Duration,
+    ) -> Evaluated {
+        let (clock, now_us) =
+            (ScriptClock::default(), self.attempt.time.earliest_ms().saturating_mul(1000));
+        let clock_us = || clock.next_us(now_us);
+        let mut environment = Environment::new(0, 0);
+        (environment.scripts, environment.elapsed) = (scripts, elapsed);
+        environment.clock_us = Some(&clock_us);
+        self.run_in(&environment)
+    }
+
+    /// Does the work with the interpreter and the clocks of `environment`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn run_in(self, environment: &Environment<'_>) -> Evaluated {
+        let operations = self.operations.iter().map(|(id, operation)| (*id, operation));
+        let evaluation = self.attempt.evaluate(operations, Some(environment));
+        Evaluated { attempt: self.attempt, evaluation }
+    }
+}
+
+impl Attempt {
+    /// The node that has written the current record, if that is recent and not this node's.
+    fn recent_other_writer(&self) -> Option<NodeId> {
+        let Version { timestamp, writer } = self.latest.filter(|it| !it.is_buried())?;
+        let is_recent = self.last.timestamp.wall_ms() < timestamp.wall_ms() + RECENT_MS;
+        (is_recent && writer.node != self.last.writer.node).then_some(writer.node)
+    }
+
+    /// Applies operations in order. Those that are not quick need the interpreter and the clocks of a `worker`.
+    pub(crate) fn evaluate<'a>(
+        &self,
+        operations: impl Iterator<Item = (u64, &'a KeyOperation)>,
+        worker: Option<&Environment<'_>>,
+    ) -> Evaluation {
+        let (last, time) = (self.last, self.time);
+        let mut environment = worker.copied().unwrap_or(Environment::new(0, 0));
+        environment.now_ms = time.earliest_ms();
+        environment.max_value_bytes = self.max_value_bytes;
+        let (mut record, mut latest) = (self.found.clone(), self.latest);
+        let (mut is_changed, mut results) = (false, Vec::new());
+        let mut reply_bytes = 0;
+        for ((id, operation), before_last) in operations.zip((0..self.capacity as u64).rev()) {
+            if !results.is_empty() && (environment.elapsed)() > ROUND_DURATION {
+                break;
+            }
+            match time.has_expired(record.as_ref().and_then(first_expiry_ms)) {
+                Some(false) => {}
+                Some(true) => {
+                    record = record.as_ref().and_then(without_expired);
+                    is_changed |= record.is_none();
+                }
+                None => {
+                    results.push((id, Err(Refusal::ClockAhead)));
+                    continue;
+                }
+            }
+            let timestamp = Timestamp::from_bits(last.timestamp.bits() - before_last);
+            let version = Version { timestamp, ..last };
+            let result = match operation.redis() {
+                Some(operation) => redis::check_time(operation, time.agreed_ms()).map(|()| {
+                    environment.seed = timestamp.bits();
+                    let (completion, has_written) =
+                        redis::apply(operation, &mut record, (version, latest), &environment);
+                    OperationResult::Redis { completion, written: has_written.then_some(version) }
+                }),
+                None => Ok(operation.apply(&mut record, version)),
+            };
+            if result.as_ref().is_ok_and(|result| result.written().is_some()) {
+                (is_changed, latest) = (true, Some(version));
+            }
+            if let Ok(result @ OperationResult::Redis { .. }) = &result {
+                reply_bytes += result.value_bytes();
+            }
+            results.push((id, result));
+            if reply_bytes >= ROUND_REPLY_BYTES {
+                break;
+            }
+        }
+        let record = is_changed.then(|| record.unwrap_or(Record::tombstone(last)));
+        let record = record.map(|record| {
+            let seen = results.iter_mut().filter_map(|(_, it)| it.as_mut().ok()?.version_mut());
+            seen.filter(|version| **version == record.version).for_each(|version| *version = last);
+            Record { version: last, ..record }
+        });
+        Evaluation { version: last, record, results }
+    }
+}
+
+impl Evaluation {
+    /// The version that an operation has written.
+    pub(crate) fn written_by(&self, id: u64) -> Option<Version> {
+        let (_, result) = self.results.iter().find(|(member, _)| *member == id)?;
+        result.as_ref().ok()?.written()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use bytes::Bytes;
+    use quorate_record::Writer;
+    use quorate_redis::{Command, Completion, Operation, Reply, Script};
+
+    use super::*;
+    use crate::{
+        KeyAction, Update,
+        testing::{Surroundings, id, origin, version},
+    };
+
+    /// Every script returns the microseconds of `TIME`.
+    #[derive(Debug)]
+    struct Microseconds;
+
+    impl ScriptEngine for Microseconds {
+        fn check(&self, _: &[u8]) -> Result<(), Reply> {
+            Ok(())
+        }
+
+        fn run(
+            &self,
+            _: Script<'_>,
+            call: &mut dyn FnMut(Vec<Bytes>) -> Reply,
+        ) -> Result<Reply, Reply> {
+            let Reply::Array(time) = call(vec!["TIME".into()]) else { panic!("no time") };
+            Ok(time[1].clone())
+        }
+    }
+
+    /// A round of two operations that each run a script twice.
+    fn job(script: &'static str, latest: Option<Version>) -> EvaluationJob {
+        let command = Command::new(["EVAL", script, "1", "k"].map(Bytes::from).into()).unwrap();
+        let operation = Arc::new(Operation::new("k".into(), vec![command; 2]).unwrap());
+        let operation = KeyOperation::new(KeyAction::Update(Update::Redis(operation)));
+        let mut surroundings = Surroundings::new(1);
+        let cx = surroundings.context();
+        let (last, time) = (version(9_000), cx.unix_time(1));
+        let attempt = Attempt {
+            id: (1, 1),
+            found: None,
+            latest,
+            last,
+            capacity: 2,
+            time,
+            max_value_bytes: 9,
+        };
+        EvaluationJob::new(
+            attempt,
+            vec![(1, operation.clone()), (2, operation)],
+            origin(),
+            cx.clock(),
+        )
+    }
+
+    #[test]
+    fn the_time_advances_within_a_round() {
+        let evaluated = job("", None).run(Some(&Microseconds), &Duration::default);
+        let times = evaluated.evaluation.results.into_iter().flat_map(|(_, result)| match result {
+            Ok(OperationResult::Redis { completion: Completion::Applied(it), .. }) => it,
+            other => panic!("{other:?}"),
+        });
+        assert_eq!(
+            times.collect::<Vec<_>>(),
+            ["0", "1", "2", "3"].map(|it| Reply::Bulk(it.into()))
+        );
+    }
+
+    #[test]
+    fn only_a_script_that_reads_the_time_waits_for_the_clock_of_the_previous_coordinator() {
+        let writer = Writer { node: id("other"), incarnation: 1 };
+        let by_other = |ms| Some(Version { writer, ..version(ms) });
+        let waits = |script, latest| !job(script, latest).delay().is_zero();
+        assert!(waits("redis.call('Time')", by_other(8_999)));
+        assert!(!waits("local time = ARGV[1]", by_other(8_999)));
+        for latest in [None, Some(version(8_999)), by_other(1)] {
+            assert!(!waits("redis.call('Time')", latest));
+        }
+    }
+}

@@ -1,0 +1,322 @@
+//! The fast path for reads and writes in which nothing unusual happens.
+//!
+//! Usually the nearest replica holds the same version as this node, and all replicas store a write. Such a request only needs a
+//! slot here, which is much cheaper than the state machines of the [coordinator](crate::request::coordinator). After an unexpected
+//! response, a lost connection or a deadline, the request is *handed over*: the coordinator continues it as if it had run it from
+//! the start.
+//!
+//! An atomic write is a read, which finds the versions that a majority holds, followed by a write with a greater version.
+//!
+//! This file has the slots; `node/fast.rs` uses them.
+
+use std::{
+    collections::VecDeque,
+    time::{Duration, Instant},
+};
+
+use quorate_quorum::Quorum;
+use quorate_record::{Key, NodeId, Record};
+
+use crate::request::KeyRequest;
+
+/// Set in the ids of calls and store requests of the fast path, and in no others.
+const MARK: u64 = 1 << 61;
+const PLACE_BITS: u32 = 4;
+const SLOT_BITS: u32 = 16;
+
+/// The number of slots that an id can name.
+pub(crate) const MAX_SLOTS: usize = 1 << SLOT_BITS;
+
+/// The maximum number of owners of a key on the fast path, because an id encodes the owner's index.
+pub(crate) const MAX_OWNERS: usize = 1 << PLACE_BITS;
+
+/// Writes are handed over after at most this time. Few take longer, and with a common limit their deadlines are in arrival order.
+const MAX_WRITE_TIME: Duration = Duration::from_millis(400);
+
+/// A node that handles a deadline later than this is itself delayed, and may not have read its peers' responses yet.
+pub(crate) const MAX_OWN_DELAY: Duration = Duration::from_millis(2);
+
+/// How often an overdue read that cannot hedge is checked.
+const RECHECK_AFTER: Duration = Duration::from_millis(20);
+
+/// Whether this id belongs to the fast path.
+pub(crate) fn is_fast(id: u64) -> bool {
+    id >> 61 == 1
+}
+
+/// The index, in the preference list, of the owner that this call goes to.
+pub(crate) fn place_of(id: u64) -> usize {
+    (id & ((1 << PLACE_BITS) - 1)) as usize
+}
+
+/// The id of the call to the owner with this index.
+pub(crate) fn call_id(slot: u64, place: usize) -> u64 {
+    slot & !(MAX_OWNERS as u64 - 1) | place as u64
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct FastPath {
+    is_off: bool,
+    slots: Vec<Slot>,
+    free: Vec<usize>,
+    /// The number of requests that have taken a slot.
+    taken: u64,
+    answered: u64,
+    reads: Deadlines,
+    late_reads: Deadlines,
+    writes: Deadlines,
+}
+
+/// Holds one request. Its id changes with each use, so that late responses match nothing.
+#[derive(Debug)]
+struct Slot {
+    id: u64,
+    request: Option<FastRequest>,
+}
+
+#[derive(Debug)]
+pub(crate) enum FastRequest {
+    Read(FastRead),
+    Write(FastWrite),
+}
+
+#[derive(Debug)]
+pub(crate) struct FastRead {
+    pub(crate) request: u64,
+    pub(crate) key: Key,
+    pub(crate) quorum: Quorum,
+    pub(crate) atomic: bool,
+    /// The atomic write that this read is the first phase of.
+    pub(crate) write: Option<Box<KeyRequest>>,
+    pub(crate) timeout: Duration,
+    pub(crate) began: Instant,
+    pub(crate) hedge_after: Duration,
+    /// The replica to compare with; `None` if R is 1.
+    pub(crate) nearest: Option<NodeId>,
+    /// Set once the local store has returned its record.
+    pub(crate) compared: Option<Compared>,
+}
+
+/// The local record, and when the nearest replica was asked to confirm it.
+#[derive(Debug)]
+pub(crate) struct Compared {
+    /// For an atomic write, this may be a tombstone that only carries the record's version.
+    pub(crate) own: Option<Record>,
+    pub(crate) asked: Instant,
+}
+
+#[derive(Debug)]
+pub(crate) struct FastWrite {
+    pub(crate) request: u64,
+    pub(crate) key: Key,
+    pub(crate) token: u64,
+    pub(crate) record: Record,
+    pub(crate) quorum: Quorum,
+    pub(crate) atomic: bool,
+    pub(crate) timeout: Duration,
+    pub(crate) began: Instant,
+    /// The owners that have stored the record: one bit per index in the preference list.
+    pub(crate) held: u16,
+    pub(crate) has_replied: bool,
+}
+
+impl FastWrite {
+    pub(crate) fn is_held(&self, place: usize) -> bool {
+        self.held >> place & 1 == 1
+    }
+}
+
+/// Sorted deadlines with the ids of their requests. Those of ended requests are dropped when they reach the front.
+#[derive(Debug, Default)]
+struct Deadlines(VecDeque<(Instant, u64)>);
+
+impl Deadlines {
+    /// The earliest time from `at` on that keeps the queue sorted.
+    fn in_order(&self, at: Instant) -> Instant {
+        self.0.back().map_or(at, |&(last, _)| last.max(at))
+    }
+}
+
+impl FastPath {
+    pub(crate) fn turn_off(&mut self) {
+        self.is_off = true;
+    }
+
+    pub(crate) fn is_on(&self) -> bool {
+        !self.is_off
+    }
+
+    /// The number of slots in use.
+    pub(crate) fn len(&self) -> usize {
+        self.slots.len() - self.free.len()
+    }
+
+    /// The number of requests that got their reply on the fast path.
+    pub(crate) fn answered(&self) -> u64 {
+        self.answered
+    }
+
+    pub(crate) fn count_reply(&mut self) {
+        self.answered += 1;
+    }
+
+    /// Takes a slot for a request and returns its id. Fewer than [`MAX_SLOTS`] must be in use.
+    #[inline]
+    pub(crate) fn insert(&mut self, request: FastRequest) -> u64 {
+        let place = self.free.pop().unwrap_or_else(|| {
+            self.slots.push(Slot { id: 0, request: None });
+            self.slots.len() - 1
+        });
+        self.taken += 1;
+        let number = self.taken << (SLOT_BITS + PLACE_BITS) & (MARK - 1);
+        let id = MARK | number | (place as u64) << PLACE_BITS;
+        self.slots[place] = Slot { id, request: Some(request) };
+        id
+    }
+
+    /// The request of a slot or of one of its calls; `None` once it has ended.
+    pub(crate) fn get(&mut self, id: u64) -> Option<&mut FastRequest> {
+        let slot = self.slots.get_mut(slot_of(id))?;
+        if slot.id == call_id(id, 0) { slot.request.as_mut() } else { None }
+    }
+
+    /// The id of the client request that a call belongs to.
+    pub(crate) fn client_request_of(&self, call: u64) -> Option<u64> {
+        let slot = self.slots.get(slot_of(call)).filter(|slot| slot.id == call_id(call, 0))?;
+        slot.request.as_ref().map(|request| match request {
+            FastRequest::Read(read) => read.request,
+            FastRequest::Write(write) => write.request,
+        })
+    }
+
+    /// Frees a slot, and returns its request.
+    #[inline]
+    pub(crate) fn remove(&mut self, id: u64) -> Option<FastRequest> {
+        self.get(id)?;
+        let place = slot_of(id);
+        self.release(place);
+        self.slots[place].request.take()
+    }
+
+    fn release(&mut self, place: usize) {
+        self.free.push(place);
+        for deadlines in [&mut self.reads, &mut self.late_reads, &mut self.writes] {
+            let has_ended = |id: u64| {
+                let slot = &self.slots[slot_of(id)];
+                slot.id != id || slot.request.is_none() || slot_of(id) == place
+            };
+            while deadlines.0.front().is_some_and(|&(_, id)| has_ended(id)) {
+                deadlines.0.pop_front();
+            }
+        }
+    }
+
+    /// The ids of all requests, in a fixed order.
+    pub(crate) fn ids(&self) -> Vec<u64> {
+        let used = self.slots.iter().filter(|slot| slot.request.is_some());
+        used.map(|slot| slot.id).collect()
+    }
+
+    /// The deadline that a new read would get if it may hedge at this time.
+    pub(crate) fn read_due(&self, hedge_at: Instant) -> Instant {
+        self.reads.in_order(hedge_at)
+    }
+
+    /// Sets the time at which a read is handed over.
+    pub(crate) fn expect_read(&mut self, id: u64, due: Instant) {
+        self.reads.0.push_back((due, call_id(id, 0)));
+    }
+
+    /// Schedules another check of an overdue read. Returns `false` if that would not be before `until`.
+    pub(crate) fn schedule_recheck(&mut self, id: u64, until: Instant, now: Instant) -> bool {
+        let at = now + RECHECK_AFTER;
+        if at < until {
+            self.late_reads.0.push_back((at, call_id(id, 0)));
+        }
+        at < until
+    }
+
+    /// Sets the deadline of a write, at most `patience` from now. Returns `false` if that is before the deadline of an earlier
+    /// write.
+    pub(crate) fn expect_write(&mut self, id: u64, patience: Duration, now: Instant) -> bool {
+        let at = now + patience.min(MAX_WRITE_TIME);
+        let is_in_order = self.writes.in_order(at) == at;
+        if is_in_order {
+            self.writes.0.push_back((at, call_id(id, 0)));
+        }
+        is_in_order
+    }
+
+    /// Removes and returns the next expired deadline, with the id of its request.
+    pub(crate) fn poll_due(&mut self, now: Instant) -> Option<(Instant, u64)> {
+        for deadlines in [&mut self.reads, &mut self.late_reads, &mut self.writes] {
+            if deadlines.0.front().is_some_and(|&(at, _)| at <= now) {
+                return deadlines.0.pop_front();
+            }
+        }
+        None
+    }
+
+    pub(crate) fn next_wake(&self) -> Option<Instant> {
+        let first = |deadlines: &Deadlines| deadlines.0.front().map(|&(at, _)| at);
+        let all = [&self.reads, &self.late_reads, &self.writes].map(first);
+        all.into_iter().flatten().min()
+    }
+}
+
+fn slot_of(id: u64) -> usize {
+    (id >> PLACE_BITS & ((1 << SLOT_BITS) - 1)) as usize
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{MS, key, origin};
+
+    fn read(request: u64) -> FastRequest {
+        FastRequest::Read(FastRead {
+            request,
+            key: key("cat"),
+            quorum: Quorum::new(3, 2, 2, true).unwrap(),
+            atomic: false,
+            write: None,
+            timeout: MS * 800,
+            began: origin(),
+            hedge_after: MS,
+            nearest: None,
+            compared: None,
+        })
+    }
+
+    #[test]
+    fn late_answers_do_not_find_the_next_request_in_the_same_slot() {
+        let mut fast = FastPath::default();
+        let first = fast.insert(read(1));
+        let call = call_id(first, 2);
+        assert!(is_fast(call) && place_of(call) == 2 && call_id(call, 0) == first);
+        assert!(fast.get(call).is_some() && fast.remove(call).is_some());
+        let second = fast.insert(read(2));
+        assert_eq!((slot_of(first), fast.len()), (slot_of(second), 1));
+        assert!(fast.get(call).is_none() && fast.remove(call).is_none());
+        assert_eq!(fast.ids(), [second]);
+        assert!(!is_fast(7) && !is_fast(call | 1 << 63));
+    }
+
+    #[test]
+    fn requests_are_handed_over_in_the_order_of_their_deadlines_unless_they_have_ended() {
+        let (mut fast, now) = (FastPath::default(), origin());
+        let ids: Vec<u64> = (0..4).map(|number| fast.insert(read(number))).collect();
+        for (&id, ms) in ids.iter().zip([5, 3, 9]) {
+            let due = fast.read_due(now + MS * ms);
+            fast.expect_read(id, due);
+        }
+        assert!(fast.expect_write(ids[3], MS * 50, now));
+        assert!(!fast.expect_write(ids[3], MS * 49, now), "it would be late");
+        fast.remove(ids[0]);
+        assert_eq!(fast.next_wake(), Some(now + MS * 5), "no deadline is before an earlier one");
+        assert_eq!(fast.poll_due(now + MS * 4), None);
+        assert_eq!(fast.poll_due(now + MS * 5), Some((now + MS * 5, ids[1])));
+        assert_eq!(fast.poll_due(now + MS * 50), Some((now + MS * 9, ids[2])));
+        assert_eq!(fast.poll_due(now + MS * 50), Some((now + MS * 50, ids[3])));
+    }
+}

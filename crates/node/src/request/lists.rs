@@ -1,0 +1,473 @@
+//! Lists keys by prefix.
+//!
+//! No node has all keys. The coordinator requests a page from every node, including deleted keys, and merges the entries from the
+//! owners of each key as a read does. The result says whether enough owners of every possible key have responded.
+//!
+//! The coordinator also hides internal keys, so peers of any release can serve its pages. If a page ends among them, it
+//! requests the rest from the end of their range. That bounds the cost at one more round for each hidden prefix.
+
+mod siblings;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use quorate_planted::planted;
+use quorate_quorum::Failure;
+use quorate_record::{Key, MAX_KEY_BYTES, NodeId, RESERVED_PREFIX, Timestamp, Version};
+
+use self::siblings::DisputedKey;
+use crate::{
+    Capacity, PeerRequest, PeerResponse, Refusal, Reply, StoreOp,
+    context::{
+        Context,
+        ids::IdMap,
+        quorums::Resize,
+        routing::{Origin, StoreWaiter, Timer, Waiter},
+    },
+};
+
+/// The maximum number of keys in a page.
+pub const MAX_LISTED: usize = 1_000;
+
+/// The prefixes of internal keys: the import ledger, and the range reserved for Quorate's own data.
+const HIDDEN_PREFIXES: [&[u8]; 2] = [b"quorate-import/", RESERVED_PREFIX];
+
+/// A request for one page of keys.
+#[non_exhaustive]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ListRequest {
+    /// The prefix of the keys. Internal keys, which start with `quorate-import/` or `\xffquorate/`, are listed only if
+    /// this prefix starts with one of those.
+    pub prefix: Bytes,
+    /// List only the keys after this one.
+    pub after: Option<Key>,
+    /// The maximum number of keys, from 1 to [`MAX_LISTED`].
+    pub limit: usize,
+    /// How many owners of each key must respond.
+    pub replicas: usize,
+    /// The time that is left for the request.
+    pub timeout: Duration,
+}
+
+/// A page of keys.
+#[non_exhaustive]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct KeyList {
+    /// The keys that have a value, in byte order, each with the version that clients see.
+    pub keys: Vec<(Key, Version)>,
+    /// The key after which the next page starts; `None` on the last page.
+    pub next: Option<Key>,
+    /// Whether enough owners of every key have responded. If not, the page may lack keys or include deleted ones.
+    pub is_complete: bool,
+    /// The nodes that have not responded.
+    pub unreached: Vec<NodeId>,
+    /// Whether the list is incomplete because nodes that are up were too busy or too slow. The client should retry it
+    /// instead of using the page.
+    pub is_overloaded: bool,
+}
+
+/// A node's record of a key, without the value.
+#[non_exhaustive]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeyListEntry {
+    /// The key.
+    pub key: Key,
+    /// The version that orders the record.
+    pub version: Version,
+    /// The version that clients see; `None` if the key was deleted.
+    pub name: Option<Version>,
+    /// When the value expires, in milliseconds since the Unix epoch.
+    pub expiry_ms: Option<u64>,
+}
+
+impl ListRequest {
+    /// A request for the first page of the keys that begin with `prefix`.
+    #[must_use]
+    pub fn new(prefix: Bytes, replicas: usize, timeout: Duration) -> Self {
+        Self { prefix, after: None, limit: MAX_LISTED, replicas, timeout }
+    }
+
+    /// The internal prefix that hides `key` from this list, if any.
+    fn hidden_prefix(&self, key: &Key) -> Option<&'static [u8]> {
+        hidden_prefix(&self.prefix, key)
+    }
+
+    /// Moves a cursor that is among hidden keys to the last possible key of their range.
+    fn skip_hidden(&mut self) {
+        if let Some(hidden) = self.after.as_ref().and_then(|after| self.hidden_prefix(after)) {
+            let mut last = hidden.to_vec();
+            last.resize(MAX_KEY_BYTES, u8::MAX);
+            self.after = Some(Key::new(last).expect("it has the maximum length of a key"));
+        }
+    }
+}
+
+/// The internal prefix that hides `key` from a list or a watch of `prefix`, if any.
+pub(crate) fn hidden_prefix(prefix: &[u8], key: &Key) -> Option<&'static [u8]> {
+    let hides = |hidden: &&[u8]| key.as_bytes().starts_with(hidden) && !prefix.starts_with(hidden);
+    HIDDEN_PREFIXES.into_iter().find(hides)
+}
+
+impl KeyListEntry {
+    /// Creates an entry from its fields.
+    #[must_use]
+    pub const fn new(
+        key: Key,
+        version: Version,
+        name: Option<Version>,
+        expiry_ms: Option<u64>,
+    ) -> Self {
+        Self { key, version, name, expiry_ms }
+    }
+}
+
+/// The lists that this node coordinates, and the pages that it serves to other coordinators.
+#[derive(Debug, Default)]
+pub(crate) struct Lists {
+    open: IdMap<List>,
+    /// Lists that wait for their turn, in the order of arrival.
+    queue: BTreeMap<u64, PendingList>,
+    served: usize,
+}
+
+/// A list whose next round of requests has not started yet.
+#[derive(Debug)]
+struct PendingList {
+    request: u64,
+    query: ListRequest,
+    deadline: Instant,
+    /// The result of the earlier rounds, if they ended among hidden keys.
+    earlier: Option<KeyList>,
+}
+
+#[derive(Debug)]
+struct List {
+    request: u64,
+    query: ListRequest,
+    deadline: Instant,
+    earlier: Option<KeyList>,
+    waiting: BTreeSet<NodeId>,
+    pages: BTreeMap<NodeId, Page>,
+    /// Whether a healthy node rejected the request or missed the deadline.
+    has_busy_node: bool,
+    /// The keys that are read once all pages have arrived, and the number of pending reads.
+    disputed: Vec<DisputedKey>,
+    reads_due: usize,
+}
+
+/// One node's response.
+#[derive(Debug)]
+struct Page {
+    keys: Vec<KeyListEntry>,
+    has_more: bool,
+    horizon: Timestamp,
+}
+
+impl Lists {
+    /// Starts a list, queues it if too many are running, or rejects it if the queue is full.
+    pub(crate) fn start(&mut self, request: u64, query: ListRequest, cx: &mut Context<'_>) {
+        let deadline = cx.now.instant + query.timeout;
+        let pending = PendingList { request, query, deadline, earlier: None };
+        if !cx.is_full(Capacity::RunningLists, self.open.len()) {
+            self.run(pending, cx);
+        } else if !cx.is_full(Capacity::QueuedLists, self.queue.len()) {
+            let id = cx.fresh_id();
+            cx.set_timer(deadline, Timer::QueuedList(id));
+            self.queue.insert(id, pending);
+        } else {
+            reject(request, cx);
+        }
+    }
+
+    /// Requests a page from each node that is not down.
+    fn run(&mut self, pending: PendingList, cx: &mut Context<'_>) {
+        let PendingList { request, mut query, deadline, earlier } = pending;
+        query.skip_hidden();
+        let id = cx.fresh_id();
+        let members = cx.peers.iter().map(|(peer, _)| peer).chain([cx.id]);
+        let waiting: BTreeSet<NodeId> = members.filter(|node| !cx.is_down(*node)).collect();
+        let time_left = deadline.saturating_duration_since(cx.now.instant);
+        for &node in &waiting {
+            let (prefix, after) = (query.prefix.clone(), query.after.clone());
+            let body = PeerRequest::ListKeys { prefix, after, limit: query.limit };
+            cx.call_within(time_left, node, body, Waiter::List { id });
+        }
+        let (pages, has_busy_node) = (BTreeMap::new(), false);
+        let list = List {
+            request,
+            query,
+            deadline,
+            earlier,
+            waiting,
+            pages,
+            has_busy_node,
+            disputed: Vec::new(),
+            reads_due: 0,
+        };
+        match list.waiting.is_empty() {
+            true => self.finish(list, cx),
+            false => _ = self.open.insert(id, list),
+        }
+    }
+
+    /// Starts queued lists, oldest first, while there is room.
+    fn run_queued(&mut self, cx: &mut Context<'_>) {
+        while self.open.len() < cx.limits.running_lists
+            && let Some((id, pending)) = self.queue.pop_first()
+        {
+            cx.clear_timer(pending.deadline, Timer::QueuedList(id));
+            // A list that times out frees its place while the stores still work on its pages. If every list started that
+            // late, none would finish.
+            match pending.deadline > cx.now.instant + pending.query.timeout / 2 {
+                true => self.run(pending, cx),
+                false => reject(pending.request, cx),
+            }
+        }
+    }
+
+    /// Rejects a list that is still queued at its deadline.
+    pub(crate) fn waited_too_long(&mut self, id: u64, cx: &mut Context<'_>) {
+        if let Some(pending) = self.queue.remove(&id) {
+            reject(pending.request, cx);
+        }
+    }
+
+    /// Restarts the open lists after a layout change. Deadlines do not change.
+    pub(crate) fn relocate(&mut self, resize: Resize, cx: &mut Context<'_>) {
+        for PendingList { query, .. } in self.queue.values_mut() {
+            query.replicas = resize.r(query.replicas);
+        }
+        let open: BTreeMap<u64, List> = self.open.drain().collect();
+        for List { request, mut query, deadline, earlier, .. } in open.into_values() {
+            query.replicas = resize.r(query.replicas);
+            self.run(PendingList { request, query, deadline, earlier }, cx);
+        }
+        self.run_queued(cx);
+    }
+
+    /// The call to `from` has ended. `is_voting` is false if that node is being rebuilt.
+    pub(crate) fn answered(
+        &mut self,
+        id: u64,
+        from: NodeId,
+        is_voting: bool,
+        outcome: Result<PeerResponse, Failure>,
+        cx: &mut Context<'_>,
+    ) {
+        let Some(list) = self.open.get_mut(&id) else { return };
+        list.waiting.remove(&from);
+        match outcome {
+            Ok(PeerResponse::Keys { keys, has_more, horizon }) => {
+                list.pages.insert(from, Page { keys, has_more, horizon });
+            }
+            Ok(PeerResponse::Refused(Refusal::Overloaded | Refusal::TooLate)) | Err(_) => {
+                list.has_busy_node |= is_voting && !cx.is_marked_down(from);
+            }
+            Ok(_) => {}
+        }
+        if list.waiting.is_empty() {
+            list.read_disputed(id, cx);
+            self.finish_if_complete(id, cx);
+        }
+    }
+
+    /// A read of the disputed key with this index has ended.
+    pub(crate) fn key_read(
+        &mut self,
+        id: u64,
+        key: usize,
+        response: Option<PeerResponse>,
+        cx: &mut Context<'_>,
+    ) {
+        let Some(list) = self.open.get_mut(&id) else { return };
+        list.disputed[key].responded(response);
+        list.reads_due -= 1;
+        self.finish_if_complete(id, cx);
+    }
+
+    fn finish_if_complete(&mut self, id: u64, cx: &mut Context<'_>) {
+        if self.open.get(&id).is_some_and(|list| list.reads_due == 0)
+            && let Some(list) = self.open.remove(&id)
+        {
+            self.finish(list, cx);
+            self.run_queued(cx);
+        }
+    }
+
+    /// Ends a round. Replies, or starts another round if the page has room and ends among hidden keys.
+    fn finish(&mut self, mut list: List, cx: &mut Context<'_>) {
+        let (request, deadline, earlier) = (list.request, list.deadline, list.earlier.take());
+        let mut query = list.query.clone();
+        let mut page = list.merge(cx);
+        query.limit -= page.keys.len();
+        if let Some(earlier) = earlier {
+            page = earlier.followed_by(page);
+        }
+        if page.next.as_ref().is_some_and(|next| query.hidden_prefix(next).is_some()) {
+            // Without enough time for another round, the client gets the hidden key as its cursor. The next request
+            // skips the range.
+            let has_time = deadline > cx.now.instant + query.timeout / 4;
+            if query.limit == 0 {
+                page.next = page.keys.last().map(|(key, _)| key.clone());
+            } else if has_time && !page.is_overloaded {
+                query.after = page.next.take();
+                return self.run(PendingList { request, query, deadline, earlier: Some(page) }, cx);
+            }
+        }
+        cx.reply(request, Reply::Listed(page));
+    }
+
+    /// Handles a coordinator's request for a page of this node's keys.
+    pub(crate) fn serve(
+        &mut self,
+        origin: Origin,
+        (prefix, after, limit): (Bytes, Option<Key>, usize),
+        cx: &mut Context<'_>,
+    ) {
+        // A node that is being rebuilt may lack any key.
+        if !cx.is_voting || cx.is_full(Capacity::ServedLists, self.served) {
+            return cx.respond(origin, PeerResponse::Refused(Refusal::Overloaded));
+        }
+        self.served += 1;
+        let limit = limit.clamp(1, MAX_LISTED);
+        let request = StoreOp::ListKeys { prefix, after, limit };
+        cx.store(request, StoreWaiter::Keys { origin });
+    }
+
+    /// Sends the page that the store has read.
+    pub(crate) fn found(
+        &mut self,
+        origin: Origin,
+        found: Result<(Vec<KeyListEntry>, bool), Refusal>,
+        horizon: Timestamp,
+        cx: &mut Context<'_>,
+    ) {
+        self.served -= 1;
+        let horizon = if cx.is_filled() { horizon } else { Timestamp::ZERO };
+        let response = match found {
+            Ok((keys, has_more)) => PeerResponse::Keys { keys, has_more, horizon },
+            Err(why) => PeerResponse::Refused(why),
+        };
+        cx.respond(origin, response);
+    }
+}
+
+/// Rejects a list that has not started, because too many others are running.
+fn reject(request: u64, cx: &mut Context<'_>) {
+    let list = KeyList { is_overloaded: true, ..KeyList::default() };
+    cx.reply(request, Reply::Listed(list));
+}
+
+impl KeyList {
+    /// Combines the results of two consecutive rounds into one page.
+    fn followed_by(mut self, later: Self) -> Self {
+        self.keys.extend(later.keys);
+        self.unreached.extend(later.unreached);
+        self.unreached.sort_unstable();
+        self.unreached.dedup();
+        let is_complete = self.is_complete && later.is_complete;
+        Self { next: later.next, is_complete, is_overloaded: later.is_overloaded, ..self }
+    }
+}
+
+/// The entries of each key, by node.
+type Held<'a> = BTreeMap<&'a Key, BTreeMap<&'a NodeId, &'a KeyListEntry>>;
+
+impl List {
+    /// Returns the last key that the pages cover, unless they cover all, and their entries up to there.
+    fn held(&self) -> (Option<Key>, Held<'_>) {
+        // A node with more keys may hold any key after the last one of its page, so the result ends there.
+        let ends = self.pages.values().filter(|page| page.has_more);
+        let mut end = ends.filter_map(|page| page.keys.last()).map(|last| &last.key).min().cloned();
+        planted!(PageEndIgnored, end = None);
+        let mut held = Held::new();
+        for (node, page) in &self.pages {
+            let within =
+                page.keys.iter().take_while(|it| end.as_ref().is_none_or(|end| it.key <= *end));
+            within.for_each(|it| _ = held.entry(&it.key).or_default().insert(node, it));
+        }
+        held.retain(|key, _| self.query.hidden_prefix(key).is_none());
+        (end, held)
+    }
+
+    fn read_disputed(&mut self, id: u64, cx: &mut Context<'_>) {
+        if !self.pages.values().flat_map(|page| &page.keys).any(|it| it.version.is_dot()) {
+            return;
+        }
+        let mut held = self.held().1;
+        held.iter_mut().for_each(|(key, by_node)| by_node.retain(|node, _| cx.owns(**node, key)));
+        self.disputed = siblings::disputed(held);
+        let time_left = self.deadline.saturating_duration_since(cx.now.instant);
+        for (key, disputed) in self.disputed.iter().enumerate() {
+            for &owner in &disputed.owners {
+                let body =
+                    PeerRequest::Get { key: disputed.key.clone(), from_hints: false, known: None };
+                cx.call_within(time_left, owner, body, Waiter::ListRead { id, key });
+                self.reads_due += 1;
+            }
+        }
+    }
+
+    fn merge(mut self, cx: &Context<'_>) -> KeyList {
+        let mut has_read_all = true;
+        for disputed in mem::take(&mut self.disputed) {
+            has_read_all &= disputed.correct(&mut self.pages);
+        }
+        let (end, held) = self.held();
+        let (query, pages) = (&self.query, &self.pages);
+        let mut keys = Vec::with_capacity(held.len().min(query.limit));
+        let mut next = end;
+        for (key, by_node) in held {
+            let Some(version) = present(key, &by_node, pages, cx) else { continue };
+            if keys.len() == query.limit {
+                next = keys.last().map(|(key, _): &(Key, Version)| key.clone());
+                break;
+            }
+            keys.push((key.clone(), version));
+        }
+        let members = cx.peers.iter().map(|(peer, _)| peer).chain([cx.id]);
+        let mut unreached: Vec<NodeId> = members.filter(|it| !pages.contains_key(it)).collect();
+        unreached.sort_unstable();
+        let is_complete =
+            has_read_all && (unreached.is_empty() || covers(pages, query.replicas, cx));
+        let is_overloaded = !has_read_all || (self.has_busy_node && !is_complete);
+        KeyList { keys, next, is_complete, unreached, is_overloaded }
+    }
+}
+
+/// The version of a key's value, if a read from the owners that have responded would find a value.
+fn present(
+    key: &Key,
+    by_node: &BTreeMap<&NodeId, &KeyListEntry>,
+    pages: &BTreeMap<NodeId, Page>,
+    cx: &Context<'_>,
+) -> Option<Version> {
+    let owners = cx.owners(quorate_ring::token(key.as_bytes()));
+    let answered = owners.iter().filter_map(|owner| Some((owner, pages.get(owner)?)));
+    // If an owner lacks the key, all versions below its purge horizon were deleted.
+    let deleted = answered.filter(|(owner, _)| !by_node.contains_key(owner));
+    let deleted = deleted.map(|(_, page)| Version::buried(page.horizon)).max();
+    let held = owners.iter().filter_map(|owner| by_node.get(owner).copied());
+    let greatest = held.max_by_key(|it| it.version)?;
+    let is_gone = deleted > Some(greatest.version)
+        || cx.unix_time(1).has_expired(greatest.expiry_ms) == Some(true);
+    greatest.name.filter(|_| !is_gone)
+}
+
+/// Whether `replicas` owners of every key have responded. During a change, that must hold in both layouts.
+fn covers(pages: &BTreeMap<NodeId, Page>, replicas: usize, cx: &Context<'_>) -> bool {
+    let change = cx.epoch.change.as_ref();
+    let after = change.and_then(|it| Some((it.placement.after()?, it.resize.r(replicas))));
+    let covers = |(ring, replicas): (&quorate_ring::Ring<NodeId>, usize)| {
+        let needed = replicas.min(ring.owners());
+        ring.arcs().all(|(_, owners)| owners.filter(|it| pages.contains_key(it)).count() >= needed)
+    };
+    covers((cx.ring, replicas)) && after.is_none_or(covers)
+}
+
+#[cfg(test)]
+mod tests;

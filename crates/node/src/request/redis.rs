@@ -1,0 +1,225 @@
+//! Executes the operations of Redis clients: a read as an atomic read, a plain `SET` as an atomic write, and anything else as an
+//! update (decision 50).
+
+use std::sync::Arc;
+
+use quorate_quorum::{GetError, Outcome, PutError};
+use quorate_record::{Key, MediaType, Record, Version};
+use quorate_redis::{
+    Change, Completion, Environment, Operation, Reply as RedisReply, Value, Watch,
+    internal::Workload,
+};
+
+use crate::{
+    Command, Consistency, Expiry, ReadCommand, ReadReply, Refusal, Rejection, Reply,
+    RequestOptions, Update, UpdateCommand, WriteCommand, api::operation::live, request::MAX_TTL_MS,
+};
+
+/// Operations that pass over more bytes than this are not applied on the event loop. It is about 2 ms of work on a collection.
+const MAX_INLINE_BYTES: usize = 128 << 10;
+
+/// An operation of a Redis client on a stored key.
+///
+/// A driver executes its [`command`](Self::command), and converts the reply with [`completion`](Self::completion).
+#[derive(Clone, Debug)]
+pub struct RedisCall {
+    key: Key,
+    operation: Arc<Operation>,
+}
+
+impl RedisCall {
+    /// A call of `operation` on the value that is stored under `key`.
+    #[must_use]
+    pub const fn new(key: Key, operation: Arc<Operation>) -> Self {
+        Self { key, operation }
+    }
+
+    /// The cheapest command that executes the operation. Its consistency is always atomic. `max_value_bytes` is the node's
+    /// [limit](crate::RequestSettings::max_value_bytes).
+    ///
+    /// The caller must check the client's rights first. They apply to the key that the client has sent, not to the stored key.
+    #[must_use]
+    pub fn command(&self, mut options: RequestOptions, max_value_bytes: usize) -> Command {
+        options.consistency = Some(Consistency::Atomic);
+        let key = self.key.clone();
+        if self.operation.is_read_only() && self.operation.watch.is_none() {
+            return Command::Read(ReadCommand { options, ..ReadCommand::new(key) });
+        }
+        if let Some((value, ttl_ms @ (None | Some(..=MAX_TTL_MS)))) =
+            self.operation.as_plain_set(max_value_bytes)
+        {
+            let (write, expiry) =
+                (WriteCommand::new(key, Some(value.clone())), ttl_ms.map(Expiry::AfterMs));
+            return Command::Write(WriteCommand { expiry, options, ..write });
+        }
+        let update = Update::Redis(Arc::clone(&self.operation));
+        Command::Update(UpdateCommand { key, update, expiry: None, condition: None, options })
+    }
+
+    /// Whether [`completion`](Self::completion) reads the time of its environment for this reply.
+    #[must_use]
+    pub fn needs_time(&self, reply: &Reply) -> bool {
+        matches!(reply, Reply::Read(_)) && self.operation.uses_time()
+    }
+
+    /// Whether [`completion`](Self::completion) is quick enough for the event loop, given this reply.
+    #[must_use]
+    pub fn is_quick(&self, reply: &Reply) -> bool {
+        let Reply::Read(read) = reply else { return true };
+        is_quick([&*self.operation], read.receipt.found.as_ref())
+    }
+
+    /// The client and the script whose share of the workers a slow [`completion`](Self::completion) uses.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn workload(&self) -> Workload {
+        Workload::of(self.operation.commands())
+    }
+
+    /// How the operation has ended, given the reply to its command.
+    #[must_use]
+    pub fn completion(&self, reply: Box<Reply>, environment: &Environment<'_>) -> Completion {
+        let commands = self.operation.commands().len();
+        match *reply {
+            Reply::Redis(reply) => reply.completion,
+            Reply::Written(_) => Completion::Applied(vec![RedisReply::OK; commands]),
+            Reply::Read(ReadReply { receipt, media_type, .. }) => {
+                let value = receipt.found.and_then(|record| value(record, media_type));
+                // The read has decided that the value is alive, and a later one may do so again.
+                let last_ms = value.as_ref().and_then(|it| it.expires_ms?.checked_sub(1));
+                let mut environment = *environment;
+                environment.now_ms = environment.now_ms.min(last_ms.unwrap_or(u64::MAX));
+                let outcome = self.operation.apply(value, &environment);
+                outcome.map_or_else(Completion::Aborted, |it| Completion::Applied(it.replies))
+            }
+            Reply::WriteFailed { failure, .. }
+                if failure.error.outcome() == Outcome::Indeterminate =>
+            {
+                Completion::Unknown(failure.to_string())
+            }
+            failure => Completion::Rejected(Self::error(&failure)),
+        }
+    }
+
+    /// The error for a Redis client, given the reply to a command that has failed. Clients retry after `LOADING`, `TRYAGAIN` and
+    /// `CLUSTERDOWN`, so those are used only if nothing was written.
+    #[must_use]
+    pub fn error(reply: &Reply) -> RedisReply {
+        let code = |is_down| if is_down { "CLUSTERDOWN" } else { "TRYAGAIN" };
+        match reply {
+            Reply::WriteFailed { failure, .. }
+                if failure.error.outcome() == Outcome::Indeterminate =>
+            {
+                RedisReply::indeterminate(failure)
+            }
+            Reply::WriteFailed { failure, .. } => {
+                let is_down = matches!(failure.error, PutError::TooFewReplicas { .. });
+                RedisReply::error(code(is_down && failure.reason.is_none()), failure)
+            }
+            Reply::ReadFailed(failure) => {
+                let is_down = matches!(failure.error, GetError::TooFewReplicas { .. });
+                RedisReply::error(code(is_down && failure.reason.is_none()), failure)
+            }
+            Reply::Rejected(why) => match why {
+                Rejection::ValueTooLarge { bytes, limit_bytes } => {
+                    RedisReply::value_too_large(*bytes, *limit_bytes)
+                }
+                Rejection::NotReady { .. } => RedisReply::error("LOADING", why),
+                Rejection::NotAMember => RedisReply::error("CLUSTERDOWN", why),
+                Rejection::Refused(_) | Rejection::Stopping => RedisReply::error("TRYAGAIN", why),
+                _ => RedisReply::error("ERR", why),
+            },
+            _ => RedisReply::indeterminate("the node returned an unexpected reply"),
+        }
+    }
+}
+
+impl ReadReply {
+    /// The state that a Redis client's `WATCH` has seen with this atomic read. `since_ms` is [`Node::oldest_new_version_ms`] from
+    /// before the read.
+    ///
+    /// [`Node::oldest_new_version_ms`]: crate::Node::oldest_new_version_ms
+    #[must_use]
+    pub fn watch(&self, since_ms: u64) -> Watch {
+        match &self.receipt.found {
+            Some(record) if !record.is_tombstone() => Watch::Value(record.version),
+            found => Watch::Absent { tombstone: found.as_ref().map(|it| it.version), since_ms },
+        }
+    }
+}
+
+/// Whether applying these operations to a record is quick enough for the event loop.
+pub(crate) fn is_quick<'a>(
+    operations: impl IntoIterator<Item = &'a Operation>,
+    record: Option<&Record>,
+) -> bool {
+    let (mut passes, mut operation_bytes) = (0_usize, 0);
+    for operation in operations {
+        let Some(more) = operation.passes_over_value() else { return false };
+        passes += more;
+        // A long argument is copied or parsed once, but many commands take time too.
+        operation_bytes +=
+            if more > 0 { operation.size_bytes() } else { 128 * operation.commands().len() };
+    }
+    let value_bytes = record.and_then(|it| it.value.as_ref()).map_or(0, |value| value.len());
+    passes.saturating_mul(value_bytes + operation_bytes).max(operation_bytes) <= MAX_INLINE_BYTES
+}
+
+/// Applies an operation to a record that has not expired. `latest` is the version of the last change of the key, or the purge
+/// horizon if no record of it remains.
+///
+/// Returns whether the record has changed. A new record gets `version`.
+pub(crate) fn apply(
+    operation: &Operation,
+    record: &mut Option<Record>,
+    (version, latest): (Version, Option<Version>),
+    environment: &Environment<'_>,
+) -> (Completion, bool) {
+    let has_siblings = record.as_ref().is_some_and(|it| it.sibling_count() > 1);
+    let newest = record.clone().map(Record::into_written).filter(|(it, _)| !it.is_tombstone());
+    let name = newest.as_ref().map(|(newest, _)| newest.version);
+    if operation.watch.is_some_and(|watch| !is_unchanged(watch, name, latest)) {
+        return (Completion::WatchFailed, false);
+    }
+    if has_siblings && operation.edits_value() {
+        let message =
+            "the key has several values; replace them with SET, or resolve its siblings over HTTP";
+        return (Completion::Aborted(RedisReply::error("ERR", message)), false);
+    }
+    let current = newest.and_then(|(newest, media_type)| value(newest, media_type));
+    let outcome = match operation.apply(current, environment) {
+        Ok(outcome) => outcome,
+        Err(reply) => return (Completion::Aborted(reply), false),
+    };
+    *record = Some(match outcome.change {
+        Change::Keep => return (Completion::Applied(outcome.replies), false),
+        Change::Put(new) => live(version, new.bytes, new.expires_ms, new.media_type),
+        Change::Delete => Record::tombstone(version),
+    });
+    (Completion::Applied(outcome.replies), true)
+}
+
+/// Rejects an operation that needs the time while the nodes' clocks disagree.
+pub(crate) fn check_time(operation: &Operation, agreed_ms: Option<u64>) -> Result<(), Refusal> {
+    if agreed_ms.is_none() && operation.uses_time() { Err(Refusal::ClockAhead) } else { Ok(()) }
+}
+
+/// `name` is the client-visible version of the current value.
+fn is_unchanged(watch: Watch, name: Option<Version>, latest: Option<Version>) -> bool {
+    match watch {
+        Watch::Value(version) => name == Some(version),
+        Watch::Absent { tombstone, since_ms } => {
+            // Above that time, the tombstone of a value that came and went may have been purged.
+            let is_old_horizon = |it: Version| it.is_buried() && it.timestamp.wall_ms() < since_ms;
+            name.is_none() && (latest <= tombstone || latest.is_some_and(is_old_horizon))
+        }
+    }
+}
+
+/// The value of a record in its client-visible form.
+fn value(record: Record, media_type: Option<MediaType>) -> Option<Value> {
+    Some(Value::new(record.value?, media_type, record.expires_ms))
+}
+
+#[cfg(test)]
+mod tests;
