@@ -6,9 +6,11 @@
 pub(crate) mod by_node;
 pub(crate) mod clock;
 pub(crate) mod ids;
+mod load;
 pub(crate) mod quorums;
 pub(crate) mod ranges;
 pub(crate) mod routing;
+mod waiters;
 
 use std::{
     collections::BTreeSet,
@@ -22,6 +24,10 @@ use quorate_quorum::Quorum;
 use quorate_record::{ClockError, Key, NodeId, Timestamp, Version};
 use quorate_ring::Ring;
 
+pub(crate) use self::{
+    load::Load,
+    waiters::{HintWaiter, PromiseRequest, Question, SavedFor, StepWaiter},
+};
 use crate::{
     Capacity, ChangingOwners, Counters, EvaluationJob, Level, Limits, NodeOptions, Now, Output,
     PeerRequest, PeerResponse, PutOutcome, Reply, RequestSettings, StoreOp,
@@ -31,8 +37,6 @@ use crate::{
         quorums::Resize,
         routing::{Internal, Origin, Routing, StoreWaiter, Timer, Waiter},
     },
-    repair::handoff::HintWaiter,
-    request::{StepWaiter, admission::Load},
 };
 
 /// The state that all parts share. They access it through a [`Context`].

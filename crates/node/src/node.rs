@@ -31,16 +31,11 @@ use crate::{
         level::ClusterLevel, reachability::Reachability,
     },
     context::{
-        Context, CurrentEpoch, Environment,
+        Context, CurrentEpoch, Environment, HintWaiter,
         clock::NodeClock,
         routing::{Internal, Origin, Routing, Timer},
     },
-    repair::{
-        anti_entropy::AntiEntropy,
-        damaged::Repair,
-        handoff::{Handoff, HintWaiter},
-        purge::Purge,
-    },
+    repair::{anti_entropy::AntiEntropy, damaged::Repair, handoff::Handoff, purge::Purge},
     replica::{
         Replica,
         issuer::Issuer,

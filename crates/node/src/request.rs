@@ -26,12 +26,6 @@ pub(crate) use self::{
 };
 use crate::{Expiry, Update};
 
-/// The kind of command that runs reads, writes or watches as its steps, and waits for their replies.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum StepWaiter {
-    Poll,
-}
-
 /// A read or write of one key, validated and with all defaults filled in.
 #[derive(Clone, Debug)]
 pub(crate) struct KeyRequest {

@@ -12,11 +12,10 @@ use crate::{
     PeerRequest, PeerResponse, Reply, RequestSettings, StoreOp,
     api::TimesFull,
     context::{
-        Context, CurrentEpoch, Environment,
+        Context, CurrentEpoch, Environment, Load,
         clock::NodeClock,
         routing::{Internal, Routing, StoreWaiter},
     },
-    request::admission::Load,
 };
 
 pub(crate) const MS: Duration = Duration::from_millis(1);

@@ -20,7 +20,6 @@ use std::{
 use quorate_planted::planted;
 use quorate_record::{Key, NodeId, Timestamp, Writer};
 
-pub(crate) use self::persisted::SavedFor;
 #[expect(deprecated, reason = "the former name is exported too")]
 pub use self::recovery::Recovery;
 pub use self::recovery::RecoveryStatus;
@@ -28,7 +27,7 @@ use self::{persisted::PersistedState, recovery::Progress};
 use crate::{
     Notes, Output, PeerRequest, PeerResponse, Standing, StoreOp,
     context::{
-        Context,
+        Context, SavedFor,
         by_node::ByNode,
         routing::{Origin, StoreWaiter, Waiter},
     },

@@ -22,11 +22,9 @@ use self::replies::Delivery;
 use crate::{
     Levels, NodeOptions, Notes, Output, PeerMessage, PeerRequest, PeerResponse, PutOutcome, Reply,
     StoreOp, WireFormat,
-    cluster::incarnation::SavedFor,
-    context::{by_node::ByNode, ids::IdMap},
-    repair::{anti_entropy::Question, handoff::HintWaiter},
-    replica::promises::PromiseRequest,
-    request::StepWaiter,
+    context::{
+        HintWaiter, PromiseRequest, Question, SavedFor, StepWaiter, by_node::ByNode, ids::IdMap,
+    },
 };
 
 /// The sender of a request, which gets the response.

@@ -10,8 +10,8 @@ use crate::{
     Command, ListRequest, Now, PeerRequest, PollCommand, Rejection, Reply, RequestOptions,
     RequestRules, Scope, SiblingCounts, WriteCommand,
     cluster::founding::Founding,
-    context::{Environment, routing::Origin},
-    request::{KeyRequest, PollStep, StepWaiter},
+    context::{Environment, StepWaiter, routing::Origin},
+    request::{KeyRequest, PollStep},
 };
 
 impl Node {

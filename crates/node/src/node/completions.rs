@@ -5,11 +5,12 @@ use quorate_record::{Key, Timestamp};
 use super::Node;
 use crate::{
     Capacity, Notes, Now, PeerResponse, Refusal, StoreResult,
-    cluster::incarnation::SavedFor,
-    context::{Context, routing::StoreWaiter},
-    repair::anti_entropy::{self, Question},
-    replica,
-    replica::promises::{self, adoption},
+    context::{Context, Question, SavedFor, routing::StoreWaiter},
+    repair::anti_entropy,
+    replica::{
+        self,
+        promises::{self, adoption},
+    },
     watch::Bounds,
 };
 

@@ -10,8 +10,10 @@ use crate::{
     cluster::layout::{DeferredRequest, EarlyMessage},
     context::routing::{Origin, Waiter},
     repair::purge,
-    replica,
-    replica::promises::{self, adoption},
+    replica::{
+        self,
+        promises::{self, adoption},
+    },
     request::fast::is_fast,
 };
 

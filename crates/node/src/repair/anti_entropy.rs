@@ -24,7 +24,7 @@ use self::running::{Direction, Running, Step};
 pub(crate) use self::serving::buckets_digested;
 use crate::{
     Capacity, MAX_ITEMS, NodeOptions, PeerRequest, PeerResponse, Refusal, StoreOp,
-    context::{Context, routing::StoreWaiter},
+    context::{Context, Question, routing::StoreWaiter},
 };
 
 /// The timeout of one request of an exchange. After it, the exchange is aborted.
@@ -71,15 +71,6 @@ pub struct Comparison {
     pub differing: u64,
     /// Whether `differing` is complete; if not, more keys may differ.
     pub complete: bool,
-}
-
-/// The request of an exchange that a response belongs to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Question {
-    Local,
-    Remote,
-    Fetch,
-    Merge { records: usize },
 }
 
 /// Peers that other parts need an exchange with.

@@ -7,14 +7,14 @@ use std::{
 
 use quorate_hints::{Handed, HintAction, HintBook, HintOptions, HintRefusal, Offer};
 use quorate_planted::planted;
-use quorate_quorum::{Failure, Round};
+use quorate_quorum::Failure;
 use quorate_record::{Hint, HintKind, HintSummary, HintsFound, Key, NodeId, Record, Timestamp};
 
 use crate::{
     Capacity, Limits, NodeOptions, Now, Output, PeerRequest, PeerResponse, PutOutcome, Refusal,
     StoreOp,
     context::{
-        Context,
+        Context, HintWaiter,
         ids::IdMap,
         routing::{Origin, StoreWaiter, Waiter},
     },
@@ -23,15 +23,6 @@ use crate::{
 
 /// The timeout of a batch. After it, the target gets no hints for a while.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The request that waits for a hint to become durable.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum HintWaiter {
-    /// A coordinator that has asked this node, as a fallback, to keep the hint.
-    Fallback(Origin),
-    /// A write that this node coordinates.
-    Write { id: u64, replica: NodeId, round: Round },
-}
 
 #[derive(Debug)]
 pub(crate) struct Handoff {

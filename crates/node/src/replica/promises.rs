@@ -14,26 +14,11 @@ pub use self::upkeep::{OpenPromise, PromiseTable};
 use crate::{
     PeerResponse, PutOutcome, Refusal, StoreOp,
     context::{
-        Context,
+        Context, PromiseRequest,
         routing::{Origin, StoreWaiter},
     },
     replica::{self, ReplicaStatus},
 };
-
-/// A coordinator's request for a promise.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct PromiseRequest {
-    pub(crate) origin: Origin,
-    pub(crate) key: Key,
-    pub(crate) version: Version,
-    pub(crate) condition: Option<Condition<Version>>,
-    pub(crate) votes: bool,
-    pub(crate) floor: Timestamp,
-    /// The epoch in which the request arrived.
-    pub(crate) epoch: u64,
-    /// Whether the coordinator is an owner that settles the key.
-    pub(crate) is_to_settle: bool,
-}
 
 /// Converts a record to the form that a conditional write inspects.
 pub(crate) fn found(record: Record) -> ReplicaRecord<Version, Record> {

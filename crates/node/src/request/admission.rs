@@ -17,7 +17,7 @@ use self::{
 };
 use crate::{
     Capacity, Limits, NodeOptions, Refusal,
-    context::{Context, quorums::Resize, routing::Timer},
+    context::{Context, Load, quorums::Resize, routing::Timer},
     request::KeyRequest,
 };
 
@@ -48,17 +48,6 @@ pub(crate) struct Admission {
     limiter: Limiter,
     queue: Queue,
     waits: Histogram,
-}
-
-/// The current client load. Background work uses it to slow down in favor of clients.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Load {
-    /// Whether requests were recently queued or rejected, in which case background work waits.
-    pub(crate) is_overloaded: bool,
-    /// How long background work pauses after each batch.
-    pub(crate) pause: Duration,
-    /// The current limit on concurrent client requests.
-    pub(crate) limit: usize,
 }
 
 impl Admission {

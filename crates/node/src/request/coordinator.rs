@@ -45,12 +45,11 @@ use self::{
 use crate::{
     Expiry, Limits, Operation, Refusal, Reply, RoundCounters,
     context::{
-        Context,
+        Context, HintWaiter,
         ids::IdMap,
         quorums::{Resize, adapted},
         routing::{Timer, Waiter},
     },
-    repair::handoff::HintWaiter,
     request::KeyRequest,
 };
 

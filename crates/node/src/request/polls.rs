@@ -9,10 +9,10 @@ use quorate_planted::planted;
 use quorate_quorum::Condition;
 use quorate_record::{Key, Record, Version};
 
-use super::{KeyRequest, StepWaiter, shared_reads::SharedReads};
+use super::{KeyRequest, shared_reads::SharedReads};
 use crate::{
     Capacity, Refusal, Rejection, Reply,
-    context::{Context, ids::IdMap, quorums::Resize, routing::Timer},
+    context::{Context, StepWaiter, ids::IdMap, quorums::Resize, routing::Timer},
 };
 
 /// An owner may have stored a record that reads do not return yet. The pause before the next read starts at this duration,

@@ -5,30 +5,8 @@ use quorate_record::{NodeId, Timestamp, Writer};
 use crate::{
     Notes, StoreOp,
     api::peer::incarnations_digest,
-    context::{
-        Context,
-        routing::{Origin, StoreWaiter},
-    },
+    context::{Context, SavedFor, routing::StoreWaiter},
 };
-
-/// The action that waits for the state to become durable.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum SavedFor {
-    /// Respond to a status request from a new incarnation. `frames` is the length of the sender's log as this node remembered it.
-    Status { origin: Origin, frames: u64 },
-    /// Report the write floor.
-    Report { origin: Origin },
-    /// Drop the tombstones below the new purge horizon.
-    PurgeHorizon,
-    /// Start to vote for all keys.
-    Voting { epoch: u64 },
-    /// None: the cluster is no longer new.
-    EndOfNewCluster,
-    /// None: the write floor has risen, to that of a previous owner or to make room for promises.
-    Floor,
-    /// None: this repeats a write that has failed.
-    Retry,
-}
 
 /// The durable state, and the latest state, which may not be durable yet.
 #[derive(Debug)]

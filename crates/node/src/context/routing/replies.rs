@@ -3,7 +3,7 @@
 use quorate_record::Key;
 
 use super::{Internal, Routing};
-use crate::{Output, Reply, TraceId, request::StepWaiter};
+use crate::{Output, Reply, TraceId, context::StepWaiter};
 
 /// How the reply to a command, and the messages that are sent for it, are handled.
 #[derive(Debug, Default)]

@@ -8,13 +8,13 @@ use quorate_planted::planted;
 use quorate_record::{Key, NodeId, Record};
 
 use super::{
-    Question, RESPONSE_TIMEOUT,
+    RESPONSE_TIMEOUT,
     running::{Direction, Running, SentRequest, Step},
     serving::records_bytes,
 };
 use crate::{
     MAX_ITEMS, PeerRequest, PutOutcome, Refusal,
-    context::{Context, routing::Waiter},
+    context::{Context, Question, routing::Waiter},
 };
 
 /// A rebuild that is not throttled uses batches of this many times the configured size. Each batch costs a round trip and a sync.

@@ -5,11 +5,11 @@ use std::{collections::VecDeque, ops::RangeInclusive, sync::Arc, time::Instant};
 use quorate_antientropy::{Differing, ExchangeEvent, Listing, Overview, Ranges, SketchExchange};
 use quorate_record::{Digest, NodeId, Stamp, Timestamp};
 
-use super::{MAX_WAIT, MAX_WAITS, MIN_WAIT, Question, RESPONSE_TIMEOUT, moving::MergedSets};
+use super::{MAX_WAIT, MAX_WAITS, MIN_WAIT, RESPONSE_TIMEOUT, moving::MergedSets};
 use crate::{
     PeerRequest, PeerResponse, StoreOp,
     context::{
-        Context,
+        Context, Question,
         routing::{StoreWaiter, Waiter},
     },
 };

@@ -25,11 +25,10 @@ use super::{
 use crate::{
     OperationOutcome, PeerRequest, PeerResponse, PutOutcome, Refusal, RequestFailure,
     context::{
-        Context,
+        Context, HintWaiter,
         clock::UnixTime,
         routing::{Timer, Waiter},
     },
-    repair::handoff::HintWaiter,
     replica::promises::found,
 };
 

@@ -19,11 +19,10 @@ use crate::{
     Operation, PeerRequest, PeerResponse, PutOutcome, Refusal, Reply, RequestFailure, WriteReply,
     api::peer::value_bytes,
     context::{
-        Context,
+        Context, HintWaiter,
         quorums::Resize,
         routing::{Timer, Waiter},
     },
-    repair::handoff::HintWaiter,
     request::{KeyRequest, record_of},
 };
 
