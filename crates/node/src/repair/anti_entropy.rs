@@ -286,7 +286,7 @@ impl AntiEntropy {
             running.wait(cx.now.instant);
             return None;
         }
-        let Some(action) = running.exchange.poll_action() else {
+        let Some(action) = running.next_action() else {
             debug_assert!(false, "an exchange that waits for nothing asks for something");
             running.abort("it asks for nothing");
             return None;

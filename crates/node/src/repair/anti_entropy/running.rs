@@ -2,7 +2,9 @@
 
 use std::{collections::VecDeque, ops::RangeInclusive, sync::Arc, time::Instant};
 
-use quorate_antientropy::{Differing, ExchangeEvent, Listing, Overview, Ranges, SketchExchange};
+use quorate_antientropy::{
+    Differing, ExchangeAction, ExchangeEvent, Listing, Overview, Ranges, SketchExchange,
+};
 use quorate_record::{Digest, NodeId, Stamp, Timestamp};
 
 use super::{MAX_WAIT, MAX_WAITS, MIN_WAIT, RESPONSE_TIMEOUT, moving::MergedSets};
@@ -130,6 +132,12 @@ impl Running {
             Some(until) => until <= now,
             None => matches!(self.step, Step::Nothing),
         }
+    }
+
+    /// The next action of the exchange. After an abort, the actions that were still queued are skipped.
+    pub(super) fn next_action(&mut self) -> Option<ExchangeAction> {
+        std::iter::from_fn(|| self.exchange.poll_action())
+            .find(|action| self.error.is_none() || matches!(action, ExchangeAction::Done(_)))
     }
 
     /// Sends a request to the peer or to this node, and keeps it for a retry.

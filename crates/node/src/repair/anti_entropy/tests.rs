@@ -131,3 +131,12 @@ fn a_peer_gets_only_what_both_nodes_own_and_nothing_malformed() {
     let fetch = PeerRequest::Fetch { tokens: vec![1] };
     assert_eq!(serve(fetch, &mut surroundings), Some(Refusal::Overloaded));
 }
+
+#[test]
+fn a_new_epoch_ends_an_exchange_whose_next_action_is_queued() {
+    let mut surroundings = Surroundings::new(3);
+    let (mut anti_entropy, _) = exchange(&mut surroundings);
+    anti_entropy.begin_epoch(std::iter::empty(), |_| Vec::new(), &mut surroundings.context());
+    assert!(anti_entropy.running.is_empty());
+    assert!(surroundings.store_requests().is_empty());
+}
