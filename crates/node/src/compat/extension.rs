@@ -8,9 +8,8 @@
 
 use std::{ops::RangeInclusive, sync::Arc, time::Duration};
 
-use crate::context::Question;
 use bytes::Bytes;
-use quorate_layout::{Epoch, EpochAnswer, Letter};
+use quorate_layout::{Epoch, EpochAnswer, Letter, Question};
 use quorate_quorum::Condition;
 use quorate_record::{Key, NodeId, Record, Timestamp, Version};
 
