@@ -75,35 +75,39 @@ sim *args:
 
 # Fuzz the decoders and parsers: all targets or one, for a given number of runs
 fuzz *args:
-    scripts/fuzz "$@"
+    scripts/check/fuzz "$@"
 
 # Simulate power failures on a disk under load (Linux, root)
 torture-power *args:
-    scripts/torture-power "$@"
+    scripts/check/torture-power "$@"
 
 # Run five real nodes under faults, and check the clients' history
 torture *args:
-    scripts/torture "$@"
+    scripts/check/torture "$@"
+
+# Run a measurement, or list them (--small NAME: only check that it works)
+measure *args:
+    scripts/measure/run "$@"
 
 # Measure three 256 MiB nodes at 10x peak load, and with one paused (memory limits: Linux, root)
 overload *args:
-    scripts/overload "$@"
+    scripts/measure/run overload "$@"
 
 # Measure the CPU time of 30 idle nodes (Linux)
 idle *args:
-    scripts/idle "$@"
+    scripts/measure/run idle-cpu "$@"
 
 # Measure a node with a blocked log or a full disk at half of peak load (full disk: Linux, root)
 survive *args:
-    scripts/survive "$@"
+    scripts/measure/run blocked-io "$@"
 
 # Measure the recovery of a node that missed 200,000 writes, under load
 catch-up *args:
-    scripts/catch-up "$@"
+    scripts/measure/run catch-up "$@"
 
 # Measure the purge of 100,000 tombstones
 forget *args:
-    scripts/forget "$@"
+    scripts/measure/run tombstone-purge "$@"
 
 # Compare the store with redb, sled, fjall and RocksDB: see benches/peers/README.md
 peers *args:
@@ -115,7 +119,7 @@ dist *targets:
 
 # Check formatting, clippy lints and documentation
 lint:
-    scripts/lint
+    scripts/check/lint
 
 # Run formatting, clippy and the unit tests, as before a commit
 check:
@@ -124,6 +128,10 @@ check:
 # Run everything that must pass before a merge
 ci:
     .ci/run
+
+# Run everything that must pass before a release (STEP..., --from STEP, --list)
+release-check *args:
+    scripts/check/release "$@"
 
 # Update the listings of public items in api/ (--release: mark them as released)
 api *args:

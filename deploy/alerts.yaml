@@ -2,7 +2,7 @@
 #
 #   rule_files: [/etc/prometheus/quorate/alerts.yaml]
 #
-# `scripts/check-deploy` validates this file with `promtool check rules`, and runs the tests in alerts_test.yaml.
+# `scripts/check/deploy` validates this file with `promtool check rules`, and runs the tests in alerts_test.yaml.
 
 groups:
   - name: quorate

@@ -1,4 +1,4 @@
-"""Checks the files in this directory against each other and the metrics reference. Run by `scripts/check-deploy`."""
+"""Checks the files in this directory against each other and the metrics reference. Run by `scripts/check/deploy`."""
 
 import json
 import re

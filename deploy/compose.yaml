@@ -12,7 +12,7 @@
 #
 # To keep the secret in a file instead, see "Secrets in Compose" in docs/deploy.md. The file must belong to user 65532.
 #
-# `scripts/check-deploy` validates this file with `docker compose config`.
+# `scripts/check/deploy` validates this file with `docker compose config`.
 
 name: quorate
 

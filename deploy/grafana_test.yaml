@@ -1,4 +1,4 @@
-# Tests for the queries of grafana.json. `scripts/check-deploy` writes them to panels.yaml as rules, and runs this file.
+# Tests for the queries of grafana.json. `scripts/check/deploy` writes them to panels.yaml as rules, and runs this file.
 
 rule_files: [panels.yaml]
 evaluation_interval: 1m

@@ -36,7 +36,7 @@
 #
 # `--new-cluster` is not used, because it is unsafe to leave in a manifest. A new cluster is ready once all three pods run.
 #
-# `scripts/check-deploy` validates this file with `kubernetes-validate --strict`, and checks the settings that keep a quorum
+# `scripts/check/deploy` validates this file with `kubernetes-validate --strict`, and checks the settings that keep a quorum
 # during rollouts. It has not been tested with running containers in a Kubernetes cluster.
 
 apiVersion: v1

@@ -1,4 +1,4 @@
-"""Tests kubernetes-rollout against a model of a StatefulSet. Run by `scripts/check-deploy`.
+"""Tests kubernetes-rollout against a model of a StatefulSet. Run by `scripts/check/deploy`.
 
 With arguments, this file acts as `kubectl`. The model has no PodDisruptionBudget: the script must keep a quorum itself.
 """

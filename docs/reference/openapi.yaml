@@ -9,7 +9,7 @@ info:
     This document omits `/internal/stream`, the connection between two nodes.
     Every path that supports GET also supports HEAD. Unsupported methods return 405, and malformed requests 408, 411 or 501.
 
-    `scripts/openapi` tests this document against running nodes with Schemathesis.
+    `scripts/check/openapi` tests this document against running nodes with Schemathesis.
 servers:
   - url: http://127.0.0.1:9001
 tags:

@@ -5,7 +5,7 @@ The items are read from the pages that `cargo doc --workspace --no-deps` has wri
 compiler nor another build. Hidden items are not listed. A line that starts with "+ " has not been released yet. Any
 other line is permanent, and an exhaustive type that was released cannot gain a field or a variant.
 
-Signatures are not compared: scripts/semver and scripts/released-tests check those.
+Signatures are not compared: scripts/check/semver and scripts/check/released-tests check those.
 """
 
 import argparse

@@ -1,4 +1,4 @@
-//! The web console in a browser. `scripts/screenshots` shows what it looks like.
+//! The web console in a browser. `scripts/check/screenshots` shows what it looks like.
 //!
 //! Starting Chromium is the most expensive step, so each test covers several related flows.
 

@@ -1,4 +1,4 @@
-//! A closed-loop load generator for the Redis protocol, for `scripts/costs.py`. Unlike
+//! A closed-loop load generator for the Redis protocol, for `just measure request-costs`. Unlike
 //! `redis-benchmark`, it uses several nodes at once and can follow each `SET` with `WAIT`.
 //!
 //! It prints `RESULT`, the number of commands, the duration in microseconds, and the number of

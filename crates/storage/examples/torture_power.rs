@@ -1,4 +1,4 @@
-//! The two halves of `scripts/torture-power`: one writes until the disk is gone, the other looks for what is missing.
+//! The two halves of `scripts/check/torture-power`: one writes until the disk is gone, the other looks for what is missing.
 //!
 //! ```text
 //! torture_power load DIR FIRST [unsynced]   writes records numbered from FIRST on, and prints what is acknowledged

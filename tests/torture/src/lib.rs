@@ -10,7 +10,7 @@
 //!
 //! [`RedisHistory`] is a separate run, in which Redis and HTTP clients share hot keys.
 //!
-//! `scripts/torture` runs it for minutes, `cargo test` for seconds.
+//! `scripts/check/torture` runs it for minutes, `cargo test` for seconds.
 
 mod clients;
 mod conditions;

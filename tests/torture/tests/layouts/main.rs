@@ -1,6 +1,6 @@
 //! Kills nodes during layout changes, under load and with enough data that a change takes a while.
 //!
-//! `scripts/layout-faults` runs these tests with an optimized binary.
+//! `scripts/check/layout-faults` runs these tests with an optimized binary.
 
 mod load;
 mod trial;
@@ -12,7 +12,7 @@ use self::trial::{Step, Trial};
 const FOUNDERS: [&str; 3] = ["n1", "n2", "n3"];
 
 #[test]
-#[ignore = "takes minutes: scripts/layout-faults"]
+#[ignore = "takes minutes: scripts/check/layout-faults"]
 fn three_nodes_become_five_then_four_and_a_dead_one_is_replaced() {
     let mut trial = Trial::start();
     trial.start_to_join("n4");
@@ -29,7 +29,7 @@ fn three_nodes_become_five_then_four_and_a_dead_one_is_replaced() {
 }
 
 #[test]
-#[ignore = "takes minutes: scripts/layout-faults"]
+#[ignore = "takes minutes: scripts/check/layout-faults"]
 fn each_node_may_be_killed_at_each_step_of_a_change() {
     let mut trial = Trial::start();
     // In round 0, the first victim is the node that received the change request.
@@ -47,7 +47,7 @@ fn each_node_may_be_killed_at_each_step_of_a_change() {
 }
 
 #[test]
-#[ignore = "takes minutes: scripts/layout-faults"]
+#[ignore = "takes minutes: scripts/check/layout-faults"]
 fn of_two_changes_at_once_one_is_made() {
     let mut trial = Trial::start();
     trial.start_to_join("n4");
