@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_node::{ClientReply, NodeOptions, Refusal};
+use quorate_node::{NodeOptions, Refusal, Rejection, Reply};
 use quorate_record::Timestamp;
 
 use crate::world::{World, id, key, quorum, without_anti_entropy, written};
@@ -154,7 +154,7 @@ fn a_wrong_clock_leaves_no_trace_in_a_node_that_only_stored_versions_of_others()
 #[test]
 fn a_node_whose_clock_is_ahead_begins_no_write_right_after_its_start_or_after_a_silence() {
     let mut world = one_ahead_without_a_majority();
-    let refused = ClientReply::Refused(Refusal::ClockAhead);
+    let refused = Reply::Rejected(Rejection::Refused(Refusal::ClockAhead));
     assert_eq!(world.put(id(1), "cat", "at once", quorum(false)), refused);
     world.kill(id(1));
     world.start(id(1));
@@ -173,7 +173,7 @@ fn a_node_alone_with_versions_from_the_future_says_so_until_their_time_is_declar
     world.start(id(1));
     world.run(SECOND);
     let reply = world.put(id(1), "cat", "from the future", quorum(false));
-    assert_eq!(reply, ClientReply::Refused(Refusal::ClockAhead));
+    assert_eq!(reply, Reply::Rejected(Rejection::Refused(Refusal::ClockAhead)));
     assert_eq!([1, 2, 3].map(|node| world.can_issue(id(node))), [false, true, true]);
     written(world.put(id(2), "cat", "meow", quorum(false)));
 

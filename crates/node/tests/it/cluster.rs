@@ -1,20 +1,14 @@
 use std::time::Duration;
 
 use quorate_membership::PeerState;
-use quorate_node::{ClientReply, NodeOptions, Operation, Refusal};
-use quorate_quorum::{GetReceipt, Holder, Outcome, Round};
+use quorate_node::{NodeOptions, Operation, Refusal, Rejection, Reply};
+use quorate_quorum::{Holder, Outcome, Round};
 use quorate_record::{NodeId, Record, Timestamp};
 
-use crate::world::{World, id, key, quorum, without_anti_entropy, written};
+use crate::world::{World, id, key, quorum, read, without_anti_entropy, written};
 
 #[track_caller]
-fn read(reply: ClientReply) -> GetReceipt<NodeId, Record> {
-    let ClientReply::Read(Ok(receipt)) = reply else { panic!("{reply:?}") };
-    receipt
-}
-
-#[track_caller]
-fn value(reply: ClientReply) -> Option<String> {
+fn value(reply: Reply) -> Option<String> {
     let value = read(reply).found.and_then(|record| record.value)?;
     Some(String::from_utf8(value.to_vec()).expect("tests write text"))
 }
@@ -194,12 +188,12 @@ fn a_sloppy_write_is_found_by_a_sloppy_read_and_handed_over() {
     let read = read(world.get(others[1], "cat", quorum(true)));
     assert!(read.sloppy && read.found.is_some());
 
-    let ClientReply::Written(Err(failure)) = world.put(others[0], "cat", "purr", quorum(false))
+    let Reply::WriteFailed { failure, .. } = world.put(others[0], "cat", "purr", quorum(false))
     else {
         panic!("too few owners are up")
     };
     assert_eq!(failure.error.outcome(), Outcome::Indeterminate);
-    assert!(matches!(world.get(others[0], "cat", quorum(false)), ClientReply::Read(Err(_))));
+    assert!(matches!(world.get(others[0], "cat", quorum(false)), Reply::ReadFailed(_)));
 
     world.start(owners[1]);
     world.start(owners[2]);
@@ -220,7 +214,7 @@ fn absent_needs_a_quorum_of_replicas_that_say_so() {
     assert_eq!(value(world.get(others[0], "cat", quorum(true))), None);
     world.kill(owners[0]);
     world.kill(owners[1]);
-    assert!(matches!(world.get(others[0], "cat", quorum(true)), ClientReply::Read(Err(_))));
+    assert!(matches!(world.get(others[0], "cat", quorum(true)), Reply::ReadFailed(_)));
 }
 
 #[test]
@@ -231,7 +225,7 @@ fn a_dead_target_holds_up_no_other() {
     let mut accepted = 0;
     for number in 0..100 {
         let reply = world.put(id(1), &format!("k{number}"), "v", quorum(true));
-        accepted += usize::from(matches!(reply, ClientReply::Written(Ok(_))));
+        accepted += usize::from(matches!(reply, Reply::Written(_)));
     }
     assert_eq!(accepted, 100);
     world.run(Duration::from_secs(3));
@@ -291,7 +285,7 @@ fn a_full_disk_is_told_and_service_goes_on_elsewhere_and_afterwards() {
     world.fill_disk(id(2), true);
     written(world.put(id(1), "cat", "purr", quorum(true)));
     world.fill_disk(id(1), true);
-    let ClientReply::Written(Err(failure)) = world.put(id(3), "cat", "hiss", quorum(true)) else {
+    let Reply::WriteFailed { failure, .. } = world.put(id(3), "cat", "hiss", quorum(true)) else {
         panic!("two of three disks are full")
     };
     assert_eq!(failure.reason, Some(Refusal::DiskFull));
@@ -308,7 +302,7 @@ fn a_node_that_cannot_persist_its_clock_rejects_writes_and_serves_reads() {
     world.run(Duration::from_secs(2)); // so that the ceiling has to be raised
     world.fill_disk(id(2), true);
     let reply = world.put(id(2), "cat", "purr", quorum(true));
-    assert_eq!(reply, ClientReply::Refused(Refusal::DiskFull));
+    assert_eq!(reply, Reply::Rejected(Rejection::Refused(Refusal::DiskFull)));
     assert_eq!(value(world.get(id(2), "cat", quorum(true))), Some("meow".into()));
 }
 
@@ -401,7 +395,7 @@ fn p7_what_too_few_can_read_is_damaged_and_not_absent() {
         world.damage(id(1), key("cat"));
         world.damage(id(2), key("cat"));
         let reply = world.get(id(coordinator), "cat", quorum(false));
-        let ClientReply::Read(Err(failure)) = reply else { panic!("{reply:?}") };
+        let Reply::ReadFailed(failure) = reply else { panic!("{reply:?}") };
         assert_eq!(failure.reason, Some(Refusal::Damaged));
         world.run(Duration::from_millis(20)); // both are repaired
     }
@@ -409,7 +403,7 @@ fn p7_what_too_few_can_read_is_damaged_and_not_absent() {
     world.damage(id(2), key("cat"));
     assert!(matches!(
         world.atomically(id(3), "cat", Operation::Put("purr".into())),
-        ClientReply::Written(Err(failure)) if failure.reason == Some(Refusal::Damaged)
+        Reply::WriteFailed { failure, .. } if failure.reason == Some(Refusal::Damaged)
     ));
     written(world.put(id(3), "cat", "purr", quorum(false)));
     assert_eq!(value(world.get(id(1), "cat", quorum(false))), Some("purr".into()));
@@ -476,7 +470,7 @@ fn without_a_majority_an_atomic_write_is_rejected() {
     world.kill(id(2));
     world.kill(id(3));
     let reply = world.atomically(id(1), "cat", Operation::Put("meow".into()));
-    let ClientReply::Written(Err(failure)) = reply else { panic!("{reply:?}") };
+    let Reply::WriteFailed { failure, .. } = reply else { panic!("{reply:?}") };
     assert_eq!(failure.error.outcome(), Outcome::Rejected);
     assert!(world.held(id(1), &key("cat")).is_none());
 }

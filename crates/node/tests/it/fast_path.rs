@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use quorate_node::{ClientReply, Level};
+use quorate_node::{Level, Reply};
 
 use crate::world::{World, id, key, quorum, without_anti_entropy, written};
 
 const MS: Duration = Duration::from_millis(1);
 
 /// Reads and writes with and without faults, and what was answered.
-fn answers(mut world: World) -> Vec<ClientReply> {
+fn answers(mut world: World) -> Vec<Reply> {
     let mut answers = Vec::new();
     for round in 0..4 {
         match round {
@@ -64,20 +64,20 @@ fn usual_requests_stay_on_the_fast_path_and_leave_nothing_open() {
 }
 
 #[test]
-fn a_value_with_a_type_is_usual_once_the_cluster_knows_types() {
-    for (level, has_type, fast_answers) in [(Level::EXPIRY, true, 2), (Level::OLDEST, false, 1)] {
+fn a_value_with_a_media_type_takes_the_fast_path_whether_or_not_the_type_is_stored() {
+    for (level, has_type) in [(Level::EXPIRY, true), (Level::OLDEST, false)] {
         let run = |mut world: World| {
             written(world.put(id(1), "first", "meow", quorum(true))); // waits for the clock's ceiling
             let before = world.node(id(1)).answered_on_fast_path();
-            let put = written(world.put_typed(id(1), "cat", level));
+            let put = written(world.put_typed(id(1), "cat"));
             world.run(MS * 5);
             let got = world.get(id(1), "cat", quorum(false));
             let held = world.held(id(2), &key("cat")).cloned().expect("it was written");
             assert_eq!(held.attributes().media_type.is_some(), has_type);
             ((put, got, held), world.node(id(1)).answered_on_fast_path() - before)
         };
-        let (full, _) = run(World::without_fast_path(3, without_anti_entropy()));
-        assert_eq!(run(World::new(3, without_anti_entropy())), (full, fast_answers));
+        let (full, _) = run(World::at_level(level, false));
+        assert_eq!(run(World::at_level(level, true)), (full, 2));
     }
 }
 

@@ -2,19 +2,19 @@
 
 use std::time::Duration;
 
-use quorate_node::{ClientReply, NodeOptions};
+use quorate_node::{NodeOptions, Reply};
 use quorate_record::{Record, Timestamp};
 
-use crate::world::{World, id, key, quorum};
+use crate::world::{World, id, key, quorum, read};
 
 const A_WHILE: Duration = Duration::from_secs(20);
 
-fn is_ok(reply: &ClientReply) -> bool {
-    matches!(reply, ClientReply::Written(Ok(_)) | ClientReply::Read(Ok(_)))
+fn is_ok(reply: &Reply) -> bool {
+    matches!(reply, Reply::Written(_) | Reply::Read(_))
 }
 
-fn value(reply: ClientReply) -> Option<Vec<u8>> {
-    let ClientReply::Read(Ok(receipt)) = reply else { panic!("{reply:?}") };
+fn value(reply: Reply) -> Option<Vec<u8>> {
+    let receipt = read(reply);
     receipt.found.and_then(|record| record.value).map(|value| value.to_vec())
 }
 
@@ -104,9 +104,7 @@ fn p3_tombstones_are_purged_once_all_nodes_have_reported() {
     world.run(Duration::from_secs(60));
     assert_eq!([1, 2, 3].map(|node| world.count(id(node))), [0; 3]);
     assert!(world.horizon(id(1)) > Timestamp::ZERO);
-    let ClientReply::Read(Ok(receipt)) = world.get(id(1), "cat7", quorum(false)) else {
-        panic!("absent is an answer")
-    };
+    let receipt = read(world.get(id(1), "cat7", quorum(false)));
     assert_eq!((receipt.found, receipt.repaired), (None, vec![]));
     assert!(is_ok(&world.put(id(1), "cat7", "again", quorum(false))));
     assert_eq!(value(world.get(id(2), "cat7", quorum(false))), Some(b"again".to_vec()));

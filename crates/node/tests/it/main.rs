@@ -1,8 +1,9 @@
 //! Whole clusters of nodes in one thread.
 
-#![expect(deprecated, reason = "these tests cover the adapters in compat/ too")]
 mod clocks;
 mod cluster;
+mod compat;
+mod disk;
 mod fast_path;
 mod incarnations;
 mod many_peers;

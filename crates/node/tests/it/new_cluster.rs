@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use quorate_node::{ClientReply, NodeOptions};
+use quorate_node::{NodeOptions, Reply};
 
 use crate::world::{World, id, key, quorum};
 
 const A_WHILE: Duration = Duration::from_secs(20);
 
-fn is_ok(reply: &ClientReply) -> bool {
-    matches!(reply, ClientReply::Written(Ok(_)) | ClientReply::Read(Ok(_)))
+fn is_ok(reply: &Reply) -> bool {
+    matches!(reply, Reply::Written(_) | Reply::Read(_))
 }
 
 /// Three machines whose nodes have yet to be started, `flagged` ones with the option for new clusters.

@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use quorate_node::ClientReply;
+use quorate_node::Reply;
 use quorate_record::NodeId;
 
 use crate::world::{TIMEOUT, World, id, key, quorum, without_anti_entropy, written};
@@ -74,7 +74,7 @@ fn a_write_that_fails_is_answered_as_ever() {
     world.kill(id(2));
     world.kill(id(3));
     let request = world.begin_put_to_owners(id(1), "cat", "meow");
-    assert!(matches!(world.answer_to(request), ClientReply::Written(Err(_))));
+    assert!(matches!(world.answer_to(request), Reply::WriteFailed { .. }));
     world.run(Duration::from_secs(2));
     assert_eq!(world.node(id(1)).open_requests(), 0);
 }

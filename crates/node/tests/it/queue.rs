@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use quorate_node::{ClientReply, NodeOptions, Refusal};
+use quorate_node::{NodeOptions, Refusal, Rejection, Reply};
 
 use crate::world::{TIMEOUT, World, id, key, quorum, without_anti_entropy, written};
 
@@ -28,7 +28,7 @@ fn begin(world: &mut World, count: usize) -> Vec<u64> {
 fn assert_overloaded(world: &mut World, request: u64) {
     assert!(world.is_answered(request));
     let reply = world.answer_to(request);
-    assert!(matches!(reply, ClientReply::Refused(Refusal::Overloaded)), "{reply:?}");
+    assert!(matches!(reply, Reply::Rejected(Rejection::Refused(Refusal::Overloaded))), "{reply:?}");
 }
 
 #[test]
@@ -83,7 +83,7 @@ fn p8_a_request_that_would_wait_in_vain_is_refused_at_once() {
     world.run_open(MS * 699);
     assert!(!world.is_answered(last));
     world.run_open(MS);
-    let is_failed = |reply| matches!(reply, ClientReply::Written(Err(_)));
+    let is_failed = |reply| matches!(reply, Reply::WriteFailed { .. });
     assert!(world.is_answered(last) && is_failed(world.answer_to(last)));
     assert!(running.into_iter().all(|request| is_failed(world.answer_to(request))));
     world.run(MS * 5_000);
@@ -124,7 +124,7 @@ fn p8_the_limit_falls_when_requests_time_out_while_others_wait() {
     world.set_link_delay(MS);
     let failed = slow
         .into_iter()
-        .filter(|request| matches!(world.answer_to(*request), ClientReply::Written(Err(_))));
+        .filter(|request| matches!(world.answer_to(*request), Reply::WriteFailed { .. }));
     assert!(failed.count() > MIN_LIMIT / 2);
     quick.into_iter().for_each(|request| drop(written(world.answer_to(request))));
     world.run_open(MS * 101);
@@ -147,7 +147,7 @@ fn p8_requests_are_refused_when_the_queue_is_too_long_for_its_pace() {
     assert!((MIN_LIMIT * 2..MIN_LIMIT * 4).contains(&refused), "{refused}");
     for request in requests {
         match world.answer_to(request) {
-            ClientReply::Refused(Refusal::Overloaded) => {}
+            Reply::Rejected(Rejection::Refused(Refusal::Overloaded)) => {}
             reply => drop(written(reply)),
         }
     }
@@ -159,10 +159,10 @@ fn p8_queued_requests_and_their_bytes_count_toward_the_limits() {
     let mut world = overloaded(NodeOptions { max_in_flight: 70, ..without_anti_entropy() });
     world.set_link_delay(MS * 50);
     let mut requests = begin(&mut world, MIN_LIMIT);
-    requests.push(world.begin_put(id(1), "large", 31 << 20, TIMEOUT));
+    requests.extend([8, 8, 8, 7].map(|mib| world.begin_put(id(1), "large", mib << 20, TIMEOUT)));
     let larger = world.begin_put(id(1), "larger", 2 << 20, TIMEOUT);
     assert_overloaded(&mut world, larger);
-    requests.extend(begin(&mut world, 5));
+    requests.extend(begin(&mut world, 2));
     let one_more = world.begin_put(id(1), "one-more", 4, TIMEOUT);
     assert_overloaded(&mut world, one_more);
     for request in requests {

@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use quorate_node::{ClientReply, NodeOptions, Refusal};
+use quorate_node::{NodeOptions, Refusal, Reply};
 use quorate_record::{Record, Timestamp, Version, Writer};
 
 use crate::world::{World, id, key, quorum, without_anti_entropy};
@@ -23,7 +23,7 @@ fn p7_a_damaged_record_that_is_read_comes_back_at_once() {
     world.damage(id(2), key("cat"));
     // The coordinator asks the others. The replica requests the record by itself.
     let reply = world.get(id(2), "cat", quorum(false));
-    assert!(matches!(reply, ClientReply::Read(Ok(receipt)) if receipt.found.is_some()));
+    assert!(matches!(reply, Reply::Read(read) if read.receipt.found.is_some()));
     world.run(Duration::from_millis(20));
     assert!(!world.is_damaged(id(2), &key("cat")));
     assert_eq!((heals(&world, 1), heals(&world, 2), heals(&world, 3)), (0, 1, 0));
@@ -64,7 +64,7 @@ fn p7_an_older_record_does_not_pass_for_the_one_that_is_damaged() {
     world.run(Duration::from_secs(1));
     assert_eq!(heals(&world, 2), 1);
     let all = quorate_quorum::Quorum::new(3, 3, 2, false).expect("a good quorum");
-    let ClientReply::Read(Err(failure)) = world.get(id(2), "cat", all) else {
+    let Reply::ReadFailed(failure) = world.get(id(2), "cat", all) else {
         panic!("it is not known")
     };
     assert_eq!(failure.reason, Some(Refusal::Damaged));
@@ -91,9 +91,11 @@ fn p7_who_is_away_is_not_waited_for() {
 #[test]
 fn p7_segments_are_full_again_when_all_co_owners_were_compared_with() {
     let mut world = World::new(3, NodeOptions::default());
-    world.expect_refill(id(2), 2);
-    assert_eq!(world.node(id(2)).refilled_segments(), 0);
     world.kill(id(3));
+    world.kill(id(2));
+    world.set_damaged_segments(id(2), 2);
+    world.start(id(2));
+    assert_eq!(world.node(id(2)).refilled_segments(), 0);
     world.run(Duration::from_secs(10));
     assert_eq!(world.node(id(2)).refilled_segments(), 0, "n3 may have what n1 has not");
     world.start(id(3));

@@ -6,28 +6,26 @@ use std::{
 };
 
 use bytes::Bytes;
-use quorate_hints::hint_bytes;
 use quorate_node::{
-    Action, ClientReply, ClientRequest, ClockStatus, Event, GroupSketch, Level, Levels, Message,
-    Node, NodeOptions, Notes, Now, Operation, PutOutcome, Refusal, Response, Sketch, StoreReply,
-    StoreRequest, Symbol, WriteDetails,
+    ClockStatus, Command, Consistency, Envelope, Input, Level, Levels, Node, NodeConfig,
+    NodeOptions, Notes, Now, Operation, Output, PeerMessage, PeerResponse, ReadCommand, Replicas,
+    Reply, RequestOptions, StoreOp, WriteCommand,
 };
-use quorate_quorum::{PutReceipt, Quorum};
-use quorate_record::{
-    Digest, Hint, HintKind, HintSummary, HintsFound, HintsHeld, Key, MediaType, NodeId, Record,
-    Timestamp, Version, Writer,
-};
+use quorate_quorum::{GetReceipt, PutReceipt, Quorum};
+use quorate_record::{Key, MediaType, NodeId, Record, Timestamp, Version, Writer};
 use quorate_ring::{Ring, RingNode};
 
-const START_MS: u64 = 1_700_000_000_000;
+use crate::disk::Disk;
+
+pub(crate) const START_MS: u64 = 1_700_000_000_000;
 const LINK_DELAY: Duration = Duration::from_millis(1);
 /// The deadline of every request.
 pub(crate) const TIMEOUT: Duration = Duration::from_millis(800);
 
 pub(crate) struct World {
     nodes: BTreeMap<NodeId, Machine>,
-    replies: BTreeMap<u64, Vec<ClientReply>>,
-    in_flight: VecDeque<(Instant, NodeId, Event)>,
+    replies: BTreeMap<u64, Vec<Reply>>,
+    in_flight: VecDeque<(Instant, NodeId, Input)>,
     cut: BTreeSet<NodeId>,
     now: Instant,
     started: Instant,
@@ -38,6 +36,7 @@ pub(crate) struct World {
     options: NodeOptions,
     ring: Ring<NodeId>,
     has_fast_path: bool,
+    levels: Option<Levels>,
 }
 
 struct Machine {
@@ -45,39 +44,7 @@ struct Machine {
     disk: Disk,
     clock_offset_ms: i64,
     read_delay: Duration,
-}
-
-/// Keeps everything. A test can have it full.
-#[derive(Clone)]
-pub(crate) struct Disk {
-    /// The incarnation that the node is in.
-    incarnation: u64,
-    notes: Notes,
-    frames: u64,
-    records: BTreeMap<Key, Record>,
-    hints: BTreeMap<(NodeId, Key), Hint>,
-    ceiling: Option<Timestamp>,
-    /// The keys whose records cannot be read.
-    damaged: BTreeSet<Key>,
-    full: bool,
-    /// There is room for hints only.
-    store_full: bool,
-}
-
-impl Default for Disk {
-    fn default() -> Self {
-        Self {
-            incarnation: 1,
-            notes: Notes::default(),
-            frames: 0,
-            records: BTreeMap::new(),
-            hints: BTreeMap::new(),
-            ceiling: None,
-            damaged: BTreeSet::new(),
-            full: false,
-            store_full: false,
-        }
-    }
+    damaged_segments: u64,
 }
 
 pub(crate) fn id(number: usize) -> NodeId {
@@ -97,13 +64,34 @@ pub(crate) fn without_anti_entropy() -> NodeOptions {
 }
 
 #[track_caller]
-pub(crate) fn written(reply: ClientReply) -> PutReceipt<NodeId, Version> {
-    let ClientReply::Written(Ok(receipt)) = reply else { panic!("{reply:?}") };
-    receipt
+pub(crate) fn written(reply: Reply) -> PutReceipt<NodeId, Version> {
+    let Reply::Written(written) = reply else { panic!("{reply:?}") };
+    written.receipt
+}
+
+#[track_caller]
+pub(crate) fn read(reply: Reply) -> GetReceipt<NodeId, Record> {
+    let Reply::Read(read) = reply else { panic!("{reply:?}") };
+    read.receipt
+}
+
+fn request_options(quorum: Quorum) -> RequestOptions {
+    let mut options = RequestOptions::default();
+    options.r = Some(Replicas::Count(quorum.r()));
+    options.w = Some(Replicas::Count(quorum.w()));
+    options.sloppy = Some(quorum.sloppy());
+    options.timeout = Some(TIMEOUT);
+    options
+}
+
+fn put_command(name: &str, value: impl Into<Bytes>, quorum: Quorum) -> WriteCommand {
+    let mut write = WriteCommand::new(key(name), Some(value.into()));
+    write.options = request_options(quorum);
+    write
 }
 
 #[expect(clippy::disallowed_methods, reason = "the one instant from which virtual time counts")]
-fn some_instant() -> Instant {
+pub(crate) fn some_instant() -> Instant {
     Instant::now()
 }
 
@@ -113,10 +101,19 @@ impl World {
         Self::settled(Self::before_start(nodes, options), nodes)
     }
 
-    /// The same with nodes whose coordinators run all requests from the beginning.
+    /// A settled cluster whose nodes do not use the fast path.
     pub(crate) fn without_fast_path(nodes: usize, options: NodeOptions) -> Self {
         let world = Self { has_fast_path: false, ..Self::before_start(nodes, options) };
         Self::settled(world, nodes)
+    }
+
+    /// Three settled nodes at this feature level, without anti-entropy.
+    pub(crate) fn at_level(level: Level, has_fast_path: bool) -> Self {
+        let levels = Some(Levels::new(level, level));
+        Self::settled(
+            Self { has_fast_path, levels, ..Self::before_start(3, without_anti_entropy()) },
+            3,
+        )
     }
 
     fn settled(mut world: Self, nodes: usize) -> Self {
@@ -130,7 +127,7 @@ impl World {
         panic!("the nodes of a new cluster do not find out that they are new");
     }
 
-    /// The same with empty disks, and no node started yet.
+    /// A cluster with empty disks, in which no node has started yet.
     pub(crate) fn before_start(nodes: usize, options: NodeOptions) -> Self {
         let ids = (1..=nodes).map(|number| RingNode::new(id(number))).collect();
         let ring = Ring::new(ids, 64, 3).expect("a good ring");
@@ -149,6 +146,7 @@ impl World {
             options,
             ring,
             has_fast_path: true,
+            levels: None,
         };
         for number in 1..=nodes {
             let machine = Machine {
@@ -156,6 +154,7 @@ impl World {
                 disk: Disk::default(),
                 clock_offset_ms: 0,
                 read_delay: Duration::ZERO,
+                damaged_segments: 0,
             };
             world.nodes.insert(id(number), machine);
         }
@@ -212,16 +211,17 @@ impl World {
     pub(crate) fn report_damage(&mut self, node: NodeId) {
         let damaged = &self.nodes[&node].disk.damaged;
         let tokens = damaged.iter().map(|key| quorate_ring::token(key.as_bytes())).collect();
-        self.report(node, Event::Damaged { tokens });
+        self.report(node, Input::Damaged { tokens });
     }
 
     /// Tells a node that its driver is slow to get to what is ready.
     pub(crate) fn lag(&mut self, node: NodeId, by: Duration) {
-        self.report(node, Event::Lagged { by });
+        self.report(node, Input::Lagged { by });
     }
 
-    pub(crate) fn expect_refill(&mut self, node: NodeId, segments: u64) {
-        self.machine(node).node.as_mut().expect("it is running").expect_refill(segments);
+    /// Sets the number of damaged segments that a node finds when it starts.
+    pub(crate) fn set_damaged_segments(&mut self, node: NodeId, segments: u64) {
+        self.machine(node).damaged_segments = segments;
     }
 
     pub(crate) fn is_damaged(&self, node: NodeId, key: &Key) -> bool {
@@ -255,8 +255,7 @@ impl World {
 
     /// Tells a node the time that the cluster is to go on from.
     pub(crate) fn declare_time(&mut self, node: NodeId, time_ms: u64) {
-        let now = self.now_at(node);
-        self.machine(node).node.as_mut().expect("it is running").declare_time(time_ms, now);
+        assert_eq!(self.execute(node, Command::DeclareTime { time_ms }), Reply::Done);
     }
 
     /// Has a node find this clock ceiling when it starts.
@@ -269,31 +268,29 @@ impl World {
         self.machine(node).node = None;
         self.in_flight.retain(|(_, to, _)| *to != node);
         for other in self.others(node) {
-            self.report(other, Event::Lost { peer: node });
+            self.report(other, Input::Lost { peer: node });
         }
     }
 
     pub(crate) fn start(&mut self, node: NodeId) {
         let now = self.now_at(node);
         let machine = &self.nodes[&node];
-        let hints = machine.disk.hint_summary();
-        let ceiling = machine.disk.ceiling.unwrap_or(Timestamp::ZERO);
         let incarnation = machine.disk.incarnation;
-        let writer = Writer { node, incarnation };
-        let notes = machine.disk.notes.clone();
-        let options = self.options.clone();
-        let ring = self.ring.clone();
-        let mut started = Node::new(writer, ring, options, ceiling, notes, &hints, now);
-        if !self.has_fast_path {
-            started.disable_fast_path();
-        }
-        self.machine(node).node = Some(started);
-        self.report(node, Event::Woken);
+        let mut config = NodeConfig::new(Writer { node, incarnation }, self.ring.clone());
+        config.options = self.options.clone();
+        config.has_fast_path = self.has_fast_path;
+        config.levels = self.levels;
+        config.ceiling = machine.disk.ceiling.unwrap_or(Timestamp::ZERO);
+        config.notes = machine.disk.notes.clone();
+        config.hints = machine.disk.hint_summary();
+        config.damaged_segments = machine.damaged_segments;
+        self.machine(node).node = Some(Node::start(config, now));
+        self.report(node, Input::Woken);
         for other in self.others(node) {
             if self.nodes[&other].node.is_some() && !self.cut.contains(&other) {
                 let of_other = self.nodes[&other].disk.incarnation;
-                self.report(other, Event::Connected { peer: node, incarnation });
-                self.report(node, Event::Connected { peer: other, incarnation: of_other });
+                self.report(other, Input::Connected { peer: node, incarnation });
+                self.report(node, Input::Connected { peer: other, incarnation: of_other });
             }
         }
     }
@@ -301,7 +298,9 @@ impl World {
     /// Takes a node's disk away while it is down, so that it starts a new incarnation.
     pub(crate) fn wipe(&mut self, node: NodeId) {
         let incarnation = self.nodes[&node].disk.incarnation + 1;
-        self.machine(node).disk = Disk { incarnation, ..Disk::default() };
+        let disk = &mut self.machine(node).disk;
+        *disk = Disk::default();
+        disk.incarnation = incarnation;
     }
 
     /// What a node's disk holds, to be put back some time.
@@ -316,7 +315,7 @@ impl World {
 
     /// Tells a node that another one will never come back.
     pub(crate) fn declare_gone(&mut self, at: NodeId, node: NodeId) {
-        self.report(at, Event::Gone { node });
+        assert_eq!(self.execute(at, Command::DeclareGone(node)), Reply::Done);
     }
 
     /// The nodes that had to start a new incarnation, and why.
@@ -337,61 +336,49 @@ impl World {
         self.cut.remove(&node);
     }
 
-    pub(crate) fn put(
+    pub(crate) fn put(&mut self, at: NodeId, key: &str, value: &str, quorum: Quorum) -> Reply {
+        self.execute(at, Command::Write(put_command(key, value.to_owned(), quorum)))
+    }
+
+    pub(crate) fn delete(&mut self, at: NodeId, key: &str, quorum: Quorum) -> Reply {
+        self.operate(at, key, Operation::Delete, request_options(quorum))
+    }
+
+    pub(crate) fn get(&mut self, at: NodeId, key: &str, quorum: Quorum) -> Reply {
+        self.operate(at, key, Operation::Get, request_options(quorum))
+    }
+
+    /// Runs an operation with atomic consistency.
+    pub(crate) fn atomically(&mut self, at: NodeId, key: &str, operation: Operation) -> Reply {
+        let mut options = request_options(quorum(false));
+        options.consistency = Some(Consistency::Atomic);
+        self.operate(at, key, operation, options)
+    }
+
+    fn operate(
         &mut self,
         at: NodeId,
-        key: &str,
-        value: &str,
-        quorum: Quorum,
-    ) -> ClientReply {
-        let operation = Operation::Put(Bytes::copy_from_slice(value.as_bytes()));
-        self.ask(at, key, operation, quorum, false)
-    }
-
-    pub(crate) fn delete(&mut self, at: NodeId, key: &str, quorum: Quorum) -> ClientReply {
-        self.ask(at, key, Operation::Delete, quorum, false)
-    }
-
-    pub(crate) fn get(&mut self, at: NodeId, key: &str, quorum: Quorum) -> ClientReply {
-        self.ask(at, key, Operation::Get, quorum, false)
-    }
-
-    /// Does something atomically, as far as a strict majority goes.
-    pub(crate) fn atomically(
-        &mut self,
-        at: NodeId,
-        key: &str,
+        name: &str,
         operation: Operation,
-    ) -> ClientReply {
-        self.ask(at, key, operation, quorum(false), true)
+        options: RequestOptions,
+    ) -> Reply {
+        let mut command = match operation {
+            Operation::Get => Command::Read(ReadCommand::new(key(name))),
+            Operation::Put(value) => Command::Write(WriteCommand::new(key(name), Some(value))),
+            Operation::Delete => Command::Write(WriteCommand::new(key(name), None)),
+        };
+        *command.options_mut().expect("reads and writes have options") = options;
+        self.execute(at, command)
     }
 
-    /// Asks and runs until there is an answer.
-    fn ask(
-        &mut self,
-        at: NodeId,
-        key: &str,
-        operation: Operation,
-        quorum: Quorum,
-        atomic: bool,
-    ) -> ClientReply {
-        let (key, timeout) = (self::key(key), TIMEOUT);
-        let wait_for_owners = false;
-        let body = ClientRequest { key, operation, quorum, atomic, wait_for_owners, timeout };
-        let request = self.begin(at, body);
-        self.answer_to(request)
-    }
-
-    /// Begins a write whose answer waits for all owners.
+    /// Begins a write whose reply waits for all owners.
     pub(crate) fn begin_put_to_owners(&mut self, at: NodeId, key: &str, value: &str) -> u64 {
-        let operation = Operation::Put(Bytes::copy_from_slice(value.as_bytes()));
-        let (key, quorum, timeout) = (self::key(key), quorum(true), TIMEOUT);
-        let body =
-            ClientRequest { key, operation, quorum, atomic: false, wait_for_owners: true, timeout };
-        self.begin(at, body)
+        let mut write = put_command(key, value.to_owned(), quorum(true));
+        write.wait_for_owners = true;
+        self.begin(at, Command::Write(write))
     }
 
-    /// Begins a write of so many bytes that is answered as usual.
+    /// Begins a write of a value of this size.
     pub(crate) fn begin_put(
         &mut self,
         at: NodeId,
@@ -399,32 +386,28 @@ impl World {
         bytes: usize,
         timeout: Duration,
     ) -> u64 {
-        let (key, operation) = (self::key(key), Operation::Put(vec![0; bytes].into()));
-        let (quorum, atomic, wait_for_owners) = (quorum(false), false, false);
-        self.begin(at, ClientRequest { key, operation, quorum, atomic, wait_for_owners, timeout })
+        let mut write = put_command(key, vec![0; bytes], quorum(false));
+        write.options.timeout = Some(timeout);
+        self.begin(at, Command::Write(write))
     }
 
-    /// Writes a value with a type, on a node that is told of this level first.
-    pub(crate) fn put_typed(&mut self, at: NodeId, key: &str, level: Level) -> ClientReply {
-        let (key, operation) = (self::key(key), Operation::Put("meow".into()));
-        let (quorum, atomic, wait_for_owners) = (quorum(false), false, false);
-        let body =
-            ClientRequest { key, operation, quorum, atomic, wait_for_owners, timeout: TIMEOUT };
-        let mut details = WriteDetails::default();
-        details.media_type = MediaType::new("text/plain");
-        self.next_request += 1;
-        let (request, now) = (self.next_request, self.now_at(at));
-        let node = self.machine(at).node.as_mut().expect("it runs");
-        node.extend(Levels::new(level, level));
-        node.write_with(request, body, details, now);
-        self.report(at, Event::Woken);
+    /// Writes a value with a media type.
+    pub(crate) fn put_typed(&mut self, at: NodeId, key: &str) -> Reply {
+        let mut write = put_command(key, "meow", quorum(false));
+        write.media_type = MediaType::new("text/plain");
+        self.execute(at, Command::Write(write))
+    }
+
+    /// Begins a command, and runs the cluster until its reply arrives.
+    fn execute(&mut self, at: NodeId, command: Command) -> Reply {
+        let request = self.begin(at, command);
         self.answer_to(request)
     }
 
-    fn begin(&mut self, at: NodeId, body: ClientRequest) -> u64 {
+    fn begin(&mut self, at: NodeId, command: Command) -> u64 {
         self.next_request += 1;
         let request = self.next_request;
-        self.report(at, Event::Client { request, body });
+        self.report(at, Input::Command { request, command: Box::new(command) });
         request
     }
 
@@ -443,7 +426,7 @@ impl World {
     }
 
     /// Runs until there is an answer.
-    pub(crate) fn answer_to(&mut self, request: u64) -> ClientReply {
+    pub(crate) fn answer_to(&mut self, request: u64) -> Reply {
         let answered_by = self.now + TIMEOUT + Duration::from_millis(100);
         while !self.replies.contains_key(&request) && self.now < answered_by {
             self.step();
@@ -472,8 +455,8 @@ impl World {
     fn step(&mut self) {
         self.now = self.next_at().expect("pings never end");
         while self.in_flight.front().is_some_and(|(at, ..)| *at <= self.now) {
-            if let Some((_, to, event)) = self.in_flight.pop_front() {
-                self.report(to, event);
+            if let Some((_, to, input)) = self.in_flight.pop_front() {
+                self.report(to, input);
             }
         }
         let due: Vec<NodeId> = self
@@ -482,80 +465,77 @@ impl World {
             .map(|(id, _)| id)
             .collect();
         for id in due {
-            self.report(id, Event::Woken);
+            self.report(id, Input::Woken);
         }
     }
 
-    fn report(&mut self, to: NodeId, event: Event) {
+    fn report(&mut self, to: NodeId, input: Input) {
         let now = self.now_at(to);
         let Some(machine) = self.nodes.get_mut(&to) else { return };
         let Some(node) = &mut machine.node else { return };
-        node.handle(event, now);
+        node.handle_input(input, now);
         let (mut sent, mut late) = (Vec::new(), Vec::new());
-        while let Some(action) = node.poll_action() {
-            match action {
-                Action::Send { to: peer, message } => sent.push((peer, message)),
+        while let Some(output) = node.poll_output() {
+            match output {
+                Output::Send { to: peer, envelope } => sent.push((peer, envelope)),
                 // Connections are numbered after the node that opened them.
-                Action::Respond { via, message } => {
+                Output::Respond { via, envelope } => {
                     let peer = id(usize::try_from(via).expect("a node's number"));
-                    sent.push((peer, message));
+                    sent.push((peer, envelope));
                 }
-                Action::Store { id, request: request @ StoreRequest::Get { .. } }
-                    if !machine.read_delay.is_zero() =>
-                {
-                    let reply = machine.disk.submit(request);
-                    late.push((now.instant + machine.read_delay, Event::Store { id, reply }));
+                Output::Store { op: StoreOp::ForgetHint { target, key, version }, .. } => {
+                    machine.disk.forget_hint(target, key, version);
                 }
-                Action::Store { id, request } => {
-                    let reply = machine.disk.submit(request);
-                    node.handle(Event::Store { id, reply }, now);
-                }
-                Action::ForgetHint { target, key, version } => {
-                    let held = machine.disk.hints.get(&(target, key.clone()));
-                    if held.is_some_and(|hint| hint.record.version <= version) {
-                        machine.disk.hints.remove(&(target, key));
+                Output::Store { id, op } => {
+                    let is_read = matches!(op, StoreOp::Get { .. } | StoreOp::Version { .. });
+                    let completion = Input::Stored { id, result: machine.disk.execute(op) };
+                    if is_read && !machine.read_delay.is_zero() {
+                        late.push((now.instant + machine.read_delay, completion));
+                    } else {
+                        node.handle_input(completion, now);
                     }
                 }
-                Action::Reply { request, reply } => {
+                Output::Reply { request, reply } => {
                     self.replies.entry(request).or_default().push(*reply);
                 }
-                Action::Renew { above, why } => {
+                Output::Renew { above, why } => {
                     machine.disk.incarnation = above.max(machine.disk.incarnation) + 1;
                     self.renewals.push((to, why));
                 }
-                Action::Answer { .. } => panic!("there are no direct requests"),
+                other => panic!("this driver does not support {other:?}"),
             }
         }
-        for (at, event) in late {
-            self.report_at(at, to, event);
+        for (at, input) in late {
+            self.report_at(at, to, input);
         }
-        for (peer, message) in sent {
-            self.send(to, peer, message);
+        for (peer, envelope) in sent {
+            self.send(to, peer, envelope);
         }
     }
 
-    fn send(&mut self, from: NodeId, to: NodeId, message: Message) {
+    fn send(&mut self, from: NodeId, to: NodeId, envelope: Envelope) {
+        let Envelope { epoch, message, .. } = envelope;
         if self.cut.contains(&from) || self.cut.contains(&to) {
             return;
         }
         if self.nodes[&to].node.is_none() {
-            if let Message::Request { id, .. } = message {
-                self.report(from, Event::Unsent { to, id });
+            if let PeerMessage::Request { id, .. } = message {
+                self.report(from, Input::Unsent { to, id });
             }
             return;
         }
-        if let Message::Response { body: Response::Found(Some(_)), .. } = message {
+        if let PeerMessage::Response { body: PeerResponse::Found(Some(_)), .. } = message {
             self.records_found += 1;
         }
         let via = from.as_str()[1..].parse().expect("named after its number");
         let at = self.now + self.link_delay;
-        self.report_at(at, to, Event::Received { from, via, message });
+        self.report_at(at, to, Input::Received { from, via, epoch, message });
     }
 
     /// What comes at the same time comes in the order in which it was sent.
-    fn report_at(&mut self, at: Instant, to: NodeId, event: Event) {
+    fn report_at(&mut self, at: Instant, to: NodeId, input: Input) {
         let place = self.in_flight.partition_point(|(other, ..)| *other <= at);
-        self.in_flight.insert(place, (at, to, event));
+        self.in_flight.insert(place, (at, to, input));
     }
 
     fn now_at(&self, node: NodeId) -> Now {
@@ -571,180 +551,5 @@ impl World {
 
     fn others(&self, node: NodeId) -> Vec<NodeId> {
         self.nodes.keys().copied().filter(|&other| other != node).collect()
-    }
-}
-
-impl Disk {
-    fn submit(&mut self, request: StoreRequest) -> StoreReply {
-        match request {
-            StoreRequest::Apply { .. } if self.full || self.store_full => {
-                StoreReply::Applied(PutOutcome::Refused(Refusal::DiskFull))
-            }
-            StoreRequest::ReserveClock { .. }
-            | StoreRequest::PersistHint { .. }
-            | StoreRequest::KeepNotes { .. }
-                if self.full =>
-            {
-                StoreReply::Persisted(Err(Refusal::DiskFull))
-            }
-            StoreRequest::KeepNotes { notes } => {
-                self.frames += 1;
-                self.notes = notes;
-                StoreReply::Persisted(Ok(()))
-            }
-            StoreRequest::Progress => StoreReply::Counted(self.frames),
-            StoreRequest::CountTombstones => {
-                let tombstones = self.records.values().filter(|record| record.is_tombstone());
-                StoreReply::Counted(tombstones.count() as u64)
-            }
-            StoreRequest::DropTombstones { .. } => {
-                let horizon = self.notes.horizon;
-                self.records.retain(|_, record| {
-                    !record.is_tombstone() || record.version.timestamp >= horizon
-                });
-                StoreReply::Dropped { next: None }
-            }
-            StoreRequest::Apply { key, record, floor, horizon } => {
-                let (held, timestamp) = (self.records.get(&key), record.version.timestamp);
-                let is_too_old = timestamp < floor || (held.is_none() && timestamp < horizon);
-                if held.is_none_or(|held| *held < record) && is_too_old {
-                    return StoreReply::Applied(PutOutcome::Below(floor.max(horizon)));
-                }
-                self.frames += 1;
-                if self.records.get(&key).is_none_or(|held| record >= *held) {
-                    self.damaged.remove(&key);
-                }
-                let held = self.records.entry(key).or_insert_with(|| record.clone());
-                if record < *held {
-                    return StoreReply::Applied(PutOutcome::Superseded(held.version));
-                }
-                *held = record;
-                StoreReply::Applied(PutOutcome::Stored)
-            }
-            StoreRequest::ReserveClock { ceiling } => {
-                self.ceiling = Some(ceiling);
-                StoreReply::Persisted(Ok(()))
-            }
-            StoreRequest::PersistHint { hint } => {
-                self.hints.insert((hint.target, hint.key.clone()), hint);
-                StoreReply::Persisted(Ok(()))
-            }
-            StoreRequest::LookUpHint { target, key } => {
-                StoreReply::Hint(Ok(self.hints.get(&(target, key)).cloned()))
-            }
-            StoreRequest::FindHint { key } => {
-                let of_key = self.hints.values().filter(|hint| hint.key == key);
-                let found = of_key.map(|hint| hint.record.clone()).max();
-                StoreReply::Read(Response::Found(found))
-            }
-            StoreRequest::ReadHints { target, max_hints, .. } => {
-                let chosen = self.hints.values().filter(|hint| hint.target == target);
-                self.read_hints(chosen.take(max_hints))
-            }
-            StoreRequest::ReadCourtesies { added_until_ms, max_hints, .. } => {
-                let chosen = self.hints.values().filter(|hint| {
-                    hint.kind == HintKind::Courtesy && hint.added_ms <= added_until_ms
-                });
-                self.read_hints(chosen.take(max_hints))
-            }
-            StoreRequest::Get { key, .. } if self.damaged.contains(&key) => {
-                StoreReply::Read(Response::Refused(Refusal::Damaged))
-            }
-            StoreRequest::Get { key, known } => {
-                let found = self.records.get(&key).cloned();
-                let is_known = known.is_some_and(|known| {
-                    found.as_ref().is_some_and(|record| record.stamp() == known)
-                });
-                StoreReply::Read(if is_known {
-                    Response::Version(known.map(|stamp| stamp.version))
-                } else {
-                    Response::Found(found)
-                })
-            }
-            StoreRequest::Digests { sets } => {
-                let digest = |ranges: &Vec<_>| {
-                    let mut digest = Digest::default();
-                    for (token, _, record) in self.within(ranges) {
-                        digest.add(record.stamp().digest_hash(token));
-                    }
-                    digest
-                };
-                StoreReply::Read(Response::Digests(sets.iter().map(digest).collect()))
-            }
-            StoreRequest::Buckets { ranges } => {
-                let mut digests: BTreeMap<u64, Digest> = BTreeMap::new();
-                for range in &ranges {
-                    (range.start() >> 52..=range.end() >> 52).for_each(|bucket| {
-                        digests.entry(bucket).or_default();
-                    });
-                }
-                for (token, _, record) in self.within(&ranges) {
-                    let digest = digests.entry(token >> 52).or_default();
-                    digest.add(record.stamp().digest_hash(token));
-                }
-                StoreReply::Read(Response::Digests(digests.into_values().collect()))
-            }
-            StoreRequest::Sketches { sets, cells } => {
-                let group = |ranges: &Vec<_>| {
-                    let mut group =
-                        GroupSketch { digest: Digest::default(), sketch: Sketch::new(cells) };
-                    for (token, _, record) in self.within(ranges) {
-                        let hash = record.stamp().digest_hash(token);
-                        let timestamp = record.version.timestamp.bits();
-                        let is_tombstone = record.is_tombstone();
-                        group.digest.add(hash);
-                        group.sketch.add(&Symbol::hashed(token, timestamp, hash, is_tombstone));
-                    }
-                    group
-                };
-                StoreReply::Read(Response::Sketches(sets.iter().map(group).collect()))
-            }
-            StoreRequest::List { ranges, limit } => {
-                let all = self.within(&ranges);
-                let complete = all.len() <= limit;
-                let items = all.into_iter().take(limit);
-                let items = items.map(|(token, _, record)| (token, record.stamp())).collect();
-                StoreReply::Read(Response::Listed { items, complete })
-            }
-            StoreRequest::Fetch { tokens, .. } => {
-                let all = self.within(&[0..=u64::MAX]);
-                let wanted = all.into_iter().filter(|(token, ..)| tokens.contains(token));
-                let records = wanted.map(|(_, key, record)| (key.clone(), record.clone()));
-                StoreReply::Read(Response::Fetched(records.collect()))
-            }
-        }
-    }
-
-    fn read_hints<'a>(&self, chosen: impl Iterator<Item = &'a Hint>) -> StoreReply {
-        let hints = chosen.cloned().collect();
-        let held = self.hint_summary();
-        StoreReply::Hints(Ok(HintsFound { hints, held, ..HintsFound::default() }))
-    }
-
-    fn hint_summary(&self) -> HintSummary {
-        let mut summary = HintSummary::default();
-        for hint in self.hints.values() {
-            let none = HintsHeld { count: 0, bytes: 0, oldest_added_ms: u64::MAX };
-            let held = summary.targets.entry(hint.target).or_insert(none);
-            held.count += 1;
-            held.bytes += hint_bytes(hint);
-            held.oldest_added_ms = held.oldest_added_ms.min(hint.added_ms);
-        }
-        let versions = self.hints.values().map(|hint| hint.record.version.timestamp);
-        summary.oldest_version = versions.min();
-        let courtesies = self.hints.values().filter(|hint| hint.kind == HintKind::Courtesy);
-        summary.courtesies_from_ms = courtesies.map(|hint| hint.added_ms).min();
-        summary
-    }
-
-    /// What can be read.
-    fn within(&self, ranges: &[std::ops::RangeInclusive<u64>]) -> Vec<(u64, &Key, &Record)> {
-        let token = |key: &Key| quorate_ring::token(key.as_bytes());
-        let all = self.records.iter().filter(|(key, _)| !self.damaged.contains(key));
-        let all = all.map(|(key, record)| (token(key), key, record));
-        let mut inside: Vec<_> =
-            all.filter(|(token, ..)| ranges.iter().any(|range| range.contains(token))).collect();
-        inside.sort_by_key(|(token, ..)| *token);
-        inside
     }
 }
