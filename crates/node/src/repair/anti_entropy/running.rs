@@ -31,6 +31,7 @@ pub(super) struct Running {
     pub(super) bytes_sent: u64,
     pub(super) bytes_received: u64,
     pub(super) error: Option<String>,
+    is_aborted: bool,
     /// The purge horizons of this node and of the peer, from the start of the exchange or earlier.
     horizons: (Timestamp, Timestamp),
 }
@@ -122,6 +123,7 @@ impl Running {
             bytes_sent: 0,
             bytes_received: 0,
             error: None,
+            is_aborted: false,
             horizons,
         }
     }
@@ -137,7 +139,7 @@ impl Running {
     /// The next action of the exchange. After an abort, the actions that were still queued are skipped.
     pub(super) fn next_action(&mut self) -> Option<ExchangeAction> {
         std::iter::from_fn(|| self.exchange.poll_action())
-            .find(|action| self.error.is_none() || matches!(action, ExchangeAction::Done(_)))
+            .find(|action| !self.is_aborted || matches!(action, ExchangeAction::Done(_)))
     }
 
     /// Sends a request to the peer or to this node, and keeps it for a retry.
@@ -170,6 +172,7 @@ impl Running {
 
     pub(super) fn abort(&mut self, why: &str) {
         self.error = Some(format!("{}: {why}", self.peer));
+        self.is_aborted = true;
         self.report(ExchangeEvent::Aborted);
     }
 
