@@ -124,7 +124,7 @@ pub enum GetAction<I, P> {
 /// record.
 ///
 /// It starts with as few requests as the quorum needs. It sends one more when the hedge timer
-/// fires, and one more for each node that fails or is slow.
+/// fires, and one more for each node that fails or is slow, also during a blocking repair.
 ///
 /// With a sloppy quorum, the read also asks fallbacks for their hints, but only after it has tried
 /// all replicas that are up. A fallback without a hint cannot know whether the key exists, so its
@@ -176,9 +176,20 @@ struct Read<I, P> {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RepairState {
-    Sent,
+    Sent { late_at: Instant },
+    Overdue,
     Done,
     Failed,
+}
+
+impl RepairState {
+    const fn is_pending(self) -> bool {
+        matches!(self, Self::Sent { .. } | Self::Overdue)
+    }
+
+    const fn late_at(self) -> Option<Instant> {
+        if let Self::Sent { late_at } = self { Some(late_at) } else { None }
+    }
 }
 
 impl<I: Clone + Ord, P: Clone + Ord> Get<I, P> {
@@ -342,6 +353,11 @@ impl<I: Clone + Ord, P: Clone + Ord> Get<I, P> {
         for waiting in &mut self.waiting {
             waiting.late_at = waiting.late_at.filter(|at| *at > now);
         }
+        for repair in self.repairs.values_mut() {
+            if repair.late_at().is_some_and(|at| at <= now) {
+                *repair = RepairState::Overdue;
+            }
+        }
         if self.hedge_at.is_some_and(|at| at <= now) {
             if self.may_hedge()
                 && let Some(next) = self.candidates.pop_front()
@@ -360,7 +376,7 @@ impl<I: Clone + Ord, P: Clone + Ord> Get<I, P> {
             self.closed = true;
             let merged = self.merged(self.answers.iter());
             if let Some(merged) = merged.filter(|_| !buggify!(SkipRepair)) {
-                self.send_repairs(&merged);
+                self.send_repairs(&merged, now);
             }
         }
         self.arm();
@@ -377,7 +393,7 @@ impl<I: Clone + Ord, P: Clone + Ord> Get<I, P> {
             self.read = Some(Read { from, found });
         }
         if let Some(winner) = self.written_back().cloned() {
-            self.send_repairs(&winner);
+            self.send_repairs(&winner, now);
         }
         for (layout, quorum) in self.quorums.iter() {
             let answered = self.secured(layout);
@@ -389,7 +405,8 @@ impl<I: Clone + Ord, P: Clone + Ord> Get<I, P> {
         }
         let is_lost = |(layout, quorum): (InLayout, Quorum)| {
             let waiting = self.waiting.iter().filter(|it| self.is_in(&it.node, layout)).count();
-            self.secured(layout) + waiting + self.repairs_sent(layout) < quorum.r()
+            let repairing = self.repairs_in(layout).filter(|it| it.is_pending()).count();
+            self.secured(layout) + waiting + repairing < quorum.r()
         };
         if self.quorums.iter().any(is_lost) {
             let (needed, answered) = self.shortfall();
@@ -464,9 +481,10 @@ impl<I: Clone + Ord, P: Clone + Ord> Get<I, P> {
         self.read.is_none() && !self.replied && next.is_some_and(|c| !c.from_hints && !c.down)
     }
 
-    fn send_repairs(&mut self, payload: &P) {
+    fn send_repairs(&mut self, payload: &P, now: Instant) {
         for to in self.stale(payload) {
-            self.repairs.insert(to.clone(), RepairState::Sent);
+            let late_at = now + self.options.patience;
+            self.repairs.insert(to.clone(), RepairState::Sent { late_at });
             self.actions.push_back(GetAction::Repair { to, payload: payload.clone() });
         }
     }
@@ -485,7 +503,7 @@ impl<I: Clone + Ord, P: Clone + Ord> Get<I, P> {
     }
 
     fn end_repair(&mut self, from: &I, state: RepairState) {
-        if let Some(repair) = self.repairs.get_mut(from).filter(|r| **r == RepairState::Sent) {
+        if let Some(repair) = self.repairs.get_mut(from).filter(|it| it.is_pending()) {
             *repair = state;
         }
     }
@@ -496,7 +514,9 @@ impl<I: Clone + Ord, P: Clone + Ord> Get<I, P> {
         }
         let hedge = self.hedge_at.filter(|_| self.may_hedge());
         let replaceable = !self.replied && !self.candidates.is_empty();
-        let late = self.waiting.iter().filter(|_| replaceable).filter_map(|w| w.late_at).min();
+        let reads = self.waiting.iter().filter_map(|it| it.late_at);
+        let repairs = self.repairs.values().filter_map(|it| it.late_at());
+        let late = reads.chain(repairs).min().filter(|_| replaceable);
         let next = [Some(self.deadline), hedge, late].into_iter().flatten().min();
         // Keep an existing earlier timer: firing early is harmless.
         if let Some(at) = next.filter(|next| self.armed.is_none_or(|armed| *next < armed)) {
@@ -540,12 +560,11 @@ impl<I: Clone + Ord, P: Clone + Ord> Get<I, P> {
     fn in_time(&self, layout: InLayout) -> usize {
         let in_time = self.waiting.iter().filter(|waiting| waiting.late_at.is_some());
         in_time.filter(|waiting| self.is_in(&waiting.node, layout)).count()
-            + self.repairs_sent(layout)
+            + self.repairs_in(layout).filter_map(RepairState::late_at).count()
     }
 
-    fn repairs_sent(&self, layout: InLayout) -> usize {
-        let sent = self.repairs.iter().filter(|(_, state)| **state == RepairState::Sent);
-        sent.filter(|(node, _)| self.is_in(node, layout)).count()
+    fn repairs_in(&self, layout: InLayout) -> impl Iterator<Item = RepairState> {
+        self.repairs.iter().filter(move |(node, _)| self.is_in(node, layout)).map(|(_, it)| *it)
     }
 
     fn receipt(&self) -> GetReceipt<I, P> {

@@ -315,6 +315,27 @@ fn a_failed_repair_does_not_fail_a_blocking_read_if_enough_others_succeed() {
 }
 
 #[test]
+fn a_blocking_read_tries_another_replica_if_a_repair_is_slow() {
+    let mut case = Case::sent(&["a", "b", "c"], &[], false, Repair::Blocking);
+    case.on(answer("a", 1));
+    case.on(answer("b", 2));
+    assert_eq!(case.fire_at(HEDGE), [case.timer(PATIENCE)]);
+    assert_eq!(case.fire_at(PATIENCE), [send("c"), case.timer(TIMEOUT)]);
+    assert_eq!(case.on(answer("c", 2)), [Reply(Ok(receipt(2, &["a", "b"], &[])))]);
+}
+
+#[test]
+fn a_slow_repair_still_counts() {
+    let mut case = Case::sent(&["a", "b", "c"], &[], false, Repair::Blocking);
+    case.on(answer("a", 1));
+    case.on(answer("b", 2));
+    case.fire_at(PATIENCE);
+    assert_eq!(case.on(failed("c")), []);
+    let expected = [Reply(Ok(receipt(2, &["a", "b"], &["a"])))];
+    assert_eq!(case.on(GetEvent::Repaired { from: "a" }), expected);
+}
+
+#[test]
 fn after_a_failed_repair_another_stale_replica_is_repaired() {
     let mut case = Case::sent(&["a", "b", "c"], &[], false, Repair::Blocking);
     case.on(answer("a", 1));
