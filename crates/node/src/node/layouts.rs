@@ -308,8 +308,11 @@ impl Node {
                 is_filled: false,
             }),
         };
+        // Known peers keep their state: one that is connected can still be unresponsive.
+        let is_new = |peer: &NodeId| environment.peers.state(*peer).is_none();
+        let new: Vec<NodeId> = connected.iter().copied().filter(is_new).collect();
         environment.peers.set_peers(others.iter().copied(), now.instant);
-        for &peer in &connected {
+        for peer in new {
             environment.peers.connected(peer, now.instant);
         }
         environment.clock.set_nodes(members.len().max(1), &environment.peers, now);

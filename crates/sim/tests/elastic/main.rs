@@ -1,6 +1,12 @@
 //! Tests that clusters keep their guarantees while the layout changes.
 
-use quorate_simulator::{run_elastic, run_elastic_watched, run_elastic_with_siblings, run_restore};
+use std::time::Duration;
+
+use quorate_membership::PeerState;
+use quorate_simulator::{
+    World, WorldOptions, layout, name, run_elastic, run_elastic_watched, run_elastic_with_siblings,
+    run_restore,
+};
 
 /// Two seeds of each mix; `quorate-sim layouts` runs more.
 #[test]
@@ -46,4 +52,18 @@ fn siblings_are_kept_while_the_layout_changes() {
         reads += world.coverage().of("state: siblings read");
     }
     assert!(reads > 10, "{reads}");
+}
+
+#[test]
+fn an_unresponsive_peer_stays_down_in_a_new_epoch() {
+    let mut world = World::before_start(WorldOptions::default());
+    world.change_layouts(3, 3);
+    world.run_for(Duration::from_secs(2));
+    world.hold_up(2, 0, Duration::from_secs(60));
+    world.run_for(Duration::from_secs(3));
+    assert_eq!(world.change_layout(1, layout(0..3, 2), []), Ok(()));
+    world.run_for(Duration::from_millis(500));
+    let node = world.node(0).expect("it is running");
+    assert!(node.epoch() > 0);
+    assert_eq!(node.peers().find(|it| it.id == name(2)).map(|it| it.state), Some(PeerState::Down));
 }
