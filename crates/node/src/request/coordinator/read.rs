@@ -55,6 +55,8 @@ pub(super) struct Read {
     /// The replicas that have no record but a purge horizon.
     absent: Vec<NodeId>,
     atomic: bool,
+    /// The greatest version that was sent as a repair.
+    repair_version: Option<Version>,
     /// The record that this atomic read writes back before it replies.
     written_back: Option<Record>,
     /// Whether a promise or a newer record keeps replicas from storing the record that was found.
@@ -251,11 +253,16 @@ impl Coordinator {
         outcome: &Result<PeerResponse, Failure>,
         cx: &mut Context<'_>,
     ) {
+        let Some(read) = self.reads.get_mut(&id) else { return };
         let outcome = match outcome {
+            Ok(PeerResponse::Found(Some(found)))
+                if found.version.is_buried() && Some(found.version) >= read.repair_version =>
+            {
+                return self.read_event(id, GetEvent::Repaired { from }, cx);
+            }
             Ok(PeerResponse::Merged(outcomes)) if outcomes.len() == 1 => outcomes.first(),
             Ok(PeerResponse::Put(outcome)) => {
-                let blocked = self.reads.get_mut(&id).filter(|read| read.is_blocked_by(outcome));
-                if let Some(read) = blocked {
+                if read.is_blocked_by(outcome) {
                     read.is_passed_over = true;
                     return self.read_event(id, GetEvent::RepairFailed { from }, cx);
                 }
@@ -265,6 +272,18 @@ impl Coordinator {
         };
         let event = match outcome {
             Some(PutOutcome::Stored | PutOutcome::Superseded(_)) => GetEvent::Repaired { from },
+            // The replica has made a promise, or has purged the key since it responded. In that case it needs no repair.
+            Some(PutOutcome::Below(_)) if !read.has_replied => {
+                let time_left = read.deadline.saturating_duration_since(cx.now.instant);
+                let body =
+                    PeerRequest::Get { key: read.key.clone(), from_hints: false, known: None };
+                cx.call_within(time_left, from, body, Waiter::ReadRepair { id });
+                return;
+            }
+            Some(PutOutcome::Refused(why)) => {
+                read.reason = Some(why.clone());
+                GetEvent::RepairFailed { from }
+            }
             _ => GetEvent::RepairFailed { from },
         };
         self.read_event(id, event, cx);
@@ -361,6 +380,7 @@ impl Coordinator {
                     read.get.handle(GetEvent::Repaired { from: to }, now);
                 }
                 GetAction::Repair { to, payload } => {
+                    read.repair_version = read.repair_version.max(Some(payload.version));
                     cx.counters.read_repairs += 1;
                     cx.counters.tombstone_repairs += u64::from(payload.is_tombstone());
                     let time_left = read.deadline.saturating_duration_since(now);
@@ -505,6 +525,7 @@ impl Read {
             own: Own::default(),
             absent: Vec::new(),
             atomic,
+            repair_version: None,
             written_back: None,
             is_passed_over: false,
             already_sent: Vec::new(),

@@ -268,6 +268,44 @@ fn an_atomic_read_that_meets_a_promise_does_not_wait_for_a_replica_that_is_down(
     }
 }
 
+/// The reply to a read whose only other reachable replica gives these responses to a blocking repair.
+fn reply_after_repair(responses: Vec<PeerResponse>) -> Option<Reply> {
+    let mut surroundings = Surroundings::new(3);
+    let mut coordinator = start(&mut surroundings, atomic(Operation::Get));
+    let (read, sent) =
+        (only(coordinator.reads.keys().copied().collect()), surroundings.now.instant);
+    let own = Ok(PeerResponse::Found(Some(record(3))));
+    coordinator.read_responded(read, id("n1"), sent, own, &mut surroundings.context());
+    let (stale, _) = surroundings.requests().pop().expect("a peer gets a request");
+    let other = if stale == id("n2") { id("n3") } else { id("n2") };
+    let cx = &mut surroundings.context();
+    coordinator.read_responded(read, stale, sent, Ok(PeerResponse::Found(None)), cx);
+    for response in responses {
+        coordinator.read_repair_responded(read, stale, &Ok(response), cx);
+    }
+    coordinator.read_responded(read, other, sent, Err(Failure::Unknown), cx);
+    reply(&mut surroundings)
+}
+
+#[test]
+fn a_replica_that_has_purged_the_key_needs_no_repair() {
+    let purged = |number| Record::buried(record(number).version.timestamp);
+    for (found, is_repaired) in [(purged(5), true), (purged(1), false), (record(1), false)] {
+        let below = PeerResponse::Merged(vec![PutOutcome::Below(record(5).version.timestamp)]);
+        let reply = reply_after_repair(vec![below, PeerResponse::Found(Some(found))]);
+        assert_eq!(matches!(reply.expect("it has ended"), Reply::Read(_)), is_repaired);
+    }
+}
+
+#[test]
+fn a_read_reports_why_its_repair_was_rejected() {
+    let rejected = PeerResponse::Merged(vec![PutOutcome::Refused(crate::Refusal::TooFarAhead)]);
+    let Some(Reply::ReadFailed(failure)) = reply_after_repair(vec![rejected]) else {
+        panic!("only one replica has the record")
+    };
+    assert_eq!(failure.reason, Some(crate::Refusal::TooFarAhead));
+}
+
 #[test]
 fn an_atomic_write_that_meets_promises_reports_contention() {
     let mut surroundings = Surroundings::new(3);
