@@ -196,7 +196,9 @@ impl World {
     /// The epoch that a node is in; `None` if the node is down or is not a member in that epoch.
     pub(crate) fn epoch_of_member(&self, node: usize) -> Option<u64> {
         let number = self.node(node)?.epoch();
-        self.epoch(number).is_member(self.machines[node].id).then_some(number)
+        // A node that has crashed right after saving an epoch starts in it before any node has reported it.
+        let epoch = &self.layouts.decided.get(&number)?.epoch;
+        epoch.is_member(self.machines[node].id).then_some(number)
     }
 
     /// Whether a node votes in the latest epoch.
