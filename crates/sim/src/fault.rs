@@ -213,6 +213,8 @@ faults! {
     Distance, Network, "zones far apart";
     /// How often per minute a machine fails and stays down until all faults end. At most two do.
     Outage, Process, "node down for good";
+    /// For how many days one node is down. It returns while clients are still sending requests.
+    LongOutage, Process, "node down for days";
 }
 
 impl fmt::Display for Fault {

@@ -35,6 +35,12 @@ pub(crate) enum Plan {
     Start { node: usize },
     /// A node ends, and is started again after a while.
     End { node: usize },
+    /// A node goes down for days.
+    LongOutage { node: usize },
+    /// All machines are paused for `span`, which lets days pass at almost no cost.
+    SkipTime { span: Duration },
+    /// A node returns from its long outage.
+    Return { node: usize },
     /// A process that has announced its stop ends.
     Stop { node: usize },
     /// A slow machine returns to normal speed.
@@ -73,8 +79,10 @@ pub(crate) struct Nemesis {
     /// to fail to start.
     full: BTreeSet<usize>,
     failing: BTreeSet<usize>,
-    /// The nodes that stay down until all faults end.
+    /// The nodes that stay down until their outage ends.
     broken_down: BTreeSet<usize>,
+    /// The total duration of [`Plan::SkipTime`] so far.
+    pub(crate) skipped: Duration,
     /// Earlier copies of disks.
     copies: BTreeMap<usize, FaultFs>,
     pub(crate) max_ahead_us: i64,
@@ -124,6 +132,7 @@ impl Nemesis {
             full: BTreeSet::new(),
             failing: BTreeSet::new(),
             broken_down: BTreeSet::new(),
+            skipped: Duration::ZERO,
             copies: BTreeMap::new(),
             max_ahead_us: 0,
             corrects_clocks: scenario.corrects_clocks(),
@@ -142,6 +151,11 @@ impl Nemesis {
         }
         if scenario.begins_in_part() {
             nemesis.begin(world);
+        }
+        if nemesis.of(Fault::LongOutage) > 0.0 {
+            let node = nemesis.random.index(scenario.nodes);
+            let wait = nemesis.random.between(ms(2_000), ms(5_000));
+            nemesis.plan_in(wait, Plan::LongOutage { node }, world);
         }
         for &fault in Fault::ALL {
             if nemesis.of(fault) > 0.0 && strikes(fault) {
@@ -275,6 +289,19 @@ impl Nemesis {
                 let loss = self.any_loss();
                 self.down(node, loss, world);
                 world.coverage().count(Fault::EarlyEnd.name());
+            }
+            Plan::LongOutage { node } => self.begin_long_outage(node, world),
+            Plan::SkipTime { span } => {
+                (0..world.nodes()).for_each(|node| world.pause(node, span));
+                world.run_for(span);
+                self.skipped += span;
+                let postpone = |((at_us, number), plan)| ((at_us + micros(span), number), plan);
+                self.agenda = std::mem::take(&mut self.agenda).into_iter().map(postpone).collect();
+            }
+            Plan::Return { node } => {
+                self.broken_down.remove(&node);
+                self.start(node, world);
+                world.coverage().count(Fault::LongOutage.name());
             }
             Plan::Stop { node } if world.has_unnoticed_copy(node) => {
                 self.plan_in(ms(100), Plan::Stop { node }, world);
@@ -535,6 +562,7 @@ fn strikes(fault: Fault) -> bool {
             | EarlyEnd
             | NewClusterFlag
             | LongRecovery
+            | LongOutage
             | Offset
             | Drift
             | BackOverRestart

@@ -234,6 +234,13 @@ const DEPLOYED: &[(Fault, f64, f64)] = &[
     (Fault::DiskFull, 0.0, 4.0),
     (Fault::Offset, 0.0, 100.0),
 ];
+const DAYS: &[(Fault, f64, f64)] = &[
+    (Fault::LongOutage, 2.0, 14.0),
+    (Fault::Kill, 0.0, 4.0),
+    (Fault::Pause, 0.0, 2.0),
+    (Fault::DiskFull, 0.0, 4.0),
+    (Fault::Offset, 0.0, 100.0),
+];
 const DISTANCE: &[(Fault, f64, f64)] = &[(Fault::Distance, 20.0, 500.0)];
 const SESSIONS: &[(Fault, f64, f64)] = &[
     (Fault::Update, 0.2, 0.8),
@@ -600,6 +607,12 @@ impl Profile {
             Self {
                 atomic: 1.0,
                 ..Self::of_deployment("sessions", "the profile outages with Redis commands, updates and TTLs", &[DEPLOYED, SESSIONS])
+            },
+            Self {
+                nodes: &[3, 3, 4, 5],
+                operations: 300..=500,
+                forgets: true,
+                ..Self::of_deployment("days", "a node is down for up to two weeks, misses writes and deletes, and returns", &[DAYS])
             },
         ];
         [with_fixed_layout, layouts::profiles()].concat()

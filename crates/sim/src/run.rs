@@ -1,5 +1,6 @@
 //! Runs one scenario, from its first event to the checks at its end.
 
+mod forced;
 mod layouts;
 mod recovery;
 mod restore;
@@ -97,11 +98,14 @@ impl Run {
         self.run_with_faults();
         match self.settings.layout_changes {
             None => self.recover(),
+            Some(_) if self.settings.loses_majority => self.recover_by_force(),
             Some(_) => self.recover_layout(),
         }
         if self.settings.restores_cluster {
             self.restore();
-            // A restore takes keys back in time, so their histories cannot be checked.
+        }
+        if self.settings.restores_cluster || self.settings.loses_majority {
+            // Keys have gone back in time, so their histories cannot be checked.
             return self.report(Vec::new(), Vec::new());
         }
         self.judge()
@@ -113,7 +117,10 @@ impl Run {
             None => LONGEST,
             Some(_) => self.world.now() + LONGEST_WITH_CHANGES,
         };
-        while !self.actors.workload.is_over() && self.world.now() < end && self.step(u64::MAX) {}
+        while !self.actors.workload.is_over()
+            && self.world.now() < end + self.actors.nemesis.skipped
+            && self.step(u64::MAX)
+        {}
         self.actors.all().for_each(|actor| actor.stop());
     }
 

@@ -133,7 +133,7 @@ impl Scenario {
         // floor.
         let grace_ms = *Random::stream(seed, "grace").pick(&[0, 0, 0, 200, 2_600]);
         scenario.node.write_grace = Duration::from_millis(grace_ms);
-        if profile.faults.contains_key(&Fault::Outage) {
+        if [Fault::Outage, Fault::LongOutage].iter().any(|it| profile.faults.contains_key(it)) {
             // These profiles resemble deployments, so they have the grace period of a server.
             scenario.node.write_grace = 2 * profile.timeout + Duration::from_secs(1);
         }
@@ -185,6 +185,11 @@ impl Scenario {
             scenario.think =
                 Duration::from_millis(90) * u32::try_from(scenario.clients).unwrap_or(1);
             scenario.hot = 0.0;
+        }
+        if scenario.of(Fault::LongOutage) > 0.0 {
+            // Slow the clients down, so that they outlast the outage.
+            scenario.think =
+                Duration::from_millis(70) * u32::try_from(scenario.clients).unwrap_or(1);
         }
         if scenario.loses_disks() {
             // An acknowledged write must survive the loss of one of the disks that acknowledged it.

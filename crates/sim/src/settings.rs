@@ -30,6 +30,8 @@ pub struct Settings {
     pub layout_changes: Option<ElasticMix>,
     /// Whether all disks are lost after the layout changes, and the cluster is restored from node backups.
     pub restores_cluster: bool,
+    /// Whether a majority of the members is lost after the layout changes, and an operator forces a layout without them.
+    pub loses_majority: bool,
 }
 
 /// Which nodes use the fast path for plain reads and writes.
@@ -58,6 +60,7 @@ impl Default for Settings {
             has_late_reads: false,
             layout_changes: None,
             restores_cluster: false,
+            loses_majority: false,
         }
     }
 }

@@ -70,7 +70,7 @@ fn check_required(world: &mut World, rots: bool) {
 
 /// Whether a node would return something older than an acknowledged version. Clients cannot distinguish between
 /// deletes, so any tombstone or missing record can stand in for a later delete.
-fn lacks(world: &World, node: usize, key: &Key, version: Version) -> bool {
+pub(crate) fn lacks(world: &World, node: usize, key: &Key, version: Version) -> bool {
     let is_deleted = || world.record(node, key).is_none_or(|record| record.is_tombstone());
     world.version(node, key) < Some(version)
         && !(world.last_delete(key) >= Some(version) && is_deleted())
@@ -113,6 +113,12 @@ fn is_held(world: &World, key: &Key, version: Version) -> bool {
         || world.members().into_iter().any(has_hint)
 }
 
+/// Describes a member that does not vote in the latest epoch yet.
+pub(crate) fn lagging_member(world: &World) -> Option<String> {
+    let node = world.members().into_iter().find(|node| !world.votes_in_latest_epoch(*node))?;
+    Some(format!("[ends] {} does not vote in epoch {}", name(node), world.latest_epoch()))
+}
+
 /// Describes why the cluster has not converged yet after the last fault; `None` if it has.
 pub(crate) fn unsettled(world: &World) -> Option<String> {
     let (epoch, members) = (world.latest()?, world.members());
@@ -126,8 +132,8 @@ pub(crate) fn unsettled(world: &World) -> Option<String> {
         return Some(format!("[ends] the change of epoch {number} does not end: {waits:?}"));
     }
     let first = |is: &dyn Fn(usize) -> bool| members.iter().copied().find(|it| is(*it)).map(name);
-    if let Some(node) = first(&|node| !world.votes_in_latest_epoch(node)) {
-        return Some(format!("[ends] {node} does not vote in epoch {number}"));
+    if let Some(why) = lagging_member(world) {
+        return Some(why);
     }
     if let Some(node) = first(&|node| !world.hints(node).is_empty()) {
         return Some(format!("[hints] {node} never delivers its hints"));

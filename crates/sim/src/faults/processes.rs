@@ -31,6 +31,18 @@ impl Nemesis {
         self.plan_restart(node, world);
     }
 
+    /// Takes a node down for days. The others serve requests for a few seconds at the start, in the middle and at the end.
+    pub(super) fn begin_long_outage(&mut self, node: usize, world: &mut World) {
+        const DAY: Duration = Duration::from_secs(24 * 3_600);
+        const BUSY: Duration = Duration::from_secs(4);
+        self.broken_down.insert(node);
+        world.end(node, self.any_loss());
+        let span = DAY.mul_f64(self.of(Fault::LongOutage) / 2.0);
+        self.plan_in(BUSY, Plan::SkipTime { span }, world);
+        self.plan_in(2 * BUSY, Plan::SkipTime { span }, world);
+        self.plan_in(3 * BUSY, Plan::Return { node }, world);
+    }
+
     pub(super) fn plan_restart(&mut self, node: usize, world: &World) {
         let longest = *self.random.pick(&[100, 1_000, 6_000]);
         let wait = self.random.between(ms(20), ms(longest));

@@ -50,6 +50,15 @@ pub(super) fn profiles() -> Vec<Profile> {
         operations: 12..=20,
         ..ElasticMix::Disks.profile()
     };
+    let forced = Profile {
+        operations: 12..=20,
+        ..profile(
+            "forced",
+            "a majority of the nodes is lost after layout changes, and an operator forces a layout without them",
+            &[SWAPS, BRIEF],
+            ElasticMix::Disks,
+        )
+    };
     let combined = Profile {
         rot: 1.0,
         ..profile(
@@ -59,7 +68,11 @@ pub(super) fn profiles() -> Vec<Profile> {
             ElasticMix::Conditions,
         )
     };
-    ElasticMix::ALL.map(ElasticMix::profile).into_iter().chain([restores, combined]).collect()
+    ElasticMix::ALL
+        .map(ElasticMix::profile)
+        .into_iter()
+        .chain([restores, forced, combined])
+        .collect()
 }
 
 /// The settings of the profile with this name; the defaults if its layout does not change.
@@ -67,6 +80,7 @@ pub(super) fn settings(name: &str) -> Settings {
     let of = |layout_changes| Settings { layout_changes, ..Settings::default() };
     match name {
         "restores" => Settings { restores_cluster: true, ..of(Some(ElasticMix::Disks)) },
+        "forced" => Settings { loses_majority: true, ..of(Some(ElasticMix::Disks)) },
         "combined" => Settings { has_watchers: true, ..of(Some(ElasticMix::Conditions)) },
         name => of(name.strip_prefix("layout-").and_then(ElasticMix::named)),
     }

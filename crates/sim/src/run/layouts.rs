@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::Run;
 use crate::{
-    Random,
-    actors::{audit, swaps::Swaps},
+    Random, Scenario, Settings,
+    actors::{Actors, audit, swaps::Swaps},
 };
 
 /// How long a cluster may take to converge after the last fault.
@@ -16,13 +16,28 @@ const CHECK_EVERY: Duration = Duration::from_millis(100);
 
 impl Run {
     /// Ends all faults. Nodes are not restarted, because that could free a change that is stuck.
-    pub(super) fn recover_layout(&mut self) {
+    pub(super) fn end_faults(&mut self) {
         self.world.remark(|| "all faults end".to_owned());
         self.disarm();
         let machines: Vec<usize> = (0..self.world.nodes()).collect();
         self.actors.nemesis.heal_core(&mut self.world, &machines);
         self.run_for(self.world.until_delays_end());
         self.actors.workload.cancel_polls(&mut self.world);
+    }
+
+    /// Runs new actors and faults in a cluster that has recovered from a disaster.
+    pub(super) fn run_again(&mut self) {
+        let scenario = Scenario { seed: !self.scenario.seed, ..self.scenario.clone() };
+        let settings = Settings { restores_cluster: false, ..self.settings };
+        *self.world.network() = scenario.world().network;
+        self.actors = Actors::new(&scenario, settings, &mut self.world);
+        self.run_with_faults();
+        self.recover_layout();
+    }
+
+    /// Ends all faults, and checks that the cluster converges and serves requests.
+    pub(super) fn recover_layout(&mut self) {
+        self.end_faults();
         self.settle();
         self.check_unblocked();
         if self.settings.has_small_limits {
@@ -33,25 +48,30 @@ impl Run {
 
     /// Waits until no request is open, no change is in progress, and all replicas are equal.
     pub(crate) fn settle(&mut self) {
+        self.wait_for(|run| run.open_request().or_else(|| audit::unsettled(&run.world)));
+        if self.world.broken().is_empty() {
+            audit::check_settled(&mut self.world);
+        }
+        self.clocks = self.world.clock_history();
+    }
+
+    pub(super) fn open_request(&self) -> Option<String> {
+        (!self.actors.are_answered()).then(|| "[answers] a request is never answered".to_owned())
+    }
+
+    /// Waits until `pending` returns `None`. If that takes too long, what it returns is a violation.
+    pub(super) fn wait_for(&mut self, pending: impl Fn(&Self) -> Option<String>) {
         let until = self.world.now() + MAX_SETTLING;
         while self.world.broken().is_empty() {
             if self.scenario.rots() {
                 (0..self.world.nodes()).for_each(|node| self.world.scrub(node));
             }
-            let unsettled = match self.actors.are_answered() {
-                true => audit::unsettled(&self.world),
-                false => Some("[answers] a request is never answered".to_owned()),
-            };
-            match unsettled {
+            match pending(self) {
                 Some(why) if self.world.now() >= until => self.world.breaks(why),
                 Some(_) => self.run_for(CHECK_EVERY),
-                None => {
-                    audit::check_settled(&mut self.world);
-                    break;
-                }
+                None => break,
             }
         }
-        self.clocks = self.world.clock_history();
     }
 
     /// Checks that no leftover promise blocks reads or writes.

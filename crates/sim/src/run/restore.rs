@@ -7,7 +7,7 @@ use quorate_node::{Command, Replicas, Reply, WriteCommand};
 use quorate_record::{Key, NodeId};
 
 use super::Run;
-use crate::{Random, Scenario, Settings, World, actors::Actors, name};
+use crate::{Random, World, name};
 
 /// The keys that are written before the first backup and never again, so they must survive.
 const KEPT_PREFIX: &str = "plain-kept";
@@ -45,13 +45,7 @@ impl Run {
         self.start_restored_nodes(&epochs);
         while self.skip_outdated_backups(are_current) {}
         self.settle();
-
-        let scenario = Scenario { seed: !self.scenario.seed, ..self.scenario.clone() };
-        let settings = Settings { restores_cluster: false, ..self.settings };
-        *self.world.network() = scenario.world().network;
-        self.actors = Actors::new(&scenario, settings, &mut self.world);
-        self.run_with_faults();
-        self.recover_layout();
+        self.run_again();
     }
 
     /// Starts the machines in a random order. One member is late, and the others must wait for it. `epochs` has the epoch of

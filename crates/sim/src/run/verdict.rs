@@ -169,6 +169,7 @@ impl Run {
             Fault::Ragged,
             Fault::Stall,
             Fault::Outage,
+            Fault::LongOutage,
             // There is also no bound if clocks can be arbitrarily wrong.
             Fault::Leap,
             Fault::FarFuture,
