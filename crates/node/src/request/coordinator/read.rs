@@ -268,6 +268,10 @@ impl Coordinator {
                 }
                 Some(outcome)
             }
+            Ok(PeerResponse::Refused(why)) => {
+                read.reason = Some(why.clone());
+                None
+            }
             _ => None,
         };
         let event = match outcome {

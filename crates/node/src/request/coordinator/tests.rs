@@ -299,11 +299,13 @@ fn a_replica_that_has_purged_the_key_needs_no_repair() {
 
 #[test]
 fn a_read_reports_why_its_repair_was_rejected() {
-    let rejected = PeerResponse::Merged(vec![PutOutcome::Refused(crate::Refusal::TooFarAhead)]);
-    let Some(Reply::ReadFailed(failure)) = reply_after_repair(vec![rejected]) else {
-        panic!("only one replica has the record")
-    };
-    assert_eq!(failure.reason, Some(crate::Refusal::TooFarAhead));
+    let merged = PeerResponse::Merged(vec![PutOutcome::Refused(crate::Refusal::TooFarAhead)]);
+    for rejected in [merged, PeerResponse::Refused(crate::Refusal::TooFarAhead)] {
+        let Some(Reply::ReadFailed(failure)) = reply_after_repair(vec![rejected]) else {
+            panic!("only one replica has the record")
+        };
+        assert_eq!(failure.reason, Some(crate::Refusal::TooFarAhead));
+    }
 }
 
 #[test]
