@@ -69,7 +69,7 @@ pub use value::{Value, ValueType};
 #[doc(hidden)]
 pub mod internal {
     pub use crate::{
-        rename::{Rename, RenameAction, RenameEvent, VersionedValue},
+        rename::{Rename, RenameAction, RenameEvent, RenameTime, VersionedValue},
         script_clock::ScriptClock,
         workload::{TokenId, Workload},
     };

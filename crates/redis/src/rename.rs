@@ -5,6 +5,8 @@
 //! only one client can delete a version, and by then the copy is durable. If the delete fails, the
 //! attempt restores the destination.
 
+use std::time::Duration;
+
 use quorate_record::{Key, Version};
 
 use crate::{Reply, Value, error};
@@ -13,13 +15,17 @@ use crate::{Reply, Value, error};
 const MIN_ATTEMPTS: u32 = 3;
 /// The number of copies after which the command fails. Other clients can see each of them.
 const MAX_COPIES: u32 = 8;
-/// How often restoring the destination is tried while the store fails.
-const MAX_RESTORES: u32 = 3;
+/// How often a write is tried while the store fails, once the destination may have changed.
+const MAX_TRIES: u32 = 3;
+/// The estimated time to copy, delete and restore: this many reads, and [`SYNC_TIME`].
+const READS_PER_MOVE: u32 = 6;
+const SYNC_TIME: Duration = Duration::from_millis(20);
 
 const NO_SUCH_KEY: Reply = error::fixed("ERR no such key");
 const SIBLINGS: Reply = error::fixed("ERR the key has several values; resolve its siblings first");
 const CONTENDED: Reply =
     error::fixed("TRYAGAIN other clients keep writing these keys, and nothing was renamed");
+const UNDONE: Reply = error::fixed("TRYAGAIN a write has failed, and nothing was renamed");
 
 /// The value that an atomic read has returned.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,6 +79,19 @@ pub enum RenameEvent {
     Resumed,
     /// The store has failed. Nothing was written, unless the error is `INDETERMINATE`.
     Failed(Reply),
+    /// The write has failed with this `INDETERMINATE` error. If it takes effect, it has this version.
+    InDoubt(Reply, Version),
+}
+
+/// The time at which a [`RenameAction`] has ended.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RenameTime {
+    /// The clock by which values expire, in milliseconds since the Unix epoch.
+    pub unix_ms: u64,
+    /// The duration of the action.
+    pub elapsed: Duration,
+    /// Whether the command's timeout has passed. That limits further attempts, but never interrupts one.
+    pub is_overdue: bool,
 }
 
 /// One `RENAME`, from its first read to its reply.
@@ -102,6 +121,17 @@ enum Step {
     DeleteSource {
         source: VersionedValue,
         copy: Version,
+    },
+    /// Writes the destination's value again, so that a copy that is in doubt cannot take effect later.
+    CancelCopy {
+        copy: Version,
+        tries: u32,
+    },
+    /// Repeats a delete that is in doubt. Unless that succeeds, the command fails with `error`.
+    RepeatDelete {
+        source: Version,
+        error: Reply,
+        tries: u32,
     },
     /// Afterward, the command fails with `error`, or else makes another attempt.
     Restore {
@@ -141,6 +171,8 @@ impl Rename {
             // An equal value is written too: it may be a copy that another RENAME is about to undo.
             Step::Copy { source } => write(&self.to, previous.map(|it| it.version), Some(source)),
             Step::DeleteSource { source, .. } => write(&self.from, Some(source.version), None),
+            Step::CancelCopy { .. } => write(&self.to, previous.map(|it| it.version), previous),
+            Step::RepeatDelete { source, .. } => write(&self.from, Some(*source), None),
             Step::Restore { copy, .. } => write(&self.to, Some(*copy), previous),
             Step::Pause => RenameAction::Pause,
             Step::Done(reply) if self.has_deleted_siblings => {
@@ -150,20 +182,19 @@ impl Rename {
         }
     }
 
-    /// Handles the result of the current action. `is_overdue` is whether the command's timeout has
-    /// passed. That limits further attempts, but never interrupts one.
+    /// Handles the result of the current action.
     ///
     /// # Panics
     /// If the event is not a result of that action.
-    pub fn handle(&mut self, event: RenameEvent, is_overdue: bool) {
-        use RenameEvent::{Conflict, Failed, Read, Resumed, Written};
+    pub fn handle(&mut self, event: RenameEvent, time: RenameTime) {
+        use RenameEvent::{Conflict, Failed, InDoubt, Read, Resumed, Written};
         self.step = match (self.step.clone(), event) {
             (Step::ReadDestination, Read(previous)) => {
                 self.previous = previous;
                 Step::ReadSource
             }
             (Step::ReadSource, Read(None)) => Step::Done(NO_SUCH_KEY),
-            (Step::ReadSource, Read(Some(source))) => self.first_write(source, is_overdue),
+            (Step::ReadSource, Read(Some(source))) => self.first_write(source, time),
             (Step::DeleteSiblings { .. }, Written(_)) => {
                 self.has_deleted_siblings = true;
                 Step::ReadDestination
@@ -173,7 +204,21 @@ impl Rename {
                 self.copies += 1;
                 Step::DeleteSource { source, copy }
             }
-            (Step::DeleteSource { .. }, Written(_)) => Step::Done(Reply::OK),
+            (Step::Copy { .. }, InDoubt(_, copy)) if self.previous.is_some() => {
+                Step::CancelCopy { copy, tries: 1 }
+            }
+            (Step::Copy { .. }, InDoubt(_, copy)) | (Step::CancelCopy { copy, .. }, Conflict) => {
+                Step::Restore { copy, error: Some(UNDONE), tries: 1 }
+            }
+            (Step::CancelCopy { .. }, Written(_)) => Step::Done(UNDONE),
+            // In any other step, the version is of no use.
+            (_, InDoubt(error, _)) => return self.handle(Failed(error), time),
+            (Step::CancelCopy { copy, tries }, Failed(_)) if tries < MAX_TRIES => {
+                Step::CancelCopy { copy, tries: tries + 1 }
+            }
+            (Step::DeleteSource { .. } | Step::RepeatDelete { .. }, Written(_)) => {
+                Step::Done(Reply::OK)
+            }
             (Step::DeleteSource { source, copy }, Conflict) => self.undo(&source, copy, None),
             // If the delete may still take effect, the copy has to stay.
             (Step::DeleteSource { source, copy }, Failed(error))
@@ -181,15 +226,24 @@ impl Rename {
             {
                 self.undo(&source, copy, Some(error))
             }
+            (Step::DeleteSource { source, .. }, Failed(error)) => {
+                Step::RepeatDelete { source: source.version, error, tries: 1 }
+            }
+            (Step::RepeatDelete { source, error, tries }, Failed(_)) if tries < MAX_TRIES => {
+                Step::RepeatDelete { source, error, tries: tries + 1 }
+            }
+            (Step::RepeatDelete { error, .. }, Failed(_) | Conflict) => Step::Done(error),
             (Step::Restore { error, .. }, Written(_)) => error.map_or(Step::Pause, Step::Done),
             // Another client may have consumed the copy, so another attempt could duplicate it.
             (Step::Restore { .. }, Conflict) => Step::Done(Reply::indeterminate(
-                "the value was copied but not moved, and the new key has changed since",
+                "the value was not moved, but may have been copied to the new key",
             )),
-            (Step::Restore { copy, error, tries }, Failed(_)) if tries < MAX_RESTORES => {
+            (Step::Restore { copy, error, tries }, Failed(_)) if tries < MAX_TRIES => {
                 Step::Restore { copy, error, tries: tries + 1 }
             }
-            (Step::Restore { .. }, Failed(error)) => Step::Done(error.after_partial_write()),
+            (Step::Restore { .. } | Step::CancelCopy { .. }, Failed(error)) => {
+                Step::Done(error.after_partial_write())
+            }
             (Step::Pause, Resumed) => Step::ReadDestination,
             (_, Failed(error)) => Step::Done(error),
             (step, event) => panic!("{event:?} is not a result of {step:?}"),
@@ -197,14 +251,17 @@ impl Rename {
     }
 
     /// The step after both keys have been read.
-    fn first_write(&mut self, source: VersionedValue, is_overdue: bool) -> Step {
+    fn first_write(&mut self, source: VersionedValue, time: RenameTime) -> Step {
         self.attempts += 1;
         if self.from == self.to {
             Step::Done(Reply::OK)
         } else if source.has_siblings {
             Step::Done(SIBLINGS)
-        } else if self.copies >= MAX_COPIES || (is_overdue && self.attempts > MIN_ATTEMPTS) {
+        } else if self.copies >= MAX_COPIES || (time.is_overdue && self.attempts > MIN_ATTEMPTS) {
             Step::Done(CONTENDED)
+        } else if self.previous.is_some() && expires_during_move(&source.value, time) {
+            // An expired copy cannot be told from a deleted one, so it could not be undone.
+            Step::Pause
         } else if let Some(previous) = self.previous.as_ref().filter(|it| it.has_siblings) {
             // A key with siblings matches no version, so a conditional write cannot replace them.
             Step::DeleteSiblings { newest: previous.version }
@@ -221,6 +278,12 @@ impl Rename {
             Step::Restore { copy, error, tries: 1 }
         }
     }
+}
+
+/// Whether a value is likely to expire before it has moved. `read` is the time of its read.
+fn expires_during_move(value: &Value, read: RenameTime) -> bool {
+    let left = value.expires_ms.map(|ms| Duration::from_millis(ms.saturating_sub(read.unix_ms)));
+    left.is_some_and(|left| left <= read.elapsed * READS_PER_MOVE + SYNC_TIME)
 }
 
 #[cfg(test)]

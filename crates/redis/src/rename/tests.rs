@@ -6,6 +6,8 @@ use quorate_record::Timestamp;
 
 use super::*;
 
+const EXPIRES_MS: u64 = 7_000;
+
 /// The values by key, without their versions.
 type Contents = BTreeMap<Key, Value>;
 
@@ -13,6 +15,7 @@ type Contents = BTreeMap<Key, Value>;
 struct Store {
     keys: BTreeMap<Key, VersionedValue>,
     writes: u64,
+    unix_ms: u64,
 }
 
 #[derive(Clone, Debug)]
@@ -28,7 +31,7 @@ fn key(name: &'static str) -> Key {
 }
 
 fn value(text: &'static str) -> Value {
-    Value::new(text.into(), None, Some(7))
+    Value::new(text.into(), None, Some(EXPIRES_MS))
 }
 
 fn rename(from: &'static str, to: &'static str) -> Client {
@@ -74,6 +77,10 @@ impl Store {
         }
     }
 
+    fn time(&self, is_overdue: bool) -> RenameTime {
+        RenameTime { unix_ms: self.unix_ms, elapsed: Duration::from_millis(10), is_overdue }
+    }
+
     fn contents(&self) -> Contents {
         self.keys.iter().map(|(key, it)| (key.clone(), it.value.clone())).collect()
     }
@@ -91,7 +98,7 @@ impl Store {
         for index in 0..1_000 {
             match rename.action() {
                 RenameAction::Reply(reply) => return reply,
-                action => rename.handle(execute(self, index, action), index > 100),
+                action => rename.handle(execute(self, index, action), self.time(index > 100)),
             }
         }
         panic!("the command does not end");
@@ -102,7 +109,7 @@ impl Client {
     fn step(&mut self, store: &mut Store) {
         match self {
             Self::Rename(rename) => {
-                rename.handle(store.execute(rename.action()), true);
+                rename.handle(store.execute(rename.action()), store.time(true));
                 if let RenameAction::Reply(reply) = rename.action() {
                     *self = Self::Done(reply);
                 }
@@ -257,10 +264,10 @@ fn a_write_that_takes_effect_after_its_timeout_loses_nothing() {
     for failing in [2, 3] {
         let (mut store, mut late) = (Store::with(&["a", "b"]), None);
         let reply = store.run(|store, index, action| {
-            if index != failing {
+            if index < failing {
                 return store.execute(action);
             }
-            late = Some(action);
+            late.get_or_insert(action);
             RenameEvent::Failed(Reply::indeterminate("timed out"))
         });
         assert!(reply.has_code("INDETERMINATE") && store.holds("a"));
@@ -289,4 +296,61 @@ fn siblings_are_replaced_but_not_moved() {
         assert_eq!(store.run(|store, _, action| store.execute(action)), expected);
         assert_eq!(store.keys[&key("b")].value, value(destination));
     }
+}
+
+#[test]
+fn a_copy_in_doubt_is_undone_whenever_it_takes_effect() {
+    for is_late in [false, true] {
+        let (mut store, mut copy) = (Store::with(&["a", "b"]), None);
+        let reply = store.run(|store, index, action| {
+            if index != 2 {
+                return store.execute(action);
+            }
+            copy = Some(action.clone());
+            let event = if is_late { store.clone().execute(action) } else { store.execute(action) };
+            let RenameEvent::Written(version) = event else { panic!("{event:?}") };
+            RenameEvent::InDoubt(Reply::indeterminate("timed out"), version)
+        });
+        store.execute(copy.unwrap());
+        assert_eq!((reply, store.contents()), (UNDONE, Store::with(&["a", "b"]).contents()));
+    }
+}
+
+#[test]
+fn a_delete_in_doubt_is_completed() {
+    for has_effect in [false, true] {
+        let mut store = Store::with(&["a", "b"]);
+        let reply = store.run(|store, index, action| {
+            if index != 3 {
+                return store.execute(action);
+            }
+            if has_effect {
+                store.execute(action);
+            }
+            RenameEvent::Failed(Reply::indeterminate("timed out"))
+        });
+        // If the source is gone, another client may have deleted it.
+        assert_eq!(reply, if has_effect { Reply::indeterminate("timed out") } else { Reply::OK });
+        assert_eq!(store.contents(), [(key("b"), value("a"))].into());
+    }
+}
+
+#[test]
+fn a_source_that_expires_is_moved_or_leaves_the_destination_alone() {
+    let replies = (0..150).map(|left_ms| {
+        let mut store = Store { unix_ms: EXPIRES_MS - left_ms, ..Store::with(&["a"]) };
+        let lasting = Value::new("b".into(), None, None);
+        store.set(key("b"), Some(lasting.clone()));
+        let reply = store.run(|store, _, action| {
+            store.unix_ms += 10;
+            store.keys.retain(|_, it| it.value.expires_ms.is_none_or(|ms| ms > store.unix_ms));
+            store.execute(action)
+        });
+        let expected = if reply == Reply::OK { value("a") } else { lasting };
+        assert_eq!(store.contents(), [(key("b"), expected)].into(), "{left_ms}");
+        reply
+    });
+    let mut replies: Vec<_> = replies.collect();
+    replies.dedup();
+    assert_eq!(replies, [NO_SUCH_KEY, Reply::OK]);
 }

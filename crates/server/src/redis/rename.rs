@@ -7,8 +7,9 @@ use quorate_node::{
 use quorate_record::{Key, MAX_VALUE_BYTES, Version};
 use quorate_redis::{
     Completion, Operation, Reply, Value, Watch,
-    internal::{Rename, RenameAction, RenameEvent, VersionedValue},
+    internal::{Rename, RenameAction, RenameEvent, RenameTime, VersionedValue},
 };
+use quorate_runtime::now;
 use ring::rand::{SystemRandom, generate};
 use tokio::time::{Instant, sleep};
 
@@ -19,6 +20,12 @@ pub(super) async fn execute(from: Key, to: Key, store: &Store) -> Reply {
     let deadline = resumed + store.handle.inspect(|node| node.rules().settings().timeout);
     let mut rename = Rename::new(from, to);
     loop {
+        let started = Instant::now();
+        let time = || RenameTime {
+            unix_ms: store.handle.inspect(|node| node.unix_ms(now())),
+            elapsed: started.elapsed(),
+            is_overdue: Instant::now() >= deadline,
+        };
         let command = match rename.action() {
             RenameAction::Read(key) => Command::Read(ReadCommand::new(key)),
             RenameAction::Write { key, expected, value } => write(key, expected, value),
@@ -29,13 +36,13 @@ pub(super) async fn execute(from: Key, to: Key, store: &Store) -> Reply {
                 let [part]: [u8; 1] = random.expose();
                 sleep(resumed.elapsed() * u32::from(part) / 128).await;
                 resumed = Instant::now();
-                rename.handle(RenameEvent::Resumed, resumed >= deadline);
+                rename.handle(RenameEvent::Resumed, time());
                 continue;
             }
             RenameAction::Reply(reply) => return reply,
         };
         let event = store.run_atomic(command).await.map_or_else(RenameEvent::Failed, event_of);
-        rename.handle(event, Instant::now() >= deadline);
+        rename.handle(event, time());
     }
 }
 
@@ -72,6 +79,13 @@ fn event_of(reply: NodeReply) -> RenameEvent {
         }
         NodeReply::Redis(RedisReply { completion: Completion::WatchFailed, .. })
         | NodeReply::ConditionFailed { .. } => RenameEvent::Conflict,
-        failure => RenameEvent::Failed(RedisCall::error(&failure)),
+        failure => match (RedisCall::error(&failure), failure) {
+            (error, NodeReply::WriteFailed { version: Some(version), .. })
+                if error.has_code("INDETERMINATE") =>
+            {
+                RenameEvent::InDoubt(error, version)
+            }
+            (error, _) => RenameEvent::Failed(error),
+        },
     }
 }
