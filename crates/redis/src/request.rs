@@ -117,7 +117,7 @@ impl ProtocolError {
 ///
 /// The results do not depend on how the input is split, and the cost is linear in its length. Memory
 /// is allocated for bytes that have arrived, never for a length that the client has only announced.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct RequestParser {
     limits: RequestLimits,
     state: State,

@@ -108,6 +108,13 @@ impl Session {
         self.transaction.as_ref().map_or(0, Transaction::size_bytes)
     }
 
+    /// Whether a command that is queued since `MULTI` may write.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_queued_writes(&self) -> bool {
+        self.transaction.iter().flat_map(Transaction::commands).any(|it| it.spec().is_write())
+    }
+
     /// Whether all earlier commands must have completed before `command` is [handled](Self::handle).
     #[must_use]
     pub fn must_wait(&self, command: &Command) -> bool {

@@ -38,6 +38,11 @@ fn commands_fail_without_a_majority_and_work_again_with_one(cluster: &mut Cluste
     assert_eq!(super::metric(cluster.node("n1"), failed), 1);
     // The reply must come although the later keys are never tried.
     redis.expect("MULTI; SET a 1; SET b 2; SET c 3; EXEC", "-CLUSTERDOWN");
+    for (last, code) in [("GET b", "-CLUSTERDOWN"), ("INCR b", "-INDETERMINATE")] {
+        // `SELECT` keeps the last command from starting before the first one has its reply.
+        let replies = redis.pipeline(&["GET a", "SELECT 0", last].map(quorate_tests::resp::words));
+        assert!(replies[0].to_string().starts_with(code), "{}", replies[0]);
+    }
 
     // The script cannot be looked up, so the transaction must not run without it.
     redis.expect("MULTI; EVAL return(1) 1 count; INCR count", "+QUEUED");

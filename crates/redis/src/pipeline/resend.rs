@@ -24,14 +24,26 @@ impl<T> Pipeline<T> {
         self.start = Some(self.next_slot());
     }
 
-    /// Notes whether the client has sent commands that have not been added yet. Any of them may write.
+    /// Notes whether the client has sent commands that have not been added yet, and that may write.
     #[doc(hidden)]
     pub const fn set_more_input(&mut self, has_more_input: bool) {
         self.has_more_input = has_more_input;
     }
 
+    /// Whether the next reply is ready, and stays retryable only if no [further command](Self::set_more_input) writes.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn depends_on_more_input(&self) -> bool {
+        self.delivery_with(true) == Some(Delivery::Indeterminate)
+            && self.delivery_with(false) == Some(Delivery::Unchanged)
+    }
+
     /// Returns `None` unless the oldest command has completed.
     pub(super) fn delivery(&self) -> Option<Delivery> {
+        self.delivery_with(self.has_more_input)
+    }
+
+    fn delivery_with(&self, has_more_input: bool) -> Option<Delivery> {
         let is_retryable = match &self.slots.front()?.state {
             State::Done(reply) => reply.is_retryable(),
             State::Running(progress) if progress.remaining == 0 => progress.is_retryable(),
@@ -47,7 +59,7 @@ impl<T> Pipeline<T> {
             Delivery::Unchanged
         } else if self.start != Some(self.first) {
             Delivery::WithoutLoading
-        } else if self.has_more_input || plans().any(|it| it.may_have_written) {
+        } else if has_more_input || plans().any(|it| it.may_have_written) {
             Delivery::Indeterminate
         } else if plans().any(|it| it.remaining_writes > 0) {
             Delivery::Delayed

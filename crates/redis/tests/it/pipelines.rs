@@ -194,6 +194,7 @@ fn the_first_reply_is_retryable_only_if_the_whole_pipeline_had_no_effect() {
         let [a, b] = started(&mut pipeline).try_into().unwrap();
         pipeline.complete(a, rejected("CLUSTERDOWN"));
         assert_eq!(pipeline.has_reply(), second == "GET b");
+        assert_eq!(pipeline.depends_on_more_input(), second == "GET b");
         pipeline.complete(b, completion);
         let replies = replies(&mut pipeline);
         assert!(replies[0].has_code(code), "{second}: {replies:?}");

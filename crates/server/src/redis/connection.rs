@@ -153,7 +153,7 @@ impl<'a> Connection<'a> {
         let (mut first, mut others) = (pin!(Fuse::terminated()), FuturesUnordered::new());
         let store = &self.service.store;
         loop {
-            self.advance();
+            self.advance(socket);
             self.account();
             while self.may_start()
                 && let Some(batch) = self.pipeline.next_batch()
@@ -278,12 +278,13 @@ impl<'a> Connection<'a> {
     }
 
     /// Encodes the replies that are ready, and handles the requests that may start, until neither is left.
-    fn advance(&mut self) {
+    fn advance(&mut self, socket: &mut (impl AsyncRead + Unpin)) {
         if self.held.is_some() || !self.input.is_empty() {
             self.client.refresh();
         }
         loop {
-            self.pipeline.set_more_input(self.has_unplanned_commands());
+            let may_write = self.has_unplanned_commands() && !self.is_rest_read_only(socket);
+            self.pipeline.set_more_input(may_write);
             while self.may_start()
                 && let Some((reply, protocol, family)) =
                     self.pipeline.pop_reply(|it| self.session.execute_local(it, &mut self.client))
@@ -442,6 +443,18 @@ impl<'a> Connection<'a> {
             || self.held.is_some()
             || self.exclusive.is_some()
             || self.session.queued_bytes() > 0
+    }
+
+    /// Whether no unplanned command writes. Finding out is expensive, so this is `false` unless the next reply depends on it.
+    fn is_rest_read_only(&mut self, socket: &mut (impl AsyncRead + Unpin)) -> bool {
+        self.pipeline.depends_on_more_input()
+            && self.may_start()
+            && self.client.is_authenticated()
+            && self.service.memory.has(HEADROOM_BYTES)
+            && self.exclusive.is_none()
+            && !self.held.as_ref().is_some_and(|command| command.spec().is_write())
+            && !self.session.has_queued_writes()
+            && self.input.has_only_reads(socket)
     }
 
     fn is_idle(&self) -> bool {

@@ -2,16 +2,23 @@
 
 use std::{
     collections::VecDeque,
+    future::poll_fn,
     pin::pin,
     task::{Context, Poll, ready},
 };
 
 use bytes::{Buf, Bytes, BytesMut};
-use quorate_redis::{ProtocolError, RequestLimits, RequestParser};
-use tokio::io::{AsyncRead, AsyncReadExt};
+use futures_util::FutureExt;
+use quorate_redis::{CommandSpec, ProtocolError, RequestLimits, RequestParser};
+use tokio::{
+    io::{AsyncRead, AsyncReadExt},
+    task::unconstrained,
+};
 
 /// The size of one read from the socket.
 pub(super) const READ_BYTES: usize = 16 << 10;
+/// The amount of input that is searched for writes.
+const MAX_LOOKAHEAD_BYTES: usize = 1 << 20;
 
 pub(super) struct Input {
     parser: RequestParser,
@@ -97,6 +104,32 @@ impl Input {
         Poll::Ready(())
     }
 
+    /// Reads everything that has arrived, without waiting. Returns whether the unparsed requests are complete, and none writes.
+    pub(super) fn has_only_reads(&mut self, socket: &mut (impl AsyncRead + Unpin)) -> bool {
+        while self.is_open() {
+            if self.memory_bytes() > MAX_LOOKAHEAD_BYTES {
+                return false;
+            }
+            // A task that has used up its budget would take the socket for empty.
+            if unconstrained(poll_fn(|cx| self.poll_read(socket, cx))).now_or_never().is_none() {
+                break;
+            }
+        }
+        let is_write = |name: &Bytes| CommandSpec::find(name).is_some_and(CommandSpec::is_write);
+        let mut parser = self.parser.clone();
+        for chunk in [&self.current].into_iter().chain(&self.backlog) {
+            let mut rest = &chunk[..];
+            while !rest.is_empty() {
+                match parser.parse(&mut rest) {
+                    Ok(Some(args)) if args.first().is_some_and(is_write) => return false,
+                    Ok(_) => {}
+                    Err(_) => return false,
+                }
+            }
+        }
+        !parser.is_inside_request()
+    }
+
     /// Moves on to the next chunk if the current one has been parsed, and returns whether it did.
     pub(super) fn next_chunk(&mut self) -> bool {
         self.current.is_empty() && self.backlog.pop_front().map(|it| self.current = it).is_some()
@@ -117,9 +150,21 @@ impl Input {
 
 #[cfg(test)]
 mod tests {
-    use std::future::poll_fn;
-
     use super::*;
+
+    #[test]
+    fn looking_ahead_finds_possible_writes_and_consumes_no_request() {
+        for (reads, last, expected) in [
+            (9_000, "PING\r\n", true),
+            (9_000, "incr a\r\n", false),
+            (1, "GE", false),
+            (200_000, "", false),
+        ] {
+            let (mut input, text) = (Input::new(), "GET a\r\n".repeat(reads) + last);
+            assert_eq!(input.has_only_reads(&mut text.as_bytes()), expected, "{reads} {last}");
+            assert_eq!(input.parse(RequestLimits::AUTHENTICATED).unwrap().unwrap(), ["GET", "a"]);
+        }
+    }
 
     #[tokio::test]
     async fn requests_that_were_read_ahead_are_parsed_in_order_and_release_their_memory() {
