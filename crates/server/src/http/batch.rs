@@ -29,7 +29,7 @@ use super::{
     json,
     params::{self, KeyParams},
     problem::Problem,
-    routes::{FREE_ANSWER_BYTES, Service, no_room},
+    service::{FREE_ANSWER_BYTES, Service, no_room},
     siblings::{self, SiblingForm},
     trace, update,
     value::{self, Ttl},

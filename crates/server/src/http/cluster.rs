@@ -6,7 +6,7 @@ use quorate_record::{Key, NodeId, Record};
 use quorate_runtime::Principal;
 use serde_json::{Value, json};
 
-use super::{Answer, answer, failure, params, problem::Problem, routes::Service};
+use super::{Answer, answer, failure, params, problem::Problem, service::Service};
 
 /// Lists the nodes. `key=` adds the owners of a key, `replicas=true` the version that each of them
 /// has, and `ring=true` the owners of each arc of the ring.

@@ -9,7 +9,7 @@ use quorate_quorum::{GetError, Outcome, PutError};
 use quorate_record::Version;
 use quorate_runtime::{PendingReply, Principal, Stopped};
 
-use super::{problem::Problem, receipt, routes::Service, update};
+use super::{problem::Problem, receipt, service::Service, update};
 
 pub(super) const NO_MATCH: &str =
     "the value's version is not among those in If-Match, or the key has siblings";

@@ -9,7 +9,7 @@ use super::{
     failure,
     json::{self, RecordForm, ShownKey},
     problem::Problem,
-    routes::Service,
+    service::Service,
 };
 
 /// The maximum size of a request body, not counting a value in it.

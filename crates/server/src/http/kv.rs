@@ -26,7 +26,7 @@ use super::{
     params::{self, KeyParams},
     problem::Problem,
     receipt,
-    routes::Service,
+    service::Service,
     siblings, trace, update, value,
 };
 

@@ -12,7 +12,7 @@ use super::{
     json::{self, ShownKey},
     params,
     problem::Problem,
-    routes::Service,
+    service::Service,
 };
 
 pub(super) async fn call(

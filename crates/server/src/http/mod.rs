@@ -43,6 +43,7 @@ mod problem;
 mod receipt;
 mod revocation;
 mod routes;
+mod service;
 mod settings;
 mod siblings;
 #[cfg(test)]

@@ -6,7 +6,7 @@ use quorate_runtime::Principal;
 
 use super::{
     Answer, DebugPage, NoBackup, NodeChanges, answer, failure, params, problem::Problem,
-    routes::Service,
+    service::Service,
 };
 
 /// `GET /health`: the process is up.

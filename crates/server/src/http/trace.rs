@@ -1,11 +1,9 @@
 //! Logging of requests that carry a W3C Trace Context `traceparent` header.
 
-use std::time::Duration;
+use std::{fmt, time::Duration};
 
 use hyper::{HeaderMap, StatusCode, http::request::Parts};
 use quorate_node::TraceId;
-
-use super::routes::ShownPath;
 
 /// The trace id in the request's `traceparent` header, if any.
 pub(super) fn of(headers: &HeaderMap) -> Option<TraceId> {
@@ -21,5 +19,31 @@ pub(super) fn log(parts: &Parts, status: StatusCode, took: Duration) {
         let (method, path, status) = (&parts.method, ShownPath(parts.uri.path()), status.as_u16());
         let took_ms = took.as_millis();
         tracing::debug!(%trace, %method, %path, status, took_ms, "answered a request");
+    }
+}
+
+/// Formats a request path for the log: escaped, and truncated to 128 bytes.
+pub(super) struct ShownPath<'a>(pub(super) &'a str);
+
+impl fmt::Display for ShownPath<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        const SHOWN_BYTES: usize = 128;
+        let bytes = self.0.as_bytes();
+        write!(f, "{}", bytes[..bytes.len().min(SHOWN_BYTES)].escape_ascii())?;
+        if bytes.len() > SHOWN_BYTES {
+            write!(f, "… ({} bytes)", bytes.len())?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_in_a_log_line_is_escaped_and_short() {
+        assert_eq!(ShownPath("/kv/a\u{7f}é").to_string(), r"/kv/a\x7f\xc3\xa9");
+        assert!(ShownPath(&"\0".repeat(4000)).to_string().len() < 600);
     }
 }

@@ -35,7 +35,7 @@ use super::{
     listeners::Scope,
     params::{self, KeyParams},
     receipt, revocation,
-    routes::{FREE_ANSWER_BYTES, Service},
+    service::{FREE_ANSWER_BYTES, Service},
     value,
 };
 

@@ -10,7 +10,7 @@ use serde::{
     de::{self, Unexpected, Visitor},
 };
 
-use super::{problem::Problem, routes::Service};
+use super::{problem::Problem, service::Service};
 
 const QUORATE_EXPIRES: HeaderName = HeaderName::from_static("quorate-expires");
 /// The `Content-Type` of values that were stored without one.

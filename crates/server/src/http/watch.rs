@@ -22,7 +22,7 @@ use serde::Serialize;
 
 use super::{
     Answer, NodeApi, admit, answer, failure, json::ShownKey, params, problem::Problem, revocation,
-    routes::Service,
+    service::Service,
 };
 
 const GONE: &[u8] = b"event: gone\ndata: {}\n\n";

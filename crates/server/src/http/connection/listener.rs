@@ -26,11 +26,8 @@ use super::{
     write_timeout::WriteTimeout,
 };
 use crate::http::{
-    HttpLimits, Listeners, NodeApi,
-    listeners::Scope,
-    routes::{Arrival, Service},
-    usual::Usual,
-    watch::take_events,
+    HttpLimits, Listeners, NodeApi, listeners::Scope, routes::Arrival, service::Service,
+    usual::Usual, watch::take_events,
 };
 
 /// The maximum size of a request line and its headers.

@@ -4,12 +4,6 @@ static TEMPLATES: [(&str, Route<'static>); 2] =
     [("/kv/{key}", Route::Kv { raw_key: "" }), ("/ui/{file}", Route::UiFile { name: "" })];
 
 #[test]
-fn a_key_in_a_log_line_is_escaped_and_short() {
-    assert_eq!(ShownPath("/kv/a\u{7f}é").to_string(), r"/kv/a\x7f\xc3\xa9");
-    assert!(ShownPath(&"\0".repeat(4000)).to_string().len() < 600);
-}
-
-#[test]
 fn the_reference_lists_every_path_with_its_methods_and_who_opens_it() {
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/http.md");
     let text = std::fs::read_to_string(file).unwrap();
@@ -71,9 +65,4 @@ fn paths_are_taken_as_they_come() {
     for other in ["", "/kv", "//health", "/health/", "/debug/../health", "/%68ealth"] {
         assert_eq!(Route::of(other), None, "{other}");
     }
-}
-
-#[test]
-fn long_polls_never_get_all_connections() {
-    assert_eq!([0, 1, 2, 8, 1024, 4096].map(max_polls), [0, 0, 1, 6, 768, 3840]);
 }
