@@ -25,7 +25,7 @@ pub(super) struct Layout {
     /// The parsed configuration.
     pub(super) config: ClusterConfig,
     /// The text of a generated configuration that has not been written yet.
-    unwritten: Option<String>,
+    unsaved_text: Option<String>,
 }
 
 impl Layout {
@@ -56,7 +56,7 @@ impl Layout {
         )?;
         let mut config = ClusterConfig::parse(&text)?;
         config.apply(&overrides(args))?;
-        Ok(Self { path, config, unwritten: Some(text) })
+        Ok(Self { path, config, unsaved_text: Some(text) })
     }
 
     /// Checks that the nodes' ports are free, and that their data directories do not belong to another cluster.
@@ -100,7 +100,7 @@ impl Layout {
 
     /// Writes the configuration file if it was generated.
     pub(super) fn write(&mut self) -> Result<()> {
-        let Some(text) = self.unwritten.take() else { return Ok(()) };
+        let Some(text) = self.unsaved_text.take() else { return Ok(()) };
         let folder = self.path.parent().unwrap_or(Path::new(""));
         let written = fs::create_dir_all(folder).and_then(|()| fs::write(&self.path, text));
         written.with_context(|| format!("cannot write {}", self.path.display()))
@@ -108,7 +108,7 @@ impl Layout {
 
     fn load(path: &Path, args: &ClusterArgs) -> Result<Self> {
         let config = ClusterConfig::load_with(path, &overrides(args))?;
-        Ok(Self { path: path.to_owned(), config, unwritten: None })
+        Ok(Self { path: path.to_owned(), config, unsaved_text: None })
     }
 
     fn len(&self) -> u16 {

@@ -36,8 +36,8 @@ pub(super) fn operator_options(
     });
     if token.is_none() {
         // The nodes probably require one, so explain why none could be loaded.
-        let unread = config.into_iter().flat_map(|config| &config.warnings);
-        unread.for_each(|reason| tracing::warn!("no secret or token is available: {reason}"));
+        let read_errors = config.into_iter().flat_map(|config| &config.warnings);
+        read_errors.for_each(|reason| tracing::warn!("no secret or token is available: {reason}"));
     }
     let own = args.client_cert.as_deref().zip(args.client_key.as_deref());
     let ca = args.node.authority.ca.as_deref();

@@ -52,12 +52,12 @@ pub(crate) enum Reply {
 }
 
 /// A received request: method and target, then the body.
-pub(crate) type Asked = (String, Bytes);
+pub(crate) type ReceivedRequest = (String, Bytes);
 
 #[derive(Default)]
 struct Script {
     replies: VecDeque<Reply>,
-    asked: Vec<Asked>,
+    asked: Vec<ReceivedRequest>,
     connections: usize,
 }
 
@@ -88,7 +88,7 @@ impl Server {
     }
 
     /// All received requests.
-    pub(crate) fn asked(&self) -> Vec<Asked> {
+    pub(crate) fn asked(&self) -> Vec<ReceivedRequest> {
         self.script.lock().unwrap().asked.clone()
     }
 

@@ -236,8 +236,8 @@ fn whole(value: &Value) -> Option<u64> {
     const MAX_EXACT: f64 = 9_007_199_254_740_992.0;
     value.as_u64().or_else(|| {
         let number = value.as_f64()?;
-        let is_whole = number.fract() == 0.0 && (0.0..=MAX_EXACT).contains(&number);
-        is_whole.then(|| format!("{number:.0}").parse().ok())?
+        let is_integer = number.fract() == 0.0 && (0.0..=MAX_EXACT).contains(&number);
+        is_integer.then(|| format!("{number:.0}").parse().ok())?
     })
 }
 

@@ -95,8 +95,8 @@ pub(super) fn read(
     }
     let mut problems = problems.into_found();
     if purpose == Purpose::Client {
-        let unread = problems.extract_if(.., |problem| is_file_of_secrets(&problem.field));
-        config.warnings = unread.map(|problem| problem.to_string()).collect();
+        let read_errors = problems.extract_if(.., |problem| is_file_of_secrets(&problem.field));
+        config.warnings = read_errors.map(|problem| problem.to_string()).collect();
     }
     if problems.is_empty() {
         return Ok(config);

@@ -29,7 +29,7 @@ use super::{
     admit::{self, Class},
     body::Upload,
     conditions,
-    connection::{Findings, Pace},
+    connection::{ConnectionState, Pace},
     failure::SuccessRef,
     kv,
     listeners::Scope,
@@ -92,7 +92,7 @@ impl Usual {
         body: &Incoming,
         service: &Service,
         scope: Scope,
-        findings: &Findings,
+        connection_state: &ConnectionState,
     ) -> Option<Self> {
         let is_put = match parts.method {
             Method::GET => false,
@@ -109,7 +109,7 @@ impl Usual {
         let (mut content_type, mut has_extras) = (None, path.query().is_some());
         for (name, text) in &parts.headers {
             match *name {
-                HOST if findings.knows_host(text, service.hosts()) => hosts += 1,
+                HOST if connection_state.knows_host(text, service.hosts()) => hosts += 1,
                 CONTENT_LENGTH => lengths += 1,
                 AUTHORIZATION => tokens += 1,
                 USER_AGENT | ACCEPT | ACCEPT_ENCODING | ACCEPT_LANGUAGE | CONNECTION => {}
@@ -145,7 +145,7 @@ impl Usual {
         mut self,
         body: Incoming,
         service: &Service,
-        findings: &Findings,
+        connection_state: &ConnectionState,
         pace: &Pace,
     ) -> Answer {
         let settings = service.settings();
@@ -157,8 +157,10 @@ impl Usual {
             None => Ok(self.principal),
         };
         match kv::execute(service, rights, command, &mut upload, waited).await {
-            Ok(success) if findings.takes_fields() && has_usual_fields(success.contents()) => {
-                let mut answer = whole(success.contents(), settings, findings);
+            Ok(success)
+                if connection_state.takes_fields() && has_usual_fields(success.contents()) =>
+            {
+                let mut answer = whole(success.contents(), settings, connection_state);
                 *answer.headers_mut() = self.headers;
                 if service.is_stopping() {
                     answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
@@ -219,7 +221,11 @@ fn has_usual_fields(success: SuccessRef<'_>) -> bool {
 }
 
 /// Builds a response without headers, and queues its preformatted headers for insertion when it is written.
-fn whole(success: SuccessRef<'_>, settings: &HttpSettings, findings: &Findings) -> Answer {
+fn whole(
+    success: SuccessRef<'_>,
+    settings: &HttpSettings,
+    connection_state: &ConnectionState,
+) -> Answer {
     let mut fields = Vec::with_capacity(USUAL_BYTES);
     let (status, value) = match success {
         SuccessRef::Written(WriteReply {
@@ -246,7 +252,7 @@ fn whole(success: SuccessRef<'_>, settings: &HttpSettings, findings: &Findings) 
             )
         }
     };
-    findings.add_fields(fields);
+    connection_state.add_fields(fields);
     let mut answer = Response::new(Full::new(value));
     *answer.status_mut() = status;
     answer

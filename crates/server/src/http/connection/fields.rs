@@ -18,9 +18,9 @@ const SHORT_BYTES: usize = 4 * 1024;
 /// Bytes that must reach the socket before hyper's next output: inserted headers, and output that hyper already
 /// considers written.
 #[derive(Debug, Default)]
-pub(super) struct Unwritten(Bytes);
+pub(super) struct PendingOutput(Bytes);
 
-impl Unwritten {
+impl PendingOutput {
     /// Writes the pending bytes, and completes when none are left.
     pub(super) fn poll_write(
         &mut self,
@@ -83,7 +83,7 @@ mod tests {
         let fields = b"A: 1\r\nB: 2\r\n";
         let writing = async move {
             let (head, body) = (b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\n", b"meow");
-            let (mut unwritten, mut sent) = (Unwritten::default(), 0);
+            let (mut pending_output, mut sent) = (PendingOutput::default(), 0);
             while sent < head.len() + body.len() {
                 let (head, body) = match sent.checked_sub(head.len()) {
                     Some(sent) => (&[][..], &body[sent..]),
@@ -91,16 +91,16 @@ mod tests {
                 };
                 let answer = [head, body].map(IoSlice::new);
                 sent += poll_fn(|cx| {
-                    ready!(unwritten.poll_write(Pin::new(&mut near), cx))?;
+                    ready!(pending_output.poll_write(Pin::new(&mut near), cx))?;
                     match sent {
-                        0 => unwritten.poll_begin(Pin::new(&mut near), cx, &answer, fields),
+                        0 => pending_output.poll_begin(Pin::new(&mut near), cx, &answer, fields),
                         _ => Pin::new(&mut near).poll_write_vectored(cx, &answer),
                     }
                 })
                 .await
                 .unwrap();
             }
-            poll_fn(|cx| unwritten.poll_write(Pin::new(&mut near), cx)).await.unwrap();
+            poll_fn(|cx| pending_output.poll_write(Pin::new(&mut near), cx)).await.unwrap();
         };
         let mut text = String::new();
         let reading = far.read_to_string(&mut text);

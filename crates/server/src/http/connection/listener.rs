@@ -252,19 +252,20 @@ async fn serve_connection(
     } = service.settings().limits;
     let pace = &Pace::new(Pauses { first: first_pause, most: longest_pause });
     let read_limits = ReadLimits { head: head_timeout, idle: idle_timeout };
-    let (socket, findings) = CheckedStream::new(socket, read_limits, Arc::clone(&registered.0));
+    let (socket, connection_state) =
+        CheckedStream::new(socket, read_limits, Arc::clone(&registered.0));
     let socket = WriteTimeout::new(socket, write_timeout);
-    let (service, findings, activity) = (&*service, &*findings, &*registered.0);
+    let (service, connection_state, activity) = (&*service, &*connection_state, &*registered.0);
     let handler = service_fn(move |mut request: Request<Incoming>| {
         if let Some(shown) = &shown {
             request.extensions_mut().insert(shown.clone());
         }
-        let number = findings.next_request();
-        let ambiguity = findings.ambiguity(number);
+        let number = connection_state.next_request();
+        let ambiguity = connection_state.ambiguity(number);
         let (mut parts, body) = request.into_parts();
         let has_slot = activity.is_busy();
         let usual = match ambiguity {
-            None if has_slot => Usual::of(&mut parts, &body, service, scope, findings),
+            None if has_slot => Usual::of(&mut parts, &body, service, scope, connection_state),
             _ => None,
         };
         // A fast-path request is dropped before this closure returns, so that hyper can reuse its
@@ -275,13 +276,13 @@ async fn serve_connection(
         };
         async move {
             let mut answer = match asked {
-                Ok((usual, body)) => usual.answer(body, service, findings, pace).await,
+                Ok((usual, body)) => usual.answer(body, service, connection_state, pace).await,
                 // Boxed to keep the future small for fast-path requests.
                 Err(request) => {
                     let answer = async {
                         let mut ambiguity = ambiguity;
                         if ambiguity.is_none()
-                            && findings.follows_unannounced(number, &request).await
+                            && connection_state.follows_unannounced(number, &request).await
                         {
                             ambiguity = Some(Ambiguity::Body);
                         }
@@ -291,15 +292,15 @@ async fn serve_connection(
                 }
             };
             if let Some(held) = answer.extensions_mut().remove() {
-                findings.hold(held);
+                connection_state.hold(held);
             }
             // A stream does not count as answered, so its connection is never idle.
             if let Some(events) = take_events(&mut answer) {
                 return Ok(answer.map(|_| Either::Right(events)));
             }
-            findings.answered();
+            connection_state.answered();
             if answer.status() == StatusCode::SWITCHING_PROTOCOLS {
-                findings.end_http();
+                connection_state.end_http();
             }
             Ok::<_, Infallible>(answer.map(Either::Left))
         }
@@ -314,7 +315,7 @@ async fn serve_connection(
         .serve_connection(TokioIo::new(socket), handler)
         .with_upgrades();
     let mut connection = pin!(connection);
-    let is_unused = || !findings.has_requests();
+    let is_unused = || !connection_state.has_requests();
     let asked_to_end = async {
         tokio::select! {
             () = last_call(&mut stopped, opened, is_unused) => None,
@@ -327,7 +328,7 @@ async fn serve_connection(
         biased;
         ended = connection.as_mut() => ended,
         Some(evicted_at) = asked_to_end.next() => {
-            findings.close();
+            connection_state.close();
             connection.as_mut().graceful_shutdown();
             tokio::select! {
                 biased;

@@ -25,4 +25,4 @@ pub(super) use pace::{Pace, Spread};
 pub(super) use scan::Ambiguity;
 #[cfg(feature = "fuzzing")]
 pub(super) use scan::scan;
-pub(super) use stream::Findings;
+pub(super) use stream::ConnectionState;

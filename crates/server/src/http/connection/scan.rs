@@ -129,7 +129,8 @@ impl Scan {
 
     fn take_line(&mut self, line: &[u8]) {
         // hyper accepts a bare LF as the end of a header line.
-        let (line, is_whole) = line.strip_suffix(b"\r").map_or((line, false), |line| (line, true));
+        let (line, ends_with_crlf) =
+            line.strip_suffix(b"\r").map_or((line, false), |line| (line, true));
         self.state = match self.state {
             State::Start if line.is_empty() => State::Start,
             State::Start => State::Head(Head {
@@ -139,13 +140,13 @@ impl Scan {
             }),
             State::Head(head) if !line.is_empty() => State::Head(head.with(line)),
             State::Head(head) => self.end_of(head),
-            State::ChunkSize if !is_whole => State::Lost,
+            State::ChunkSize if !ends_with_crlf => State::Lost,
             State::ChunkSize => match chunk_size(line) {
                 Some(0) => State::Trailer,
                 Some(size) => State::Chunk { left: size.saturating_add(2) },
                 None => State::Lost,
             },
-            State::Trailer if !is_whole => State::Malformed,
+            State::Trailer if !ends_with_crlf => State::Malformed,
             State::Trailer if line.is_empty() => State::Start,
             State::Trailer => State::Trailer,
             _ => State::Lost,

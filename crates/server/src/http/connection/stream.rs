@@ -22,7 +22,7 @@ use tokio::{
 };
 
 use super::{
-    fields::Unwritten,
+    fields::PendingOutput,
     idle::Activity,
     scan::{Ambiguity, Awaited, Scan, State},
 };
@@ -40,11 +40,11 @@ use crate::http::hosts::Hosts;
 pub(super) struct CheckedStream<S> {
     stream: S,
     scan: Scan,
-    findings: Arc<Findings>,
+    connection_state: Arc<ConnectionState>,
     activity: Arc<Activity>,
     is_idle: bool,
     is_stalled: bool, // a response is blocked until the client reads more
-    unwritten: Unwritten,
+    pending_output: PendingOutput,
     limits: ReadLimits,
     wait: Option<(Awaited, Pin<Box<Sleep>>)>,
 }
@@ -61,7 +61,7 @@ pub(super) struct ReadLimits {
 
 /// State shared between a [`CheckedStream`] and the handler of its requests.
 #[derive(Debug)]
-pub(in crate::http) struct Findings {
+pub(in crate::http) struct ConnectionState {
     ambiguity: OnceLock<(u64, Ambiguity)>, // with the first affected request, counted from 0
     asked: AtomicU64,
     answered: AtomicU64,
@@ -89,8 +89,8 @@ impl<S> CheckedStream<S> {
         stream: S,
         limits: ReadLimits,
         activity: Arc<Activity>,
-    ) -> (Self, Arc<Findings>) {
-        let findings = Arc::new(Findings {
+    ) -> (Self, Arc<ConnectionState>) {
+        let connection_state = Arc::new(ConnectionState {
             ambiguity: OnceLock::new(),
             asked: AtomicU64::new(0),
             answered: AtomicU64::new(0),
@@ -106,15 +106,15 @@ impl<S> CheckedStream<S> {
         let checked = Self {
             stream,
             scan: Scan::default(),
-            findings: Arc::clone(&findings),
+            connection_state: Arc::clone(&connection_state),
             activity,
             is_idle: true,
             is_stalled: false,
-            unwritten: Unwritten::default(),
+            pending_output: PendingOutput::default(),
             limits,
             wait: None,
         };
-        (checked, findings)
+        (checked, connection_state)
     }
 
     pub(super) fn into_inner(self) -> S {
@@ -133,14 +133,14 @@ impl<S> CheckedStream<S> {
 
     /// Whether a response is still being produced or written.
     fn awaits_answer(&self, requests: u64) -> bool {
-        self.is_stalled || self.findings.answered.load(Ordering::Relaxed) < requests
+        self.is_stalled || self.connection_state.answered.load(Ordering::Relaxed) < requests
     }
 
     /// Fails when the header timeout or the idle timeout expires.
     fn poll_timeout(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let Some(awaited) = self.scan.awaited() else { return Poll::Pending };
         if awaited.rest_of_head
-            && self.findings.is_closing.load(Ordering::Relaxed)
+            && self.connection_state.is_closing.load(Ordering::Relaxed)
             && !self.awaits_answer(awaited.requests)
         {
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
@@ -177,7 +177,7 @@ fn too_long() -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, "timed out waiting for a request")
 }
 
-impl Findings {
+impl ConnectionState {
     /// Returns the index of the next request, from 0. Call it once per request, in order, after its
     /// headers have been read.
     pub(super) fn next_request(&self) -> u64 {
@@ -284,7 +284,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for CheckedStream<S> {
     ) -> Poll<io::Result<()>> {
         let before = buf.filled().len();
         let read = Pin::new(&mut self.stream).poll_read(cx, buf)?;
-        if self.findings.is_http_over.load(Ordering::Relaxed) {
+        if self.connection_state.is_http_over.load(Ordering::Relaxed) {
             return read.map(Ok);
         }
         if read.is_pending() {
@@ -293,7 +293,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for CheckedStream<S> {
         }
         let asked = self.scan.requests;
         self.scan.feed(&buf.filled()[before..]);
-        self.findings.unannounced.store(self.scan.unannounced, Ordering::Relaxed);
+        self.connection_state.unannounced.store(self.scan.unannounced, Ordering::Relaxed);
         // A connection with incomplete headers still counts as idle, so it can be evicted.
         let is_asking = self.scan.requests > asked || self.scan.awaited().is_none();
         if self.is_idle && is_asking {
@@ -301,8 +301,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for CheckedStream<S> {
         }
         match self.scan.state {
             State::Ambiguous(ambiguity) => {
-                self.findings.ambiguity.get_or_init(|| (self.scan.requests, ambiguity));
-                self.findings.end_http();
+                self.connection_state.ambiguity.get_or_init(|| (self.scan.requests, ambiguity));
+                self.connection_state.end_http();
             }
             // hyper would continue, and disagree about where the next request starts.
             State::Malformed => return Poll::Ready(Err(io::ErrorKind::InvalidData.into())),
@@ -338,20 +338,20 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for CheckedStream<S> {
     /// hyper calls this after writing a response. It may not read again until the socket is
     /// readable, so the idle timer is also polled here.
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let Self { unwritten, stream, .. } = &mut *self;
-        let mut flushed = unwritten.poll_write(Pin::new(stream), cx);
+        let Self { pending_output, stream, .. } = &mut *self;
+        let mut flushed = pending_output.poll_write(Pin::new(stream), cx);
         if let Poll::Ready(Ok(())) = flushed {
             flushed = Pin::new(stream).poll_flush(cx);
         }
         self.is_stalled = flushed.is_pending();
         // hyper also flushes when it has written nothing.
-        if flushed.is_ready() && !self.findings.is_flushed.load(Ordering::Relaxed) {
-            self.findings.is_flushed.store(true, Ordering::Relaxed);
-            self.findings.release();
+        if flushed.is_ready() && !self.connection_state.is_flushed.load(Ordering::Relaxed) {
+            self.connection_state.is_flushed.store(true, Ordering::Relaxed);
+            self.connection_state.release();
         }
         self.note_idle();
         if flushed.is_ready()
-            && !self.findings.is_http_over.load(Ordering::Relaxed)
+            && !self.connection_state.is_http_over.load(Ordering::Relaxed)
             && let Poll::Ready(timed_out) = self.poll_timeout(cx)
         {
             return Poll::Ready(timed_out);
@@ -360,8 +360,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for CheckedStream<S> {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let Self { unwritten, stream, .. } = &mut *self;
-        ready!(unwritten.poll_write(Pin::new(stream), cx))?;
+        let Self { pending_output, stream, .. } = &mut *self;
+        ready!(pending_output.poll_write(Pin::new(stream), cx))?;
         Pin::new(stream).poll_shutdown(cx)
     }
 }
@@ -373,18 +373,18 @@ impl<S: AsyncWrite + Unpin> CheckedStream<S> {
         cx: &mut Context<'_>,
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let Self { unwritten, stream, findings, .. } = self;
+        let Self { pending_output, stream, connection_state, .. } = self;
         let mut stream = Pin::new(stream);
-        ready!(unwritten.poll_write(stream.as_mut(), cx))?;
-        findings.is_flushed.store(false, Ordering::Relaxed);
-        if !findings.has_fields.load(Ordering::Relaxed) {
+        ready!(pending_output.poll_write(stream.as_mut(), cx))?;
+        connection_state.is_flushed.store(false, Ordering::Relaxed);
+        if !connection_state.has_fields.load(Ordering::Relaxed) {
             return stream.poll_write_vectored(cx, bufs);
         }
-        let mut fields = findings.fields.lock().unwrap_or_else(PoisonError::into_inner);
-        let accepted = ready!(unwritten.poll_begin(stream, cx, bufs, &fields))?;
+        let mut fields = connection_state.fields.lock().unwrap_or_else(PoisonError::into_inner);
+        let accepted = ready!(pending_output.poll_begin(stream, cx, bufs, &fields))?;
         if accepted > 0 {
             *fields = Vec::new();
-            findings.has_fields.store(false, Ordering::Relaxed);
+            connection_state.has_fields.store(false, Ordering::Relaxed);
         }
         Poll::Ready(Ok(accepted))
     }
