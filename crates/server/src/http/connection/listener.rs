@@ -416,10 +416,7 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
-    use crate::{
-        compat::backend_adapter::BackendAdapter,
-        http::tests::{fake::Fake, settings},
-    };
+    use crate::http::tests::{fake::Fake, settings};
 
     /// Fails a few times as if no file descriptor were left, then accepts every connection.
     struct Failing {
@@ -446,7 +443,7 @@ mod tests {
         const ALL: Scope = Scope::Main { has_peers: true, has_operators: true };
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let node = BackendAdapter::new(Arc::new(Fake::new(settings())));
+        let node = Fake::new(settings());
         let service = Arc::new(Service::new(Arc::new(node)));
         tokio::spawn(serve_from(
             Failing { errors, listener },

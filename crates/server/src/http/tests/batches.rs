@@ -1,13 +1,13 @@
 use std::sync::Arc;
 
-use quorate_node::{ClientReply, ConditionalReply, Operation};
+use quorate_node::{Rejection, Reply};
 use quorate_record::Record;
 use serde_json::{Value, json};
 
 use super::{
     super::{Access, ClientToken},
     Server,
-    fake::{get_receipt, put_receipt, version},
+    fake::{get_receipt, put_receipt, read, version, write_of, written},
     start, start_with,
 };
 
@@ -25,32 +25,38 @@ async fn each_item_has_the_result_that_it_would_have_by_itself() {
         {"op": "put", "key": "cat", "value": "bWVvdw=="},
         {"op": "delete", "key_base64": "/w=="},
     ]);
-    let written = json!({"status": 204, "version": known});
-    assert_eq!(results(&server, "", items).await, json!([written, written]));
-    let asked = std::mem::take(&mut *server.backend.asked.lock().unwrap());
-    assert_eq!(asked[0].operation, Operation::Put("meow".into()));
-    assert_eq!((&asked[1].operation, asked[1].key.as_bytes()), (&Operation::Delete, &b"\xff"[..]));
+    let acked = json!({"status": 204, "version": known});
+    assert_eq!(results(&server, "", items).await, json!([acked, acked]));
+    let asked = std::mem::take(&mut *server.node.asked.lock().unwrap());
+    assert_eq!(write_of(&asked[0]).value, Some("meow".into()));
+    assert_eq!(
+        (&write_of(&asked[1]).value, write_of(&asked[1]).key.as_bytes()),
+        (&None, &b"\xff"[..])
+    );
 
     let found = get_receipt(Some(Record::live(version(1), "meow")));
-    server.backend.says(ClientReply::Read(Ok(found)));
+    server.node.says(read(found));
     let item = json!([{"op": "get", "key": "cat"}]);
     let value = json!([{"status": 200, "version": known, "value": "bWVvdw=="}]);
     assert_eq!(results(&server, "", item.clone()).await, value);
-    server.backend.says(ClientReply::Read(Ok(get_receipt(None))));
+    server.node.says(read(get_receipt(None)));
     assert_eq!(results(&server, "", item).await, json!([{"status": 404, "version": null}]));
 
-    let failed = ConditionalReply::Failed { current: None };
-    *server.backend.conditional_reply.lock().unwrap() = Some(failed);
-    server.backend.says(ClientReply::Written(Ok(put_receipt())));
+    let failed = Reply::ConditionFailed { current: None };
+    *server.node.conditional_reply.lock().unwrap() = Some(failed);
+    server.node.says(written(put_receipt()));
     let items = json!([
         {"op": "put", "key": "a", "value": "", "if_match": known},
         {"op": "put", "key": "b", "value": ""},
     ]);
     let both = results(&server, "", items).await;
     assert_eq!((&both[0]["status"], &both[0]["current"]), (&json!(412), &json!(null)));
-    assert_eq!(both[1], written);
-    let asked = server.backend.asked.lock().unwrap();
-    let atomic: Vec<_> = asked[asked.len() - 2..].iter().map(|request| request.atomic).collect();
+    assert_eq!(both[1], acked);
+    let asked = server.node.asked.lock().unwrap();
+    let atomic: Vec<_> = asked[asked.len() - 2..]
+        .iter()
+        .map(|request| !server.node.quorum_of(write_of(request)).sloppy())
+        .collect();
     assert_eq!(atomic, [true, false]);
 }
 
@@ -80,7 +86,7 @@ async fn a_batch_with_an_item_that_makes_no_sense_does_nothing() {
         let reply = server.call(&format!("POST /batch?{query}"), "", r#"{"items":[]}"#).await;
         assert_eq!(reply.status, 400, "{query}");
     }
-    server.backend.assert_not_asked();
+    server.node.assert_not_asked();
 }
 
 #[tokio::test]
@@ -97,9 +103,9 @@ async fn parsing_stops_at_the_first_item_beyond_the_limit() {
 async fn without_memory_for_the_response_only_large_reads_of_a_batch_fail() {
     let server = start_with(|settings| settings.limits.max_answer_bytes_in_flight = 0).await;
     let found = get_receipt(Some(Record::live(version(1), vec![b'x'; 30 << 10])));
-    server.backend.says(ClientReply::Read(Ok(found)));
-    let written = ConditionalReply::Plain(Box::new(ClientReply::Written(Ok(put_receipt()))));
-    *server.backend.conditional_reply.lock().unwrap() = Some(written);
+    server.node.says(read(found));
+    let written = written(put_receipt());
+    *server.node.conditional_reply.lock().unwrap() = Some(written);
     let items = json!([
         {"op": "put", "key": "lock", "value": "", "if_none_match": "*"},
         {"op": "get", "key": "fits"},
@@ -115,13 +121,13 @@ async fn a_batch_response_is_counted_until_it_is_read() {
     const LEN: usize = 8 << 20; // more than the socket buffers hold
     let server = start_with(|settings| settings.limits.max_answer_bytes_in_flight = 2 * LEN).await;
     let found = get_receipt(Some(Record::live(version(1), vec![b'x'; LEN])));
-    server.backend.says(ClientReply::Read(Ok(found)));
+    server.node.says(read(found));
     let item = json!([{"op": "get", "key": "cat"}]);
     let body = json!({ "items": item }).to_string();
     let mut slow = server.connect().await;
     let head = format!("Host: localhost\r\nContent-Length: {}", body.len());
     slow.send(format!("POST /batch HTTP/1.1\r\n{head}\r\n\r\n{body}")).await;
-    server.backend.asked_for(1).await;
+    server.node.asked_for(1).await;
     assert_eq!(results(&server, "", item).await[0]["status"], 503);
     assert_eq!(slow.reply().await.json()["results"][0]["status"], 200);
 }
@@ -129,7 +135,7 @@ async fn a_batch_response_is_counted_until_it_is_read() {
 #[tokio::test]
 async fn an_item_says_that_the_node_has_left_the_cluster_during_the_batch() {
     let server = start().await;
-    server.backend.says(ClientReply::Refused(quorate_node::Refusal::NotOwner));
+    server.node.says(Rejection::NotAMember.into());
     let item = &results(&server, "", json!([{"op": "delete", "key": "cat"}])).await[0];
     let found = [&item["status"], &item["reason"], &item["outcome"]];
     assert_eq!(found, [&json!(503), &json!("not_a_member"), &json!("rejected")]);
@@ -142,7 +148,7 @@ async fn a_limited_token_is_limited_in_a_batch() {
     let mut access = Access::default();
     access.clients = Some(vec![reader, ClientToken::new("app").with_key_prefix("app/")]);
     access.operators = vec!["operator".into()];
-    *server.backend.access.lock().unwrap() = Some(Arc::new(access));
+    *server.node.access.lock().unwrap() = Arc::new(access);
     let items = json!([
         {"op": "put", "key": "app/cat", "value": ""},
         {"op": "put", "key": "cat", "value": ""},

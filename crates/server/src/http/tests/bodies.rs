@@ -1,10 +1,9 @@
 use std::time::Duration;
 
-use quorate_node::ClientReply;
 use serde_json::json;
 
 use super::{
-    fake::{put_receipt, value_of},
+    fake::{put_receipt, value_of, written},
     start, start_with,
 };
 
@@ -20,7 +19,7 @@ async fn an_announced_length_above_the_limit_is_refused_before_a_byte_is_read() 
         reply.assert_problem(413, &[("limit_bytes", json!(10))]);
         assert_eq!(reply.header("connection"), "close");
     }
-    server.backend.assert_not_asked();
+    server.node.assert_not_asked();
 }
 
 #[tokio::test]
@@ -28,7 +27,7 @@ async fn a_value_of_exactly_the_limit_is_taken_however_it_is_cut() {
     let server = start_with(|settings| settings.max_value_bytes = 300_000).await;
     let value: Vec<u8> = (0..=255).cycle().take(300_000).collect();
     assert_eq!(server.call("PUT /kv/a", "", &value).await.status, 204);
-    assert!(value_of(&server.backend.only_request()) == &value);
+    assert!(value_of(&server.node.only_request()) == &value);
 
     let mut wire = server.connect().await;
     wire.send(format!("{PUT}Transfer-Encoding: chunked\r\n\r\n")).await;
@@ -37,7 +36,7 @@ async fn a_value_of_exactly_the_limit_is_taken_however_it_is_cut() {
     }
     wire.send("0\r\n\r\n").await;
     assert_eq!(wire.reply().await.status, 204);
-    assert!(value_of(&server.backend.only_request()) == &value);
+    assert!(value_of(&server.node.only_request()) == &value);
 }
 
 #[tokio::test]
@@ -47,7 +46,7 @@ async fn a_chunked_value_is_cut_off_at_the_limit() {
     wire.send(format!("{PUT}Transfer-Encoding: chunked\r\n\r\n6\r\nabcdef\r\n5\r\nghijk\r\n"))
         .await;
     wire.reply().await.assert_problem(413, &[("limit_bytes", json!(10))]);
-    server.backend.assert_not_asked();
+    server.node.assert_not_asked();
 }
 
 #[tokio::test]
@@ -110,7 +109,7 @@ async fn a_body_that_comes_too_slowly_ends_the_connection() {
     reply.assert_problem(408, &[]);
     assert_eq!(reply.header("connection"), "close");
     assert!(wire.ends().await);
-    server.backend.assert_not_asked();
+    server.node.assert_not_asked();
 }
 
 #[tokio::test]
@@ -125,7 +124,7 @@ async fn a_body_that_ends_early_is_never_written() {
             wire.reply().await.assert_problem(400, &[]);
         }
     }
-    server.backend.assert_not_asked();
+    server.node.assert_not_asked();
 }
 
 #[tokio::test]
@@ -134,16 +133,16 @@ async fn a_malformed_chunk_is_never_written() {
     let mut wire = server.connect().await;
     wire.send(format!("{PUT}Transfer-Encoding: chunked\r\n\r\nzz\r\nmeow\r\n0\r\n\r\n")).await;
     assert_eq!(wire.reply().await.status, 400);
-    server.backend.assert_not_asked();
+    server.node.assert_not_asked();
 }
 
 #[tokio::test]
 async fn bodies_share_a_limit_and_give_it_back() {
     let server = start_with(|settings| settings.limits.max_body_bytes_in_flight = 10).await;
-    server.backend.says_nothing();
+    server.node.says_nothing();
     let mut first = server.connect().await;
     first.send(format!("{PUT}Content-Length: 8\r\n\r\n12345678")).await;
-    server.backend.asked_for(1).await;
+    server.node.asked_for(1).await;
 
     let rejected = [("outcome", json!("rejected")), ("needed", json!(2)), ("acked", json!(0))];
     let reply = server.call("PUT /kv/b", "", "123").await;
@@ -156,9 +155,9 @@ async fn bodies_share_a_limit_and_give_it_back() {
     chunked.send(format!("{PUT}Transfer-Encoding: chunked\r\n\r\n3\r\n123\r\n0\r\n\r\n")).await;
     chunked.reply().await.assert_problem(503, &rejected);
 
-    server.backend.answer_all(&ClientReply::Written(Ok(put_receipt())));
+    server.node.answer_all(&written(put_receipt()));
     assert_eq!(first.reply().await.status, 204);
-    server.backend.says(ClientReply::Written(Ok(put_receipt())));
+    server.node.says(written(put_receipt()));
     assert_eq!(server.call("PUT /kv/b", "", "123").await.status, 204);
 }
 
@@ -180,7 +179,7 @@ async fn a_body_where_none_belongs_is_passed_over_if_it_is_small() {
     let large = vec![b'x'; 65 * 1024];
     let reply = wire.call("DELETE /kv/a", "", large).await;
     reply.assert_problem(413, &[("limit_bytes", json!(65_536))]);
-    server.backend.only_request();
+    server.node.only_request();
 }
 
 #[tokio::test]

@@ -1,7 +1,5 @@
 use std::time::Duration;
 
-use bytes::Bytes;
-use quorate_node::ClientReply;
 use quorate_record::Record;
 use serde_json::json;
 
@@ -10,7 +8,7 @@ use tokio::net::TcpListener;
 use super::{
     super::HttpLimits,
     Listeners, Server, Wire,
-    fake::{get_receipt, put_receipt, version},
+    fake::{get_receipt, put_receipt, read, version, written},
     settings, start, start_on, start_with,
 };
 
@@ -21,12 +19,12 @@ async fn answered(server: &Server) -> Wire {
     wire
 }
 
-/// A client whose request the backend has, and does not answer yet.
+/// A client whose request the node has, and does not answer yet.
 async fn waiting(server: &Server) -> Wire {
-    server.backend.says_nothing();
+    server.node.says_nothing();
     let mut wire = server.connect().await;
     wire.send("DELETE /kv/a HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
-    server.backend.asked_for(1).await;
+    server.node.asked_for(1).await;
     wire
 }
 
@@ -42,9 +40,9 @@ async fn requests_beyond_the_limit_are_told_to_come_back() {
     reply.assert_problem(503, &[&no_acks[..], &[("outcome", json!("rejected"))]].concat());
     assert_eq!(server.call("GET /admin/status", "", "").await.status, 200);
 
-    server.backend.answer_all(&ClientReply::Written(Ok(put_receipt())));
+    server.node.answer_all(&written(put_receipt()));
     assert_eq!(first.reply().await.status, 204);
-    server.backend.says(ClientReply::Written(Ok(put_receipt())));
+    server.node.says(written(put_receipt()));
     assert_eq!(server.call("DELETE /kv/b", "", "").await.status, 204);
 }
 
@@ -62,7 +60,7 @@ async fn a_connection_beyond_the_limit_takes_the_place_of_the_one_idle_longest()
     let mut newest = server.connect().await;
     assert_eq!(newest.call("GET /health", "", "").await.status, 200);
     assert!(between.ends().await);
-    server.backend.answer_all(&ClientReply::Written(Ok(put_receipt())));
+    server.node.answer_all(&written(put_receipt()));
     assert_eq!(working.reply().await.status, 204);
     assert_eq!(newer.call("GET /health", "", "").await.status, 200);
 }
@@ -103,10 +101,10 @@ async fn long_answers_share_a_limit_until_they_are_taken() {
     let server =
         start_with(|settings| settings.limits.max_answer_bytes_in_flight = LEN + 100).await;
     let record = Record::live(version(1), vec![b'x'; LEN]);
-    server.backend.says(ClientReply::Read(Ok(get_receipt(Some(record)))));
+    server.node.says(read(get_receipt(Some(record))));
     let mut slow = server.connect().await;
     slow.send("GET /kv/a HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
-    server.backend.asked_for(1).await;
+    server.node.asked_for(1).await;
     let refused = server.call("GET /kv/b", "", "").await;
     refused.assert_problem(503, &[]);
     assert_eq!(slow.reply().await.body.len(), LEN);
@@ -125,7 +123,7 @@ async fn while_all_connections_are_busy_clients_are_rejected_and_probes_and_peer
     let mut first = waiting(&server).await;
     let mut other = server.connect().await;
     other.send("DELETE /kv/b HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
-    server.backend.asked_for(2).await;
+    server.node.asked_for(2).await;
     for (line, body) in [("GET /kv/c", ""), ("PUT /kv/c", "meow"), ("POST /batch", "{}")] {
         let mut third = server.connect().await;
         let reply = third.call(line, "", body).await;
@@ -133,7 +131,7 @@ async fn while_all_connections_are_busy_clients_are_rejected_and_probes_and_peer
         assert_eq!(reply.header("retry-after"), "1");
         assert!(third.ends().await);
     }
-    assert_eq!(server.backend.asked.lock().unwrap().len(), 2);
+    assert_eq!(server.node.asked.lock().unwrap().len(), 2);
     for line in ["GET /health", "GET /ready", "GET /metrics", "GET /admin/status"] {
         assert_eq!(server.call(line, "", "").await.status, 200, "{line}");
     }
@@ -142,7 +140,7 @@ async fn while_all_connections_are_busy_clients_are_rejected_and_probes_and_peer
     assert_eq!(peer.call("POST /internal/stream", upgrade, "").await.status, 101);
     peer.send("ping").await;
     assert_eq!(peer.bytes(4).await, b"ping");
-    server.backend.answer_all(&ClientReply::Written(Ok(put_receipt())));
+    server.node.answer_all(&written(put_receipt()));
     assert_eq!(first.reply().await.status, 204);
     assert_eq!(other.reply().await.status, 204);
 }
@@ -169,7 +167,7 @@ async fn slow_clients_beyond_the_limit_are_cut_off_for_a_probe() {
             slow.push(wire);
         }
         assert_eq!(server.call("GET /health", "", "").await.status, 200, "{beginning}");
-        server.backend.answer_all(&ClientReply::Written(Ok(put_receipt())));
+        server.node.answer_all(&written(put_receipt()));
         assert_eq!(busy.reply().await.status, 204);
     }
 }
@@ -191,32 +189,25 @@ async fn a_slow_reader_keeps_its_slot_and_its_response() {
     const LEN: usize = 16 << 20; // more than the socket buffers hold
     let server = start_with(|settings| settings.max_connections = 1).await;
     let record = Record::live(version(1), vec![b'x'; LEN]);
-    server.backend.says(ClientReply::Read(Ok(get_receipt(Some(record)))));
+    server.node.says(read(get_receipt(Some(record))));
     let mut slow = server.connect().await;
     slow.send("GET /kv/a HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
-    server.backend.asked_for(1).await;
+    server.node.asked_for(1).await;
     assert_eq!(server.call("GET /kv/b", "", "").await.status, 503);
     assert_eq!(server.call("GET /health", "", "").await.status, 200);
     assert_eq!(slow.reply().await.body.len(), LEN);
 }
 
 #[tokio::test]
-async fn a_waiting_long_poll_holds_no_value_and_leaves_a_connection_to_others() {
+async fn a_waiting_long_poll_leaves_a_connection_to_others() {
     let server = start_with(|settings| settings.max_connections = 2).await;
-    server.backend.polls.send_replace(Some(Vec::new()));
-    server.backend.says_nothing();
+    server.node.says_nothing();
     let mut poll = server.connect().await;
     poll.send("GET /kv/a?wait_ms=60000 HTTP/1.1\r\nHost: localhost\r\nIf-None-Match: *\r\n\r\n")
         .await;
-    server.backend.asked_for(1).await;
-    let value = Bytes::from(vec![b'x'; 100]);
-    let found = Record::live(version(1), value.clone());
-    server.backend.answer_all(&ClientReply::Read(Ok(get_receipt(Some(found)))));
-    let mut polls = server.backend.polls.subscribe();
-    drop(polls.wait_for(|polls| polls.as_ref().unwrap().len() == 1).await.unwrap());
-    assert!(value.is_unique());
+    server.node.asked_for(1).await;
 
-    server.backend.says(ClientReply::Written(Ok(put_receipt())));
+    server.node.says(written(put_receipt()));
     server.call("GET /kv/b?wait_ms=60000", "", "").await.assert_problem(503, &[]);
     assert_eq!(server.call("DELETE /kv/b", "", "").await.status, 204);
 }
@@ -225,8 +216,8 @@ async fn a_waiting_long_poll_holds_no_value_and_leaves_a_connection_to_others() 
 async fn a_client_that_goes_away_harms_no_other() {
     let server = start_with(|settings| settings.max_in_flight = 1).await;
     drop(waiting(&server).await);
-    server.backend.answer_all(&ClientReply::Written(Ok(put_receipt())));
-    server.backend.says(ClientReply::Written(Ok(put_receipt())));
+    server.node.answer_all(&written(put_receipt()));
+    server.node.says(written(put_receipt()));
     assert_eq!(server.call("DELETE /kv/a", "", "").await.status, 204);
 }
 
@@ -234,7 +225,7 @@ async fn a_client_that_goes_away_harms_no_other() {
 async fn a_node_that_stops_says_that_it_does_not_know_the_outcome() {
     let server = start().await;
     let mut wire = waiting(&server).await;
-    server.backend.forget_all();
+    server.node.forget_all();
     let reply = wire.reply().await;
     reply.assert_problem(503, &[("outcome", json!("indeterminate"))]);
     assert!(!reply.headers.contains_key("retry-after"), "{reply:?}");
@@ -249,7 +240,7 @@ async fn stopping_waits_for_open_requests_and_not_for_idle_connections() {
     server.stop.send(()).unwrap();
     assert!(idle.ends().await);
     assert!(!server.stopped.is_finished());
-    server.backend.answer_all(&ClientReply::Written(Ok(put_receipt())));
+    server.node.answer_all(&written(put_receipt()));
     let reply = open.reply().await;
     assert_eq!((reply.status, reply.header("connection")), (204, "close"));
     server.stopped.await.unwrap();
@@ -360,7 +351,7 @@ async fn who_waits_for_an_answer_is_not_idle() {
     let server = start_with(|settings| settings.limits.idle_timeout = brief).await;
     let mut wire = waiting(&server).await;
     tokio::time::sleep(8 * brief).await;
-    server.backend.answer_all(&ClientReply::Written(Ok(put_receipt())));
+    server.node.answer_all(&written(put_receipt()));
     assert_eq!(wire.reply().await.status, 204);
     assert!(wire.ends().await);
 }

@@ -1,17 +1,22 @@
-use std::sync::{
-    Arc, Mutex,
-    atomic::{AtomicBool, Ordering},
+use std::{
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
 };
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use http_body_util::Full;
-use hyper::{Request, Response, body::Incoming, header::UPGRADE};
+use hyper::{Method, Request, Response, StatusCode, body::Incoming, header::UPGRADE};
 use quorate_node::{
-    ClientReply, ClientRequest, Condition, ConditionalReply, Operation, PutOutcome, Refusal,
-    WaitRequest,
+    Command, Level, PeerRequest, PeerResponse, PutOutcome, ReadReply, Refusal, Rejection, Reply,
+    RequestFailure, RequestRules, RequestSettings, WriteCommand, WriteReply, internal::ReadyFor,
 };
-use quorate_quorum::{GetReceipt, PutReceipt, Round};
+use quorate_quorum::{GetReceipt, PutError, PutReceipt, Quorum, Round};
 use quorate_record::{Key, NodeId, Record, Timestamp, Version, Writer};
+use quorate_runtime::{ClientToken, PendingReply, Principal, now};
 use serde_json::{Value, json};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -19,29 +24,29 @@ use tokio::{
 };
 
 use super::{
-    super::{Access, Answer, Backend, DebugPage, KeysPage, NoBackup, bare_socket},
+    super::{
+        Access, Answer, DebugPage, Elsewhere, KeysPage, NoBackup, NodeApi, NodeChanges, bare_socket,
+    },
     HttpSettings, id,
 };
 
-/// A backend that records its calls and gives prepared answers.
+/// A node that validates and records commands, and returns prepared replies.
 pub(in crate::http) struct Fake {
     settings: HttpSettings,
     /// The answer to every client; `None` leaves them waiting.
-    pub(super) client_reply: Mutex<Option<ClientReply>>,
-    /// The answer to writes with a condition; `None` if the cluster has none yet.
-    pub(super) conditional_reply: Mutex<Option<ConditionalReply>>,
-    pub(super) conditions: Mutex<Vec<Condition<Version>>>,
-    pub(super) local_reply: Mutex<quorate_node::Response>,
+    pub(super) client_reply: Mutex<Option<Reply>>,
+    /// The reply to writes with a condition, if it differs from `client_reply`.
+    pub(super) conditional_reply: Mutex<Option<Reply>>,
+    pub(super) level: Mutex<Level>,
+    pub(super) local_reply: Mutex<PeerResponse>,
     pub(super) keys: Mutex<Vec<(Key, Record)>>,
     pub(super) not_ready: Mutex<Option<String>>,
-    pub(super) access: Mutex<Option<Arc<Access>>>,
+    pub(super) access: Mutex<Arc<Access>>,
     pub(super) is_stopping: AtomicBool,
-    pub(super) asked: Mutex<Vec<ClientRequest>>,
-    pub(super) asked_locally: Mutex<Vec<quorate_node::Request>>,
-    waiting: Mutex<Vec<oneshot::Sender<ClientReply>>>,
+    pub(super) asked: Mutex<Vec<Command>>,
+    pub(super) asked_locally: Mutex<Vec<PeerRequest>>,
+    waiting: Mutex<Vec<oneshot::Sender<Box<Reply>>>>,
     count: watch::Sender<usize>,
-    /// The long polls that wait for a change; `None` if the cluster does not support them.
-    pub(super) polls: watch::Sender<Option<Vec<oneshot::Sender<()>>>>,
 }
 
 pub(super) fn version(timestamp: u64) -> Version {
@@ -75,25 +80,30 @@ pub(super) fn get_receipt(found: Option<Record>) -> GetReceipt<NodeId, Record> {
 
 impl Fake {
     pub(in crate::http) fn new(settings: HttpSettings) -> Self {
+        let mut access = Access::default();
+        access.clients = settings
+            .client_tokens
+            .as_ref()
+            .map(|tokens| tokens.iter().map(ClientToken::new).collect());
+        access.cluster_secrets.clone_from(&settings.cluster_secrets);
         Self {
             settings,
-            client_reply: Mutex::new(Some(ClientReply::Written(Ok(put_receipt())))),
+            client_reply: Mutex::new(Some(written(put_receipt()))),
             conditional_reply: Mutex::default(),
-            conditions: Mutex::default(),
-            local_reply: Mutex::new(quorate_node::Response::Put(PutOutcome::Stored)),
+            level: Mutex::new(Level::NEWEST),
+            local_reply: Mutex::new(PeerResponse::Put(PutOutcome::Stored)),
             keys: Mutex::default(),
             not_ready: Mutex::default(),
-            access: Mutex::default(),
+            access: Mutex::new(Arc::new(access)),
             is_stopping: AtomicBool::new(false),
             asked: Mutex::default(),
             asked_locally: Mutex::default(),
             waiting: Mutex::default(),
             count: watch::Sender::new(0),
-            polls: watch::Sender::new(None),
         }
     }
 
-    pub(super) fn says(&self, reply: ClientReply) {
+    pub(super) fn says(&self, reply: Reply) {
         *self.client_reply.lock().unwrap() = Some(reply);
     }
 
@@ -107,9 +117,9 @@ impl Fake {
     }
 
     /// Answers all who wait.
-    pub(super) fn answer_all(&self, reply: &ClientReply) {
+    pub(super) fn answer_all(&self, reply: &Reply) {
         for client in self.waiting.lock().unwrap().drain(..) {
-            let _ = client.send(reply.clone());
+            let _ = client.send(Box::new(reply.clone()));
         }
     }
 
@@ -118,12 +128,30 @@ impl Fake {
         self.waiting.lock().unwrap().clear();
     }
 
-    /// What was asked, and that there was only one.
+    /// Takes the only recorded command, which must be a write.
     #[track_caller]
-    pub(super) fn only_request(&self) -> ClientRequest {
+    pub(super) fn only_request(&self) -> WriteCommand {
         let mut asked = std::mem::take(&mut *self.asked.lock().unwrap());
         assert_eq!(asked.len(), 1, "{asked:?}");
-        asked.remove(0)
+        write_of(&asked.remove(0)).clone()
+    }
+
+    /// The quorum that a node would use for a write.
+    pub(super) fn quorum_of(&self, write: &WriteCommand) -> Quorum {
+        self.rules().quorum(&write.options, write.condition.is_some()).unwrap()
+    }
+
+    fn reply_to_client(&self, command: Command) -> PendingReply {
+        let has_condition = matches!(&command, Command::Write(write) if write.condition.is_some());
+        let conditional = self.conditional_reply.lock().unwrap().clone().filter(|_| has_condition);
+        let (sender, receiver) = oneshot::channel();
+        match conditional.or_else(|| self.client_reply.lock().unwrap().clone()) {
+            Some(reply) => drop(sender.send(Box::new(reply))),
+            None => self.waiting.lock().unwrap().push(sender),
+        }
+        self.asked.lock().unwrap().push(command);
+        self.count.send_modify(|count| *count += 1);
+        receiver.into()
     }
 
     #[track_caller]
@@ -133,49 +161,39 @@ impl Fake {
     }
 }
 
-impl Backend for Fake {
-    fn client(&self, request: ClientRequest) -> oneshot::Receiver<ClientReply> {
-        let (sender, receiver) = oneshot::channel();
-        match &*self.client_reply.lock().unwrap() {
-            Some(reply) => drop(sender.send(reply.clone())),
-            None => self.waiting.lock().unwrap().push(sender),
+impl NodeApi for Fake {
+    fn execute(&self, principal: &Principal, command: Box<Command>) -> PendingReply {
+        if !principal.allows(command.scope()) {
+            return Reply::from(Rejection::Forbidden).into();
         }
-        self.asked.lock().unwrap().push(request);
-        self.count.send_modify(|count| *count += 1);
-        receiver
+        if let Err(rejection) = self.check(&command) {
+            return Reply::from(rejection).into();
+        }
+        match *command {
+            Command::Replica(request) => {
+                self.asked_locally.lock().unwrap().push(request);
+                Reply::Replica(self.local_reply.lock().unwrap().clone()).into()
+            }
+            Command::DeclareGone(node) => {
+                assert_eq!(node.as_str(), "n2", "the service has checked it");
+                Reply::Done.into()
+            }
+            Command::CompareReplicas => Reply::Comparing(0).into(),
+            Command::FinishUpgrade => Reply::Upgrade(Ok(Level::NEWEST)).into(),
+            Command::CollectUsage | Command::DeclareTime { .. } => Reply::Done.into(),
+            command => self.reply_to_client(command),
+        }
     }
 
-    fn has_conditions(&self) -> bool {
-        self.conditional_reply.lock().unwrap().is_some()
+    fn check(&self, command: &Command) -> Result<(), Rejection> {
+        self.rules().check(command, || now().wall_ms)
     }
 
-    fn client_if(
-        &self,
-        request: ClientRequest,
-        condition: Condition<Version>,
-    ) -> oneshot::Receiver<ConditionalReply> {
-        let (sender, receiver) = oneshot::channel();
-        sender.send(self.conditional_reply.lock().unwrap().clone().unwrap()).unwrap();
-        self.asked.lock().unwrap().push(request);
-        self.conditions.lock().unwrap().push(condition);
-        receiver
-    }
-
-    fn has_expiry(&self) -> bool {
-        self.polls.borrow().is_some()
-    }
-
-    fn wait_for_change(&self, _: WaitRequest) -> oneshot::Receiver<()> {
-        let (sender, receiver) = oneshot::channel();
-        self.polls.send_modify(|polls| polls.as_mut().unwrap().push(sender));
-        receiver
-    }
-
-    fn local(&self, request: quorate_node::Request) -> oneshot::Receiver<quorate_node::Response> {
-        let (sender, receiver) = oneshot::channel();
-        self.asked_locally.lock().unwrap().push(request);
-        sender.send(self.local_reply.lock().unwrap().clone()).unwrap();
-        receiver
+    fn rules(&self) -> RequestRules {
+        let mut settings = RequestSettings::new(self.settings.quorum);
+        settings.timeout = self.settings.timeout;
+        settings.max_value_bytes = self.settings.max_value_bytes;
+        RequestRules::new(settings, *self.level.lock().unwrap())
     }
 
     fn keys(&self, after: Option<Key>, limit: usize) -> Result<KeysPage, Refusal> {
@@ -191,7 +209,7 @@ impl Backend for Fake {
         json!({"page": format!("{page:?}")})
     }
 
-    fn ready(&self) -> Result<(), String> {
+    fn ready(&self, _: ReadyFor) -> Result<(), String> {
         self.not_ready.lock().unwrap().clone().map_or(Ok(()), Err)
     }
 
@@ -205,9 +223,39 @@ impl Backend for Fake {
         receiver
     }
 
-    fn declare_gone(&self, node: NodeId) {
-        assert_eq!(node.as_str(), "n2", "the service has checked it");
+    fn cluster(&self, _: Option<&Key>, _: bool) -> Value {
+        Value::Null
     }
+
+    fn overview(&self) -> BoxFuture<'_, Value> {
+        Box::pin(async { Value::Null })
+    }
+
+    fn layout(&self) -> Value {
+        Value::Null
+    }
+
+    fn elsewhere(&self) -> Option<Elsewhere> {
+        None
+    }
+
+    fn is_changing_layout(&self) -> bool {
+        false
+    }
+
+    fn has_node(&self, node: NodeId) -> bool {
+        self.settings.nodes.contains(&node)
+    }
+
+    fn change_layout<'a>(&'a self, _: &'a NodeChanges) -> BoxFuture<'a, Result<Value, String>> {
+        Box::pin(async { Err("the layout is fixed".into()) })
+    }
+
+    fn abort_layout_change(&self, _: u64) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async { Err("the layout is fixed".into()) })
+    }
+
+    fn answered(&self, _: &Method, _: StatusCode, _: Duration) {}
 
     fn backup(&self, name: String) -> oneshot::Receiver<Result<Value, NoBackup>> {
         let (sender, receiver) = oneshot::channel();
@@ -241,7 +289,11 @@ impl Backend for Fake {
         &self.settings
     }
 
-    fn access(&self) -> Option<Arc<Access>> {
+    fn announce_stop(&self) {
+        self.is_stopping.store(true, Ordering::Relaxed);
+    }
+
+    fn access(&self) -> Arc<Access> {
         self.access.lock().unwrap().clone()
     }
 
@@ -252,7 +304,26 @@ impl Backend for Fake {
 
 /// The value of a put.
 #[track_caller]
-pub(super) fn value_of(request: &ClientRequest) -> &Bytes {
-    let Operation::Put(value) = &request.operation else { panic!("{request:?}") };
-    value
+pub(super) fn value_of(write: &WriteCommand) -> &Bytes {
+    write.value.as_ref().expect("it is a put")
+}
+
+#[track_caller]
+pub(super) fn write_of(command: &Command) -> &WriteCommand {
+    let Command::Write(write) = command else { panic!("{command:?}") };
+    write
+}
+
+pub(super) fn written(receipt: PutReceipt<NodeId, Version>) -> Reply {
+    Reply::Written(WriteReply::new(receipt))
+}
+
+pub(super) fn write_failed(failure: RequestFailure<PutError>) -> Reply {
+    Reply::WriteFailed { failure, version: None, is_conditional: false }
+}
+
+pub(super) fn read(receipt: GetReceipt<NodeId, Record>) -> Reply {
+    let mut read = ReadReply::new(receipt);
+    read.decode_attributes();
+    Reply::Read(read)
 }

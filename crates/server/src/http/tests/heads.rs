@@ -1,11 +1,10 @@
 use std::time::Duration;
 
-use quorate_node::ClientReply;
 use serde_json::json;
 
 use super::{
     Server,
-    fake::{get_receipt, value_of},
+    fake::{get_receipt, read, value_of},
     start, start_with,
 };
 
@@ -18,7 +17,7 @@ async fn assert_cut_off(raw: &str, parameter: &str) {
     reply.assert_problem(400, &[("parameter", json!(parameter))]);
     assert_eq!(reply.header("connection"), "close");
     assert!(wire.ends().await, "{raw}");
-    server.backend.assert_not_asked();
+    server.node.assert_not_asked();
 }
 
 #[tokio::test]
@@ -64,7 +63,7 @@ async fn what_comes_before_an_ambiguous_request_is_answered() {
     assert_eq!(wire.reply().await.status, 204);
     assert_eq!(wire.reply().await.status, 400);
     assert!(wire.ends().await);
-    assert_eq!(server.backend.only_request().key.as_bytes(), b"a");
+    assert_eq!(server.node.only_request().key.as_bytes(), b"a");
 }
 
 #[tokio::test]
@@ -106,7 +105,7 @@ async fn an_absolute_address_of_the_same_host_and_http_1_0_without_one_are_fine(
 async fn the_name_of_another_host_is_misdirected() {
     let allowed = ["10.0.0.7:9001".into(), "store.example".into()];
     let server = start_with(|settings| settings.allowed_hosts = allowed.into()).await;
-    *server.backend.client_reply.lock().unwrap() = Some(ClientReply::Read(Ok(get_receipt(None))));
+    *server.node.client_reply.lock().unwrap() = Some(read(get_receipt(None)));
     for (host, status) in [
         ("evil.example", 421),
         ("localhost.evil.example", 421),
@@ -129,7 +128,7 @@ async fn status_for(server: &Server, line: &str, host: &str) -> u16 {
 #[tokio::test]
 async fn load_balancers_may_ask_for_the_health_of_a_node_under_any_name() {
     let server = start().await;
-    for host in ["kv", "backend.example:80", "10.9.8.7", "under_score", ""] {
+    for host in ["kv", "node.example:80", "10.9.8.7", "under_score", ""] {
         for line in ["GET /health", "GET /ready", "OPTIONS /", "GET /"] {
             assert_eq!(status_for(&server, line, host).await, 200, "{line} {host}");
         }
@@ -174,13 +173,13 @@ async fn a_body_in_another_coding_than_chunked_is_refused() {
         let reply = wire.reply().await;
         reply.assert_problem(501, &[("parameter", json!("transfer-encoding"))]);
         assert!(wire.ends().await);
-        server.backend.assert_not_asked();
+        server.node.assert_not_asked();
     }
     let server = start().await;
     let mut wire = server.connect().await;
     wire.send("PUT /kv/a HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: gzip\r\n\r\nmeow").await;
     assert_eq!(wire.reply().await.status, 400, "hyper cannot tell where it ends");
-    server.backend.assert_not_asked();
+    server.node.assert_not_asked();
 }
 
 #[tokio::test]
@@ -193,7 +192,7 @@ async fn a_body_without_a_length_is_refused() {
         let reply = wire.reply().await;
         reply.assert_problem(411, &[]);
         assert_eq!(reply.header("connection"), "close");
-        server.backend.assert_not_asked();
+        server.node.assert_not_asked();
     }
     let server = start().await;
     let mut wire = server.connect().await;
@@ -201,7 +200,7 @@ async fn a_body_without_a_length_is_refused() {
     tokio::time::sleep(Duration::from_millis(10)).await; // the body comes in a packet of its own
     wire.send("meow").await;
     wire.reply().await.assert_problem(411, &[]);
-    server.backend.assert_not_asked();
+    server.node.assert_not_asked();
 }
 
 #[tokio::test]
@@ -210,11 +209,11 @@ async fn a_put_without_a_length_and_without_a_body_stores_an_empty_value() {
     let mut old = server.connect().await;
     old.send("PUT /kv/a HTTP/1.0\r\nHost: localhost\r\nConnection: close\r\n\r\n").await;
     assert_eq!(old.reply().await.status, 204);
-    assert!(value_of(&server.backend.only_request()).is_empty());
+    assert!(value_of(&server.node.only_request()).is_empty());
     let mut kept = server.connect().await;
     for _ in 0..3 {
         assert_eq!(kept.call("PUT /kv/a", "", "").await.status, 204);
-        assert!(value_of(&server.backend.only_request()).is_empty());
+        assert!(value_of(&server.node.only_request()).is_empty());
     }
 }
 
@@ -227,7 +226,7 @@ async fn a_page_from_elsewhere_changes_nothing() {
             assert_eq!(reply.status, 403, "{line} {header}");
         }
     }
-    server.backend.assert_not_asked();
+    server.node.assert_not_asked();
     let reply = server.call("PUT /kv/a", "Origin: http://localhost:9001\r\n", "x").await;
     assert_eq!(reply.status, 204);
 }

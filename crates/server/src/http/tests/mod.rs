@@ -1,9 +1,9 @@
-//! The HTTP service over real sockets, with a backend that gives prepared answers.
+//! The HTTP service over real sockets, with a node that returns prepared replies.
 
-#![expect(deprecated, reason = "these tests cover the adapters in compat/ too")]
 mod batches;
 mod bodies;
 mod clients;
+mod compat;
 mod connections;
 pub(super) mod fake;
 mod heads;
@@ -20,14 +20,14 @@ use quorate_record::NodeId;
 use tokio::{net::TcpListener, sync::oneshot, task::JoinHandle};
 use wire::{Reply, Wire};
 
-use super::{HttpSettings, Listeners, serve};
+use super::{HttpSettings, Listeners, serve_node};
 
 struct Server {
     port: u16,
     /// Where peers and operators are served, if that is not `port`.
     peer_port: u16,
     operator_port: u16,
-    backend: Arc<Fake>,
+    node: Arc<Fake>,
     stop: oneshot::Sender<()>,
     stopped: JoinHandle<()>,
 }
@@ -59,13 +59,13 @@ fn start_on(listeners: Listeners, settings: HttpSettings) -> Server {
     let main = port(&listeners.main);
     let (peers, operators) = (listeners.peers.as_ref(), listeners.operators.as_ref());
     let (peer_port, operator_port) = (peers.map_or(main, port), operators.map_or(main, port));
-    let backend = Arc::new(Fake::new(settings));
+    let node = Arc::new(Fake::new(settings));
     let (stop, stopping) = oneshot::channel();
-    let serving = serve(listeners, Arc::clone(&backend) as _, async {
+    let serving = serve_node(listeners, Arc::clone(&node) as _, async {
         let _ = stopping.await;
     });
     let stopped = tokio::spawn(serving);
-    Server { port: main, peer_port, operator_port, backend, stop, stopped }
+    Server { port: main, peer_port, operator_port, node, stop, stopped }
 }
 
 impl Server {

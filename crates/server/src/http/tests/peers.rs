@@ -1,6 +1,6 @@
 use std::sync::atomic::Ordering;
 
-use quorate_node::{PutOutcome, Refusal, Request, Response};
+use quorate_node::{PeerRequest, PeerResponse, PutOutcome, Refusal};
 use quorate_record::{Key, Record};
 use serde_json::json;
 
@@ -20,26 +20,26 @@ async fn a_record_is_stored_on_this_node_as_it_is_given() {
     });
     let reply = server.call("POST /internal/put", "", body.to_string()).await;
     assert_eq!((reply.status, reply.json()), (200, json!({"ok": true, "stored": true})));
-    let put = Request::Put {
+    let put = PeerRequest::Put {
         key: key(b"cat"),
         record: Record::live(version(7), "meow"),
         hint_for: Some(id("n2")),
     };
-    assert_eq!(*server.backend.asked_locally.lock().unwrap(), [put]);
+    assert_eq!(*server.node.asked_locally.lock().unwrap(), [put]);
 }
 
 #[tokio::test]
 async fn a_record_that_is_superseded_or_too_old_is_not_stored() {
     let server = start().await;
-    let outcome = Response::Put(PutOutcome::Superseded(version(9)));
-    *server.backend.local_reply.lock().unwrap() = outcome;
+    let outcome = PeerResponse::Put(PutOutcome::Superseded(version(9)));
+    *server.node.local_reply.lock().unwrap() = outcome;
     let body = json!({"record": {"key": "cat", "ts": 7, "writer_id": "n1", "deleted": true}});
     let reply = server.call("POST /internal/put", "", body.to_string()).await;
     let superseded_by = "0000000000000009-n1.5f";
     assert_eq!(reply.json(), json!({"ok": true, "stored": false, "superseded_by": superseded_by}));
 
-    let below = Response::Put(PutOutcome::Below(version(9).timestamp));
-    *server.backend.local_reply.lock().unwrap() = below;
+    let below = PeerResponse::Put(PutOutcome::Below(version(9).timestamp));
+    *server.node.local_reply.lock().unwrap() = below;
     let reply = server.call("POST /internal/put", "", body.to_string()).await;
     assert_eq!(reply.json(), json!({"ok": true, "stored": false, "below": "0000000000000009"}));
 }
@@ -59,9 +59,9 @@ async fn a_refusal_has_a_status_of_its_own() {
         (Refusal::Damaged, 503),
         (Refusal::TooLate, 504),
     ] {
-        let put = Response::Put(PutOutcome::Refused(refusal.clone()));
-        for response in [put, Response::Refused(refusal.clone())] {
-            *server.backend.local_reply.lock().unwrap() = response;
+        let put = PeerResponse::Put(PutOutcome::Refused(refusal.clone()));
+        for response in [put, PeerResponse::Refused(refusal.clone())] {
+            *server.node.local_reply.lock().unwrap() = response;
             let reply = server.call("POST /internal/put", "", &body).await;
             reply.assert_problem(status, &[]);
             assert_eq!(reply.json()["detail"], refusal.to_string());
@@ -96,13 +96,13 @@ async fn a_form_that_is_wrong_changes_nothing() {
     reply.assert_problem(413, &[("limit_bytes", json!(2))]);
     let reply = server.call("POST /internal/get", "", vec![b' '; 65 * 1024]).await;
     reply.assert_problem(413, &[("limit_bytes", json!(65_536))]);
-    server.backend.assert_not_asked();
+    server.node.assert_not_asked();
 }
 
 #[tokio::test]
 async fn what_this_node_holds_is_shown_tombstones_included() {
     let server = start().await;
-    let found = |record| *server.backend.local_reply.lock().unwrap() = Response::Found(record);
+    let found = |record| *server.node.local_reply.lock().unwrap() = PeerResponse::Found(record);
     let get = async |body: &str| server.call("POST /internal/get", "", body).await.json();
 
     found(None);
@@ -127,7 +127,7 @@ async fn keys_are_listed_in_pages_whatever_bytes_they_are() {
     let server = start().await;
     let record = Record::live(version(7), "");
     let keys = [&b"cat"[..], b"\xff", b"ant", b"bee"].map(|name| (key(name), record.clone()));
-    *server.backend.keys.lock().unwrap() = keys.into();
+    *server.node.keys.lock().unwrap() = keys.into();
     let page = async |body: &str| server.call("POST /internal/keys", "", body).await.json();
 
     let first = page(r#"{"limit":2}"#).await;
@@ -164,7 +164,7 @@ async fn probes_and_pages_are_answered() {
     let reply = server.call("GET /health", "", "").await;
     assert_eq!((reply.status, &reply.body[..]), (200, &b"ok\n"[..]));
     assert_eq!(server.call("GET /ready", "", "").await.status, 200);
-    *server.backend.not_ready.lock().unwrap() = Some("1 of 2 peers answer".into());
+    *server.node.not_ready.lock().unwrap() = Some("1 of 2 peers answer".into());
     let reply = server.call("GET /ready", "", "").await;
     reply.assert_problem(503, &[]);
     assert_eq!(reply.json()["detail"], "1 of 2 peers answer");
@@ -215,7 +215,7 @@ async fn options_of_the_root_answers_as_ready_does() {
     let mut wire = server.connect().await;
     wire.send("OPTIONS / HTTP/1.0\r\n\r\n").await; // as HAProxy does by default
     assert_eq!(wire.reply().await.status, 200);
-    *server.backend.not_ready.lock().unwrap() = Some("1 of 2 peers answer".into());
+    *server.node.not_ready.lock().unwrap() = Some("1 of 2 peers answer".into());
     server.call("OPTIONS /", "", "").await.assert_problem(503, &[]);
     assert_eq!(server.call("GET /", "", "").await.status, 200);
 }
@@ -225,7 +225,7 @@ async fn a_node_that_will_stop_serves_requests_and_says_so() {
     let server = start().await;
     let mut wire = server.connect().await;
     assert_eq!(wire.call("DELETE /kv/cat", "", "").await.status, 204);
-    server.backend.is_stopping.store(true, Ordering::Relaxed);
+    server.node.is_stopping.store(true, Ordering::Relaxed);
     server.call("GET /ready", "", "").await.assert_problem(503, &[]);
     server.call("OPTIONS /", "", "").await.assert_problem(503, &[]);
     let reply = wire.call("DELETE /kv/cat", "", "").await;
@@ -301,8 +301,8 @@ async fn with_a_secret_peers_and_operators_must_show_it() {
         }
         assert!(replies.iter().all(|reply| *reply == replies[0]), "{replies:?}");
     }
-    server.backend.assert_not_asked();
-    *server.backend.local_reply.lock().unwrap() = Response::Found(None);
+    server.node.assert_not_asked();
+    *server.node.local_reply.lock().unwrap() = PeerResponse::Found(None);
     for secret in &secrets {
         let right = format!("Authorization: Bearer {secret}\r\n");
         assert_eq!(server.call("POST /internal/get", &right, body).await.status, 200);

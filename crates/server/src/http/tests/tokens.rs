@@ -27,7 +27,7 @@ async fn only_a_known_token_lets_a_client_in() {
         reply.assert_problem(401, &[]);
         assert_eq!(reply.header("www-authenticate"), challenge, "{wrong}");
     }
-    server.backend.assert_not_asked();
+    server.node.assert_not_asked();
     for right in ["Bearer first-token", "bearer second-token", "BEARER  first-token"] {
         let reply = server.call("PUT /kv/cat", &format!("Authorization: {right}\r\n"), "x").await;
         assert_eq!(reply.status, 204);
@@ -48,7 +48,7 @@ async fn each_token_opens_what_it_is_for() {
     access.monitors = vec!["monitor".into()];
     access.operators = vec!["operator".into()];
     access.cluster_secrets = vec!["secret".into()];
-    *server.backend.access.lock().unwrap() = Some(Arc::new(access));
+    *server.node.access.lock().unwrap() = Arc::new(access);
     let requests = [
         "DELETE /kv/cat",
         "DELETE /kv/app/cat",
@@ -90,7 +90,7 @@ async fn an_update_needs_a_token_that_may_write_its_key() {
         ClientToken::new("reader").read_only(),
         ClientToken::new("app").with_key_prefix("app/"),
     ]);
-    *server.backend.access.lock().unwrap() = Some(Arc::new(access));
+    *server.node.access.lock().unwrap() = Arc::new(access);
     for line in ["POST /kv/cat?add=1", "PATCH /kv/cat?ttl_ms=1"] {
         for (token, status) in [("reader", 403), ("app", 403), ("other", 401)] {
             assert_eq!(with_token(&server, line, token).await, status, "{line} with {token}");
@@ -103,7 +103,7 @@ async fn an_operator_token_closes_operator_paths_also_without_a_secret() {
     let server = start().await;
     let mut access = Access::default();
     access.operators = vec!["operator".into()];
-    *server.backend.access.lock().unwrap() = Some(Arc::new(access));
+    *server.node.access.lock().unwrap() = Arc::new(access);
     assert_eq!(server.call("GET /debug/peers", "", "").await.status, 401);
     assert_eq!(with_token(&server, "GET /debug/peers", "operator").await, 200);
     assert_eq!(server.call("DELETE /kv/cat", "", "").await.status, 204);
@@ -127,7 +127,7 @@ async fn monitors_and_operators_with_a_valid_token_may_use_any_host() {
     access.monitors = vec!["monitor".into()];
     access.operators = vec!["operator".into()];
     access.cluster_secrets = vec!["secret".into()];
-    *server.backend.access.lock().unwrap() = Some(Arc::new(access));
+    *server.node.access.lock().unwrap() = Arc::new(access);
     for (line, token, at_address, at_name) in [
         ("GET /metrics", Some("monitor"), 200, 200),
         ("GET /metrics", Some("operator"), 200, 200),
@@ -170,7 +170,7 @@ async fn a_token_that_is_revoked_while_the_body_arrives_is_rejected() {
         let mut access = Access::default();
         (access.clients, access.operators) =
             (Some(vec![ClientToken::new(token)]), vec![token.into()]);
-        *server.backend.access.lock().unwrap() = Some(Arc::new(access));
+        *server.node.access.lock().unwrap() = Arc::new(access);
     };
     let body = r#"{"items": [{"op": "get", "key": "cat"}]}"#;
     for line in ["PUT /kv/cat", "GET /kv/cat", "POST /batch", "POST /admin/snapshot"] {
@@ -187,5 +187,5 @@ async fn a_token_that_is_revoked_while_the_body_arrives_is_rejected() {
         wire.send(body).await;
         assert_eq!(wire.reply().await.status, 401, "{line}");
     }
-    server.backend.assert_not_asked();
+    server.node.assert_not_asked();
 }

@@ -1,11 +1,10 @@
 //! Requests that take the short way are answered like all others.
 
-use quorate_node::ClientReply;
 use quorate_record::{Attributes, MediaType, Record};
 
 use super::{
     Server,
-    fake::{get_receipt, value_of, version},
+    fake::{get_receipt, read, value_of, version, write_of},
     start, start_with,
     wire::Wire,
 };
@@ -44,14 +43,15 @@ async fn the_usual_answer_has_the_fields_of_all_others_in_the_same_letter_case()
     let put = "PUT /kv/cat HTTP/1.1\r\nHost: localhost\r\nContent-Length: 4\r\n\r\nmeow";
     wire.send(put).await;
     assert_eq!(lines(&mut wire, 0).await, other);
-    let asked = server.backend.asked.lock().unwrap().pop().unwrap();
-    assert_eq!((asked.key.as_bytes(), &value_of(&asked)[..]), (&b"cat"[..], &b"meow"[..]));
+    let asked = server.node.asked.lock().unwrap().pop().unwrap();
+    let write = write_of(&asked);
+    assert_eq!((write.key.as_bytes(), &value_of(write)[..]), (&b"cat"[..], &b"meow"[..]));
 
     for (value, media_type) in [("meow", None), ("", None), ("meow", MediaType::new("text/html"))] {
         let mut attributes = Attributes::default();
         attributes.media_type = media_type;
         let record = Record::live(version(2), value).with_attributes(&attributes);
-        server.backend.says(ClientReply::Read(Ok(get_receipt(Some(record)))));
+        server.node.says(read(get_receipt(Some(record))));
         let [other, usual] = both(&server, "GET /kv/cat", "", value.len()).await;
         assert_eq!(usual, other);
         assert!(usual.contains(&"Etag: \"0000000000000002-n1.5f\"".to_owned()), "{usual:?}");
@@ -75,7 +75,7 @@ async fn a_host_that_was_accepted_before_lets_no_other_one_in() {
 async fn answers_to_requests_that_come_together_keep_their_bodies() {
     let server = start().await;
     let record = Record::live(version(2), "HTTP/1.1 200 OK\r\n\r\n");
-    server.backend.says(ClientReply::Read(Ok(get_receipt(Some(record)))));
+    server.node.says(read(get_receipt(Some(record))));
     let mut wire = server.connect().await;
     wire.send("GET /kv/cat HTTP/1.1\r\nHost: localhost\r\n\r\n".repeat(100)).await;
     for _ in 0..100 {
