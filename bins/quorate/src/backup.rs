@@ -1,6 +1,7 @@
 use std::{io, process::ExitCode, sync::Arc};
 
 use anyhow::{Context, Result, bail};
+use quorate_client::internal::{BackupReport, from_json};
 use quorate_server::local::{self, RestoredNode};
 use quorate_storage::{RealFs, VerifiedBackup, doctor::ReadOnlyFs, lock_dir_unchanged};
 
@@ -32,8 +33,9 @@ pub(crate) fn backup(args: &BackupArgs) -> Result<ExitCode> {
         let made = nodes.client.backup(addr, name).await;
         made.with_context(|| format!("cannot back up {addr}"))
     })?;
-    print(format!("{}\n", made["path"].as_str().unwrap_or(name)))?;
-    note(&format!("{} files, {} bytes\n", made["files"], made["bytes"]));
+    let BackupReport { path, files, bytes } = from_json(&made)?;
+    print(format!("{path}\n"))?;
+    note(&format!("{files} files, {bytes} bytes\n"));
     Ok(ExitCode::SUCCESS)
 }
 

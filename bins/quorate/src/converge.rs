@@ -5,7 +5,7 @@ use std::{
 };
 
 use anyhow::Result;
-use serde_json::Value;
+use quorate_client::internal::{Convergence, Liveness, PeerComparison, PeerView, get_json};
 use tokio::{
     task::JoinSet,
     time::{Instant, sleep},
@@ -13,7 +13,7 @@ use tokio::{
 
 use crate::{
     args::ConvergeArgs,
-    nodes::{Finder, Nodes, block_on, is_loopback, peers_of},
+    nodes::{Finder, Nodes, block_on, has_local_admin_addr, peers_of},
     terminal::print,
 };
 
@@ -60,14 +60,14 @@ async fn converge(nodes: &Nodes, args: &ConvergeArgs) -> Result<ExitCode> {
 }
 
 /// Each member's `/admin/convergence` response by node id, or the reason why there is none.
-type Pages = BTreeMap<String, Result<Value, &'static str>>;
+type Pages = BTreeMap<String, Result<Convergence, &'static str>>;
 
 const NO_RESPONSE: &str = "does not answer";
 
 /// Requests the pages of all members concurrently. With `compares`, also starts an exchange on each.
 async fn look(nodes: &Nodes, finder: &mut Finder<'_>, compares: bool) -> Result<Pages> {
     let first = finder.member().await?;
-    let (id, is_member) = (first.id().to_owned(), first.is_member());
+    let (id, is_member) = (first.status.node.clone(), first.status.is_member());
     let own = is_member.then_some((id, first.addr, Ok(first.client)));
     let peers = peers_of(&first.status).map(|(id, peer)| {
         let client = nodes.client_for(&peer);
@@ -75,16 +75,17 @@ async fn look(nodes: &Nodes, finder: &mut Finder<'_>, compares: bool) -> Result<
     });
     let mut requests = JoinSet::new();
     for (id, addr, client) in own.into_iter().chain(peers) {
-        let failure = why_unreachable(&first.status["peers"][&id]);
+        let failure = why_unreachable(first.status.peers.get(&id));
         requests.spawn(async move {
             let page = async {
                 let client = client.ok()?;
                 if compares {
                     let _ = client.compare_replicas(&addr).await; // if this fails, we only wait longer
                 }
-                let page = client.get_text(&addr, "/admin/convergence").await.ok()?;
+                let page: Convergence =
+                    get_json(&client, &addr, "/admin/convergence").await.ok()?;
                 // A loopback address reaches the node on this machine, which may be a different one.
-                serde_json::from_str(&page).ok().filter(|page: &Value| page["node"] == id)
+                (page.node == id).then_some(page)
             };
             let page = page.await.ok_or(failure);
             (id, page)
@@ -94,9 +95,8 @@ async fn look(nodes: &Nodes, finder: &mut Finder<'_>, compares: bool) -> Result<
 }
 
 /// Describes a node whose request failed, given another node's view of it.
-fn why_unreachable(peer: &Value) -> &'static str {
-    let is_local = |name: &str| peer[name].as_str().is_some_and(is_loopback);
-    if peer["state"] == "up" && is_local("admin_addr") && !is_local("addr") {
+fn why_unreachable(peer: Option<&PeerView>) -> &'static str {
+    if peer.is_some_and(|peer| peer.state == Liveness::Up && has_local_admin_addr(peer)) {
         "is up, but accepts operator requests only from its own machine (see admin_addr)"
     } else {
         NO_RESPONSE
@@ -119,7 +119,7 @@ struct Watch {
 impl Watch {
     fn see(&mut self, pages: &Pages) {
         for (node, peer, standing) in standings(pages) {
-            let as_of = standing["as_of_unix_ms"].as_u64();
+            let as_of = standing.result.as_ref().map(|result| result.as_of_unix_ms);
             let pair = (node.to_owned(), peer.to_owned());
             let (last, count) = self.ended.entry(pair).or_insert((as_of, 0));
             if *last != as_of {
@@ -133,7 +133,7 @@ impl Watch {
         let failed = pages.iter().filter_map(|(node, page)| Some((node, page.as_ref().err()?)));
         let mut missing: Vec<_> = failed.map(|(node, why)| format!("{node} {why}")).collect();
         for (node, page) in pages {
-            if let Some(1..) = page.as_ref().ok().and_then(|page| page["hints"].as_u64()) {
+            if page.as_ref().is_ok_and(|page| page.hints > 0) {
                 missing.push(format!("{node} holds hints that are not delivered"));
             }
         }
@@ -156,17 +156,16 @@ impl Watch {
         missing
     }
 
-    fn judge(&self, node: &str, peer: &str, standing: &Value) -> Judged {
+    fn judge(&self, node: &str, peer: &str, standing: &PeerComparison) -> Judged {
         let ended = self.ended.get(&(node.to_owned(), peer.to_owned()));
         let count = ended.map_or(0, |(_, count)| *count);
-        if standing["compared"] != true {
+        let Some(result) = &standing.result else {
             return Judged::Unknown("were never compared");
-        }
-        if standing["equal"] != true {
-            let keys = standing["differing"].as_u64().unwrap_or(0);
+        };
+        if !result.equal {
+            let keys = result.differing;
             let keys = if keys == 1 { "1 key".to_owned() } else { format!("{keys} keys") };
-            let all = standing["complete"] == true;
-            return Judged::Unequal(if all { keys } else { format!("{keys} or more") });
+            return Judged::Unequal(if result.complete { keys } else { format!("{keys} or more") });
         }
         if count < self.needed { Judged::Unknown("were not compared again") } else { Judged::Equal }
     }
@@ -180,29 +179,30 @@ enum Judged {
 }
 
 /// Iterates over (node, peer, comparison status) for each peer that shares ranges with a node that responded.
-fn standings(pages: &Pages) -> impl Iterator<Item = (&str, &str, &Value)> {
+fn standings(pages: &Pages) -> impl Iterator<Item = (&str, &str, &PeerComparison)> {
     let answers = pages.iter().filter_map(|(node, page)| Some((node, page.as_ref().ok()?)));
     answers.flat_map(|(node, page)| {
-        let peers = page["peers"].as_object().into_iter().flatten();
-        peers.map(move |(peer, standing)| (node.as_str(), peer.as_str(), standing))
+        page.peers.iter().map(move |(peer, standing)| (node.as_str(), peer.as_str(), standing))
     })
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use quorate_client::internal::from_json;
+    use serde_json::{Value, json};
 
     use super::*;
 
     fn standing(as_of: u64, differing: u64) -> Value {
         json!({
             "compared": true, "equal": differing == 0, "differing": differing, "complete": true,
-            "as_of_unix_ms": as_of,
+            "as_of_unix_ms": as_of, "since_unix_ms": 0,
         })
     }
 
     fn pages(n1: Value, n2: Value) -> Pages {
-        let page = |peer: &str, standing| Ok(json!({ "hints": 0, "peers": { peer: standing } }));
+        let page =
+            |peer: &str, standing| Ok(from_json(&json!({ "peers": { peer: standing } })).unwrap());
         [("n1".to_owned(), page("n2", n1)), ("n2".to_owned(), page("n1", n2))].into()
     }
 
@@ -234,7 +234,7 @@ mod tests {
     fn hints_and_nodes_that_do_not_answer_are_in_the_way() {
         let mut seen = pages(standing(1, 0), standing(1, 0));
         seen.insert("n3".to_owned(), Err(NO_RESPONSE));
-        seen.insert("n4".to_owned(), Ok(json!({ "hints": 7, "peers": {} })));
+        seen.insert("n4".to_owned(), Ok(Convergence { hints: 7, ..Convergence::default() }));
         let missing = Watch::default().missing(&seen);
         assert_eq!(missing, ["n3 does not answer", "n4 holds hints that are not delivered"]);
     }

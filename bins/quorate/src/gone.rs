@@ -31,7 +31,7 @@ async fn all_responding(nodes: &Nodes) -> Result<Vec<Contact>> {
     let (mut contacts, mut ids, mut failures) = (Vec::new(), BTreeSet::new(), Vec::new());
     for addr in &nodes.addrs {
         match nodes.contact(&Target { id: None, addr: addr.clone() }).await {
-            Ok(contact) if ids.insert(contact.id().to_owned()) => contacts.push(contact),
+            Ok(contact) if ids.insert(contact.status.node.clone()) => contacts.push(contact),
             Ok(_) => {}
             Err(error) => failures.push((addr.clone(), error)),
         }

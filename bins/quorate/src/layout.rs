@@ -12,9 +12,11 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
-use quorate_client::{Client, ClientError};
+use quorate_client::{
+    Client, ClientError,
+    internal::{LayoutEntry, LayoutPlan, LayoutView, from_json, get_json},
+};
 use quorate_record::NodeId;
-use serde_json::Value;
 
 use self::plan::{describe, shown};
 use crate::{
@@ -45,11 +47,11 @@ fn show(operator: &OperatorArgs) -> Result<ExitCode> {
             None => finder.member().await?,
         };
         let page = look_at(&contact).await?;
-        let mut text = format!("epoch {}: {}", page["epoch"], shown(&page["nodes"], &page));
-        if page["after"].is_array() {
-            write!(text, "; changing to {}", shown(&page["after"], &page["after_sizes"]))?;
+        let mut text = format!("epoch {}: {}", page.epoch, shown(&page.nodes, &page.quorum));
+        if let (Some(nodes), Some(sizes)) = (&page.after, &page.after_sizes) {
+            write!(text, "; changing to {}", shown(nodes, sizes))?;
         }
-        writeln!(text, "\n{}", summary(&page))?;
+        writeln!(text, "\n{}", page.summary)?;
         print(text)
     })?;
     Ok(ExitCode::SUCCESS)
@@ -74,16 +76,16 @@ fn change(args: &ChangeArgs, is_forced: bool) -> Result<ExitCode> {
         let present = look_at(&contact).await?;
         let Contact { addr, client, .. } = &contact;
         if is_repeated(args, &present) {
-            let state = if present["after"].is_null() { "done" } else { "in progress" };
-            let (nodes, sizes) = target(&present);
+            let state = if present.after.is_none() { "done" } else { "in progress" };
+            let (nodes, sizes) = present.target();
             print(format!("The change to {} is {state} already.\n", shown(nodes, sizes)))?;
             return Ok(ExitCode::SUCCESS);
         }
         let refused = || "the layout was not changed";
         let plan = client.change_layout(addr, &format!("plan=true&{changes}")).await;
-        let plan = plan.with_context(refused)?;
+        let plan: LayoutPlan = from_json(&plan.with_context(refused)?)?;
         ensure!(
-            plan["after_nodes"].is_array(),
+            !plan.after_nodes.is_empty(),
             "{addr} runs an earlier version; use that version's quorate binary, or upgrade the node"
         );
         print(describe(&present, &plan))?;
@@ -96,12 +98,12 @@ fn change(args: &ChangeArgs, is_forced: bool) -> Result<ExitCode> {
             print("Nothing was changed.\n")?;
             return Ok(ExitCode::FAILURE);
         }
-        let epoch = args.on_epoch.or(plan["epoch"].as_u64()).context("the plan has no epoch")?;
+        let epoch = args.on_epoch.unwrap_or(plan.epoch);
         let begun = client.change_layout(addr, &format!("epoch={epoch}&{changes}")).await;
         begun.with_context(refused)?;
         let page = wait::until_decided(&mut finder, epoch).await?;
-        let (decided, sizes) = target(&page);
-        if shown(decided, sizes) != shown(&plan["after_nodes"], &plan) {
+        let (decided, sizes) = page.target();
+        if shown(decided, sizes) != shown(&plan.after_nodes, &plan.quorum) {
             bail!("the nodes agreed on another change; see `quorate layout`");
         }
         print("The change has begun. Run `quorate layout wait` to wait for it to finish.\n")?;
@@ -109,48 +111,37 @@ fn change(args: &ChangeArgs, is_forced: bool) -> Result<ExitCode> {
     })
 }
 
-/// Returns the node list, and the object with N, R and W, that will apply once any change in progress has finished.
-fn target(page: &Value) -> (&Value, &Value) {
-    if page["after"].is_null() {
-        (&page["nodes"], page)
-    } else {
-        (&page["after"], &page["after_sizes"])
-    }
-}
-
 /// Whether this command is a retry: the requested change has already been applied, or started, directly after the
 /// epoch given with `--on-epoch`.
-fn is_repeated(args: &ChangeArgs, page: &Value) -> bool {
-    let is_settled = page["after"].is_null();
+fn is_repeated(args: &ChangeArgs, page: &LayoutView) -> bool {
+    let is_settled = page.after.is_none();
     let expected = args.on_epoch.map(|epoch| epoch.saturating_add(1 + u64::from(is_settled)));
-    let was_there = |id: &NodeId| {
-        page["nodes"].as_array().is_some_and(|nodes| nodes.iter().any(|it| it["id"] == id.as_str()))
-    };
-    expected.is_some_and(|epoch| page["epoch"] == epoch)
+    let was_there = |id: &NodeId| page.nodes.iter().any(|it| it.id == id.as_str());
+    expected.is_some_and(|epoch| page.epoch == epoch)
         && (is_settled || args.remove.iter().all(was_there))
         && is_as_asked(args, page)
 }
 
 /// Whether the target layout already includes every requested change.
-fn is_as_asked(args: &ChangeArgs, page: &Value) -> bool {
-    let (nodes, sizes) = target(page);
-    let node = |id: &str| nodes.as_array()?.iter().find(|node| node["id"] == id);
-    let all_have = |pairs: &[String], has: fn(&Value, &str) -> bool| {
+fn is_as_asked(args: &ChangeArgs, page: &LayoutView) -> bool {
+    let (nodes, sizes) = page.target();
+    let node = |id: &str| nodes.iter().find(|node| node.id == id);
+    let all_have = |pairs: &[String], has: fn(&LayoutEntry, &str) -> bool| {
         pairs.iter().all(|pair| {
             pair.split_once('=')
                 .is_some_and(|(id, text)| node(id).is_some_and(|node| has(node, text)))
         })
     };
-    let is_size = |(name, size): (&str, Option<u16>)| size.is_none_or(|size| sizes[name] == size);
-    let is_lost = |id: &NodeId| {
-        page["lost"].as_array().is_some_and(|ids| ids.iter().any(|it| it == id.as_str()))
+    let is_size = |(size, wanted): (usize, Option<u16>)| {
+        wanted.is_none_or(|wanted| size == usize::from(wanted))
     };
+    let is_lost = |id: &NodeId| page.lost.iter().any(|it| it == id.as_str());
     args.add.iter().all(|id| node(id.as_str()).is_some())
         && args.remove.iter().chain(&args.lost).all(|id| node(id.as_str()).is_none())
-        && (page["after"].is_null() || args.lost.iter().all(is_lost))
-        && all_have(&args.weight, |node, weight| node["weight"].as_f64() == weight.parse().ok())
-        && all_have(&args.zone, |node, zone| node["zone"].as_str().unwrap_or_default() == zone)
-        && [("n", args.n), ("r", args.r), ("w", args.w)].into_iter().all(is_size)
+        && (page.after.is_none() || args.lost.iter().all(is_lost))
+        && all_have(&args.weight, |node, weight| weight.parse() == Ok(node.weight))
+        && all_have(&args.zone, |node, zone| node.zone.as_deref().unwrap_or_default() == zone)
+        && [(sizes.n, args.n), (sizes.r, args.r), (sizes.w, args.w)].into_iter().all(is_size)
 }
 
 /// Starts a layout change without asking for confirmation, and waits until it has finished.
@@ -158,9 +149,9 @@ pub(crate) async fn change_and_wait(nodes: &Nodes, changes: &str) -> Result<()> 
     let mut finder = Finder::new(nodes);
     let Contact { addr, client, .. } = finder.member().await?;
     let plan = client.change_layout(&addr, changes).await.context("the layout was not changed")?;
+    let plan: LayoutPlan = from_json(&plan)?;
     print(plan::warnings(&plan))?;
-    let epoch = plan["epoch"].as_u64().context("the plan has no epoch")?;
-    wait::until_decided(&mut finder, epoch).await?;
+    wait::until_decided(&mut finder, plan.epoch).await?;
     wait::until_settled(&mut finder, Duration::MAX).await.map(drop)
 }
 
@@ -170,27 +161,27 @@ fn abort(args: &AbortArgs) -> Result<ExitCode> {
         let mut finder = Finder::new(&nodes);
         let contact = finder.member().await?;
         let page = look_at(&contact).await?;
-        let epoch = page["epoch"].as_u64().context("the node's response has no epoch")?;
+        let epoch = page.epoch;
         let aborted = contact.client.abort_layout_change(&contact.addr, epoch).await;
         aborted.context("nothing was aborted")?;
         let page = wait::until_decided(&mut finder, epoch).await?;
         finder.until_all_have_synced().await;
-        print(format!("epoch {}: {}\n", page["epoch"], names(&page["nodes"], "id")))
+        print(epoch_line(&page))
     })?;
     Ok(ExitCode::SUCCESS)
 }
 
 /// Returns the `/admin/layout` response of the node at `addr`.
-pub(crate) async fn look(nodes: &Nodes, addr: &str) -> Result<Value> {
+pub(crate) async fn look(nodes: &Nodes, addr: &str) -> Result<LayoutView> {
     get_layout(&nodes.client, addr).await
 }
 
-async fn look_at(contact: &Contact) -> Result<Value> {
+async fn look_at(contact: &Contact) -> Result<LayoutView> {
     get_layout(&contact.client, &contact.addr).await
 }
 
-async fn get_layout(client: &Client, addr: &str) -> Result<Value> {
-    let page = client.get_text(addr, "/admin/layout").await.map_err(|error| {
+async fn get_layout(client: &Client, addr: &str) -> Result<LayoutView> {
+    get_json(client, addr, "/admin/layout").await.map_err(|error| {
         let what = match error {
             ClientError::BadRequest { status: 404, .. } => format!(
                 "{addr} has no /admin/layout: it runs an earlier version, or serves operator requests at another address (admin_addr)"
@@ -198,8 +189,7 @@ async fn get_layout(client: &Client, addr: &str) -> Result<Value> {
             _ => format!("cannot get the layout from {addr}"),
         };
         anyhow::Error::from(error).context(what)
-    })?;
-    Ok(serde_json::from_str(&page)?)
+    })
 }
 
 /// Encodes the requested changes as a query string.
@@ -236,16 +226,8 @@ fn is_confirmed() -> Result<bool> {
     reads_yes()
 }
 
-fn summary(page: &Value) -> &str {
-    page["summary"].as_str().unwrap_or_default()
-}
-
-/// Joins node ids with commas. Each id is read from `field` of an item, or is the item itself if `field` is empty.
-pub(crate) fn names(items: &Value, field: &str) -> String {
-    let items = items.as_array().into_iter().flatten();
-    let name = |item: &Value| {
-        let name = if field.is_empty() { item } else { &item[field] };
-        name.as_str().unwrap_or_default().to_owned()
-    };
-    items.map(name).collect::<Vec<_>>().join(", ")
+/// Formats the epoch and the ids of its nodes as a line.
+fn epoch_line(page: &LayoutView) -> String {
+    let ids: Vec<_> = page.nodes.iter().map(|node| node.id.as_str()).collect();
+    format!("epoch {}: {}\n", page.epoch, ids.join(", "))
 }

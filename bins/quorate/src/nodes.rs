@@ -16,7 +16,9 @@ use tokio::{runtime, time::timeout};
 pub(crate) use self::{
     config_file::{ConfigFile, client_addrs, is_loopback, known_config, usual_config},
     credentials::token,
-    discovery::{Contact, Finder, Target, explained, is_wrong_listener, peers_of},
+    discovery::{
+        Contact, Finder, Target, explained, has_local_admin_addr, is_wrong_listener, peers_of,
+    },
 };
 use crate::{
     Usage,

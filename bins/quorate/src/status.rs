@@ -1,6 +1,7 @@
 //! `quorate status`: shows the state of every node.
 
 mod collect;
+mod entry;
 mod report;
 mod text;
 
@@ -21,7 +22,11 @@ pub(crate) fn run(args: &StatusArgs) -> Result<ExitCode> {
     let nodes = Nodes::for_operators(&args.operator)?;
     let status = block_on(collect::status(&nodes))?;
     let report = Report::new(&status);
-    print(if args.json { format!("{status:#}\n") } else { text::render(&report) })?;
+    print(if args.json {
+        format!("{:#}\n", entry::to_json(&status))
+    } else {
+        text::render(&report)
+    })?;
     let failures = if args.check { report.failures() } else { Vec::new() };
     for failure in &failures {
         log::say(&format!("quorate: {failure}"));

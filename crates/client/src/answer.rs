@@ -9,8 +9,13 @@ use serde_json::Value;
 
 use crate::{
     Acks, ClientError, Written,
+    internal::REQUIRED_LEVEL_HEADER,
     pool::{ConnectionError, HttpAnswer, SendState},
 };
+
+/// Marks the errors for which [`needs_upgrade`] is true, because [`ClientError`] cannot get another field. The client adds it if
+/// the response has [`REQUIRED_LEVEL_HEADER`]. Older nodes lack that header, but all of them name the command.
+const UPGRADE_COMMAND: &str = "quorate upgrade finish";
 
 /// A failed attempt at a call.
 #[derive(Debug)]
@@ -73,7 +78,10 @@ impl CallFailure {
         let number = |field: &str| problem.get(field).and_then(Value::as_u64);
         let acks = number("needed").zip(number("acked"));
         let acks = acks.map(|(needed, acked)| Acks { needed, acked });
-        let detail = detail(answer, &problem);
+        let mut detail = detail(answer, &problem);
+        if answer.headers.contains_key(REQUIRED_LEVEL_HEADER) && !detail.contains(UPGRADE_COMMAND) {
+            detail += &format!("; run `{UPGRADE_COMMAND}`");
+        }
         let status = answer.status;
         let lacking = problem.get("lacking").and_then(Value::as_array).map(|ids| names(ids));
         let lacking: Vec<_> = lacking.unwrap_or_default();
@@ -165,6 +173,12 @@ impl HttpAnswer {
     }
 }
 
+/// Whether a request has failed because it uses a feature that is unavailable until an upgrade is finished.
+#[must_use]
+pub fn needs_upgrade(error: &ClientError) -> bool {
+    error.to_string().contains(UPGRADE_COMMAND)
+}
+
 fn names(ids: &[Value]) -> Vec<String> {
     ids.iter().filter_map(Value::as_str).map(str::to_owned).collect()
 }
@@ -220,6 +234,21 @@ mod tests {
         let failure = failure_of(504, body, CallKind::Write);
         let lacking = ClientError::Lacking { lacking: vec!["n3".into()] };
         assert_eq!((failure.error, failure.retriable), (lacking, false));
+    }
+
+    #[test]
+    fn an_unfinished_upgrade_is_recognized_however_the_node_words_it() {
+        let mut answer = HttpAnswer {
+            status: StatusCode::SERVICE_UNAVAILABLE,
+            headers: HeaderMap::new(),
+            body: "no".into(),
+        };
+        assert!(!needs_upgrade(&CallFailure::of(&answer, CallKind::Read, AFTER).error));
+        answer.headers.insert(REQUIRED_LEVEL_HEADER, 3.into());
+        assert!(needs_upgrade(&CallFailure::of(&answer, CallKind::Read, AFTER).error));
+        assert!(needs_upgrade(
+            &failure_of(503, "then `quorate upgrade finish`", CallKind::Read).error
+        ));
     }
 
     #[test]

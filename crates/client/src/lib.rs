@@ -74,11 +74,8 @@ pub use watch::{
     WatchStream,
 };
 
-/// Items for the other crates of Quorate. They may change in any release.
 #[doc(hidden)]
-pub mod internal {
-    pub use crate::lock::LockQueues;
-}
+pub mod internal;
 
 /// Compiles the example in the README.
 #[cfg(doctest)]

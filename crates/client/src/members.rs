@@ -18,7 +18,6 @@ use bytes::Bytes;
 use hyper::{Method, StatusCode};
 use quorate_record::NodeId;
 use quorate_ring::{Ring, RingNode};
-use serde_json::Value;
 use tokio::{
     task::JoinSet,
     time::{Instant, timeout},
@@ -26,6 +25,7 @@ use tokio::{
 
 use crate::{
     AddressError, ClientOptions,
+    internal::ClusterView,
     node::Endpoint,
     pool::{HttpAnswer, HttpCall, Pool, SendState},
     resolver::first_resolved,
@@ -356,25 +356,24 @@ impl Page {
     /// Parses the response. Returns `None` if it is not a cluster description, for example because
     /// a proxy served another page.
     fn read(body: &[u8]) -> Option<Self> {
-        let page: Value = serde_json::from_slice(body).ok()?;
+        let page: ClusterView = serde_json::from_slice(body).ok()?;
         let (mut nodes, mut places) = (Vec::new(), Vec::new());
-        for node in page["nodes"].as_array()? {
-            let id = NodeId::new(node["id"].as_str()?).ok()?;
-            nodes.extend(node["addr"].as_str().map(|addr| (id, addr.to_owned())));
-            let Some(weight) = node["weight"].as_f64() else { continue };
+        for node in page.nodes {
+            let id = NodeId::new(&node.id).ok()?;
+            nodes.extend(node.addr.map(|addr| (id, addr)));
+            let Some(weight) = node.weight else { continue };
             let place = RingNode::new(id).with_weight(weight);
-            places.push(match node["zone"].as_str() {
+            places.push(match node.zone {
                 Some(zone) => place.with_zone(zone),
                 None => place,
             });
         }
-        let size = |name: &str| page[name].as_u64();
         Some(Self {
             nodes,
             places,
-            vnodes: u32::try_from(size("vnodes")?).ok()?,
-            owners: usize::try_from(size("n")?).ok()?,
-            fingerprint: u64::from_str_radix(page["fingerprint"].as_str()?, 16).ok()?,
+            vnodes: page.vnodes,
+            owners: page.quorum.n,
+            fingerprint: u64::from_str_radix(&page.fingerprint?, 16).ok()?,
         })
     }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use quorate_client::{
     BatchItem, BatchResult, Client, ClientError, Consistency, GetOptions, PutOptions,
+    internal::needs_upgrade,
 };
 use quorate_record::{Key, Sibling};
 use tokio::{task::JoinSet, time::sleep};
@@ -43,12 +44,6 @@ where
         pause = (pause * 2).min(LONGEST_PAUSE);
     }
     call().await
-}
-
-/// Whether the request uses a feature that is unavailable until an upgrade is finished. The
-/// response has no field for that, but every release names the command.
-pub(crate) fn needs_upgrade(error: &ClientError) -> bool {
-    error.to_string().contains("quorate upgrade finish")
 }
 
 /// Uses strict quorums, so that reads see all acknowledged writes even if the cluster's default

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use quorate_client::{Client, ClientError, Consistency, Content};
+use quorate_client::{Client, ClientError, Consistency, Content, internal::needs_upgrade};
 use quorate_record::{CausalContext, Key, Timestamp};
 
 use crate::{
     TransferError,
     error::failed,
     ledger::Location,
-    patience::{needs_upgrade, patiently, strict_get, write_options},
+    patience::{patiently, strict_get, write_options},
 };
 
 /// The state of the cluster at the start of an import.

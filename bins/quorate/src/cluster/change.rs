@@ -3,9 +3,9 @@
 use std::{net::TcpStream, path::Path, process::ExitCode, time::Duration};
 
 use anyhow::{Result, bail};
+use quorate_client::internal::LayoutView;
 use quorate_record::NodeId;
 use quorate_server::config::ClusterConfig;
-use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use super::{members::Members, process::Owner};
@@ -46,8 +46,7 @@ pub(super) fn add(args: &ClusterAddArgs) -> Result<ExitCode> {
     block_on(async {
         nodes.first_alive().await?;
         members.write()?;
-        let is_ready =
-            |page: &Value| layout::names(&page["joining"], "").contains(member.id.as_str());
+        let is_ready = |page: &LayoutView| page.joining.iter().any(|id| id == member.id.as_str());
         if let Err(error) = wait_for(&nodes, None, is_ready).await {
             before.write()?;
             return Err(error.context(format!(
@@ -68,8 +67,7 @@ pub(super) fn remove(args: &ClusterRemoveArgs) -> Result<ExitCode> {
     let member = members.find(id, &config)?;
     block_on(async {
         layout::change_and_wait(&nodes, &format!("remove={id}")).await?;
-        wait_for(&nodes, Some(&member.operated_at(&config)), |page| page["may_stop"] == true)
-            .await?;
+        wait_for(&nodes, Some(&member.operated_at(&config)), |page| page.may_stop).await?;
         let process = Owner::of(&args.data_dir.join(id.as_str()));
         members.remove(id);
         members.write()?;
@@ -100,7 +98,11 @@ async fn removal_report(
 
 /// Polls `/admin/layout` on `addr`, or on any reachable node, until the response satisfies `says`. Fails after
 /// [`PATIENCE`].
-async fn wait_for(nodes: &Nodes, addr: Option<&str>, says: impl Fn(&Value) -> bool) -> Result<()> {
+async fn wait_for(
+    nodes: &Nodes,
+    addr: Option<&str>,
+    says: impl Fn(&LayoutView) -> bool,
+) -> Result<()> {
     let until = Instant::now() + PATIENCE;
     loop {
         let asked = match addr {

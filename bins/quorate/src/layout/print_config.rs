@@ -3,6 +3,7 @@
 use std::{fs, path::Path, process::ExitCode};
 
 use anyhow::{Context, Result, ensure};
+use quorate_client::internal::{Addresses, LayoutEntry, LayoutView};
 use quorate_server::{
     Address,
     config::{ClusterConfig, addr_beside},
@@ -22,8 +23,6 @@ type Settings = Map<String, Value>;
 
 /// The fields that the layout determines, other than `nodes`.
 const LAYOUT_FIELDS: [&str; 4] = ["n", "r", "w", "vnodes"];
-/// The addresses that a node may have in addition to `addr`.
-const EXTRA_ADDRS: [&str; 3] = ["peer_addr", "admin_addr", "client_addr"];
 const TOKEN_LISTS: [&str; 3] = ["client_tokens", "operator_tokens", "monitoring_tokens"];
 
 pub(super) fn run(args: &OperatorArgs) -> Result<ExitCode> {
@@ -32,7 +31,7 @@ pub(super) fn run(args: &OperatorArgs) -> Result<ExitCode> {
     let nodes = Nodes::for_operators(args)?;
     let page = block_on(async { look_at(&Finder::new(&nodes).member().await?).await })?;
     ensure!(
-        page["after"].is_null(),
+        page.after.is_none(),
         "a layout change is in progress, so the members are not final; run `quorate layout wait` first"
     );
     print(render(&page, settings.clone().unwrap_or_default())?)?;
@@ -43,7 +42,7 @@ pub(super) fn run(args: &OperatorArgs) -> Result<ExitCode> {
              --config to keep them.\n",
         ),
     }
-    if page["addresses"].is_null() && page["epoch"] != 0 {
+    if page.addresses.is_empty() && page.epoch != 0 {
         note(
             "The cluster runs a release whose nodes start only with their original node list. Until you upgrade, use \
              the output only for commands.\n",
@@ -73,10 +72,10 @@ fn own_file(args: &OperatorArgs) -> Result<Option<ConfigFile>> {
 }
 
 /// Formats a configuration with the layout from `page` (`/admin/layout`), and all other fields from `settings`.
-fn render(page: &Value, mut settings: Settings) -> Result<String> {
-    let nodes = page["nodes"].as_array().context("the node's response has no layout")?;
+fn render(page: &LayoutView, mut settings: Settings) -> Result<String> {
+    ensure!(!page.nodes.is_empty(), "the node's response has no layout");
     let mut nodes =
-        nodes.iter().map(|node| entry(page, node, &settings)).collect::<Result<Vec<_>>>()?;
+        page.nodes.iter().map(|node| entry(page, node, &settings)).collect::<Result<Vec<_>>>()?;
     for name in ["peer_addr", "admin_addr"] {
         // A node cannot opt out of these defaults, so they must go if one has no such address.
         if !nodes.iter().all(|node| node.iter().any(|(field, _)| *field == name)) {
@@ -91,7 +90,7 @@ fn render(page: &Value, mut settings: Settings) -> Result<String> {
             node.retain(|(field, value)| *field != name || value.as_str() != implied.as_deref());
         }
     }
-    if let Some(name) = page["join"]["founding"].get("cluster") {
+    if let Some(name) = page.join["founding"].get("cluster") {
         settings.entry("cluster").or_insert(name.clone());
     }
     settings.retain(|name, _| name != "nodes" && !LAYOUT_FIELDS.contains(&name.as_str()));
@@ -101,33 +100,40 @@ fn render(page: &Value, mut settings: Settings) -> Result<String> {
         format!("  {{{}}}", fields.collect::<Vec<_>>().join(", "))
     });
     let mut fields = vec![format!("\"nodes\": [\n{}\n]", lines.collect::<Vec<_>>().join(",\n"))];
-    fields.extend(LAYOUT_FIELDS.map(|name| format!("\"{name}\": {}", page[name])));
+    let sizes = [page.quorum.n, page.quorum.r, page.quorum.w, page.vnodes as usize];
+    fields
+        .extend(LAYOUT_FIELDS.iter().zip(sizes).map(|(name, size)| format!("\"{name}\": {size}")));
     fields.extend(settings.iter().map(|(name, value)| format!("\"{name}\": {value:#}")));
     Ok(format!("{{\n  {}\n}}\n", fields.join(",\n").replace('\n', "\n  ")))
 }
 
 /// Returns the fields of one node in the order of the reference, without those that have their default value.
-fn entry(page: &Value, node: &Value, settings: &Settings) -> Result<Vec<(&'static str, Value)>> {
-    let id = node["id"].as_str().context("a node of the layout has no id")?;
-    // Older releases report the separate addresses of the founding nodes only, and other nodes have just one.
-    let mut founders = page["join"]["founding"]["nodes"].as_array().into_iter().flatten();
-    let addrs = page["addresses"].get(id).or(founders.find(|it| it["id"] == id)).unwrap_or(node);
-    ensure!(addrs["addr"].is_string(), "the address of {id} is unknown");
-    let mut fields = vec![("id", node["id"].clone()), ("addr", addrs["addr"].clone())];
-    let extra = EXTRA_ADDRS.into_iter().filter(|name| addrs[name] != addrs["addr"]);
-    fields.extend(extra.map(|name| (name, addrs[name].clone())));
-    fields.push(("redis_addr", redis_addr(id, &addrs["addr"], settings).into()));
-    fields.push(("zone", node["zone"].clone()));
-    if node["weight"] != 1.0 {
-        fields.push(("weight", node["weight"].clone()));
-    }
+fn entry(
+    page: &LayoutView,
+    node: &LayoutEntry,
+    settings: &Settings,
+) -> Result<Vec<(&'static str, Value)>> {
+    let id = node.id.as_str();
+    let Addresses { addr, peer_addr, admin_addr, client_addr } =
+        page.addresses_of(node).with_context(|| format!("the address of {id} is unknown"))?;
+    let separate = |other: Option<String>| Value::from(other.filter(|other| *other != addr));
+    let mut fields = vec![
+        ("id", id.into()),
+        ("addr", addr.as_str().into()),
+        ("peer_addr", separate(peer_addr)),
+        ("admin_addr", separate(admin_addr)),
+        ("client_addr", separate(client_addr)),
+        ("redis_addr", redis_addr(id, &addr, settings).into()),
+        ("zone", node.zone.clone().into()),
+        ("weight", (node.weight != 1.0).then_some(node.weight).into()),
+    ];
     fields.retain(|(_, value)| !value.is_null());
     Ok(fields)
 }
 
 /// Returns the `redis_addr` of node `id`, which is now at `addr`, from its entry in `settings`. The cluster does not
 /// report Redis addresses. One on the host of the entry's `addr` follows the node if it has moved.
-fn redis_addr(id: &str, addr: &Value, settings: &Settings) -> Option<String> {
+fn redis_addr(id: &str, addr: &str, settings: &Settings) -> Option<String> {
     let listed = settings.get("nodes")?.as_array()?.iter().find(|node| node["id"] == id)?;
     let written = listed["redis_addr"].as_str()?;
     let old_addr: Address = listed["addr"].as_str()?.parse().ok()?;
@@ -156,6 +162,7 @@ fn explain(path: &Path, settings: &Settings) {
 
 #[cfg(test)]
 mod tests {
+    use quorate_client::internal::from_json;
     use serde_json::json;
 
     use super::*;
@@ -176,7 +183,8 @@ mod tests {
     }
 
     fn rendered(page: &Value, settings: &Value) -> Value {
-        let text = render(page, settings.as_object().unwrap().clone()).unwrap();
+        let text =
+            render(&from_json(page).unwrap(), settings.as_object().unwrap().clone()).unwrap();
         ClusterConfig::parse(&text).unwrap();
         serde_json::from_str(&text).unwrap()
     }

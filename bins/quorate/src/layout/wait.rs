@@ -3,11 +3,13 @@
 use std::{process::ExitCode, time::Duration};
 
 use anyhow::{Result, bail, ensure};
-use quorate_client::ClientError;
-use serde_json::Value;
+use quorate_client::{
+    ClientError,
+    internal::{LayoutState, LayoutView},
+};
 use tokio::time::{Instant, sleep};
 
-use super::{look_at, names, summary};
+use super::{epoch_line, look_at};
 use crate::{
     args::WaitArgs,
     nodes::{Finder, Nodes, block_on},
@@ -38,18 +40,18 @@ pub(super) async fn until_settled(finder: &mut Finder<'_>, timeout: Duration) ->
         let was_failing = std::mem::replace(&mut is_failing, outcome.is_err());
         let is_over = started.elapsed() >= timeout;
         match outcome {
-            Ok(page) if page["state"] == "settled" => {
+            Ok(page) if page.state == LayoutState::Settled => {
                 finder.until_all_have_synced().await;
-                print(format!("epoch {}: {}\n", page["epoch"], names(&page["nodes"], "id")))?;
+                print(epoch_line(&page))?;
                 return Ok(true);
             }
             Ok(page) => {
                 // Ignore the remaining amount when comparing summaries, because it changes constantly.
-                let what = summary(&page).split(": about ").next().unwrap_or_default();
-                if what != printed || (summary(&page) != what && Instant::now() >= again_at) {
+                let what = page.brief_summary();
+                if what != printed || (page.summary != what && Instant::now() >= again_at) {
                     what.clone_into(&mut printed);
                     again_at = Instant::now() + PROGRESS_EVERY;
-                    print(format!("{}\n", summary(&page)))?;
+                    print(format!("{}\n", page.summary))?;
                 }
             }
             // Retrying does not help with a wrong address or credential.
@@ -67,12 +69,12 @@ pub(super) async fn until_settled(finder: &mut Finder<'_>, timeout: Duration) ->
 }
 
 /// Waits until the cluster has moved past `epoch`, and returns its layout.
-pub(super) async fn until_decided(finder: &mut Finder<'_>, epoch: u64) -> Result<Value> {
+pub(super) async fn until_decided(finder: &mut Finder<'_>, epoch: u64) -> Result<LayoutView> {
     let until = Instant::now() + DECIDED_WITHIN;
     loop {
         let state = match latest(finder).await {
-            Ok(page) if page["epoch"].as_u64() > Some(epoch) => return Ok(page),
-            Ok(page) => summary(&page).to_owned(),
+            Ok(page) if page.epoch > epoch => return Ok(page),
+            Ok(page) => page.summary,
             Err(error) => format!("{error:#}"),
         };
         if Instant::now() >= until {
@@ -86,15 +88,15 @@ pub(super) async fn until_decided(finder: &mut Finder<'_>, epoch: u64) -> Result
 
 /// Returns the layout of a responding node. Fails if that node is behind one that responded earlier, because its
 /// settled layout would then be mistaken for the end of the change.
-async fn latest(finder: &mut Finder<'_>) -> Result<Value> {
+async fn latest(finder: &mut Finder<'_>) -> Result<LayoutView> {
     let contact = finder.member().await?;
     let page = look_at(&contact).await?;
     ensure!(
-        page["epoch"].as_u64() >= finder.epoch(),
+        Some(page.epoch) >= finder.epoch(),
         "{} has not learned of the latest epoch, and no other member responds",
         contact.addr
     );
-    finder.note_epoch(page["epoch"].as_u64().unwrap_or(0));
+    finder.note_epoch(page.epoch);
     Ok(page)
 }
 

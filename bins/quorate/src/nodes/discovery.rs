@@ -4,11 +4,14 @@ use std::time::Duration;
 
 use anyhow::{Error, Result, anyhow};
 use futures_util::{StreamExt, stream};
-use quorate_client::{Client, ClientError};
+use quorate_client::{
+    Client, ClientError,
+    internal::{NodeStatus, PeerView, from_json},
+};
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
 
-use super::{Nodes, health_timeout, no_node_responds};
+use super::{Nodes, health_timeout, is_loopback, no_node_responds};
 use crate::tls;
 
 /// How long to wait for all nodes to save a new epoch.
@@ -29,7 +32,9 @@ pub(crate) struct Contact {
     pub(crate) addr: String,
     pub(crate) client: Client,
     /// The node's `/admin/status`.
-    pub(crate) status: Value,
+    pub(crate) status: NodeStatus,
+    /// The status as it was sent, with any fields that this version does not know.
+    pub(crate) json: Value,
 }
 
 /// Tracks the members of a cluster, so that a command can continue at another node when one stops.
@@ -43,27 +48,18 @@ pub(crate) struct Finder<'a> {
     learned_epoch: u64,
 }
 
-impl Contact {
-    pub(crate) fn id(&self) -> &str {
-        self.status["node"].as_str().unwrap_or(&self.addr)
-    }
-
-    /// Whether the node is a member. Releases without layout changes do not report this.
-    pub(crate) fn is_member(&self) -> bool {
-        self.status["member"] != false
-    }
-
-    fn epoch(&self) -> u64 {
-        self.status["epoch"].as_u64().unwrap_or(0)
-    }
-}
-
 /// Returns the id and the operator address of each peer in a node's status.
-pub(crate) fn peers_of(status: &Value) -> impl Iterator<Item = (String, Target)> {
-    status["peers"].as_object().into_iter().flatten().map(|(id, peer)| {
-        let addr = peer["admin_addr"].as_str().or(peer["addr"].as_str()).unwrap_or_default();
+pub(crate) fn peers_of(status: &NodeStatus) -> impl Iterator<Item = (String, Target)> {
+    status.peers.iter().map(|(id, peer)| {
+        let addr = peer.admin_addr.as_deref().or(peer.addr.as_deref()).unwrap_or_default();
         (id.clone(), Target { id: Some(id.clone()), addr: addr.to_owned() })
     })
+}
+
+/// Whether a peer on another machine serves operators only on a loopback address.
+pub(crate) fn has_local_admin_addr(peer: &PeerView) -> bool {
+    let is_local = |addr: &Option<String>| addr.as_deref().is_some_and(is_loopback);
+    is_local(&peer.admin_addr) && !is_local(&peer.addr)
 }
 
 impl Nodes {
@@ -85,17 +81,18 @@ impl Nodes {
         let (client, Target { id, addr }) = (self.client_for(target), target.clone());
         async move {
             let client = client?;
-            let status = client.status(&addr).await?;
-            if !status.is_object() {
+            let json = client.status(&addr).await?;
+            let status: NodeStatus = from_json(&json)?;
+            if status.node.is_empty() {
                 let detail = "the response is not the status of a node".to_owned();
                 return Err(ClientError::BadAnswer { detail });
             }
             // A loopback address reaches the node on this machine, which may be a different one.
-            if id.is_some_and(|id| status["node"] != id) {
-                let detail = format!("{addr} is the address of node {}", status["node"]);
+            if id.is_some_and(|id| status.node != id) {
+                let detail = format!("{addr} is the address of node {:?}", status.node);
                 return Err(ClientError::Unavailable { detail, acks: None });
             }
-            Ok(Contact { addr, client, status })
+            Ok(Contact { addr, client, status, json })
         }
     }
 }
@@ -122,7 +119,7 @@ impl<'a> Finder<'a> {
         let synced = |target| async move {
             while let Ok(Ok(node)) =
                 timeout(health_timeout(false), self.nodes.contact(target)).await
-                && Some(node.epoch()) < self.epoch()
+                && Some(node.status.epoch) < self.epoch()
             {
                 sleep(CHECK_SYNCED_EVERY).await;
             }
@@ -159,12 +156,12 @@ impl<'a> Finder<'a> {
             if follows_peers {
                 peers_of(&contact.status).for_each(|(_, peer)| self.learn(peer));
             }
-            self.saved_epoch = self.saved_epoch.max(Some(contact.epoch()));
-            if contact.is_member() && Some(contact.epoch()) == self.saved_epoch {
+            self.saved_epoch = self.saved_epoch.max(Some(contact.status.epoch));
+            if contact.status.is_member() && Some(contact.status.epoch) == self.saved_epoch {
                 self.targets[..tried].rotate_right(1);
                 return Ok(contact);
             }
-            if fallback.as_ref().is_none_or(|other| other.epoch() < contact.epoch()) {
+            if fallback.as_ref().is_none_or(|other| other.status.epoch < contact.status.epoch) {
                 fallback = Some(contact);
             }
         }

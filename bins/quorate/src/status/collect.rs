@@ -1,13 +1,16 @@
-//! Requests the status of all members, and merges the responses into the JSON that `--json` prints.
+//! Requests the status of all members, and merges the responses.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::{Context, Result};
-use quorate_client::ClientError;
-use serde_json::{Map, Value, json};
+use quorate_client::{
+    ClientError,
+    internal::{AuthStatus, Hints, Liveness, NodeStatus, get_json},
+};
+use serde_json::Value;
 use tokio::{task::JoinSet, time::sleep};
 
-use super::report::epoch_of;
+use super::entry::{Entries, Entry};
 use crate::{
     auth_probe,
     nodes::{Finder, Nodes, Target, peers_of},
@@ -20,16 +23,17 @@ const SETTLE_TIME: Duration = Duration::from_millis(400);
 type Responses = BTreeMap<String, (Target, Result<Pages, ClientError>)>;
 
 struct Pages {
-    status: Value,
-    /// `/debug/hints`, or null if that request failed, as it does with a monitoring token.
-    hints: Value,
+    status: NodeStatus,
+    json: Value,
+    /// `/debug/hints`, or `None` if that request failed, as it does with a monitoring token.
+    hints: Option<Hints>,
 }
 
-/// Returns `{"nodes": {ID: status}}` for all members, and for the first node contacted even if it is not one. The
+/// Returns entries for all members, and for the first node contacted even if it is not one. The
 /// entry of a node that does not respond has only its address, its state according to its peers, and the error.
-pub(super) async fn status(nodes: &Nodes) -> Result<Value> {
+pub(super) async fn status(nodes: &Nodes) -> Result<Entries> {
     let first = Finder::new(nodes).listed().await?;
-    let first_id = first.id().to_owned();
+    let first_id = first.status.node.clone();
     let mut targets: BTreeMap<_, _> = peers_of(&first.status).collect();
     targets.insert(first_id.clone(), Target { id: None, addr: first.addr.clone() });
     let mut responses = Responses::new();
@@ -47,17 +51,16 @@ pub(super) async fn status(nodes: &Nodes) -> Result<Value> {
     let mut merged = merged.with_context(|| format!("{} has stopped responding", first.addr))?;
     for (id, node) in &mut merged {
         // Older nodes do not report it, and the `admin_addr` of others may be unreachable from here.
-        if node["state"] != "down"
-            && node.get("required_auth").is_none()
-            && let Some(addr) = node["addr"].as_str().map(str::to_owned)
-            && let Ok(client) =
-                nodes.client_for(&Target { id: Some(id.clone()), addr: addr.clone() })
-            && let Some(clients) = auth_probe::requires_client_token(&client, &addr).await
+        let target = Target { id: Some(id.clone()), addr: node.status.addr.clone() };
+        if !node.is_down
+            && node.status.required_auth.is_none()
+            && let Ok(client) = nodes.client_for(&target)
         {
-            node["required_auth"] = json!({ "clients": clients });
+            let clients = auth_probe::requires_client_token(&client, &target.addr).await;
+            node.status.required_auth = clients.map(|_| AuthStatus { clients, operators: None });
         }
     }
-    Ok(json!({ "nodes": merged }))
+    Ok(merged)
 }
 
 /// Requests the pages of `targets` concurrently, and then those of any members that only a later epoch lists.
@@ -68,9 +71,8 @@ async fn request(nodes: &Nodes, mut targets: BTreeMap<String, Target>, responses
             let contact = nodes.contact(&target);
             let pages = async move {
                 let contact = contact.await?;
-                let hints = contact.client.get_text(&contact.addr, "/debug/hints").await;
-                let hints = serde_json::from_str(&hints.unwrap_or_default()).unwrap_or_default();
-                Ok(Pages { status: contact.status, hints })
+                let hints = get_json(&contact.client, &contact.addr, "/debug/hints").await.ok();
+                Ok(Pages { status: contact.status, json: contact.json, hints })
             };
             requests.spawn(async move { (id, (target, pages.await)) });
         }
@@ -86,61 +88,56 @@ fn responding(responses: &Responses) -> impl Iterator<Item = (&String, &Pages)> 
 
 /// Returns the node whose list of members is the most recent.
 fn latest(responses: &Responses) -> Option<(&String, &Pages)> {
-    responding(responses).max_by_key(|(_, it)| (epoch_of(&it.status), it.status["member"] != false))
+    responding(responses).max_by_key(|(_, it)| (it.status.epoch, it.status.is_member()))
 }
 
 /// Whether the nodes are in different epochs, or one's view of a peer differs from what this command found.
 fn disagree(responses: &Responses) -> bool {
-    let epoch = latest(responses).map(|(_, pages)| epoch_of(&pages.status));
+    let epoch = latest(responses).map(|(_, pages)| pages.status.epoch);
     responding(responses).any(|(_, Pages { status, .. })| {
-        let mut peers = status["peers"].as_object().into_iter().flatten();
-        Some(epoch_of(status)) != epoch
-            || peers.any(|(id, peer)| {
+        Some(status.epoch) != epoch
+            || status.peers.iter().any(|(id, peer)| {
                 let responds = responses.get(id).is_some_and(|(_, pages)| pages.is_ok());
-                peer["state"] != if responds { "up" } else { "down" }
+                peer.state != if responds { Liveness::Up } else { Liveness::Down }
             })
     })
 }
 
 /// Builds the entry of each node. Returns `None` if no node has responded.
-fn merge(responses: &Responses, first_id: &str) -> Option<Map<String, Value>> {
+fn merge(responses: &Responses, first_id: &str) -> Option<Entries> {
     let (latest_id, Pages { status: latest, .. }) = latest(responses)?;
     let is_member = |id: &str| match id == latest_id {
-        true => latest["member"] != false,
-        false => latest["peers"].get(id).is_some(),
+        true => latest.is_member(),
+        false => latest.peers.contains_key(id),
     };
     let observers = responding(responses).filter(|(id, _)| is_member(id) || *id == latest_id);
     let knows_all_hints =
-        observers.clone().all(|(_, it)| it.hints.is_object() || it.status["hints"] == 0);
-    let mut nodes = Map::new();
+        observers.clone().all(|(_, it)| it.hints.is_some() || it.status.hints == 0);
+    let mut nodes = Entries::new();
     for (id, (_, pages)) in responses {
         let mut node = match pages {
-            Ok(Pages { status, hints }) if is_member(id) || id == first_id || id == latest_id => {
-                let mut node = status.clone();
-                node["member"] = is_member(id).into();
+            Ok(Pages { status, json, hints })
+                if is_member(id) || id == first_id || id == latest_id =>
+            {
                 // Take `hints` and `lag` from the same response, so that they add up.
-                if let Some(count) = hints.get("count") {
-                    node["hints"] = count.clone();
-                }
-                node
+                let hints = hints.as_ref().map_or(status.hints, |hints| hints.count);
+                let status = NodeStatus { member: Some(is_member(id)), hints, ..status.clone() };
+                Entry { status, response: Some(json.clone()), ..Entry::default() }
             }
             Err(error) if is_member(id) => {
-                let is_up =
-                    observers.clone().any(|(_, it)| it.status["peers"][id]["state"] == "up");
-                json!({
-                    "addr": latest["peers"][id]["addr"],
-                    "state": if is_up { "up" } else { "down" },
-                    "error": error.to_string(),
-                })
+                let mut views = observers.clone().filter_map(|(_, it)| it.status.peers.get(id));
+                let is_down = !views.any(|view| view.state == Liveness::Up);
+                let addr = latest.peers.get(id).and_then(|peer| peer.addr.clone());
+                let status = NodeStatus { addr: addr.unwrap_or_default(), ..NodeStatus::default() };
+                Entry { status, is_down, error: error.to_string(), ..Entry::default() }
             }
             Ok(_) | Err(_) => continue,
         };
-        let held = observers.clone().map(|(holder, it)| (holder, &it.hints["per_target"][id]));
-        let held = held.filter(|(_, held)| held["count"].as_u64() > Some(0));
-        let lag: u64 = held.clone().filter_map(|(_, held)| held["count"].as_u64()).sum();
-        node["lag"] = knows_all_hints.then_some(lag).into();
-        node["held_by"] =
-            held.map(|(holder, held)| (holder.clone(), held.clone())).collect::<Map<_, _>>().into();
+        let held = observers.clone().filter_map(|(holder, it)| {
+            Some((holder.clone(), it.hints.as_ref()?.per_target.get(id)?.clone()))
+        });
+        node.held_by = held.filter(|(_, held)| held.count > 0).collect();
+        node.lag = knows_all_hints.then(|| node.held_by.values().map(|held| held.count).sum());
         nodes.insert(id.clone(), node);
     }
     Some(nodes)
@@ -148,6 +145,9 @@ fn merge(responses: &Responses, first_id: &str) -> Option<Map<String, Value>> {
 
 #[cfg(test)]
 mod tests {
+    use quorate_client::internal::from_json;
+    use serde_json::json;
+
     use super::*;
 
     /// Builds responses from each node's status, which is null if the node does not respond.
@@ -155,7 +155,11 @@ mod tests {
         let response = |(id, status): (&String, &Value)| {
             let pages = match status {
                 Value::Null => Err(ClientError::TimedOut { after: Duration::ZERO }),
-                _ => Ok(Pages { status: status.clone(), hints: Value::Null }),
+                _ => Ok(Pages {
+                    status: from_json(status).unwrap(),
+                    json: status.clone(),
+                    hints: None,
+                }),
             };
             (id.clone(), (Target { id: None, addr: String::new() }, pages))
         };
@@ -174,18 +178,15 @@ mod tests {
         assert!(disagree(&responses));
         let nodes = merge(&responses, "n1").unwrap();
         assert_eq!(nodes.keys().collect::<Vec<_>>(), ["n1", "n3", "n4"]);
-        assert_eq!(
-            (&nodes["n1"]["member"], &nodes["n4"]["state"]),
-            (&json!(false), &json!("down"))
-        );
+        assert!(!nodes["n1"].status.is_member() && nodes["n4"].is_down);
     }
 
     #[test]
     fn the_lag_is_unknown_if_a_node_does_not_list_its_hints() {
         let lag = |hints: u64| {
             let responses = responses(&json!({ "n1": { "hints": hints, "peers": {} } }));
-            merge(&responses, "n1").unwrap()["n1"]["lag"].clone()
+            merge(&responses, "n1").unwrap()["n1"].lag
         };
-        assert_eq!([lag(0), lag(7)], [json!(0), Value::Null]);
+        assert_eq!([lag(0), lag(7)], [Some(0), None]);
     }
 }

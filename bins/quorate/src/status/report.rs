@@ -3,15 +3,14 @@
 //! Nodes can disagree, so no node's own summary is shown. Each member gets one [`State`], and the summary, the table,
 //! the notes and `--check` are all derived from those.
 
-use std::time::Duration;
+use std::{cmp::Reverse, time::Duration};
 
-use serde_json::Value;
+use quorate_client::internal::{Liveness, NodeStatus, PeerView, Readiness, Voting};
+
+use super::entry::{Entries, Entry};
 
 /// How long a node may be down before `--check` fails. This leaves time for a restart.
 const MAX_DOWN: Duration = Duration::from_secs(60);
-
-/// The start of the sentence about a layout change in a node's summary.
-const CHANGING: &str = "The layout is changing: ";
 
 /// The state of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,64 +31,57 @@ pub(super) enum State {
 /// A member of the cluster.
 pub(super) struct Member<'a> {
     pub(super) id: &'a str,
-    pub(super) page: &'a Value,
+    pub(super) page: &'a Entry,
     pub(super) state: State,
-    /// The report of the peer that saw this node most recently, or null if there is none.
-    pub(super) last_seen: &'a Value,
+    /// The report of the peer that saw this node most recently, or an empty one if there is none.
+    pub(super) last_seen: PeerView,
 }
 
 /// The state of a cluster, as far as its nodes' responses show it.
 pub(super) struct Report<'a> {
     pub(super) members: Vec<Member<'a>>,
     /// The ids and statuses of nodes that responded but are not members.
-    pub(super) outsiders: Vec<(&'a str, &'a Value)>,
+    pub(super) outsiders: Vec<(&'a str, &'a Entry)>,
     /// The status of the node with the healthiest view in the latest epoch. A node that is cut off wrongly reports the
     /// others as down.
-    pub(super) best: &'a Value,
-}
-
-/// Whether a status came from the node itself rather than from its peers.
-pub(super) fn responds(page: &Value) -> bool {
-    page.get("peers").is_some()
-}
-
-pub(super) fn epoch_of(page: &Value) -> u64 {
-    page["epoch"].as_u64().unwrap_or(0)
+    pub(super) best: &'a NodeStatus,
 }
 
 impl<'a> Report<'a> {
     /// Judges the output of [`super::collect::status`].
-    pub(super) fn new(status: &'a Value) -> Self {
-        let nodes = status["nodes"].as_object().into_iter().flatten();
-        let nodes = nodes.map(|(id, page)| (id.as_str(), page));
-        let best = nodes.clone().filter(|(_, page)| responds(page)).min_by_key(|(id, page)| {
-            let level = ["ok", "degraded"].iter().position(|it| page["summary"]["level"] == *it);
+    pub(super) fn new(entries: &'a Entries) -> Self {
+        let nodes = entries.iter().map(|(id, page)| (id.as_str(), page));
+        let best = entries.iter().min_by_key(|(id, page)| {
+            let status = &page.status;
             // A joining node does not know the progress of the other nodes.
-            let is_joining = ids(&page["change"]["joining"]).contains(id);
-            let epoch = std::cmp::Reverse(epoch_of(page));
+            let is_joining = status.change.as_ref().is_some_and(|it| it.joining.contains(id));
             (
-                epoch,
-                page["member"] == false,
-                page["state"] != "ready",
-                level.unwrap_or(2),
+                !page.responds(),
+                Reverse(status.epoch),
+                !status.is_member(),
+                status.state != Readiness::Ready,
+                status.summary.level,
                 is_joining,
             )
         });
-        let best = best.map_or(&Value::Null, |(_, page)| page);
+        let best = &best.expect("at least one node has responded").1.status;
         let (members, outsiders): (Vec<_>, Vec<_>) =
-            nodes.partition(|(_, page)| page["member"] != false);
-        let mut observers: Vec<&Value> =
-            members.iter().map(|(_, page)| *page).filter(|page| responds(page)).collect();
+            nodes.partition(|(_, page)| page.status.is_member());
+        let mut observers: Vec<_> = members
+            .iter()
+            .filter(|(_, page)| page.responds())
+            .map(|&(_, page)| &page.status)
+            .collect();
         if observers.is_empty() {
             observers.push(best);
         }
         let members = members.into_iter().map(|(id, page)| {
-            let views: Vec<_> = observers.iter().filter_map(|it| it["peers"].get(id)).collect();
+            let views: Vec<_> = observers.iter().filter_map(|it| it.peers.get(id)).collect();
             let last_seen = views.iter().copied().min_by_key(|view| {
-                (view["state"] != "up", view["last_seen_ms"].as_u64().unwrap_or(u64::MAX))
+                (view.state != Liveness::Up, view.last_seen_ms.unwrap_or(u64::MAX))
             });
-            let last_seen = last_seen.unwrap_or(&Value::Null);
-            Member { id, page, state: state(page, &views, last_seen), last_seen }
+            let last_seen = last_seen.cloned().unwrap_or_default();
+            Member { id, page, state: state(page, &views, &last_seen), last_seen }
         });
         Self { members: members.collect(), outsiders, best }
     }
@@ -103,24 +95,25 @@ impl<'a> Report<'a> {
     pub(super) fn unreachable_from(&self, member: &Member<'_>) -> Vec<&'a str> {
         let running = self.members.iter().filter(|other| other.state != State::Down);
         let ids = running.map(|other| other.id);
-        ids.filter(|id| member.page["peers"][id]["state"] == "down").collect()
+        ids.filter(|id| {
+            member.page.status.peers.get(*id).is_some_and(|it| it.state == Liveness::Down)
+        })
+        .collect()
     }
 
     /// A sentence about the requests that the cluster cannot serve, or `None` if it can serve all.
     pub(super) fn outage(&self) -> Option<String> {
-        if self.best["summary"]["level"] == "failing" {
-            // Only the first sentence: the rest names nodes, from that node's point of view.
-            let text = self.best["summary"]["text"].as_str().unwrap_or("Too few replicas.");
-            return text.split_inclusive(". ").next().map(|it| it.trim_end().to_owned());
+        if let Some(outage) = self.best.summary.outage_text() {
+            return Some(outage.to_owned());
         }
-        let serves = |it: &Member<'_>| it.page["state"] == "ready" || it.state == State::Up;
+        let serves =
+            |it: &Member<'_>| it.page.status.state == Readiness::Ready || it.state == State::Up;
         (!self.members.iter().any(serves)).then(|| "No node is ready.".to_owned())
     }
 
     /// A sentence about the layout change in progress, if there is one.
     pub(super) fn change(&self) -> Option<&'a str> {
-        let text = self.best["summary"]["text"].as_str()?;
-        text.find(CHANGING).map(|at| &text[at..])
+        self.best.summary.change_text()
     }
 
     /// Lists the problems that make `--check` fail. A node that only lags is not one of them.
@@ -128,9 +121,9 @@ impl<'a> Report<'a> {
         let mut failures: Vec<_> =
             self.outage().map(|_| super::text::summary(self)).into_iter().collect();
         // A node that was never seen has been down for at least as long as a peer has been running.
-        let uptime_ms = self.members.iter().filter_map(|it| it.page["uptime_ms"].as_u64()).max();
+        let uptime_ms = self.members.iter().filter_map(|it| it.page.status.uptime_ms).max();
         for member in self.members.iter().filter(|it| it.state == State::Down) {
-            let down_ms = member.last_seen["last_seen_ms"].as_u64().or(uptime_ms);
+            let down_ms = member.last_seen.last_seen_ms.or(uptime_ms);
             if let Some(ms) = down_ms.filter(|ms| Duration::from_millis(*ms) > MAX_DOWN) {
                 failures.push(format!("{} has been down for {}", member.id, span(ms)));
             }
@@ -140,31 +133,26 @@ impl<'a> Report<'a> {
 }
 
 /// Judges a member by its own status, or by its peers' `views` of it where they know better.
-fn state(page: &Value, views: &[&Value], last_seen: &Value) -> State {
-    let is_rebuilding = match responds(page) {
-        true => page["standing"]["state"] == "recovering",
-        false => last_seen["recovering"] == true,
+fn state(page: &Entry, views: &[&PeerView], last_seen: &PeerView) -> State {
+    let is_rebuilding = match page.responds() {
+        true => page.status.standing.state == Voting::Recovering,
+        false => last_seen.recovering,
     };
-    if page["state"] == "down" {
+    if page.is_down {
         State::Down
-    } else if views.iter().any(|view| view["disputed"] == true) {
+    } else if views.iter().any(|view| view.disputed) {
         State::Disputed
     } else if is_rebuilding {
         State::Rebuilding
-    } else if !responds(page) {
+    } else if !page.responds() {
         State::Up
-    } else if page["state"] != "ready" {
+    } else if page.status.state != Readiness::Ready {
         State::NotReady
-    } else if !views.is_empty() && views.iter().all(|view| view["state"] == "down") {
+    } else if !views.is_empty() && views.iter().all(|view| view.state == Liveness::Down) {
         State::Isolated
     } else {
         State::Ready
     }
-}
-
-/// Returns the strings in a JSON array.
-pub(super) fn ids(list: &Value) -> Vec<&str> {
-    list.as_array().into_iter().flatten().filter_map(Value::as_str).collect()
 }
 
 /// Formats milliseconds in a single unit, rounded down.

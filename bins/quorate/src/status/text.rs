@@ -5,11 +5,11 @@ mod tests;
 
 use std::collections::BTreeSet;
 
+use quorate_client::internal::{AuthStatus, MemberChange, Quorum};
 use quorate_server::size;
-use serde_json::Value;
 
-use super::report::{Member, Report, State, epoch_of, ids, responds, span};
-use crate::nodes::is_loopback;
+use super::report::{Member, Report, State, span};
+use crate::nodes::has_local_admin_addr;
 
 const COLUMNS: [&str; 8] = ["node", "address", "state", "keys", "size", "hints", "lag", "differs"];
 
@@ -18,7 +18,7 @@ const OPEN_TO_CLIENTS: &str = "clients need no token: anyone who can reach a nod
 /// Formats a summary, N, R, W and the version, one line per member, and notes about any problems.
 pub(super) fn render(report: &Report<'_>) -> String {
     let count = counted(report.members.len() as u64, "node");
-    let [n, r, w] = ["n", "r", "w"].map(|name| &report.best[name]);
+    let Quorum { n, r, w } = report.best.quorum;
     let settings = format!("{count}, N={n} R={r} W={w}{}", versions(report));
     let mut text = format!("{}\n{settings}\n\n{}", summary(report), table(report));
     let notes = notes(report);
@@ -30,7 +30,7 @@ pub(super) fn render(report: &Report<'_>) -> String {
 
 /// The clause that names the releases of the members that have responded.
 fn versions(report: &Report<'_>) -> String {
-    let versions = report.members.iter().filter_map(|member| member.page["version"].as_str());
+    let versions = report.members.iter().filter_map(|member| member.page.status.version.as_deref());
     let versions: Vec<_> = versions.collect::<BTreeSet<_>>().into_iter().collect();
     match versions[..] {
         [] => String::new(),
@@ -50,8 +50,9 @@ pub(super) fn summary(report: &Report<'_>) -> String {
     let down: Vec<_> = report.members.iter().filter(|it| it.state == State::Down).collect();
     let down = match (&outage, &down[..]) {
         (Some(_), [_, ..]) => Some(format!("Start {}", listed(&report.those(State::Down), "or"))),
-        (None, [one]) => one.last_seen["last_seen_ms"]
-            .as_u64()
+        (None, [one]) => one
+            .last_seen
+            .last_seen_ms
             .map(|ms| format!("{} has been down for {}", one.id, span(ms))),
         _ => None,
     };
@@ -84,7 +85,7 @@ fn all_up(report: &Report<'_>) -> String {
     if members.len() == 1 {
         return "The only node is up.".to_owned();
     }
-    let ages = members.iter().map(|it| it.page["compared_ms"].as_u64());
+    let ages = members.iter().map(|it| it.page.status.compared_ms);
     let oldest_ms = ages.collect::<Option<Vec<_>>>().and_then(|ages| ages.into_iter().max());
     let detail = if members.iter().any(|it| !report.unreachable_from(it).is_empty()) {
         ", but some cannot reach each other".to_owned()
@@ -92,7 +93,7 @@ fn all_up(report: &Report<'_>) -> String {
         format!("; {hints}")
     } else if report.change().is_some() {
         String::new()
-    } else if members.iter().any(|it| it.page["differs"].as_u64() > Some(0)) {
+    } else if members.iter().any(|it| it.page.status.differs > Some(0)) {
         "; some keys differ between replicas and are being repaired".to_owned()
     } else {
         let equal = oldest_ms.map(|ms| format!("; all replicas were equal {} ago", span(ms)));
@@ -103,7 +104,7 @@ fn all_up(report: &Report<'_>) -> String {
 
 /// A clause about the hints on all members, if they hold any.
 fn hints(report: &Report<'_>) -> Option<String> {
-    match report.members.iter().filter_map(|it| it.page["hints"].as_u64()).sum::<u64>() {
+    match report.members.iter().map(|it| it.page.status.hints).sum::<u64>() {
         0 => None,
         1 => Some("1 hint is waiting for delivery".to_owned()),
         count => Some(format!("{count} hints are waiting for delivery")),
@@ -114,11 +115,6 @@ fn hints(report: &Report<'_>) -> Option<String> {
 /// node. `differs` is the total number of keys that differed in its last comparison with each peer.
 fn table(report: &Report<'_>) -> String {
     let rows = report.members.iter().map(|Member { id, page, state, .. }| {
-        let cell = |name: &str| match &page[name] {
-            Value::Null => "-".to_owned(),
-            Value::String(text) => text.clone(),
-            other => other.to_string(),
-        };
         let state = match state {
             State::Ready => "ready",
             State::Up => "up",
@@ -127,13 +123,18 @@ fn table(report: &Report<'_>) -> String {
             State::Rebuilding | State::NotReady => "not ready",
             State::Down => "down",
         };
-        COLUMNS.map(|name| match name {
-            "node" => (*id).to_owned(),
-            "address" => cell("addr"),
-            "state" => state.to_owned(),
-            "size" => page["bytes"].as_u64().map_or("-".to_owned(), size),
-            name => cell(name),
-        })
+        let status = page.responds().then_some(&page.status);
+        let cells = [
+            Some((*id).to_owned()),
+            Some(page.status.addr.clone()).filter(|addr| !addr.is_empty()),
+            Some(state.to_owned()),
+            status.map(|it| it.keys.to_string()),
+            status.map(|it| size(it.bytes)),
+            status.map(|it| it.hints.to_string()),
+            page.lag.map(|lag| lag.to_string()),
+            page.status.differs.map(|count| count.to_string()),
+        ];
+        cells.map(|cell| cell.unwrap_or_else(|| "-".to_owned()))
     });
     let rows: Vec<_> = [COLUMNS.map(str::to_owned)].into_iter().chain(rows).collect();
     let width =
@@ -153,27 +154,28 @@ fn table(report: &Report<'_>) -> String {
 /// Lists what needs attention: missing authentication, and why any node is down, not ready or behind.
 fn notes(report: &Report<'_>) -> Vec<String> {
     let mut notes = Vec::new();
-    if report.members.iter().any(|it| it.page["open_to_clients"] == true) {
+    if report.members.iter().any(|it| it.page.status.open_to_clients) {
         notes.push(OPEN_TO_CLIENTS.to_owned());
     }
     notes.extend(auth_differences(report));
-    for (role, what) in [("joining", "joining"), ("leaving", "leaving"), ("lost", "declared lost")]
-    {
-        notes.extend(ids(&report.best["change"][role]).iter().map(|id| format!("{id} is {what}")));
+    if let Some(MemberChange { joining, leaving, lost }) = &report.best.change {
+        for (ids, what) in [(joining, "joining"), (leaving, "leaving"), (lost, "declared lost")] {
+            notes.extend(ids.iter().map(|id| format!("{id} is {what}")));
+        }
     }
-    let epoch = epoch_of(report.best);
+    let epoch = report.best.epoch;
     for member in &report.members {
         notes.extend(condition(member, epoch));
         let unreachable = report.unreachable_from(member);
         if let Some(first) = unreachable.first() {
-            let (id, peer) = (member.id, &member.page["peers"][first]);
-            let why = peer["last_error"].as_str().or(peer["reason"].as_str()).unwrap_or("unknown");
+            let (id, peer) = (member.id, &member.page.status.peers[*first]);
+            let why = peer.last_error.as_deref().or(peer.reason.as_deref()).unwrap_or("unknown");
             notes.push(format!("{id} cannot reach {}: {why}", listed(&unreachable, "or")));
         }
         notes.extend(missing_data(member));
     }
     for (id, page) in &report.outsiders {
-        notes.push(match page["reason"].as_str().filter(|_| epoch_of(page) == epoch) {
+        notes.push(match page.status.reason.as_deref().filter(|_| page.status.epoch == epoch) {
             Some(reason) => reason.to_owned(),
             None => format!("{id} is not a member, and has not learned of epoch {epoch} yet"),
         });
@@ -183,43 +185,41 @@ fn notes(report: &Report<'_>) -> Vec<String> {
 
 /// Explains why a member is down, does not respond to this command, or is not ready.
 fn condition(Member { id, page, state, last_seen }: &Member<'_>, epoch: u64) -> Option<String> {
-    let is_local = |name: &str| last_seen[name].as_str().is_some_and(is_loopback);
     if *state == State::Down {
-        let ago = last_seen["last_seen_ms"].as_u64().map(span);
+        let ago = last_seen.last_seen_ms.map(span);
         let ago = ago.map(|ago| format!("; last seen {ago} ago")).unwrap_or_default();
-        let error = last_seen["last_error"].as_str().unwrap_or("it does not respond");
+        let error = last_seen.last_error.as_deref().unwrap_or("it does not respond");
         Some(format!("{id} is down: {error}{ago}"))
-    } else if !responds(page) && is_local("admin_addr") && !is_local("addr") {
+    } else if !page.responds() && has_local_admin_addr(last_seen) {
         Some(format!("{id} accepts operator requests only from its own machine (see admin_addr)"))
-    } else if !responds(page) {
-        let error = page["error"].as_str().unwrap_or("unknown");
+    } else if !page.responds() {
+        let error = &page.error;
         Some(format!(
             "{id} is up according to its peers, but the request from here failed: {error}"
         ))
-    } else if epoch_of(page) < epoch {
+    } else if page.status.epoch < epoch {
         // Its own reason may be about a layout that no longer applies.
         Some(format!("{id} has not learned of epoch {epoch} yet"))
-    } else if *state == State::Disputed && page["reason"].is_null() {
+    } else if *state == State::Disputed && page.status.reason.is_none() {
         Some(format!("two processes run as {id}; stop the wrong one"))
     } else {
-        page["reason"].as_str().map(|reason| format!("{id} is not ready: {reason}"))
+        page.status.reason.as_deref().map(|reason| format!("{id} is not ready: {reason}"))
     }
 }
 
 /// Describes the writes that a member has missed, and the keys in which it differs from its peers.
 fn missing_data(Member { id, page, .. }: &Member<'_>) -> Vec<String> {
-    let holders = page["held_by"].as_object().into_iter().flatten();
-    let hints = holders.map(|(holder, held)| {
-        let error = held["last_error"].as_str().map(|error| format!(", {error}"));
+    let hints = page.held_by.iter().map(|(holder, held)| {
+        let error = held.last_error.as_deref().map(|error| format!(", {error}"));
         format!(
             "{id} is missing {} that {holder} holds as hints ({}{})",
-            counted(held["count"].as_u64().unwrap_or(0), "write"),
-            held["state"].as_str().unwrap_or("waiting"),
+            counted(held.count, "write"),
+            held.state,
             error.unwrap_or_default()
         )
     });
     // The count is a sum over peers, so it can exceed the number of keys.
-    let differs = page["differs"].as_u64().filter(|count| *count > 0).map(|count| {
+    let differs = page.status.differs.filter(|count| *count > 0).map(|count| {
         format!(
             "{id} found {} when it last compared its keys with its peers; repair runs in the background",
             counted(count, "difference")
@@ -231,12 +231,16 @@ fn missing_data(Member { id, page, .. }: &Member<'_>) -> Vec<String> {
 /// Returns a warning for each kind of caller that only some nodes authenticate. Nodes whose settings are unknown are
 /// ignored.
 fn auth_differences(report: &Report<'_>) -> Vec<String> {
-    let kinds = [("clients", "client_auth"), ("operators", "operator_tokens")];
-    let warnings = kinds.into_iter().filter_map(|(callers, setting)| {
+    type Requirement = fn(&AuthStatus) -> Option<bool>;
+    let kinds: [(_, _, Requirement); 2] = [
+        ("clients", "client_auth", |it| it.clients),
+        ("operators", "operator_tokens", |it| it.operators),
+    ];
+    let warnings = kinds.into_iter().filter_map(|(callers, setting, requirement)| {
         let [closed, open] = [true, false].map(|is_required| {
             let members = report.members.iter().map(|it| (it.id, it.page));
             let nodes = members.chain(report.outsiders.iter().copied());
-            let such = nodes.filter(|(_, page)| page["required_auth"][callers] == is_required);
+            let such = nodes.filter(|(_, page)| page.status.required_auth.as_ref().and_then(requirement) == Some(is_required));
             such.map(|(id, _)| id).collect::<Vec<_>>().join(", ")
         });
         (!closed.is_empty() && !open.is_empty()).then(|| {

@@ -6,10 +6,12 @@
 use std::{collections::BTreeSet, io, sync::Arc};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use quorate_client::{Client, ClientError, GetOptions};
+use quorate_client::{
+    Client, ClientError, GetOptions,
+    internal::{ClusterView, LayoutView, MemberState, MemberView, Quorum, get_json},
+};
 use quorate_server::config::ClusterConfig;
 use quorate_transfer::{Exported, LEDGER_PREFIX, export, export_listed};
-use serde_json::Value;
 use tokio::task::JoinSet;
 
 use crate::{
@@ -126,33 +128,34 @@ impl Members {
     }
 
     async fn fetch_from(client: &Client, addr: &str) -> Result<Self, ClientError> {
-        let page = serde_json::from_str(&client.get_text(addr, "/cluster").await?).ok();
-        page.and_then(|page| Self::parse(addr, &page)).ok_or_else(|| ClientError::BadAnswer {
+        let page = get_json(client, addr, "/cluster").await?;
+        Self::parse(addr, page).ok_or_else(|| ClientError::BadAnswer {
             detail: "expected the members and quorums of the node's cluster".into(),
         })
     }
 
     /// Returns `None` if the page is malformed, or comes from a node that is not a member and so may be outdated.
-    fn parse(source: &str, page: &Value) -> Option<Self> {
-        let listed = page["nodes"].as_array()?;
-        listed.iter().find(|node| node["id"] == page["node"])?;
-        let member = |node: &Value| {
+    fn parse(source: &str, page: ClusterView) -> Option<Self> {
+        let Quorum { n, r, w } = page.quorum;
+        if [n, r, w].contains(&0) || !page.nodes.iter().any(|node| node.id == page.node) {
+            return None;
+        }
+        let member = |node: MemberView| {
             Some(Member {
-                id: node["id"].as_str()?.to_owned(),
-                client_addr: node["addr"].as_str()?.to_owned(),
-                is_recovering: node["state"] == "recovering",
+                id: node.id,
+                client_addr: node.addr?,
+                is_recovering: node.state == MemberState::Recovering,
             })
         };
         // Nodes without a weight own no keys.
-        let nodes = listed.iter().filter(|node| !node["weight"].is_null()).map(member);
-        let size = |name: &str| usize::try_from(page[name].as_u64()?).ok().filter(|it| *it > 0);
+        let nodes = page.nodes.into_iter().filter(|node| node.weight.is_some()).map(member);
         Some(Self {
             source: source.to_owned(),
             nodes: nodes.collect::<Option<_>>()?,
-            write_quorum: size("w")?,
-            has_overlap: size("r")? + size("w")? > size("n")?,
-            is_changing: page["changing"] == true,
-            fingerprint: page["fingerprint"].as_str().map(str::to_owned),
+            write_quorum: w,
+            has_overlap: r + w > n,
+            is_changing: page.changing,
+            fingerprint: page.fingerprint,
         })
     }
 
@@ -176,19 +179,16 @@ impl Members {
     /// layout change, or if two members seem to share an address, such as that of a load balancer.
     fn peer_addrs(
         &self,
-        layout: Option<&Value>,
+        layout: Option<&LayoutView>,
         config: Option<&ClusterConfig>,
     ) -> Option<BTreeSet<String>> {
         let addr = |Member { id, client_addr, .. }: &Member| {
-            let current = || layout?["addresses"][id]["peer_addr"].as_str().map(str::to_owned);
+            let current = || layout?.addresses.get(id)?.peer_addr.clone();
             let configured = || {
                 let node = config?.nodes.iter().find(|node| node.id.as_str() == id)?;
                 Some(node.dialled().to_string())
             };
-            let recorded = || {
-                let node = layout?["nodes"].as_array()?.iter().find(|node| node["id"] == **id)?;
-                node["addr"].as_str().map(str::to_owned)
-            };
+            let recorded = || layout?.nodes.iter().find(|node| node.id == *id)?.addr.clone();
             current().or_else(configured).or_else(recorded).unwrap_or_else(|| client_addr.clone())
         };
         let distinct: BTreeSet<_> = self.nodes.iter().map(addr).collect();
@@ -203,19 +203,16 @@ async fn fetch_layout(
     args: &OperatorArgs,
     member: &str,
     config: Option<&ClusterConfig>,
-) -> Result<Result<Value, ClientError>> {
+) -> Result<Result<LayoutView, ClientError>> {
     let nodes = Nodes::for_operators(args)?;
     let mut failure = ClientError::BadAnswer { detail: "no member returned its layout".into() };
     let configured = config.iter().flat_map(|config| &config.nodes);
     let configured = configured.map(|node| node.operated_at().to_string());
     for addr in [member.to_owned()].into_iter().chain(configured) {
-        match nodes.client.get_text(&addr, "/admin/layout").await {
-            Ok(page) => match serde_json::from_str::<Value>(&page) {
-                Ok(layout) if layout["member"] == true => return Ok(Ok(layout)),
-                _ => {}
-            },
+        match get_json::<LayoutView>(&nodes.client, &addr, "/admin/layout").await {
+            Ok(layout) if layout.member => return Ok(Ok(layout)),
             Err(error) if is_denied(&error) => failure = error,
-            Err(_) => {}
+            Ok(_) | Err(_) => {}
         }
     }
     Ok(Err(failure))
@@ -258,7 +255,8 @@ fn members_error(addr: &str, error: ClientError) -> anyhow::Error {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use quorate_client::internal::from_json;
+    use serde_json::{Value, json};
 
     use super::*;
 
@@ -283,7 +281,10 @@ mod tests {
     }
 
     fn addrs(page: &Value, layout: Option<&Value>, config: Option<&ClusterConfig>) -> String {
-        let addrs = Members::parse("a:1", page).unwrap().peer_addrs(layout, config);
+        let layout = layout.map(|layout| from_json(layout).unwrap());
+        let addrs = Members::parse("a:1", from_json(page).unwrap())
+            .unwrap()
+            .peer_addrs(layout.as_ref(), config);
         Vec::from_iter(addrs.unwrap_or_default()).join(" ")
     }
 
@@ -310,6 +311,6 @@ mod tests {
         assert_eq!(addrs(&with("/changing", true.into()), None, None), "");
         assert_eq!(addrs(&with("/nodes/1/addr", "a:1".into()), None, None), "");
         assert_eq!(addrs(&with("/nodes/1/state", "recovering".into()), None, None), "a:1");
-        assert!(Members::parse("b:1", &with("/node", "n2".into())).is_none());
+        assert!(Members::parse("b:1", from_json(&with("/node", "n2".into())).unwrap()).is_none());
     }
 }

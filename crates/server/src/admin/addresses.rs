@@ -1,10 +1,13 @@
 //! Reports the addresses of nodes, and describes this node and its cluster to nodes that look for them.
 
+use std::collections::BTreeMap;
+
+use quorate_client::internal as wire;
 use quorate_layout::{Layout, LayoutNode, MAX_ADDR_BYTES};
 use quorate_node::LayoutStatus;
 use quorate_record::NodeId;
 use quorate_runtime::{Handle, NodeAddresses, ready_to_join};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::pages::View;
 use crate::join;
@@ -53,14 +56,19 @@ impl View<'_> {
     }
 
     /// The address for each role of every member and joining node.
-    pub(crate) fn addresses(&self, status: &LayoutStatus) -> Map<String, Value> {
+    pub(crate) fn addresses(&self, status: &LayoutStatus) -> BTreeMap<String, wire::Addresses> {
         let joining = ready_to_join(status, self.now.instant).map(|(node, _)| node);
         let entry = |node: NodeId| {
             let it = self.addresses_of(node)?;
             let [addr, peer, admin, client] =
                 [&it.addr, it.for_peers(), it.for_operators(), it.for_clients()]
                     .map(ToString::to_string);
-            let page = json!({ "addr": addr, "peer_addr": peer, "admin_addr": admin, "client_addr": client });
+            let page = wire::Addresses {
+                addr,
+                peer_addr: Some(peer),
+                admin_addr: Some(admin),
+                client_addr: Some(client),
+            };
             Some((node.to_string(), page))
         };
         status.epoch.members().into_iter().chain(joining).filter_map(entry).collect()

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use quorate_client::internal as wire;
 use quorate_layout::{ChangeError, Epoch, Layout, LayoutError, LayoutNode, MAX_ADDR_BYTES};
 use quorate_membership::PeerState;
 use quorate_node::{LayoutStatus, Level, Usage};
@@ -9,7 +10,6 @@ use quorate_quorum::Quorum;
 use quorate_record::NodeId;
 use quorate_ring::RingNode;
 use quorate_runtime::ready_to_join;
-use serde_json::{Value, json};
 
 use crate::{
     admin::moves::{Filled, Moves},
@@ -99,37 +99,42 @@ pub(crate) fn changed(changes: &NodeChanges, status: &LayoutStatus) -> Result<La
     Layout::new(nodes, before.vnodes(), n, r, w).map_err(|error| error.to_string())
 }
 
-/// Computes which data a layout change moves. Returns the plan as JSON, and the moves.
+/// Computes which data a layout change moves. Returns the plan without warnings, and the moves.
 pub(crate) fn plan(
     epoch: &Epoch,
     after: &Layout,
     lost: &[NodeId],
     usages: &BTreeMap<NodeId, Usage>,
-) -> (Value, Moves) {
+) -> (wire::LayoutPlan, Moves) {
     let lost = lost.iter().copied().collect();
     let before = epoch.before.ring();
     let moves = Moves::between(&before, &after.ring(), &lost, usages);
     // If W owners of a key are lost, they may be the only ones that acknowledged a write.
     let enough = epoch.before.n() - epoch.before.w() + 1;
     let share_at_risk = share_with_fewer(&before, enough, |node| !lost.contains(node));
-    let page = json!({
-        "epoch": epoch.number,
-        "before": ids(&epoch.before),
-        "after": ids(after),
-        "after_nodes": nodes(after),
-        "n": after.n(), "r": after.r(), "w": after.w(),
-        "moves": moves.page(),
-        "share_at_risk": share_at_risk,
-    });
+    let page = wire::LayoutPlan {
+        epoch: epoch.number,
+        before: ids(&epoch.before),
+        after: ids(after),
+        after_nodes: nodes(after),
+        quorum: sizes(after),
+        warnings: Vec::new(),
+        moves: moves.page(),
+        share_at_risk,
+    };
     (page, moves)
 }
 
-fn nodes(layout: &Layout) -> Vec<Value> {
+fn nodes(layout: &Layout) -> Vec<wire::LayoutEntry> {
     let node = |LayoutNode { place, addr, .. }: &LayoutNode| {
-        let id = place.id.as_str();
-        json!({ "id": id, "addr": addr, "zone": place.zone, "weight": place.weight })
+        let id = place.id.to_string();
+        wire::LayoutEntry { id, addr: addr.clone(), zone: place.zone.clone(), weight: place.weight }
     };
     layout.nodes().iter().map(node).collect()
+}
+
+fn sizes(layout: &Layout) -> wire::Quorum {
+    wire::Quorum { n: layout.n(), r: layout.r(), w: layout.w() }
 }
 
 fn ids(layout: &Layout) -> Vec<String> {
@@ -154,60 +159,64 @@ impl View<'_> {
     }
 
     /// The current N, R and W. During a layout change, these are the old values.
-    pub(crate) fn sizes(&self) -> (usize, usize, usize) {
+    pub(crate) fn sizes(&self) -> wire::Quorum {
         let quorum = self.node.rules().settings().quorum;
-        (quorum.n(), quorum.r(), quorum.w())
+        wire::Quorum { n: quorum.n(), r: quorum.r(), w: quorum.w() }
     }
 
     /// `GET /admin/layout`: the cluster's nodes, and the progress of any layout change.
-    pub(crate) fn layout(&self) -> Value {
-        let Some(status) = self.node.layout() else { return Value::Null };
+    pub(crate) fn layout(&self) -> Option<wire::LayoutView> {
+        let status = self.node.layout()?;
+        let summary = self.layout_summary(&status);
         let epoch = &status.epoch;
         let names = |nodes: &[NodeId]| nodes.iter().map(NodeId::to_string).collect::<Vec<_>>();
         let filled = self.filled(&status);
-        let progress = status.progress.iter().map(|(node, progress)| {
-            json!({
-                "filled": filled.get(node).map(Filled::page),
-                "node": node.as_str(),
-                "ready": progress.is_ready,
-                "hints": progress.hints,
-                "compared_with": names(&progress.done),
-                "not_yet_with": names(&progress.missing),
-            })
+        let progress = status.progress.iter().map(|(node, progress)| wire::NodeProgress {
+            filled: filled.get(node).map(Filled::page),
+            node: node.to_string(),
+            ready: progress.is_ready,
+            hints: progress.hints,
+            compared_with: names(&progress.done),
+            not_yet_with: names(&progress.missing),
         });
-        json!({
-            "node": self.node.writer().node.as_str(),
-            "epoch": epoch.number,
-            "state": if epoch.is_changing() { "changing" } else { "settled" },
-            "member": status.is_member,
-            "may_stop": status.may_stop,
-            "unconfirmed": names(&status.unconfirmed),
-            "n": epoch.before.n(), "r": epoch.before.r(), "w": epoch.before.w(),
-            "vnodes": epoch.before.vnodes(),
-            "nodes": nodes(&epoch.before),
-            "after": epoch.after.as_ref().map(nodes),
-            "after_sizes": epoch.after.as_ref().map(|it| json!({ "n": it.n(), "r": it.r(), "w": it.w() })),
-            "lost": names(&epoch.lost.iter().copied().collect::<Vec<_>>()),
-            "waits_for": names(&status.waits_for),
-            "progress": progress.collect::<Vec<_>>(),
-            "joining": names(&self.joining(&status)),
-            "addresses": self.addresses(&status),
-            "join": self.join_info(),
-            "summary": self.layout_summary(&status),
+        Some(wire::LayoutView {
+            node: self.node.writer().node.to_string(),
+            epoch: epoch.number,
+            state: if epoch.is_changing() {
+                wire::LayoutState::Changing
+            } else {
+                wire::LayoutState::Settled
+            },
+            member: status.is_member,
+            may_stop: status.may_stop,
+            unconfirmed: names(&status.unconfirmed),
+            quorum: sizes(&epoch.before),
+            vnodes: epoch.before.vnodes(),
+            nodes: nodes(&epoch.before),
+            after: epoch.after.as_ref().map(nodes),
+            after_sizes: epoch.after.as_ref().map(sizes),
+            lost: names(&epoch.lost.iter().copied().collect::<Vec<_>>()),
+            waits_for: names(&status.waits_for),
+            progress: progress.collect(),
+            joining: names(&self.joining(&status)),
+            addresses: self.addresses(&status),
+            join: self.join_info(),
+            summary: summary.text,
+            summary_brief: Some(summary.brief),
         })
     }
 
-    /// The nodes that the current layout change adds and removes, for the status page. Null if
+    /// The nodes that the current layout change adds and removes, for the status page. `None` if
     /// no change is in progress.
-    pub(crate) fn change(&self) -> Value {
-        let Some(LayoutStatus { epoch, .. }) = self.node.layout() else { return Value::Null };
-        let Some(after) = &epoch.after else { return Value::Null };
+    pub(crate) fn change(&self) -> Option<wire::MemberChange> {
+        let epoch = self.node.layout()?.epoch;
+        let after = epoch.after.as_ref()?;
         let joining = after.ids().filter(|node| !epoch.before.has(*node));
         let leaving = epoch.voters().filter(|node| !after.has(*node));
-        json!({
-            "joining": joining.map(|node| node.to_string()).collect::<Vec<_>>(),
-            "leaving": leaving.map(|node| node.to_string()).collect::<Vec<_>>(),
-            "lost": epoch.lost.iter().map(NodeId::as_str).collect::<Vec<_>>(),
+        Some(wire::MemberChange {
+            joining: joining.map(|node| node.to_string()).collect(),
+            leaving: leaving.map(|node| node.to_string()).collect(),
+            lost: epoch.lost.iter().map(NodeId::to_string).collect(),
         })
     }
 
@@ -246,7 +255,15 @@ impl View<'_> {
 
     /// A one-line summary of the layout's state, what it is waiting for, and what the operator
     /// should do.
-    pub(crate) fn layout_summary(&self, status: &LayoutStatus) -> String {
+    pub(crate) fn layout_summary(&self, status: &LayoutStatus) -> wire::Sentence {
+        wire::Sentence {
+            text: self.layout_text(status, true),
+            brief: self.layout_text(status, false),
+        }
+    }
+
+    /// `with_estimate` adds the amount of data that is left to move.
+    fn layout_text(&self, status: &LayoutStatus, with_estimate: bool) -> String {
         let id = self.node.writer().node;
         if status.may_stop {
             return format!("{id} has left the cluster, and may be stopped permanently");
@@ -280,7 +297,7 @@ impl View<'_> {
             let is_voter = status.epoch.is_voter(id);
             let known = || status.waits_for.iter().copied().filter(|node| is_voter || *node == id);
             return match known().find(|node| self.is_down(*node)).or(known().next()) {
-                Some(node) => self.why_waiting(status, node),
+                Some(node) => self.why_waiting(status, node, with_estimate),
                 None if is_voter => "the change is about to end".to_owned(),
                 None => format!("{id} has its data, and waits for the change to end"),
             };
@@ -323,7 +340,7 @@ impl View<'_> {
         self.node.peers().any(|peer| peer.id == node && peer.state == PeerState::Down)
     }
 
-    fn why_waiting(&self, status: &LayoutStatus, node: NodeId) -> String {
+    fn why_waiting(&self, status: &LayoutStatus, node: NodeId, with_estimate: bool) -> String {
         if self.is_down(node) {
             return format!("waits for {node}, which is down: start it, or quorate layout abort");
         }
@@ -342,7 +359,7 @@ impl View<'_> {
             ),
             (None, false, _) => {
                 let missing = listed(progress.missing.iter().copied());
-                let filled = self.filled(status).get(&node).copied();
+                let filled = with_estimate.then(|| self.filled(status).remove(&node)).flatten();
                 let left = filled.filter(|it| it.left_bytes > 0).map(|it| {
                     let left = it.left.map(|left| format!(", {} left", rounded(left)));
                     let rate = it.bytes_per_s.map(|rate| format!(" at {}/s", size(rate)));
@@ -379,8 +396,8 @@ mod tests {
         nodes.push(LayoutNode::new(RingNode::new(NodeId::new("n4").unwrap())));
         let after = Layout::new(nodes, founding.vnodes(), 3, 2, 2).unwrap();
         let (plan, _) = plan(&Epoch::founding(founding), &after, &[], &BTreeMap::new());
-        assert_eq!((&plan["moves"][0]["to"], &plan["epoch"]), (&json!("n4"), &json!(0)));
-        let share = plan["moves"][0]["share_of_copies"].as_f64().unwrap();
-        assert!((0.15..0.3).contains(&share), "{plan}");
+        assert_eq!((&*plan.moves[0].to, plan.epoch), ("n4", 0));
+        let share = plan.moves[0].share_of_copies;
+        assert!((0.15..0.3).contains(&share), "{plan:?}");
     }
 }

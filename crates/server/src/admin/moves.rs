@@ -8,10 +8,10 @@ use std::{
     time::Duration,
 };
 
+use quorate_client::internal as wire;
 use quorate_node::Usage;
 use quorate_record::NodeId;
 use quorate_ring::Ring;
-use serde_json::{Value, json};
 
 use crate::{admin::overview::turn, admin::pages::millis, size};
 
@@ -78,20 +78,21 @@ impl Moves {
         self.copy_bytes.map(|bytes| whole(bytes * share))
     }
 
-    /// The moves as JSON, for the plan.
-    pub(crate) fn page(&self) -> Value {
+    /// The moves, for the plan.
+    pub(crate) fn page(&self) -> Vec<wire::Move> {
         let moves = self.to.iter().map(|(to, from)| {
             let share: f64 = from.values().sum();
             let bytes = |share: f64| self.copy_bytes.map(|bytes| whole(bytes * share));
-            let from = from
-                .iter()
-                .map(|(node, share)| json!({ "node": node.as_str(), "bytes": bytes(*share) }));
-            json!({
-                "to": to.as_str(),
-                "share_of_copies": share / self.owners as f64,
-                "bytes": bytes(share),
-                "from": from.collect::<Vec<_>>(),
-            })
+            let from = from.iter().map(|(node, share)| wire::MoveSource {
+                node: node.to_string(),
+                bytes: bytes(*share),
+            });
+            wire::Move {
+                to: to.to_string(),
+                share_of_copies: share / self.owners as f64,
+                bytes: bytes(share),
+                from: from.collect(),
+            }
         });
         moves.collect()
     }
@@ -146,13 +147,13 @@ impl Moves {
 }
 
 impl Filled {
-    pub(crate) fn page(&self) -> Value {
-        json!({
-            "received_bytes": self.received_bytes,
-            "left_bytes": self.left_bytes,
-            "bytes_per_s": self.bytes_per_s,
-            "left_ms": self.left.map(millis),
-        })
+    pub(crate) fn page(&self) -> wire::TransferProgress {
+        wire::TransferProgress {
+            received_bytes: self.received_bytes,
+            left_bytes: self.left_bytes,
+            bytes_per_s: self.bytes_per_s,
+            left_ms: self.left.map(millis),
+        }
     }
 }
 
@@ -165,6 +166,7 @@ fn whole(bytes: f64) -> u64 {
 #[cfg(test)]
 mod tests {
     use quorate_ring::RingNode;
+    use serde_json::json;
 
     use super::*;
 
@@ -192,7 +194,7 @@ mod tests {
     #[test]
     fn a_new_node_gets_its_share_from_all_others() {
         let (moves, _) = one_more(0);
-        let page = moves.page();
+        let page = json!(moves.page());
         assert_eq!((page.as_array().unwrap().len(), &page[0]["to"]), (1, &json!("n4")));
         let bytes = page[0]["bytes"].as_u64().unwrap();
         assert!((60 * MB..75 * MB).contains(&bytes), "three quarters of one copy: {page}");

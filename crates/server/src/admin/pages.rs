@@ -5,6 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use quorate_client::internal as wire;
 use quorate_layout::RestoreWait;
 use quorate_local::{DataDir, HINTS_DIR};
 use quorate_membership::PeerState;
@@ -17,7 +18,7 @@ use quorate_runtime::Handle;
 use quorate_runtime::ScrubStatus;
 use quorate_storage::SyncPolicy;
 use quorate_transport::PeerLinks;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use crate::{
     RequiredAuth,
@@ -44,51 +45,51 @@ pub(crate) struct View<'a> {
 impl View<'_> {
     pub(crate) fn page(&self, page: &DebugPage) -> Value {
         match page {
-            DebugPage::Hints => self.hints(),
+            DebugPage::Hints => json!(self.hints()),
             DebugPage::AntiEntropy => self.anti_entropy(),
             DebugPage::Persist => self.persist(),
             DebugPage::Ring { key: Some(key) } => self.preference(key),
             DebugPage::Ring { key: None } => self.ring(),
-            DebugPage::Peers => self.peers(),
-            DebugPage::Status => self.status(),
-            DebugPage::Convergence => self.convergence(),
+            DebugPage::Peers => json!(self.peers()),
+            DebugPage::Status => json!(self.status()),
+            DebugPage::Convergence => json!(self.convergence()),
         }
     }
 
-    fn hints(&self) -> Value {
+    fn hints(&self) -> wire::Hints {
         let book = self.node.hints();
         let all = book.stats(self.now.wall_ms);
         let targets: Vec<_> = book.targets(self.now.wall_ms).collect();
         let owing = targets.iter().filter(|target| target.count > 0);
-        let per_target: BTreeMap<&str, Value> = targets
+        let per_target = targets
             .iter()
             .map(|target| {
-                let page = json!({
-                    "count": target.count,
-                    "bytes": target.bytes,
-                    "oldest_age_ms": target.oldest_age_ms,
-                    "state": target.state.to_string(),
-                    "window": target.window,
-                    "last_error": target.last_error,
-                });
-                (target.target.as_str(), page)
+                let page = wire::TargetHints {
+                    count: target.count,
+                    bytes: target.bytes,
+                    oldest_age_ms: target.oldest_age_ms,
+                    state: target.state.to_string(),
+                    window: target.window,
+                    last_error: target.last_error.as_ref().map(ToString::to_string),
+                };
+                (target.target.to_string(), page)
             })
             .collect();
-        json!({
-            "count": all.count,
-            "bytes": all.bytes,
-            "oldest_age_ms": all.oldest_age_ms,
-            "targets": owing.map(|target| target.target.as_str()).collect::<Vec<_>>(),
-            "per_target": per_target,
-            "delivered": all.delivered,
-            "dead": all.dead,
-            "damaged": all.damaged,
-            "expired": all.expired,
-            "evicted": all.evicted,
-            "refused": all.refused,
-            "max_bytes": self.config.hint_max_bytes,
-            "wal": self.data_dir.path().join(HINTS_DIR),
-        })
+        wire::Hints {
+            count: all.count,
+            bytes: all.bytes,
+            oldest_age_ms: all.oldest_age_ms,
+            targets: owing.map(|target| target.target.to_string()).collect(),
+            per_target,
+            delivered: all.delivered,
+            dead: all.dead,
+            damaged: all.damaged,
+            expired: all.expired,
+            evicted: all.evicted,
+            refused: all.refused,
+            max_bytes: self.config.hint_max_bytes,
+            wal: self.data_dir.path().join(HINTS_DIR).display().to_string(),
+        }
     }
 
     fn anti_entropy(&self) -> Value {
@@ -203,13 +204,11 @@ impl View<'_> {
         page
     }
 
-    fn peers(&self) -> Value {
-        let peers: Map<String, Value> =
-            self.node.peers().map(|peer| (peer.id.to_string(), self.peer(&peer))).collect();
-        Value::Object(peers)
+    fn peers(&self) -> BTreeMap<String, wire::PeerView> {
+        self.node.peers().map(|peer| (peer.id.to_string(), self.peer(&peer))).collect()
     }
 
-    fn peer(&self, peer: &PeerStatus) -> Value {
+    fn peer(&self, peer: &PeerStatus) -> wire::PeerView {
         let link = self.links.get(peer.id);
         let connected = link.is_some_and(|link| link.is_connected());
         let evidence = self.node.evidence(peer.id, self.now);
@@ -217,76 +216,86 @@ impl View<'_> {
             at.map(|at| millis(self.now.instant.saturating_duration_since(at)))
         };
         let rtt_ms = |rtt: Option<Duration>| rtt.map(|rtt| rtt.as_secs_f64() * 1_000.0);
-        json!({
-            "addr": self.addr_of(peer.id),
-            "admin_addr": self.operated_at(peer.id),
-            "state": peer.state.to_string(),
-            "connected": connected,
-            "incarnation": peer.incarnation,
-            "instance": self.node.process_of(peer.id).map(|it| it.instance().to_string()),
-            "disputed": self.node.is_disputed(peer.id),
-            "reason": evidence.map(|evidence| evidence.reason.to_string()),
-            "phi": evidence.and_then(|evidence| evidence.phi),
-            "rtt_ms": rtt_ms(peer.rtt),
-            "usual_rtt_ms": rtt_ms(evidence.and_then(|evidence| evidence.usual_rtt)),
-            "last_seen_ms": ago(evidence.and_then(|evidence| evidence.last_answered)),
-            "last_spoke_ms": ago(evidence.and_then(|evidence| evidence.last_spoke)),
-            "recovering": peer.is_recovering,
-            "progress": peer.progress,
-            "in_flight": peer.in_flight,
-            "queued_bytes": link.map_or(0, |link| link.queued_bytes()),
-            "clock_offset_ms": peer.clock_offset_ms,
-            "last_error": link.filter(|_| !connected).and_then(|link| link.last_error()),
-        })
+        wire::PeerView {
+            addr: self.addr_of(peer.id),
+            admin_addr: self.operated_at(peer.id),
+            state: match peer.state {
+                PeerState::Up => wire::Liveness::Up,
+                PeerState::Suspect => wire::Liveness::Suspect,
+                PeerState::Down => wire::Liveness::Down,
+            },
+            connected,
+            incarnation: peer.incarnation,
+            instance: self.node.process_of(peer.id).map(|it| it.instance().to_string()),
+            disputed: self.node.is_disputed(peer.id),
+            reason: evidence.map(|evidence| evidence.reason.to_string()),
+            phi: evidence.and_then(|evidence| evidence.phi),
+            rtt_ms: rtt_ms(peer.rtt),
+            usual_rtt_ms: rtt_ms(evidence.and_then(|evidence| evidence.usual_rtt)),
+            last_seen_ms: ago(evidence.and_then(|evidence| evidence.last_answered)),
+            last_spoke_ms: ago(evidence.and_then(|evidence| evidence.last_spoke)),
+            recovering: peer.is_recovering,
+            progress: peer.progress,
+            in_flight: peer.in_flight,
+            queued_bytes: link.map_or(0, |link| link.queued_bytes()),
+            clock_offset_ms: peer.clock_offset_ms,
+            last_error: link.filter(|_| !connected).and_then(|link| link.last_error()),
+        }
     }
 
-    fn status(&self) -> Value {
+    fn status(&self) -> wire::NodeStatus {
         let writer = self.node.writer();
         let hints = self.node.hints().stats(self.now.wall_ms);
         let store = self.data_dir.store().stats();
         let counters = self.node.counters();
-        let (n, r, w) = self.sizes();
-        json!({
-            "node": writer.node.as_str(),
-            "incarnation": writer.incarnation,
-            "instance": self.node.process().map(|process| process.instance().to_string()),
-            "cluster_id": self.node.cluster_id().map(|id| format!("{:016x}", id.number())),
-            "cluster_id_confirmed": self.node.cluster_id().map(ClusterId::is_confirmed),
-            "addr": self.environment.addr.to_string(),
-            "version": env!("CARGO_PKG_VERSION"),
-            "level": self.node.level().number(),
-            "epoch": self.node.epoch(),
-            "member": self.node.layout().is_none_or(|layout| layout.is_member),
-            "newest_level": Level::NEWEST.number(),
-            "state": if self.ready(ReadyFor::Requests).is_ok() { "ready" } else { "not ready" },
-            "reason": self.ready(ReadyFor::Requests).err(),
-            "summary": self.summary(),
-            "uptime_ms": millis(self.now.instant.saturating_duration_since(self.environment.started)),
-            "n": n, "r": r, "w": w,
-            "sloppy": self.config.sloppy,
-            "authenticated": !self.environment.access.current().cluster_secrets.is_empty() || self.config.tls.is_some(),
-            "tls": self.config.tls.is_some(),
-            "insecure": self.config.insecure,
-            "open_to_clients": self.config.is_open_to_clients(&self.environment.access.current()),
-            "required_auth": self.required_auth().to_json(),
-            "keys": store.keys,
-            "bytes": store.live_bytes,
-            "hints": hints.count,
-            "hint_bytes": hints.bytes,
-            "differs": self.differs(),
-            "compared_ms": self.compared().map(|(_, ago)| millis(ago)),
-            "change": self.change(),
-            "clock": self.clock(),
-            "peers_behind": self.node.peers_behind().map(|id| id.to_string()).collect::<Vec<_>>(),
-            "open_requests": self.node.open_requests(),
-            "writes": counters.writes,
-            "reads": counters.reads,
-            "second_rounds": counters.second_rounds,
-            "buried": counters.buried,
-            "below": counters.below,
-            "standing": self.standing(),
-            "peers": self.peers(),
-        })
+        let (ready, auth) = (self.ready(ReadyFor::Requests), self.required_auth());
+        wire::NodeStatus {
+            node: writer.node.to_string(),
+            incarnation: writer.incarnation,
+            instance: self.node.process().map(|process| process.instance().to_string()),
+            cluster_id: self.node.cluster_id().map(|id| format!("{:016x}", id.number())),
+            cluster_id_confirmed: self.node.cluster_id().map(ClusterId::is_confirmed),
+            addr: self.environment.addr.to_string(),
+            version: Some(env!("CARGO_PKG_VERSION").to_owned()),
+            level: self.node.level().number(),
+            epoch: self.node.epoch(),
+            member: Some(self.node.layout().is_none_or(|layout| layout.is_member)),
+            newest_level: Level::NEWEST.number(),
+            state: if ready.is_ok() { wire::Readiness::Ready } else { wire::Readiness::NotReady },
+            reason: ready.err(),
+            summary: self.summary(),
+            uptime_ms: Some(millis(
+                self.now.instant.saturating_duration_since(self.environment.started),
+            )),
+            quorum: self.sizes(),
+            sloppy: self.config.sloppy,
+            authenticated: !self.environment.access.current().cluster_secrets.is_empty()
+                || self.config.tls.is_some(),
+            tls: self.config.tls.is_some(),
+            insecure: self.config.insecure,
+            open_to_clients: self.config.is_open_to_clients(&self.environment.access.current()),
+            required_auth: Some(wire::AuthStatus {
+                clients: Some(auth.clients),
+                operators: Some(auth.operators),
+            }),
+            keys: store.keys,
+            bytes: store.live_bytes,
+            hints: hints.count,
+            hint_bytes: hints.bytes,
+            differs: self.differs(),
+            compared_ms: self.compared().map(|(_, ago)| millis(ago)),
+            change: self.change(),
+            clock: self.clock(),
+            peers_behind: self.node.peers_behind().map(|id| id.to_string()).collect(),
+            open_requests: self.node.open_requests(),
+            writes: counters.writes,
+            reads: counters.reads,
+            second_rounds: counters.second_rounds,
+            buried: counters.buried,
+            below: counters.below,
+            standing: self.standing(),
+            peers: self.peers(),
+        }
     }
 
     pub(crate) fn required_auth(&self) -> RequiredAuth {
@@ -294,36 +303,38 @@ impl View<'_> {
     }
 
     /// Whether the node votes in quorums, and up to when tombstones have been purged.
-    fn standing(&self) -> Value {
+    fn standing(&self) -> wire::Standing {
         let names = |nodes: Vec<NodeId>| nodes.iter().map(NodeId::to_string).collect::<Vec<_>>();
-        let recovery = self.node.recovery().map(|recovery| {
-            json!({
-                "done": names(recovery.done),
-                "waiting": names(recovery.waiting),
-                "away": names(recovery.away),
-            })
+        let recovery = self.node.recovery().map(|recovery| wire::Recovery {
+            done: names(recovery.done),
+            waiting: names(recovery.waiting),
+            away: names(recovery.away),
         });
         let horizon = self.node.horizon();
-        json!({
-            "state": if recovery.is_some() { "recovering" } else { "counted" },
-            "recovery": recovery,
-            "horizon_unix_ms": horizon.horizon.wall_ms(),
-            "floor_unix_ms": horizon.floor.wall_ms(),
-            "rounds": horizon.rounds,
-            "held_back_by": names(horizon.held_back_by),
-        })
+        wire::Standing {
+            state: if recovery.is_some() {
+                wire::Voting::Recovering
+            } else {
+                wire::Voting::Counted
+            },
+            recovery,
+            horizon_unix_ms: horizon.horizon.wall_ms(),
+            floor_unix_ms: horizon.floor.wall_ms(),
+            rounds: horizon.rounds,
+            held_back_by: names(horizon.held_back_by),
+        }
     }
 
     /// The time that the node uses, and its offset from the wall clock.
-    fn clock(&self) -> Value {
+    fn clock(&self) -> wire::ClockStatus {
         let clock = self.node.clock(self.now);
-        json!({
-            "time_unix_ms": clock.time_ms,
-            "wall_unix_ms": clock.wall_ms,
-            "version_unix_ms": clock.version_ms,
-            "expiry_unix_ms": clock.expiry_ms,
-            "ahead_of_wall_ms": clock.time_ms.wrapping_sub(clock.wall_ms).cast_signed(),
-        })
+        wire::ClockStatus {
+            time_unix_ms: clock.time_ms,
+            wall_unix_ms: clock.wall_ms,
+            version_unix_ms: clock.version_ms,
+            expiry_unix_ms: clock.expiry_ms,
+            ahead_of_wall_ms: clock.time_ms.wrapping_sub(clock.wall_ms).cast_signed(),
+        }
     }
 
     /// Explains why clock skew makes writes fail, and how to fix it.
@@ -351,25 +362,23 @@ impl View<'_> {
 
     /// The result of the latest comparison with each peer, and the ranges that this node shares
     /// with its peers.
-    fn convergence(&self) -> Value {
-        let peers: Map<String, Value> = self
+    fn convergence(&self) -> wire::Convergence {
+        let peers = self
             .node
             .comparisons()
             .map(|(peer, comparison)| (peer.to_string(), comparison_page(comparison)))
             .collect();
-        let ranges = self.node.owned_ranges().into_iter().map(|range| {
-            json!({
-                "first": format!("{:016x}", range.tokens.start()),
-                "last": format!("{:016x}", range.tokens.end()),
-                "peers": range.peers.iter().map(NodeId::as_str).collect::<Vec<_>>(),
-            })
+        let ranges = self.node.owned_ranges().into_iter().map(|range| wire::SharedRange {
+            first: format!("{:016x}", range.tokens.start()),
+            last: format!("{:016x}", range.tokens.end()),
+            peers: range.peers.iter().map(NodeId::to_string).collect(),
         });
-        json!({
-            "node": self.node.writer().node.as_str(),
-            "hints": self.node.hints().stats(self.now.wall_ms).count,
-            "peers": peers,
-            "ranges": ranges.collect::<Vec<_>>(),
-        })
+        wire::Convergence {
+            node: self.node.writer().node.to_string(),
+            hints: self.node.hints().stats(self.now.wall_ms).count,
+            peers,
+            ranges: ranges.collect(),
+        }
     }
 
     /// Whether this node is ready for these requests, or else the reason for operators.
@@ -382,7 +391,7 @@ impl View<'_> {
                 let Some(members) = self.elsewhere().map(|it| it.members.join(", ")) else {
                     return "this node is saving the layout that adds it to the cluster".to_owned();
                 };
-                let summary = self.node.layout().map(|layout| self.layout_summary(&layout));
+                let summary = self.node.layout().map(|layout| self.layout_summary(&layout).text);
                 format!("{}; the members are at {members}", summary.unwrap_or_default())
             }
             NotReady::SecondProcess { seen_by, process } => {
@@ -454,18 +463,17 @@ fn listed(nodes: Vec<NodeId>) -> String {
 
 type Stats = quorate_antientropy::RoundsStats<NodeId>;
 
-fn comparison_page(comparison: Option<Comparison>) -> Value {
-    match comparison {
-        None => json!({ "compared": false }),
-        Some(Comparison { as_of_ms, since_ms, equal, differing, complete }) => json!({
-            "compared": true,
-            "equal": equal,
-            "differing": differing,
-            "complete": complete,
-            "as_of_unix_ms": as_of_ms,
-            "since_unix_ms": since_ms,
-        }),
-    }
+fn comparison_page(comparison: Option<Comparison>) -> wire::PeerComparison {
+    let result = comparison.map(|Comparison { as_of_ms, since_ms, equal, differing, complete }| {
+        wire::ComparisonResult {
+            equal,
+            differing,
+            complete,
+            as_of_unix_ms: as_of_ms,
+            since_unix_ms: since_ms,
+        }
+    });
+    wire::PeerComparison { compared: result.is_some(), result }
 }
 
 pub(crate) fn millis(span: Duration) -> u64 {

@@ -11,6 +11,7 @@ use std::{
 
 use futures_util::future::BoxFuture;
 use hyper::{Method, Request, StatusCode, body::Incoming};
+use quorate_client::internal as wire;
 use quorate_layout::LayoutChange;
 use quorate_node::{Command, Node, Refusal, Rejection, Reply, RequestRules, internal::ReadyFor};
 use quorate_record::{Key, NodeId};
@@ -148,15 +149,15 @@ impl ServedNode {
         })
     }
 
-    /// Validates a layout change. Returns its plan as JSON, and the change to submit to the node.
-    fn plan(&self, changes: &NodeChanges) -> Result<(Value, LayoutChange), String> {
+    /// Validates a layout change. Returns its plan, and the change to submit to the node.
+    fn plan(&self, changes: &NodeChanges) -> Result<(wire::LayoutPlan, LayoutChange), String> {
         let (status, usages) = self.handle.inspect(|node| (node.layout(), node.usages(now())));
         let status = status.ok_or("the node does not know its cluster yet")?;
         let after = layouts::changed(changes, &status)?;
         let after = addresses::with_current(&after, &self.handle);
         let (mut plan, moves) = layouts::plan(&status.epoch, &after, &changes.lost, &usages);
         let peers = self.handle.inspect(|node| node.peers().map(|it| (it.id, it.state)).collect());
-        plan["warnings"] = warnings::of_change(&status.epoch, &after, &changes.lost, &peers).into();
+        plan.warnings = warnings::of_change(&status.epoch, &after, &changes.lost, &peers);
         if !changes.is_forced {
             moves.check_room(&usages)?;
         }
@@ -204,7 +205,7 @@ impl NodeApi for ServedNode {
     }
 
     fn cluster(&self, key: Option<&Key>, ring: bool) -> Value {
-        self.view(|view| view.cluster(key, ring))
+        json!(self.view(|view| view.cluster(key, ring)))
     }
 
     fn overview(&self) -> BoxFuture<'_, Value> {
@@ -223,7 +224,7 @@ impl NodeApi for ServedNode {
     }
 
     fn layout(&self) -> Value {
-        self.view(|view| view.layout())
+        json!(self.view(|view| view.layout()))
     }
 
     fn join_info(&self) -> Value {
@@ -278,7 +279,8 @@ impl NodeApi for ServedNode {
         exclusively(&self.backups, Err(NoBackup::Failed(busy.to_owned())), async move {
             match handle.backup(name).await {
                 Ok(info) => {
-                    Ok(json!({ "path": info.path, "files": info.files, "bytes": info.bytes }))
+                    let path = info.path.display().to_string();
+                    Ok(json!(wire::BackupReport { path, files: info.files, bytes: info.bytes }))
                 }
                 Err(BackupError::NotEmpty(path)) => {
                     Err(NoBackup::Exists(format!("{} is there already", path.display())))
@@ -299,7 +301,7 @@ impl NodeApi for ServedNode {
                     if changes.is_forced { Command::ForceLayout } else { Command::ChangeLayout };
                 self.run_layout_command(start(Box::new(change))).await?;
             }
-            Ok(plan)
+            Ok(json!(plan))
         })
     }
 

@@ -1,6 +1,7 @@
 //! `GET /cluster`: the nodes, and the owners of a key.
 
 use futures_util::future::join_all;
+use quorate_client::internal as wire;
 use quorate_node::{Command, PeerResponse, Rejection, Reply};
 use quorate_record::{Key, NodeId, Record};
 use quorate_runtime::Principal;
@@ -33,12 +34,9 @@ pub(super) async fn call(
 }
 
 fn owners(page: &Value) -> Vec<NodeId> {
-    let indexes = page["place"]["owners"].as_array().into_iter().flatten();
-    let id = |index: &Value| {
-        let node = &page["nodes"][usize::try_from(index.as_u64()?).ok()?];
-        node["id"].as_str()?.parse().ok()
-    };
-    indexes.filter_map(id).collect()
+    let wire::ClusterView { nodes, place, .. } = wire::from_json(page).unwrap_or_default();
+    let indexes = place.into_iter().flat_map(|place| place.owners);
+    indexes.filter_map(|index| nodes.get(index)?.id.parse().ok()).collect()
 }
 
 /// What an owner has for a key.

@@ -1,6 +1,7 @@
 //! Waits for the reply to a read or a write, and renders every reply other than a success as a [`Problem`].
 
-use hyper::StatusCode;
+use hyper::{StatusCode, header::HeaderName};
+use quorate_client::internal::REQUIRED_LEVEL_HEADER;
 use quorate_node::{
     Command, Condition, ReadReply, Refusal, Rejection, Reply, RequestFailure, RequestOptions,
     UpdateReply, WriteReply,
@@ -136,6 +137,10 @@ pub(super) fn rejection(rejection: &Rejection) -> Problem {
         Rejection::ValueTooLarge { limit_bytes, .. } => Problem::too_large(*limit_bytes),
         Rejection::Forbidden => Problem::new(StatusCode::FORBIDDEN, detail),
         Rejection::TooManySiblings { .. } => Problem::new(StatusCode::CONFLICT, detail),
+        Rejection::NeedsUpgrade(feature) => Problem::unavailable(detail).header(
+            HeaderName::from_static(REQUIRED_LEVEL_HEADER),
+            feature.level().number().into(),
+        ),
         Rejection::NotAMember => Problem::unavailable(detail).field("reason", "not_a_member"),
         Rejection::TooManyPolls | Rejection::TooManyWatches => Problem::overloaded(detail),
         Rejection::Refused(why) => refusal(why),

@@ -1,6 +1,26 @@
-use serde_json::json;
+use quorate_client::internal::from_json;
+use serde_json::{Value, json};
 
 use super::*;
+use crate::status::entry::{Entries, Entry};
+
+/// Reads the output of `--json`.
+fn entries(status: &Value) -> Entries {
+    let entry = |node: &Value| Entry {
+        status: from_json(node).unwrap(),
+        response: node.get("peers").map(|_| node.clone()),
+        error: String::new(),
+        is_down: node["state"] == "down",
+        lag: node["lag"].as_u64(),
+        held_by: from_json(&node["held_by"]).unwrap_or_default(),
+    };
+    status["nodes"]
+        .as_object()
+        .unwrap()
+        .iter()
+        .map(|(id, node)| (id.clone(), entry(node)))
+        .collect()
+}
 
 /// The status of three healthy nodes, each of which claims in its own summary that all is well.
 fn healthy() -> Value {
@@ -39,11 +59,11 @@ fn one_down(last_seen_ms: u64) -> Value {
 }
 
 fn text(status: &Value) -> String {
-    render(&Report::new(status))
+    render(&Report::new(&entries(status)))
 }
 
 fn first_line(status: &Value) -> String {
-    summary(&Report::new(status))
+    summary(&Report::new(&entries(status)))
 }
 
 #[test]
@@ -81,7 +101,7 @@ fn the_summary_names_every_node_that_is_not_ready() {
     assert!(first_line(&status).contains("; n3 is being rebuilt"));
     status["nodes"]["n1"]["state"] = "not ready".into();
     assert!(first_line(&status).starts_with("No node is ready. Start n2."));
-    assert_eq!(Report::new(&status).failures(), [first_line(&status)]);
+    assert_eq!(Report::new(&entries(&status)).failures(), [first_line(&status)]);
 }
 
 #[test]
@@ -110,17 +130,20 @@ fn a_removed_node_is_neither_counted_nor_believed() {
 fn nodes_that_differ_in_the_tokens_that_they_require_are_named() {
     let both = json!({ "required_auth": { "clients": true, "operators": true } });
     let mut status = json!({ "nodes": { "n1": both, "n2": both, "unknown": {} } });
-    assert!(auth_differences(&Report::new(&status)).is_empty());
+    assert!(auth_differences(&Report::new(&entries(&status))).is_empty());
     status["nodes"]["n4"] = json!({ "required_auth": { "clients": false } });
     let warning =
         "warning: clients need a token at n1, n2, but none at n4; set client_auth on all nodes";
-    assert_eq!(auth_differences(&Report::new(&status)), [warning]);
+    assert_eq!(auth_differences(&Report::new(&entries(&status))), [warning]);
 }
 
 #[test]
 fn only_a_node_that_is_down_for_long_is_a_failure() {
-    assert!(Report::new(&one_down(60_000)).failures().is_empty());
-    assert_eq!(Report::new(&one_down(180_000)).failures(), ["n2 has been down for 3 min"]);
+    assert!(Report::new(&entries(&one_down(60_000))).failures().is_empty());
+    assert_eq!(
+        Report::new(&entries(&one_down(180_000))).failures(),
+        ["n2 has been down for 3 min"]
+    );
 }
 
 #[test]
@@ -128,9 +151,9 @@ fn keys_that_cannot_be_served_are_a_failure_unless_another_node_can_serve_them()
     let mut status = one_down(1_000);
     let summary = json!({ "level": "failing", "text": "Too few replicas. Start n2 or n3." });
     status["nodes"]["n1"]["summary"] = summary.clone();
-    assert!(Report::new(&status).failures().is_empty());
+    assert!(Report::new(&entries(&status)).failures().is_empty());
     status["nodes"]["n3"]["summary"] = summary;
-    assert_eq!(Report::new(&status).failures(), ["Too few replicas. Start n2."]);
+    assert_eq!(Report::new(&entries(&status)).failures(), ["Too few replicas. Start n2."]);
 }
 
 #[test]

@@ -144,7 +144,7 @@ fn change(snapshot: &Snapshot, ring: &Ring<NodeId>, next_ring: &Ring<NodeId>) ->
     let moves = Moves::between(ring, next_ring, &epoch.lost, &snapshot.usages);
     let transfers = snapshot.nodes.iter().filter_map(|(id, _)| {
         let usage = snapshot.usages.get(id).copied().unwrap_or_default();
-        let mut transfer = moves.filled(*id, &usage, !epoch.before.has(*id))?.page();
+        let mut transfer = json!(moves.filled(*id, &usage, !epoch.before.has(*id))?.page());
         transfer["node"] = id.as_str().into();
         transfer["total_bytes"] = moves.bytes_to(*id).into();
         Some(transfer)

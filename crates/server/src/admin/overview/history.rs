@@ -5,6 +5,7 @@ use std::{collections::VecDeque, time::Duration};
 
 use quorate_histogram::Histogram;
 use quorate_node::Activity;
+use quorate_record::NodeId;
 use serde_json::{Value, json};
 
 use super::timing::{Outcome, RequestTimes};
@@ -29,7 +30,7 @@ struct Sample {
 pub(crate) struct History {
     samples: VecDeque<Sample>,
     /// Events, each with its time in milliseconds since the Unix epoch and its description.
-    marks: VecDeque<(u64, String)>,
+    marks: VecDeque<(u64, NodeId, &'static str)>,
     last_ms: u64,
     answered: Histogram,
     failed: Histogram,
@@ -56,8 +57,8 @@ impl History {
     }
 
     /// Records an event, which the charts show as a vertical line.
-    pub(crate) fn mark(&mut self, wall_ms: u64, what: String) {
-        push(&mut self.marks, (wall_ms, what), MAX_MARKS);
+    pub(crate) fn mark(&mut self, wall_ms: u64, node: NodeId, state: &'static str) {
+        push(&mut self.marks, (wall_ms, node, state), MAX_MARKS);
     }
 
     /// Returns the request rate, failure rate and latencies of the newest sample.
@@ -85,7 +86,10 @@ impl History {
 
     pub(crate) fn page(&self) -> Value {
         let column = |of: fn(&Sample) -> u32| self.samples.iter().map(of).collect::<Vec<_>>();
-        let marks = self.marks.iter().map(|(at, what)| json!({ "unix_ms": at, "text": what }));
+        let marks = self.marks.iter().map(|(at, node, state)| {
+            let text = format!("{node} is {state}");
+            json!({ "unix_ms": at, "text": text, "node": node.as_str(), "state": state })
+        });
         json!({
             "every_ms": millis(SAMPLE_EVERY),
             "last_unix_ms": self.last_ms,
@@ -132,7 +136,7 @@ mod tests {
         let (times, mut history) = (RequestTimes::default(), History::default());
         for i in 0..1_000 {
             history.sample(&times, i);
-            history.mark(i, "n2 is down".to_owned());
+            history.mark(i, NodeId::new("n2").unwrap(), "down");
         }
         let bytes = size_of::<Sample>() * history.samples.capacity();
         assert!(bytes < 16 << 10, "{bytes}");

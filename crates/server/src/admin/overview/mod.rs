@@ -14,19 +14,20 @@ use std::{
 
 use hyper::{Method, StatusCode};
 
+use quorate_client::internal::{self as wire, Membership, Sentence, Severity, Summary};
 use quorate_layout::Epoch;
 use quorate_membership::PeerState;
 use quorate_node::{Activity, PeerStatus, internal::ReadyFor};
 use quorate_record::{Key, NodeId};
 use quorate_ring::Ring;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::admin::pages::{View, millis};
-use summary::{Condition, Level, NodeState};
+use summary::{Condition, NodeState};
 
 pub(crate) use figures::{Figures, Snapshot};
 pub(crate) use history::SAMPLE_EVERY;
-pub(crate) use summary::{Summary, rounded};
+pub(crate) use summary::rounded;
 pub(crate) use timing::{Operation, Outcome, RequestTimes};
 
 /// The maximum number of arcs returned for drawing the ring. More would be too small to see.
@@ -46,22 +47,11 @@ struct Past {
     states: BTreeMap<NodeId, &'static str>,
 }
 
-/// A node's part in the current layout change.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
-#[serde(rename_all = "lowercase")]
-enum Membership {
-    Member,
-    Joining,
-    Leaving,
-}
-
-impl Membership {
-    fn of(node: NodeId, epoch: Option<&Epoch>) -> Self {
-        match epoch.and_then(|it| Some((it.before.has(node), it.after.as_ref()?.has(node)))) {
-            Some((false, true)) => Self::Joining,
-            Some((true, false)) => Self::Leaving,
-            _ => Self::Member,
-        }
+fn membership(node: NodeId, epoch: Option<&Epoch>) -> Membership {
+    match epoch.and_then(|it| Some((it.before.has(node), it.after.as_ref()?.has(node)))) {
+        Some((false, true)) => Membership::Joining,
+        Some((true, false)) => Membership::Leaving,
+        _ => Membership::Member,
     }
 }
 
@@ -99,14 +89,23 @@ impl View<'_> {
     fn summary_of(&self, condition: &Condition) -> Summary {
         let mut summary = condition.summary();
         let (id, status) = (self.node.writer().node, self.node.layout());
-        if status.as_ref().is_some_and(|status| !status.is_member) {
-            summary.text += &format!(" This node, {id}, is not a member.");
-        } else if summary.level == Level::Ok && self.ready(ReadyFor::Requests).is_err() {
-            summary.level = Level::Degraded;
-            summary.text += &format!(" This node, {id}, is not ready; see /ready for the reason.");
-        }
+        let note = if status.as_ref().is_some_and(|status| !status.is_member) {
+            format!(" This node, {id}, is not a member.")
+        } else if summary.level == Severity::Ok && self.ready(ReadyFor::Requests).is_err() {
+            summary.level = Severity::Degraded;
+            format!(" This node, {id}, is not ready; see /ready for the reason.")
+        } else {
+            String::new()
+        };
+        summary.text += &note;
+        summary.health =
+            summary.health.map(|it| Sentence { text: it.text + &note, brief: it.brief + &note });
         if let Some(status) = status.filter(|it| it.is_member && it.epoch.is_changing()) {
-            summary.text += &format!(" The layout is changing: {}.", self.layout_summary(&status));
+            let Sentence { text, brief } = self.layout_summary(&status);
+            // Older commands search `summary.text` for these words.
+            let [text, brief] = [text, brief].map(|it| format!("The layout is changing: {it}."));
+            summary.text += &format!(" {text}");
+            summary.change = Some(Sentence { text, brief });
         }
         summary
     }
@@ -125,7 +124,7 @@ impl View<'_> {
         }
         nodes.sort_unstable_by_key(|(id, _)| *id);
         let votes = |id: &NodeId| nodes.contains(&(*id, NodeState::Up));
-        let (_, r, w) = self.sizes();
+        let wire::Quorum { r, w, .. } = self.sizes();
         // A strict quorum needs W of the key's owners. A sloppy quorum can use any W nodes.
         let voting = nodes.iter().filter(|(id, _)| votes(id)).count();
         let lacking = |ring: &Ring<NodeId>, r, w| {
@@ -148,7 +147,7 @@ impl View<'_> {
         let epoch = self.node.layout().map(|status| status.epoch);
         let those = |wanted| {
             let ids = nodes.iter().map(|(id, _)| *id);
-            ids.filter(|id| Membership::of(*id, epoch.as_deref()) == wanted).collect()
+            ids.filter(|id| membership(*id, epoch.as_deref()) == wanted).collect()
         };
         let (joining, leaving) = (those(Membership::Joining), those(Membership::Leaving));
         // New owners differ from the others until they have received their data, which is not a fault.
@@ -191,7 +190,7 @@ impl View<'_> {
         past.history.sample(&self.observed.times, self.now.wall_ms);
         for (id, state) in &states {
             if past.states.get(id).is_some_and(|before| before != state) {
-                past.history.mark(self.now.wall_ms, format!("{id} is {state}"));
+                past.history.mark(self.now.wall_ms, *id, state);
             }
         }
         past.states = states;
@@ -219,7 +218,7 @@ impl View<'_> {
 
     /// `GET /cluster`: lists the nodes. Adds the owners of `key` if it is given, and the ring's arcs with their
     /// owners if `ring_wanted` is set.
-    pub(crate) fn cluster(&self, key: Option<&Key>, ring_wanted: bool) -> Value {
+    pub(crate) fn cluster(&self, key: Option<&Key>, ring_wanted: bool) -> wire::ClusterView {
         let ring = self.node.ring();
         let condition = self.condition();
         let epoch = self.node.layout().map(|status| status.epoch);
@@ -229,41 +228,42 @@ impl View<'_> {
                 NodeState::Up | NodeState::Recovering | NodeState::Disputed => None,
             };
             let place = ring.nodes().iter().find(|node| node.id == *id);
-            json!({
-                "id": id.as_str(),
-                "addr": self.served_at(*id),
-                "zone": place.and_then(|node| node.zone.as_deref()),
-                "weight": place.map(|node| node.weight),
-                "share": ring.share(id),
-                "state": state.name(),
-                "membership": Membership::of(*id, epoch.as_deref()),
-                "silent_ms": silent_for.map(millis),
-            })
+            wire::MemberView {
+                id: id.to_string(),
+                addr: self.served_at(*id),
+                zone: place.and_then(|node| node.zone.clone()),
+                weight: place.map(|node| node.weight),
+                share: ring.share(id),
+                state: (*state).into(),
+                membership: membership(*id, epoch.as_deref()),
+                silent_ms: silent_for.map(millis),
+            }
         });
-        let (n, r, w) = self.sizes();
-        let mut page = json!({
-            "node": self.node.writer().node.as_str(),
-            "summary": self.summary_of(&condition),
-            "n": n, "r": r, "w": w,
-            "epoch": self.node.epoch(),
-            "changing": self.node.is_changing_layout(),
-            "vnodes": ring.vnodes(),
-            "fingerprint": format!("{:016x}", ring.fingerprint()),
-            "nodes": nodes.collect::<Vec<_>>(),
-        });
+        let mut page = wire::ClusterView {
+            node: self.node.writer().node.to_string(),
+            summary: self.summary_of(&condition),
+            quorum: self.sizes(),
+            place: None,
+            arcs: None,
+            epoch: self.node.epoch(),
+            changing: self.node.is_changing_layout(),
+            vnodes: ring.vnodes(),
+            fingerprint: Some(format!("{:016x}", ring.fingerprint())),
+            nodes: nodes.collect(),
+        };
         let index = |id: &NodeId| condition.nodes.iter().position(|(other, _)| other == id);
         if let Some(key) = key {
             let token = quorate_ring::token(key.as_bytes());
             let owners: Vec<_> = ring.owners_of(token).filter_map(index).collect();
-            page["place"] =
-                json!({ "token": format!("{token:016x}"), "at": turn(token), "owners": owners });
+            page.place =
+                Some(wire::KeyPlace { token: format!("{token:016x}"), at: turn(token), owners });
         }
         if ring_wanted {
             let every = ring.arcs().count().div_ceil(MAX_ARCS);
             let arcs = ring.arcs().step_by(every).map(|(tokens, owners)| {
-                json!([turn(*tokens.start()), owners.filter_map(index).collect::<Vec<_>>()])
+                (turn(*tokens.start()), owners.filter_map(index).collect())
             });
-            page["arcs"] = arcs.collect();
+            page.arcs = Some(arcs.collect());
         }
         page
     }

@@ -2,8 +2,8 @@
 
 use std::{fmt::Write, time::Duration};
 
+use quorate_client::internal::{MemberState, Sentence, Severity, Summary};
 use quorate_record::NodeId;
-use serde::Serialize;
 
 /// The state of a node, as seen by this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,6 +31,17 @@ impl NodeState {
     }
 }
 
+impl From<NodeState> for MemberState {
+    fn from(state: NodeState) -> Self {
+        match state {
+            NodeState::Up => Self::Up,
+            NodeState::Recovering => Self::Recovering,
+            NodeState::Disputed => Self::Disputed,
+            NodeState::Down { .. } => Self::Down,
+        }
+    }
+}
+
 /// The facts that the summary is derived from.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Condition {
@@ -50,55 +61,39 @@ pub(crate) struct Condition {
     pub(crate) compared: Option<(u64, Duration)>,
 }
 
-/// The severity of the cluster's condition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum Level {
-    Ok,
-    /// All requests can be served, but a node is down, rebuilding or disputed.
-    Degraded,
-    /// Some requests cannot be served.
-    Failing,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct Summary {
-    pub(crate) level: Level,
-    pub(crate) text: String,
-}
-
 impl Condition {
     pub(crate) fn summary(&self) -> Summary {
         let down = self.those(|state| matches!(state, NodeState::Down { .. }));
         let recovering = self.those(|state| matches!(state, NodeState::Recovering));
         let disputed = self.those(|state| matches!(state, NodeState::Disputed));
-        let lacking = self.unwritable.max(self.unreadable);
-        let (level, text) = if lacking > 0.0 {
-            (Level::Failing, self.lacking(&down, &recovering, &disputed))
+        let outage = (self.unwritable.max(self.unreadable) > 0.0).then(|| self.outage());
+        let (level, health): (_, Sentence) = if let Some(outage) = &outage {
+            (Severity::Failing, Self::with_remedy(outage, &down, &recovering, &disputed).into())
         } else if !disputed.is_empty() {
             (
-                Level::Degraded,
-                format!("{} Reads and writes continue without it.", two_processes(&disputed)),
+                Severity::Degraded,
+                format!("{} Reads and writes continue without it.", two_processes(&disputed))
+                    .into(),
             )
         } else if !down.is_empty() {
-            (Level::Degraded, self.down(&down))
+            (Severity::Degraded, self.down(&down))
         } else if !recovering.is_empty() {
             let text = format!(
                 "{} being rebuilt from the other replicas: reads and writes continue.",
                 are(&recovering)
             );
-            (Level::Degraded, text)
+            (Severity::Degraded, text.into())
         } else {
-            (Level::Ok, self.all_up())
+            (Severity::Ok, self.all_up().into())
         };
-        Summary { level, text }
+        Summary { level, text: health.text.clone(), health: Some(health), change: None, outage }
     }
 
     fn those(&self, which: impl Fn(&NodeState) -> bool) -> Vec<NodeId> {
         self.nodes.iter().filter(|(_, state)| which(state)).map(|(id, _)| *id).collect()
     }
 
-    fn lacking(&self, down: &[NodeId], recovering: &[NodeId], disputed: &[NodeId]) -> String {
+    fn outage(&self) -> String {
         let verb = match (self.unreadable > 0.0, self.unwritable > 0.0) {
             (true, true) => "read or written",
             (true, false) => "read",
@@ -110,7 +105,16 @@ impl Condition {
             share => format!("keys on {share} % of the ring"),
         };
         let can = if share == 100.0 { "can" } else { "cannot" };
-        let mut text = format!("Too few replicas: {keys} {can} be {verb}.");
+        format!("Too few replicas: {keys} {can} be {verb}.")
+    }
+
+    fn with_remedy(
+        outage: &str,
+        down: &[NodeId],
+        recovering: &[NodeId],
+        disputed: &[NodeId],
+    ) -> String {
+        let mut text = outage.to_owned();
         if !disputed.is_empty() {
             let _ = write!(text, " {}", two_processes(disputed));
         } else if !down.is_empty() {
@@ -122,7 +126,7 @@ impl Condition {
         text
     }
 
-    fn down(&self, down: &[NodeId]) -> String {
+    fn down(&self, down: &[NodeId]) -> Sentence {
         let silence = self.nodes.iter().filter_map(|(_, state)| match state {
             NodeState::Down { silent_for } => *silent_for,
             _ => None,
@@ -136,7 +140,8 @@ impl Condition {
             1 => ", 1 hint is waiting for delivery".to_owned(),
             hints => format!(", {} hints are waiting for delivery", grouped(hints)),
         };
-        format!("{since}: reads and writes continue{hints}.")
+        let start = format!("{since}: reads and writes continue");
+        Sentence { text: format!("{start}{hints}."), brief: format!("{start}.") }
     }
 
     fn all_up(&self) -> String {
@@ -223,21 +228,25 @@ mod tests {
         Condition { nodes, ..Condition::default() }
     }
 
-    fn says(condition: &Condition, level: Level, text: &str) {
-        assert_eq!(condition.summary(), Summary { level, text: text.to_owned() });
+    fn says(condition: &Condition, level: Severity, text: &str) {
+        let summary = condition.summary();
+        assert_eq!((summary.level, &*summary.text), (level, text));
+        let text_only = Summary { level, text: text.to_owned(), ..Summary::default() };
+        assert_eq!(summary.outage_text(), text_only.outage_text(), "older commands parse the text");
+        assert!(!summary.health.unwrap().brief.contains("hint"));
     }
 
     #[test]
     fn a_sound_cluster_is_said_to_be_up_and_equal() {
         let mut sound = condition(&[NodeState::Up; 3]);
-        says(&sound, Level::Ok, "All 3 nodes are up.");
+        says(&sound, Severity::Ok, "All 3 nodes are up.");
         sound.compared = Some((0, Duration::from_secs(4)));
-        says(&sound, Level::Ok, "All 3 nodes are up; all replicas were equal 4 s ago.");
+        says(&sound, Severity::Ok, "All 3 nodes are up; all replicas were equal 4 s ago.");
         sound.compared = Some((1_204, Duration::ZERO));
         let differing =
             "All 3 nodes are up; 1,204 keys differ between replicas and are being repaired.";
-        says(&sound, Level::Ok, differing);
-        says(&condition(&[NodeState::Up]), Level::Ok, "The only node is up.");
+        says(&sound, Severity::Ok, differing);
+        says(&condition(&[NodeState::Up]), Severity::Ok, "The only node is up.");
     }
 
     #[test]
@@ -245,19 +254,23 @@ mod tests {
         let mut down = condition(&[NodeState::Up, DOWN, NodeState::Up]);
         down.hints = 1_204;
         let text = "n2 has been down for 2 min: reads and writes continue, 1,204 hints are waiting for delivery.";
-        says(&down, Level::Degraded, text);
+        says(&down, Severity::Degraded, text);
         let filled = condition(&[NodeState::Up, NodeState::Up, NodeState::Recovering]);
         let text = "n3 is being rebuilt from the other replicas: reads and writes continue.";
-        says(&filled, Level::Degraded, text);
+        says(&filled, Severity::Degraded, text);
     }
 
     #[test]
     fn joining_and_leaving_nodes_are_named() {
         let mut changing = condition(&[NodeState::Up; 4]);
         changing.joining = vec![changing.nodes[3].0];
-        says(&changing, Level::Ok, "n4 is joining: reads and writes continue.");
+        says(&changing, Severity::Ok, "n4 is joining: reads and writes continue.");
         changing.leaving = vec![changing.nodes[0].0];
-        says(&changing, Level::Ok, "n4 is joining, and n1 is leaving: reads and writes continue.");
+        says(
+            &changing,
+            Severity::Ok,
+            "n4 is joining, and n1 is leaving: reads and writes continue.",
+        );
     }
 
     #[test]
@@ -265,10 +278,10 @@ mod tests {
         let mut lacking = condition(&[NodeState::Up, DOWN, DOWN]);
         lacking.unwritable = 0.306;
         let text = "Too few replicas: keys on 31 % of the ring cannot be written. Start n2 or n3.";
-        says(&lacking, Level::Failing, text);
+        says(&lacking, Severity::Failing, text);
         (lacking.unwritable, lacking.unreadable) = (1.0, 1.0);
         let text = "Too few replicas: no key can be read or written. Start n2 or n3.";
-        says(&lacking, Level::Failing, text);
+        says(&lacking, Severity::Failing, text);
     }
 
     #[test]
@@ -276,10 +289,10 @@ mod tests {
         let mut disputed = condition(&[NodeState::Disputed, NodeState::Up, NodeState::Up]);
         let text =
             "Two processes run as n1: stop the wrong one. Reads and writes continue without it.";
-        says(&disputed, Level::Degraded, text);
+        says(&disputed, Severity::Degraded, text);
         disputed.unreadable = 1.0;
         let text =
             "Too few replicas: no key can be read. Two processes run as n1: stop the wrong one.";
-        says(&disputed, Level::Failing, text);
+        says(&disputed, Severity::Failing, text);
     }
 }

@@ -10,10 +10,12 @@ export const tokens = { client: '', monitor: '' };
 
 /** A request that failed. `status` is 0 if there was no response, and `problem` is the body of the response. */
 export class RequestError extends Error {
-  constructor(status, problem = {}) {
+  constructor(status, problem = {}, headers = new Headers()) {
     super(status === 0 ? 'The node is not responding' : problem.detail ?? problem.title ?? `Status ${status}`);
     this.status = status;
     this.problem = problem;
+    // A load balancer may pass the request to an older node, which lacks the header.
+    this.needsUpgrade = headers.has('Quorate-Required-Level') || this.message.includes('quorate upgrade finish');
   }
 }
 
@@ -39,7 +41,7 @@ export async function exchange(path, { allow = [], timeoutMs = TIMEOUT_MS, ...op
   const { status, headers } = response;
   if (status >= 400 && !allow.includes(status)) {
     const isProblem = data.length > 0 && headers.get('Content-Type')?.startsWith('application/problem+json');
-    throw new RequestError(status, isProblem ? parseJson(data) : {});
+    throw new RequestError(status, isProblem ? parseJson(data) : {}, headers);
   }
   return { request: { path, method: 'GET', headers: {}, ...options }, status, headers, data, ms: performance.now() - start };
 }
@@ -120,7 +122,7 @@ export async function writeKey(key, seen, value) {
       return await writeWithContext(current);
     } catch (error) {
       // Until its upgrade is finished, a cluster rejects contexts and has no siblings.
-      if (usesContexts(current) || !error.message.includes('quorate upgrade finish')) throw error;
+      if (usesContexts(current) || !error.needsUpgrade) throw error;
     }
   }
   return write(expiry, seen.values.length ? { 'If-Match': `"${seen.values[0].version}"` } : { 'If-None-Match': '*' });

@@ -13,17 +13,15 @@ function headline() {
   if (needsToken(clusterError)) return ['unknown', 'Enter a client token to see this cluster.'];
   if (clusterError) return ['failing', `${clusterError.message}.`];
   if (!cluster) return ['unknown', 'Loading…'];
-  // These parts of the summary would contradict the figures below it, which are newer and cover all nodes.
-  const shownBelow = /, [\d,]+ hints? (is|are) waiting for delivery|: about \S+ \S+ to go.*(?=\.$)/g;
-  const { level, text } = cluster.summary;
-  return [level, state.overview?.totals ? text.replace(shownBelow, '') : text];
+  // The figures in the full text would contradict those below it, which are newer and cover all nodes.
+  const form = state.overview?.totals ? 'brief' : 'text';
+  const { level, text, health, change } = cluster.summary;
+  return [level, health?.[form] ?? text, change?.[form]];
 }
 
 function summary() {
   const { cluster } = state;
-  const [level, text] = headline();
-  // The details of a layout change follow the first sentence.
-  const [, sentence, details] = /^(.*?)(?: (The layout is changing: .*))?$/s.exec(text);
+  const [level, sentence, details] = headline();
   return h('div', { class: `summary ${level}` },
     h('h1', { id: 'sentence' }, sentence),
     details && h('p', {}, details),

@@ -49,7 +49,7 @@ export function trafficCharts(signal) {
     const samplesOf = (id) => (id === cluster.node ? ownSamples(history) : recorded.get(id) ?? []);
     const to = history.last_unix_ms || Date.now();
     const from = to - Math.min(Math.max(history.requests.length * history.every_ms, MIN_WINDOW_MS), MAX_WINDOW_MS);
-    const marks = history.marks.map((mark) => ({ at: mark.unix_ms, text: mark.text.replace(/recovering$/, 'rebuilding') }));
+    const marks = history.marks.map((mark) => ({ at: mark.unix_ms, text: mark.state === 'recovering' ? `${mark.node} is rebuilding` : mark.text }));
     patch(legend, cluster.nodes.slice(0, 8).map(({ id }) => h('li', {}, swatch(id), id)));
     for (const [field, chart] of charts) {
       const series = cluster.nodes.map(({ id }) => ({

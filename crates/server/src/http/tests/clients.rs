@@ -154,6 +154,7 @@ async fn a_write_on_a_condition_tells_what_it_has_failed_on() {
     let reply = server.call("PUT /kv/cat", "If-None-Match: *\r\n", "meow").await;
     let fields = [("outcome", json!("rejected")), ("acked", json!(0)), ("needed", json!(2))];
     reply.assert_problem(503, &fields);
+    assert_eq!(reply.header("quorate-required-level"), Level::PROMISES.number().to_string());
     server.node.assert_not_asked();
 
     *server.node.level.lock().unwrap() = Level::NEWEST;

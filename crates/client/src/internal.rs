@@ -1,0 +1,38 @@
+//! Items for the other crates of Quorate. They may change in any release.
+//!
+//! Most are the bodies of admin responses, which the server writes and the commands read. Their JSON is stable. Readers may be
+//! older or newer than the node, so unknown fields and states are accepted, and a missing field gets its default.
+
+mod cluster;
+mod layout;
+mod older_nodes;
+mod repair;
+mod status;
+
+use serde::{Deserialize, de::DeserializeOwned};
+use serde_json::Value;
+
+pub use self::{cluster::*, layout::*, repair::*, status::*};
+use crate::{Client, ClientError};
+pub use crate::{answer::needs_upgrade, lock::LockQueues};
+
+/// The header of a rejection that lasts until an upgrade is finished. Its value is the feature level that the request needs.
+pub const REQUIRED_LEVEL_HEADER: &str = "quorate-required-level";
+
+/// Requests `path` from the node at `addr`, without retries, and parses the response.
+pub async fn get_json<T: DeserializeOwned>(
+    client: &Client,
+    addr: &str,
+    path: &str,
+) -> Result<T, ClientError> {
+    serde_json::from_str(&client.get_text(addr, path).await?).map_err(invalid)
+}
+
+/// Parses a response that a method of [`Client`] has returned as JSON.
+pub fn from_json<'a, T: Deserialize<'a>>(response: &'a Value) -> Result<T, ClientError> {
+    T::deserialize(response).map_err(invalid)
+}
+
+fn invalid(error: serde_json::Error) -> ClientError {
+    ClientError::BadAnswer { detail: error.to_string() }
+}

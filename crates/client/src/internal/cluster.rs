@@ -1,0 +1,125 @@
+//! `GET /cluster`.
+
+use serde::{Deserialize, Serialize};
+
+/// The members of a cluster, according to `node`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ClusterView {
+    pub node: String,
+    pub summary: Summary,
+    #[serde(flatten)]
+    pub quorum: Quorum,
+    pub epoch: u64,
+    pub changing: bool,
+    pub vnodes: u32,
+    /// Identifies the placement of keys, in hexadecimal.
+    pub fingerprint: Option<String>,
+    pub nodes: Vec<MemberView>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub place: Option<KeyPlace>,
+    /// The start of each arc as a fraction of the ring, and its owners as indexes into `nodes`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub arcs: Option<Vec<(f64, Vec<usize>)>>,
+}
+
+/// The replication factor, and the sizes of read and write quorums.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Quorum {
+    pub n: usize,
+    pub r: usize,
+    pub w: usize,
+}
+
+/// A member, with its address for clients.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MemberView {
+    pub id: String,
+    pub addr: Option<String>,
+    pub zone: Option<String>,
+    /// `None` if the node owns no keys yet.
+    pub weight: Option<f64>,
+    pub share: f64,
+    pub state: MemberState,
+    pub membership: Membership,
+    pub silent_ms: Option<u64>,
+}
+
+/// Whether a member counts toward quorums, or else why not.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum MemberState {
+    Up,
+    Recovering,
+    Disputed,
+    Down,
+    #[default]
+    #[serde(other)]
+    Unknown,
+}
+
+/// A node's part in the current layout change.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Membership {
+    Member,
+    Joining,
+    Leaving,
+    #[default]
+    #[serde(other)]
+    Unknown,
+}
+
+/// A key's position on the ring, and its owners as indexes into [`ClusterView::nodes`].
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct KeyPlace {
+    pub token: String,
+    pub at: f64,
+    pub owners: Vec<usize>,
+}
+
+/// The health of a cluster, in sentences for display. Older nodes send only `level` and `text`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Summary {
+    pub level: Severity,
+    /// `health`, followed by `change`.
+    pub text: String,
+    pub health: Option<Sentence>,
+    /// What a layout change in progress is waiting for.
+    pub change: Option<Sentence>,
+    /// The part of `health` that names the requests that cannot be served.
+    pub outage: Option<String>,
+}
+
+/// A text for operators.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Sentence {
+    pub text: String,
+    /// The text without the number of hints or the amount of data that is left to move.
+    pub brief: String,
+}
+
+impl From<String> for Sentence {
+    fn from(text: String) -> Self {
+        Self { brief: text.clone(), text }
+    }
+}
+
+/// The severity of a cluster's condition.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Severity {
+    Ok,
+    /// All requests can be served, but a node is down, rebuilding or disputed.
+    Degraded,
+    /// Some requests cannot be served.
+    Failing,
+    #[default]
+    #[serde(other)]
+    Unknown,
+}
