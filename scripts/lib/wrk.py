@@ -12,6 +12,7 @@ from pathlib import Path
 from measurement import size
 
 KEYS = size(100_000, 2000)
+MAX_CONNECT_SECONDS = 8
 
 
 @dataclass(frozen=True)
@@ -75,6 +76,8 @@ def drive(nodes: Cluster, case: Case, mix: str, seconds: int = 1) -> Turn:
     output = subprocess.run(command, env=os.environ | environment, check=True, capture_output=True, text=True).stdout
     ticks = nodes.cpu_ticks() - before
     requests, microseconds, failed = map(int, output.partition("RESULT")[2].split())
+    if requests == 0 and failed == 0 and seconds < MAX_CONNECT_SECONDS:
+        return drive(nodes, case, mix, 2 * seconds)  # on a busy machine, TLS handshakes can take the whole turn
     if requests == 0:
         raise RuntimeError(f"the nodes sent no response:\n{output}")
     return Turn(requests, failed, requests / microseconds, ticks / requests)
