@@ -10,7 +10,9 @@ use bytes::Bytes;
 
 use crate::{
     MAX_MEDIA_TYPE_BYTES, MAX_NODE_ID_BYTES, MAX_VALUE_BYTES, MediaType, Record, RecordView,
-    SiblingSet, Version, codec, siblings,
+    SiblingSet, Version, codec,
+    results::{self, MAX_RESULTS_BYTES},
+    siblings,
 };
 
 /// The bit in [`Record::expires_ms`] that is set if the value is prefixed with attributes.
@@ -129,7 +131,8 @@ impl Attributes {
 #[must_use]
 pub fn max_value_bytes(expires_ms: Option<u64>) -> usize {
     let has_attributes = expires_ms.is_some_and(|bits| bits & HAS_ATTRIBUTES != 0);
-    MAX_VALUE_BYTES + if has_attributes { MAX_ATTRIBUTE_BYTES } else { 0 }
+    let results_bytes = if results::has_results(expires_ms) { 2 + MAX_RESULTS_BYTES } else { 0 };
+    MAX_VALUE_BYTES + results_bytes + if has_attributes { MAX_ATTRIBUTE_BYTES } else { 0 }
 }
 
 /// Extracts the expiry time from a raw [`Record::expires_ms`] field. Returns `None` if the record
@@ -230,6 +233,9 @@ impl Record {
             let newest = siblings::decode_set(&self).map(SiblingSet::into_newest);
             return newest.unwrap_or(Self::tombstone(self.version)).into_written();
         }
+        if results::is_tombstone_with_results(self.expires_ms) {
+            return (Self::tombstone(self.version), None);
+        }
         let Some((attributes, value)) = self.split() else { return (self, None) };
         let Attributes { name, media_type, .. } = attributes;
         let (version, expires_ms) = (name.unwrap_or(self.version), self.expiry_ms());
@@ -240,7 +246,11 @@ impl Record {
         let has_attributes = self.expires_ms? & HAS_ATTRIBUTES != 0;
         let value = self.value.as_ref().filter(|_| has_attributes)?;
         let (attributes, len) = Attributes::decode(value)?;
-        Some((attributes, value.slice(len..)))
+        let mut rest = &value[len..];
+        if results::has_results(self.expires_ms) {
+            (_, rest) = results::split(rest)?;
+        }
+        Some((attributes, value.slice_ref(rest)))
     }
 }
 

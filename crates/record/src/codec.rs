@@ -15,15 +15,18 @@ use bytes::Bytes;
 
 use self::counted::Counted;
 use crate::attributes::{MAX_ATTRIBUTE_BYTES, max_value_bytes};
+use crate::results::MAX_RESULTS_BYTES;
 use crate::{
     Hint, HintKind, Key, MAX_KEY_BYTES, MAX_VALUE_BYTES, NodeId, Record, RecordView, Timestamp,
     Version, Writer,
 };
 
 /// The maximum size of an encoded record or hint, in bytes.
-pub const MAX_ENCODED_BYTES: usize = MAX_VALUE_BYTES + 2048;
-const _: () =
-    assert!(MAX_VALUE_BYTES + MAX_ATTRIBUTE_BYTES + MAX_KEY_BYTES + 256 < MAX_ENCODED_BYTES);
+pub const MAX_ENCODED_BYTES: usize = MAX_VALUE_BYTES + MAX_RESULTS_BYTES + 2048;
+const _: () = assert!(
+    MAX_VALUE_BYTES + MAX_ATTRIBUTE_BYTES + MAX_RESULTS_BYTES + MAX_KEY_BYTES + 256
+        < MAX_ENCODED_BYTES
+);
 
 const CONFIG: Configuration<LittleEndian, Fixint, Limit<MAX_ENCODED_BYTES>> =
     bincode::config::standard()

@@ -1,5 +1,6 @@
 use crate::{
-    Attributes, DecodeError, MAX_KEY_BYTES, Version, attributes, decode_version, siblings,
+    Attributes, DecodeError, MAX_KEY_BYTES, Version, attributes, decode_version,
+    record::is_flagged_as_deleted,
 };
 
 /// An upper bound, in bytes, on the part of an encoded record that precedes the client's value.
@@ -53,7 +54,7 @@ fn parse(bytes: &[u8]) -> Option<RecordHead<'_>> {
     };
     let (name, expiry_ms) = match rest.split_first()? {
         (0, []) => (None, None),
-        (1, _) if siblings::is_empty_set(version, expires_ms) => (None, None),
+        (1, _) if is_flagged_as_deleted(version, expires_ms) => (None, None),
         (1, rest) => {
             let (_len, value) = rest.split_first_chunk::<4>()?;
             let attributes = Attributes::at_the_front_of(value, expires_ms);

@@ -48,6 +48,7 @@ mod key;
 mod media_type;
 mod node_id;
 mod record;
+mod results;
 mod siblings;
 mod sketch;
 mod version;
@@ -78,3 +79,9 @@ pub use view::RecordView;
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
 struct Readme;
+
+/// Items for the other Quorate crates. They may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::results::MAX_RESULTS_BYTES;
+}

@@ -3,7 +3,7 @@ use std::cmp::Ordering;
 use bytes::Bytes;
 use twox_hash::XxHash3_64;
 
-use crate::{Timestamp, Version, siblings::is_empty_set};
+use crate::{Timestamp, Version, results::is_tombstone_with_results, siblings::is_empty_set};
 
 /// The hard limit on the size of a value, in bytes. A node's configured limit cannot exceed it.
 pub const MAX_VALUE_BYTES: usize = 8 * 1024 * 1024;
@@ -80,7 +80,7 @@ impl Record {
     /// values.
     #[must_use]
     pub fn is_tombstone(&self) -> bool {
-        self.value.is_none() || is_empty_set(self.version, self.expires_ms)
+        self.value.is_none() || is_flagged_as_deleted(self.version, self.expires_ms)
     }
 
     /// Returns the greater of the two records (last write wins), or merges them as
@@ -114,7 +114,16 @@ impl Record {
     }
 }
 
+/// Whether a record counts as a tombstone although it has content.
+pub(crate) const fn is_flagged_as_deleted(version: Version, expires_ms: Option<u64>) -> bool {
+    is_tombstone_with_results(expires_ms) || is_empty_set(version, expires_ms)
+}
+
 pub(crate) fn content_hash(value: Option<&[u8]>, expires_ms: Option<u64>) -> u64 {
+    // Anti-entropy recognizes a tombstone by its stamp. The version determines the results.
+    if is_tombstone_with_results(expires_ms) {
+        return TOMBSTONE_HASH;
+    }
     let hash = value.map_or(TOMBSTONE_HASH, XxHash3_64::oneshot);
     let Some(expires_ms) = expires_ms else { return hash };
     let mut both = [0; 16];

@@ -97,7 +97,7 @@ impl From<&Record> for SiblingSet {
         codec::decode(record).unwrap_or_else(|| Self {
             version: record.version,
             history: History::up_to(record.version),
-            values: record.value.iter().map(|_| record.clone()).collect(),
+            values: Vec::from_iter((!record.is_tombstone()).then(|| record.clone())),
         })
     }
 }

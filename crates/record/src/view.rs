@@ -1,4 +1,7 @@
-use crate::{Stamp, Version, record::content_hash, siblings::is_empty_set};
+use crate::{
+    Stamp, Version,
+    record::{content_hash, is_flagged_as_deleted},
+};
 
 /// A record and its key, borrowed from their encoded bytes. Used to scan logs and snapshots without
 /// copying.
@@ -19,7 +22,7 @@ impl RecordView<'_> {
     /// Whether this record [marks the key as deleted](crate::Record::is_tombstone).
     #[must_use]
     pub const fn is_tombstone(&self) -> bool {
-        self.value.is_none() || is_empty_set(self.version, self.expires_ms)
+        self.value.is_none() || is_flagged_as_deleted(self.version, self.expires_ms)
     }
 
     /// Computes the record's [content hash](crate::Record::content_hash). This reads the whole
