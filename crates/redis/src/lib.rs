@@ -29,6 +29,7 @@
 
 mod collection;
 mod command;
+mod completion_codec;
 mod database;
 mod error;
 mod family;
@@ -69,6 +70,7 @@ pub use value::{Value, ValueType};
 #[doc(hidden)]
 pub mod internal {
     pub use crate::{
+        completion_codec::{decode_completion, encode_completion},
         rename::{Rename, RenameAction, RenameEvent, RenameTime, VersionedValue},
         script_clock::ScriptClock,
         workload::{TokenId, Workload},

@@ -145,7 +145,7 @@ fn put_result(result: &OperationResult, out: &mut Vec<u8>) {
         }
         OperationResult::Redis { completion, written } => {
             out.push(4);
-            redis::put_completion(completion, out);
+            quorate_redis::internal::encode_completion(completion, out);
             put_option(written.as_ref(), out, put_version);
         }
         other => unreachable!("{other:?} has no bytes"),

@@ -1,7 +1,7 @@
 //! The encoding of the operations of Redis clients, and of their replies.
 
 use bytes::Bytes;
-use quorate_redis::{Command, Completion, Operation, Reply, Watch};
+use quorate_redis::{Command, Completion, Operation, Watch, internal::decode_completion};
 
 use super::{put_option, put_sized, put_version, read_version};
 use crate::cursor::Cursor;
@@ -47,83 +47,11 @@ pub(super) fn read_operation(input: &mut Cursor<'_>) -> Option<Option<Operation>
     Some(Some(operation))
 }
 
-pub(super) fn put_completion(completion: &Completion, out: &mut Vec<u8>) {
-    match completion {
-        Completion::Applied(replies) => {
-            out.push(0);
-            put_list(replies, out, put_reply);
-        }
-        Completion::WatchFailed => out.push(1),
-        Completion::Aborted(reply) => {
-            out.push(2);
-            put_reply(reply, out);
-        }
-        Completion::Rejected(_) | Completion::Unknown(_) => unreachable!("its round has succeeded"),
-    }
-}
-
 pub(super) fn read_completion(input: &mut Cursor<'_>) -> Option<Completion> {
-    Some(match input.array()? {
-        [0] => Completion::Applied(read_list(input, |input| read_reply(input, 0))?),
-        [1] => Completion::WatchFailed,
-        [2] => Completion::Aborted(read_reply(input, 0)?),
-        _ => return None,
-    })
-}
-
-/// Takes at most [`Reply::size_bytes`] bytes.
-fn put_reply(reply: &Reply, out: &mut Vec<u8>) {
-    out.push(match reply {
-        Reply::Status(_) => 0,
-        Reply::Error(_) => 1,
-        Reply::Bulk(_) => 2,
-        Reply::Verbatim(_) => 3,
-        Reply::Integer(_) => 4,
-        Reply::Double(_) => 5,
-        Reply::Null => 6,
-        Reply::NullArray => 7,
-        Reply::Array(_) => 8,
-        Reply::Set(_) => 9,
-        Reply::Map(_) => 10,
-        Reply::Pairs(_) => 11,
-        other => unreachable!("{other:?} has no bytes"),
-    });
-    match reply {
-        Reply::Status(text) | Reply::Error(text) | Reply::Bulk(text) | Reply::Verbatim(text) => {
-            put_sized(text, out);
-        }
-        Reply::Integer(number) => out.extend(number.to_le_bytes()),
-        Reply::Double(number) => out.extend(number.to_le_bytes()),
-        Reply::Array(items) | Reply::Set(items) => put_list(items, out, put_reply),
-        Reply::Map(pairs) | Reply::Pairs(pairs) => put_list(pairs, out, |(first, second), out| {
-            put_reply(first, out);
-            put_reply(second, out);
-        }),
-        _ => {}
-    }
-}
-
-fn read_reply(input: &mut Cursor<'_>, depth: usize) -> Option<Reply> {
-    if depth > Reply::MAX_DEPTH {
-        return None;
-    }
-    let item = |input: &mut Cursor<'_>| read_reply(input, depth + 1);
-    let pair = |input: &mut Cursor<'_>| Some((item(input)?, item(input)?));
-    Some(match input.array()? {
-        [0] => Reply::Status(read_bytes(input)?),
-        [1] => Reply::Error(read_bytes(input)?),
-        [2] => Reply::Bulk(read_bytes(input)?),
-        [3] => Reply::Verbatim(read_bytes(input)?),
-        [4] => Reply::Integer(i64::from_le_bytes(input.array()?)),
-        [5] => Reply::Double(f64::from_le_bytes(input.array()?)),
-        [6] => Reply::Null,
-        [7] => Reply::NullArray,
-        [8] => Reply::Array(read_list(input, item)?),
-        [9] => Reply::Set(read_list(input, item)?),
-        [10] => Reply::Map(read_list(input, pair)?),
-        [11] => Reply::Pairs(read_list(input, pair)?),
-        _ => return None,
-    })
+    let mut rest = input.share(input.rest);
+    let completion = decode_completion(&mut rest)?;
+    input.slice(input.rest.len() - rest.len())?;
+    Some(completion)
 }
 
 fn put_list<T>(items: &[T], out: &mut Vec<u8>, put: impl Fn(&T, &mut Vec<u8>)) {
@@ -145,6 +73,8 @@ fn read_bytes(input: &mut Cursor<'_>) -> Option<Bytes> {
 
 #[cfg(test)]
 mod tests {
+    use quorate_redis::{Reply, internal::encode_completion};
+
     use super::*;
 
     /// Checks that decoding inverts encoding and rejects every truncation. Returns the bytes in hex.
@@ -193,7 +123,7 @@ mod tests {
         let expected = format!(
             "00 04000000 0804000000 00020000004f4b 04ffffffffffffffff 06 07 0901000000 030100000076 0a{pair} 0b{pair}"
         );
-        let encoded = |completion| round_trip(&completion, put_completion, read_completion);
+        let encoded = |completion| round_trip(&completion, encode_completion, read_completion);
         assert_eq!(encoded(Completion::Applied(replies)), expected.replace(' ', ""));
         assert_eq!(encoded(Completion::WatchFailed), "01");
         assert_eq!(encoded(Completion::Aborted(Reply::Error("E".into()))), "02010100000045");
@@ -203,11 +133,9 @@ mod tests {
     fn a_reply_may_be_nested_only_as_deeply_as_an_operation_allows() {
         for (depth, is_valid) in [(Reply::MAX_DEPTH, true), (Reply::MAX_DEPTH + 1, false)] {
             let mut bytes = Vec::new();
-            put_reply(
-                &(0..depth).fold(Reply::Null, |inner, _| Reply::Array(vec![inner])),
-                &mut bytes,
-            );
-            assert_eq!(read_reply(&mut Cursor::new(&bytes.into()), 0).is_some(), is_valid);
+            let reply = (0..depth).fold(Reply::Null, |inner, _| Reply::Array(vec![inner]));
+            encode_completion(&Completion::Aborted(reply), &mut bytes);
+            assert_eq!(read_completion(&mut Cursor::new(&bytes.into())).is_some(), is_valid);
         }
     }
 }

@@ -1,0 +1,105 @@
+//! The encoding of a [`Completion`] in peer messages and in stored results.
+
+use bytes::{Buf, Bytes};
+
+use crate::{Completion, Reply};
+
+/// Appends the completion of an operation whose round has succeeded.
+pub fn encode_completion(completion: &Completion, out: &mut Vec<u8>) {
+    match completion {
+        Completion::Applied(replies) => {
+            out.push(0);
+            put_list(replies, out, put_reply);
+        }
+        Completion::WatchFailed => out.push(1),
+        Completion::Aborted(reply) => {
+            out.push(2);
+            put_reply(reply, out);
+        }
+        Completion::Rejected(_) | Completion::Unknown(_) => unreachable!("its round has succeeded"),
+    }
+}
+
+/// Takes a completion from the front of `input`; `None` if it is malformed.
+pub fn decode_completion(input: &mut Bytes) -> Option<Completion> {
+    Some(match input.try_get_u8().ok()? {
+        0 => Completion::Applied(read_list(input, |input| read_reply(input, 0))?),
+        1 => Completion::WatchFailed,
+        2 => Completion::Aborted(read_reply(input, 0)?),
+        _ => return None,
+    })
+}
+
+/// Takes at most [`Reply::size_bytes`] bytes.
+fn put_reply(reply: &Reply, out: &mut Vec<u8>) {
+    out.push(match reply {
+        Reply::Status(_) => 0,
+        Reply::Error(_) => 1,
+        Reply::Bulk(_) => 2,
+        Reply::Verbatim(_) => 3,
+        Reply::Integer(_) => 4,
+        Reply::Double(_) => 5,
+        Reply::Null => 6,
+        Reply::NullArray => 7,
+        Reply::Array(_) => 8,
+        Reply::Set(_) => 9,
+        Reply::Map(_) => 10,
+        Reply::Pairs(_) => 11,
+    });
+    match reply {
+        Reply::Status(text) | Reply::Error(text) | Reply::Bulk(text) | Reply::Verbatim(text) => {
+            put_length(text.len(), out);
+            out.extend_from_slice(text);
+        }
+        Reply::Integer(number) => out.extend(number.to_le_bytes()),
+        Reply::Double(number) => out.extend(number.to_le_bytes()),
+        Reply::Array(items) | Reply::Set(items) => put_list(items, out, put_reply),
+        Reply::Map(pairs) | Reply::Pairs(pairs) => put_list(pairs, out, |(first, second), out| {
+            put_reply(first, out);
+            put_reply(second, out);
+        }),
+        _ => {}
+    }
+}
+
+fn read_reply(input: &mut Bytes, depth: usize) -> Option<Reply> {
+    if depth > Reply::MAX_DEPTH {
+        return None;
+    }
+    let item = |input: &mut Bytes| read_reply(input, depth + 1);
+    let pair = |input: &mut Bytes| Some((item(input)?, item(input)?));
+    Some(match input.try_get_u8().ok()? {
+        0 => Reply::Status(read_bytes(input)?),
+        1 => Reply::Error(read_bytes(input)?),
+        2 => Reply::Bulk(read_bytes(input)?),
+        3 => Reply::Verbatim(read_bytes(input)?),
+        4 => Reply::Integer(input.try_get_i64_le().ok()?),
+        5 => Reply::Double(input.try_get_f64_le().ok()?),
+        6 => Reply::Null,
+        7 => Reply::NullArray,
+        8 => Reply::Array(read_list(input, item)?),
+        9 => Reply::Set(read_list(input, item)?),
+        10 => Reply::Map(read_list(input, pair)?),
+        11 => Reply::Pairs(read_list(input, pair)?),
+        _ => return None,
+    })
+}
+
+fn put_length(length: usize, out: &mut Vec<u8>) {
+    out.extend(u32::try_from(length).expect("replies are below 4 GiB").to_le_bytes());
+}
+
+fn put_list<T>(items: &[T], out: &mut Vec<u8>, put: impl Fn(&T, &mut Vec<u8>)) {
+    put_length(items.len(), out);
+    items.iter().for_each(|item| put(item, out));
+}
+
+/// Allocates for the items that are there, not for the announced count.
+fn read_list<T>(input: &mut Bytes, read: impl Fn(&mut Bytes) -> Option<T>) -> Option<Vec<T>> {
+    (0..input.try_get_u32_le().ok()?).map(|_| read(input)).collect()
+}
+
+fn read_bytes(input: &mut Bytes) -> Option<Bytes> {
+    let length = usize::try_from(input.try_get_u32_le().ok()?).ok()?;
+    (length <= input.len()).then(|| input.split_to(length))
+}
