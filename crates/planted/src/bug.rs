@@ -322,6 +322,26 @@ bugs! {
         "On the fast path, a read returns a value that has expired.";
     NewerRecordAcksWriteBack, "newer-record-acks-write-back",
         "An atomic read that writes back the record of a round counts a replica that has a newer record.";
+    StoredResultIgnored, "stored-result-ignored",
+        "A round applies an operation again although the record lists its result.";
+    IncompleteResultsTrusted, "incomplete-results-trusted",
+        "A round applies an operation again although the results in the record do not reach back to its first attempt.";
+    TrimmedResultsLookComplete, "trimmed-results-look-complete",
+        "A round drops old results from the record, which still claims to list all of them.";
+    TombstoneWithoutResults, "tombstone-without-results",
+        "A round that deletes a key drops the results of its recent operations.";
+    RetryWithoutWrite, "retry-without-write",
+        "A round replies to a retried operation without a write, so an earlier attempt can still take effect.";
+    LostCopyConfirmed, "lost-copy-confirmed",
+        "A node lets rounds drop the result of an operation that another coordinator may still apply.";
+    AtomicWriteRepeated, "atomic-write-repeated",
+        "An atomic write that continues as part of a round is applied again although it was stored.";
+    AtomicWriteIgnoresRounds, "atomic-write-ignores-rounds",
+        "An owner lets an atomic write overwrite the record of a recent round.";
+    HeldPromiseReads, "held-promise-reads",
+        "A round with a promise from the previous round replies without contacting the owners.";
+    SilentCoordinatorAwaited, "silent-coordinator-awaited",
+        "A node keeps waiting for a coordinator that does not respond.";
     ReadyOnlyForAllKeys, "ready-only-for-all-keys",
         "A node is not ready while any key lacks a quorum.";
     ReadKeepsItsReplicas, "read-keeps-its-replicas",

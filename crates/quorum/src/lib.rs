@@ -6,7 +6,9 @@ mod owners;
 mod put;
 mod quorum;
 mod receipt;
+mod results;
 mod swap;
+mod ticket;
 
 pub use error::{GetError, Outcome, PutError};
 #[expect(deprecated, reason = "the former name is exported too")]
@@ -22,3 +24,12 @@ pub use swap::{
     Condition, Goal, ReplicaRecord, Swap, SwapAction, SwapError, SwapEvent, SwapOutcome,
     SwapReceipt, SwapRecord,
 };
+
+/// Items for the other Quorate crates. They may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::{
+        results::{ResultList, StoredResult, Verdict},
+        ticket::{OperationId, Ticket, Tickets},
+    };
+}

@@ -11,6 +11,8 @@
 
 mod decision;
 mod event;
+mod replaced;
+mod round;
 #[cfg(test)]
 mod tests;
 
@@ -69,6 +71,10 @@ pub struct Swap<I, V, P> {
     may_be_stored: bool,
     /// Whether the current record must be written back even if a majority already holds it.
     must_write: bool,
+    /// Whether the current attempt uses a promise from the previous round.
+    is_promise_held: bool,
+    /// Whether the operation fails if the current attempt does.
+    is_last_attempt: bool,
     jitter: u64,
     /// When the current attempt began.
     tried_at: Instant,
@@ -178,6 +184,8 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
             answers: Vec::new(),
             may_be_stored: false,
             must_write: false,
+            is_promise_held: false,
+            is_last_attempt: false,
             jitter,
             tried_at: now,
             wake_at: None,
@@ -233,7 +241,7 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
             return self.fail(false);
         }
         if is_open {
-            self.tries -= 1;
+            self.tries = self.tries.saturating_sub(1);
             self.issue();
         }
         self.arm();
@@ -287,8 +295,8 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
     /// those that are down get no further requests and are no longer waited for. Otherwise they are
     /// treated like any other owner, because the failure detector may be wrong.
     ///
-    /// Without this call, a round in which the responsive owners disagree waits until the deadline
-    /// for any owner that does not respond.
+    /// Without this call, a round that one owner has rejected may wait until the deadline for
+    /// another that does not respond.
     pub fn set_down(&mut self, is_down: impl Fn(&I) -> bool, now: Instant) {
         let owners = self.owners.iter().map(|(owner, _)| owner);
         let down: Vec<I> = owners.clone().filter(|owner| is_down(owner)).cloned().collect();
@@ -385,20 +393,23 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
         if now >= self.end {
             self.waiting.clear();
         }
-        if matches!(self.step, Step::Pausing) && self.wake_at.is_some_and(|at| at <= now) {
-            self.wake_at = None;
-            self.issue();
+        if self.wake_at.take_if(|at| *at <= now).is_some() && !self.replied {
+            match self.step {
+                Step::Pausing => self.issue(),
+                _ => self.skip_silent_owners(),
+            }
         }
     }
 
     fn issue(&mut self) {
-        self.step = Step::Issuing;
+        (self.step, self.wake_at, self.is_promise_held) = (Step::Issuing, None, false);
         self.actions.push_back(SwapAction::Issue { above: self.above.clone() });
     }
 
     /// Begins a round of requests to all owners that are not skipped.
     fn begin_round(&mut self) -> u32 {
         self.round += 1;
+        self.wake_at = None;
         self.may_be_stored = false;
         self.answers.clear();
         let owners = self.owners.iter().map(|(owner, _)| owner);
@@ -520,6 +531,7 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
                 Step::Promising => self.decide_on_promises(now),
                 Step::Writing { .. } => self.decide_on_write(now),
             }
+            self.limit_wait_for_silent_owners(now);
         }
         if self.replied && !self.closed && self.waiting.is_empty() {
             self.closed = true;

@@ -216,6 +216,16 @@ fn setting(bug: Bug) -> Setting {
         Bug::TimedOutOperationStored => Setting::Profile("redis"),
         Bug::NewerRecordAcksWriteBack => Setting::Script(rounds::add_joins_after_a_write),
         Bug::ReadyOnlyForAllKeys | Bug::ReadKeepsItsReplicas => Setting::Profile("outages"),
+        Bug::StoredResultIgnored
+        | Bug::IncompleteResultsTrusted
+        | Bug::TrimmedResultsLookComplete
+        | Bug::TombstoneWithoutResults
+        | Bug::RetryWithoutWrite
+        | Bug::LostCopyConfirmed
+        | Bug::AtomicWriteRepeated
+        | Bug::AtomicWriteIgnoresRounds
+        | Bug::HeldPromiseReads
+        | Bug::SilentCoordinatorAwaited => Setting::Profile("updates"),
         Bug::PurgesOnlyOnce => Setting::SteadyTraffic,
         Bug::KnownValueFetched => Setting::Costs,
         Bug::FastReadIgnoresExpiry => Setting::FastPath("updates"),

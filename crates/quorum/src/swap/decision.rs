@@ -6,6 +6,7 @@ use quorate_planted::planted;
 
 use super::{
     Answer, Current, Goal, ReplicaRecord, Step, Swap, SwapAction, SwapOutcome, SwapRecord,
+    replaced::EarlierAttempts,
 };
 
 /// The maximum number of attempts at a conditional write. Each one starts with a new Paxos prepare
@@ -87,7 +88,7 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
         if self.is_majority(acks()) {
             return self.succeed(then.clone(), acks().cloned().collect());
         }
-        if !self.may_reach(acks()) && !self.waits_for_all() {
+        if !self.may_reach(acks()) && !self.waits_for_all() && !self.may_be_rejected_by_all() {
             let may_be_stored = self.may_be_stored || !self.waiting.is_empty();
             if let (SwapOutcome::Written { name }, Some(version)) = (then, self.version.clone()) {
                 let attempts = if may_be_stored { &mut self.perhaps } else { &mut self.refused };
@@ -118,39 +119,26 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
         let same = promised.iter().filter(|(_, found)| is_same(found)).map(|(node, _)| node);
         let agree = self.is_majority(same);
         let name = greatest.as_ref().and_then(|found| found.name.clone());
-        let over = greatest.as_ref().map(|found| &found.over[..]).unwrap_or_default();
-        let first = self.perhaps.iter().map(|(version, _)| version).min();
-        let attempt =
-            |it: &V| self.perhaps.iter().chain(&self.refused).find(|(version, _)| version == it);
-        let mut own = at.into_iter().chain(&name).chain(over).find_map(attempt).cloned();
-        planted!(UpdateAppliedTwice, own = None);
-        if let Some((_, name)) = own {
-            // An earlier attempt of this write took effect, although it may have been overwritten
-            // since.
-            let again = SwapRecord::Again { version, found: greatest };
-            return self.write(again, SwapOutcome::Written { name });
-        }
-        // If the current record's history reaches back to before our first attempt, none of our
-        // attempts took effect. If it does not, there is no way to know.
-        if first
-            .is_some_and(|first| at > Some(first) && over.iter().all(|version| version >= first))
-        {
-            self.is_contended = true;
-            return self.fail(false);
-        }
-        let is_older = |than: &V| at.is_none_or(|at| at < than);
-        if first.is_some_and(|first| Some(first) < self.floor.as_ref() && is_older(first)) {
-            return self.fail(false);
+        match self.earlier_attempts(greatest.as_ref()) {
+            EarlierAttempts::NoEffect => {}
+            EarlierAttempts::TookEffect { name } => {
+                let again = SwapRecord::Again { version, found: greatest };
+                return self.write(again, SwapOutcome::Written { name });
+            }
+            EarlierAttempts::Unknown { is_contended } => {
+                self.is_contended |= is_contended;
+                return self.fail(false);
+            }
         }
         // Every write of an update must get a greater version than the value that it replaces.
-        if at >= self.first_reserved.as_ref() && matches!(self.goal, Goal::Update) {
+        if at >= self.first_reserved.as_ref() && matches!(self.goal, Goal::Update | Goal::Round) {
             self.is_contended = true;
             self.waiting.clear();
-            return if self.tries >= MOST_TRIES { self.fail(false) } else { self.issue() };
+            return if self.is_out_of_attempts() { self.fail(false) } else { self.issue() };
         }
         let current = Current { found: greatest, is_agreed: agree || all_absent };
         match &self.goal {
-            Goal::Update => {
+            Goal::Update | Goal::Round => {
                 let (round, found) = (self.round, current.found.clone());
                 self.actions.push_back(SwapAction::Evaluate { round, version, found });
                 self.step = Step::Evaluating(current);
@@ -173,11 +161,18 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
             let record = SwapRecord::New { version: version.clone(), over };
             return self.write(record, SwapOutcome::Written { name: version });
         }
+        let mut may_be_outdated = self.is_promise_held && !self.must_write;
+        planted!(HeldPromiseReads, may_be_outdated = false);
+        if may_be_outdated {
+            return self.issue();
+        }
         let then = match self.goal {
             Goal::Write { .. } => {
                 SwapOutcome::Refused(found.clone().filter(|it| it.name.is_some()))
             }
-            Goal::Read | Goal::Settle | Goal::Update => SwapOutcome::Read(found.clone()),
+            Goal::Read | Goal::Settle | Goal::Update | Goal::Round => {
+                SwapOutcome::Read(found.clone())
+            }
         };
         let mut is_settled = !self.must_write && is_agreed;
         planted!(RefusedWithoutSettling, is_settled = true);
@@ -189,12 +184,18 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
         self.write(SwapRecord::Again { version, found }, then);
     }
 
+    /// A round that only loses races continues until its deadline.
+    fn is_out_of_attempts(&self) -> bool {
+        let is_unlimited = self.goal == Goal::Round && self.is_contended;
+        self.is_last_attempt || (self.tries >= MOST_TRIES && !is_unlimited)
+    }
+
     /// Retries with a greater version after a pause.
     fn try_again(&mut self, now: Instant) {
         // If a majority is reachable but the attempt still failed, concurrent writes are the cause.
         let voters = self.answers.iter().filter(|(_, votes, _)| *votes).map(|(node, ..)| node);
         self.is_contended = self.may_reach(voters);
-        if self.tries >= MOST_TRIES {
+        if self.is_out_of_attempts() {
             return self.fail(false);
         }
         self.waiting.clear();
@@ -202,6 +203,10 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
         // attempts take longer too.
         let took = now.saturating_duration_since(self.tried_at);
         let longest = match self.perhaps.is_empty() || !self.is_outbid() {
+            // Most competitors give way after one attempt.
+            _ if self.goal == Goal::Round && self.is_contended => {
+                FIRST_WAIT.max(took) * self.tries.saturating_sub(1).min(4)
+            }
             true => FIRST_WAIT.max(took) * (1 << self.tries.min(3)),
             // Retry sooner if our write may be stored: a record lists only the last few versions
             // that it replaced, so too many other writes would leave the outcome unknown.

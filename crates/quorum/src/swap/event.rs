@@ -30,6 +30,10 @@ pub enum Goal<V> {
     /// effect, or [`SwapOutcome::Read`] if the last evaluation changed nothing. It is
     /// [`SwapOutcome::Refused`] only if the caller has reported [`SwapEvent::Holds`].
     Update,
+    /// Like [`Update`](Self::Update), but every attempt is evaluated: the caller finds the results
+    /// of earlier attempts in the record.
+    #[doc(hidden)]
+    Round,
 }
 
 /// The precondition of a conditional write.

@@ -1,0 +1,117 @@
+//! The results of recent operations, which each round copies from the record that it replaces (decision 49).
+//!
+//! The list tells a round whether an operation has been applied before. It is complete after the timestamp `since`, so no rule
+//! here depends on a clock.
+
+#[cfg(test)]
+mod tests;
+
+use quorate_planted::planted;
+
+use crate::ticket::{OperationId, Ticket};
+
+/// The results in the record of a key. `T` is the timestamp of a version, and `R` a reply.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ResultList<T, R> {
+    /// Every operation that has written after this is listed, unless it is known to have ended.
+    pub since: T,
+    /// Whether an unconditional write has replaced the record at `since`.
+    pub follows_write: bool,
+    /// The results, oldest first.
+    pub results: Vec<StoredResult<T, R>>,
+}
+
+/// The result of one operation.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StoredResult<T, R> {
+    /// The operation.
+    pub id: OperationId,
+    /// The [hop](Ticket::hop) in which it was applied. Together with `round`, this identifies the attempt.
+    pub hop: u16,
+    /// The timestamp of its round.
+    pub round: T,
+    /// `None` if only the coordinator of that round knows the reply.
+    pub reply: Option<R>,
+}
+
+/// The treatment of an operation in a round.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Verdict<T, R> {
+    /// It has not taken effect, and is applied now.
+    Apply,
+    /// It waits for a round with a greater version.
+    Wait,
+    /// It has taken effect with this result.
+    Applied(StoredResult<T, R>),
+    /// It is an atomic write that was stored, or that can be ordered just before a concurrent one.
+    Written,
+    /// The sender may have given up on this copy and completed the operation elsewhere, which the list would no longer show. If
+    /// the sender is still waiting, it can send the operation again, valid after `since`.
+    Resend {
+        /// The start of the list.
+        since: T,
+    },
+    /// The list does not reach back to the operation's first attempt.
+    Unknown,
+}
+
+impl<T: Copy + Ord, R: Clone> ResultList<T, R> {
+    /// The list on top of a record that has none, or of an absent key.
+    pub const fn new(since: T, follows_write: bool) -> Self {
+        Self { since, follows_write, results: Vec::new() }
+    }
+
+    /// Decides how the round with the timestamp `round` treats an operation.
+    pub fn judge(&self, ticket: &Ticket<T>, is_forwarded: bool, round: T) -> Verdict<T, R> {
+        let mut stored = self.results.iter().find(|it| it.id == ticket.id);
+        planted!(StoredResultIgnored, stored = None);
+        let mut doubt = ticket.doubt;
+        planted!(IncompleteResultsTrusted, doubt = None);
+        let is_out_of_reach = |timestamp: T| timestamp <= self.since;
+        if round < ticket.from {
+            Verdict::Wait
+        } else if let Some(stored) = stored {
+            Verdict::Applied(stored.clone())
+        } else if self.follows_write && ticket.atomic_write.is_some_and(is_out_of_reach) {
+            Verdict::Written
+        } else if doubt.is_some_and(is_out_of_reach) {
+            Verdict::Unknown
+        } else if is_forwarded && is_out_of_reach(ticket.from) {
+            Verdict::Resend { since: self.since }
+        } else {
+            Verdict::Apply
+        }
+    }
+
+    /// Drops the results of the operations that these tickets declare to have ended. The list stays complete for all others.
+    pub fn drop_ended(&mut self, tickets: impl IntoIterator<Item = Ticket<T>>) {
+        if self.results.is_empty() {
+            return;
+        }
+        let mut sessions: Vec<(u64, u32)> = Vec::new();
+        for ticket in tickets {
+            match sessions.iter_mut().find(|(session, _)| *session == ticket.id.session) {
+                Some((_, below)) => *below = ticket.ended_below.max(*below),
+                None => sessions.push((ticket.id.session, ticket.ended_below)),
+            }
+        }
+        self.results.retain(|StoredResult { id, .. }| {
+            !sessions.iter().any(|(session, below)| id.session == *session && id.number < *below)
+        });
+    }
+
+    /// Adds the result of an operation that the round with the timestamp `round` has applied.
+    pub fn add(&mut self, ticket: &Ticket<T>, round: T, reply: Option<R>) {
+        self.results.push(StoredResult { id: ticket.id, hop: ticket.hop, round, reply });
+    }
+
+    /// Drops the results of rounds before `oldest`, and the oldest ones beyond `limit`.
+    pub fn trim(&mut self, oldest: T, limit: usize) {
+        let old = self.results.partition_point(|it| it.round < oldest);
+        let count = old.max(self.results.len().saturating_sub(limit));
+        if let Some(dropped) = self.results.drain(..count).next_back() {
+            planted!(TrimmedResultsLookComplete, return);
+            (self.since, self.follows_write) = (self.since.max(dropped.round), false);
+        }
+    }
+}

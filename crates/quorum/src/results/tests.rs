@@ -1,0 +1,128 @@
+use std::collections::BTreeSet;
+
+use proptest::{prelude::*, sample::Index};
+
+use super::*;
+use crate::ticket::Tickets;
+
+const KEY: u64 = 7;
+
+/// A step in the life of one key whose rounds all succeed, while copies of operations are delayed and replies are lost.
+#[derive(Clone, Debug)]
+enum Step {
+    Begin,
+    /// The sender gives up on an open operation's copy, and sends another.
+    TakeBack(Index),
+    /// A coordinator runs a round with a copy. Unless it replies, it keeps the copy for another attempt.
+    Round {
+        copy: Index,
+        writes: bool,
+        replies: bool,
+    },
+    Trim(usize),
+    Overwrite,
+}
+
+fn steps(may_lose_results: bool) -> impl Strategy<Value = Vec<Step>> {
+    let round = any::<(Index, bool, bool)>();
+    let step = prop_oneof![
+        3 => Just(Step::Begin),
+        3 => any::<Index>().prop_map(Step::TakeBack),
+        8 => round.prop_map(|(copy, writes, replies)| Step::Round { copy, writes, replies }),
+        1 => (0..3_usize).prop_map(Step::Trim),
+        1 => Just(Step::Overwrite),
+    ];
+    prop::collection::vec(step, 0..80).prop_map(move |mut steps| {
+        steps.retain(|step| may_lose_results || !matches!(step, Step::Trim(_) | Step::Overwrite));
+        steps
+    })
+}
+
+/// Panics if an operation is applied after it has written or has had its reply. Returns the number of undecided copies.
+fn run(steps: Vec<Step>) -> usize {
+    let (mut tickets, mut list) = (Tickets::new(1), ResultList::<u32, ()>::new(0, false));
+    let (mut open, mut copies) = (Vec::<Ticket<u32>>::new(), Vec::new());
+    let (mut decided, mut undecided) = (BTreeSet::new(), 0);
+    for (now, step) in (1..).zip(steps) {
+        match step {
+            Step::Begin => {
+                open.push(Ticket { from: now, ..tickets.issue(KEY) });
+                copies.extend(open.last().copied());
+            }
+            Step::TakeBack(index) if !open.is_empty() => {
+                let ticket = index.get_mut(&mut open);
+                ticket.may_be_stored_at(ticket.from);
+                (ticket.has_lost_copy, ticket.hop, ticket.from) = (true, ticket.hop + 1, now);
+                copies.push(*ticket);
+            }
+            Step::Round { copy, writes, replies } if !copies.is_empty() => {
+                let mut ticket = copies.swap_remove(copy.index(copies.len()));
+                list.drop_ended([ticket]);
+                match list.judge(&ticket, true, now) {
+                    Verdict::Apply => {
+                        assert!(!decided.contains(&ticket.id), "{ticket:?} is applied again");
+                        decided.extend(writes.then_some(ticket.id));
+                        if ticket.needs_result(writes) {
+                            list.add(&ticket, now, None);
+                            ticket.may_be_stored_at(now);
+                        }
+                    }
+                    Verdict::Applied(_) => {}
+                    _ => {
+                        undecided += 1;
+                        continue;
+                    }
+                }
+                let awaited = open.iter().position(|it| (it.id, it.hop) == (ticket.id, ticket.hop));
+                if !replies {
+                    copies.push(ticket);
+                } else if let Some(place) = awaited {
+                    decided.insert(ticket.id);
+                    tickets.end(KEY, &open.swap_remove(place));
+                }
+            }
+            Step::Trim(limit) => list.trim(0, limit),
+            Step::Overwrite => list = ResultList::new(now, true),
+            Step::TakeBack(_) | Step::Round { .. } => {}
+        }
+    }
+    undecided
+}
+
+proptest! {
+    #[test]
+    fn no_copy_is_applied_after_its_operation_was_decided(steps in steps(true)) {
+        run(steps);
+    }
+
+    #[test]
+    fn every_outcome_is_known_while_the_list_is_complete(steps in steps(false)) {
+        prop_assert_eq!(run(steps), 0);
+    }
+}
+
+#[test]
+fn the_list_is_as_long_as_the_number_of_open_operations() {
+    let (mut tickets, mut list) = (Tickets::new(1), ResultList::<u32, ()>::new(0, false));
+    let _slow_on_another_key: Ticket<u32> = tickets.issue(KEY + 1);
+    for round in 1..100 {
+        let ticket = tickets.issue(KEY);
+        list.drop_ended([ticket]);
+        list.add(&ticket, round, None);
+        tickets.end(KEY, &ticket);
+        assert_eq!((list.results.len(), list.since), (1, 0));
+    }
+}
+
+#[test]
+fn only_a_write_at_or_after_its_version_completes_an_atomic_write() {
+    let mut ticket = Ticket { atomic_write: Some(5), ..Tickets::new(1).issue(KEY) };
+    ticket.may_be_stored_at(5);
+    let judge = |since, follows_write, round| {
+        ResultList::<u32, ()>::new(since, follows_write).judge(&ticket, false, round)
+    };
+    assert_eq!(judge(3, true, 4), Verdict::Wait);
+    assert_eq!(judge(4, true, 9), Verdict::Apply);
+    assert_eq!(judge(5, true, 9), Verdict::Written);
+    assert_eq!(judge(6, false, 9), Verdict::Unknown, "a purge is not a write");
+}

@@ -1,0 +1,106 @@
+//! Tickets: the state that travels with an operation, so that rounds apply it at most once.
+
+use std::collections::BTreeSet;
+
+use quorate_planted::planted;
+
+/// Identifies an operation across coordinators and retries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct OperationId {
+    /// Identifies a sequence of operations of one process.
+    pub session: u64,
+    /// The position in that sequence.
+    pub number: u32,
+}
+
+/// The identity of an operation, and the facts about its earlier attempts. `T` is the timestamp of a version.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Ticket<T> {
+    /// The operation.
+    pub id: OperationId,
+    /// The operations of this session and key with lower numbers have ended, so their results can be dropped.
+    pub ended_below: u32,
+    /// Counts the times that the operation was sent to a coordinator or came back.
+    pub hop: u16,
+    /// The operation is valid only in rounds with at least this timestamp.
+    pub from: T,
+    /// The lowest timestamp under which the operation may have been stored.
+    pub doubt: Option<T>,
+    /// The timestamp under which it was sent as an atomic write, outside a round.
+    pub atomic_write: Option<T>,
+    /// Whether a coordinator that has not responded may still hold a copy of the operation.
+    pub has_lost_copy: bool,
+}
+
+impl<T: Copy + Ord> Ticket<T> {
+    /// Notes that the operation may have been stored under `timestamp` or later.
+    pub fn may_be_stored_at(&mut self, timestamp: T) {
+        self.doubt = Some(self.doubt.map_or(timestamp, |doubt| doubt.min(timestamp)));
+        self.from = self.from.max(timestamp);
+    }
+
+    /// Whether a round must write before it replies. That shuts out the earlier attempts, or confirms the one that it has found.
+    pub fn needs_write(&self) -> bool {
+        planted!(RetryWithoutWrite, return false);
+        self.doubt.is_some()
+    }
+
+    /// Whether a round must list the operation's result. A lost copy must find it even if the operation has changed nothing.
+    pub const fn needs_result(&self, has_written: bool) -> bool {
+        has_written || self.has_lost_copy
+    }
+}
+
+/// Issues the tickets of one process, and tracks which of them are open.
+#[derive(Debug, Default)]
+pub struct Tickets {
+    session: u64,
+    next: u32,
+    /// The key tokens and numbers of the session's open operations.
+    open: BTreeSet<(u64, u32)>,
+}
+
+impl Tickets {
+    /// `seed` must be a random number, or a hash of something that is unique to this process.
+    #[must_use]
+    pub const fn new(seed: u64) -> Self {
+        Self { session: seed, next: 0, open: BTreeSet::new() }
+    }
+
+    /// The ticket for a new operation on the key with this token.
+    pub fn issue<T: Default>(&mut self, token: u64) -> Ticket<T> {
+        if self.next == u32::MAX {
+            self.begin_session();
+        }
+        let number = self.next;
+        self.next += 1;
+        let oldest = self.open.range((token, 0)..=(token, number)).next();
+        let ended_below = oldest.map_or(number, |(_, oldest)| *oldest);
+        self.open.insert((token, number));
+        Ticket {
+            id: OperationId { session: self.session, number },
+            ended_below,
+            hop: 0,
+            from: T::default(),
+            doubt: None,
+            atomic_write: None,
+            has_lost_copy: false,
+        }
+    }
+
+    /// Notes that an operation has its reply.
+    pub fn end<T>(&mut self, token: u64, ticket: &Ticket<T>) {
+        if ticket.id.session == self.session {
+            self.open.remove(&(token, ticket.id.number));
+            planted!(LostCopyConfirmed, return);
+            // The lost copy needs the result, so no later ticket may declare that this operation has ended.
+            if ticket.has_lost_copy {
+                self.begin_session();
+            }
+        }
+    }
+
+    fn begin_session(&mut self) {
+        *self = Self::new(self.session.wrapping_add(1));
+    }
+}
