@@ -66,6 +66,33 @@ impl Store {
         self.core.shards.promise(id, entry, key, floor, submit)
     }
 
+    /// Promises the timestamp `next` to the writer of `record`, which has just been submitted. Completes with
+    /// [`Applied::Below`] unless that is the key's newest record and no later version is promised.
+    ///
+    /// # Errors
+    /// See [`Self::apply`].
+    #[doc(hidden)]
+    pub fn promise_ahead(
+        &self,
+        id: u64,
+        key: &Key,
+        record: &Version,
+        next: Timestamp,
+    ) -> Result<(), LogError> {
+        let version = Version { timestamp: next, ..*record };
+        let entry = self.core.entry_of_promise(key, &version).map_err(too_many_writers)?;
+        let submit = |tag| self.core.submit_promise(key, &version, tag);
+        self.core.shards.promise_ahead(id, entry, key, record, submit)
+    }
+
+    /// Lets a promise that was [made ahead](Self::promise_ahead) count as fulfilled. No write may have been sent under it.
+    #[doc(hidden)]
+    pub fn release_promise(&self, key: &Key, version: &Version) {
+        if let Ok(entry) = self.core.entry_of_promise(key, version) {
+            self.core.shards.release_promise(&entry);
+        }
+    }
+
     /// Stores a copy of another replica's Paxos promise to reject records of `key` that are older
     /// than `version`. This ignores the key's current record and the limit on the number of
     /// promises.

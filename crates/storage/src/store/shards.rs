@@ -4,6 +4,7 @@
 //! be checked in one place.
 
 mod added;
+mod ahead;
 mod expiries;
 mod latest;
 mod moves;
@@ -25,6 +26,7 @@ use std::{
 use quorate_planted::planted;
 use quorate_record::{Key, Record, Stamp, Timestamp, Version};
 
+use self::promises::PromiseKind;
 use self::{
     added::Added,
     latest::Latest,
@@ -403,19 +405,19 @@ impl Shards {
         {
             return Err(LogError::Busy { queued_bytes: 0 });
         }
-        self.submit_promise(part, id, entry, key, submit)
+        let promise = Promise::new(entry, key.detached(), PromiseKind::Ordinary);
+        self.submit_promise(part, id, promise, submit)
     }
 
     fn submit_promise(
         &self,
         mut part: MutexGuard<'_, Part>,
         id: u64,
-        entry: Entry,
-        key: &Key,
+        promise: Promise,
         submit: impl FnOnce(u64) -> Result<Ticket, LogError>,
     ) -> Result<(), LogError> {
+        let entry = promise.entry;
         submit(shard_of(entry.token()) as u64)?;
-        let promise = Promise { entry, key: key.detached(), durable: None, is_in_the_way: false };
         self.take_in_promise(&mut part, promise);
         part.submitted(entry, Cause::Promised(id));
         Ok(())
@@ -433,14 +435,17 @@ impl Shards {
         key: &Key,
         submit: impl FnOnce(u64) -> Result<Ticket, LogError>,
     ) -> Result<(), LogError> {
-        let part = self.part(shard_of(entry.token()));
+        let mut part = self.part(shard_of(entry.token()));
         let known = part.promises.get(entry.position()).map(|promise| promise.entry);
         if let Some(known) = known.filter(|known| !known.is_older(&entry, &self.writers)) {
+            // The newer promise now stands in for this one, so it must not be released.
+            part.promises.set_kind(entry.position(), PromiseKind::Ordinary);
             drop(part);
             self.complete(id, Applied::Below(known.timestamp()));
             return Ok(());
         }
-        self.submit_promise(part, id, entry, key, submit)
+        let promise = Promise::new(entry, key.detached(), PromiseKind::Ordinary);
+        self.submit_promise(part, id, promise, submit)
     }
 
     fn take_in_promise(&self, part: &mut Part, promise: Promise) {
@@ -550,7 +555,10 @@ impl Shards {
     /// Restores a conditional-write promise that recovery found.
     pub(crate) fn recover_promise(&self, entry: Entry, key: Key, place: LogAddress) {
         planted!(PromiseForgotten, return);
-        let promise = Promise { entry, key, durable: Some((entry, place)), is_in_the_way: false };
+        let promise = Promise {
+            durable: Some((entry, place)),
+            ..Promise::new(entry, key, PromiseKind::Ordinary)
+        };
         self.take_in_promise(&mut self.part(shard_of(entry.token())), promise);
     }
 

@@ -24,12 +24,30 @@ pub(crate) struct Promise {
     pub(crate) durable: Option<(Entry, LogAddress)>,
     /// Whether the promise has blocked a record that another replica has stored.
     pub(crate) is_in_the_way: bool,
+    pub(crate) kind: PromiseKind,
+}
+
+/// Whether a promise can end without a write. This is not persisted: after a restart, every promise is ordinary.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum PromiseKind {
+    Ordinary,
+    /// Its writer has requested it together with the record that has this timestamp, and it stands in for no other open promise.
+    Ahead {
+        record: Timestamp,
+    },
+    /// Its writer will not use it, and that record is durable.
+    Released,
 }
 
 impl Promise {
-    /// Whether `held`, the durable record of the key, has at least the promised version.
+    pub(crate) const fn new(entry: Entry, key: Key, kind: PromiseKind) -> Self {
+        Self { entry, key, durable: None, is_in_the_way: false, kind }
+    }
+
+    /// Whether the promise was released, or `held`, the durable record of the key, has at least the promised version.
     pub(crate) fn is_fulfilled_by(&self, held: Option<&Entry>, writers: &Writers) -> bool {
-        held.is_some_and(|held| !held.is_older(&self.entry, writers))
+        self.kind == PromiseKind::Released
+            || held.is_some_and(|held| !held.is_older(&self.entry, writers))
     }
 }
 
@@ -55,6 +73,12 @@ impl Promises {
     pub(crate) fn get_in_the_way(&mut self, position: Position) {
         if let Some(promise) = self.0.get_mut(&position) {
             promise.is_in_the_way = true;
+        }
+    }
+
+    pub(crate) fn set_kind(&mut self, position: Position, kind: PromiseKind) {
+        if let Some(promise) = self.0.get_mut(&position) {
+            promise.kind = kind;
         }
     }
 

@@ -1,0 +1,61 @@
+//! Promises that are made together with a write, for the next round of the same coordinator.
+
+use quorate_record::{Key, Version};
+
+use super::{
+    Shards,
+    promises::{Promise, PromiseKind},
+};
+use crate::{
+    capacity::StoreCapacity,
+    log::queue::{LogError, Ticket},
+    store::{
+        Applied,
+        index::{Entry, shard_of},
+    },
+};
+
+impl Shards {
+    /// Promises `entry` if `record` is the version of the key's newest record, and no later version is promised.
+    ///
+    /// # Errors
+    /// Any error from `submit`.
+    pub(crate) fn promise_ahead(
+        &self,
+        id: u64,
+        entry: Entry,
+        key: &Key,
+        record: &Version,
+        submit: impl FnOnce(u64) -> Result<Ticket, LogError>,
+    ) -> Result<(), LogError> {
+        let part = self.part(shard_of(entry.token()));
+        let version = |entry: &Entry| entry.version(&self.writers);
+        let is_next = record.timestamp < entry.timestamp()
+            && part.greatest(entry.position()).map(version) == Some(*record)
+            && match part.promises.get(entry.position()) {
+                Some(promise) => version(&promise.entry) <= *record,
+                None => !self.capacities.is_full(StoreCapacity::Promises, self.promise_count()),
+            };
+        if !is_next {
+            drop(part);
+            self.complete(id, Applied::Below(entry.timestamp()));
+            return Ok(());
+        }
+        let kind = PromiseKind::Ahead { record: record.timestamp };
+        self.submit_promise(part, id, Promise::new(entry, key.detached(), kind), submit)
+    }
+
+    /// Lets a promise that was made ahead count as fulfilled.
+    pub(crate) fn release_promise(&self, entry: &Entry) {
+        let (mut part, position) = (self.part(shard_of(entry.token())), entry.position());
+        let version = entry.version(&self.writers);
+        if let Some(promise) = part.promises.get(position)
+            && let PromiseKind::Ahead { record } = promise.kind
+            && promise.entry.version(&self.writers) == version
+            && part.index.get(position).map(|held| held.version(&self.writers))
+                == Some(Version { timestamp: record, ..version })
+        {
+            part.promises.set_kind(position, PromiseKind::Released);
+        }
+    }
+}
