@@ -33,6 +33,9 @@ impl Local {
             StoreOp::Repair { key, record } => store.repair(id, &key, &record),
             StoreOp::Promise { key, version, floor } => store.promise(id, &key, &version, floor),
             StoreOp::AdoptPromise { key, version } => store.adopt_promise(id, &key, &version),
+            StoreOp::PromiseAhead { key, record, next } => {
+                store.promise_ahead(id, &key, &record, next)
+            }
             StoreOp::ReserveClock { ceiling } => store.reserve_clock(id, ceiling),
             StoreOp::SaveNotes { notes } => store.keep_notes(id, notes.horizon, &notes.encode()),
             StoreOp::PersistHint { hint } => hints.add(id, &hint),
@@ -113,6 +116,10 @@ impl Local {
             StoreOp::ReadBestEffortHints { after, added_until_ms, max_hints } => {
                 let found = hints.best_effort(after, added_until_ms, max_hints);
                 StoreResult::Hints(found.map_err(hint_read_error))
+            }
+            StoreOp::ReleasePromises { promises } => {
+                promises.iter().for_each(|(key, version)| store.release_promise(key, version));
+                return None;
             }
             StoreOp::ForgetHint { target, key, version } => {
                 hints.remove(target, &key, version);

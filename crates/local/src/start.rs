@@ -204,6 +204,7 @@ pub fn start(
     };
 
     let mut node = NodeConfig::new(opened.writer, ring);
+    node.supports_stored_results = true;
     node.ceiling = opened.ceiling();
     node.damaged_segments = opened.damaged_segments();
     let Opened { local, notes, store_found, hints_found, .. } = opened;

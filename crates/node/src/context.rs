@@ -9,6 +9,7 @@ pub(crate) mod ids;
 mod load;
 pub(crate) mod quorums;
 pub(crate) mod ranges;
+pub(crate) mod recent_rounds;
 pub(crate) mod routing;
 mod waiters;
 
@@ -35,6 +36,7 @@ use crate::{
     context::{
         clock::{NodeClock, UnixTime},
         quorums::Resize,
+        recent_rounds::RecentRounds,
         routing::{Internal, Origin, Routing, StoreWaiter, Timer, Waiter},
     },
 };
@@ -58,6 +60,11 @@ pub(crate) struct Environment {
     pub(crate) has_promises: bool,
     /// The level that the cluster has reached.
     pub(crate) level: Level,
+    /// Whether the driver supports [`Level::STORED_RESULTS`].
+    pub(crate) supports_stored_results: bool,
+    /// Whether this node coordinates by the rules of that level.
+    pub(crate) stores_results: bool,
+    pub(crate) recent_rounds: RecentRounds,
 }
 
 /// The properties of the current epoch that parts need in addition to the ring.
@@ -109,6 +116,9 @@ pub(crate) struct Context<'a> {
     /// Whether the cluster's level allows conditional writes, and so promises.
     pub(crate) has_promises: bool,
     pub(crate) level: Level,
+    /// Whether this node coordinates by the rules of [`Level::STORED_RESULTS`].
+    pub(crate) stores_results: bool,
+    pub(crate) recent_rounds: &'a mut RecentRounds,
     pub(crate) counters: &'a mut Counters,
     times_full: &'a mut TimesFull,
     clock: &'a mut NodeClock,
@@ -130,6 +140,8 @@ impl Environment {
             load,
             has_promises: self.has_promises,
             level: self.level,
+            stores_results: self.stores_results,
+            recent_rounds: &mut self.recent_rounds,
             counters: &mut self.counters,
             times_full: &mut self.times_full,
             clock: &mut self.clock,
@@ -395,6 +407,12 @@ impl Context<'_> {
     /// Like [`observe_version`](Self::observe_version), for a version that this node is about to store.
     pub(crate) fn accept_version(&mut self, seen: Timestamp) -> Result<(), ClockError> {
         self.clock.accept(seen, self.now, self.routing)
+    }
+
+    /// Notes that a coordinator has, or is about to get, a promise of `version`.
+    pub(crate) fn note_promise(&mut self, key: &Key, version: Version) {
+        let Version { timestamp, writer } = version;
+        self.recent_rounds.note_promise(key, timestamp, Some(writer.node), self.now.instant);
     }
 
     /// Keeps the clock above a write floor.

@@ -64,5 +64,5 @@ pub use watch::{
 /// Items for the other Quorate crates. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::{cluster::founding::FOUNDER_REDIAL, node::ReadyFor};
+    pub use crate::{api::peer::Prepare, cluster::founding::FOUNDER_REDIAL, node::ReadyFor};
 }

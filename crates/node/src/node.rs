@@ -33,13 +33,14 @@ use crate::{
     context::{
         Context, CurrentEpoch, Environment, HintWaiter,
         clock::NodeClock,
+        recent_rounds::RecentRounds,
         routing::{Internal, Origin, Routing, Timer},
     },
     repair::{anti_entropy::AntiEntropy, damaged::Repair, handoff::Handoff, purge::Purge},
     replica::{
         Replica,
         issuer::Issuer,
-        promises::{Upkeep, adoption::Adoptions},
+        promises::{Upkeep, adoption::Adoptions, ahead::PromisesAhead},
     },
     request::{
         Polls, Startup,
@@ -105,6 +106,7 @@ pub struct Node {
     pub(crate) repair: Repair,
     level: ClusterLevel,
     promises: Upkeep,
+    promises_ahead: PromisesAhead,
     adoptions: Adoptions,
     lists: Lists,
     waits: Waits,
@@ -162,6 +164,9 @@ impl Node {
         if buggify!(PeersRest) {
             peers.set_least_rest(6 * options.membership.ping_every, start);
         }
+        // Differs between the starts of a node, even if its clock or its data directory was set back.
+        let instance = config.identity.map(|(process, _)| process.instance());
+        let this_start = format!("{writer:?} {instance:?} {ceiling:?} {}", now.wall_ms);
         let mut node = Self {
             now,
             startup: Startup::new(start),
@@ -174,7 +179,7 @@ impl Node {
             parts_have_work: false,
             voter_shares: readiness::KeyShares::default(),
             clock_shares: readiness::KeyShares::default(),
-            coordinator: Coordinator::new(&limits),
+            coordinator: Coordinator::new(&limits, quorate_ring::token(this_start.as_bytes())),
             replica: Replica::default(),
             issuer: Issuer::default(),
             instances: Instances::default(),
@@ -184,6 +189,7 @@ impl Node {
             repair: Repair::default(),
             level: ClusterLevel::default(),
             promises: Upkeep::default(),
+            promises_ahead: PromisesAhead::default(),
             adoptions: Adoptions::default(),
             lists: Lists::default(),
             waits: Waits::default(),
@@ -198,6 +204,9 @@ impl Node {
                 routing: Routing::new(id, &options),
                 has_promises: false,
                 level: Level::OLDEST,
+                supports_stored_results: config.supports_stored_results,
+                stores_results: false,
+                recent_rounds: RecentRounds::new(requests.timeout, start),
                 ring,
                 epoch: CurrentEpoch::default(),
                 options,
@@ -395,6 +404,12 @@ impl Node {
                 Timer::Operation(id) => {
                     self.coordinate(now, |it, cx| it.operation_timed_out(id, cx));
                 }
+                Timer::BlockedRead(id) => {
+                    self.coordinate(now, |it, cx| it.blocked_read_timed_out(id, cx))
+                }
+                Timer::Forwards => self.coordinate(now, Coordinator::check_forwards),
+                Timer::Holds => self.coordinate(now, Coordinator::release_unused_promises),
+                Timer::StoredReplies => self.coordinate(now, Coordinator::erase_stored_replies),
                 Timer::Watch(id) => self.waits.end(id, context!(self, now)),
                 Timer::QueuedList(id) => self.lists.waited_too_long(id, context!(self, now)),
                 Timer::Clocks => self.coordinate(now, Coordinator::resume_writes),

@@ -11,6 +11,7 @@ pub(crate) mod redis;
 mod rules;
 mod shared_reads;
 mod startup;
+pub(crate) mod stored_results;
 
 use std::time::Duration;
 

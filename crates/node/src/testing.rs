@@ -14,6 +14,7 @@ use crate::{
     context::{
         Context, CurrentEpoch, Environment, Load,
         clock::NodeClock,
+        recent_rounds::RecentRounds,
         routing::{Internal, Routing, StoreWaiter},
     },
 };
@@ -86,6 +87,9 @@ impl Surroundings {
             routing,
             has_promises,
             level: Level::OLDEST,
+            supports_stored_results: false,
+            stores_results: false,
+            recent_rounds: RecentRounds::new(800 * MS, now.instant),
         };
         let load = Load { is_overloaded: false, pause: Duration::ZERO, limit: 4_096 };
         Self { environment, now, is_voting: true, load }

@@ -43,8 +43,6 @@ pub enum Verdict<T, R> {
     Wait,
     /// It has taken effect with this result.
     Applied(StoredResult<T, R>),
-    /// It is an atomic write that was stored, or that can be ordered just before a concurrent one.
-    Written,
     /// The sender may have given up on this copy and completed the operation elsewhere, which the list would no longer show. If
     /// the sender is still waiting, it can send the operation again, valid after `since`.
     Resend {
@@ -72,8 +70,11 @@ impl<T: Copy + Ord, R: Clone> ResultList<T, R> {
             Verdict::Wait
         } else if let Some(stored) = stored {
             Verdict::Applied(stored.clone())
-        } else if self.follows_write && ticket.atomic_write.is_some_and(is_out_of_reach) {
-            Verdict::Written
+        } else if let Some(round) =
+            ticket.atomic_write.filter(|it| self.follows_write && is_out_of_reach(*it))
+        {
+            // The write was stored, or can be ordered just before a concurrent one.
+            Verdict::Applied(StoredResult { id: ticket.id, hop: 0, round, reply: None })
         } else if doubt.is_some_and(is_out_of_reach) {
             Verdict::Unknown
         } else if is_forwarded && is_out_of_reach(ticket.from) {

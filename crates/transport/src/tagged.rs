@@ -8,6 +8,7 @@
 
 mod forward;
 mod redis;
+mod rounds;
 mod siblings;
 
 use std::time::Duration;
@@ -56,6 +57,11 @@ mod request {
     pub(super) const ISSUE: u16 = 11;
     pub(super) const FORWARD: u16 = 13;
     pub(super) const VERSION_OR_CONTENDED: u16 = 14;
+    pub(super) const PREPARE: u16 = 15;
+    pub(super) const PUT_AND_PROMISE: u16 = 16;
+    pub(super) const RELEASE: u16 = 17;
+    pub(super) const ANNOUNCE: u16 = 18;
+    pub(super) const FORWARD_WITH_TICKET: u16 = 19;
 }
 
 mod response {
@@ -78,6 +84,9 @@ mod response {
     pub(super) const DECLINED: u16 = 16;
     pub(super) const CONTENDED: u16 = 17;
     pub(super) const VERSION: u16 = 18;
+    pub(super) const KNOWN: u16 = 19;
+    pub(super) const TAKEN: u16 = 20;
+    pub(super) const RELEASED: u16 = 21;
     pub(super) const REFUSED: u16 = 0xffff;
 }
 
@@ -168,6 +177,30 @@ fn encode_request(body: &PeerRequest, out: &mut Vec<u8>) {
             out.extend(request::VERSION_OR_CONTENDED.to_le_bytes());
             put_key(key, out);
         }
+        PeerRequest::Prepare(prepare) => {
+            out.extend(request::PREPARE.to_le_bytes());
+            rounds::put_prepare(prepare, out);
+        }
+        PeerRequest::PutAndPromise { key, record, next } => {
+            out.extend(request::PUT_AND_PROMISE.to_le_bytes());
+            put_key(key, out);
+            rounds::put_timestamp(next, out);
+            put_record(record, out);
+        }
+        PeerRequest::Release { promises } => {
+            out.extend(request::RELEASE.to_le_bytes());
+            rounds::put_promises(promises, out);
+        }
+        PeerRequest::Announce { key, timestamp } => {
+            out.extend(request::ANNOUNCE.to_le_bytes());
+            put_key(key, out);
+            rounds::put_timestamp(timestamp, out);
+        }
+        PeerRequest::ForwardWithTicket(forward, ticket) => {
+            out.extend(request::FORWARD_WITH_TICKET.to_le_bytes());
+            rounds::put_ticket(ticket, out);
+            forward::put_forward(forward, out);
+        }
         PeerRequest::Unknown => out.extend(UNKNOWN.to_le_bytes()),
         other => unreachable!("{other:?} is not in the tagged format"),
     }
@@ -206,12 +239,7 @@ fn encode_response(body: &PeerResponse, out: &mut Vec<u8>) {
         PeerResponse::Promises { promises, next } => {
             out.extend(response::PROMISES.to_le_bytes());
             put_option(next.as_ref(), out, |next, out| out.extend(next.to_le_bytes()));
-            let count = u32::try_from(promises.len()).expect("a page is short");
-            out.extend(count.to_le_bytes());
-            for (key, version) in promises {
-                put_key(key, out);
-                put_version(version, out);
-            }
+            rounds::put_promises(promises, out);
         }
         PeerResponse::Changed => out.extend(response::STORED.to_le_bytes()),
         PeerResponse::Usage(usage) => {
@@ -249,6 +277,15 @@ fn encode_response(body: &PeerResponse, out: &mut Vec<u8>) {
             out.extend(response::VERSION.to_le_bytes());
             put_option(held.as_ref(), out, put_version);
         }
+        PeerResponse::Known { has_promised } => {
+            out.extend(response::KNOWN.to_le_bytes());
+            out.push(u8::from(*has_promised));
+        }
+        PeerResponse::Taken(promise) => {
+            out.extend(response::TAKEN.to_le_bytes());
+            rounds::put_timestamp(promise, out);
+        }
+        PeerResponse::Released => out.extend(response::RELEASED.to_le_bytes()),
         PeerResponse::Uncounted(body) => {
             out.extend(response::UNCOUNTED.to_le_bytes());
             encode_response(body, out);
@@ -441,6 +478,20 @@ fn parse_request(input: &mut Cursor<'_>) -> Option<PeerMessage> {
         request::ISSUE => PeerRequest::Issue(Box::new(siblings::read_write(input)?)),
         request::FORWARD => PeerRequest::Forward(Box::new(forward::read_forward(input)?)),
         request::VERSION_OR_CONTENDED => PeerRequest::VersionOrContended { key: read_key(input)? },
+        request::PREPARE => PeerRequest::Prepare(Box::new(rounds::read_prepare(input)?)),
+        request::PUT_AND_PROMISE => {
+            let (key, next) = (read_key(input)?, rounds::read_timestamp(input)?);
+            PeerRequest::PutAndPromise { key, next, record: read_record(input)? }
+        }
+        request::RELEASE => PeerRequest::Release { promises: rounds::read_promises(input)? },
+        request::ANNOUNCE => PeerRequest::Announce {
+            key: read_key(input)?,
+            timestamp: rounds::read_timestamp(input)?,
+        },
+        request::FORWARD_WITH_TICKET => {
+            let ticket = rounds::read_ticket(input)?;
+            PeerRequest::ForwardWithTicket(Box::new(forward::read_forward(input)?), ticket)
+        }
         _ => PeerRequest::Unknown,
     };
     Some(PeerMessage::Request { id, time_left, body })
@@ -468,12 +519,7 @@ fn parse_response_body(input: &mut Cursor<'_>, may_not_count: bool) -> Option<Pe
         response::PUT => PeerResponse::Put(read_outcome(input)?),
         response::PROMISES => {
             let next = input.option(Cursor::u64)?;
-            let count = input.length()?;
-            let mut promises = Vec::new();
-            for _ in 0..count {
-                promises.push((read_key(input)?, read_version(input)?));
-            }
-            PeerResponse::Promises { promises, next }
+            PeerResponse::Promises { promises: rounds::read_promises(input)?, next }
         }
         response::STORED => PeerResponse::Changed,
         response::USAGE => PeerResponse::Usage(read_usage(input)?),
@@ -497,6 +543,9 @@ fn parse_response_body(input: &mut Cursor<'_>, may_not_count: bool) -> Option<Pe
         response::DECLINED => PeerResponse::Declined,
         response::CONTENDED => PeerResponse::Contended,
         response::VERSION => PeerResponse::Version(input.option(read_version)?),
+        response::KNOWN => PeerResponse::Known { has_promised: input.array()? != [0] },
+        response::TAKEN => PeerResponse::Taken(rounds::read_timestamp(input)?),
+        response::RELEASED => PeerResponse::Released,
         response::UNCOUNTED if may_not_count => {
             PeerResponse::Uncounted(Box::new(parse_response_body(input, false)?))
         }

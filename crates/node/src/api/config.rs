@@ -50,6 +50,10 @@ pub struct NodeConfig {
     /// another cluster, and the driver need not report
     /// [`Input::ConnectionOpened`](crate::Input::ConnectionOpened).
     pub identity: Option<(Process, ClusterId)>,
+    /// Whether the driver can send the messages and execute the store operations of level 5. If not, the node coordinates as at
+    /// level 4.
+    #[doc(hidden)]
+    pub supports_stored_results: bool,
 }
 
 /// The defaults and limits of client requests.
@@ -95,6 +99,7 @@ impl NodeConfig {
             restore: None,
             addr: None,
             identity: None,
+            supports_stored_results: false,
         }
     }
 }

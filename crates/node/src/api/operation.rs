@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_quorum::{Condition, PutError};
-use quorate_record::{Attributes, Key, MediaType, NodeId, Record, Version, parse_integer};
+use quorate_record::{
+    Attributes, Key, MediaType, NodeId, Record, Timestamp, Version, parse_integer,
+};
 use quorate_redis::{Completion, Environment};
 
 use crate::{Level, RequestFailure, Update, UpdateError, api::peer::value_bytes};
@@ -75,6 +77,9 @@ pub enum OperationResult {
         /// The version that it has written, if it has changed the key.
         written: Option<Version>,
     },
+    /// The operation has taken effect in an earlier attempt, whose result only its coordinator knows.
+    #[doc(hidden)]
+    AppliedIn { hop: u16, round: Timestamp },
 }
 
 /// How the round of a [`KeyOperation`] has ended.
@@ -307,7 +312,7 @@ impl OperationResult {
             Self::ConditionFailed { current: version } | Self::Redis { written: version, .. } => {
                 version.as_mut()
             }
-            Self::NotUpdated(_) => None,
+            Self::NotUpdated(_) | Self::AppliedIn { .. } => None,
         }
     }
 }

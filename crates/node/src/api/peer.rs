@@ -7,7 +7,7 @@ use std::{ops::RangeInclusive, time::Duration};
 use bytes::Bytes;
 use quorate_antientropy::{GroupSketch, Overview};
 use quorate_layout::{EpochAnswer, Letter, Question};
-use quorate_quorum::Condition;
+use quorate_quorum::{Condition, internal::Ticket};
 use quorate_record::{Digest, Key, NodeId, Record, Stamp, Timestamp, Version};
 
 pub use self::standing::Standing;
@@ -234,8 +234,42 @@ pub enum PeerRequest {
         /// The key.
         key: Key,
     },
+    /// The first phase of a round at level 5. The response is [`PeerResponse::Known`], [`PeerResponse::Taken`], or as to
+    /// [`Promise`](Self::Promise).
+    #[doc(hidden)]
+    Prepare(Box<Prepare>),
+    /// Stores the record of a round, and asks for a promise of `next` for the next round of its writer. The response is
+    /// [`PeerResponse::Known`] if both succeed, and otherwise [`PeerResponse::Put`].
+    #[doc(hidden)]
+    PutAndPromise { key: Key, record: Record, next: Timestamp },
+    /// Releases promises of [`PutAndPromise`](Self::PutAndPromise) that the sender will never use. The response is
+    /// [`PeerResponse::Released`].
+    #[doc(hidden)]
+    Release { promises: Vec<(Key, Version)> },
+    /// Like [`VersionOrContended`](Self::VersionOrContended), but the node then rejects promises up to the `timestamp` of the write.
+    #[doc(hidden)]
+    Announce { key: Key, timestamp: Timestamp },
+    /// Like [`Forward`](Self::Forward), for an operation that its sender may retry elsewhere. [`PeerResponse::Below`] asks for it
+    /// to be sent again, valid after that timestamp.
+    #[doc(hidden)]
+    ForwardWithTicket(Box<Forward>, Ticket<Timestamp>),
     /// A request from a later release. The response is [`PeerResponse::Unsupported`].
     Unknown,
+}
+
+/// A request for a promise.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Prepare {
+    /// The key.
+    pub key: Key,
+    /// The version to promise.
+    pub version: Version,
+    /// If the node's record does not meet this, the node makes no promise.
+    pub condition: Option<Condition<Version>>,
+    /// A record that the sender already has, so that it need not be sent.
+    pub known: Option<Stamp>,
+    /// Whether the node should reject the request if another coordinator is using the key.
+    pub gives_way: bool,
 }
 
 /// The response to a [`PeerRequest`].
@@ -329,6 +363,15 @@ pub enum PeerResponse {
     /// The key has recently had conditional writes or updates, so an atomic write should join their
     /// queue.
     Contended,
+    /// The node holds the record that the request has named or carried. Without a promise, that record fails the condition.
+    #[doc(hidden)]
+    Known { has_promised: bool },
+    /// The node made no promise, because another coordinator has a recent one with this timestamp.
+    #[doc(hidden)]
+    Taken(Timestamp),
+    /// The node has received a [`PeerRequest::Release`].
+    #[doc(hidden)]
+    Released,
     /// The node rejected the request and will not execute it.
     Refused(Refusal),
     /// The node does not know the request.
@@ -367,6 +410,7 @@ impl PeerMessage {
         let may_be_write = matches!(
             body.counted(),
             PeerResponse::Put(_)
+                | PeerResponse::Known { .. }
                 | PeerResponse::Issued(_)
                 | PeerResponse::Forwarded(_)
                 | PeerResponse::Refused(_)
@@ -399,7 +443,19 @@ impl PeerRequest {
 
     /// Whether this is a replica's part in a plain read or write.
     pub(crate) fn is_read_or_write(&self) -> bool {
-        matches!(self, Self::Put { .. } | Self::Get { .. } | Self::Version { .. })
+        matches!(
+            self,
+            Self::Put { .. }
+                | Self::Get { .. }
+                | Self::Version { .. }
+                | Self::Announce { .. }
+                | Self::PutAndPromise { .. }
+        )
+    }
+
+    /// Whether this request shows that the cluster has reached [`Level::STORED_RESULTS`].
+    pub(crate) const fn implies_stored_results(&self) -> bool {
+        matches!(self, Self::Prepare(_) | Self::Announce { .. } | Self::ForwardWithTicket(..))
     }
 
     /// Whether this is a replica's part in any client request.
@@ -408,6 +464,7 @@ impl PeerRequest {
             || matches!(
                 self,
                 Self::Promise { .. }
+                    | Self::Prepare(_)
                     | Self::PromiseToSettle { .. }
                     | Self::WriteBack { .. }
                     | Self::Issue(_)
@@ -418,10 +475,14 @@ impl PeerRequest {
 
     pub(crate) fn value_bytes(&self) -> usize {
         match self {
-            Self::Put { record, .. } | Self::WriteBack { record, .. } => value_bytes(record),
+            Self::Put { record, .. }
+            | Self::PutAndPromise { record, .. }
+            | Self::WriteBack { record, .. } => value_bytes(record),
             Self::Merge { records } => all_value_bytes(records),
             Self::Issue(write) => write.value.as_ref().map_or(0, Bytes::len),
-            Self::Forward(forward) => forward.operation.value_bytes(),
+            Self::Forward(forward) | Self::ForwardWithTicket(forward, _) => {
+                forward.operation.value_bytes()
+            }
             _ => 0,
         }
     }
@@ -453,6 +514,7 @@ impl PeerResponse {
             | Self::Found(_)
             | Self::Version(_)
             | Self::Promised(_)
+            | Self::Known { .. }
             | Self::ConditionFailed(_) => Self::Uncounted(Box::new(self)),
             response => response,
         }

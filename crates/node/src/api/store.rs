@@ -145,6 +145,13 @@ pub enum StoreOp {
         /// The version.
         version: Version,
     },
+    /// Promises `next` to the writer of the record that the previous operation has submitted, unless that was rejected or a
+    /// later version is promised. The result is [`StoreResult::Written`].
+    #[doc(hidden)]
+    PromiseAhead { key: Key, record: Version, next: Timestamp },
+    /// Lets unused promises of [`PromiseAhead`](Self::PromiseAhead) count as fulfilled. Has no result.
+    #[doc(hidden)]
+    ReleasePromises { promises: Vec<(Key, Version)> },
     /// Lists the promises made to conditional writes, in token order. The result is
     /// [`StoreResult::Promises`].
     ListPromises {

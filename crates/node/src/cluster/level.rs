@@ -85,8 +85,10 @@ impl Level {
     pub const SIBLINGS: Self = Self(4);
     /// The first level at which a coordinator forwards writes to another one.
     pub const FORWARDING: Self = Self(4);
+    /// The first level at which records store the results of recent operations, so that any node can retry an update.
+    pub const STORED_RESULTS: Self = Self(5);
     /// The newest level that this release supports.
-    pub const NEWEST: Self = Self(4);
+    pub const NEWEST: Self = Self(5);
 
     /// The level with this number, at least [`OLDEST`](Self::OLDEST).
     #[must_use]

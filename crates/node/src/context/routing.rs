@@ -54,7 +54,9 @@ pub(crate) enum Waiter {
     RaiseLevel { id: u64 },
     Promise { id: u64, round: u32 },
     SwapWrite { id: u64, round: u32 },
+    OwnRecord { id: u64 },
     Forward { id: u64 },
+    Probe,
     Promises,
     Layout,
     List { id: u64 },
@@ -156,6 +158,11 @@ pub(crate) enum StoreWaiter {
     Promised {
         request: Box<PromiseRequest>,
     },
+    /// One of the two operations of a write that also asks for a promise.
+    PutAndPromise {
+        id: u64,
+        is_promise: bool,
+    },
     WriteBack {
         origin: Origin,
         votes: bool,
@@ -206,6 +213,10 @@ pub(crate) enum Timer {
     VersionWait(u64),
     Swap(u64),
     Operation(u64),
+    BlockedRead(u64),
+    Forwards,
+    Holds,
+    StoredReplies,
     Watch(u64),
     QueuedList(u64),
     Clocks,
@@ -457,6 +468,8 @@ impl Routing {
                     | Waiter::Layout
                     | Waiter::Issue { .. }
                     | Waiter::Forward { .. }
+                    | Waiter::Probe
+                    | Waiter::OwnRecord { .. }
             )
         };
         let ended = self.calls.iter().filter(|(_, call)| !is_lasting(&call.waiter));
@@ -479,6 +492,7 @@ impl Routing {
                         | PeerResponse::TooManySiblings(_)
                         | PeerResponse::Forwarded(_)
                         | PeerResponse::Declined
+                        | PeerResponse::Below(_)
                 ),
             }
         });

@@ -1,7 +1,7 @@
 //! The state that a part leaves with a call or a store request, and gets back with its result.
 
 use quorate_quorum::{Condition, Round};
-use quorate_record::{Key, NodeId, Timestamp, Version};
+use quorate_record::{Key, NodeId, Stamp, Timestamp, Version};
 
 use super::routing::Origin;
 
@@ -49,6 +49,10 @@ pub(crate) struct PromiseRequest {
     pub(crate) key: Key,
     pub(crate) version: Version,
     pub(crate) condition: Option<Condition<Version>>,
+    /// A record that the coordinator already has.
+    pub(crate) known: Option<Stamp>,
+    /// Whether to reject the request if another coordinator is using the key.
+    pub(crate) gives_way: bool,
     pub(crate) votes: bool,
     pub(crate) floor: Timestamp,
     /// The epoch in which the request arrived.

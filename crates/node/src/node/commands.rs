@@ -210,6 +210,7 @@ impl Node {
     }
 
     /// A lower bound for the time in the version of any write that starts from now on, given the measured clock offsets.
+    /// A key that was updated within the last second can get a version from the time of that update.
     ///
     /// The write floor lags this bound by `write_grace`, so the purge horizon does not reach it for at least that long.
     #[must_use]

@@ -131,6 +131,9 @@ impl Node {
             (StoreWaiter::Promise { request }, StoreResult::Written(outcome)) => {
                 promises::promised(request, outcome, cx);
             }
+            (StoreWaiter::PutAndPromise { id, is_promise }, StoreResult::Written(outcome)) => {
+                self.promises_ahead.stored(id, is_promise, outcome, cx);
+            }
             (StoreWaiter::PromiseList { origin }, StoreResult::Promises(promises)) => {
                 adoption::page_read(origin, promises, cx);
             }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use quorate_membership::PeerState;
 use quorate_planted::planted;
 use quorate_quorum::{GetReceipt, PutReceipt, Quorum, Round};
-use quorate_record::{NodeId, Record, Version};
+use quorate_record::{NodeId, Record, Timestamp, Version};
 
 use super::Node;
 use crate::{
@@ -19,12 +19,13 @@ use crate::{
     replica,
     request::{
         KeyRequest,
-        coordinator::{HandedOverRead, HandedOverWrite, resolve_ttl},
+        coordinator::{HandedOverRead, HandedOverWrite, announces_version, resolve_ttl},
         fast::{
             Compared, FastRead, FastRequest, FastWrite, MAX_OWN_DELAY, MAX_OWNERS, call_id,
             place_of,
         },
         record_of,
+        stored_results::marked_as_write,
     },
 };
 
@@ -45,7 +46,7 @@ impl Node {
         let declined = match (is_read, body.atomic) {
             _ if !qualifies => Some(body),
             (true, _) => self.begin_read(request, body, now),
-            (false, false) => self.begin_write(request, body, now.instant, now),
+            (false, false) => self.begin_write(request, body, None, now.instant, now),
             // Rounds would reject its version, so it joins them.
             _ if self.coordinator.is_contended(&body.key, &*context!(self, now)) => Some(body),
             _ if self.own_place(&body).is_none() => Some(body),
@@ -151,18 +152,25 @@ impl Node {
         &mut self,
         request: u64,
         body: KeyRequest,
+        announced: Option<Timestamp>,
         began: Instant,
         now: Now,
     ) -> Option<KeyRequest> {
         let Some((own_place, token)) = self.own_place(&body) else { return Some(body) };
         let Environment { clock, routing, .. } = &mut self.environment;
-        let Some(version) = clock.issue_accepted(now, routing) else { return Some(body) };
+        let version = match announced {
+            Some(timestamp) => Some(Version { timestamp, writer: clock.writer() }),
+            None => clock.issue_accepted(now, routing),
+        };
+        let Some(version) = version else { return Some(body) };
+        self.coordinator.note_write(&body.key, version);
         let cx = context!(self, now);
         let status = self.incarnations.replica_status(&body.key, version.timestamp, cx);
         let (floor, horizon) = replica::limits(status);
 
         let KeyRequest { key, operation, quorum, atomic, timeout, extras, .. } = body;
         let record = record_of(operation, version, extras.as_deref());
+        let record = if announced.is_some() { marked_as_write(record) } else { record };
         let bytes = value_bytes(&record); // includes the media type, as when the call ends
         let write = FastWrite {
             request,
@@ -246,7 +254,7 @@ impl Node {
         let (is_expected, sent, bytes) = match request {
             FastRequest::Read(read) => {
                 let compared = read.compared.as_ref().filter(|_| read.nearest == Some(from));
-                let Some(Compared { own, asked }) = compared else { return Some(response) };
+                let Some(Compared { own, asked, .. }) = compared else { return Some(response) };
                 planted!(
                     FastReadIgnoresPeer,
                     if matches!(response, PeerResponse::Found(_)) {
@@ -322,7 +330,18 @@ impl Node {
         let Some(FastRequest::Read(read)) = self.fast.get(id) else { return };
         let (deadline, nearest) = (read.began + read.timeout, read.nearest);
         let key = read.key.clone();
+        let Environment { clock, routing, recent_rounds, stores_results, .. } =
+            &mut self.environment;
+        let mut announced = None;
         let body = match read.write {
+            Some(_) if announces_version(read.quorum, *stores_results) => {
+                let Some(Version { timestamp, .. }) = clock.issue_accepted(now, routing) else {
+                    return self.hand_over(id, now);
+                };
+                recent_rounds.note_write(&key, timestamp);
+                announced = Some(timestamp);
+                PeerRequest::Announce { key, timestamp }
+            }
             Some(_) => PeerRequest::Version { key },
             None => {
                 let mut known = own.as_ref().map(Record::stamp);
@@ -331,17 +350,16 @@ impl Node {
             }
         };
         let time_left = deadline.saturating_duration_since(now.instant);
-        let routing = &mut self.environment.routing;
         let Some(to) = nearest else {
             self.coordinator.count_read();
-            read.compared = Some(Compared { own, asked: now.instant });
+            read.compared = Some(Compared { own, asked: now.instant, announced });
             return self.end_read(id, None, now);
         };
         if !routing.try_fast_call(to) {
             return self.hand_over(id, now);
         }
         self.coordinator.count_read();
-        read.compared = Some(Compared { own, asked: now.instant });
+        read.compared = Some(Compared { own, asked: now.instant, announced });
         routing.send(to, call_id(id, 1), time_left, body);
     }
 
@@ -350,7 +368,7 @@ impl Node {
     fn end_read(&mut self, id: u64, theirs: Option<Version>, now: Now) {
         let Some(FastRequest::Read(read)) = self.fast.remove(id) else { return };
         let FastRead { request, quorum, began, nearest, compared, write, .. } = read;
-        let own = compared.and_then(|compared| compared.own);
+        let (own, announced) = compared.map_or((None, None), |it| (it.own, it.announced));
         let Environment { id, clock, .. } = &mut self.environment;
         // Keep later versions of this node above them, unless they are too far ahead.
         let seen = own.as_ref().map(|own| own.version.timestamp).max(theirs.map(|it| it.timestamp));
@@ -361,8 +379,9 @@ impl Node {
             let is_early = now.instant <= began + write.timeout / 4;
             // A round may have begun during the query, and could not tell its outcome after this write.
             let is_alone = !self.coordinator.is_contended(&write.key, &*context!(self, now));
-            let declined = match is_observed && is_early && is_alone && self.may_be_fast(&write) {
-                true => self.begin_write(request, *write, began, now),
+            let is_newest = is_observed && (announced.is_none() || seen < announced);
+            let declined = match is_newest && is_early && is_alone && self.may_be_fast(&write) {
+                true => self.begin_write(request, *write, announced, began, now),
                 false => Some(*write),
             };
             return declined.map_or((), |write| self.restart_write(request, write, began, now));
@@ -440,7 +459,7 @@ impl Node {
     /// It also stays if this node `is_delayed` itself: the response may already have arrived, and a hedge would only add work.
     fn keeps_waiting(&mut self, id: u64, is_delayed: bool, now: Now) -> bool {
         let Some(FastRequest::Read(read)) = self.fast.get(id) else { return false };
-        let (Some(peer), Some(Compared { own, asked })) = (read.nearest, &read.compared) else {
+        let (Some(peer), Some(Compared { own, asked, .. })) = (read.nearest, &read.compared) else {
             return false;
         };
         let is_restarted = read.write.is_some() || own.is_none();
@@ -481,7 +500,7 @@ impl Node {
         if let Some((to, compared)) = &pending {
             routing.adopt_call(call, *to, Waiter::Read { id }, 0, compared.asked);
         }
-        let (Some((to, Compared { own: Some(own), asked })), None) = (pending, &write) else {
+        let (Some((to, Compared { own: Some(own), asked, .. })), None) = (pending, &write) else {
             // Nothing is known yet that is worth keeping, so the request starts again.
             routing.end_call(call);
             return match write {

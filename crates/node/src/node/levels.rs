@@ -32,6 +32,17 @@ impl Node {
         if *has_promises || self.level.heard() >= Level::PROMISES {
             self.incarnations.expect_promises();
         }
+        if *level >= Level::STORED_RESULTS {
+            self.begin_storing_results();
+        }
+    }
+
+    /// Switches to the rounds of level 5. A peer's request can trigger this just before the level is durable here: rounds of
+    /// both kinds on one key would leave each other's outcomes unknown.
+    pub(super) fn begin_storing_results(&mut self) {
+        let Environment { level, routing, supports_stored_results, .. } = &self.environment;
+        self.environment.stores_results =
+            *supports_stored_results && routing.can_forward && *level >= Level::FORWARDING;
     }
 
     /// Persists a new level, if there is one.

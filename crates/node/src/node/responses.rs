@@ -83,6 +83,10 @@ impl Node {
             Waiter::Forward { id } => {
                 self.coordinate(now, |it, cx| it.forward_responded(id, to, outcome, cx));
             }
+            Waiter::OwnRecord { id } => {
+                self.coordinate(now, |it, cx| it.own_record_read(id, outcome.ok(), cx))
+            }
+            Waiter::Probe => self.coordinator.probe_ended(to),
             Waiter::RaiseLevel { id } => self.level.confirmed(id, to, outcome, context!(self, now)),
             Waiter::Promises => {
                 let progress = self.adoptions.page_received(to, outcome, context!(self, now));

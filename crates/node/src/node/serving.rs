@@ -2,17 +2,19 @@
 
 use quorate_layout::{Epochs, Question};
 use quorate_planted::{buggify, planted};
-use quorate_record::{Key, NodeId};
+use quorate_quorum::internal::Ticket;
+use quorate_record::{Key, NodeId, Timestamp};
 
 use super::{Node, settling};
 use crate::{
-    Level, Now, PeerMessage, PeerRequest, PeerResponse, Refusal,
+    Forward, Level, Now, PeerMessage, PeerRequest, PeerResponse, Refusal,
+    api::peer::Prepare,
     cluster::layout::{DeferredRequest, EarlyMessage},
     context::routing::{Origin, Waiter},
     repair::purge,
     replica::{
         self,
-        promises::{self, adoption},
+        promises::{self, adoption, ahead},
     },
     request::fast::is_fast,
 };
@@ -103,6 +105,7 @@ impl Node {
                     | PeerRequest::Usage { .. }
                     | PeerRequest::Issue(_)
                     | PeerRequest::Forward(_)
+                    | PeerRequest::ForwardWithTicket(..)
             ),
             PeerMessage::Response { id, .. } => matches!(
                 self.environment.routing.call_with(*id).map(|call| call.waiter),
@@ -159,6 +162,9 @@ impl Node {
         if body.is_read_or_write() && origin.is_coordinator() {
             self.admission.serves(now.instant);
         }
+        if body.implies_stored_results() {
+            self.begin_storing_results();
+        }
         let cx = context!(self, now);
         if cx.epoch.change.is_some() && self.lacks_promises(&body, now) {
             return self.layout.defer(DeferredRequest { origin, body }, context!(self, now));
@@ -194,7 +200,16 @@ impl Node {
                     self.report_floor(origin, now);
                 }
             }
-            PeerRequest::Put { key, record, hint_for: None } => {
+            PeerRequest::PutAndPromise { key, record, next }
+                if cx.stores_results && !self.incarnations.lacks_promises(&key, cx) =>
+            {
+                let status = self.incarnations.replica_status(&key, record.version.timestamp, cx);
+                self.promises_ahead.serve(origin, key, record, next, status, cx);
+            }
+            PeerRequest::Release { promises } => ahead::release(origin, promises, cx),
+            PeerRequest::Put { key, record, hint_for: None }
+            | PeerRequest::PutAndPromise { key, record, .. } => {
+                self.coordinator.note_write(&key, record.version);
                 let status = self.incarnations.replica_status(&key, record.version.timestamp, cx);
                 replica::put(origin, key, record, status, cx);
             }
@@ -208,8 +223,18 @@ impl Node {
                 let votes = self.incarnations.votes_for(&key, cx);
                 replica::get(origin, key, known, votes, cx);
             }
-            PeerRequest::VersionOrContended { key } if self.coordinator.is_contended(&key, cx) => {
+            PeerRequest::VersionOrContended { key } | PeerRequest::Announce { key, .. }
+                if self.coordinator.is_contended(&key, cx) =>
+            {
                 cx.respond(origin, PeerResponse::Contended);
+            }
+            PeerRequest::Announce { key, timestamp } => {
+                // A version that is too far ahead is rejected in the second phase, and must not block rounds.
+                if cx.observe_version(timestamp).is_ok() {
+                    cx.recent_rounds.note_write(&key, timestamp);
+                }
+                let votes = self.incarnations.votes_for(&key, cx);
+                replica::version(origin, key, votes, cx);
             }
             PeerRequest::Version { key } | PeerRequest::VersionOrContended { key } => {
                 let votes = self.incarnations.votes_for(&key, cx);
@@ -261,18 +286,21 @@ impl Node {
             PeerRequest::Watch { key, above, timeout } => {
                 self.waits.watch(origin, key, above, timeout, cx);
             }
-            PeerRequest::Forward(forward) => {
-                let is_starting = self.is_starting(now);
-                self.coordinate(now, |it, cx| it.serve_forward(origin, *forward, is_starting, cx));
+            PeerRequest::Forward(forward) => self.serve_forward(origin, *forward, None, now),
+            PeerRequest::ForwardWithTicket(forward, ticket) if cx.stores_results => {
+                self.serve_forward(origin, *forward, Some(ticket), now);
             }
             PeerRequest::ReadLog(read) => self.log_reads.serve(origin, *read, cx),
             PeerRequest::Issue(write) if cx.level >= Level::SIBLINGS => {
                 self.issuer.serve(origin, *write, cx);
             }
             PeerRequest::ListPromises { after } => adoption::serve_page(origin, after, cx),
-            PeerRequest::Promise { key, .. }
-            | PeerRequest::PromiseToSettle { key, .. }
-            | PeerRequest::WriteBack { key, .. }
+            PeerRequest::Prepare(prepare) => self.serve_prepare(origin, *prepare, now),
+            PeerRequest::Promise { key, version, condition } => {
+                let prepare = Prepare { key, version, condition, known: None, gives_way: false };
+                self.serve_prepare(origin, prepare, now);
+            }
+            PeerRequest::PromiseToSettle { key, .. } | PeerRequest::WriteBack { key, .. }
                 if self.incarnations.lacks_promises(&key, cx) =>
             {
                 cx.respond(origin, PeerResponse::Refused(Refusal::Overloaded));
@@ -282,22 +310,11 @@ impl Node {
                 let status = self.incarnations.replica_status(&key, version.timestamp, cx);
                 promises::promise_to_settle(origin, key, version, status, cx);
             }
-            PeerRequest::Promise { key, .. } if self.promises.rejects(&key, cx) => {
-                cx.respond(origin, PeerResponse::Refused(Refusal::Overloaded));
-            }
-            PeerRequest::Promise { key, version, condition } if cx.has_promises => {
-                if matches!(origin, Origin::Peer { .. }) {
-                    self.coordinator.note_contention(&key, cx);
-                }
-                self.promises.count_request();
-                let status = self.incarnations.replica_status(&key, version.timestamp, cx);
-                promises::promise(origin, key, version, condition, status, cx);
-            }
             PeerRequest::WriteBack { key, record } if cx.has_promises => {
                 let status = self.incarnations.replica_status(&key, record.version.timestamp, cx);
                 promises::write_back(origin, key, record, status, cx);
             }
-            PeerRequest::Promise { .. }
+            PeerRequest::ForwardWithTicket(..)
             | PeerRequest::PromiseToSettle { .. }
             | PeerRequest::WriteBack { .. }
             | PeerRequest::Issue(_)
@@ -305,7 +322,34 @@ impl Node {
         }
     }
 
-    /// Rejects the operations that were forwarded over the connection `via` and have not been applied. A driver calls this
+    fn serve_prepare(&mut self, origin: Origin, prepare: Prepare, now: Now) {
+        let (key, cx) = (&prepare.key, context!(self, now));
+        if self.incarnations.lacks_promises(key, cx) || self.promises.rejects(key, cx) {
+            return cx.respond(origin, PeerResponse::Refused(Refusal::Overloaded));
+        }
+        if !cx.has_promises {
+            return cx.respond(origin, PeerResponse::Unsupported);
+        }
+        if matches!(origin, Origin::Peer { .. }) {
+            self.coordinator.note_contention(key, cx);
+        }
+        self.promises.count_request();
+        let status = self.incarnations.replica_status(key, prepare.version.timestamp, cx);
+        promises::promise(origin, prepare, status, cx);
+    }
+
+    fn serve_forward(
+        &mut self,
+        origin: Origin,
+        forward: Forward,
+        ticket: Option<Ticket<Timestamp>>,
+        now: Now,
+    ) {
+        let is_starting = self.is_starting(now);
+        self.coordinate(now, |it, cx| it.serve_forward(origin, forward, ticket, is_starting, cx));
+    }
+
+    /// Declines the operations that were forwarded over the connection `via` and have not been applied. A driver calls this
     /// while it has no room for their outcomes, and then polls the outputs.
     #[doc(hidden)]
     pub fn reject_forwarded(&mut self, via: u64, now: Now) {
@@ -318,7 +362,9 @@ impl Node {
             PeerRequest::Put { key, hint_for: None, .. }
             | PeerRequest::Promise { key, .. }
             | PeerRequest::PromiseToSettle { key, .. }
+            | PeerRequest::PutAndPromise { key, .. }
             | PeerRequest::WriteBack { key, .. } => vec![key],
+            PeerRequest::Prepare(prepare) => vec![&prepare.key],
             PeerRequest::Merge { records } => records.iter().map(|(key, _)| key).collect(),
             _ => Vec::new(),
         };

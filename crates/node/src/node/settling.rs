@@ -24,6 +24,7 @@ impl Node {
             | StoreWaiter::Version { origin, .. } => !matches!(origin, Origin::Outside { .. }),
             StoreWaiter::Condition { .. }
             | StoreWaiter::Promise { .. }
+            | StoreWaiter::PutAndPromise { .. }
             | StoreWaiter::Promised { .. } => true,
             _ => false,
         };
@@ -45,6 +46,7 @@ impl Node {
                     | Waiter::Read { .. }
                     | Waiter::Promise { .. }
                     | Waiter::SwapWrite { .. }
+                    | Waiter::OwnRecord { .. }
                     | Waiter::Forward { .. }
             )
         )
@@ -85,6 +87,10 @@ pub(super) const fn concerns_one_request(body: &PeerRequest) -> bool {
             | PeerRequest::Version { .. }
             | PeerRequest::VersionOrContended { .. }
             | PeerRequest::Promise { .. }
+            | PeerRequest::Prepare(_)
+            | PeerRequest::PutAndPromise { .. }
+            | PeerRequest::Announce { .. }
             | PeerRequest::Forward(_)
+            | PeerRequest::ForwardWithTicket(..)
     )
 }

@@ -4,15 +4,17 @@
 //! enforces promises on every path. This module serves the requests of coordinators.
 
 pub(crate) mod adoption;
+pub(crate) mod ahead;
 mod upkeep;
 
-use quorate_quorum::{Condition, ReplicaRecord};
+use quorate_quorum::ReplicaRecord;
 use quorate_record::{Key, Record, Timestamp, Version};
 
 pub(crate) use self::upkeep::Upkeep;
 pub use self::upkeep::{OpenPromise, PromiseTable};
 use crate::{
     PeerResponse, PutOutcome, Refusal, StoreOp,
+    api::peer::Prepare,
     context::{
         Context, PromiseRequest,
         routing::{Origin, StoreWaiter},
@@ -32,15 +34,14 @@ pub(crate) fn found(record: Record) -> ReplicaRecord<Version, Record> {
     ReplicaRecord { version, name, over, is_held: !version.is_buried(), payload: record }
 }
 
-/// Handles a request to promise that this replica accepts no record of a key below `version`.
+/// Handles a request to promise that this replica accepts no record of a key below a version.
 pub(crate) fn promise(
     origin: Origin,
-    key: Key,
-    version: Version,
-    condition: Option<Condition<Version>>,
+    prepare: Prepare,
     status: ReplicaStatus,
     cx: &mut Context<'_>,
 ) {
+    let Prepare { key, version, condition, known, gives_way } = prepare;
     if let Err(why) = replica::check(cx.id, &key, &Record::tombstone(version), cx) {
         return cx.respond(origin, PeerResponse::Refused(why));
     }
@@ -50,6 +51,8 @@ pub(crate) fn promise(
         key,
         version,
         condition,
+        known,
+        gives_way,
         votes,
         floor,
         epoch: cx.epoch.number,
@@ -86,6 +89,8 @@ pub(crate) fn promise_to_settle(
         key,
         version,
         condition: None,
+        known: None,
+        gives_way: false,
         votes,
         floor,
         epoch: cx.epoch.number,
@@ -96,6 +101,15 @@ pub(crate) fn promise_to_settle(
 
 fn submit(request: Box<PromiseRequest>, cx: &mut Context<'_>) {
     let (key, version, floor) = (request.key.clone(), request.version, request.floor);
+    let active = request.gives_way.then(|| cx.recent_rounds.active_promise(&key, cx.now.instant));
+    if let Some(other) = active.flatten().filter(|it| !it.is_for(version.writer.node)) {
+        return cx.respond(request.origin, PeerResponse::Taken(other.timestamp));
+    }
+    let announced = cx.recent_rounds.latest_write(&key);
+    if version.timestamp <= announced {
+        return cx.respond(request.origin, PeerResponse::Below(announced));
+    }
+    cx.note_promise(&key, version);
     let promise = StoreOp::Promise { key, version, floor };
     cx.store(promise, StoreWaiter::Promise { request });
 }
@@ -124,6 +138,8 @@ pub(crate) fn condition_read(
     let condition = request.condition.as_ref();
     if condition.is_none_or(|condition| condition.holds(name.as_ref())) {
         submit(request, cx);
+    } else if request.known.is_some() && request.known == held.as_ref().map(Record::stamp) {
+        respond(&request, PeerResponse::Known { has_promised: false }, cx);
     } else {
         respond(&request, PeerResponse::ConditionFailed(held), cx);
     }
@@ -134,7 +150,8 @@ pub(crate) fn promised(request: Box<PromiseRequest>, outcome: PutOutcome, cx: &m
     match outcome {
         PutOutcome::Stored => {
             // All writes that were accepted before the promise can be read now.
-            let read = StoreOp::Get { key: request.key.clone(), known: None };
+            let known = request.known.filter(|known| known.version < request.version);
+            let read = StoreOp::Get { key: request.key.clone(), known };
             cx.store(read, StoreWaiter::Promised { request });
         }
         PutOutcome::Below(at) => cx.respond(request.origin, PeerResponse::Below(at)),
@@ -160,6 +177,9 @@ pub(crate) fn promise_read(
             cx.respond(request.origin, below);
         }
         PeerResponse::Found(held) => respond(request, PeerResponse::Promised(held), cx),
+        PeerResponse::Version(_) => {
+            respond(request, PeerResponse::Known { has_promised: true }, cx)
+        }
         // The promise may be what blocks the repair of the record. So this replica takes part like one that has lost its disk,
         // whose response is used only if too few owners vote.
         PeerResponse::Refused(Refusal::Damaged) if request.is_to_settle => {
@@ -197,6 +217,8 @@ pub(crate) fn write_back(
 
 #[cfg(test)]
 mod tests {
+    use quorate_quorum::Condition;
+
     use super::*;
     use crate::{
         context::routing::Internal,
@@ -211,7 +233,9 @@ mod tests {
         let origin =
             Origin::Peer { node: id("n2"), via: 1, id: 2, format: crate::WireFormat::Base };
         let (key, condition) = (key("cat"), Some(Condition::Absent));
-        promise(origin, key, version(5), condition, VOTES, &mut surroundings.context());
+        let prepare =
+            Prepare { key, version: version(5), condition, known: None, gives_way: false };
+        promise(origin, prepare, VOTES, &mut surroundings.context());
         match surroundings.stores().pop() {
             Some((StoreOp::Get { .. }, StoreWaiter::Condition { request })) => request,
             other => panic!("{other:?}"),

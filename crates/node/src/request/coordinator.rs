@@ -2,15 +2,20 @@
 //! [`Get`](quorate_quorum::Get) state machines, and replies.
 
 mod contention;
+mod erasure;
 mod expiry;
 mod forward;
 mod hedge;
+mod hold;
 mod issue;
 mod pending;
 mod queue;
 mod read;
+mod retry;
 mod round;
+mod round_record;
 mod swap;
+mod take_back;
 mod version_wait;
 mod wait_for_owners;
 mod write;
@@ -21,26 +26,29 @@ use std::{
 };
 
 use quorate_planted::{buggify, planted};
-use quorate_quorum::{GetEvent, Owners, PutEvent, Quorum, SwapEvent};
+use quorate_quorum::{GetEvent, Owners, PutEvent, Quorum, SwapEvent, internal::Tickets};
 use quorate_record::{Hint, Key, MAX_EXPIRY_MS, NodeId};
 use quorate_ring::Ring;
 
-pub(crate) use self::{
-    expiry::{first_expiry_ms, without_expired},
-    read::HandedOverRead,
-    write::{HandedOverWrite, is_too_far_ahead},
-};
 use self::{
+    erasure::Erasures,
     forward::Forwarding,
     hedge::HedgePolicy,
+    hold::Holds,
     issue::Issue,
     pending::PendingOperation,
     queue::KeyQueues,
     read::Read,
     swap::RunningSwap,
+    take_back::Overdue,
     version_wait::VersionWait,
     wait_for_owners::OwnersWait,
     write::{Entry, Write},
+};
+pub(crate) use self::{
+    expiry::{first_expiry_ms, without_expired},
+    read::HandedOverRead,
+    write::{HandedOverWrite, announces_version, is_too_far_ahead},
 };
 use crate::{
     Expiry, Limits, Operation, Refusal, Reply, RoundCounters,
@@ -67,6 +75,10 @@ pub(crate) struct Coordinator {
     swaps: IdMap<Box<RunningSwap>>,
     queues: KeyQueues,
     forwarding: Forwarding,
+    overdue: Overdue,
+    tickets: Tickets,
+    holds: Holds,
+    erasures: Erasures,
     round_counters: RoundCounters,
     hedge: HedgePolicy,
     reports: VecDeque<Report>,
@@ -90,8 +102,13 @@ pub(crate) enum Report {
 }
 
 impl Coordinator {
-    pub(crate) fn new(limits: &Limits) -> Self {
-        Self { hedge: HedgePolicy::new(limits.hedge_burst), ..Self::default() }
+    /// `seed` must differ from that of every other start of any node.
+    pub(crate) fn new(limits: &Limits, seed: u64) -> Self {
+        Self {
+            hedge: HedgePolicy::new(limits.hedge_burst),
+            tickets: Tickets::new(seed),
+            ..Self::default()
+        }
     }
 
     pub(crate) fn poll_report(&mut self) -> Option<Report> {
@@ -104,7 +121,8 @@ impl Coordinator {
         let waiting = self.version_waits.len();
         // A running round is counted by its operations.
         let swaps = self.swaps.len().saturating_sub(self.queues.rounds());
-        let operations = self.queues.len() + self.forwarding.len();
+        let operations =
+            self.queues.len() + self.forwarding.len() + self.overdue.waiting_operations();
         running + waiting + self.owners_waits.len() + swaps + operations
     }
 
@@ -142,8 +160,11 @@ impl Coordinator {
             cx.counters.writes += 1;
             return self.route(PendingOperation::of(request, body, cx.now.instant), cx);
         }
-        let must_ask = may_join && !cx.owns(cx.id, &body.key);
-        let entry = if must_ask { Entry::MaybeContended } else { Entry::New };
+        let entry = match may_join {
+            true if cx.stores_results => Entry::Announced,
+            true if !cx.owns(cx.id, &body.key) => Entry::MaybeContended,
+            _ => Entry::New,
+        };
         let deadline = cx.now.instant + body.timeout;
         self.start_write(request, body, deadline, entry, cx);
     }
@@ -176,6 +197,7 @@ impl Coordinator {
 
     /// Restarts the current round of each open request with the new owners. Deadlines do not change.
     pub(crate) fn relocate(&mut self, resize: Resize, cx: &mut Context<'_>) {
+        self.holds.forget_records();
         for wait in &mut self.version_waits {
             if let VersionWait::First { body, .. } = wait {
                 body.quorum = resize.quorum(body.quorum);
@@ -200,6 +222,7 @@ impl Coordinator {
 
     /// Discards the responses that open requests have received from `node`.
     pub(crate) fn void_responses(&mut self, node: NodeId, cx: &mut Context<'_>) {
+        self.holds.forget_records();
         for id in sorted(self.writes.keys()) {
             self.write_event(id, PutEvent::Void { from: node }, cx);
         }

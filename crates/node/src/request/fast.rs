@@ -15,7 +15,7 @@ use std::{
 };
 
 use quorate_quorum::Quorum;
-use quorate_record::{Key, NodeId, Record};
+use quorate_record::{Key, NodeId, Record, Timestamp};
 
 use crate::request::KeyRequest;
 
@@ -103,6 +103,8 @@ pub(crate) struct Compared {
     /// For an atomic write, this may be a tombstone that only carries the record's version.
     pub(crate) own: Option<Record>,
     pub(crate) asked: Instant,
+    /// The timestamp that an atomic write has announced.
+    pub(crate) announced: Option<Timestamp>,
 }
 
 #[derive(Debug)]

@@ -1,7 +1,7 @@
 //! Executes the operations of Redis clients: a read as an atomic read, a plain `SET` as an atomic write, and anything else as an
 //! update (decision 50).
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use quorate_quorum::{GetError, Outcome, PutError};
 use quorate_record::{Key, MediaType, Record, Version};
@@ -12,7 +12,8 @@ use quorate_redis::{
 
 use crate::{
     Command, Consistency, Expiry, ReadCommand, ReadReply, Refusal, Rejection, Reply,
-    RequestOptions, Update, UpdateCommand, WriteCommand, api::operation::live, request::MAX_TTL_MS,
+    RequestOptions, Update, UpdateCommand, WriteCommand, api::operation::live,
+    context::recent_rounds::HOLD, request::MAX_TTL_MS,
 };
 
 /// Operations that pass over more bytes than this are not applied on the event loop. It is about 2 ms of work on a collection.
@@ -143,7 +144,19 @@ impl ReadReply {
     pub fn watch(&self, since_ms: u64) -> Watch {
         match &self.receipt.found {
             Some(record) if !record.is_tombstone() => Watch::Value(record.version),
-            found => Watch::Absent { tombstone: found.as_ref().map(|it| it.version), since_ms },
+            found => {
+                let tombstone = found.as_ref().map(|it| it.version);
+                // The coordinator of a recent round may hold a promise, and write with that older version.
+                let deleted_ms = tombstone.map(|it| it.timestamp.wall_ms());
+                let recent_ms = deleted_ms
+                    .filter(|ms| Duration::from_millis(since_ms.saturating_sub(*ms)) <= 2 * HOLD);
+                let hold_ms = HOLD.as_secs() * 1_000;
+                let held_ms = recent_ms.map(|ms| ms.max(since_ms.saturating_sub(hold_ms)));
+                Watch::Absent {
+                    tombstone,
+                    since_ms: held_ms.map_or(since_ms, |ms| ms.min(since_ms)),
+                }
+            }
         }
     }
 }

@@ -123,6 +123,6 @@ fn only_a_write_at_or_after_its_version_completes_an_atomic_write() {
     };
     assert_eq!(judge(3, true, 4), Verdict::Wait);
     assert_eq!(judge(4, true, 9), Verdict::Apply);
-    assert_eq!(judge(5, true, 9), Verdict::Written);
+    assert!(matches!(judge(5, true, 9), Verdict::Applied(StoredResult { round: 5, .. })));
     assert_eq!(judge(6, false, 9), Verdict::Unknown, "a purge is not a write");
 }

@@ -118,9 +118,12 @@ fn key_of(message: &PeerMessage) -> Option<&Key> {
                 PeerRequest::Get { key, .. }
                 | PeerRequest::Version { key }
                 | PeerRequest::Put { key, .. }
+                | PeerRequest::PutAndPromise { key, .. }
+                | PeerRequest::Announce { key, .. }
                 | PeerRequest::Promise { key, .. },
             ..
         } => Some(key),
+        PeerMessage::Request { body: PeerRequest::Prepare(prepare), .. } => Some(&prepare.key),
         _ => None,
     }
 }

@@ -201,7 +201,9 @@ impl World {
             PeerMessage::Request { body: PeerRequest::Put { .. }, .. } => self.writes_arrive_once,
             // TCP never repeats a message, and these are not idempotent.
             PeerMessage::Request {
-                body: PeerRequest::Issue(_) | PeerRequest::Forward(_), ..
+                body:
+                    PeerRequest::Issue(_) | PeerRequest::Forward(_) | PeerRequest::ForwardWithTicket(..),
+                ..
             } => true,
             _ => false,
         };

@@ -11,7 +11,7 @@ use quorate_record::{MAX_EXPIRY_MS, MediaType, NodeId};
 
 use super::{
     put_condition, put_key, put_option, put_record, put_sized, put_version, read_condition,
-    read_key, read_record, read_refusal, read_value, read_version, redis,
+    read_key, read_record, read_refusal, read_value, read_version, redis, rounds,
 };
 use crate::{codec::refusal_code, cursor::Cursor};
 
@@ -143,6 +143,11 @@ fn put_result(result: &OperationResult, out: &mut Vec<u8>) {
             let code = (0..).zip(UPDATE_ERRORS).find(|(_, known)| known == error);
             out.extend([3, code.expect("every error has a code").0]);
         }
+        OperationResult::AppliedIn { hop, round } => {
+            out.push(5);
+            out.extend(hop.to_le_bytes());
+            rounds::put_timestamp(round, out);
+        }
         OperationResult::Redis { completion, written } => {
             out.push(4);
             quorate_redis::internal::encode_completion(completion, out);
@@ -168,6 +173,10 @@ fn read_result(input: &mut Cursor<'_>) -> Option<OperationResult> {
             let completion = redis::read_completion(input)?;
             OperationResult::Redis { completion, written: input.option(read_version)? }
         }
+        [5] => OperationResult::AppliedIn {
+            hop: u16::from_le_bytes(input.array()?),
+            round: rounds::read_timestamp(input)?,
+        },
         _ => return None,
     })
 }

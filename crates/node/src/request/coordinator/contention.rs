@@ -1,4 +1,4 @@
-//! Remembers which keys have recently had conditional writes or updates.
+//! Remembers which keys have recently had conditional writes or updates, below level 5.
 
 use std::time::{Duration, Instant};
 

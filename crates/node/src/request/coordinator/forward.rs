@@ -1,7 +1,8 @@
-//! Sends the operations of a key to its preferred coordinator, so that they share rounds and do not compete (decision 49).
+//! Sends the operations of a key that several nodes use to its preferred coordinator, so that they share rounds and do not compete
+//! (decision 49).
 //!
-//! Safety never depends on that choice, because CASPaxos allows any number of coordinators. It does depend on each operation
-//! running at most once: a node coordinates an operation that it has forwarded only if that certainly had no effect.
+//! Safety never depends on that choice, because CASPaxos allows any number of coordinators. An operation without a ticket runs a
+//! second time only if it certainly had no effect.
 
 use std::{
     collections::BTreeMap,
@@ -9,15 +10,17 @@ use std::{
 };
 
 use quorate_planted::{buggify, planted};
-use quorate_quorum::{Failure, Outcome, PutError, Quorum};
-use quorate_record::{Key, MAX_VALUE_BYTES, NodeId};
+use quorate_quorum::{Failure, Outcome, PutError, Quorum, internal::Ticket};
+use quorate_record::{Key, MAX_VALUE_BYTES, NodeId, Timestamp};
 use quorate_redis::Completion;
 
 use super::{
     Coordinator,
     contention::Contention,
     pending::{PendingOperation, Sender},
-    write::Entry,
+    retry::{RetryState, Route},
+    swap::majorities,
+    write::{Entry, is_too_far_ahead},
 };
 use crate::{
     Forward, KeyAction, KeyOperation, OperationOutcome, OperationResult, PeerRequest, PeerResponse,
@@ -33,7 +36,7 @@ use crate::{
 /// How long a peer is passed over after it has rejected an operation. Trying it again costs only a round trip.
 const AVOID_AFTER_REJECTION: Duration = Duration::from_millis(250);
 /// How long a peer is passed over after an operation has timed out there. Trying it again may cost a request.
-const AVOID_AFTER_TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const AVOID_AFTER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long a node that is stopping stays after its last response to a forwarded operation. Meanwhile that response is sent, and
 /// the operations that peers had already sent are rejected.
@@ -43,13 +46,33 @@ const _: () = assert!(LINGER.as_millis() < AVOID_AFTER_REJECTION.as_millis());
 #[derive(Debug, Default)]
 pub(super) struct Forwarding {
     /// The operations that wait for the response of a preferred coordinator.
-    sent: IdMap<PendingOperation>,
+    pub(super) sent: IdMap<SentOperation>,
     /// The peers that are not preferred until this time.
     avoided: BTreeMap<NodeId, Instant>,
     contention: Contention,
     is_stopping: bool,
     /// When this node last responded to a forwarded operation.
     responded: Option<Instant>,
+}
+
+#[derive(Debug)]
+pub(super) struct SentOperation {
+    pub(super) pending: PendingOperation,
+    /// The ticket of the copy that was sent.
+    pub(super) ticket: Option<Ticket<Timestamp>>,
+    pub(super) to: NodeId,
+    pub(super) at: Instant,
+}
+
+impl SentOperation {
+    /// The operation, given that its copy may have taken effect or may still do so.
+    pub(super) fn into_lost(mut self) -> PendingOperation {
+        if let Some((ticket, copy)) = self.pending.retry.ticket.as_mut().zip(self.ticket) {
+            ticket.may_be_stored_at(copy.from);
+            ticket.has_lost_copy = true;
+        }
+        self.pending
+    }
 }
 
 impl Forwarding {
@@ -59,7 +82,7 @@ impl Forwarding {
 
     /// The client request that a forwarded operation belongs to.
     pub(super) fn request_of(&self, id: u64) -> Option<u64> {
-        match self.sent.get(&id)?.sender {
+        match self.sent.get(&id)?.pending.sender {
             Sender::Client { request } => Some(request),
             Sender::Peer(_) => None,
         }
@@ -71,18 +94,7 @@ impl Forwarding {
         cx.respond(origin, response);
     }
 
-    /// The first owner of a key that is up, or else this node.
-    fn preferred(&self, key: &Key, cx: &Context<'_>) -> NodeId {
-        let is_avoided = |peer| self.avoided.get(peer).is_some_and(|until| cx.now.instant < *until);
-        let owners = cx.owners(quorate_ring::token(key.as_bytes()));
-        let first = owners.iter().find(|owner| match **owner == cx.id {
-            true => !self.is_stopping,
-            false => cx.peers.is_up(**owner) && !is_avoided(*owner),
-        });
-        first.copied().unwrap_or(cx.id)
-    }
-
-    fn avoid(&mut self, peer: NodeId, time: Duration, now: Instant) {
+    pub(super) fn avoid(&mut self, peer: NodeId, time: Duration, now: Instant) {
         self.avoided.retain(|_, until| now < *until);
         let until = self.avoided.entry(peer).or_insert(now);
         *until = (*until).max(now + time);
@@ -100,26 +112,58 @@ pub(super) fn may_join_round(body: &KeyRequest, cx: &Context<'_>) -> bool {
 
 /// Forwarding.
 impl Coordinator {
-    /// Passes a client's operation to the queue at the preferred coordinator of its key.
-    pub(super) fn route(&mut self, pending: PendingOperation, cx: &mut Context<'_>) {
+    /// The first owner of a key that responds, or else this node.
+    pub(super) fn preferred(&self, key: &Key, cx: &Context<'_>) -> NodeId {
+        let is_avoided = |peer: NodeId| {
+            self.forwarding.avoided.get(&peer).is_some_and(|until| cx.now.instant < *until)
+                || self.overdue.is_unresponsive(peer)
+        };
+        let mut owners = cx.owners(quorate_ring::token(key.as_bytes())).into_iter();
+        let first = owners.find(|&owner| match owner == cx.id {
+            true => !self.forwarding.is_stopping,
+            false => cx.peers.is_up(owner) && !is_avoided(owner),
+        });
+        first.unwrap_or(cx.id)
+    }
+
+    /// Passes a client's operation to the queue of its key, on this node or at the preferred coordinator.
+    pub(super) fn route(&mut self, mut pending: PendingOperation, cx: &mut Context<'_>) {
+        if cx.stores_results {
+            pending.ensure_ticket(&mut self.tickets);
+        }
         // A transaction may be too large for one message.
         let fits = pending.operation.value_bytes() <= MAX_VALUE_BYTES;
-        // Most creates have no competitor, and the record of the first one shows every later one its outcome.
-        let is_first_create = pending.operation.is_create()
-            && !self.is_contended(&pending.key, cx)
-            && !self.forwarding.is_stopping
-            && cx.owns(cx.id, &pending.key);
         // The first release of level 4 closes the connection if it cannot decode an operation.
         let is_known_to_peers = pending.operation.level() <= cx.level;
-        let may_forward = cx.can_forward()
-            && is_known_to_peers
-            && fits
-            && !is_first_create
-            && !buggify!(CoordinateLocally);
-        let to = if may_forward { self.forwarding.preferred(&pending.key, cx) } else { cx.id };
-        if to == cx.id {
-            return self.enqueue(pending, cx);
+        if !cx.can_forward() || !is_known_to_peers || !fits || buggify!(CoordinateLocally) {
+            pending.retry.route = Route::Local;
         }
+        let to = match pending.retry.route {
+            Route::Local => cx.id,
+            Route::Nearest if self.may_begin_locally(&pending, cx) => cx.id,
+            Route::Nearest | Route::Preferred => self.preferred(&pending.key, cx),
+        };
+        if to == cx.id { self.enqueue(pending, cx) } else { self.forward(pending, to, cx) }
+    }
+
+    /// Whether this node should try an operation itself, which saves a hop unless it meets a competitor.
+    fn may_begin_locally(&self, pending: &PendingOperation, cx: &Context<'_>) -> bool {
+        let key = &pending.key;
+        if self.forwarding.is_stopping {
+            return false;
+        }
+        if !cx.stores_results {
+            // Only the loser of two creates is sure to learn its outcome from the winner's record.
+            return pending.operation.is_create()
+                && !self.is_contended(key, cx)
+                && cx.owns(cx.id, key);
+        }
+        cx.recent_rounds.active_promise(key, cx.now.instant).is_none_or(|it| it.is_for(cx.id))
+            && sees_majority(key, cx)
+            && !is_too_far_ahead(key, majorities(cx), cx)
+    }
+
+    fn forward(&mut self, mut pending: PendingOperation, to: NodeId, cx: &mut Context<'_>) {
         self.note_operation(&pending, cx);
         let time_left = pending.deadline.saturating_duration_since(cx.now.instant);
         // Leave time for the response, which may show that an operation that has timed out had no effect.
@@ -128,11 +172,23 @@ impl Coordinator {
         let deadline_ms = (cx.clock().now_ms(cx.now).saturating_add_signed(offset_ms))
             .saturating_add(u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX));
         let (key, operation) = (pending.key.clone(), pending.operation.clone());
-        let body = PeerRequest::Forward(Box::new(Forward { key, operation, timeout, deadline_ms }));
+        let ticket = pending.retry.ticket.as_mut().map(|ticket| {
+            let from = ticket.from.max(next_round_timestamp(&key, to, cx));
+            ticket.hop = ticket.hop.wrapping_add(2);
+            Ticket { hop: ticket.hop.wrapping_sub(1), from, ..*ticket }
+        });
+        let forward = Box::new(Forward { key, operation, timeout, deadline_ms });
+        let body = match ticket {
+            Some(ticket) => PeerRequest::ForwardWithTicket(forward, ticket),
+            None => PeerRequest::Forward(forward),
+        };
+        if pending.is_retryable() {
+            self.overdue.schedule_check(cx);
+        }
         let id = cx.fresh_id();
         let call = cx.call(time_left, to, body, Waiter::Forward { id });
         cx.limit_call(call, time_left);
-        self.forwarding.sent.insert(id, pending);
+        self.forwarding.sent.insert(id, SentOperation { pending, ticket, to, at: cx.now.instant });
         self.round_counters.forwarded += 1;
     }
 
@@ -144,53 +200,105 @@ impl Coordinator {
         response: Result<PeerResponse, Failure>,
         cx: &mut Context<'_>,
     ) {
-        let Some(pending) = self.forwarding.sent.remove(&id) else { return };
         let now = cx.now.instant;
-        let outcome = match response {
-            Ok(PeerResponse::Forwarded(outcome)) if is_aborted_delete(&pending, &outcome) => {
-                return self.take_back(pending, true, cx);
+        if response.is_ok() {
+            self.overdue.note_response(from, now);
+        }
+        let Some(mut sent) = self.forwarding.sent.remove(&id) else {
+            return self.overdue_copy_responded(id, response.ok(), cx);
+        };
+        match response {
+            Ok(PeerResponse::Forwarded(outcome)) => self.outcome_received(sent, *outcome, cx),
+            Ok(PeerResponse::Declined) => self.retry_locally(sent.pending, true, cx),
+            Ok(PeerResponse::Below(since)) => {
+                if let Some(ticket) = &mut sent.pending.retry.ticket {
+                    ticket.from = ticket.from.max(since.next());
+                }
+                self.retry_elsewhere(sent.pending, cx);
             }
-            Ok(PeerResponse::Forwarded(outcome)) => *outcome,
-            Ok(PeerResponse::Declined) => return self.take_back(pending, true, cx),
             // Rounds on this node would only slow the full queue down.
             Ok(PeerResponse::Refused(Refusal::Overloaded)) => {
-                return self.finish(pending, Err(Refusal::Overloaded), cx);
+                self.finish(sent.pending, Err(Refusal::Overloaded), cx);
             }
             Ok(PeerResponse::Refused(_) | PeerResponse::Unsupported) | Err(Failure::Refused) => {
                 self.forwarding.avoid(from, AVOID_AFTER_REJECTION, now);
-                return self.take_back(pending, false, cx);
+                self.retry_locally(sent.pending, false, cx);
             }
             Ok(_) | Err(Failure::Unknown) => {
                 planted!(
                     ForwardedTwice,
-                    if now < pending.deadline {
-                        return self.route(pending, cx);
+                    if now < sent.pending.deadline {
+                        sent.pending.retry.ticket = None;
+                        return self.route(sent.pending, cx);
                     }
                 );
-                unknown_outcome(&pending, cx)
-            }
-        };
-        if let OperationOutcome::Failed { failure, .. } = &outcome {
-            if matches!(failure.error, PutError::TimedOut { .. }) {
-                // A client with a very short timeout says nothing about the peer.
-                if now >= pending.began + cx.options.target_latency {
-                    self.forwarding.avoid(from, AVOID_AFTER_TIMEOUT, now);
-                }
-            } else if failure.error.outcome() == Outcome::Rejected && !failure.is_contended() {
-                self.forwarding.avoid(from, AVOID_AFTER_REJECTION, now);
-                return self.take_back(pending, false, cx);
+                let outcome = unknown_outcome(&sent.pending, cx);
+                self.outcome_received(sent, outcome, cx);
             }
         }
-        self.finish(pending, Ok(outcome), cx);
     }
 
-    /// Coordinates a forwarded operation that has had no effect.
-    fn take_back(&mut self, pending: PendingOperation, is_declined: bool, cx: &mut Context<'_>) {
+    fn outcome_received(
+        &mut self,
+        sent: SentOperation,
+        outcome: OperationOutcome,
+        cx: &mut Context<'_>,
+    ) {
+        let (from, now) = (sent.to, cx.now.instant);
+        let failure = match &outcome {
+            OperationOutcome::Failed { failure, .. } => failure,
+            _ if sent.ticket.is_none() && is_aborted_delete(&sent.pending, &outcome) => {
+                return self.retry_locally(sent.pending, true, cx);
+            }
+            OperationOutcome::Decided { result, .. } => {
+                // A node that does not own the key sees none of its promises.
+                if let Some(version) = result.written() {
+                    cx.note_promise(&sent.pending.key, version);
+                }
+                return self.finish(sent.pending, Ok(outcome), cx);
+            }
+        };
+        let is_timeout = matches!(failure.error, PutError::TimedOut { .. });
+        let is_rejected = failure.error.outcome() == Outcome::Rejected;
+        let pending = if is_rejected { sent.pending } else { sent.into_lost() };
+        // A client with a very short timeout says nothing about the peer.
+        if is_timeout && now >= pending.began + cx.options.target_latency {
+            self.forwarding.avoid(from, AVOID_AFTER_TIMEOUT, now);
+        }
+        if is_timeout || failure.is_contended() || !(is_rejected || pending.is_retryable()) {
+            return self.finish(pending, Ok(outcome), cx);
+        }
+        self.forwarding.avoid(from, AVOID_AFTER_REJECTION, now);
+        if is_rejected {
+            self.retry_locally(pending, false, cx)
+        } else {
+            self.retry_elsewhere(pending, cx)
+        }
+    }
+
+    /// Sends an operation to the coordinator that is preferred now, unless it has timed out.
+    pub(super) fn retry_elsewhere(&mut self, mut pending: PendingOperation, cx: &mut Context<'_>) {
+        if pending.deadline <= cx.now.instant {
+            return self.finish(pending, Err(Refusal::TooLate), cx);
+        }
+        pending.retry.route = Route::Preferred;
+        self.route(pending, cx);
+    }
+
+    /// Coordinates an operation whose forwarded copy has had no effect.
+    fn retry_locally(
+        &mut self,
+        mut pending: PendingOperation,
+        is_declined: bool,
+        cx: &mut Context<'_>,
+    ) {
+        pending.retry.route = Route::Local;
+        let is_atomic_write = pending.operation.is_blind_write() && !cx.stores_results;
         match pending.sender {
             _ if pending.deadline <= cx.now.instant => {
                 self.finish(pending, Err(Refusal::Overloaded), cx);
             }
-            Sender::Client { request } if is_declined && pending.operation.is_blind_write() => {
+            Sender::Client { request } if is_declined && is_atomic_write => {
                 let deadline = pending.deadline;
                 self.start_write(
                     request,
@@ -212,6 +320,7 @@ impl Coordinator {
         &mut self,
         origin: Origin,
         forward: Forward,
+        ticket: Option<Ticket<Timestamp>>,
         is_starting: bool,
         cx: &mut Context<'_>,
     ) {
@@ -227,7 +336,7 @@ impl Coordinator {
             PeerResponse::Refused(Refusal::TooLate)
         } else if is_unavailable {
             PeerResponse::Refused(Refusal::NotOwner)
-        } else if operation.is_blind_write() && !self.is_contended(&key, cx) {
+        } else if !cx.stores_results && operation.is_blind_write() && !self.is_contended(&key, cx) {
             // A round would renew the contention on the other owners, and their atomic writes would be forwarded forever.
             PeerResponse::Declined
         } else if !can_execute(&operation, cx) {
@@ -235,7 +344,9 @@ impl Coordinator {
         } else {
             let (sender, began) = (Sender::Peer(origin), cx.now.instant);
             let deadline = began + timeout;
-            return self.enqueue(PendingOperation { sender, key, operation, began, deadline }, cx);
+            let retry = RetryState { ticket, ..RetryState::default() };
+            let pending = PendingOperation { sender, key, operation, began, deadline, retry };
+            return self.enqueue(pending, cx);
         };
         self.forwarding.respond(origin, response, cx);
     }
@@ -252,18 +363,38 @@ impl Coordinator {
 
     /// Whether an atomic write of this key would probably meet the promise of a round.
     pub(crate) fn is_contended(&self, key: &Key, cx: &Context<'_>) -> bool {
-        self.forwarding.contention.has(key, cx.now.instant) || self.queues.is_busy(key)
+        planted!(AtomicWriteIgnoresRounds, return false);
+        let has_had_round = match cx.stores_results {
+            true => cx.recent_rounds.has_recent_promise(key, cx.now.instant),
+            false => self.forwarding.contention.has(key, cx.now.instant),
+        };
+        has_had_round || self.queues.is_busy(key)
     }
 
     /// Notes that another node runs a round for this key.
     pub(crate) fn note_contention(&mut self, key: &Key, cx: &Context<'_>) {
-        self.forwarding.contention.note(key, cx.now.instant);
+        if !cx.stores_results {
+            self.forwarding.contention.note(key, cx.now.instant);
+        }
     }
 
     /// Notes the contention that an update or a conditional write causes.
     pub(super) fn note_operation(&mut self, pending: &PendingOperation, cx: &Context<'_>) {
         if !pending.operation.is_blind_write() && !pending.operation.is_read() {
             self.note_contention(&pending.key, cx);
+        }
+    }
+}
+
+/// A lower bound for the next round of a key at `coordinator`. If it is too high, a held promise is wasted. If it is below the
+/// start of the key's stored results, the operation comes back, and cannot be retried if the coordinator fails first.
+fn next_round_timestamp(key: &Key, coordinator: NodeId, cx: &Context<'_>) -> Timestamp {
+    match cx.recent_rounds.active_promise(key, cx.now.instant) {
+        Some(promise) => promise.timestamp.max(cx.recent_rounds.latest_write(key).next()),
+        None if cx.clock().is_refused_by(coordinator, cx.now) => Timestamp::ZERO,
+        None => {
+            let now = Timestamp::from_wall_ms(cx.clock().now_ms(cx.now));
+            now.max(cx.clock().greatest_version().timestamp.next())
         }
     }
 }
@@ -288,7 +419,7 @@ fn sees_majority(key: &Key, cx: &Context<'_>) -> bool {
 }
 
 /// The outcome of a forwarded operation that got no response.
-fn unknown_outcome(pending: &PendingOperation, cx: &Context<'_>) -> OperationOutcome {
+pub(super) fn unknown_outcome(pending: &PendingOperation, cx: &Context<'_>) -> OperationOutcome {
     let (needed, acked) = (Quorum::majority(cx.ring.owners()), 0);
     let outcome =
         if pending.operation.is_read() { Outcome::Rejected } else { Outcome::Indeterminate };

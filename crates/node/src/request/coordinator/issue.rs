@@ -68,7 +68,7 @@ impl Coordinator {
                     issue.body,
                     record,
                     issue.deadline,
-                    None,
+                    super::write::Entry::New,
                     cx,
                 );
             }

@@ -5,7 +5,7 @@ use std::time::Instant;
 use quorate_quorum::{GetError, GetReceipt, PutError, PutReceipt, Round};
 use quorate_record::Key;
 
-use super::{Coordinator, Report, swap::majorities};
+use super::{Coordinator, Report, retry::RetryState, swap::majorities};
 use crate::{
     Expiry, KeyAction, KeyOperation, Operation, OperationOutcome, OperationResult, PeerResponse,
     ReadReply, RedisReply, Refusal, Reply, RequestFailure, UpdateReply, WriteReply,
@@ -24,6 +24,7 @@ pub(super) struct PendingOperation {
     pub(super) operation: KeyOperation,
     pub(super) began: Instant,
     pub(super) deadline: Instant,
+    pub(super) retry: RetryState,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,6 +54,7 @@ impl PendingOperation {
             operation: KeyOperation { action, condition: extras.condition, expires_ms },
             began: now,
             deadline: now + body.timeout,
+            retry: RetryState::default(),
         }
     }
 
@@ -114,6 +116,9 @@ impl PendingOperation {
                 }
             }
             OperationResult::ConditionFailed { current } => Reply::ConditionFailed { current },
+            OperationResult::AppliedIn { .. } => {
+                unreachable!("it waits for the reply of that copy")
+            }
             OperationResult::NotUpdated(error) => Reply::NotUpdated(error),
             OperationResult::Redis { completion, written } => {
                 Reply::Redis(RedisReply { completion, written })
@@ -130,6 +135,15 @@ impl Coordinator {
         outcome: Result<OperationOutcome, Refusal>,
         cx: &mut Context<'_>,
     ) {
+        let outcome = pending.final_outcome(outcome, cx);
+        if let Ok(OperationOutcome::Decided {
+            result: OperationResult::AppliedIn { hop, .. }, ..
+        }) = outcome
+            && !pending.is_copy()
+        {
+            return self.await_copy(pending, hop, cx);
+        }
+        self.end_ticket(&pending);
         let request = match pending.sender {
             Sender::Client { request } => request,
             Sender::Peer(origin) => {
@@ -165,6 +179,25 @@ impl Coordinator {
         }
         let reply = outcome.map_or_else(Reply::from, |outcome| pending.reply(outcome, cx));
         self.reply(request, reply, cx);
+    }
+
+    /// Returns a forwarded operation that has had no effect here to its sender.
+    pub(super) fn hand_back(
+        &mut self,
+        pending: &PendingOperation,
+        response: PeerResponse,
+        cx: &mut Context<'_>,
+    ) {
+        let Sender::Peer(origin) = pending.sender else { unreachable!("it was forwarded") };
+        self.end_ticket(pending);
+        self.forwarding.respond(origin, response, cx);
+    }
+
+    fn end_ticket(&mut self, pending: &PendingOperation) {
+        if let Some(ticket) = &pending.retry.ticket {
+            self.tickets.end(pending.token(), ticket);
+            self.overdue.forget_copies(pending);
+        }
     }
 }
 

@@ -1,5 +1,7 @@
 //! The queue of each key. One round of CASPaxos applies all operations that are waiting, so throughput grows with the queue.
 
+mod results;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Instant,
@@ -7,19 +9,20 @@ use std::{
 
 use quorate_planted::planted;
 use quorate_quorum::{
-    Outcome, PutError, Quorum, ReplicaRecord, SwapError, SwapEvent, SwapOutcome, SwapReceipt,
+    PutError, Quorum, ReplicaRecord, SwapError, SwapEvent, SwapOutcome, SwapReceipt,
 };
 use quorate_record::{Key, NodeId, Record, Version};
 
 use super::{
     Coordinator,
     pending::{PendingOperation, Sender},
+    retry::indeterminate,
     round::{Round, shared_condition},
     sorted,
     swap::{Purpose, RunningSwap},
 };
 use crate::{
-    Capacity, Evaluated, EvaluationJob, OperationOutcome, OperationResult, Refusal, RequestFailure,
+    Capacity, Evaluated, EvaluationJob, OperationOutcome, OperationResult, PeerResponse, Refusal,
     context::{
         Context,
         ids::IdMap,
@@ -28,6 +31,7 @@ use crate::{
     request::{
         evaluation::{Attempt, Evaluation},
         redis,
+        stored_results::results_of,
     },
 };
 
@@ -93,8 +97,9 @@ impl KeyQueues {
         true
     }
 
-    fn remove(&mut self, id: u64) -> Option<PendingOperation> {
+    fn remove(&mut self, id: u64, cx: &mut Context<'_>) -> Option<PendingOperation> {
         let QueuedOperation { pending, swap } = self.operations.remove(&id)?;
+        cx.clear_timer(pending.deadline, Timer::Operation(id));
         if swap.is_none() {
             if let Some(waiting) = self.waiting.get_mut(&pending.key) {
                 waiting.remove(&id);
@@ -120,6 +125,12 @@ impl KeyQueues {
 impl Coordinator {
     /// Adds an operation to the queue of its key on this node, and starts a round if none is running.
     pub(super) fn enqueue(&mut self, pending: PendingOperation, cx: &mut Context<'_>) {
+        // The next version of this node must reach the operation's lower bound.
+        if pending.valid_from() > cx.clock().greatest_version().timestamp
+            && cx.observe_version(pending.valid_from()).is_err()
+        {
+            return self.finish(pending, Err(Refusal::ClockAhead), cx);
+        }
         let (key, bytes) = (pending.key.clone(), pending.operation.value_bytes());
         let waiting = self.queues.waiting.get(&key).map(BTreeSet::len);
         if let Some(waiting) = waiting {
@@ -157,10 +168,21 @@ impl Coordinator {
         cx.note_usage(Capacity::RoundOperations, members.len());
         self.round_counters.rounds += 1;
         self.round_counters.operations += members.len() as u64;
-        let condition = shared_condition(self.queues.open(&members).map(|(_, it)| &it.operation));
-        let capacity = if expects_more { limit } else { members.len() };
-        let purpose = Purpose::Round(Round::new(members, capacity, condition));
-        self.begin_swap(id, key.clone(), purpose, deadline, cx);
+        let open = self.queues.open(&members).map(|(_, pending)| pending);
+        // An operation that may have taken effect could fail on its own value.
+        let condition = shared_condition(open.clone().map(|it| &it.operation))
+            .filter(|_| !open.clone().any(PendingOperation::is_in_doubt));
+        let gives_way = cx.stores_results
+            && open.clone().all(PendingOperation::can_give_way)
+            && self.preferred(key, cx) != cx.id;
+        let from = open.map(PendingOperation::valid_from).next().unwrap_or_default();
+        let held = self.holds.take(key, from, cx);
+        let capacity = if expects_more || held.is_some() { limit } else { members.len() };
+        let mut round = Round::new(members, capacity, condition);
+        round.gives_way = gives_way;
+        round.is_key_reused =
+            expects_more && cx.recent_rounds.active_promise(key, cx.now.instant).is_some();
+        self.begin_swap(id, key.clone(), Purpose::Round(round), held, deadline, cx);
     }
 
     /// Closes a round to further operations, and applies its members to the record that the owners have reported.
@@ -173,10 +195,14 @@ impl Coordinator {
         cx: &mut Context<'_>,
     ) {
         let Purpose::Round(round) = &mut swapping.purpose else { return };
-        let late = self.queues.take(&swapping.key, round.room(), id.0);
+        // Operations with tickets must not join a round that began below level 5.
+        let room = if swapping.stores_results == cx.stores_results { round.room() } else { 0 };
+        let late = self.queues.take(&swapping.key, room, id.0);
         self.round_counters.operations += late.len() as u64;
         round.members.extend(&late);
         round.attempt = Some(id.1);
+        let record = found.as_ref().map(|found| &found.payload);
+        let results = swapping.stores_results.then(|| results_of(record, cx.epoch.floor));
         let attempt = Attempt {
             id,
             latest: found.as_ref().map(|found| found.version),
@@ -194,6 +220,9 @@ impl Coordinator {
             swapping.swap.write_in_any_case();
             swapping.extend_deadline(deadline);
         }
+        if let Some(results) = results {
+            self.judge_members(swapping, results, last.timestamp);
+        }
         self.evaluate(attempt, swapping, cx);
     }
 
@@ -201,7 +230,9 @@ impl Coordinator {
     fn evaluate(&mut self, attempt: Attempt, swapping: &mut RunningSwap, cx: &mut Context<'_>) {
         let Purpose::Round(round) = &swapping.purpose else { return };
         let now = cx.now.instant;
-        let open = self.queues.open(&round.members).filter(|(_, pending)| pending.deadline > now);
+        let open = self.queues.open(&round.members).filter(|(id, pending)| {
+            pending.deadline > now && round.verdicts.iter().all(|(judged, _)| judged != id)
+        });
         let operations = open.map(|(id, pending)| (id, &pending.operation));
         if redis::is_quick(
             operations.clone().filter_map(|(_, it)| it.redis()),
@@ -257,6 +288,7 @@ impl Coordinator {
                 self.reply_with(evaluation.results.clone(), (&[], 0, 0), cx)
             }
         );
+        self.list_results(round, &evaluation);
         round.add(evaluation);
         swapping.swap.handle(SwapEvent::Evaluated { round: attempt, is_changed }, cx.now.instant);
     }
@@ -268,6 +300,9 @@ impl Coordinator {
         result: Result<SwapReceipt<NodeId, Version, Record>, SwapError<Version>>,
         cx: &mut Context<'_>,
     ) {
+        if result.is_err() {
+            self.note_failed_attempts(swapping);
+        }
         let Purpose::Round(round) = &mut swapping.purpose else { return };
         let members = std::mem::take(&mut round.members);
         match result {
@@ -277,8 +312,11 @@ impl Coordinator {
                     SwapOutcome::Read(found) => {
                         // Writing a sibling set again does not replace an earlier attempt, so that may still appear.
                         if found.is_some_and(|found| found.payload.is_sibling_set()) {
-                            for &id in members.iter().filter(|id| round.has_written(**id)) {
-                                self.dequeue(id, Ok(lost_to_siblings(needed)), cx);
+                            let open = self.queues.open(&members);
+                            let lost =
+                                open.filter(|(id, it)| round.has_written(*id) || it.is_in_doubt());
+                            for id in lost.map(|(id, _)| id).collect::<Vec<_>>() {
+                                self.dequeue(id, Ok(indeterminate(None, cx)), cx);
                             }
                         }
                         round.take_results(None)
@@ -294,12 +332,13 @@ impl Coordinator {
                     }
                 };
                 self.reply_with(results, (&acks, needed, n), cx);
-                // The remaining members were not applied, because they or the evaluation had run out of time.
-                for id in members {
-                    if !self.queues.put_back(id, cx.now.instant) {
-                        self.dequeue(id, Err(Refusal::Overloaded), cx);
-                    }
-                }
+                self.reply_by_verdicts(round, (&acks, needed, n), cx);
+                // The remaining members need a later version, or they or the evaluation had run out of time.
+                self.requeue(members, cx);
+            }
+            Err(error) if round.gives_way && !matches!(error.error, PutError::TimedOut { .. }) => {
+                self.requeue(members, cx);
+                self.give_way(&swapping.key, cx);
             }
             Err(error) => {
                 for id in members {
@@ -308,6 +347,25 @@ impl Coordinator {
             }
         }
         self.begin_round(&swapping.key, true, cx);
+    }
+
+    fn requeue(&mut self, members: Vec<u64>, cx: &mut Context<'_>) {
+        for id in members {
+            if !self.queues.put_back(id, cx.now.instant) {
+                self.dequeue(id, Err(Refusal::Overloaded), cx);
+            }
+        }
+    }
+
+    /// Passes the waiting operations of this node's clients to the preferred coordinator.
+    fn give_way(&mut self, key: &Key, cx: &mut Context<'_>) {
+        for id in self.queues.waiting.get(key).cloned().unwrap_or_default() {
+            if self.queues.operations[&id].pending.can_give_way()
+                && let Some(pending) = self.queues.remove(id, cx)
+            {
+                self.retry_elsewhere(pending, cx);
+            }
+        }
     }
 
     fn reply_with(
@@ -336,16 +394,17 @@ impl Coordinator {
         self.dequeue(id, outcome, cx);
     }
 
-    /// Rejects the operations that were forwarded over a connection, unless their round has begun to apply them.
+    /// Declines the operations that were forwarded over a connection, unless their round has begun to apply them.
     pub(crate) fn reject_forwarded(&mut self, connection: u64, cx: &mut Context<'_>) {
         let rejected = self.queues.operations.iter().filter(|(_, queued)| {
             let purpose = queued.swap.map(|swap| &self.swaps[&swap].purpose);
             matches!(queued.pending.sender, Sender::Peer(Origin::Peer { via, .. }) if via == connection)
+                && queued.pending.retry.attempts.is_empty()
                 && matches!(purpose, None | Some(Purpose::Round(Round { attempt: None, .. })))
         });
         for id in sorted(rejected.map(|(id, _)| id)) {
-            cx.counters.refused_overloaded += 1;
-            self.dequeue(id, Err(Refusal::Overloaded), cx);
+            let pending = self.queues.remove(id, cx).expect("it is queued");
+            self.hand_back(&pending, PeerResponse::Declined, cx);
         }
     }
 
@@ -356,17 +415,10 @@ impl Coordinator {
         outcome: Result<OperationOutcome, Refusal>,
         cx: &mut Context<'_>,
     ) {
-        if let Some(pending) = self.queues.remove(id) {
-            cx.clear_timer(pending.deadline, Timer::Operation(id));
+        if let Some(pending) = self.queues.remove(id, cx) {
             self.finish(pending, outcome, cx);
         }
     }
-}
-
-/// The outcome of a write that a later attempt could not replace, because it found a sibling set.
-fn lost_to_siblings(needed: usize) -> OperationOutcome {
-    let error = PutError::TooFewReplicas { needed, acked: 0, outcome: Outcome::Indeterminate };
-    OperationOutcome::Failed { failure: RequestFailure::new(error, None, true), version: None }
 }
 
 #[cfg(test)]

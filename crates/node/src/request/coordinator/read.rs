@@ -17,7 +17,7 @@ use super::{
     participants, patience,
     pending::{PendingOperation, Sender},
     replace_timer,
-    swap::may_be_from_round,
+    retry::RetryState,
     was_sent,
 };
 use crate::{
@@ -28,11 +28,13 @@ use crate::{
         quorums::Resize,
         routing::{Timer, Waiter},
     },
-    request::KeyRequest,
+    request::{KeyRequest, stored_results::may_be_from_round},
 };
 
 /// A read repair gets at least this time, since it may be sent at the deadline of the read.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(1);
+/// The shortest wait for the remaining replicas, once one has rejected the write-back of an atomic read.
+const MIN_BLOCKED_WAIT: Duration = Duration::from_millis(10);
 
 #[derive(Debug)]
 pub(super) struct Read {
@@ -61,6 +63,8 @@ pub(super) struct Read {
     written_back: Option<Record>,
     /// Whether a promise or a newer record keeps replicas from storing the record that was found.
     is_passed_over: bool,
+    /// When such a read stops waiting for the remaining replicas.
+    blocked_until: Option<Instant>,
     /// The nodes that the fast path has already contacted.
     already_sent: Vec<NodeId>,
     /// Only the planted bug `EarlierAnswersKept` uses this, to replay events in a later epoch.
@@ -332,6 +336,15 @@ impl Coordinator {
         }
     }
 
+    /// Continues an atomic read as part of a round, instead of waiting for a replica that may never respond.
+    pub(crate) fn blocked_read_timed_out(&mut self, id: u64, cx: &mut Context<'_>) {
+        if let Some(read) = self.reads.get_mut(&id).filter(|read| !read.has_replied) {
+            read.has_replied = true;
+            let operation = read.as_operation();
+            self.route(operation, cx);
+        }
+    }
+
     /// Lets a read react to a peer that was marked down.
     pub(super) fn resume_read(&mut self, id: u64, cx: &mut Context<'_>) {
         if let Some(read) = self.reads.remove(&id) {
@@ -346,6 +359,10 @@ impl Coordinator {
         }
         let mut continues_as_swap = read.is_passed_over;
         planted!(ReadGivesUpAtPromise, continues_as_swap = false);
+        if continues_as_swap && read.blocked_until.is_none() {
+            let wait = MIN_BLOCKED_WAIT.max(now.saturating_duration_since(read.asked) / 2);
+            cx.set_timer(*read.blocked_until.insert(now + wait), Timer::BlockedRead(id));
+        }
         let mut deletes_expired = read.atomic && cx.has_promises;
         planted!(ExpiredLeftAsItIs, deletes_expired = false);
         while let Some(action) = read.get.poll_action() {
@@ -401,6 +418,7 @@ impl Coordinator {
                 GetAction::SetTimer { at } => {
                     replace_timer(read.timer.replace(at), at, Timer::Read(id), cx);
                 }
+                GetAction::Reply(_) if read.has_replied => {}
                 GetAction::Reply(Err(GetError::TooFewReplicas { .. })) if continues_as_swap => {
                     read.has_replied = true;
                     self.route(read.as_operation(), cx);
@@ -477,6 +495,7 @@ impl Read {
             operation: KeyOperation::new(KeyAction::Read),
             began: self.deadline - self.timeout,
             deadline: self.deadline,
+            retry: RetryState::default(),
         }
     }
 
@@ -532,6 +551,7 @@ impl Read {
             repair_version: None,
             written_back: None,
             is_passed_over: false,
+            blocked_until: None,
             already_sent: Vec::new(),
             kept: Vec::new(),
         }

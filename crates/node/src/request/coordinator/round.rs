@@ -1,9 +1,13 @@
 //! A round: the operations of one key that share a run of CASPaxos.
 
-use quorate_quorum::{Condition, Outcome, SwapError};
-use quorate_record::{Record, Version};
+use bytes::Bytes;
+use quorate_quorum::{Condition, Outcome, SwapError, internal::Verdict};
+use quorate_record::{Record, Timestamp, Version};
 
-use crate::{KeyOperation, OperationResult, Refusal, request::evaluation::Evaluation};
+use crate::{
+    KeyOperation, OperationResult, Refusal,
+    request::{evaluation::Evaluation, stored_results::Results},
+};
 
 /// The operations of a round, and their results in each attempt.
 #[derive(Debug)]
@@ -17,6 +21,16 @@ pub(super) struct Round {
     /// The number of the latest attempt whose evaluation has begun.
     pub(super) attempt: Option<u32>,
     evaluations: Vec<Evaluation>,
+    /// Whether the round ends if another coordinator is using the key.
+    pub(super) gives_way: bool,
+    /// Whether the key has had another round within the last second.
+    pub(super) is_key_reused: bool,
+    /// The results that the record of the latest attempt lists; `None` below level 5.
+    pub(super) results: Option<Results>,
+    /// The members that the latest attempt does not apply, and why.
+    pub(super) verdicts: Vec<(u64, Verdict<Timestamp, Bytes>)>,
+    /// The number of evaluations that [`failed_evaluations`](Self::failed_evaluations) has returned.
+    failed: usize,
 }
 
 impl Round {
@@ -25,16 +39,37 @@ impl Round {
         capacity: usize,
         condition: Option<Condition<Version>>,
     ) -> Self {
-        Self { members, capacity, condition, attempt: None, evaluations: Vec::new() }
+        Self {
+            members,
+            capacity,
+            condition,
+            attempt: None,
+            evaluations: Vec::new(),
+            gives_way: false,
+            is_key_reused: false,
+            results: None,
+            verdicts: Vec::new(),
+            failed: 0,
+        }
     }
 
-    /// How many operations may still join. None may after the first evaluation, which can turn out to be the one that counts.
+    /// How many operations may still join. Below level 5, none may after the first evaluation, which can turn out to be the one
+    /// that counts.
     pub(super) fn room(&self) -> usize {
-        if self.attempt.is_none() { self.capacity - self.members.len() } else { 0 }
+        if self.attempt.is_none() || self.results.is_some() {
+            self.capacity - self.members.len()
+        } else {
+            0
+        }
     }
 
     pub(super) fn add(&mut self, evaluation: Evaluation) {
         self.evaluations.push(evaluation);
+    }
+
+    /// The evaluations since the last call. Call it when their attempts have failed.
+    pub(super) fn failed_evaluations(&mut self) -> &[Evaluation] {
+        &self.evaluations[std::mem::replace(&mut self.failed, self.evaluations.len())..]
     }
 
     /// The record of the last evaluation.

@@ -7,33 +7,32 @@ use std::time::{Duration, Instant};
 use quorate_planted::planted;
 use quorate_quorum::{
     Failure, Goal, Owners, Quorum, ReplicaRecord, Swap, SwapAction, SwapError, SwapEvent,
-    SwapRecord,
 };
-use quorate_record::{
-    Attributes, ClockError, Hint, HintKind, Key, MAX_REPLACED, NodeId, Record, SiblingSet,
-    Timestamp, Version,
-};
+use quorate_record::{ClockError, Hint, HintKind, Key, NodeId, Record, Stamp, Timestamp, Version};
 
 use super::{
     Coordinator, Report,
     expiry::{first_expiry_ms, without_expired},
     participants, replace_timer,
     round::Round,
+    round_record::SentRecord,
     version_wait::VersionWait,
     write,
 };
 use crate::{
     OperationOutcome, PeerRequest, PeerResponse, PutOutcome, Refusal, RequestFailure,
+    api::peer::Prepare,
     context::{
         Context, HintWaiter,
         clock::UnixTime,
         routing::{Timer, Waiter},
     },
     replica::promises::found,
+    request::stored_results::{self, results_of},
 };
 
-/// A value lists the version that it replaced, and earlier versions up to this age.
-const REPLACED_WITHIN_MS: u64 = 10_000;
+/// A round waits this long for the local record. If the disk is slower, the other owners send theirs.
+const OWN_READ_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// The timeout for settling a key.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -53,7 +52,15 @@ pub(super) struct RunningSwap {
     pub(super) key: Key,
     pub(super) swap: Swap<NodeId, Version, Record>,
     /// The record that was sent last.
-    sent: Option<Record>,
+    pub(super) sent: Option<SentRecord>,
+    /// Whether the swap has begun at level 5.
+    pub(super) stores_results: bool,
+    /// Whether an owner's driver supports only the requests of level 4.
+    pub(super) has_older_owner: bool,
+    /// A record that the owners need not send.
+    known: Option<(Stamp, Record)>,
+    /// Whether the next first phase must look for such a record in the local store.
+    needs_own_record: bool,
     /// The next version has to exceed this.
     exceed: Timestamp,
     /// The Unix time at the start. Values that had expired by then count as deleted.
@@ -74,31 +81,45 @@ impl Coordinator {
         cx: &mut Context<'_>,
     ) {
         let (id, deadline) = (cx.fresh_id(), cx.now.instant + SETTLE_TIMEOUT);
-        self.begin_swap(id, key, Purpose::Settle { promise, gone }, deadline, cx);
+        self.begin_swap(id, key, Purpose::Settle { promise, gone }, None, deadline, cx);
     }
 
+    /// `held` is a promise from the previous round, and the record of that round.
     pub(super) fn begin_swap(
         &mut self,
         id: u64,
         key: Key,
         purpose: Purpose,
+        held: Option<(Version, Record)>,
         deadline: Instant,
         cx: &mut Context<'_>,
     ) {
         let now = cx.now.instant;
         let timeout = deadline.saturating_duration_since(now);
         let (goal, above) = match purpose {
+            Purpose::Round(_) if cx.stores_results => (Goal::Round, None),
             Purpose::Round(_) => (Goal::Update, None),
             Purpose::Settle { promise, .. } => (Goal::Settle, Some(promise)),
         };
         let jitter = quorate_ring::token(cx.id.as_str().as_bytes()) ^ id;
-        let swap = Swap::start_in(owners(&key, &purpose, cx), goal, above, jitter, timeout, now)
-            .merging(|one, other| Record::merge_siblings(&one.payload, &other.payload).map(found));
+        let needs_own_record = goal == Goal::Round && cx.owns(cx.id, &key);
+        let mut swap =
+            Swap::start_in(owners(&key, &purpose, cx), goal, above, jitter, timeout, now).merging(
+                |one, other| Record::merge_siblings(&one.payload, &other.payload).map(found),
+            );
+        if let Some((promise, record)) = held {
+            swap.set_down(|owner| cx.is_marked_down(*owner), now);
+            swap.use_promise(promise, found(record));
+        }
         let swapping = RunningSwap {
             purpose,
             key,
             swap,
             sent: None,
+            stores_results: cx.stores_results,
+            has_older_owner: false,
+            known: None,
+            needs_own_record,
             exceed: Timestamp::ZERO,
             began_at: cx.unix_time(Quorum::majority(cx.ring.owners())),
             end: now + 2 * timeout,
@@ -120,6 +141,22 @@ impl Coordinator {
         self.run_swap(id, swapping, cx);
     }
 
+    /// Continues a round once the local store has returned its record, or has failed to.
+    pub(crate) fn own_record_read(
+        &mut self,
+        id: u64,
+        response: Option<PeerResponse>,
+        cx: &mut Context<'_>,
+    ) {
+        if let Some(swapping) = self.swaps.get_mut(&id)
+            && let Some(PeerResponse::Found(Some(record))) = response
+            && !record.version.is_buried()
+        {
+            swapping.known = Some((record.stamp(), record));
+        }
+        self.issue_swap_version(id, cx);
+    }
+
     /// A request for a promise has ended.
     pub(crate) fn promise_responded(
         &mut self,
@@ -129,6 +166,12 @@ impl Coordinator {
         outcome: Result<PeerResponse, Failure>,
         cx: &mut Context<'_>,
     ) {
+        if let (Ok(PeerResponse::Taken(promise)), Some(swapping)) =
+            (&outcome, self.swaps.get_mut(&id))
+        {
+            cx.recent_rounds.note_promise(&swapping.key, *promise, None, cx.now.instant);
+            swapping.swap.give_way();
+        }
         let event = outcome.map(|response| self.swap_event_of(id, from, round, response));
         self.swap_responded(id, from, round, event, cx);
     }
@@ -179,6 +222,15 @@ impl Coordinator {
             PeerResponse::Uncounted(response) => (false, *response),
             response => (true, response),
         };
+        let known = || Some(self.swaps.get(&id)?.known.as_ref()?.1.clone());
+        let response = match response {
+            PeerResponse::Known { has_promised } => match known() {
+                Some(record) if has_promised => PeerResponse::Promised(Some(record)),
+                Some(record) => PeerResponse::ConditionFailed(Some(record)),
+                None => PeerResponse::Unknown,
+            },
+            response => response,
+        };
         match response {
             PeerResponse::Promised(Some(record)) | PeerResponse::ConditionFailed(Some(record))
                 if self.is_expiry_disputed(id, &record) =>
@@ -192,18 +244,33 @@ impl Coordinator {
             }
             // Replicas do not judge expiry, so the promise must be requested again without the condition.
             PeerResponse::ConditionFailed(Some(record)) if self.has_expired(id, &record) => {
-                SwapEvent::Failed { from, round, is_certain: true }
+                SwapEvent::Below { from, round, by: record.version }
             }
             PeerResponse::ConditionFailed(held) => {
                 SwapEvent::Holds { from, round, votes, found: held.map(found) }
             }
-            PeerResponse::Below(at) => SwapEvent::Below { from, round, by: Version::buried(at) },
+            PeerResponse::Unsupported => self.older_owner_found(id, from, round),
+            PeerResponse::Below(at) | PeerResponse::Taken(at) => {
+                SwapEvent::Below { from, round, by: Version::buried(at) }
+            }
             PeerResponse::Refused(why) => {
                 self.note_swap_refusal(id, why);
                 SwapEvent::Failed { from, round, is_certain: true }
             }
             _ => SwapEvent::Failed { from, round, is_certain: true },
         }
+    }
+
+    fn older_owner_found(
+        &mut self,
+        id: u64,
+        from: NodeId,
+        round: u32,
+    ) -> SwapEvent<NodeId, Version, Record> {
+        if let Some(swapping) = self.swaps.get_mut(&id) {
+            swapping.has_older_owner = true;
+        }
+        SwapEvent::Failed { from, round, is_certain: true }
     }
 
     /// Whether a value had expired when the request began.
@@ -228,7 +295,8 @@ impl Coordinator {
         if let Some(rest) = without_expired(&record) {
             return found(rest);
         }
-        let payload = Record::tombstone(record.version);
+        let payload =
+            stored_results::tombstone(record.version, &results_of(Some(&record), Timestamp::ZERO));
         let deleted = ReplicaRecord { name: None, is_held: false, payload, ..found(record) };
         planted!(ExpiredLeftAsItIs, return deleted);
         if let Some(swapping) = self.swaps.get_mut(&id) {
@@ -251,10 +319,19 @@ impl Coordinator {
         };
         match response {
             PeerResponse::Put(PutOutcome::Stored) => SwapEvent::Stored { from, round, votes },
+            PeerResponse::Known { has_promised } => {
+                let sent = self.swaps.get_mut(&id).and_then(|swapping| swapping.sent.as_mut());
+                if let Some(sent) = sent.filter(|sent| sent.phase == round && votes && has_promised)
+                {
+                    sent.promised_by.push(from);
+                }
+                SwapEvent::Stored { from, round, votes }
+            }
+            PeerResponse::Unsupported => self.older_owner_found(id, from, round),
             // The replica has merged the record into a sibling set.
             PeerResponse::Put(PutOutcome::Superseded(by)) if by.is_dot() => {
                 let sent = self.swaps.get(&id).and_then(|swapping| swapping.sent.as_ref());
-                match sent.is_some_and(Record::is_sibling_set) {
+                match sent.is_some_and(|sent| sent.record.is_sibling_set()) {
                     true => SwapEvent::Stored { from, round, votes },
                     false => SwapEvent::Failed { from, round, is_certain: false },
                 }
@@ -299,6 +376,9 @@ impl Coordinator {
         cx: &mut Context<'_>,
     ) {
         if let Some(mut swapping) = self.swaps.remove(&id) {
+            if let (SwapEvent::Void { from }, Some(sent)) = (&event, &mut swapping.sent) {
+                sent.promised_by.retain(|owner| owner != from);
+            }
             swapping.swap.set_down(|owner| cx.is_marked_down(*owner), cx.now.instant);
             swapping.swap.handle(event, cx.now.instant);
             self.run_swap(id, swapping, cx);
@@ -315,7 +395,12 @@ impl Coordinator {
 
     /// Gives a swap the versions for its next attempt.
     pub(super) fn issue_swap_version(&mut self, id: u64, cx: &mut Context<'_>) {
-        let Some(swapping) = self.swaps.get(&id) else { return };
+        let Some(swapping) = self.swaps.get_mut(&id) else { return };
+        if std::mem::take(&mut swapping.needs_own_record) {
+            let read =
+                PeerRequest::Get { key: swapping.key.clone(), from_hints: false, known: None };
+            return cx.call_within(OWN_READ_TIMEOUT, cx.id, read, Waiter::OwnRecord { id });
+        }
         let is_too_far = write::is_too_far_ahead(&swapping.key, majorities(cx), cx)
             || cx.observe_version(swapping.exceed).is_err();
         let count = swapping.round().map_or(1, |round| round.capacity);
@@ -344,17 +429,10 @@ impl Coordinator {
                 SwapAction::Issue { above } => {
                     let above = above.map_or(Timestamp::ZERO, |above| above.timestamp);
                     swapping.exceed = swapping.exceed.max(above);
-                    needs_version = true;
+                    (swapping.sent, needs_version) = (None, true);
                 }
                 SwapAction::Ask { to, round, version, is_first } => {
-                    let key = swapping.key.clone();
-                    let body = match swapping.round() {
-                        Some(Round { condition, .. }) => {
-                            let condition = condition.clone().filter(|_| is_first);
-                            PeerRequest::Promise { key, version, condition }
-                        }
-                        None => PeerRequest::PromiseToSettle { key, version },
-                    };
+                    let body = swapping.promise_request(version, is_first);
                     let waiter = Waiter::Promise { id, round };
                     swapping.calls.push(cx.call(time_left, to, body, waiter));
                 }
@@ -362,15 +440,12 @@ impl Coordinator {
                     self.begin_evaluation((id, round), &mut swapping, version, found, cx);
                 }
                 SwapAction::Write { to, round, record } => {
-                    let record = swapping.record(record, cx.epoch.floor);
-                    swapping.sent = Some(record.clone());
-                    let body =
-                        PeerRequest::Put { key: swapping.key.clone(), record, hint_for: None };
+                    let body = self.write_request(&mut swapping, round, record, cx);
                     let waiter = Waiter::SwapWrite { id, round };
                     swapping.calls.push(cx.call(time_left, to, body, waiter));
                 }
                 SwapAction::Lacking { node } => {
-                    if let Some(record) = swapping.sent.clone() {
+                    if let Some(record) = swapping.sent.as_ref().map(|sent| sent.record.clone()) {
                         let (key, kind, added_ms) =
                             (swapping.key.clone(), HintKind::BEST_EFFORT, cx.now.wall_ms);
                         let hint = Hint { target: node, key, record, kind, added_ms };
@@ -384,6 +459,9 @@ impl Coordinator {
                     replace_timer(swapping.timer.replace(at), at, Timer::Swap(id), cx);
                 }
                 SwapAction::Reply(result) if swapping.round().is_some() => {
+                    if result.is_ok() {
+                        self.round_succeeded(&swapping, cx);
+                    }
                     self.end_round(&mut swapping, result, cx);
                 }
                 SwapAction::Reply(result) => {
@@ -423,55 +501,26 @@ impl RunningSwap {
         OperationOutcome::Failed { failure, version: name }
     }
 
-    const fn round(&self) -> Option<&Round> {
+    pub(super) const fn round(&self) -> Option<&Round> {
         match &self.purpose {
             Purpose::Round(round) => Some(round),
             Purpose::Settle { .. } => None,
         }
     }
 
-    fn record(&self, record: SwapRecord<Version, Record>, epoch_floor: Timestamp) -> Record {
-        match record {
-            SwapRecord::New { version, mut over } => {
-                // The owners have neither a record nor a purge horizon. Earlier owners have purged only below the epoch's floor.
-                if over.is_empty() {
-                    over.push(Version::buried(epoch_floor));
-                }
-                let new = self.round().and_then(Round::record).expect("it was evaluated");
-                stored(new.clone(), version, None, over)
-            }
-            // An ordinary record would replace the concurrent values that this majority lacks.
-            SwapRecord::Again { version, found: Some(found) } if found.payload.is_sibling_set() => {
-                let mut set = SiblingSet::from(&found.payload);
-                set.raise_version(version);
-                set.to_record()
-            }
-            SwapRecord::Again { version, found: Some(found) } if found.name.is_some() => {
-                stored(found.payload.clone(), version, found.name, found.replaced())
-            }
-            SwapRecord::Again { version, .. } => Record::tombstone(version),
+    /// The request for a promise.
+    fn promise_request(&self, version: Version, is_first: bool) -> PeerRequest {
+        let key = self.key.clone();
+        let Some(round) = self.round() else {
+            return PeerRequest::PromiseToSettle { key, version };
+        };
+        let condition = round.condition.clone().filter(|_| is_first);
+        if !self.stores_results || self.has_older_owner {
+            return PeerRequest::Promise { key, version, condition };
         }
+        let (known, gives_way) = (self.known.as_ref().map(|(stamp, _)| *stamp), round.gives_way);
+        PeerRequest::Prepare(Box::new(Prepare { key, version, condition, known, gives_way }))
     }
-}
-
-/// The content of `record` under the promised `version`, with the versions that it replaces. `name` is the client-visible version
-/// of a value that is written back unchanged.
-fn stored(
-    record: Record,
-    version: Version,
-    name: Option<Version>,
-    over: impl IntoIterator<Item = Version>,
-) -> Record {
-    let (written, media_type) = record.into_written();
-    let mut attributes = Attributes::default();
-    attributes.over = replaced(version, over);
-    (attributes.name, attributes.media_type) = (name, media_type);
-    Record { version, ..written }.with_attributes(&attributes)
-}
-
-/// Whether a round may have written this record. A tombstone does not show its origin.
-pub(super) fn may_be_from_round(record: &Record) -> bool {
-    !record.is_sibling_set() && (record.is_tombstone() || !record.attributes().over.is_empty())
 }
 
 pub(super) fn majorities(cx: &Context<'_>) -> Quorum {
@@ -487,20 +536,8 @@ fn owners(key: &Key, purpose: &Purpose, cx: &Context<'_>) -> Owners<NodeId> {
     }
 }
 
-/// The recent versions that a record replaces, newest first. Only requests that began before the replacement need them.
-fn replaced(version: Version, by: impl IntoIterator<Item = Version>) -> Vec<Version> {
-    let is_recent = |past: &Version| {
-        let age_ms = version.timestamp.wall_ms().saturating_sub(past.timestamp.wall_ms());
-        age_ms <= REPLACED_WITHIN_MS
-    };
-    let mut by = by.into_iter();
-    let latest = by.next();
-    let others = by.take(MAX_REPLACED - 1).take_while(is_recent);
-    latest.into_iter().chain(others).collect()
-}
-
 /// Issues `count` consecutive versions, and returns the first and the last; `None` if the clock is not ready.
-fn reserve_versions(
+pub(super) fn reserve_versions(
     count: usize,
     cx: &mut Context<'_>,
 ) -> Result<Option<(Version, Version)>, ClockError> {

@@ -1,5 +1,7 @@
 //! Coordinates unconditional writes.
 
+mod atomic;
+
 use std::{
     mem,
     time::{Duration, Instant},
@@ -11,6 +13,7 @@ use quorate_quorum::{
 };
 use quorate_record::{Hint, HintKind, Key, NodeId, Record, Timestamp, Version};
 
+pub(crate) use self::atomic::announces_version;
 use super::{
     Coordinator, Report, participants, patience, pending::PendingOperation, preference,
     replace_timer, version_wait::VersionWait, was_sent,
@@ -23,7 +26,7 @@ use crate::{
         quorums::Resize,
         routing::{Timer, Waiter},
     },
-    request::{KeyRequest, record_of},
+    request::{KeyRequest, record_of, stored_results::marked_as_write},
 };
 
 #[derive(Debug)]
@@ -45,10 +48,11 @@ pub(super) struct Write {
     wait_for_owners: bool,
     /// The replicas that the fast path has already sent the record to.
     already_sent: Vec<NodeId>,
-    /// Whether the fast path has already replied to the client.
-    had_replied: bool,
-    /// The operation to queue instead of this write if an owner reports contention. `None` once it is too late to switch.
-    as_operation: Option<Box<PendingOperation>>,
+    /// Whether the client has its reply, possibly from the fast path.
+    has_replied: bool,
+    entry: Entry,
+    /// Whether it is an atomic write in its first phase.
+    is_querying: bool,
 }
 
 /// How a write has come to the coordinator.
@@ -59,6 +63,16 @@ pub(super) enum Entry {
     MaybeContended,
     /// The preferred coordinator has declined it.
     Declined,
+    /// It is an atomic write at level 5, which announces its version in the first phase, and joins any round that it meets.
+    Announced,
+    /// Its first version was too low. The second is above all writes that had completed when it began.
+    AnnouncedAgain,
+}
+
+impl Entry {
+    const fn is_announced(self) -> bool {
+        matches!(self, Self::Announced | Self::AnnouncedAgain)
+    }
 }
 
 /// A write that the fast path hands over.
@@ -89,29 +103,24 @@ impl Coordinator {
             cx.counters.refused_clock_ahead += 1;
             return self.reply(request, Refusal::ClockAhead, cx);
         }
-        // An atomic write gets its version after the replicas have reported theirs.
         let mut atomic = body.atomic;
         planted!(NoFirstPhase, atomic = false);
-        let version = match atomic {
-            true => cx.clock().greatest_version(),
-            false => match cx.issue_version() {
-                Some(version) => version,
-                None => return self.wait_to_start(request, body, deadline, cx),
-            },
+        // Other atomic writes get their version after the replicas have reported theirs.
+        let version = match !atomic || entry.is_announced() {
+            true => cx.issue_version(),
+            false => Some(cx.clock().greatest_version()),
         };
-        cx.counters.writes += u64::from(entry != Entry::Declined);
-        let as_operation = (entry == Entry::MaybeContended)
-            .then(|| Box::new(PendingOperation::of(request, body.clone(), cx.now.instant)));
+        if version.is_none() && !entry.is_announced() {
+            return self.wait_to_start(request, body, deadline, cx);
+        }
+        cx.counters.writes += u64::from(!matches!(entry, Entry::Declined | Entry::AnnouncedAgain));
+        let Some(version) = version else {
+            return self.route(PendingOperation::of(request, body, cx.now.instant), cx);
+        };
         let operation = mem::replace(&mut body.operation, Operation::Delete);
         let record = record_of(operation, version, body.extras.as_deref());
-        self.write_record(
-            request,
-            KeyRequest { atomic, ..body },
-            record,
-            deadline,
-            as_operation,
-            cx,
-        );
+        let record = if entry.is_announced() { marked_as_write(record) } else { record };
+        self.write_record(request, KeyRequest { atomic, ..body }, record, deadline, entry, cx);
     }
 
     /// Sends the record of a write to the owners.
@@ -121,11 +130,15 @@ impl Coordinator {
         body: KeyRequest,
         record: Record,
         deadline: Instant,
-        as_operation: Option<Box<PendingOperation>>,
+        entry: Entry,
         cx: &mut Context<'_>,
     ) {
         let KeyRequest { key, quorum, atomic, wait_for_owners, .. } = body;
-        let version = record.version;
+        self.note_write(&key, record.version);
+        let version = match atomic && entry.is_announced() {
+            true => Version::buried(Timestamp::ZERO),
+            false => record.version,
+        };
         let (now, timeout) = (cx.now.instant, deadline.saturating_duration_since(cx.now.instant));
         let owners = participants(&key, quorum, true, cx);
         let is_down = |node: &NodeId| cx.is_down(*node);
@@ -145,8 +158,9 @@ impl Coordinator {
             atomic,
             wait_for_owners,
             already_sent: Vec::new(),
-            had_replied: false,
-            as_operation,
+            has_replied: false,
+            entry,
+            is_querying: atomic,
         };
         let id = cx.fresh_id();
         self.run_write(id, Box::new(write), cx);
@@ -197,8 +211,13 @@ impl Coordinator {
             atomic,
             wait_for_owners: false,
             already_sent: owners.into_iter().map(|(owner, _)| owner).collect(),
-            had_replied: has_replied,
-            as_operation: None,
+            has_replied,
+            entry: if atomic && announces_version(quorum, cx.stores_results) {
+                Entry::Announced
+            } else {
+                Entry::New
+            },
+            is_querying: false,
         };
         self.run_write(id, Box::new(write), cx);
     }
@@ -223,7 +242,11 @@ impl Coordinator {
     ) {
         self.owner_responded(id, from, round, &outcome, cx);
         let event = match outcome {
-            Ok(PeerResponse::Version(holds)) => PutEvent::Told { from, holds },
+            Ok(PeerResponse::Version(holds)) => {
+                let is_final =
+                    self.writes.get(&id).is_some_and(|it| it.entry == Entry::AnnouncedAgain);
+                PutEvent::Told { from, holds: holds.filter(|_| !is_final) }
+            }
             Ok(response @ (PeerResponse::Contended | PeerResponse::Unsupported))
                 if round == Round::Asking =>
             {
@@ -231,6 +254,10 @@ impl Coordinator {
             }
             Ok(PeerResponse::Put(PutOutcome::Below(floor))) => {
                 observe_floor(floor, cx);
+                if self.writes.get(&id).is_some_and(|it| it.entry.is_announced() && !it.has_replied)
+                {
+                    return self.continue_in_round(id, cx);
+                }
                 PutEvent::Below { from, round, by: Version::buried(floor) }
             }
             Ok(PeerResponse::Uncounted(response)) => match *response {
@@ -261,27 +288,6 @@ impl Coordinator {
             Err(failure) => PutEvent::Failed { from, round, failure },
         };
         self.write_event(id, event, cx);
-    }
-
-    /// Handles an owner that has not reported its version to an atomic write. If the key is contended and the write has not
-    /// chosen a version yet, it joins the key's queue. Otherwise the owner gets an ordinary request.
-    fn version_withheld(
-        &mut self,
-        id: u64,
-        from: NodeId,
-        response: &PeerResponse,
-        cx: &mut Context<'_>,
-    ) {
-        let Some(mut write) = self.writes.remove(&id) else { return };
-        if let Some(pending) = write.as_operation.take_if(|_| *response == PeerResponse::Contended)
-        {
-            write.release(id, cx);
-            return self.route(*pending, cx);
-        }
-        let (body, round) = (PeerRequest::Version { key: write.key.clone() }, Round::Asking);
-        let time_left = write.end.saturating_duration_since(cx.now.instant);
-        write.calls.push(cx.call(time_left, from, body, Waiter::Write { id, round }));
-        self.writes.insert(id, write);
     }
 
     fn refused(
@@ -348,6 +354,9 @@ impl Coordinator {
         if cx.observe_version(exceed).is_err() {
             return self.write_event(id, PutEvent::RestampFailed, cx);
         }
+        if self.writes.get(&id).is_some_and(|write| write.atomic && write.entry.is_announced()) {
+            return self.end_announcement(id, cx);
+        }
         // The clock may have been set since the write began.
         let too_far_ahead = |write: &Write| is_too_far_ahead(&write.key, write.quorum, cx);
         if self.writes.get(&id).is_some_and(|write| too_far_ahead(write)) {
@@ -370,21 +379,18 @@ impl Coordinator {
             match action {
                 PutAction::Send { to, hint_for: None, .. }
                     if was_sent(&mut write.already_sent, to) => {}
-                PutAction::Reply(_) if write.had_replied => {}
+                PutAction::Reply(_) if write.has_replied => {}
                 PutAction::Send { to, hint_for, round } => {
                     let (key, record) = (write.key.clone(), write.record.clone());
                     let body = match round {
-                        Round::Asking if write.as_operation.is_some() => {
-                            PeerRequest::VersionOrContended { key }
-                        }
-                        Round::Asking => PeerRequest::Version { key },
+                        Round::Asking => write.version_request(),
                         _ => PeerRequest::Put { key, record, hint_for },
                     };
                     let time_left = write.end.saturating_duration_since(cx.now.instant);
                     write.calls.push(cx.call(time_left, to, body, Waiter::Write { id, round }));
                 }
                 PutAction::Restamp { above } => {
-                    (write.exceed, write.as_operation) = (above.timestamp, None);
+                    (write.exceed, write.is_querying) = (above.timestamp, false);
                     needs_version = true;
                 }
                 PutAction::KeepHint { replica, round } => {
@@ -402,7 +408,7 @@ impl Coordinator {
                     replace_timer(write.timer.replace(at), at, Timer::Write(id), cx);
                 }
                 PutAction::Reply(result) => {
-                    write.as_operation = None;
+                    (write.has_replied, write.is_querying) = (true, false);
                     match &result {
                         Ok(_) => {
                             let began = write.end - 2 * write.timeout;

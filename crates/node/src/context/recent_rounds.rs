@@ -1,0 +1,153 @@
+//! The recent promises and atomic writes of each key, by which rounds and atomic writes keep out of each other's way.
+//!
+//! Safety does not depend on this table. A missing entry can make a racing operation indeterminate, and a wrong one costs time.
+
+use std::{
+    mem,
+    time::{Duration, Instant},
+};
+
+use quorate_record::{Key, NodeId, Timestamp};
+
+use super::ids::IdMap;
+
+/// For this long after a promise, its coordinator may use it, and other nodes leave the key to the preferred coordinator.
+pub(crate) const HOLD: Duration = Duration::from_secs(1);
+/// The number of keys in each of the two generations. It fills a hash table of 65,536 slots.
+const GENERATION_KEYS: usize = 57_344;
+/// The number of slots for the timestamps of atomic writes. Keys that share one delay each other's rounds by an attempt at worst.
+const WRITE_SLOTS: u64 = 1 << 14;
+
+#[derive(Debug)]
+pub(crate) struct RecentRounds {
+    retention: Duration,
+    current: IdMap<RecentPromise>,
+    previous: IdMap<RecentPromise>,
+    current_since: Instant,
+    /// Empty until the first atomic write.
+    writes: Vec<Timestamp>,
+}
+
+/// The newest promise of a key.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RecentPromise {
+    pub(crate) timestamp: Timestamp,
+    /// The hash of its coordinator's id; 0 for an unknown node other than this one.
+    coordinator: u64,
+    noted: Instant,
+}
+
+impl RecentPromise {
+    pub(crate) fn is_for(&self, node: NodeId) -> bool {
+        self.coordinator == hash(node)
+    }
+}
+
+impl RecentRounds {
+    /// `timeout` is the default one of requests.
+    pub(crate) fn new(timeout: Duration, now: Instant) -> Self {
+        Self {
+            retention: HOLD + 2 * timeout,
+            current: IdMap::default(),
+            previous: IdMap::default(),
+            current_since: now,
+            writes: Vec::new(),
+        }
+    }
+
+    /// For this long after a promise, an operation may need the results in the key's record.
+    pub(crate) const fn retention(&self) -> Duration {
+        self.retention
+    }
+
+    /// Notes a promise to `coordinator`, or to an unknown node other than this one.
+    pub(crate) fn note_promise(
+        &mut self,
+        key: &Key,
+        timestamp: Timestamp,
+        coordinator: Option<NodeId>,
+        now: Instant,
+    ) {
+        if now > self.current_since + self.retention || self.current.len() >= GENERATION_KEYS {
+            (self.previous, self.current_since) = (mem::take(&mut self.current), now);
+        }
+        let new = RecentPromise { timestamp, coordinator: coordinator.map_or(0, hash), noted: now };
+        let known = self.current.entry(token(key)).or_insert(new);
+        *known =
+            if known.timestamp > timestamp { RecentPromise { noted: now, ..*known } } else { new };
+    }
+
+    /// The newest promise of a key, if it is younger than [`HOLD`].
+    pub(crate) fn active_promise(&self, key: &Key, now: Instant) -> Option<RecentPromise> {
+        self.promise(key).filter(|it| now < it.noted + HOLD)
+    }
+
+    /// Whether an atomic write could erase results that an operation still needs.
+    pub(crate) fn has_recent_promise(&self, key: &Key, now: Instant) -> bool {
+        now < self.current_since + 2 * self.retention
+            && self.promise(key).is_some_and(|it| now < it.noted + self.retention)
+    }
+
+    /// Notes the timestamp of an atomic write that is about to be sent.
+    pub(crate) fn note_write(&mut self, key: &Key, timestamp: Timestamp) {
+        if self.writes.is_empty() {
+            self.writes = (0..WRITE_SLOTS).map(|_| Timestamp::ZERO).collect();
+        }
+        let slot = &mut self.writes[write_slot(key)];
+        *slot = timestamp.max(*slot);
+    }
+
+    /// The timestamp that a new promise must exceed, so that no announced write replaces the record of its round.
+    pub(crate) fn latest_write(&self, key: &Key) -> Timestamp {
+        self.writes.get(write_slot(key)).copied().unwrap_or_default()
+    }
+
+    fn promise(&self, key: &Key) -> Option<RecentPromise> {
+        let token = token(key);
+        self.current.get(&token).or_else(|| self.previous.get(&token)).copied()
+    }
+}
+
+fn token(key: &Key) -> u64 {
+    quorate_ring::token(key.as_bytes())
+}
+
+fn hash(node: NodeId) -> u64 {
+    quorate_ring::token(node.as_str().as_bytes())
+}
+
+fn write_slot(key: &Key) -> usize {
+    usize::try_from(token(key) % WRITE_SLOTS).expect("there are few slots")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{MS, id, key, origin};
+
+    #[test]
+    fn a_promise_is_active_for_a_second_and_recent_for_two_timeouts_more() {
+        let (now, cat) = (origin(), key("cat"));
+        let mut rounds = RecentRounds::new(800 * MS, now);
+        let noted = now + 2_500 * MS;
+        rounds.note_promise(&cat, Timestamp::from_bits(9), Some(id("n2")), noted);
+        rounds.note_promise(&cat, Timestamp::from_bits(8), Some(id("n3")), noted);
+        rounds.note_promise(&key("begins a generation"), Timestamp::ZERO, None, noted + 200 * MS);
+        assert!(rounds.active_promise(&cat, noted + 999 * MS).unwrap().is_for(id("n2")));
+        assert!(rounds.active_promise(&cat, noted + HOLD).is_none());
+        assert!(rounds.has_recent_promise(&cat, noted + 2_599 * MS));
+        assert!(!rounds.has_recent_promise(&cat, noted + 2_600 * MS));
+    }
+
+    #[test]
+    fn a_full_table_forgets_its_older_half() {
+        let now = origin();
+        let mut rounds = RecentRounds::new(MS, now);
+        let key = |number: usize| key(&number.to_string());
+        for number in 0..=2 * GENERATION_KEYS {
+            rounds.note_promise(&key(number), Timestamp::ZERO, None, now);
+        }
+        assert!(!rounds.has_recent_promise(&key(GENERATION_KEYS - 1), now));
+        assert!(rounds.has_recent_promise(&key(GENERATION_KEYS), now));
+    }
+}

@@ -1,0 +1,140 @@
+//! The state that lets an operation be retried, in another attempt or at another coordinator, without taking effect twice.
+
+use quorate_quorum::{
+    Outcome, PutError, Quorum,
+    internal::{Ticket, Tickets},
+};
+use quorate_record::{Timestamp, Version};
+
+use super::pending::{PendingOperation, Sender};
+use crate::{OperationOutcome, OperationResult, Refusal, RequestFailure, context::Context};
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct RetryState {
+    /// `None` for a read, and below level 5.
+    pub(super) ticket: Option<Ticket<Timestamp>>,
+    pub(super) route: Route,
+    /// This node's earlier attempts. The record lists the one that has taken effect, but not always with its result.
+    pub(super) attempts: Vec<EarlierAttempt>,
+    /// The hop and the id of each forwarded copy whose response is overdue.
+    pub(super) overdue_copies: Vec<(u16, u64)>,
+}
+
+/// Where a client's operation runs next.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Route {
+    /// On this node, unless another one is using the key.
+    #[default]
+    Nearest,
+    Preferred,
+    /// On this node in any case.
+    Local,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct EarlierAttempt {
+    pub(super) hop: u16,
+    pub(super) round: Timestamp,
+    pub(super) result: OperationResult,
+}
+
+impl PendingOperation {
+    pub(super) fn token(&self) -> u64 {
+        quorate_ring::token(self.key.as_bytes())
+    }
+
+    /// Gives the operation a ticket, unless it has one or is a read.
+    pub(super) fn ensure_ticket(&mut self, tickets: &mut Tickets) {
+        if self.retry.ticket.is_none() && !self.operation.is_read() {
+            self.retry.ticket = Some(tickets.issue(self.token()));
+        }
+    }
+
+    /// Whether the operation can be sent to another coordinator although the first has not responded.
+    pub(super) fn is_retryable(&self) -> bool {
+        self.retry.ticket.is_some() || self.operation.is_read()
+    }
+
+    /// Whether this is a copy that its sender may retry elsewhere.
+    pub(super) fn is_copy(&self) -> bool {
+        matches!(self.sender, Sender::Peer(_)) && self.retry.ticket.is_some_and(|it| it.hop > 0)
+    }
+
+    /// Whether this node can pass the operation on to the preferred coordinator.
+    pub(super) fn can_give_way(&self) -> bool {
+        matches!(self.sender, Sender::Client { .. }) && self.retry.route != Route::Local
+    }
+
+    pub(super) fn is_in_doubt(&self) -> bool {
+        self.retry.ticket.is_some_and(|it| it.doubt.is_some())
+    }
+
+    /// The lowest timestamp of a round that may apply the operation.
+    pub(super) fn valid_from(&self) -> Timestamp {
+        self.retry.ticket.map_or(Timestamp::ZERO, |it| it.from)
+    }
+
+    /// Remembers the result of an attempt that has not reached a majority, if its record has listed the operation.
+    pub(super) fn note_attempt(
+        &mut self,
+        round: Timestamp,
+        result: &OperationResult,
+        may_be_stored: bool,
+    ) {
+        let Some(ticket) = &mut self.retry.ticket else { return };
+        if ticket.needs_result(result.written().is_some()) {
+            self.retry.attempts.push(EarlierAttempt {
+                hop: ticket.hop,
+                round,
+                result: result.clone(),
+            });
+            if may_be_stored {
+                ticket.may_be_stored_at(round);
+            }
+        }
+    }
+
+    /// Combines the outcome of the last attempt with the earlier ones.
+    pub(super) fn final_outcome(
+        &self,
+        outcome: Result<OperationOutcome, Refusal>,
+        cx: &Context<'_>,
+    ) -> Result<OperationOutcome, Refusal> {
+        Ok(match outcome {
+            Ok(OperationOutcome::Decided { mut result, acks, needed, n }) => {
+                if let OperationResult::AppliedIn { hop, round } = result
+                    && let Some(own) =
+                        self.retry.attempts.iter().find(|it| (it.hop, it.round) == (hop, round))
+                {
+                    result = own.result.clone();
+                }
+                OperationOutcome::Decided { result, acks, needed, n }
+            }
+            outcome if !self.is_in_doubt() => return outcome,
+            Ok(OperationOutcome::Failed { mut failure, version }) => {
+                failure.error = failure.error.with_outcome(Outcome::Indeterminate);
+                OperationOutcome::Failed {
+                    failure,
+                    version: version.filter(|it| self.can_only_have(*it)),
+                }
+            }
+            Err(why) => indeterminate(Some(why), cx),
+        })
+    }
+
+    /// Whether no earlier attempt can have written another version than this.
+    fn can_only_have(&self, version: Version) -> bool {
+        self.retry.ticket.is_some_and(|it| !it.has_lost_copy)
+            && self.retry.attempts.iter().all(|it| it.result.written() == Some(version))
+    }
+}
+
+/// The outcome of an operation that may have taken effect. Without a `refusal`, concurrent writes are the cause.
+pub(super) fn indeterminate(refusal: Option<Refusal>, cx: &Context<'_>) -> OperationOutcome {
+    let (needed, is_contended) = (Quorum::majority(cx.ring.owners()), refusal.is_none());
+    let error = PutError::TooFewReplicas { needed, acked: 0, outcome: Outcome::Indeterminate };
+    OperationOutcome::Failed {
+        failure: RequestFailure::new(error, refusal, is_contended),
+        version: None,
+    }
+}

@@ -1,0 +1,111 @@
+//! Keeps an atomic write, which needs no promise, from replacing the record of a recent round (decision 49).
+//!
+//! That would erase the results by which the round's operations learn their outcomes. A write that meets a round joins it instead.
+
+use quorate_planted::planted;
+use quorate_quorum::{PutEvent, Quorum, Round};
+use quorate_record::NodeId;
+
+use super::{Coordinator, Entry, Write};
+use crate::{
+    KeyAction, KeyOperation, OperationResult, PeerRequest, PeerResponse,
+    context::{Context, routing::Waiter},
+    request::coordinator::{
+        pending::{PendingOperation, Sender},
+        retry::RetryState,
+    },
+};
+
+/// Whether an atomic write with this quorum announces its version. A round could not wait for more than a majority.
+pub(crate) fn announces_version(quorum: Quorum, stores_results: bool) -> bool {
+    stores_results && quorum.w() == Quorum::majority(quorum.n())
+}
+
+impl Coordinator {
+    /// Handles an owner that has not reported its version. If the key is contended, the write joins its queue. Otherwise the owner
+    /// gets an ordinary request.
+    pub(super) fn version_withheld(
+        &mut self,
+        id: u64,
+        from: NodeId,
+        response: &PeerResponse,
+        cx: &mut Context<'_>,
+    ) {
+        let Some(write) = self.writes.get_mut(&id).filter(|write| write.is_querying) else {
+            return;
+        };
+        if *response == PeerResponse::Contended {
+            return self.continue_in_round(id, cx);
+        }
+        let (body, round) = (PeerRequest::Version { key: write.key.clone() }, Round::Asking);
+        let time_left = write.end.saturating_duration_since(cx.now.instant);
+        write.calls.push(cx.call(time_left, from, body, Waiter::Write { id, round }));
+    }
+
+    /// Sends the record once a majority has noted its version, or announces a greater one if an owner has a newer record.
+    pub(super) fn end_announcement(&mut self, id: u64, cx: &mut Context<'_>) {
+        let Some(mut write) = self.writes.remove(&id) else { return };
+        let version = write.record.version;
+        if write.exceed < version.timestamp {
+            write.put.handle(PutEvent::Restamped { version }, cx.now.instant);
+            return self.run_write(id, write, cx);
+        }
+        write.release(id, cx);
+        let pending = write.as_operation();
+        let deadline = pending.deadline;
+        self.start_write(
+            write.request,
+            pending.into_atomic_write(cx),
+            deadline,
+            Entry::AnnouncedAgain,
+            cx,
+        );
+    }
+
+    /// Passes a write to the queue of its key. If its record was sent, the round first checks whether that has taken effect.
+    pub(super) fn continue_in_round(&mut self, id: u64, cx: &mut Context<'_>) {
+        let Some(write) = self.writes.remove(&id) else { return };
+        write.release(id, cx);
+        let mut pending = write.as_operation();
+        planted!(AtomicWriteRepeated, return self.route(pending, cx));
+        if !write.is_querying {
+            let (version, expires_ms) = (write.record.version, write.record.expiry_ms());
+            let ticket = pending
+                .retry
+                .ticket
+                .insert(self.tickets.issue(quorate_ring::token(write.key.as_bytes())));
+            ticket.atomic_write = Some(version.timestamp);
+            let result = OperationResult::Written { version, expires_ms, value: None };
+            pending.note_attempt(version.timestamp, &result, true);
+        }
+        self.route(pending, cx);
+    }
+}
+
+impl Write {
+    /// The request of the first phase.
+    pub(super) fn version_request(&self) -> PeerRequest {
+        let key = self.key.clone();
+        match self.entry {
+            Entry::Announced | Entry::AnnouncedAgain => {
+                PeerRequest::Announce { key, timestamp: self.record.version.timestamp }
+            }
+            Entry::MaybeContended => PeerRequest::VersionOrContended { key },
+            Entry::New | Entry::Declined => PeerRequest::Version { key },
+        }
+    }
+
+    fn as_operation(&self) -> PendingOperation {
+        let (written, media_type) = self.record.clone().into_written();
+        let action =
+            written.value.map_or(KeyAction::Delete, |value| KeyAction::Put { value, media_type });
+        PendingOperation {
+            sender: Sender::Client { request: self.request },
+            key: self.key.clone(),
+            operation: KeyOperation { expires_ms: written.expires_ms, ..KeyOperation::new(action) },
+            began: self.end - 2 * self.timeout,
+            deadline: self.end - self.timeout,
+            retry: RetryState::default(),
+        }
+    }
+}

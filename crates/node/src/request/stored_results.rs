@@ -1,0 +1,275 @@
+//! The form of a [`ResultList`] in a record; see `docs/format.md`.
+
+use bytes::{Buf, BufMut, Bytes};
+use quorate_quorum::internal::{OperationId, ResultList, StoredResult};
+use quorate_record::{
+    Attributes, Record, Timestamp, Version, decode_version, encode_version_with_length,
+    internal::MAX_RESULTS_BYTES,
+};
+use quorate_redis::{
+    Completion, Reply,
+    internal::{decode_completion, encode_completion},
+};
+
+use crate::{OperationResult, UpdateError};
+
+/// The results of a key, with their replies in encoded form.
+pub(crate) type Results = ResultList<Timestamp, Bytes>;
+
+/// The number of results in a record. Beyond it, the oldest are dropped.
+pub(crate) const MAX_RESULTS: usize = 1_024;
+/// A larger reply is not stored, and is lost if its coordinator fails.
+const MAX_REPLY_BYTES: usize = 16 << 10;
+
+const HEADER_BYTES: usize = 8 + 1;
+/// The size of a result without its reply.
+const RESULT_BYTES: usize = 8 + 4 + 2 + 8 + 2;
+const _: () =
+    assert!(HEADER_BYTES + MAX_RESULTS * RESULT_BYTES + MAX_REPLY_BYTES < MAX_RESULTS_BYTES);
+
+/// The first byte of a reply.
+mod kind {
+    pub(super) const WRITTEN: u8 = 0;
+    pub(super) const CONDITION_FAILED: u8 = 1;
+    pub(super) const NOT_UPDATED: u8 = 2;
+    pub(super) const REDIS: u8 = 3;
+    /// Like `REDIS`, with a string that may be part of a replaced value.
+    pub(super) const REDIS_WITH_DATA: u8 = 4;
+}
+
+/// The index is the code.
+const UPDATE_ERRORS: [UpdateError; 4] = [
+    UpdateError::NotFound,
+    UpdateError::NotAnInteger,
+    UpdateError::Overflow,
+    UpdateError::Siblings,
+];
+
+/// The results that a round continues from, given the key's current record.
+pub(crate) fn results_of(record: Option<&Record>, epoch_floor: Timestamp) -> Results {
+    let since = record.map_or(Timestamp::ZERO, |record| record.version.timestamp);
+    let Some(record) = record.filter(|record| !record.version.is_buried()) else {
+        // Earlier owners may have purged the key, but only below the floor of the epoch.
+        return Results::new(since.max(epoch_floor), false);
+    };
+    record.results().and_then(decode).unwrap_or_else(|| {
+        Results::new(since, !record.is_sibling_set() && !may_be_from_round(record))
+    })
+}
+
+/// Whether a round may have written this record. Below level 5, a tombstone does not show its origin.
+pub(crate) fn may_be_from_round(record: &Record) -> bool {
+    !record.is_sibling_set()
+        && (record.is_tombstone()
+            || record.results().is_some()
+            || !record.attributes().over.is_empty())
+}
+
+/// The record of an atomic write, in a form that no round has. An interrupted write finds its outcome by that.
+pub(crate) fn marked_as_write(record: Record) -> Record {
+    match record.is_tombstone() {
+        true => tombstone(record.version, &Results::new(record.version.timestamp, true)),
+        false => record,
+    }
+}
+
+pub(crate) fn tombstone(version: Version, results: &Results) -> Record {
+    Record::tombstone(version).with_results(&Attributes::default(), &encode(results))
+}
+
+/// Whether any reply may contain part of a value that has since been replaced.
+pub(crate) fn has_data(results: &Results) -> bool {
+    let mut replies = results.results.iter().filter_map(|it| it.reply.as_ref());
+    replies.any(|reply| reply.first() == Some(&kind::REDIS_WITH_DATA))
+}
+
+/// Encodes at most [`MAX_RESULTS`] results. If the replies do not all fit, the oldest are left out.
+pub(crate) fn encode(list: &Results) -> Vec<u8> {
+    let reply_bytes: usize = list.results.iter().flat_map(|it| &it.reply).map(Bytes::len).sum();
+    let mut bytes = HEADER_BYTES + list.results.len() * RESULT_BYTES + reply_bytes;
+    let mut out = Vec::with_capacity(bytes.min(MAX_RESULTS_BYTES));
+    out.put_u64_le(list.since.bits());
+    out.push(list.follows_write.into());
+    for StoredResult { id, hop, round, reply } in &list.results {
+        let mut reply = reply.as_deref().unwrap_or_default();
+        if bytes > MAX_RESULTS_BYTES {
+            bytes -= std::mem::take(&mut reply).len();
+        }
+        out.put_u64_le(id.session);
+        out.put_u32_le(id.number);
+        out.put_u16_le(*hop);
+        out.put_u64_le(round.bits());
+        out.put_u16_le(u16::try_from(reply.len()).expect("larger replies are not stored"));
+        out.extend_from_slice(reply);
+    }
+    out
+}
+
+fn decode(mut input: Bytes) -> Option<Results> {
+    let since = Timestamp::from_bits(input.try_get_u64_le().ok()?);
+    let mut list = Results::new(since, input.try_get_u8().ok()? != 0);
+    while input.len() >= RESULT_BYTES {
+        let id = OperationId { session: input.get_u64_le(), number: input.get_u32_le() };
+        let (hop, round) = (input.get_u16_le(), Timestamp::from_bits(input.get_u64_le()));
+        let length = usize::from(input.get_u16_le());
+        let reply = Some(take(&mut input, length)?).filter(|reply| !reply.is_empty());
+        list.results.push(StoredResult { id, hop, round, reply });
+    }
+    input.is_empty().then_some(list)
+}
+
+/// Encodes the result of an operation other than a read; `None` if it is too large.
+pub(crate) fn encode_reply(result: &OperationResult) -> Option<Bytes> {
+    let mut out = Vec::with_capacity(48);
+    let mut begin = |kind: u8, version: Option<&Version>| {
+        out.push(kind);
+        match version {
+            Some(version) => encode_version_with_length(version, &mut out),
+            None => out.push(0),
+        }
+    };
+    match result {
+        // That estimate counts a number as two times its encoded size.
+        _ if result.value_bytes() > 2 * MAX_REPLY_BYTES => return None,
+        OperationResult::Written { version, expires_ms, value } => {
+            begin(kind::WRITTEN, Some(version));
+            out.put_u64_le(expires_ms.unwrap_or(u64::MAX));
+            out.extend_from_slice(value.as_deref().unwrap_or_default());
+        }
+        OperationResult::ConditionFailed { current } => {
+            begin(kind::CONDITION_FAILED, current.as_ref())
+        }
+        OperationResult::NotUpdated(error) => {
+            begin(kind::NOT_UPDATED, None);
+            out.push((0..).zip(UPDATE_ERRORS).find(|(_, known)| known == error)?.0);
+        }
+        OperationResult::Redis { completion, written } => {
+            let has_data = matches!(completion, Completion::Applied(it) if it.iter().any(is_data));
+            begin(if has_data { kind::REDIS_WITH_DATA } else { kind::REDIS }, written.as_ref());
+            encode_completion(completion, &mut out);
+        }
+        OperationResult::Read(_) | OperationResult::AppliedIn { .. } => return None,
+    }
+    (out.len() <= MAX_REPLY_BYTES).then(|| out.into())
+}
+
+pub(crate) fn decode_reply(mut input: Bytes) -> Option<OperationResult> {
+    let kind = input.try_get_u8().ok()?;
+    let version = match input.try_get_u8().ok()? {
+        0 => None,
+        length => Some(decode_version(&take(&mut input, length.into())?).ok()?),
+    };
+    Some(match kind {
+        kind::WRITTEN => OperationResult::Written {
+            version: version?,
+            expires_ms: Some(input.try_get_u64_le().ok()?).filter(|ms| *ms != u64::MAX),
+            value: Some(input).filter(|value| !value.is_empty()),
+        },
+        kind::CONDITION_FAILED => OperationResult::ConditionFailed { current: version },
+        kind::NOT_UPDATED => {
+            OperationResult::NotUpdated(*UPDATE_ERRORS.get(usize::from(*input.first()?))?)
+        }
+        kind::REDIS | kind::REDIS_WITH_DATA => {
+            OperationResult::Redis { completion: decode_completion(&mut input)?, written: version }
+        }
+        _ => return None,
+    })
+}
+
+fn is_data(reply: &Reply) -> bool {
+    match reply {
+        Reply::Array(items) | Reply::Set(items) => items.iter().any(is_data),
+        Reply::Bulk(_) | Reply::Verbatim(_) | Reply::Map(_) | Reply::Pairs(_) => true,
+        _ => false,
+    }
+}
+
+fn take(input: &mut Bytes, length: usize) -> Option<Bytes> {
+    (length <= input.len()).then(|| input.split_to(length))
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::testing::{record, version};
+
+    fn list(replies: impl IntoIterator<Item = Option<Bytes>>) -> Results {
+        let result = |(number, reply)| {
+            let id = OperationId { session: 2, number };
+            StoredResult { id, hop: 4, round: Timestamp::from_bits(5), reply }
+        };
+        Results {
+            results: (3..).zip(replies).map(result).collect(),
+            ..Results::new(Timestamp::from_bits(1), true)
+        }
+    }
+
+    fn redis(reply: Reply) -> OperationResult {
+        OperationResult::Redis { completion: Completion::Applied(vec![reply]), written: None }
+    }
+
+    #[test]
+    fn the_bytes_are_frozen() {
+        let list = list([encode_reply(&redis(Reply::Null))]);
+        let header = [1, 0, 0, 0, 0, 0, 0, 0, 1];
+        let result = [2, 0, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0, 4, 0, 5, 0, 0, 0, 0, 0, 0, 0, 8, 0];
+        assert_eq!(encode(&list), [&header[..], &result, &[3, 0, 0, 1, 0, 0, 0, 6]].concat());
+        assert_eq!(results_of(Some(&tombstone(version(1), &list)), Timestamp::ZERO), list);
+    }
+
+    #[test]
+    fn each_kind_of_reply_is_stored_unless_it_is_too_large() {
+        for result in [
+            OperationResult::Written { version: version(1), expires_ms: None, value: None },
+            OperationResult::Written {
+                version: version(1),
+                expires_ms: Some(9),
+                value: Some("7".into()),
+            },
+            OperationResult::ConditionFailed { current: Some(version(2)) },
+            OperationResult::NotUpdated(UpdateError::Overflow),
+            redis(Reply::Bulk("meow".into())),
+        ] {
+            assert_eq!(encode_reply(&result).and_then(decode_reply), Some(result));
+        }
+        assert_eq!(encode_reply(&redis(Reply::Bulk(vec![0; MAX_REPLY_BYTES].into()))), None);
+    }
+
+    #[test]
+    fn a_full_list_keeps_all_operations_and_the_newest_replies() {
+        let full = list(vec![Some(Bytes::from(vec![1; MAX_REPLY_BYTES])); MAX_RESULTS]);
+        let stored = results_of(Some(&tombstone(version(1), &full)), Timestamp::ZERO);
+        assert_eq!((stored.results.len(), stored.since), (MAX_RESULTS, full.since));
+        assert!(stored.results[0].reply.is_none() && stored.results.last() == full.results.last());
+    }
+
+    #[test]
+    fn a_list_begins_at_a_write_or_where_the_key_may_have_been_purged() {
+        let [early, floor, late] = [1, 2, 3].map(|ms| version(ms).timestamp);
+        let deleted = Record::tombstone(version(1));
+        for (record, since, follows_write) in [
+            (None, floor, false),
+            (Some(Record::buried(early)), floor, false),
+            (Some(Record::buried(late)), late, false),
+            (Some(record(1)), early, true),
+            (Some(deleted.clone()), early, false),
+            (Some(marked_as_write(deleted)), early, true),
+        ] {
+            assert_eq!(results_of(record.as_ref(), floor), Results::new(since, follows_write));
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn any_bytes_are_rejected_or_survive_a_round_trip(bytes in prop::collection::vec(0..5_u8, 0..70)) {
+            if let Some(list) = decode(bytes.clone().into()) {
+                prop_assert_eq!(decode(encode(&list).into()), Some(list));
+            }
+            if let Some(result) = decode_reply(bytes.into()) {
+                prop_assert_eq!(encode_reply(&result).and_then(decode_reply), Some(result));
+            }
+        }
+    }
+}
