@@ -91,6 +91,8 @@ sites! {
         "A coordinator briefly queues a request although it could start it immediately.";
     CoordinateLocally, "preferred coordinator ignored", 0.5,
         "A node coordinates a request for a contended key itself, and competes with the key's preferred coordinator.";
+    ForgetRounds, "recent rounds forgotten", 0.9,
+        "A node overlooks the recent rounds of a key, as after a restart, so that atomic writes race with them.";
 }
 
 impl fmt::Display for Site {

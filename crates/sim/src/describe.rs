@@ -83,8 +83,10 @@ pub(crate) fn describe_record(record: &Record) -> String {
             let values: Vec<_> = set.siblings().map(|sibling| sibling.value).collect();
             format!("{} {values:?}", record.version)
         }
-        Some(value) => format!("{} ({} bytes)", record.version, value.len()),
-        None => format!("{} (deleted)", record.version),
+        Some(value) if !record.is_tombstone() => {
+            format!("{} ({} bytes)", record.version, value.len())
+        }
+        _ => format!("{} (deleted)", record.version),
     }
 }
 
@@ -99,6 +101,21 @@ fn describe_body(body: &PeerRequest) -> String {
             let hints = if *from_hints { " from hints" } else { "" };
             let known = known.map_or(String::new(), |known| format!(" unless {}", known.version));
             format!("get {}{hints}{known}", describe_key(key))
+        }
+        PeerRequest::PutAndPromise { key, record, next } => {
+            format!(
+                "put {} {} and promise {:016x}",
+                describe_key(key),
+                describe_record(record),
+                next.bits()
+            )
+        }
+        PeerRequest::Prepare(prepare) => {
+            let manner = if prepare.gives_way { " unless taken" } else { "" };
+            format!("promise {} {}{manner}", describe_key(&prepare.key), prepare.version)
+        }
+        PeerRequest::Announce { key, timestamp } => {
+            format!("announce {} {:016x}", describe_key(key), timestamp.bits())
         }
         PeerRequest::Issue(write) => {
             format!("issue {} {:?}", describe_key(&write.key), write.value)
@@ -120,6 +137,10 @@ fn describe_response(body: &PeerResponse) -> String {
         PeerResponse::Pong { .. } => "pong".to_owned(),
         PeerResponse::Put(outcome) => describe_outcome(outcome),
         PeerResponse::Issued(record) => format!("issued {}", describe_record(record)),
+        PeerResponse::Promised(Some(record)) => {
+            format!("promised, with {}", describe_record(record))
+        }
+        PeerResponse::Below(least) => format!("below {:016x}", least.bits()),
         PeerResponse::Found(None) => "found nothing".to_owned(),
         PeerResponse::Found(Some(record)) => format!("found {}", describe_record(record)),
         PeerResponse::Merged(outcomes) => {

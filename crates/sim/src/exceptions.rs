@@ -7,10 +7,12 @@ use quorate_node::Refusal;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Exception {
-    /// Requests race on a key that has rounds, and one loses or cannot learn its outcome.
-    Race,
-    /// An atomic request waits for an owner that is faulty: as its coordinator, or because the others disagree.
-    FaultyOwner,
+    /// Below level 5, an atomic request races on a key with rounds, or depends on a faulty owner.
+    BelowLevel5,
+    /// The coordinator of an operation fails while an atomic write replaces the record with its result.
+    FailureBesideWrite,
+    /// A round races with a write that cannot join it: one that is not atomic, or that waits for more than a majority.
+    RaceOutsideRounds,
     /// A write with a context is sent to one owner, and cannot be sent to another if that one is faulty.
     FaultyIssuer,
     /// The latency between zones is taken for overload.
@@ -27,8 +29,9 @@ impl Exception {
     /// The name under which [`Coverage`](crate::Coverage) counts it.
     pub(crate) const fn name(self) -> &'static str {
         match self {
-            Self::Race => "exception: race on a key with rounds",
-            Self::FaultyOwner => "exception: atomic request with a faulty owner",
+            Self::BelowLevel5 => "exception: atomic request below level 5",
+            Self::FailureBesideWrite => "exception: coordinator fails beside an atomic write",
+            Self::RaceOutsideRounds => "exception: round races with a write that cannot join it",
             Self::FaultyIssuer => "exception: write with a context and a faulty owner",
             Self::DistanceAsLoad => "exception: distance taken for load",
             Self::ExpiredValuesRepaired => "exception: expired values repaired",
@@ -48,6 +51,11 @@ pub(crate) struct FailedRequest {
     pub(crate) has_rounds: bool,
     /// Whether another request for the key was open at the same time.
     pub(crate) has_raced: bool,
+    /// Whether a write that cannot join a round was open at the same time, or is this request.
+    pub(crate) has_raced_outside_rounds: bool,
+    /// Whether an owner has received the record of an atomic write meanwhile.
+    pub(crate) is_beside_write: bool,
+    pub(crate) is_below_level_5: bool,
     /// Whether one of the key's owners, or a link between them, had a fault.
     pub(crate) has_faulty_owner: bool,
     pub(crate) has_distance: bool,
@@ -60,8 +68,20 @@ impl FailedRequest {
                 Exception::DistanceAsLoad
             }
             Self { has_context: true, has_faulty_owner: true, .. } => Exception::FaultyIssuer,
-            Self { is_atomic: true, has_faulty_owner: true, .. } => Exception::FaultyOwner,
-            Self { has_rounds: true, has_raced: true, .. } => Exception::Race,
+            Self { is_below_level_5: true, is_atomic: true, has_faulty_owner: true, .. }
+            | Self { is_below_level_5: true, has_rounds: true, has_raced: true, .. } => {
+                Exception::BelowLevel5
+            }
+            // This refusal stands for concurrent writes.
+            Self {
+                refusal: Some(Refusal::TooLate),
+                has_faulty_owner: true,
+                is_beside_write: true,
+                ..
+            } => Exception::FailureBesideWrite,
+            Self { has_rounds: true, has_raced_outside_rounds: true, .. } => {
+                Exception::RaceOutsideRounds
+            }
             _ => return None,
         })
     }

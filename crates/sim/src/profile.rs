@@ -241,6 +241,8 @@ const DAYS: &[(Fault, f64, f64)] = &[
     (Fault::DiskFull, 0.0, 4.0),
     (Fault::Offset, 0.0, 100.0),
 ];
+const FAILOVER: &[(Fault, f64, f64)] =
+    &[(Fault::Kill, 5.0, 15.0), (Fault::Pause, 5.0, 15.0), (Fault::Offset, 0.0, 100.0)];
 const DISTANCE: &[(Fault, f64, f64)] = &[(Fault::Distance, 20.0, 500.0)];
 const SESSIONS: &[(Fault, f64, f64)] = &[
     (Fault::Update, 0.2, 0.8),
@@ -614,6 +616,11 @@ impl Profile {
                 forgets: true,
                 ..Self::of_deployment("days", "a node is down for up to two weeks, misses writes and deletes, and returns", &[DAYS])
             },
+            Self {
+                atomic: 1.0,
+                nodes: &[3, 3, 5],
+                ..Self::of_deployment("failover", "the requests of the profile sessions while nodes often hang or are killed", &[FAILOVER, SESSIONS])
+            },
         ];
         [with_fixed_layout, layouts::profiles()].concat()
     }
@@ -651,7 +658,9 @@ impl Profile {
     pub fn reaches(&self) -> BTreeSet<&'static str> {
         let faults = self.faults.iter().filter(|(_, (_, most))| *most > 0.0);
         let has_sites = cfg!(feature = "buggify") && self.sites > 0.0;
-        let is_reachable = |site: &Site| *site != Site::CoordinateLocally || self.atomic > 0.0;
+        let is_reachable = |site: &Site| {
+            !matches!(site, Site::CoordinateLocally | Site::ForgetRounds) || self.atomic > 0.0
+        };
         let armed =
             |site: &&Site| has_sites && is_reachable(site) && !self.without_sites.contains(site);
         let sites = Site::ALL.iter().filter(armed).map(|site| site.name());

@@ -55,6 +55,7 @@ fn moves_records(request: &PeerRequest) -> bool {
     matches!(
         request,
         PeerRequest::Put { .. }
+            | PeerRequest::PutAndPromise { .. }
             | PeerRequest::Merge { .. }
             | PeerRequest::Overview { .. }
             | PeerRequest::Fetch { .. }

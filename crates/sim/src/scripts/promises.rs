@@ -120,5 +120,5 @@ fn submit(cluster: &mut Scripted, node: usize, what: Atomic) {
 }
 
 fn is_write(request: &PeerRequest) -> bool {
-    matches!(request, PeerRequest::Put { .. })
+    matches!(request, PeerRequest::Put { .. } | PeerRequest::PutAndPromise { .. })
 }

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use quorate_node::{
-    Command, Consistency, NotReady, Refusal, Rejection, Reply, Scope, internal::ReadyFor,
+    Command, Consistency, Level, NotReady, Refusal, Rejection, Reply, Scope, internal::ReadyFor,
 };
 use quorate_quorum::{PutError, Quorum};
 use quorate_record::{Key, NodeId};
@@ -36,15 +36,25 @@ struct Request {
     is_write: bool,
     is_atomic: bool,
     has_context: bool,
+    /// Whether it is a write that cannot join a round.
+    is_outside_rounds: bool,
+    is_below_level_5: bool,
 }
 
 #[derive(Debug, Default)]
 struct KeyActivity {
     last_reply_us: u64,
     last_promise_us: Option<u64>,
+    last_reply_outside_rounds_us: u64,
+    /// When an owner last received a record whose version was not promised.
+    last_write_us: u64,
 }
 
 impl Availability {
+    pub(super) fn note_write(&mut self, key: &Key, now_us: u64) {
+        self.keys.entry(key.clone()).or_default().last_write_us = now_us;
+    }
+
     pub(super) fn note_promise(&mut self, key: &Key, now_us: u64) {
         self.keys.entry(key.clone()).or_default().last_promise_us = Some(now_us);
     }
@@ -70,6 +80,13 @@ impl World {
         let is_write = matches!(command.scope(), Scope::WriteKey(_));
         let has_time = options.timeout.is_none_or(|it| it >= self.config.requests.timeout);
         let quorum = node.rules().quorum(options, is_round).ok().filter(|_| has_time);
+        let is_atomic = is_round || options.consistency == Some(Consistency::Atomic);
+        let is_majority = node
+            .rules()
+            .quorum(options, is_round)
+            .is_ok_and(|it| it.w() == Quorum::majority(it.n()));
+        let waits = matches!(command, Command::Write(write) if write.wait_for_owners);
+        let mut nodes = (0..self.machines.len()).filter_map(|it| self.node(it));
         let request = Request {
             node: number,
             key: key.clone(),
@@ -77,7 +94,9 @@ impl World {
             start_us: self.now_us,
             needed: quorum.map(|it| if is_write { it.w() } else { it.r() }),
             is_write,
-            is_atomic: is_round || options.consistency == Some(Consistency::Atomic),
+            is_atomic,
+            is_outside_rounds: is_write && !is_round && (!is_atomic || !is_majority || waits),
+            is_below_level_5: nodes.any(|it| it.level() < Level::STORED_RESULTS),
             has_context,
         };
         self.availability.open.insert(id, request);
@@ -98,7 +117,11 @@ impl World {
                 }
             }
         }
-        self.availability.keys.entry(request.key).or_default().last_reply_us = self.now_us;
+        let activity = self.availability.keys.entry(request.key).or_default();
+        activity.last_reply_us = self.now_us;
+        if request.is_outside_rounds {
+            activity.last_reply_outside_rounds_us = self.now_us;
+        }
     }
 
     /// Whether a request has had a healthy quorum in every layout since it began.
@@ -165,6 +188,11 @@ impl World {
             has_rounds: activity.is_some_and(|it| it.last_promise_us.is_some()),
             has_raced: activity.is_some_and(|it| it.last_reply_us >= *start_us)
                 || self.availability.open.values().any(|other| other.key == *key),
+            has_raced_outside_rounds: request.is_outside_rounds
+                || activity.is_some_and(|it| it.last_reply_outside_rounds_us >= *start_us)
+                || self.availability.open.values().any(|it| it.key == *key && it.is_outside_rounds),
+            is_beside_write: activity.is_some_and(|it| it.last_write_us >= *start_us),
+            is_below_level_5: request.is_below_level_5,
             has_faulty_owner: nodes.iter().any(is_cut_off),
             has_distance: self.network.has_distances(),
         })

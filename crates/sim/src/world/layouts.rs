@@ -328,6 +328,13 @@ impl World {
         }
     }
 
+    /// Checks that no record has the version of a released promise. A later one fails [`check_promised`](Self::check_promised).
+    pub(super) fn check_unused(&mut self, version: Version) {
+        if self.layouts.promised_by.insert(version, Some(Vec::new())) == Some(None) {
+            self.breaks(format!("[promised] {version} is released after a write"));
+        }
+    }
+
     /// Checks that a record with a promised version is sent only after a majority of the owners in each layout has
     /// promised that version.
     pub(super) fn check_promised(&mut self, epoch: u64, key: &Key, version: Version) {

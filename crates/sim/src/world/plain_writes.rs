@@ -32,7 +32,12 @@ impl World {
                 envelope:
                     Envelope {
                         message:
-                            PeerMessage::Request { body: PeerRequest::Put { key, record, .. }, .. },
+                            PeerMessage::Request {
+                                body:
+                                    PeerRequest::Put { key, record, .. }
+                                    | PeerRequest::PutAndPromise { key, record, .. },
+                                ..
+                            },
                         ..
                     },
                 ..

@@ -76,6 +76,9 @@ impl World {
     fn note_store_op(&mut self, node: usize, process: &Process, id: u64, op: &StoreOp) {
         match op {
             StoreOp::Write { key, record, floor, .. } => {
+                if !self.promised.contains(&record.version) {
+                    self.availability.note_write(key, self.now_us);
+                }
                 self.note_record(node, process, id, (key, record), *floor);
             }
             StoreOp::Merge { key, record, .. } => {
@@ -83,6 +86,18 @@ impl World {
             }
             StoreOp::Promise { key, version, .. } | StoreOp::AdoptPromise { key, version } => {
                 self.machines[node].promising.insert(id, (key.clone(), *version));
+            }
+            StoreOp::PromiseAhead { key, record, next } => {
+                let version = Version { timestamp: *next, ..*record };
+                self.machines[node].promising.insert(id, (key.clone(), version));
+            }
+            StoreOp::ReleasePromises { promises } => {
+                for (key, version) in promises {
+                    self.check_unused(*version);
+                    if self.machines[node].promised.get(key) == Some(version) {
+                        self.machines[node].promised.remove(key);
+                    }
+                }
             }
             StoreOp::WriteBack { key, record, .. } if record.is_sibling_set() => {
                 self.machines[node].applying.insert(id, (key.clone(), record.version, None));

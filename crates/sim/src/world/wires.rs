@@ -198,7 +198,10 @@ impl World {
     pub(super) fn transmit(&mut self, number: u64, way: Way, envelope: &Envelope) {
         let mut passages = self.network.send(number, way, self.now_us);
         let arrives_once = match &envelope.message {
-            PeerMessage::Request { body: PeerRequest::Put { .. }, .. } => self.writes_arrive_once,
+            PeerMessage::Request {
+                body: PeerRequest::Put { .. } | PeerRequest::PutAndPromise { .. },
+                ..
+            } => self.writes_arrive_once,
             // TCP never repeats a message, and these are not idempotent.
             PeerMessage::Request {
                 body:

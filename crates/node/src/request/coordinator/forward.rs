@@ -368,7 +368,7 @@ impl Coordinator {
             true => cx.recent_rounds.has_recent_promise(key, cx.now.instant),
             false => self.forwarding.contention.has(key, cx.now.instant),
         };
-        has_had_round || self.queues.is_busy(key)
+        !buggify!(ForgetRounds) && (has_had_round || self.queues.is_busy(key))
     }
 
     /// Notes that another node runs a round for this key.

@@ -96,7 +96,7 @@ fn two_nodes_whose_tables_are_full_of_different_open_promises_make_room() {
     let mut world = two_of_three();
     // The peer stays up, so each node keeps making promises until its table is full. The held-back requests are dropped
     // when the connections close.
-    let tagged = |_, _, request: &_| matches!(request, PeerRequest::Promise { .. });
+    let tagged = |_, _, request: &_| matches!(request, PeerRequest::Prepare(_));
     world.holds_back = Some(HoldsBack { tagged, ..HoldsBack::default() });
     assert_eq!(create(&mut world, 0..3 * LIMIT), 0);
     assert_eq!(world.promise_counts(), [LIMIT, LIMIT, 0]);
