@@ -342,6 +342,12 @@ bugs! {
         "A round with a promise from the previous round replies without contacting the owners.";
     SilentCoordinatorAwaited, "silent-coordinator-awaited",
         "A node keeps waiting for a coordinator that does not respond.";
+    CopiesShareRound, "copies-share-round",
+        "A round applies two copies of an operation that was forwarded again.";
+    LostCopyNotShutOut, "lost-copy-not-shut-out",
+        "A retry that changes nothing leaves no result in the record, so the first copy can still be applied.";
+    UsedPromiseReleased, "used-promise-released",
+        "A coordinator releases a promise under which it has sent a write.";
     ReadyOnlyForAllKeys, "ready-only-for-all-keys",
         "A node is not ready while any key lacks a quorum.";
     ReadKeepsItsReplicas, "read-keeps-its-replicas",

@@ -59,14 +59,17 @@ impl<T: Copy + Ord, R: Clone> ResultList<T, R> {
         Self { since, follows_write, results: Vec::new() }
     }
 
-    /// Decides how the round with the timestamp `round` treats an operation.
-    pub fn judge(&self, ticket: &Ticket<T>, is_forwarded: bool, round: T) -> Verdict<T, R> {
+    /// Decides how the round with the timestamp `round` treats an operation. `applied` has the ids of those before it that
+    /// the round applies.
+    pub fn judge(&self, ticket: &Ticket<T>, applied: &[OperationId], round: T) -> Verdict<T, R> {
+        let mut is_second_copy = applied.contains(&ticket.id);
+        planted!(CopiesShareRound, is_second_copy = false);
         let mut stored = self.results.iter().find(|it| it.id == ticket.id);
         planted!(StoredResultIgnored, stored = None);
         let mut doubt = ticket.doubt;
         planted!(IncompleteResultsTrusted, doubt = None);
         let is_out_of_reach = |timestamp: T| timestamp <= self.since;
-        if round < ticket.from {
+        if round < ticket.from || is_second_copy {
             Verdict::Wait
         } else if let Some(stored) = stored {
             Verdict::Applied(stored.clone())
@@ -77,7 +80,7 @@ impl<T: Copy + Ord, R: Clone> ResultList<T, R> {
             Verdict::Applied(StoredResult { id: ticket.id, hop: 0, round, reply: None })
         } else if doubt.is_some_and(is_out_of_reach) {
             Verdict::Unknown
-        } else if is_forwarded && is_out_of_reach(ticket.from) {
+        } else if ticket.is_forwarded() && is_out_of_reach(ticket.from) {
             Verdict::Resend { since: self.since }
         } else {
             Verdict::Apply

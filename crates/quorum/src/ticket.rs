@@ -39,6 +39,24 @@ impl<T: Copy + Ord> Ticket<T> {
         self.from = self.from.max(timestamp);
     }
 
+    /// The ticket for a copy that another node coordinates, in a round with a timestamp of at least `from`.
+    #[must_use]
+    pub fn forward(&mut self, from: T) -> Self {
+        self.hop = self.hop.wrapping_add(2);
+        Self { hop: self.hop.wrapping_sub(1), from: self.from.max(from), ..*self }
+    }
+
+    /// Whether this is the ticket of a [forwarded](Self::forward) copy.
+    pub const fn is_forwarded(&self) -> bool {
+        self.hop % 2 == 1
+    }
+
+    /// Notes that a forwarded copy may have taken effect, or may still do so.
+    pub fn lose(&mut self, copy: &Self) {
+        self.may_be_stored_at(copy.from);
+        self.has_lost_copy = true;
+    }
+
     /// Whether a round must write before it replies. That shuts out the earlier attempts, or confirms the one that it has found.
     pub fn needs_write(&self) -> bool {
         planted!(RetryWithoutWrite, return false);
@@ -46,7 +64,8 @@ impl<T: Copy + Ord> Ticket<T> {
     }
 
     /// Whether a round must list the operation's result. A lost copy must find it even if the operation has changed nothing.
-    pub const fn needs_result(&self, has_written: bool) -> bool {
+    pub fn needs_result(&self, has_written: bool) -> bool {
+        planted!(LostCopyNotShutOut, return has_written);
         has_written || self.has_lost_copy
     }
 }

@@ -8,11 +8,12 @@ use std::{
 use quorate_planted::{Bug, plant};
 
 use crate::{
-    FastPath, Profile, Scenario, Settings,
+    FastPath, Level, Profile, Scenario, Settings,
     internal::{RECORDED_COSTS, cost_table, run_steady_traffic},
     run_with,
     scripts::{
-        self, Script, backups, changes, floors, machines, promises, purges, rounds, siblings, votes,
+        self, Script, backups, changes, floors, machines, promises, purges, retries, rounds,
+        siblings, votes,
     },
 };
 
@@ -44,6 +45,8 @@ enum Setting {
     Profile(&'static str),
     /// In this profile, with the fast path on all nodes.
     FastPath(&'static str),
+    /// In this profile, before the upgrade to level 5.
+    Level4(&'static str),
     /// Under steady traffic.
     SteadyTraffic,
     /// In the table of costs.
@@ -57,7 +60,7 @@ enum Setting {
 #[must_use]
 pub fn known(bug: Bug) -> (Profile, u64) {
     let profile = match setting(bug) {
-        Setting::Profile(name) | Setting::FastPath(name) => {
+        Setting::Profile(name) | Setting::FastPath(name) | Setting::Level4(name) => {
             Profile::named(name).expect("the profile exists")
         }
         _ => Profile::default(),
@@ -97,7 +100,7 @@ fn setting(bug: Bug) -> Setting {
         Bug::CallIdReused => Setting::Profile("default"),
         Bug::PushToNonOwner => Setting::Profile("default"),
         Bug::NoFirstPhase => Setting::Profile("atomic"),
-        Bug::AtomicHasManyVersions => Setting::Profile("atomic"),
+        Bug::AtomicHasManyVersions => Setting::Level4("atomic"),
         Bug::NoWriteBack => Setting::Profile("atomic"),
         Bug::ClockForgetsCeiling => Setting::Profile("clock"),
         Bug::VersionReused => Setting::Profile("default"),
@@ -149,7 +152,7 @@ fn setting(bug: Bug) -> Setting {
         Bug::SupersededBelowPromise => Setting::Profile("conditions"),
         Bug::PromiseEndsEarly => Setting::Profile("conditions"),
         Bug::RefusedWithoutSettling => Setting::Profile("conditions"),
-        Bug::WrittenAgainBlindly => Setting::Profile("conditions"),
+        Bug::WrittenAgainBlindly => Setting::Level4("conditions"),
         Bug::PromiseInTheWay => Setting::Profile("conditions"),
         Bug::ExpiryFromArrival => Setting::Profile("expiry"),
         Bug::DroppedAtExpiry => Setting::Profile("expiry"),
@@ -187,8 +190,8 @@ fn setting(bug: Bug) -> Setting {
         Bug::HeldBelowFloorStored => Setting::Script(floors::slow_write_is_repeated_below_a_floor),
         Bug::LostNodeCountsEmpty => Setting::Script(changes::lost_node_is_empty_at_an_abort),
         Bug::EpochWithoutIncarnations => Setting::Profile("restores"),
-        Bug::RelocatedBlindly => Setting::Profile("layout-conditions"),
-        Bug::ConditionNamedAgain => Setting::Profile("layout-conditions"),
+        Bug::RelocatedBlindly => Setting::Level4("layout-conditions"),
+        Bug::ConditionNamedAgain => Setting::Level4("layout-conditions"),
         Bug::PromisedByLaterOwners => Setting::Profile("layout-conditions"),
         Bug::PromisedByEarlierOwners => Setting::Profile("layout-conditions"),
         Bug::PromisedByUnion => Setting::Profile("layout-conditions"),
@@ -209,23 +212,27 @@ fn setting(bug: Bug) -> Setting {
         Bug::WatchIgnoresNewer => Setting::FastPath("polls"),
         Bug::PollEndsEarly => Setting::FastPath("polls"),
         Bug::PollIgnoresExpiry => Setting::FastPath("leases"),
-        Bug::UpdateAppliedTwice => Setting::Profile("updates"),
-        Bug::ForwardedTwice => Setting::Profile("updates"),
+        Bug::UpdateAppliedTwice => Setting::Level4("updates"),
+        Bug::ForwardedTwice => Setting::Level4("updates"),
         Bug::RepliedBeforeDurable => Setting::Profile("updates"),
         Bug::ReadOnlyRoundUnsettled => Setting::Profile("updates"),
         Bug::TimedOutOperationStored => Setting::Profile("redis"),
         Bug::NewerRecordAcksWriteBack => Setting::Script(rounds::add_joins_after_a_write),
         Bug::ReadyOnlyForAllKeys | Bug::ReadKeepsItsReplicas => Setting::Profile("outages"),
-        Bug::StoredResultIgnored
+        Bug::CopiesShareRound
+        | Bug::LostCopyNotShutOut
+        | Bug::UsedPromiseReleased
+        | Bug::StoredResultIgnored
         | Bug::IncompleteResultsTrusted
         | Bug::TrimmedResultsLookComplete
-        | Bug::TombstoneWithoutResults
         | Bug::RetryWithoutWrite
         | Bug::LostCopyConfirmed
         | Bug::AtomicWriteRepeated
-        | Bug::AtomicWriteIgnoresRounds
-        | Bug::HeldPromiseReads
-        | Bug::SilentCoordinatorAwaited => Setting::Profile("updates"),
+        | Bug::HeldPromiseReads => Setting::Profile("updates"),
+        Bug::AtomicWriteIgnoresRounds | Bug::TombstoneWithoutResults => {
+            Setting::Script(retries::writes_race_on_new_keys)
+        }
+        Bug::SilentCoordinatorAwaited => Setting::Script(retries::coordinator_hangs),
         Bug::PurgesOnlyOnce => Setting::SteadyTraffic,
         Bug::KnownValueFetched => Setting::Costs,
         Bug::FastReadIgnoresExpiry => Setting::FastPath("updates"),
@@ -245,6 +252,7 @@ pub fn hunt(bug: Bug, profile: &Profile, seeds: impl IntoIterator<Item = u64>) -
             Setting::FastPath(_) => {
                 run(Settings { fast_path: FastPath::AllNodes, ..profile.settings() })
             }
+            Setting::Level4(_) => run(Settings { level: Level::FORWARDING, ..profile.settings() }),
             Setting::SteadyTraffic => run_steady_traffic(seed).broken().to_vec(),
             Setting::Costs if cost_table() == RECORDED_COSTS => Vec::new(),
             Setting::Costs => vec!["[cost] the table has changed".to_owned()],

@@ -41,24 +41,26 @@ fn steps(may_lose_results: bool) -> impl Strategy<Value = Vec<Step>> {
 /// Panics if an operation is applied after it has written or has had its reply. Returns the number of undecided copies.
 fn run(steps: Vec<Step>) -> usize {
     let (mut tickets, mut list) = (Tickets::new(1), ResultList::<u32, ()>::new(0, false));
-    let (mut open, mut copies) = (Vec::<Ticket<u32>>::new(), Vec::new());
+    let (mut open, mut copies) = (Vec::new(), Vec::new());
     let (mut decided, mut undecided) = (BTreeSet::new(), 0);
     for (now, step) in (1..).zip(steps) {
         match step {
             Step::Begin => {
-                open.push(Ticket { from: now, ..tickets.issue(KEY) });
-                copies.extend(open.last().copied());
+                let mut ticket = tickets.issue(KEY);
+                let copy = ticket.forward(now);
+                open.push((ticket, copy));
+                copies.push(copy);
             }
             Step::TakeBack(index) if !open.is_empty() => {
-                let ticket = index.get_mut(&mut open);
-                ticket.may_be_stored_at(ticket.from);
-                (ticket.has_lost_copy, ticket.hop, ticket.from) = (true, ticket.hop + 1, now);
-                copies.push(*ticket);
+                let (ticket, copy) = index.get_mut(&mut open);
+                ticket.lose(copy);
+                *copy = ticket.forward(now);
+                copies.push(*copy);
             }
             Step::Round { copy, writes, replies } if !copies.is_empty() => {
                 let mut ticket = copies.swap_remove(copy.index(copies.len()));
                 list.drop_ended([ticket]);
-                match list.judge(&ticket, true, now) {
+                match list.judge(&ticket, &[], now) {
                     Verdict::Apply => {
                         assert!(!decided.contains(&ticket.id), "{ticket:?} is applied again");
                         decided.extend(writes.then_some(ticket.id));
@@ -73,12 +75,13 @@ fn run(steps: Vec<Step>) -> usize {
                         continue;
                     }
                 }
-                let awaited = open.iter().position(|it| (it.id, it.hop) == (ticket.id, ticket.hop));
+                let awaited =
+                    open.iter().position(|(_, it)| (it.id, it.hop) == (ticket.id, ticket.hop));
                 if !replies {
                     copies.push(ticket);
                 } else if let Some(place) = awaited {
                     decided.insert(ticket.id);
-                    tickets.end(KEY, &open.swap_remove(place));
+                    tickets.end(KEY, &open.swap_remove(place).0);
                 }
             }
             Step::Trim(limit) => list.trim(0, limit),
@@ -119,10 +122,18 @@ fn only_a_write_at_or_after_its_version_completes_an_atomic_write() {
     let mut ticket = Ticket { atomic_write: Some(5), ..Tickets::new(1).issue(KEY) };
     ticket.may_be_stored_at(5);
     let judge = |since, follows_write, round| {
-        ResultList::<u32, ()>::new(since, follows_write).judge(&ticket, false, round)
+        ResultList::<u32, ()>::new(since, follows_write).judge(&ticket, &[], round)
     };
     assert_eq!(judge(3, true, 4), Verdict::Wait);
     assert_eq!(judge(4, true, 9), Verdict::Apply);
     assert!(matches!(judge(5, true, 9), Verdict::Applied(StoredResult { round: 5, .. })));
     assert_eq!(judge(6, false, 9), Verdict::Unknown, "a purge is not a write");
+}
+
+#[test]
+fn a_round_applies_one_copy_of_an_operation() {
+    let ticket = Tickets::new(1).issue(KEY).forward(1);
+    let list = ResultList::<u32, ()>::new(0, false);
+    assert_eq!(list.judge(&ticket, &[], 1), Verdict::Apply);
+    assert_eq!(list.judge(&ticket, &[ticket.id], 1), Verdict::Wait);
 }

@@ -11,7 +11,7 @@ use std::{
 
 use quorate_planted::{buggify, planted};
 use quorate_quorum::{Failure, Outcome, PutError, Quorum, internal::Ticket};
-use quorate_record::{Key, MAX_VALUE_BYTES, NodeId, Timestamp};
+use quorate_record::{Key, MAX_VALUE_BYTES, NodeId, Timestamp, Version};
 use quorate_redis::Completion;
 
 use super::{
@@ -68,8 +68,7 @@ impl SentOperation {
     /// The operation, given that its copy may have taken effect or may still do so.
     pub(super) fn into_lost(mut self) -> PendingOperation {
         if let Some((ticket, copy)) = self.pending.retry.ticket.as_mut().zip(self.ticket) {
-            ticket.may_be_stored_at(copy.from);
-            ticket.has_lost_copy = true;
+            ticket.lose(&copy);
         }
         self.pending
     }
@@ -172,11 +171,8 @@ impl Coordinator {
         let deadline_ms = (cx.clock().now_ms(cx.now).saturating_add_signed(offset_ms))
             .saturating_add(u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX));
         let (key, operation) = (pending.key.clone(), pending.operation.clone());
-        let ticket = pending.retry.ticket.as_mut().map(|ticket| {
-            let from = ticket.from.max(next_round_timestamp(&key, to, cx));
-            ticket.hop = ticket.hop.wrapping_add(2);
-            Ticket { hop: ticket.hop.wrapping_sub(1), from, ..*ticket }
-        });
+        let ticket = pending.retry.ticket.as_mut();
+        let ticket = ticket.map(|it| it.forward(next_round_timestamp(&key, to, cx)));
         let forward = Box::new(Forward { key, operation, timeout, deadline_ms });
         let body = match ticket {
             Some(ticket) => PeerRequest::ForwardWithTicket(forward, ticket),
@@ -228,7 +224,6 @@ impl Coordinator {
                 planted!(
                     ForwardedTwice,
                     if now < sent.pending.deadline {
-                        sent.pending.retry.ticket = None;
                         return self.route(sent.pending, cx);
                     }
                 );
@@ -253,7 +248,8 @@ impl Coordinator {
             OperationOutcome::Decided { result, .. } => {
                 // A node that does not own the key sees none of its promises.
                 if let Some(version) = result.written() {
-                    cx.note_promise(&sent.pending.key, version);
+                    let next = Version { timestamp: version.timestamp.next(), ..version };
+                    cx.note_promise(&sent.pending.key, next);
                 }
                 return self.finish(sent.pending, Ok(outcome), cx);
             }

@@ -7,6 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use quorate_planted::planted;
 use quorate_record::{Key, NodeId, Record, Timestamp, Version};
 
 use super::Coordinator;
@@ -84,6 +85,10 @@ impl Holds {
         cx: &Context<'_>,
     ) -> Option<(Version, Record)> {
         let (Hold { promise, record, until }, now) = (self.remove(key)?, cx.now.instant);
+        planted!(
+            UsedPromiseReleased,
+            self.held.insert(key.clone(), Hold { promise, record: None, until })
+        );
         let newest =
             cx.recent_rounds.active_promise(key, now).map_or(from, |it| it.timestamp.max(from));
         (now < until && newest <= promise.timestamp).then_some((promise, record?))

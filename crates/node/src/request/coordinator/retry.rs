@@ -57,7 +57,7 @@ impl PendingOperation {
 
     /// Whether this is a copy that its sender may retry elsewhere.
     pub(super) fn is_copy(&self) -> bool {
-        matches!(self.sender, Sender::Peer(_)) && self.retry.ticket.is_some_and(|it| it.hop > 0)
+        self.retry.ticket.is_some_and(|it| it.is_forwarded())
     }
 
     /// Whether this node can pass the operation on to the preferred coordinator.

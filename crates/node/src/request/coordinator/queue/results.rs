@@ -28,6 +28,7 @@ impl Coordinator {
             round.members.iter().chain(waiting).filter_map(|id| self.queues.operations.get(id));
         results.drop_ended(queued.filter_map(|it| it.pending.retry.ticket));
         round.verdicts.clear();
+        let mut applied = Vec::with_capacity(round.members.len());
         for id in &round.members {
             let Some(pending) = self.queues.operations.get_mut(id).map(|it| &mut it.pending) else {
                 continue;
@@ -37,8 +38,8 @@ impl Coordinator {
             if ticket.needs_write() {
                 swapping.swap.write_in_any_case();
             }
-            match results.judge(ticket, pending.is_copy(), timestamp) {
-                Verdict::Apply => {}
+            match results.judge(ticket, &applied, timestamp) {
+                Verdict::Apply => applied.push(ticket.id),
                 verdict => round.verdicts.push((*id, verdict)),
             }
         }
