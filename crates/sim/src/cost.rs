@@ -26,22 +26,23 @@ request              sent to      round trips  syncs  messages  bytes
 
 type Request = fn(Key) -> Command;
 
-/// Each kind of request, after the request that prepares its key.
-const KINDS: [(&str, Request, Request); 14] = [
-    ("get", put, get),
-    ("get, absent", get, get),
-    ("put", put, put),
-    ("delete", put, |key| Command::Write(WriteCommand::new(key, None))),
-    ("put with context", get, |key| write(key, |it| it.context = Some(Default::default()))),
-    ("atomic get", put, |key| atomic(get(key))),
-    ("atomic put", put, |key| atomic(put(key))),
-    ("create", get, create),
-    ("create, exists", put, create),
-    ("add, first", get, add),
-    ("add, repeated", add, add),
-    ("Redis GET", put, |key| redis("GET", key, None)),
-    ("Redis SET", put, |key| redis("SET", key, Some(value()))),
-    ("Redis EXPIRE", put, |key| redis("EXPIRE", key, Some("60".into()))),
+/// Each kind of request, after the requests that prepare its key.
+const KINDS: [(&str, &[Request], Request); 15] = [
+    ("get", &[put], get),
+    ("get, absent", &[get], get),
+    ("put", &[put], put),
+    ("delete", &[put], |key| Command::Write(WriteCommand::new(key, None))),
+    ("put with context", &[get], |key| write(key, |it| it.context = Some(Default::default()))),
+    ("atomic get", &[put], |key| atomic(get(key))),
+    ("atomic put", &[put], |key| atomic(put(key))),
+    ("create", &[get], create),
+    ("create, exists", &[put], create),
+    ("add, first", &[get], add),
+    ("add, second", &[add], add),
+    ("add, repeated", &[add, add], add),
+    ("Redis GET", &[put], |key| redis("GET", key, None)),
+    ("Redis SET", &[put], |key| redis("SET", key, Some(value()))),
+    ("Redis EXPIRE", &[put], |key| redis("EXPIRE", key, Some("60".into()))),
 ];
 
 /// Measures every kind of request at a key's first owner, at its second, and at another node.
@@ -54,7 +55,9 @@ pub fn cost_table() -> String {
             let mut world = quiet_world();
             let mut nodes = world.owners_of(&key);
             nodes.extend((0..NODES).find(|node| !nodes.contains(node)));
-            execute(&mut world, nodes[rank], preparation(key.clone()));
+            for earlier in preparation {
+                execute(&mut world, nodes[rank], earlier(key.clone()));
+            }
             world.meter = Some(Default::default());
             let trips = execute(&mut world, nodes[rank], request(key.clone())).as_micros()
                 / ROUND_TRIP.as_micros();
@@ -125,13 +128,13 @@ fn add(key: Key) -> Command {
     Command::Update(UpdateCommand::add(key, 1))
 }
 
-fn atomic(mut command: Command) -> Command {
+pub(crate) fn atomic(mut command: Command) -> Command {
     command.options_mut().expect("it is a client's command").consistency =
         Some(Consistency::Atomic);
     command
 }
 
-fn redis(command: &'static str, key: Key, argument: Option<Bytes>) -> Command {
+pub(crate) fn redis(command: &'static str, key: Key, argument: Option<Bytes>) -> Command {
     let name = Bytes::copy_from_slice(key.as_bytes());
     let words = [command.into(), name.clone()].into_iter().chain(argument).collect();
     let command = quorate_redis::Command::new(words).expect("it is valid");

@@ -600,6 +600,7 @@ impl Profile {
                 "the requests of the profile updates, mostly as Redis commands, transactions and scripts",
                 &[TTLS, &[(Fault::Redis, 0.5, 1.0)]].concat(),
             ),
+            Self::of_updates("upgrade-updates", "the profile updates while an upgrade from level 4 is finished", TTLS),
             Self::of_deployment("outages", "3 to 12 nodes, of which up to two stay down", &[DEPLOYED]),
             Self {
                 timeout: Duration::from_secs(5),
@@ -637,6 +638,9 @@ impl Profile {
         let default = Settings::default();
         match self.name {
             "upgrade" => Settings { level: Level::OLDEST, finishes_upgrade: true, ..default },
+            "upgrade-updates" => {
+                Settings { level: Level::FORWARDING, finishes_upgrade: true, ..default }
+            }
             "polls" | "leases" => Settings { stresses_polls: true, ..default },
             "queues" | "tables" | "counters" => Settings { has_small_limits: true, ..default },
             "watches" => Settings { has_watchers: true, has_small_limits: true, ..default },

@@ -66,7 +66,7 @@ pub fn run_with(scenario: &Scenario, settings: Settings, with_log: bool) -> RunR
 
 /// A run in progress.
 pub(crate) struct Run {
-    scenario: Scenario,
+    pub(crate) scenario: Scenario,
     settings: Settings,
     pub(crate) world: World,
     pub(crate) actors: Actors,

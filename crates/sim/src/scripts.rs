@@ -6,6 +6,7 @@ pub(crate) mod floors;
 pub(crate) mod machines;
 pub(crate) mod promises;
 pub(crate) mod purges;
+pub(crate) mod retries;
 pub(crate) mod rounds;
 pub(crate) mod siblings;
 pub(crate) mod votes;
@@ -232,6 +233,8 @@ mod tests {
         purges::horizon_rises_during_a_recovery,
         purges::old_copy_has_a_deleted_value,
         purges::writes_arrive_after_a_purge_round,
+        retries::coordinator_hangs,
+        retries::writes_race_on_new_keys,
         rounds::add_joins_after_a_write,
         siblings::base_passes_a_lost_dot,
         siblings::dots_follow_plain_writes,

@@ -26,6 +26,13 @@ impl World {
         processes.map(|process| process.map_or(0, |it| it.store().promises())).collect()
     }
 
+    /// The number of promises on all nodes that only a round can remove.
+    #[cfg(test)]
+    pub(crate) fn open_promises(&self) -> usize {
+        let processes = self.machines.iter().filter_map(|machine| machine.process.as_ref());
+        processes.map(|process| process.store().survey_promises().open.len()).sum()
+    }
+
     pub(super) fn count_promises(&mut self, table: &PromiseTable) {
         if table.fulfilled.len() + table.open.len() >= self.config.max_promises {
             self.coverage.count("state: promise table full");

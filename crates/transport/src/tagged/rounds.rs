@@ -73,3 +73,88 @@ pub(super) fn put_timestamp(timestamp: &Timestamp, out: &mut Vec<u8>) {
 pub(super) fn read_timestamp(input: &mut Cursor<'_>) -> Option<Timestamp> {
     input.u64().map(Timestamp::from_bits)
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use bytes::Bytes;
+    use quorate_node::{
+        Forward, KeyAction, KeyOperation, OperationOutcome, OperationResult, PeerMessage,
+        PeerRequest, PeerResponse, WireFormat,
+    };
+    use quorate_record::Record;
+
+    use super::*;
+    use crate::tagged::{decode, encode, tests::check_changed_bytes};
+
+    #[test]
+    fn the_messages_of_level_5_have_fixed_bytes_and_are_rejected_when_cut() {
+        let key = || Key::new("c").unwrap();
+        let version: Version = "0000000000000009-n.1".parse().unwrap();
+        let at = Timestamp::from_bits(5);
+        let (v, t) = ("1209000000000000000100000000000000016e", "0500000000000000");
+        let known = Some(Stamp { version, content: 5 });
+        let prepare = Prepare { key: key(), version, condition: None, known, gives_way: true };
+        let id = OperationId { session: 5, number: 2 };
+        let ticket = Ticket {
+            id,
+            ended_below: 1,
+            hop: 3,
+            from: at,
+            doubt: Some(at),
+            atomic_write: None,
+            has_lost_copy: true,
+        };
+        let forward = Forward::new(key(), KeyOperation::new(KeyAction::Delete), Duration::ZERO, 5);
+        let result = OperationResult::AppliedIn { hop: 3, round: at };
+        let outcome = OperationOutcome::Decided { result, acks: Vec::new(), needed: 2, n: 3 };
+        let request = |body| PeerMessage::Request { id: 7, time_left: Duration::ZERO, body };
+        let response =
+            |body| PeerMessage::Response { id: 7, fence: 1, format: WireFormat::Tagged, body };
+        for (message, expected) in [
+            (
+                request(PeerRequest::Prepare(Box::new(prepare))),
+                format!("0f00 010063 {v} 00 01{v}{t} 01"),
+            ),
+            (
+                request(PeerRequest::PutAndPromise {
+                    key: key(),
+                    record: Record::tombstone(version),
+                    next: at,
+                }),
+                format!("1000 010063 {t} {v}0000"),
+            ),
+            (
+                request(PeerRequest::Release { promises: vec![(key(), version)] }),
+                format!("1100 01000000 010063 {v}"),
+            ),
+            (
+                request(PeerRequest::Announce { key: key(), timestamp: at }),
+                format!("1200 010063 {t}"),
+            ),
+            (
+                request(PeerRequest::ForwardWithTicket(Box::new(forward), ticket)),
+                format!(
+                    "1300 {t}02000000 01000000 0300 {t} 01{t} 00 01 010063 00000000 {t} 000002"
+                ),
+            ),
+            (response(PeerResponse::Known { has_promised: true }), "1300 01".into()),
+            (response(PeerResponse::Taken(at)), format!("1400 {t}")),
+            (response(PeerResponse::Released), "1500".into()),
+            (
+                response(PeerResponse::Forwarded(Box::new(outcome))),
+                format!("0f00 00 020003000000 05 0300 {t}"),
+            ),
+        ] {
+            let mut bytes = Vec::new();
+            encode(&message, &mut bytes);
+            let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+            assert!(hex.ends_with(&expected.replace(' ', "")), "{message:?} is {hex}");
+            let bytes = Bytes::from(bytes);
+            assert_eq!(decode(&bytes).unwrap().unwrap(), message);
+            assert!((1..bytes.len()).all(|len| decode(&bytes.slice(..len)).unwrap().is_err()));
+            check_changed_bytes(&message);
+        }
+    }
+}

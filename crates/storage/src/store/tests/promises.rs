@@ -191,3 +191,37 @@ fn promises_are_removed_with_their_range() {
     assert!(store.forget(&[token..=token], usize::MAX).unwrap());
     assert_eq!(store.list_promises(None, 10), [(store.token(&key(2)), key(2), version(10))]);
 }
+
+fn promise_ahead(store: &Store, number: u64, record: u64, next: u64) -> Option<Applied> {
+    store.promise_ahead(0, &key(number), &version(record), Timestamp::from_bits(next)).unwrap();
+    turn(store);
+    completions(store).pop().unwrap().1
+}
+
+#[test]
+fn a_promise_is_made_ahead_only_on_top_of_the_newest_record_and_promise() {
+    let (_, store) = promising();
+    (1..=3).for_each(|number| _ = write(&store, number, 5));
+    write(&store, 2, 6);
+    promise(&store, 3, 7);
+    assert_eq!(promise_ahead(&store, 1, 5, 10), Some(Applied::Stored));
+    assert_eq!(write(&store, 1, 8), below(10));
+    for number in 2..=4 {
+        assert_eq!(promise_ahead(&store, number, 5, 10), below(10), "key {number}");
+    }
+}
+
+#[test]
+fn only_a_promise_that_was_made_ahead_and_covers_no_other_is_released() {
+    let (_, store) = promising();
+    (1..=3).for_each(|number| _ = write(&store, number, 5));
+    (1..=2).for_each(|number| _ = promise_ahead(&store, number, 5, 10));
+    promise(&store, 3, 10);
+    store.adopt_promise(0, &key(2), &version(7)).unwrap();
+    store.release_promise(&key(1), &version(9));
+    assert_eq!(store.survey_promises().open.len(), 3);
+    (1..=3).for_each(|number| store.release_promise(&key(number), &version(10)));
+    store.forget_promises(Timestamp::from_bits(11));
+    let left = store.list_promises(None, 9);
+    assert!(left.len() == 2 && left.iter().all(|(_, it, _)| *it != key(1)));
+}

@@ -1,0 +1,208 @@
+//! Operations that must succeed exactly once although they race, or lose their coordinator.
+
+use std::time::Duration;
+
+use quorate_node::{Command, Condition, ReadCommand, Reply, UpdateCommand, WriteCommand};
+use quorate_record::{Key, parse_integer};
+
+use super::Scripted;
+use crate::{Random, cost::atomic};
+
+const NODES: usize = 5;
+const MS: Duration = Duration::from_millis(1);
+
+#[derive(Clone, Copy, Debug)]
+enum Call {
+    Set,
+    Add,
+    Delete,
+    DeleteIfPresent,
+}
+
+/// Three clients write a key that has had no round, at different nodes and within a few round trips.
+pub(crate) fn writes_race_on_new_keys(cluster: &mut Scripted) {
+    let mut random = begin(cluster);
+    for number in 0..200 {
+        let key = key(number);
+        execute(cluster, 0, write(&key, Some("1")));
+        let requests = [(); 3].map(|()| {
+            let call = *random.pick(&[Call::Set, Call::Add, Call::Delete, Call::DeleteIfPresent]);
+            cluster.world.run_for(random.between(Duration::ZERO, 4 * MS));
+            (call, cluster.world.submit(random.index(NODES), call.command(&key)))
+        });
+        let calls = requests.map(|(call, request)| (call, cluster.reply_to(request)));
+        let end = value(cluster, &key);
+        let explains = |order: [usize; 3]| {
+            order
+                .iter()
+                .try_fold(Some(1), |value, &it| calls[it].0.after(value, calls[it].1.as_ref()?))
+                == Some(end)
+        };
+        let orders = [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]];
+        if !orders.into_iter().any(explains) {
+            return cluster.world.breaks(format!("[updates] {key:?} is {end:?} after {calls:?}"));
+        }
+    }
+}
+
+/// The preferred coordinator of a counter hangs at some point of a round, and resumes after its operations were taken back.
+pub(crate) fn coordinator_hangs(cluster: &mut Scripted) {
+    let mut random = begin(cluster);
+    for number in 0..12 {
+        let key = key(number);
+        let preferred = cluster.world.owners_of(&key)[0];
+        execute(cluster, preferred, Call::Add.command(&key));
+        let (began, others) = (cluster.world.now(), (0..NODES).filter(|it| *it != preferred));
+        let requests: Vec<_> =
+            others.map(|it| cluster.world.submit(it, Call::Add.command(&key))).collect();
+        cluster.world.run_for(random.between(Duration::ZERO, 8 * MS));
+        cluster.world.pause(preferred, 400 * MS);
+        let replies: Vec<_> = requests.into_iter().map(|it| cluster.reply_to(it)).collect();
+        let took = cluster.world.now() - began;
+        cluster.wait_ms(1_000);
+        let sum = value(cluster, &key);
+        let all_succeeded = replies.iter().all(|it| matches!(it, Some(Reply::Updated(_))));
+        if !all_succeeded || sum != Some(5) || took > 250 * MS {
+            return cluster
+                .world
+                .breaks(format!("[available] {sum:?} after {took:?} and {replies:?}"));
+        }
+    }
+}
+
+impl Call {
+    fn command(self, key: &Key) -> Command {
+        match self {
+            Self::Set => write(key, Some("50")),
+            Self::Add => Command::Update(UpdateCommand::add(key.clone(), 1)),
+            Self::Delete => write(key, None),
+            Self::DeleteIfPresent => {
+                let mut delete = WriteCommand::new(key.clone(), None);
+                delete.condition = Some(Condition::Present);
+                Command::Write(delete)
+            }
+        }
+    }
+
+    /// The value after this call; `None` if it cannot have had this reply.
+    fn after(self, value: Option<i64>, reply: &Reply) -> Option<Option<i64>> {
+        match (self, reply, value) {
+            (Self::Set, Reply::Written(_), _) => Some(Some(50)),
+            (Self::Add, Reply::Updated(reply), _) => {
+                let sum = parse_integer(reply.value.as_ref()?);
+                (sum == Some(value.unwrap_or(0) + 1)).then_some(sum)
+            }
+            (Self::Delete, Reply::Written(_), _)
+            | (Self::DeleteIfPresent, Reply::Written(_), Some(_))
+            | (Self::DeleteIfPresent, Reply::ConditionFailed { .. }, None) => Some(None),
+            _ => None,
+        }
+    }
+}
+
+fn begin(cluster: &mut Scripted) -> Random {
+    cluster.begin(NODES, 0);
+    Random::stream(cluster.scenario.seed, "script")
+}
+
+fn key(number: usize) -> Key {
+    Key::new(format!("retried{number}")).expect("a short key")
+}
+
+fn write(key: &Key, value: Option<&'static str>) -> Command {
+    atomic(Command::Write(WriteCommand::new(key.clone(), value.map(Into::into))))
+}
+
+fn execute(cluster: &mut Scripted, node: usize, command: Command) -> Option<Reply> {
+    let request = cluster.world.submit(node, command);
+    cluster.reply_to(request)
+}
+
+fn value(cluster: &mut Scripted, key: &Key) -> Option<i64> {
+    match execute(cluster, 0, atomic(Command::Read(ReadCommand::new(key.clone())))) {
+        Some(Reply::Read(read)) => parse_integer(&read.receipt.found?.value?),
+        other => panic!("the read fails: {other:?}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use quorate_redis::Completion;
+
+    use super::*;
+    use crate::{
+        cost::redis,
+        scripts::{Script, run},
+    };
+
+    fn check(script: Script) {
+        assert_eq!(run(script, 0), [""; 0]);
+    }
+
+    /// Stores `old` in a round at the preferred coordinator, and replaces it through another owner. The coordinator's
+    /// responses are held back, and `then` runs once the operation has been retried.
+    fn replace_without_response(
+        cluster: &mut Scripted,
+        old: &Bytes,
+        then: fn(&mut Scripted),
+    ) -> Key {
+        begin(cluster);
+        let key = (0..).map(key).find(|it| cluster.world.owners_of(it)[0] == 0).unwrap();
+        let other = cluster.world.owners_of(&key)[1];
+        execute(cluster, 0, redis("GETSET", key.clone(), Some(old.clone())));
+        cluster.world.run_for(20 * MS);
+        cluster.holds_back().responses = |from, _| from == 0;
+        let request = cluster.world.submit(other, redis("GETSET", key.clone(), Some("7".into())));
+        cluster.world.run_for(200 * MS);
+        then(cluster);
+        let Some(Reply::Redis(reply)) = cluster.reply_to(request) else { panic!("it has failed") };
+        assert!(
+            reply.completion == Completion::Applied(vec![quorate_redis::Reply::Bulk(old.clone())])
+        );
+        cluster.world.holds_back = None;
+        key
+    }
+
+    #[test]
+    fn a_reply_that_is_too_large_to_store_comes_from_the_slow_coordinator() {
+        check(|cluster| {
+            let large = vec![b'x'; 20_000].into();
+            replace_without_response(cluster, &large, |it| it.world.holds_back = None);
+        });
+    }
+
+    #[test]
+    fn a_replaced_value_stays_in_the_record_only_while_a_retry_may_need_it() {
+        check(|cluster| {
+            let key = replace_without_response(cluster, &"secret".into(), |_| {});
+            let has_secret = |cluster: &Scripted| {
+                let mut values = (0..NODES).filter_map(|it| cluster.world.record(it, &key)?.value);
+                values.any(|value| value.windows(6).any(|it| it == b"secret"))
+            };
+            assert!(has_secret(cluster));
+            cluster.wait_ms(5_000);
+            assert!(!has_secret(cluster));
+            assert_eq!(value(cluster, &key), Some(7));
+        });
+    }
+
+    #[test]
+    fn an_unused_promise_is_released_without_a_write() {
+        check(|cluster| {
+            begin(cluster);
+            let (key, owner) = (key(0), cluster.world.owners_of(&key(0))[0]);
+            for _ in 0..3 {
+                execute(cluster, owner, Call::Add.command(&key));
+            }
+            cluster.wait_ms(100);
+            let record = cluster.world.record(owner, &key);
+            assert_eq!(cluster.world.open_promises(), 3);
+            cluster.wait_ms(1_300);
+            assert_eq!(
+                (cluster.world.open_promises(), cluster.world.record(owner, &key)),
+                (0, record)
+            );
+        });
+    }
+}
