@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_quorum::{Condition, Failure};
+use quorate_quorum::{Condition, Failure, Outcome};
 use quorate_record::{CausalContext, SiblingSet, Timestamp};
 
 use super::*;
@@ -118,7 +118,13 @@ impl Case {
         let origin = Origin::Peer { node: id("n2"), via: 1, id: 1, format: WireFormat::Tagged };
         let forward =
             Forward::new(self.key.clone(), KeyOperation::new(action), TIMEOUT, deadline_ms);
-        self.coordinator.serve_forward(origin, forward, false, &mut self.surroundings.context());
+        self.coordinator.serve_forward(
+            origin,
+            forward,
+            None,
+            false,
+            &mut self.surroundings.context(),
+        );
         self.surroundings.responses()
     }
 }
@@ -342,6 +348,7 @@ fn an_operation_above_the_level_of_the_cluster_is_not_forwarded() {
         operation: KeyOperation::new(KeyAction::Unknown),
         began,
         deadline: began + TIMEOUT,
+        retry: Default::default(),
     };
     case.coordinator.route(pending, &mut case.surroundings.context());
     assert_eq!((case.coordinator.forwarding.len(), case.coordinator.queues.len()), (0, 1));

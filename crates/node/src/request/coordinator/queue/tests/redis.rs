@@ -113,8 +113,7 @@ fn large_replies_are_spread_over_rounds_and_a_congested_connection_rejects_the_r
     }
     for (via, count) in [(2, 0), (1, 2)] {
         case.coordinator.reject_forwarded(via, &mut case.surroundings.context());
-        let rejection = PeerResponse::Refused(Refusal::Overloaded);
-        assert_eq!(case.surroundings.responses(), vec![rejection; count]);
+        assert_eq!(case.surroundings.responses(), vec![PeerResponse::Declined; count]);
     }
     case.promise(found());
     assert_eq!(case.coordinator.queues.rounds(), 0);
@@ -128,7 +127,7 @@ fn a_congested_connection_does_not_reject_an_operation_that_was_applied() {
     }
     case.promise(None);
     case.coordinator.reject_forwarded(1, &mut case.surroundings.context());
-    assert_eq!(case.surroundings.responses(), [PeerResponse::Refused(Refusal::Overloaded)]);
+    assert_eq!(case.surroundings.responses(), [PeerResponse::Declined]);
     case.store();
     assert!(matches!(case.surroundings.responses()[..], [PeerResponse::Forwarded(_)]));
     assert_eq!((case.coordinator.queues.rounds(), case.coordinator.queues.waiting_bytes), (0, 0));
@@ -142,7 +141,14 @@ fn a_forwarded_script_that_stops_at_an_unknown_command_is_declined_unless_it_has
         let origin = Origin::Peer { node: id("n2"), via: 1, id: 1, format: WireFormat::Tagged };
         let (sender, began) = (Sender::Peer(origin), case.surroundings.now.instant);
         let operation = KeyOperation::new(KeyAction::Update(update("EVAL script 1 k")));
-        let pending = PendingOperation { sender, key: case.key, operation, began, deadline: began };
+        let pending = PendingOperation {
+            sender,
+            key: case.key,
+            operation,
+            began,
+            deadline: began,
+            retry: Default::default(),
+        };
         let result = OperationResult::Redis {
             completion: Completion::Applied(vec![error.clone()]),
             written,
