@@ -10,7 +10,7 @@ use todc_utils::{
 use crate::registers::{ABSENT, Call, Op, Outcome, Register};
 
 /// A search is abandoned after this many steps.
-const MAX_STEPS: u64 = 300_000;
+const MAX_STEPS: u64 = 3_000_000;
 
 thread_local! {
     static STEPS: Cell<u64> = const { Cell::new(0) };

@@ -62,8 +62,8 @@ struct Workload {
     hot_keys: u64,
     start: Instant,
     stop: AtomicBool,
-    /// The number of operations that have started, and of those that have succeeded.
-    started: AtomicU64,
+    /// The number of the next operation, which selects its key and its value.
+    next: AtomicU64,
     succeeded: AtomicU64,
     keys: Mutex<BTreeMap<u64, Vec<Op>>>,
 }
@@ -88,7 +88,7 @@ impl RedisHistory {
             hot_keys: (operations / 1_000).clamp(2, 12),
             start: now(),
             stop: AtomicBool::new(false),
-            started: AtomicU64::new(0),
+            next: AtomicU64::new(0),
             succeeded: AtomicU64::new(0),
             keys: Mutex::default(),
         };
@@ -163,7 +163,7 @@ impl Workload {
         let mut connections: Vec<_> = self.addrs.iter().map(|_| None).collect();
         let mut node = random.index(NODES);
         while !self.stop.load(Ordering::Relaxed) {
-            let number = self.started.fetch_add(1, Ordering::Relaxed);
+            let number = self.next.fetch_add(1, Ordering::Relaxed);
             let key = number / OPERATIONS_PER_KEY + random.below(self.hot_keys);
             let call = self.draw(key, number, &mut random);
             let ((http, redis), name) = (self.addrs[node], format!("hot-{key}"));
@@ -179,6 +179,10 @@ impl Workload {
                 Outcome::Unknown if !matches!(call, Call::Get | Call::HGet) => Some(None),
                 Outcome::Unknown | Outcome::NoEffect => None,
             };
+            // Each unknown outcome can double the search, so the key gets no further operations.
+            if matches!(reply, Some(None)) {
+                self.next.fetch_max((key + 1) * OPERATIONS_PER_KEY, Ordering::Relaxed);
+            }
             let op = reply.map(|reply| Op { node, call, reply, start_us, end_us });
             self.lock().entry(key).or_default().extend(op);
             self.succeeded.fetch_add(has_succeeded.into(), Ordering::Relaxed);

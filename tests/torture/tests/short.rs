@@ -41,6 +41,6 @@ fn redis_commands_and_atomic_http_requests_are_linearizable() {
     );
     assert!(report.violations.is_empty(), "{}", report.tables.join("\n"));
     assert!(history.crashes.is_empty(), "{:?}", history.crashes);
-    assert!(report.in_order > report.undecided, "too few histories were checked");
+    assert_eq!(report.undecided, 0, "a history was too large to check");
     assert!(!history.corrupted().judge().violations.is_empty(), "a wrong reply was accepted");
 }
