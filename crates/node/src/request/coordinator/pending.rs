@@ -117,7 +117,7 @@ impl PendingOperation {
             }
             OperationResult::ConditionFailed { current } => Reply::ConditionFailed { current },
             OperationResult::AppliedIn { .. } => {
-                unreachable!("it waits for the reply of that copy")
+                unreachable!("only the sender of a copy gets this")
             }
             OperationResult::NotUpdated(error) => Reply::NotUpdated(error),
             OperationResult::Redis { completion, written } => {
@@ -136,13 +136,13 @@ impl Coordinator {
         cx: &mut Context<'_>,
     ) {
         let outcome = pending.final_outcome(outcome, cx);
-        if let Ok(OperationOutcome::Decided {
-            result: OperationResult::AppliedIn { hop, .. }, ..
-        }) = outcome
-            && !pending.is_copy()
-        {
-            return self.await_copy(pending, hop, cx);
-        }
+        let pending = match outcome {
+            Ok(OperationOutcome::Failed { .. }) if cx.now.instant < pending.deadline => {
+                self.overdue.await_copy(pending)
+            }
+            _ => Some(pending),
+        };
+        let Some(pending) = pending else { return };
         self.end_ticket(&pending);
         let request = match pending.sender {
             Sender::Client { request } => request,

@@ -109,6 +109,16 @@ impl KeyQueues {
         Some(pending)
     }
 
+    /// Removes the one operation that matches.
+    pub(super) fn remove_where(
+        &mut self,
+        matches: impl Fn(&PendingOperation) -> bool,
+        cx: &mut Context<'_>,
+    ) -> Option<PendingOperation> {
+        let (&id, _) = self.operations.iter().find(|(_, queued)| matches(&queued.pending))?;
+        self.remove(id, cx)
+    }
+
     /// The operations among `ids` that have no reply yet.
     fn open<'a>(
         &'a self,

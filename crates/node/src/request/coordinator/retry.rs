@@ -6,7 +6,10 @@ use quorate_quorum::{
 };
 use quorate_record::{Timestamp, Version};
 
-use super::pending::{PendingOperation, Sender};
+use super::{
+    forward::unknown_outcome,
+    pending::{PendingOperation, Sender},
+};
 use crate::{OperationOutcome, OperationResult, Refusal, RequestFailure, context::Context};
 
 #[derive(Clone, Debug, Default)]
@@ -16,8 +19,8 @@ pub(super) struct RetryState {
     pub(super) route: Route,
     /// This node's earlier attempts. The record lists the one that has taken effect, but not always with its result.
     pub(super) attempts: Vec<EarlierAttempt>,
-    /// The hop and the id of each forwarded copy whose response is overdue.
-    pub(super) overdue_copies: Vec<(u16, u64)>,
+    /// The id of each forwarded copy whose response is overdue.
+    pub(super) overdue_copies: Vec<u64>,
 }
 
 /// Where a client's operation runs next.
@@ -108,7 +111,12 @@ impl PendingOperation {
                 {
                     result = own.result.clone();
                 }
-                OperationOutcome::Decided { result, acks, needed, n }
+                match result {
+                    OperationResult::AppliedIn { .. } if !self.is_copy() => {
+                        unknown_outcome(self, cx)
+                    }
+                    result => OperationOutcome::Decided { result, acks, needed, n },
+                }
             }
             outcome if !self.is_in_doubt() => return outcome,
             Ok(OperationOutcome::Failed { mut failure, version }) => {

@@ -36,8 +36,8 @@ const SLOW_ROUND_TRIPS: u32 = 5;
 pub(super) struct Overdue {
     check_at: Option<Instant>,
     probes: BTreeMap<NodeId, Probe>,
-    /// The copies that were taken back, by the id of their forward.
-    copies: IdMap<OverdueCopy>,
+    /// The copies that were taken back, by the id of their forward. An operation whose retry has not produced a reply waits here.
+    copies: IdMap<Option<Box<PendingOperation>>>,
 }
 
 /// A ping without a response so far.
@@ -47,21 +47,13 @@ enum Probe {
     Overdue,
 }
 
-/// The response to such a copy is needed only if it has taken effect, and its reply was too large for the record.
-#[derive(Debug)]
-enum OverdueCopy {
-    Pending,
-    Responded(Box<OperationOutcome>),
-    Awaited(Box<PendingOperation>),
-}
-
 impl Overdue {
     pub(super) fn is_unresponsive(&self, peer: NodeId) -> bool {
         self.probes.get(&peer) == Some(&Probe::Overdue)
     }
 
     pub(super) fn waiting_operations(&self) -> usize {
-        self.copies.values().filter(|it| matches!(it, OverdueCopy::Awaited(_))).count()
+        self.copies.values().flatten().count()
     }
 
     pub(super) fn schedule_check(&mut self, cx: &mut Context<'_>) {
@@ -77,8 +69,16 @@ impl Overdue {
         }
     }
 
+    /// Lets an operation wait for a copy that may still bring its reply. Returns it if there is none.
+    pub(super) fn await_copy(&mut self, pending: PendingOperation) -> Option<PendingOperation> {
+        let open = pending.retry.overdue_copies.iter().find(|id| self.copies.contains_key(id));
+        let Some(&id) = open else { return Some(pending) };
+        self.copies.insert(id, Some(Box::new(pending)));
+        None
+    }
+
     pub(super) fn forget_copies(&mut self, pending: &PendingOperation) {
-        for (_, id) in &pending.retry.overdue_copies {
+        for id in &pending.retry.overdue_copies {
             self.copies.remove(id);
         }
     }
@@ -140,9 +140,9 @@ impl Coordinator {
 
     fn take_back(&mut self, id: u64, cx: &mut Context<'_>) {
         let Some(mut sent) = self.forwarding.sent.remove(&id) else { return };
-        if let Some(copy) = sent.ticket {
-            sent.pending.retry.overdue_copies.push((copy.hop, id));
-            self.overdue.copies.insert(id, OverdueCopy::Pending);
+        if sent.ticket.is_some() {
+            sent.pending.retry.overdue_copies.push(id);
+            self.overdue.copies.insert(id, None);
         }
         self.retry_elsewhere(sent.into_lost(), cx);
     }
@@ -154,31 +154,29 @@ impl Coordinator {
         response: Option<PeerResponse>,
         cx: &mut Context<'_>,
     ) {
-        let outcome = match response {
-            Some(PeerResponse::Forwarded(outcome)) => Some(outcome).filter(|it| has_written(it)),
-            _ => None,
-        };
-        match (self.overdue.copies.remove(&id), outcome) {
-            (Some(OverdueCopy::Awaited(pending)), outcome) => {
-                let outcome = outcome.map_or_else(|| unknown_outcome(&pending, cx), |it| *it);
-                self.finish(*pending, Ok(outcome), cx);
+        let Some(waiting) = self.overdue.copies.remove(&id) else { return };
+        match (response, waiting.map(|it| *it)) {
+            (Some(PeerResponse::Forwarded(outcome)), waiting) if has_written(&outcome) => {
+                if let Some(pending) = waiting.or_else(|| self.cancel_retry(id, cx)) {
+                    self.finish(pending, Ok(*outcome), cx);
+                }
             }
-            (Some(_), Some(outcome)) => {
-                self.overdue.copies.insert(id, OverdueCopy::Responded(outcome));
+            (_, Some(pending)) => {
+                let outcome = unknown_outcome(&pending, cx);
+                self.finish(pending, Ok(outcome), cx);
             }
-            _ => {}
+            (_, None) => {}
         }
     }
 
-    /// Completes an operation that has taken effect in `hop`, but whose reply is not in the record.
-    pub(super) fn await_copy(&mut self, pending: PendingOperation, hop: u16, cx: &mut Context<'_>) {
-        let id = pending.retry.overdue_copies.iter().find(|(it, _)| *it == hop).map(|(_, id)| *id);
-        let outcome = match id.and_then(|id| self.overdue.copies.get_mut(&id)) {
-            Some(OverdueCopy::Responded(outcome)) => (**outcome).clone(),
-            Some(copy) => return *copy = OverdueCopy::Awaited(Box::new(pending)),
-            None => unknown_outcome(&pending, cx),
-        };
-        self.finish(pending, Ok(outcome), cx);
+    /// Removes the operation that this copy belongs to from wherever it is being retried.
+    fn cancel_retry(&mut self, copy: u64, cx: &mut Context<'_>) -> Option<PendingOperation> {
+        let has_copy = |it: &PendingOperation| it.retry.overdue_copies.contains(&copy);
+        if let Some((&id, _)) = self.forwarding.sent.iter().find(|(_, it)| has_copy(&it.pending)) {
+            return self.forwarding.sent.remove(&id).map(SentOperation::into_lost);
+        }
+        let waiting = self.overdue.copies.values_mut().find_map(|it| it.take_if(|it| has_copy(it)));
+        waiting.map(|it| *it).or_else(|| self.queues.remove_where(has_copy, cx))
     }
 }
 
