@@ -15,8 +15,8 @@ use super::ids::IdMap;
 pub(crate) const HOLD: Duration = Duration::from_secs(1);
 /// The number of keys in each of the two generations. It fills a hash table of 65,536 slots.
 const GENERATION_KEYS: usize = 57_344;
-/// The number of slots for the timestamps of atomic writes. Keys that share one delay each other's rounds by an attempt at worst.
-const WRITE_SLOTS: u64 = 1 << 14;
+/// The number of slots for the timestamps of atomic writes.
+const WRITE_SLOTS: u64 = 1 << 13;
 
 #[derive(Debug)]
 pub(crate) struct RecentRounds {
@@ -25,7 +25,17 @@ pub(crate) struct RecentRounds {
     previous: IdMap<RecentPromise>,
     current_since: Instant,
     /// Empty until the first atomic write.
-    writes: Vec<Timestamp>,
+    writes: Vec<WriteSlot>,
+}
+
+/// The latest atomic writes of the keys that share a slot.
+#[derive(Clone, Copy, Debug, Default)]
+struct WriteSlot {
+    /// The key that was written last. It is kept apart, so that a hot key does not block the rounds of the others.
+    token: u64,
+    latest: Timestamp,
+    /// An upper bound for all other keys.
+    others: Timestamp,
 }
 
 /// The newest promise of a key.
@@ -91,15 +101,21 @@ impl RecentRounds {
     /// Notes the timestamp of an atomic write that is about to be sent.
     pub(crate) fn note_write(&mut self, key: &Key, timestamp: Timestamp) {
         if self.writes.is_empty() {
-            self.writes = (0..WRITE_SLOTS).map(|_| Timestamp::ZERO).collect();
+            self.writes = (0..WRITE_SLOTS).map(|_| WriteSlot::default()).collect();
         }
-        let slot = &mut self.writes[write_slot(key)];
-        *slot = timestamp.max(*slot);
+        let token = token(key);
+        let slot = &mut self.writes[write_slot(token)];
+        if slot.token != token {
+            (slot.token, slot.others) = (token, slot.latest);
+        }
+        slot.latest = slot.latest.max(timestamp);
     }
 
     /// The timestamp that a new promise must exceed, so that no announced write replaces the record of its round.
     pub(crate) fn latest_write(&self, key: &Key) -> Timestamp {
-        self.writes.get(write_slot(key)).copied().unwrap_or_default()
+        let token = token(key);
+        let slot = self.writes.get(write_slot(token)).copied().unwrap_or_default();
+        if slot.token == token { slot.latest } else { slot.others }
     }
 
     fn promise(&self, key: &Key) -> Option<RecentPromise> {
@@ -116,8 +132,8 @@ fn hash(node: NodeId) -> u64 {
     quorate_ring::token(node.as_str().as_bytes())
 }
 
-fn write_slot(key: &Key) -> usize {
-    usize::try_from(token(key) % WRITE_SLOTS).expect("there are few slots")
+fn write_slot(token: u64) -> usize {
+    usize::try_from(token % WRITE_SLOTS).expect("there are few slots")
 }
 
 #[cfg(test)]
@@ -137,6 +153,16 @@ mod tests {
         assert!(rounds.active_promise(&cat, noted + HOLD).is_none());
         assert!(rounds.has_recent_promise(&cat, noted + 2_599 * MS));
         assert!(!rounds.has_recent_promise(&cat, noted + 2_600 * MS));
+    }
+
+    #[test]
+    fn a_hot_key_neither_hides_nor_raises_the_write_of_another_in_its_slot() {
+        let (mut rounds, cold) = (RecentRounds::new(MS, origin()), key("cold"));
+        let shares_slot = |other: &Key| write_slot(token(other)) == write_slot(token(&cold));
+        let hot = (0..).map(|number| key(&format!("{number}"))).find(shares_slot).unwrap();
+        rounds.note_write(&cold, Timestamp::from_bits(1));
+        (2..=9).for_each(|bits| rounds.note_write(&hot, Timestamp::from_bits(bits)));
+        assert_eq!([&cold, &hot].map(|key| rounds.latest_write(key).bits()), [1, 9]);
     }
 
     #[test]

@@ -105,11 +105,12 @@ fn submit(request: Box<PromiseRequest>, cx: &mut Context<'_>) {
     if let Some(other) = active.flatten().filter(|it| !it.is_for(version.writer.node)) {
         return cx.respond(request.origin, PeerResponse::Taken(other.timestamp));
     }
+    // Even a rejected request makes later atomic writes join the queue, so that they cannot starve the round.
+    cx.note_promise(&key, version);
     let announced = cx.recent_rounds.latest_write(&key);
     if version.timestamp <= announced {
         return cx.respond(request.origin, PeerResponse::Below(announced));
     }
-    cx.note_promise(&key, version);
     let promise = StoreOp::Promise { key, version, floor };
     cx.store(promise, StoreWaiter::Promise { request });
 }
