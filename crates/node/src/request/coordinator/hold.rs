@@ -76,7 +76,7 @@ impl Holds {
         self.set_timer(cx);
     }
 
-    /// Takes the promise and the record for a round that needs a timestamp of at least `from`. The promise is then never released,
+    /// Takes the promise and the record for a round that needs a timestamp of at least `from`. The promise is then not released,
     /// because a write may be sent under it.
     pub(super) fn take(
         &mut self,
@@ -84,6 +84,7 @@ impl Holds {
         from: Timestamp,
         cx: &Context<'_>,
     ) -> Option<(Version, Record)> {
+        self.held.get(key)?.record.as_ref()?;
         let (Hold { promise, record, until }, now) = (self.remove(key)?, cx.now.instant);
         planted!(
             UsedPromiseReleased,
@@ -92,6 +93,16 @@ impl Holds {
         let newest =
             cx.recent_rounds.active_promise(key, now).map_or(from, |it| it.timestamp.max(from));
         (now < until && newest <= promise.timestamp).then_some((promise, record?))
+    }
+
+    /// Schedules the release of a promise that was taken, but under which no write was sent or will be.
+    pub(super) fn release(&mut self, key: &Key, promise: Version, cx: &mut Context<'_>) {
+        self.held.entry(key.detached()).or_insert(Hold {
+            promise,
+            record: None,
+            until: cx.now.instant,
+        });
+        self.set_timer(cx);
     }
 
     /// Stops using all promises, because the owners or their disks have changed.

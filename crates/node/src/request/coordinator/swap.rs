@@ -53,6 +53,8 @@ pub(super) struct RunningSwap {
     pub(super) swap: Swap<NodeId, Version, Record>,
     /// The record that was sent last.
     pub(super) sent: Option<SentRecord>,
+    /// The promise from the previous round, during the attempt that uses it.
+    held: Option<Version>,
     /// Whether the swap has begun at level 5.
     pub(super) stores_results: bool,
     /// Whether an owner's driver supports only the requests of level 4.
@@ -107,6 +109,7 @@ impl Coordinator {
             Swap::start_in(owners(&key, &purpose, cx), goal, above, jitter, timeout, now).merging(
                 |one, other| Record::merge_siblings(&one.payload, &other.payload).map(found),
             );
+        let held_promise = held.as_ref().map(|(promise, _)| *promise);
         if let Some((promise, record)) = held {
             swap.set_down(|owner| cx.is_marked_down(*owner), now);
             swap.use_promise(promise, found(record));
@@ -116,6 +119,7 @@ impl Coordinator {
             key,
             swap,
             sent: None,
+            held: held_promise,
             stores_results: cx.stores_results,
             has_older_owner: false,
             known: None,
@@ -429,6 +433,9 @@ impl Coordinator {
                 SwapAction::Issue { above } => {
                     let above = above.map_or(Timestamp::ZERO, |above| above.timestamp);
                     swapping.exceed = swapping.exceed.max(above);
+                    if let (Some(unused), None) = (swapping.held.take(), &swapping.sent) {
+                        self.holds.release(&swapping.key, unused, cx);
+                    }
                     (swapping.sent, needs_version) = (None, true);
                 }
                 SwapAction::Ask { to, round, version, is_first } => {

@@ -45,17 +45,17 @@ impl Shards {
         self.submit_promise(part, id, Promise::new(entry, key.detached(), kind), submit)
     }
 
-    /// Lets a promise that was made ahead count as fulfilled.
+    /// Lowers a promise that was made ahead to the version of its record, which fulfills it.
     pub(crate) fn release_promise(&self, entry: &Entry) {
         let (mut part, position) = (self.part(shard_of(entry.token())), entry.position());
         let version = entry.version(&self.writers);
         if let Some(promise) = part.promises.get(position)
             && let PromiseKind::Ahead { record } = promise.kind
             && promise.entry.version(&self.writers) == version
-            && part.index.get(position).map(|held| held.version(&self.writers))
-                == Some(Version { timestamp: record, ..version })
+            && let Some(&held) = part.index.get(position)
+            && held.version(&self.writers) == (Version { timestamp: record, ..version })
         {
-            part.promises.set_kind(position, PromiseKind::Released);
+            part.promises.lower_to(held);
         }
     }
 }

@@ -35,8 +35,6 @@ pub(crate) enum PromiseKind {
     Ahead {
         record: Timestamp,
     },
-    /// Its writer will not use it, and that record is durable.
-    Released,
 }
 
 impl Promise {
@@ -44,10 +42,9 @@ impl Promise {
         Self { entry, key, durable: None, is_in_the_way: false, kind }
     }
 
-    /// Whether the promise was released, or `held`, the durable record of the key, has at least the promised version.
+    /// Whether `held`, the durable record of the key, has at least the promised version.
     pub(crate) fn is_fulfilled_by(&self, held: Option<&Entry>, writers: &Writers) -> bool {
-        self.kind == PromiseKind::Released
-            || held.is_some_and(|held| !held.is_older(&self.entry, writers))
+        held.is_some_and(|held| !held.is_older(&self.entry, writers))
     }
 }
 
@@ -79,6 +76,14 @@ impl Promises {
     pub(crate) fn set_kind(&mut self, position: Position, kind: PromiseKind) {
         if let Some(promise) = self.0.get_mut(&position) {
             promise.kind = kind;
+        }
+    }
+
+    /// Lowers the promise of a key to the version of `record`.
+    pub(crate) fn lower_to(&mut self, record: Entry) {
+        if let Some(promise) = self.0.get_mut(&record.position()) {
+            (promise.entry, promise.kind) = (record, PromiseKind::Ordinary);
+            promise.durable = promise.durable.map(|(_, place)| (record, place));
         }
     }
 

@@ -221,6 +221,9 @@ fn only_a_promise_that_was_made_ahead_and_covers_no_other_is_released() {
     store.release_promise(&key(1), &version(9));
     assert_eq!(store.survey_promises().open.len(), 3);
     (1..=3).for_each(|number| store.release_promise(&key(number), &version(10)));
+    assert!(
+        store.list_promises(None, 9).iter().any(|(_, it, at)| (it, *at) == (&key(1), version(5)))
+    );
     store.forget_promises(Timestamp::from_bits(11));
     let left = store.list_promises(None, 9);
     assert!(left.len() == 2 && left.iter().all(|(_, it, _)| *it != key(1)));
