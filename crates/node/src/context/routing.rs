@@ -57,6 +57,7 @@ pub(crate) enum Waiter {
     OwnRecord { id: u64 },
     Forward { id: u64 },
     Probe,
+    Erasure { id: u64 },
     Promises,
     Layout,
     List { id: u64 },

@@ -86,6 +86,9 @@ impl Node {
             Waiter::OwnRecord { id } => {
                 self.coordinate(now, |it, cx| it.own_record_read(id, outcome.ok(), cx))
             }
+            Waiter::Erasure { id } => {
+                self.coordinate(now, |it, cx| it.erasable_record_read(id, outcome.ok(), cx))
+            }
             Waiter::Probe => self.coordinator.probe_ended(to),
             Waiter::RaiseLevel { id } => self.level.confirmed(id, to, outcome, context!(self, now)),
             Waiter::Promises => {

@@ -1,4 +1,4 @@
-//! Rewrites a value whose stored replies contain data, such as that of a `GETSET`, once no operation needs them.
+//! Rewrites a record whose stored replies contain data, such as that of a `GETSET`, once no operation needs them.
 //!
 //! Clients never see stored replies. But if the key is not written again, they would stay on disk and in node backups.
 
@@ -7,21 +7,33 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorate_record::{Key, Version};
+use quorate_record::{Key, Record, Timestamp};
 
 use super::Coordinator;
-use crate::context::{Context, routing::Timer};
+use crate::{
+    PeerRequest, PeerResponse,
+    context::{
+        Context,
+        ids::IdMap,
+        routing::{Timer, Waiter},
+    },
+    request::stored_results::{has_data, results_of},
+};
 
 /// Further keys keep their replies until their next write.
 const MAX_KEYS: usize = 16_384;
 const INTERVAL: Duration = Duration::from_millis(250);
 /// The number of keys that are rewritten per interval.
 const BATCH_KEYS: usize = 256;
+/// A tombstone is usually purged within this time. Rewriting it makes watches report the delete again.
+const TOMBSTONE_DELAY: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
 pub(super) struct Erasures {
-    /// The version of each key's last round, and when its results are old enough to be dropped.
-    due: BTreeMap<Key, (Version, Instant)>,
+    /// When the results of each key are old enough to be dropped.
+    due: BTreeMap<Key, Instant>,
+    /// The keys whose records are being read.
+    reading: IdMap<Key>,
     has_timer: bool,
 }
 
@@ -30,15 +42,17 @@ impl Erasures {
     pub(super) fn note_round(
         &mut self,
         key: &Key,
-        version: Version,
+        record: &Record,
         has_data: bool,
         cx: &mut Context<'_>,
     ) {
         self.due.remove(key);
         if has_data && self.due.len() < MAX_KEYS {
-            let ahead_ms = version.timestamp.wall_ms().saturating_sub(cx.clock().agreed_ms(cx.now));
-            let delay = cx.recent_rounds.retention() + Duration::from_millis(ahead_ms) + INTERVAL;
-            self.due.insert(key.detached(), (version, cx.now.instant + delay));
+            let ahead_ms =
+                record.version.timestamp.wall_ms().saturating_sub(cx.clock().agreed_ms(cx.now));
+            let margin = if record.is_tombstone() { TOMBSTONE_DELAY } else { INTERVAL };
+            let delay = cx.recent_rounds.retention() + Duration::from_millis(ahead_ms) + margin;
+            self.due.insert(key.detached(), cx.now.instant + delay);
             self.set_timer(cx);
         }
     }
@@ -52,16 +66,35 @@ impl Erasures {
 }
 
 impl Coordinator {
+    /// Reads the records that are due, because another node may have replaced them.
     pub(crate) fn erase_stored_replies(&mut self, cx: &mut Context<'_>) {
-        let now = cx.now.instant;
-        let due = self.erasures.due.iter().filter(|(_, (_, at))| *at <= now);
-        let due = due.filter(|(key, _)| !self.is_contended(key, cx)).take(BATCH_KEYS);
-        let due: Vec<_> = due.map(|(key, (version, _))| (key.clone(), *version)).collect();
-        for (key, version) in due {
+        let due = self
+            .erasures
+            .due
+            .iter()
+            .filter(|(key, at)| **at <= cx.now.instant && !self.is_contended(key, cx));
+        for key in due.take(BATCH_KEYS).map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+            let (id, owner) = (cx.fresh_id(), self.preferred(&key, cx));
             self.erasures.due.remove(&key);
-            self.settle_key(key, version, Vec::new(), cx);
+            self.erasures.reading.insert(id, key.clone());
+            let read = PeerRequest::Get { key, from_hints: false, known: None };
+            cx.call_within(cx.requests.timeout, owner, read, Waiter::Erasure { id });
         }
         self.erasures.has_timer = false;
         self.erasures.set_timer(cx);
+    }
+
+    pub(crate) fn erasable_record_read(
+        &mut self,
+        id: u64,
+        response: Option<PeerResponse>,
+        cx: &mut Context<'_>,
+    ) {
+        if let Some(key) = self.erasures.reading.remove(&id)
+            && let Some(PeerResponse::Found(Some(record))) = response
+            && has_data(&results_of(Some(&record), Timestamp::ZERO))
+        {
+            self.settle_key(key, record.version, Vec::new(), cx);
+        }
     }
 }

@@ -73,9 +73,7 @@ impl Coordinator {
         if let Some(next) = sent.next.filter(|_| swapping.swap.has_majority(&sent.promised_by)) {
             self.holds.insert(key, next, record.clone(), sent.at, cx);
         }
-        // A tombstone is purged instead.
-        let has_data = !record.is_tombstone() && stored_results::has_data(results);
-        self.erasures.note_round(key, record.version, has_data, cx);
+        self.erasures.note_round(key, record, stored_results::has_data(results), cx);
     }
 }
 
