@@ -102,6 +102,8 @@ pub struct World {
     handshakes: BTreeMap<u64, Handshake>,
     /// All versions that some node has promised in the first phase of a conditional write.
     pub(crate) promised: BTreeSet<Version>,
+    /// The versions of writes outside rounds that some owner has rejected as too low.
+    pub(crate) outbid_writes: BTreeSet<Version>,
     layouts: Layouts,
     /// How far ahead of true time the time was that an operator last declared with `Command::DeclareTime`.
     declared_ahead_us: i64,
@@ -175,6 +177,7 @@ impl World {
             machines: (0..options.nodes).map(machine).collect(),
             handshakes: BTreeMap::new(),
             promised: BTreeSet::new(),
+            outbid_writes: BTreeSet::new(),
             // Reserve one more endpoint for an extra process.
             network: Network::new(options.network.clone(), options.nodes + 1, wires),
             declared_ahead_us: i64::MIN,

@@ -363,10 +363,11 @@ impl Swaps {
     pub(crate) fn judge(
         &self,
         clocks: &ClockHistory,
+        outbid_writes: &BTreeSet<Version>,
         coverage: &mut Coverage,
     ) -> (Vec<String>, Vec<String>) {
         let (mut violations, mut tables): (Vec<_>, Vec<_>) =
-            self.updates.judge(clocks, coverage).into_iter().unzip();
+            self.updates.judge(clocks, outbid_writes, coverage).into_iter().unzip();
         let expires = |key: &Key, value| self.expiries.has(key, value);
         for (key, what) in lists::judge(&self.lists, &self.ops, expires) {
             violations.push(what);

@@ -7,7 +7,7 @@ mod history;
 mod redis;
 mod search;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_node::{
     Command, Condition, Expiry, ReadCommand, RedisCall, Reply, RequestOptions, UpdateCommand,
@@ -162,12 +162,13 @@ impl Updates {
     pub(crate) fn judge(
         &self,
         clocks: &ClockHistory,
+        outbid_writes: &BTreeSet<Version>,
         coverage: &mut Coverage,
     ) -> Vec<(String, String)> {
         let mut violations = Vec::new();
         for (key, ops) in &self.ops {
             coverage.count(SEARCHES);
-            match Search::new(ops, clocks).run(MAX_STEPS) {
+            match Search::new(ops, clocks).with_outbid_writes(outbid_writes).run(MAX_STEPS) {
                 Verdict::Linearizable => {}
                 Verdict::Abandoned => coverage.count(SEARCHES_ABANDONED),
                 Verdict::Broken(what) => {

@@ -31,8 +31,9 @@ impl Run {
             None => self.check_history(),
             Some(_) => Default::default(),
         };
+        let outbid = std::mem::take(&mut self.world.outbid_writes);
         let (swapped, swap_tables) =
-            self.actors.workload.swaps.judge(&self.clocks, self.world.coverage());
+            self.actors.workload.swaps.judge(&self.clocks, &outbid, self.world.coverage());
         violations.extend(swapped);
         tables.extend(swap_tables);
         self.report(violations, tables)

@@ -197,6 +197,9 @@ impl World {
     fn check_written(&mut self, node: usize, id: u64, outcome: &PutOutcome) {
         let machine = &mut self.machines[node];
         let Some((key, applied, promised)) = machine.applying.remove(&id) else { return };
+        if matches!(outcome, PutOutcome::Below(_)) && !self.promised.contains(&applied) {
+            self.outbid_writes.insert(applied);
+        }
         let answered = match outcome {
             PutOutcome::Stored => applied,
             PutOutcome::Superseded(version) => *version,

@@ -3,7 +3,9 @@
 //! Versions fix the order of most operations. What remains is to find out which writes with an unknown outcome took effect, and
 //! when values expired.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
+
+use quorate_record::Version;
 
 use super::history::{Call, Op, Register, Told};
 use crate::{actors::swaps::Verdict, expiries::ClockHistory};
@@ -20,6 +22,8 @@ pub(super) struct Search<'a> {
     /// The writes that may or may not have taken effect, and whether any value shows their effect.
     unknown: Vec<(&'a Op, bool)>,
     clocks: &'a ClockHistory,
+    /// The known writes that may have been replaced at once, whatever their versions.
+    replaced_at_once: OpSet,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -40,7 +44,25 @@ impl<'a> Search<'a> {
         let unknown = ops.iter().filter(|op| matches!(op.told, Told::Unknown { .. }));
         let mut unknown: Vec<_> = unknown.map(|op| (op, is_seen(op))).collect();
         unknown.sort_by_key(|(op, is_seen)| (!is_seen, op.version().is_none(), op.version()));
-        Self { known, unknown, clocks }
+        Self { known, unknown, clocks, replaced_at_once: 0 }
+    }
+
+    /// Allows for the limit of P6: an unconditional write that an owner has rejected can be ordered just before a concurrent one
+    /// with a later timestamp, even if a round has written between their versions.
+    pub(super) fn with_outbid_writes(mut self, outbid: &BTreeSet<Version>) -> Self {
+        for (at, op) in self.known.iter().enumerate().filter(|(_, op)| op.is_blind()) {
+            let Some(own) = op.version().filter(|it| outbid.contains(it)) else { continue };
+            let is_later = |it: Version| it != own && it.timestamp >= own.timestamp;
+            let known = self
+                .known
+                .iter()
+                .filter(|it| op.start_us <= it.end_us && it.version().is_some_and(is_later));
+            let mut others = known.chain(self.unknown.iter().map(|(it, _)| it));
+            if others.any(|it| it.is_blind() && it.start_us <= op.end_us) {
+                self.replaced_at_once |= 1 << at;
+            }
+        }
+        self
     }
 
     pub(super) fn run(&self, max_steps: u32) -> Verdict {
@@ -112,6 +134,9 @@ impl<'a> Search<'a> {
             // A guess that is overwritten at once could have been left out.
             if !(op.is_blind() && state.is_guessing) {
                 next.push((placed, used));
+            }
+            if self.replaced_at_once & 1 << at != 0 {
+                next.push((State { placed: placed.placed, ..state }, used));
             }
         }
         if !may_change {

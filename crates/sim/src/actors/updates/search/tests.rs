@@ -162,3 +162,17 @@ fn the_search_agrees_with_trying_every_order() {
     }
     assert!(verdicts.iter().all(|count| *count > 500), "{verdicts:?}");
 }
+
+#[test]
+fn only_an_outbid_write_beside_another_write_may_be_passed_over_by_an_add() {
+    let put = |number: i64| Call::Put { number: number << ADD_BITS, expires_ms: None };
+    let written = |at, number| Told::Written { version: version(at), expires_ms: None, number };
+    for (is_outbid, other_ms, expected) in [(true, 0, true), (false, 0, false), (true, 1, false)] {
+        let add = op(0, Call::Add { by: 1, expires_ms: None }, written(6, Some(1)));
+        let ops = [op(0, put(1), written(5, None)), add, op(other_ms, put(2), written(7, None))];
+        let (clocks, outbid) =
+            (ClockHistory::default(), BTreeSet::from_iter(is_outbid.then(|| version(5))));
+        let verdict = Search::new(&ops, &clocks).with_outbid_writes(&outbid).run(MAX_STEPS);
+        assert_eq!(verdict == Verdict::Linearizable, expected);
+    }
+}
