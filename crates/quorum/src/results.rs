@@ -10,13 +10,13 @@ use quorate_planted::planted;
 
 use crate::ticket::{OperationId, Ticket};
 
-/// The results in the record of a key. `T` is the timestamp of a version, and `R` a reply.
+/// The results in the record of a key. `V` is a version, `T` its timestamp, and `R` a reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ResultList<T, R> {
+pub struct ResultList<T, V, R> {
     /// Every operation that has written after this is listed, unless it is known to have ended.
     pub since: T,
-    /// Whether an unconditional write has replaced the record at `since`.
-    pub follows_write: bool,
+    /// The version at `since`, if an unconditional write has replaced the record then.
+    pub write: Option<V>,
     /// The results, oldest first.
     pub results: Vec<StoredResult<T, R>>,
 }
@@ -53,29 +53,29 @@ pub enum Verdict<T, R> {
     Unknown,
 }
 
-impl<T: Copy + Ord, R: Clone> ResultList<T, R> {
+impl<T: Copy + Ord, V: Copy + Ord, R: Clone> ResultList<T, V, R> {
     /// The list on top of a record that has none, or of an absent key.
-    pub const fn new(since: T, follows_write: bool) -> Self {
-        Self { since, follows_write, results: Vec::new() }
+    pub const fn new(since: T, write: Option<V>) -> Self {
+        Self { since, write, results: Vec::new() }
     }
 
     /// Decides how the round with the timestamp `round` treats an operation. `applied` has the ids of those before it that
     /// the round applies.
-    pub fn judge(&self, ticket: &Ticket<T>, applied: &[OperationId], round: T) -> Verdict<T, R> {
+    pub fn judge(&self, ticket: &Ticket<T, V>, applied: &[OperationId], round: T) -> Verdict<T, R> {
         let mut is_second_copy = applied.contains(&ticket.id);
         planted!(CopiesShareRound, is_second_copy = false);
         let mut stored = self.results.iter().find(|it| it.id == ticket.id);
         planted!(StoredResultIgnored, stored = None);
-        let mut doubt = ticket.doubt;
+        // Versions decide between two writes, which often have the same timestamp.
+        let is_overwritten = ticket.atomic_write.zip(self.write).map(|(own, listed)| own <= listed);
+        let mut doubt = ticket.doubt.filter(|_| is_overwritten.is_none());
         planted!(IncompleteResultsTrusted, doubt = None);
         let is_out_of_reach = |timestamp: T| timestamp <= self.since;
         if round < ticket.from || is_second_copy {
             Verdict::Wait
         } else if let Some(stored) = stored {
             Verdict::Applied(stored.clone())
-        } else if let Some(round) =
-            ticket.atomic_write.filter(|it| self.follows_write && is_out_of_reach(*it))
-        {
+        } else if let Some(round) = ticket.doubt.filter(|_| is_overwritten == Some(true)) {
             // The write was stored, or can be ordered just before a concurrent one.
             Verdict::Applied(StoredResult { id: ticket.id, hop: 0, round, reply: None })
         } else if doubt.is_some_and(is_out_of_reach) {
@@ -88,7 +88,7 @@ impl<T: Copy + Ord, R: Clone> ResultList<T, R> {
     }
 
     /// Drops the results of the operations that these tickets declare to have ended. The list stays complete for all others.
-    pub fn drop_ended(&mut self, tickets: impl IntoIterator<Item = Ticket<T>>) {
+    pub fn drop_ended(&mut self, tickets: impl IntoIterator<Item = Ticket<T, V>>) {
         if self.results.is_empty() {
             return;
         }
@@ -105,7 +105,7 @@ impl<T: Copy + Ord, R: Clone> ResultList<T, R> {
     }
 
     /// Adds the result of an operation that the round with the timestamp `round` has applied.
-    pub fn add(&mut self, ticket: &Ticket<T>, round: T, reply: Option<R>) {
+    pub fn add(&mut self, ticket: &Ticket<T, V>, round: T, reply: Option<R>) {
         self.results.push(StoredResult { id: ticket.id, hop: ticket.hop, round, reply });
     }
 
@@ -115,7 +115,7 @@ impl<T: Copy + Ord, R: Clone> ResultList<T, R> {
         let count = old.max(self.results.len().saturating_sub(limit));
         if let Some(dropped) = self.results.drain(..count).next_back() {
             planted!(TrimmedResultsLookComplete, return);
-            (self.since, self.follows_write) = (self.since.max(dropped.round), false);
+            (self.since, self.write) = (self.since.max(dropped.round), None);
         }
     }
 }

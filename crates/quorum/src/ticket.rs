@@ -13,9 +13,9 @@ pub struct OperationId {
     pub number: u32,
 }
 
-/// The identity of an operation, and the facts about its earlier attempts. `T` is the timestamp of a version.
+/// The identity of an operation, and the facts about its earlier attempts. `V` is a version, and `T` its timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Ticket<T> {
+pub struct Ticket<T, V> {
     /// The operation.
     pub id: OperationId,
     /// The operations of this session and key with lower numbers have ended, so their results can be dropped.
@@ -26,13 +26,13 @@ pub struct Ticket<T> {
     pub from: T,
     /// The lowest timestamp under which the operation may have been stored.
     pub doubt: Option<T>,
-    /// The timestamp under which it was sent as an atomic write, outside a round.
-    pub atomic_write: Option<T>,
+    /// The version under which it was first sent, as an atomic write outside a round. The doubt is then its timestamp.
+    pub atomic_write: Option<V>,
     /// Whether a coordinator that has not responded may still hold a copy of the operation.
     pub has_lost_copy: bool,
 }
 
-impl<T: Copy + Ord> Ticket<T> {
+impl<T: Copy + Ord, V: Copy> Ticket<T, V> {
     /// Notes that the operation may have been stored under `timestamp` or later.
     pub fn may_be_stored_at(&mut self, timestamp: T) {
         self.doubt = Some(self.doubt.map_or(timestamp, |doubt| doubt.min(timestamp)));
@@ -87,7 +87,7 @@ impl Tickets {
     }
 
     /// The ticket for a new operation on the key with this token.
-    pub fn issue<T: Default>(&mut self, token: u64) -> Ticket<T> {
+    pub fn issue<T: Default, V>(&mut self, token: u64) -> Ticket<T, V> {
         if self.next == u32::MAX {
             self.begin_session();
         }
@@ -108,7 +108,7 @@ impl Tickets {
     }
 
     /// Notes that an operation has its reply.
-    pub fn end<T>(&mut self, token: u64, ticket: &Ticket<T>) {
+    pub fn end<T, V>(&mut self, token: u64, ticket: &Ticket<T, V>) {
         if ticket.id.session == self.session {
             self.open.remove(&(token, ticket.id.number));
             planted!(LostCopyConfirmed, return);

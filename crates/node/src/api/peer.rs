@@ -252,7 +252,7 @@ pub enum PeerRequest {
     /// Like [`Forward`](Self::Forward), for an operation that its sender may retry elsewhere. [`PeerResponse::Below`] asks for it
     /// to be sent again, valid after that timestamp.
     #[doc(hidden)]
-    ForwardWithTicket(Box<Forward>, Ticket<Timestamp>),
+    ForwardWithTicket(Box<Forward>, Ticket<Timestamp, Version>),
     /// A request from a later release. The response is [`PeerResponse::Unsupported`].
     Unknown,
 }

@@ -3,7 +3,7 @@
 use quorate_layout::{Epochs, Question};
 use quorate_planted::{buggify, planted};
 use quorate_quorum::internal::Ticket;
-use quorate_record::{Key, NodeId, Timestamp};
+use quorate_record::{Key, NodeId, Timestamp, Version};
 
 use super::{Node, settling};
 use crate::{
@@ -342,7 +342,7 @@ impl Node {
         &mut self,
         origin: Origin,
         forward: Forward,
-        ticket: Option<Ticket<Timestamp>>,
+        ticket: Option<Ticket<Timestamp, Version>>,
         now: Now,
     ) {
         let is_starting = self.is_starting(now);

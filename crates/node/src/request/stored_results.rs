@@ -3,8 +3,8 @@
 use bytes::{Buf, BufMut, Bytes};
 use quorate_quorum::internal::{OperationId, ResultList, StoredResult};
 use quorate_record::{
-    Attributes, Record, Timestamp, Version, decode_version, encode_version_with_length,
-    internal::MAX_RESULTS_BYTES,
+    Attributes, MAX_NODE_ID_BYTES, Record, Timestamp, Version, decode_version,
+    encode_version_with_length, internal::MAX_RESULTS_BYTES,
 };
 use quorate_redis::{
     Completion, Reply,
@@ -14,14 +14,15 @@ use quorate_redis::{
 use crate::{OperationResult, UpdateError};
 
 /// The results of a key, with their replies in encoded form.
-pub(crate) type Results = ResultList<Timestamp, Bytes>;
+pub(crate) type Results = ResultList<Timestamp, Version, Bytes>;
 
 /// The number of results in a record. Beyond it, the oldest are dropped.
 pub(crate) const MAX_RESULTS: usize = 1_024;
 /// A larger reply is not stored, and is lost if its coordinator fails.
 const MAX_REPLY_BYTES: usize = 16 << 10;
 
-const HEADER_BYTES: usize = 8 + 1;
+/// The largest size of a timestamp and a version.
+const HEADER_BYTES: usize = 8 + 18 + MAX_NODE_ID_BYTES;
 /// The size of a result without its reply.
 const RESULT_BYTES: usize = 8 + 4 + 2 + 8 + 2;
 const _: () =
@@ -50,10 +51,11 @@ pub(crate) fn results_of(record: Option<&Record>, epoch_floor: Timestamp) -> Res
     let since = record.map_or(Timestamp::ZERO, |record| record.version.timestamp);
     let Some(record) = record.filter(|record| !record.version.is_buried()) else {
         // Earlier owners may have purged the key, but only below the floor of the epoch.
-        return Results::new(since.max(epoch_floor), false);
+        return Results::new(since.max(epoch_floor), None);
     };
     record.results().and_then(decode).unwrap_or_else(|| {
-        Results::new(since, !record.is_sibling_set() && !may_be_from_round(record))
+        let is_write = !record.is_sibling_set() && !may_be_from_round(record);
+        Results::new(since, is_write.then_some(record.version))
     })
 }
 
@@ -68,7 +70,9 @@ pub(crate) fn may_be_from_round(record: &Record) -> bool {
 /// The record of an atomic write, in a form that no round has. An interrupted write finds its outcome by that.
 pub(crate) fn marked_as_write(record: Record) -> Record {
     match record.is_tombstone() {
-        true => tombstone(record.version, &Results::new(record.version.timestamp, true)),
+        true => {
+            tombstone(record.version, &Results::new(record.version.timestamp, Some(record.version)))
+        }
         false => record,
     }
 }
@@ -89,7 +93,7 @@ pub(crate) fn encode(list: &Results) -> Vec<u8> {
     let mut bytes = HEADER_BYTES + list.results.len() * RESULT_BYTES + reply_bytes;
     let mut out = Vec::with_capacity(bytes.min(MAX_RESULTS_BYTES));
     out.put_u64_le(list.since.bits());
-    out.push(list.follows_write.into());
+    put_version(list.write.as_ref(), &mut out);
     for StoredResult { id, hop, round, reply } in &list.results {
         let mut reply = reply.as_deref().unwrap_or_default();
         if bytes > MAX_RESULTS_BYTES {
@@ -107,7 +111,7 @@ pub(crate) fn encode(list: &Results) -> Vec<u8> {
 
 fn decode(mut input: Bytes) -> Option<Results> {
     let since = Timestamp::from_bits(input.try_get_u64_le().ok()?);
-    let mut list = Results::new(since, input.try_get_u8().ok()? != 0);
+    let mut list = Results::new(since, take_version(&mut input)?);
     while input.len() >= RESULT_BYTES {
         let id = OperationId { session: input.get_u64_le(), number: input.get_u32_le() };
         let (hop, round) = (input.get_u16_le(), Timestamp::from_bits(input.get_u64_le()));
@@ -123,10 +127,7 @@ pub(crate) fn encode_reply(result: &OperationResult) -> Option<Bytes> {
     let mut out = Vec::with_capacity(48);
     let mut begin = |kind: u8, version: Option<&Version>| {
         out.push(kind);
-        match version {
-            Some(version) => encode_version_with_length(version, &mut out),
-            None => out.push(0),
-        }
+        put_version(version, &mut out);
     };
     match result {
         // That estimate counts a number as two times its encoded size.
@@ -155,10 +156,7 @@ pub(crate) fn encode_reply(result: &OperationResult) -> Option<Bytes> {
 
 pub(crate) fn decode_reply(mut input: Bytes) -> Option<OperationResult> {
     let kind = input.try_get_u8().ok()?;
-    let version = match input.try_get_u8().ok()? {
-        0 => None,
-        length => Some(decode_version(&take(&mut input, length.into())?).ok()?),
-    };
+    let version = take_version(&mut input)?;
     Some(match kind {
         kind::WRITTEN => OperationResult::Written {
             version: version?,
@@ -184,6 +182,20 @@ fn is_data(reply: &Reply) -> bool {
     }
 }
 
+fn put_version(version: Option<&Version>, out: &mut Vec<u8>) {
+    match version {
+        Some(version) => encode_version_with_length(version, out),
+        None => out.push(0),
+    }
+}
+
+fn take_version(input: &mut Bytes) -> Option<Option<Version>> {
+    match input.try_get_u8().ok()? {
+        0 => Some(None),
+        length => decode_version(&take(input, length.into())?).ok().map(Some),
+    }
+}
+
 fn take(input: &mut Bytes, length: usize) -> Option<Bytes> {
     (length <= input.len()).then(|| input.split_to(length))
 }
@@ -202,7 +214,7 @@ mod tests {
         };
         Results {
             results: (3..).zip(replies).map(result).collect(),
-            ..Results::new(Timestamp::from_bits(1), true)
+            ..Results::new(Timestamp::from_bits(1), None)
         }
     }
 
@@ -213,7 +225,7 @@ mod tests {
     #[test]
     fn the_bytes_are_frozen() {
         let list = list([encode_reply(&redis(Reply::Null))]);
-        let header = [1, 0, 0, 0, 0, 0, 0, 0, 1];
+        let header = [1, 0, 0, 0, 0, 0, 0, 0, 0];
         let result = [2, 0, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0, 4, 0, 5, 0, 0, 0, 0, 0, 0, 0, 8, 0];
         assert_eq!(encode(&list), [&header[..], &result, &[3, 0, 0, 1, 0, 0, 0, 6]].concat());
         assert_eq!(results_of(Some(&tombstone(version(1), &list)), Timestamp::ZERO), list);
@@ -257,7 +269,10 @@ mod tests {
             (Some(deleted.clone()), early, false),
             (Some(marked_as_write(deleted)), early, true),
         ] {
-            assert_eq!(results_of(record.as_ref(), floor), Results::new(since, follows_write));
+            assert_eq!(
+                results_of(record.as_ref(), floor),
+                Results::new(since, follows_write.then(|| version(1)))
+            );
         }
     }
 

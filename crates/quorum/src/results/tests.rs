@@ -5,6 +5,9 @@ use proptest::{prelude::*, sample::Index};
 use super::*;
 use crate::ticket::Tickets;
 
+/// A timestamp and a writer.
+type Version = (u32, char);
+
 const KEY: u64 = 7;
 
 /// A step in the life of one key whose rounds all succeed, while copies of operations are delayed and replies are lost.
@@ -40,7 +43,7 @@ fn steps(may_lose_results: bool) -> impl Strategy<Value = Vec<Step>> {
 
 /// Panics if an operation is applied after it has written or has had its reply. Returns the number of undecided copies.
 fn run(steps: Vec<Step>) -> usize {
-    let (mut tickets, mut list) = (Tickets::new(1), ResultList::<u32, ()>::new(0, false));
+    let (mut tickets, mut list) = (Tickets::new(1), ResultList::<u32, Version, ()>::new(0, None));
     let (mut open, mut copies) = (Vec::new(), Vec::new());
     let (mut decided, mut undecided) = (BTreeSet::new(), 0);
     for (now, step) in (1..).zip(steps) {
@@ -85,7 +88,7 @@ fn run(steps: Vec<Step>) -> usize {
                 }
             }
             Step::Trim(limit) => list.trim(0, limit),
-            Step::Overwrite => list = ResultList::new(now, true),
+            Step::Overwrite => list = ResultList::new(now, Some((now, 'a'))),
             Step::TakeBack(_) | Step::Round { .. } => {}
         }
     }
@@ -106,8 +109,8 @@ proptest! {
 
 #[test]
 fn the_list_is_as_long_as_the_number_of_open_operations() {
-    let (mut tickets, mut list) = (Tickets::new(1), ResultList::<u32, ()>::new(0, false));
-    let _slow_on_another_key: Ticket<u32> = tickets.issue(KEY + 1);
+    let (mut tickets, mut list) = (Tickets::new(1), ResultList::<u32, Version, ()>::new(0, None));
+    let _slow_on_another_key: Ticket<u32, Version> = tickets.issue(KEY + 1);
     for round in 1..100 {
         let ticket = tickets.issue(KEY);
         list.drop_ended([ticket]);
@@ -119,21 +122,21 @@ fn the_list_is_as_long_as_the_number_of_open_operations() {
 
 #[test]
 fn only_a_write_at_or_after_its_version_completes_an_atomic_write() {
-    let mut ticket = Ticket { atomic_write: Some(5), ..Tickets::new(1).issue(KEY) };
+    let mut ticket = Ticket { atomic_write: Some((5, 'b')), ..Tickets::new(1).issue(KEY) };
     ticket.may_be_stored_at(5);
-    let judge = |since, follows_write, round| {
-        ResultList::<u32, ()>::new(since, follows_write).judge(&ticket, &[], round)
+    let judge = |since, write, round| {
+        ResultList::<u32, Version, ()>::new(since, write).judge(&ticket, &[], round)
     };
-    assert_eq!(judge(3, true, 4), Verdict::Wait);
-    assert_eq!(judge(4, true, 9), Verdict::Apply);
-    assert!(matches!(judge(5, true, 9), Verdict::Applied(StoredResult { round: 5, .. })));
-    assert_eq!(judge(6, false, 9), Verdict::Unknown, "a purge is not a write");
+    assert_eq!(judge(3, Some((3, 'c')), 4), Verdict::Wait);
+    assert_eq!(judge(5, Some((5, 'a')), 9), Verdict::Apply);
+    assert!(matches!(judge(5, Some((5, 'b')), 9), Verdict::Applied(StoredResult { round: 5, .. })));
+    assert_eq!(judge(6, None, 9), Verdict::Unknown, "a purge is not a write");
 }
 
 #[test]
 fn a_round_applies_one_copy_of_an_operation() {
     let ticket = Tickets::new(1).issue(KEY).forward(1);
-    let list = ResultList::<u32, ()>::new(0, false);
+    let list = ResultList::<u32, Version, ()>::new(0, None);
     assert_eq!(list.judge(&ticket, &[], 1), Verdict::Apply);
     assert_eq!(list.judge(&ticket, &[ticket.id], 1), Verdict::Wait);
 }

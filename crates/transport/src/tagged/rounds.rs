@@ -43,25 +43,25 @@ pub(super) fn read_promises(input: &mut Cursor<'_>) -> Option<Vec<(Key, Version)
     (0..input.length()?).map(|_| Some((read_key(input)?, read_version(input)?))).collect()
 }
 
-pub(super) fn put_ticket(ticket: &Ticket<Timestamp>, out: &mut Vec<u8>) {
+pub(super) fn put_ticket(ticket: &Ticket<Timestamp, Version>, out: &mut Vec<u8>) {
     out.extend(ticket.id.session.to_le_bytes());
     out.extend(ticket.id.number.to_le_bytes());
     out.extend(ticket.ended_below.to_le_bytes());
     out.extend(ticket.hop.to_le_bytes());
     put_timestamp(&ticket.from, out);
     put_option(ticket.doubt.as_ref(), out, put_timestamp);
-    put_option(ticket.atomic_write.as_ref(), out, put_timestamp);
+    put_option(ticket.atomic_write.as_ref(), out, put_version);
     out.push(ticket.has_lost_copy.into());
 }
 
-pub(super) fn read_ticket(input: &mut Cursor<'_>) -> Option<Ticket<Timestamp>> {
+pub(super) fn read_ticket(input: &mut Cursor<'_>) -> Option<Ticket<Timestamp, Version>> {
     Some(Ticket {
         id: OperationId { session: input.u64()?, number: u32::from_le_bytes(input.array()?) },
         ended_below: u32::from_le_bytes(input.array()?),
         hop: u16::from_le_bytes(input.array()?),
         from: read_timestamp(input)?,
         doubt: input.option(read_timestamp)?,
-        atomic_write: input.option(read_timestamp)?,
+        atomic_write: input.option(read_version)?,
         has_lost_copy: input.array()? != [0],
     })
 }

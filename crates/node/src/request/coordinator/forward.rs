@@ -59,7 +59,7 @@ pub(super) struct Forwarding {
 pub(super) struct SentOperation {
     pub(super) pending: PendingOperation,
     /// The ticket of the copy that was sent.
-    pub(super) ticket: Option<Ticket<Timestamp>>,
+    pub(super) ticket: Option<Ticket<Timestamp, Version>>,
     pub(super) to: NodeId,
     pub(super) at: Instant,
 }
@@ -316,7 +316,7 @@ impl Coordinator {
         &mut self,
         origin: Origin,
         forward: Forward,
-        ticket: Option<Ticket<Timestamp>>,
+        ticket: Option<Ticket<Timestamp, Version>>,
         is_starting: bool,
         cx: &mut Context<'_>,
     ) {

@@ -15,7 +15,7 @@ use crate::{OperationOutcome, OperationResult, Refusal, RequestFailure, context:
 #[derive(Clone, Debug, Default)]
 pub(super) struct RetryState {
     /// `None` for a read, and below level 5.
-    pub(super) ticket: Option<Ticket<Timestamp>>,
+    pub(super) ticket: Option<Ticket<Timestamp, Version>>,
     pub(super) route: Route,
     /// This node's earlier attempts. The record lists the one that has taken effect, but not always with its result.
     pub(super) attempts: Vec<EarlierAttempt>,

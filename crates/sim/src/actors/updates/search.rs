@@ -48,11 +48,11 @@ impl<'a> Search<'a> {
     }
 
     /// Allows for the limit of P6: an unconditional write that an owner has rejected can be ordered just before a concurrent one
-    /// with a later timestamp, even if a round has written between their versions.
+    /// with a greater version, even if a round has written between their versions.
     pub(super) fn with_outbid_writes(mut self, outbid: &BTreeSet<Version>) -> Self {
         for (at, op) in self.known.iter().enumerate().filter(|(_, op)| op.is_blind()) {
             let Some(own) = op.version().filter(|it| outbid.contains(it)) else { continue };
-            let is_later = |it: Version| it != own && it.timestamp >= own.timestamp;
+            let is_later = |it: Version| it > own;
             let known = self
                 .known
                 .iter()

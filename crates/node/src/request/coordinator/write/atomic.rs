@@ -74,7 +74,7 @@ impl Coordinator {
                 .retry
                 .ticket
                 .insert(self.tickets.issue(quorate_ring::token(write.key.as_bytes())));
-            ticket.atomic_write = Some(version.timestamp);
+            (ticket.atomic_write, ticket.from) = (Some(version), version.timestamp.next());
             let result = OperationResult::Written { version, expires_ms, value: None };
             pending.note_attempt(version.timestamp, &result, true);
         }
