@@ -15,6 +15,8 @@ pub(crate) enum Exception {
     RaceOutsideRounds,
     /// A write with a context is sent to one owner, and cannot be sent to another if that one is faulty.
     FaultyIssuer,
+    /// A node has restarted during a partition. When that ends, outdated reports of its previous process make it look duplicated.
+    OutdatedDispute,
     /// The latency between zones is taken for overload.
     DistanceAsLoad,
     /// Anti-entropy copies expired values back to owners that have purged them.
@@ -33,6 +35,7 @@ impl Exception {
             Self::FailureBesideWrite => "exception: coordinator fails beside an atomic write",
             Self::RaceOutsideRounds => "exception: round races with a write that cannot join it",
             Self::FaultyIssuer => "exception: write with a context and a faulty owner",
+            Self::OutdatedDispute => "exception: restarted node looks duplicated",
             Self::DistanceAsLoad => "exception: distance taken for load",
             Self::ExpiredValuesRepaired => "exception: expired values repaired",
             Self::PurgedTombstonesSent => "exception: purged tombstones sent",
@@ -58,6 +61,8 @@ pub(crate) struct FailedRequest {
     pub(crate) is_below_level_5: bool,
     /// Whether one of the key's owners, or a link between them, had a fault.
     pub(crate) has_faulty_owner: bool,
+    /// Whether the node or an owner was taken to have two processes.
+    pub(crate) has_dispute: bool,
     pub(crate) has_distance: bool,
 }
 
@@ -67,6 +72,7 @@ impl FailedRequest {
             Self { refusal: Some(Refusal::Overloaded), has_distance: true, .. } => {
                 Exception::DistanceAsLoad
             }
+            Self { has_dispute: true, .. } => Exception::OutdatedDispute,
             Self { has_context: true, has_faulty_owner: true, .. } => Exception::FaultyIssuer,
             Self { is_below_level_5: true, is_atomic: true, has_faulty_owner: true, .. }
             | Self { is_below_level_5: true, has_rounds: true, has_raced: true, .. } => {

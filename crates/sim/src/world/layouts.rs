@@ -201,6 +201,14 @@ impl World {
         epoch.is_member(self.machines[node].id).then_some(number)
     }
 
+    /// Whether an epoch from `first` on does not include a node.
+    pub(super) fn has_left_since(&self, node: usize, first: u64) -> bool {
+        self.layouts
+            .decided
+            .range(first..)
+            .any(|(_, it)| !it.epoch.is_member(self.machines[node].id))
+    }
+
     /// Whether a node votes in the latest epoch.
     pub(crate) fn votes_in_latest_epoch(&self, node: usize) -> bool {
         self.counts(node) && self.epoch_of_member(node) == Some(self.latest_epoch())
