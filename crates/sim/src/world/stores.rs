@@ -94,8 +94,11 @@ impl World {
             StoreOp::ReleasePromises { promises } => {
                 for (key, version) in promises {
                     self.check_unused(*version);
-                    if self.machines[node].promised.get(key) == Some(version) {
-                        self.machines[node].promised.remove(key);
+                    // A node that recovers learns of the release from its peers.
+                    for machine in &mut self.machines {
+                        if machine.promised.get(key) == Some(version) {
+                            machine.promised.remove(key);
+                        }
                     }
                 }
             }
