@@ -220,12 +220,9 @@ fn setting(bug: Bug) -> Setting {
         Bug::NewerRecordAcksWriteBack => Setting::Script(rounds::add_joins_after_a_write),
         Bug::ReadyOnlyForAllKeys | Bug::ReadKeepsItsReplicas => Setting::Profile("outages"),
         Bug::CopiesShareRound
-        | Bug::LostCopyNotShutOut
         | Bug::UsedPromiseReleased
         | Bug::StoredResultIgnored
         | Bug::IncompleteResultsTrusted
-        | Bug::TrimmedResultsLookComplete
-        | Bug::RetryWithoutWrite
         | Bug::LostCopyConfirmed
         | Bug::AtomicWriteRepeated
         | Bug::HeldPromiseReads => Setting::Profile("updates"),
@@ -233,6 +230,10 @@ fn setting(bug: Bug) -> Setting {
             Setting::Script(retries::writes_race_on_new_keys)
         }
         Bug::SilentCoordinatorAwaited => Setting::Script(retries::coordinator_hangs),
+        Bug::LostCopyNotShutOut | Bug::RetryWithoutWrite => {
+            Setting::Script(retries::lost_copy_wakes_up)
+        }
+        Bug::TrimmedResultsLookComplete => Setting::Profile("counters"),
         Bug::PurgesOnlyOnce => Setting::SteadyTraffic,
         Bug::KnownValueFetched => Setting::Costs,
         Bug::FastReadIgnoresExpiry => Setting::FastPath("updates"),

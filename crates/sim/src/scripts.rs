@@ -234,6 +234,7 @@ mod tests {
         purges::old_copy_has_a_deleted_value,
         purges::writes_arrive_after_a_purge_round,
         retries::coordinator_hangs,
+        retries::lost_copy_wakes_up,
         retries::writes_race_on_new_keys,
         rounds::add_joins_after_a_write,
         siblings::base_passes_a_lost_dot,

@@ -70,6 +70,24 @@ pub(crate) fn coordinator_hangs(cluster: &mut Scripted) {
     }
 }
 
+/// A create is forwarded to a node that hangs, and its retry fails because the key exists. The node resumes after a delete.
+pub(crate) fn lost_copy_wakes_up(cluster: &mut Scripted) {
+    begin(cluster);
+    let key = key(0);
+    let owners = cluster.world.owners_of(&key);
+    execute(cluster, owners[0], Call::Add.command(&key));
+    cluster.world.run_for(20 * MS);
+    cluster.world.pause(owners[0], 400 * MS);
+    let mut create = WriteCommand::new(key.clone(), Some("7".into()));
+    create.condition = Some(Condition::Absent);
+    let reply = execute(cluster, owners[1], Command::Write(create));
+    execute(cluster, owners[1], Call::DeleteIfPresent.command(&key));
+    cluster.wait_ms(1_000);
+    if value(cluster, &key).is_some() || !matches!(reply, Some(Reply::ConditionFailed { .. })) {
+        cluster.world.breaks(format!("[updates] a create takes effect after {reply:?}"));
+    }
+}
+
 impl Call {
     fn command(self, key: &Key) -> Command {
         match self {
