@@ -30,13 +30,14 @@ impl Shards {
     ) -> Result<(), LogError> {
         let part = self.part(shard_of(entry.token()));
         let version = |entry: &Entry| entry.version(&self.writers);
+        let promise = part.promises.get(entry.position());
         let is_next = record.timestamp < entry.timestamp()
             && part.greatest(entry.position()).map(version) == Some(*record)
-            && match part.promises.get(entry.position()) {
-                Some(promise) => version(&promise.entry) <= *record,
-                None => !self.capacities.is_full(StoreCapacity::Promises, self.promise_count()),
-            };
-        if !is_next {
+            && promise.is_none_or(|promise| version(&promise.entry) <= *record);
+        // These promises stay open for a second, so they must leave room for the ordinary ones.
+        let has_room = promise.is_some_and(|promise| promise.kind != PromiseKind::Ordinary)
+            || self.promise_count() < self.capacities.get(StoreCapacity::Promises) / 8 * 3;
+        if !is_next || !has_room {
             drop(part);
             self.complete(id, Applied::Below(entry.timestamp()));
             return Ok(());
