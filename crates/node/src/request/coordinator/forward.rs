@@ -409,7 +409,7 @@ fn can_execute(operation: &KeyOperation, cx: &Context<'_>) -> bool {
 }
 
 /// Whether a majority of a key's owners is not marked down.
-fn sees_majority(key: &Key, cx: &Context<'_>) -> bool {
+pub(super) fn sees_majority(key: &Key, cx: &Context<'_>) -> bool {
     let owners = cx.ring.owners_of(quorate_ring::token(key.as_bytes()));
     owners.filter(|owner| !cx.is_marked_down(**owner)).count() >= Quorum::majority(cx.ring.owners())
 }

@@ -10,7 +10,7 @@ use std::{
 use quorate_planted::planted;
 use quorate_record::{Key, NodeId, Record, Timestamp, Version};
 
-use super::Coordinator;
+use super::{Coordinator, forward::sees_majority};
 use crate::{
     MAX_ITEMS, PeerRequest,
     api::peer::value_bytes,
@@ -84,7 +84,8 @@ impl Holds {
         from: Timestamp,
         cx: &Context<'_>,
     ) -> Option<(Version, Record)> {
-        self.held.get(key)?.record.as_ref()?;
+        // Without a majority, a first phase is rejected, while a write would be indeterminate.
+        self.held.get(key)?.record.as_ref().filter(|_| sees_majority(key, cx))?;
         let (Hold { promise, record, until }, now) = (self.remove(key)?, cx.now.instant);
         planted!(
             UsedPromiseReleased,
