@@ -11,15 +11,13 @@ use serde_json::{Value, json};
 /// A timeout that a busy machine does not reach.
 const LONG: &str = "timeout_ms=30000";
 
-/// Starts a cluster, and waits until its nodes forward updates.
+/// Starts a cluster, and waits until its nodes have reached the newest level.
 fn cluster(nodes: usize) -> Cluster {
     let cluster = Cluster::of(nodes).flag("--new-cluster").start();
     for node in cluster.nodes() {
-        let key = (0..).map(|number| format!("probe{number}"));
-        let key = key.into_iter().find(|key| preference(&cluster, key)[0] != node.id()).unwrap();
-        eventually("the node forwards", PATIENCE, || {
-            send(node, "POST", &format!("{key}?add=1"), &[]).status == 200
-                && metric(node, "forwarded_operations_total") > 0
+        eventually("the level rises", PATIENCE, || {
+            let status = node.json("/admin/status");
+            status["level"] == status["newest_level"]
         });
     }
     cluster
@@ -178,19 +176,17 @@ fn p13_a_counter_survives_the_loss_of_its_preferred_coordinator() {
     let preferred = preference(&cluster, "hot").swap_remove(0);
     let others = cluster.nodes().iter().filter(|node| node.id() != preferred);
     let others: Vec<_> = others.map(Node::addr).collect();
-    let (done, unknown, is_over) = (AtomicU64::new(0), AtomicU64::new(0), AtomicBool::new(false));
+    let (done, failed, is_over) = (AtomicU64::new(0), AtomicU64::new(0), AtomicBool::new(false));
     let counts = |what: &str| {
         let before = done.load(Ordering::Relaxed);
         eventually(what, PATIENCE, || done.load(Ordering::Relaxed) > before + 50);
     };
     let count = |addr| {
         while !is_over.load(Ordering::Relaxed) {
-            let reply = request_with(addr, "POST", "/kv/hot?add=1", &[], b"").unwrap();
-            if reply.status == 200 {
-                done.fetch_add(1, Ordering::Relaxed);
-            } else if reply.json()["outcome"] != "rejected" {
-                unknown.fetch_add(1, Ordering::Relaxed);
-            }
+            let reply =
+                request_with(addr, "POST", &format!("/kv/hot?add=1&{LONG}"), &[], b"").unwrap();
+            let counter = if reply.status == 200 { &done } else { &failed };
+            counter.fetch_add(1, Ordering::Relaxed);
         }
     };
     thread::scope(|scope| {
@@ -214,12 +210,9 @@ fn p13_a_counter_survives_the_loss_of_its_preferred_coordinator() {
         is_over.store(true, Ordering::Relaxed);
         result.unwrap();
     });
-    let (done, unknown) = (done.into_inner(), unknown.into_inner());
+
     let node = cluster.running().next().unwrap();
     let sum =
         eventually_some("the counter is read", PATIENCE, || get(node, "hot").text().parse::<u64>());
-    assert!(
-        (done..=done + unknown).contains(&sum),
-        "{sum}: {done} acknowledged, {unknown} unknown"
-    );
+    assert_eq!((sum, failed.into_inner()), (done.into_inner(), 0));
 }
