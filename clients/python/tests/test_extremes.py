@@ -29,6 +29,6 @@ def test_any_key_is_read_listed_and_deleted(cluster: Cluster, make_client: MakeC
     with redis.Redis("127.0.0.1", cluster.redis_ports[0]) as other, make_client(cluster.addrs, timeout=10) as store:
         other.set(key, key)
         assert store.get(key) == key
-        assert list(store.keys(key)).count(key) == 1  # other tests write longer keys with this prefix
+        assert sum(listed == key for listed in store.keys(key)) == 1  # other tests write longer keys with this prefix
         store.delete(key, consistency="atomic")
         assert other.get(key) is None
