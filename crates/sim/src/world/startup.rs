@@ -226,6 +226,10 @@ impl World {
         if truncated_bytes > 0 {
             self.coverage.count("state: torn tail cut");
         }
+        if is_damaged && store_found.truncated_bytes > 0 && store_found.damages.is_empty() {
+            // Corruption of the last synced batch looks like a torn write, so its promises are lost unnoticed (P7).
+            self.machines[node].promised.clear();
+        }
         if !damages.is_empty() {
             self.coverage.count("state: damage found in a log");
             if !is_damaged {
