@@ -51,6 +51,11 @@ pub(crate) fn coordinator_hangs(cluster: &mut Scripted) {
     for number in 0..12 {
         let key = key(number);
         let preferred = cluster.world.owners_of(&key)[0];
+        if number == 0 {
+            // An earlier hang raises the round trips that its peers measure.
+            cluster.world.pause(preferred, 2_400 * MS);
+            cluster.wait_ms(3_400);
+        }
         execute(cluster, preferred, Call::Add.command(&key));
         let (began, others) = (cluster.world.now(), (0..NODES).filter(|it| *it != preferred));
         let requests: Vec<_> =

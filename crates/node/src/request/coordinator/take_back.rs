@@ -114,7 +114,7 @@ impl Coordinator {
             else {
                 continue;
             };
-            let (waited, rtt) = (now - at, cx.peers.rtt(to).unwrap_or_default());
+            let (waited, rtt) = (now - at, usual_rtt(to, cx));
             let time_left = pending.deadline.saturating_duration_since(now);
             if waited >= PATIENCE + rtt {
                 self.overdue.probe(to, PATIENCE + 2 * rtt + stall, cx);
@@ -178,6 +178,12 @@ impl Coordinator {
         let waiting = self.overdue.copies.values_mut().find_map(|it| it.take_if(|it| has_copy(it)));
         waiting.map(|it| *it).or_else(|| self.queues.remove_where(has_copy, cx))
     }
+}
+
+/// The round trip to a peer while it is healthy. The recent average would give a peer that has just hung more time to hang again.
+fn usual_rtt(peer: NodeId, cx: &Context<'_>) -> Duration {
+    let usual = cx.peers.evidence(peer, cx.now.instant).and_then(|it| it.usual_rtt);
+    usual.min(cx.peers.rtt(peer)).unwrap_or_default()
 }
 
 fn has_written(outcome: &OperationOutcome) -> bool {
