@@ -26,7 +26,7 @@ fn nodes_join_leave_and_are_replaced_while_clients_are_served() {
 #[test]
 fn watchers_are_told_the_last_changes_while_the_layout_changes() {
     let mut told = 0;
-    for seed in 0..8 {
+    for seed in 0..16 {
         let (report, mut world) = run_elastic_watched(seed, false);
         assert_eq!(report.violations, [""; 0], "seed {seed}");
         told += world.coverage().of("state: watcher told everything");
