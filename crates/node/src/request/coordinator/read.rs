@@ -314,7 +314,9 @@ impl Coordinator {
         self.send_held_back(id, Own::Unknown, cx);
         // Peers that were held back are not late yet, because they were contacted later.
         if let Some(read) = self.reads.get_mut(&id) {
-            let late_at = (read.asked + read.hedge_after).min(read.deadline);
+            // A read that cannot hedge must still have time to try another replica.
+            let half = read.deadline.saturating_duration_since(read.asked) / 2;
+            let late_at = (read.asked + read.hedge_after.min(half)).min(read.deadline);
             if cx.now.instant < late_at {
                 read.timer = Some(late_at);
                 return cx.set_timer(late_at, Timer::Read(id));
