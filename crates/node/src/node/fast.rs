@@ -19,7 +19,10 @@ use crate::{
     replica,
     request::{
         KeyRequest,
-        coordinator::{HandedOverRead, HandedOverWrite, announces_version, resolve_ttl},
+        coordinator::{
+            HandedOverRead, HandedOverWrite, announces_version, is_hanging, max_wait_for_node,
+            resolve_ttl,
+        },
         fast::{
             Compared, FastRead, FastRequest, FastWrite, MAX_OWN_DELAY, MAX_OWNERS, call_id,
             place_of,
@@ -199,7 +202,7 @@ impl Node {
         routing.note_change(id, &key);
         routing.output(Output::Store { id, op: StoreOp::Write { key, record, floor, horizon } });
         // Deadlines must stay sorted, which excludes the rare write with a shorter timeout than those before it.
-        if !self.fast.expect_write(slot, timeout / 2, now.instant) {
+        if !self.fast.expect_write(slot, max_wait_for_node(timeout), now.instant) {
             self.hand_over(slot, now);
         }
         None
@@ -463,9 +466,11 @@ impl Node {
             return false;
         };
         let is_restarted = read.write.is_some() || own.is_none();
-        let (until, asked) = (read.began + read.timeout / 2, *asked);
-        let keeps_waiting = (is_delayed || !self.coordinator.may_hedge())
-            && self.fast.schedule_recheck(id, until, now.instant);
+        let (until, asked) = (read.began + max_wait_for_node(read.timeout), *asked);
+        let may_hedge = self.coordinator.may_hedge()
+            || is_hanging(&self.environment.peers, peer, asked, now.instant);
+        let keeps_waiting =
+            (is_delayed || !may_hedge) && self.fast.schedule_recheck(id, until, now.instant);
         if keeps_waiting && !is_delayed {
             self.environment.peers.overdue(peer, asked);
         } else if !keeps_waiting && is_restarted {

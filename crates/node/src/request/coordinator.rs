@@ -47,6 +47,7 @@ use self::{
 };
 pub(crate) use self::{
     expiry::{first_expiry_ms, without_expired},
+    hedge::is_hanging,
     read::HandedOverRead,
     write::{HandedOverWrite, announces_version, is_too_far_ahead},
 };
@@ -345,7 +346,12 @@ fn preference(key: &Key, cx: &Context<'_>) -> Vec<NodeId> {
 /// How long to wait for a node before a fallback is used: long enough that this is rare, and short enough that the fallback can
 /// still respond in time.
 fn patience(timeout: Duration) -> Duration {
-    if buggify!(NoPatience) { Duration::from_millis(1) } else { timeout / 2 }
+    if buggify!(NoPatience) { Duration::from_millis(1) } else { max_wait_for_node(timeout) }
+}
+
+/// The longest wait for one node that leaves as much time for another.
+pub(crate) fn max_wait_for_node(time_left: Duration) -> Duration {
+    time_left / 2
 }
 
 fn replace_timer(earlier: Option<Instant>, at: Instant, timer: Timer, cx: &mut Context<'_>) {

@@ -1,6 +1,9 @@
 //! Hedged reads: contacting one more replica when a response is late.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
+
+use quorate_membership::Membership;
+use quorate_record::NodeId;
 
 use crate::Limits;
 
@@ -10,6 +13,22 @@ const EARNED_PER_READ: f64 = 0.1;
 const MIN_DELAY: Duration = Duration::from_millis(1);
 /// The delay until a response time has been measured.
 const FIRST_DELAY: Duration = Duration::from_millis(20);
+
+/// A read without budget waits this much longer, and then hedges if its replica [hangs](is_hanging).
+pub(super) const DELAY_WITHOUT_BUDGET: Duration = Duration::from_millis(40);
+
+/// Whether a peer has recently responded to nothing, although it has a request from the time `asked`. The budget protects replicas
+/// that are slow from overload, and those still respond to something.
+pub(crate) fn is_hanging(
+    peers: &Membership<NodeId>,
+    peer: NodeId,
+    asked: Instant,
+    now: Instant,
+) -> bool {
+    let responded =
+        peers.evidence(peer, now).map(|it| it.last_answered.map_or(asked, |at| at.max(asked)));
+    responded.is_some_and(|at| now >= at + DELAY_WITHOUT_BUDGET * 3 / 4)
+}
 
 /// Decides when reads hedge, and limits how often (Dean and Barroso, "The Tail at Scale", 2013).
 ///

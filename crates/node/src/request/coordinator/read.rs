@@ -14,7 +14,8 @@ use quorate_record::{Key, NodeId, Record, Version};
 use super::{
     Coordinator, Report,
     expiry::{first_expiry_ms, without_expired},
-    participants, patience,
+    hedge::{DELAY_WITHOUT_BUDGET, is_hanging},
+    max_wait_for_node, participants, patience,
     pending::{PendingOperation, Sender},
     replace_timer,
     retry::RetryState,
@@ -314,9 +315,14 @@ impl Coordinator {
         self.send_held_back(id, Own::Unknown, cx);
         // Peers that were held back are not late yet, because they were contacted later.
         if let Some(read) = self.reads.get_mut(&id) {
-            // A read that cannot hedge must still have time to try another replica.
-            let half = read.deadline.saturating_duration_since(read.asked) / 2;
-            let late_at = (read.asked + read.hedge_after.min(half)).min(read.deadline);
+            let max_wait = max_wait_for_node(read.deadline.saturating_duration_since(read.asked));
+            let mut late_at = (read.asked + read.hedge_after.min(max_wait)).min(read.deadline);
+            if cx.now.instant >= late_at && !self.hedge.may_spend() {
+                let unanswered = read.calls.iter().filter_map(|&call| cx.unanswered(call));
+                self.reports.extend(unanswered.map(|(peer, sent)| Report::Overdue { peer, sent }));
+                late_at =
+                    (late_at + DELAY_WITHOUT_BUDGET).min(read.asked + max_wait).min(read.deadline);
+            }
             if cx.now.instant < late_at {
                 read.timer = Some(late_at);
                 return cx.set_timer(late_at, Timer::Read(id));
@@ -372,7 +378,9 @@ impl Coordinator {
                 GetAction::Send { to, .. } if read.is_passed_over && cx.is_marked_down(to) => {
                     read.get.handle(GetEvent::Failed { from: to }, now);
                 }
-                GetAction::Send { to, hedge: true, .. } if !self.hedge.spend() => {
+                GetAction::Send { to, hedge: true, .. }
+                    if !self.hedge.spend() && !read.has_hanging_replica(cx) =>
+                {
                     cx.note_full(Capacity::HedgeBurst);
                     self.report_overdue(&read.calls, cx);
                     read.get.handle(GetEvent::Declined { from: to }, now);
@@ -572,6 +580,11 @@ impl Read {
             }
             PutOutcome::Stored | PutOutcome::Refused(_) => false,
         }
+    }
+
+    fn has_hanging_replica(&self, cx: &Context<'_>) -> bool {
+        let mut pending = self.calls.iter().filter_map(|call| cx.unanswered(*call));
+        pending.any(|(peer, asked)| is_hanging(cx.peers, peer, asked, cx.now.instant))
     }
 
     /// Gives up on pending requests to replicas that are marked down. A read that has met a promise does not need them: it
