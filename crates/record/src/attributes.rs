@@ -13,6 +13,7 @@ use crate::{
     SiblingSet, Version, codec,
     results::{self, MAX_RESULTS_BYTES},
     siblings,
+    stripped::{STRIPPED_EXPIRY_MS, is_stripped},
 };
 
 /// The bit in [`Record::expires_ms`] that is set if the value is prefixed with attributes.
@@ -144,12 +145,17 @@ pub(crate) fn expiry_ms(expires_ms: Option<u64>) -> Option<u64> {
     }
 }
 
+/// Like [`expiry_ms`], for callers that may go on to use the value.
+fn value_expiry_ms(expires_ms: Option<u64>) -> Option<u64> {
+    if is_stripped(expires_ms) { Some(STRIPPED_EXPIRY_MS) } else { expiry_ms(expires_ms) }
+}
+
 impl RecordView<'_> {
     /// The time at which the value expires, in milliseconds since the Unix epoch. Returns `None`
     /// for a tombstone or a value that never expires.
     #[must_use]
     pub fn expiry_ms(&self) -> Option<u64> {
-        self.value.and_then(|_| expiry_ms(self.expires_ms))
+        self.value.and_then(|_| value_expiry_ms(self.expires_ms))
     }
 }
 
@@ -158,7 +164,7 @@ impl Record {
     /// expired value as deleted. Returns `None` for a tombstone or a value that never expires.
     #[must_use]
     pub fn expiry_ms(&self) -> Option<u64> {
-        self.value.as_ref().and_then(|_| expiry_ms(self.expires_ms))
+        self.value.as_ref().and_then(|_| value_expiry_ms(self.expires_ms))
     }
 
     /// Whether the value is small enough to be stored and sent. A merge of large sibling sets may

@@ -51,6 +51,7 @@ mod record;
 mod results;
 mod siblings;
 mod sketch;
+mod stripped;
 mod version;
 mod view;
 
@@ -83,5 +84,5 @@ struct Readme;
 /// Items for the other Quorate crates. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::results::MAX_RESULTS_BYTES;
+    pub use crate::{results::MAX_RESULTS_BYTES, stripped::STRIPPED_EXPIRY_MS};
 }

@@ -124,6 +124,9 @@ pub(crate) fn content_hash(value: Option<&[u8]>, expires_ms: Option<u64>) -> u64
     if is_tombstone_with_results(expires_ms) {
         return TOMBSTONE_HASH;
     }
+    if let Some(hash) = crate::stripped::original_hash(value, expires_ms) {
+        return hash;
+    }
     let hash = value.map_or(TOMBSTONE_HASH, XxHash3_64::oneshot);
     let Some(expires_ms) = expires_ms else { return hash };
     let mut both = [0; 16];
