@@ -251,7 +251,7 @@ impl Diagnosis {
             let file = snapshot_path(dir, number);
             self.files += 1;
             let (offset, what, meaning, advice) =
-                match snapshot::read(fs, &file, number, &mut |_, _| {}) {
+                match snapshot::read(fs, &file, number, &mut |_| {}) {
                     Ok(contents) => {
                         seq = contents.info.seq;
                         continue;

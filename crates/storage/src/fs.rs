@@ -126,6 +126,20 @@ pub trait Fs: Send + Sync {
     /// # Errors
     /// Any I/O error.
     fn create_dir_all(&self, dir: &Path) -> io::Result<()>;
+
+    /// The size of the file system that contains `dir`; `None` if it is not known.
+    #[doc(hidden)]
+    fn space(&self, _dir: &Path) -> Option<DiskSpace> {
+        None
+    }
+}
+
+/// The size of a file system, and the part that this process can still use.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DiskSpace {
+    pub total_bytes: u64,
+    pub free_bytes: u64,
 }
 
 /// The operating system's file system.
@@ -133,6 +147,14 @@ pub trait Fs: Send + Sync {
 pub struct RealFs;
 
 impl Fs for RealFs {
+    fn space(&self, dir: &Path) -> Option<DiskSpace> {
+        // A file system without a limit, such as ramfs, reports no blocks.
+        let disk = rustix::fs::statvfs(dir).ok().filter(|disk| disk.f_blocks > 0)?;
+        let [total_bytes, free_bytes] =
+            [disk.f_blocks, disk.f_bavail].map(|blocks| blocks.saturating_mul(disk.f_frsize));
+        Some(DiskSpace { total_bytes, free_bytes })
+    }
+
     fn create(&self, path: &Path) -> io::Result<Arc<dyn File>> {
         let file =
             fs::OpenOptions::new().read(true).write(true).create(true).truncate(true).open(path)?;

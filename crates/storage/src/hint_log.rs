@@ -249,6 +249,16 @@ impl HintLog {
         Ok(())
     }
 
+    /// Makes the removals so far durable. One that the log has rejected can still be undone by a restart.
+    ///
+    /// # Errors
+    /// [`LogError::NoSpace`] or [`LogError::Poisoned`].
+    #[doc(hidden)]
+    pub fn sync(&self) -> Result<(), LogError> {
+        self.finish_removals();
+        self.log.sync()
+    }
+
     /// Retries the removals that are pending because their hints could not be read.
     fn finish_removals(&self) {
         let mut state = self.shared.lock();

@@ -60,6 +60,12 @@ pub use store::{
     remove_unfinished_backups, restore,
 };
 
+/// Items for the other Quorate crates. They may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::store::{footprint::Footprint, reclaim::DiskPressure};
+}
+
 /// Compiles the example in the README.
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]

@@ -6,6 +6,7 @@ mod backup;
 mod cache;
 mod changes;
 mod compaction;
+pub(crate) mod footprint;
 pub(crate) mod index;
 mod list;
 mod maintenance;
@@ -16,6 +17,7 @@ mod options;
 mod partial;
 mod promises;
 mod read;
+pub(crate) mod reclaim;
 mod reports;
 mod shards;
 pub(crate) mod snapshot;
@@ -163,6 +165,7 @@ struct Core {
     names_folder: names::Folder,
     snapshots: Mutex<Snapshots>,
     compaction: Mutex<Compaction>,
+    reclaim: Mutex<reclaim::Reclaim>,
     /// The number of segments released by compaction.
     compacted: AtomicU64,
     /// Whether [`Store::forget`] has removed records that no snapshot reflects yet, so that a restart would bring
@@ -364,7 +367,7 @@ impl Store {
         let first = from.map_or(0, shard_of);
         let mut dropped = 0;
         for number in first..SHARDS {
-            dropped += self.core.shards.purge(number, limit - dropped, at_ms);
+            dropped += self.core.shards.purge(number, limit - dropped, self.horizon(), at_ms);
             if dropped >= limit {
                 self.capacities().note_full(StoreCapacity::PurgeBatch);
                 return (dropped, Some(Shard::first_token_of(number)));
@@ -697,7 +700,8 @@ impl Store {
     pub fn snapshot_due(&self) -> bool {
         let snapshot_bytes = self.core.shards.counts().entries * ENTRY_BYTES as u64;
         let most = self.core.options.snapshot_after_bytes.max(snapshot_bytes);
-        self.core.shards.account().bytes_since_snapshot > most || buggify!(SnapshotEarly)
+        let logged_bytes = self.core.shards.account().bytes_since_snapshot;
+        logged_bytes > most || self.restart_needs_much_memory() || buggify!(SnapshotEarly)
     }
 
     /// Runs one step of compaction, which processes about `max_bytes` of the log and uses about as

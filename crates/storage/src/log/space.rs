@@ -115,6 +115,8 @@ struct State {
     /// The numbers of spare files left by an earlier process or a failed attempt. Their state on disk is unknown.
     found: VecDeque<u64>,
     next_spare: u64,
+    /// Whether the files of released segments are removed even if there are too few spares.
+    is_recycling_off: bool,
     working: bool,
     closed: bool,
     /// A device error from background preallocation that the writer has not seen yet.
@@ -323,7 +325,7 @@ impl Space {
         let number = {
             let mut state = self.lock();
             let kept = state.idle.len() + state.found.len() + usize::from(state.next.is_some());
-            if kept >= self.options.max_spares || !reusable {
+            if kept >= self.options.max_spares || !reusable || state.is_recycling_off {
                 None
             } else {
                 state.next_spare += 1;
@@ -341,6 +343,18 @@ impl Space {
         let ready = allocated_bytes.min(end);
         self.lock().idle.push_back(Spare { path: spare, file, ready, end, recycled: true });
         Ok(())
+    }
+
+    pub(crate) fn set_recycling(&self, is_on: bool) {
+        self.lock().is_recycling_off = !is_on;
+    }
+
+    /// The preallocated bytes that hold no frame yet.
+    pub(crate) fn unused_bytes(&self) -> u64 {
+        let state = self.lock();
+        let active =
+            state.active.as_ref().map_or(0, |it| it.ready.min(it.end).saturating_sub(it.head));
+        active + state.next.iter().chain(&state.idle).map(|spare| spare.ready).sum::<u64>()
     }
 
     /// Returns the number of spare files.

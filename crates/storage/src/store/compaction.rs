@@ -9,9 +9,12 @@
 use std::{io, sync::atomic::Ordering};
 
 use quorate_planted::{buggify, planted};
-use quorate_record::{Key, Timestamp, decode_record_view};
+use quorate_record::{Key, Record, RecordView, Timestamp, decode_record_view, encode_record};
 
-use super::{Core, KIND_RECORD, StoreOptions, read::len, shards::encode_promise, usage::Named};
+use super::{
+    Core, KIND_RECORD, StoreOptions, read::len, reclaim::DiskPressure, shards::encode_promise,
+    usage::Named,
+};
 use crate::{
     log::{
         frame::frame_bytes,
@@ -116,7 +119,11 @@ impl Compaction {
             return Err(error.into());
         }
         let Some(victim) = &mut self.victim else {
-            let Some(victim) = Waste::of(core).victim(threshold) else { return Ok(Step::Idle) };
+            core.count_strippable();
+            let pressure = core.reclaim().pressure;
+            let Some(victim) = Waste::of(core).victim(threshold, pressure) else {
+                return Ok(Step::Idle);
+            };
             self.victim = Some(victim);
             return Ok(Step::Moved { bytes: 0 });
         };
@@ -197,6 +204,7 @@ impl Waste {
         let segments = core.log.segments();
         let ceiling = core.shards.durable_ceiling().map(|(_, place)| place.segment);
         let notes = core.shards.durable_notes().map(|(_, place)| place.segment);
+        let reclaim = core.reclaim();
         let account = core.shards.account();
         let live_bytes = account.usage.live_bytes();
         let mut waste = Self { dead_bytes: 0, live_bytes, empty: None, worst: None };
@@ -215,7 +223,9 @@ impl Waste {
                 waste.empty = Some(number);
             }
             let used = used_bytes.saturating_sub(DATA_OFFSET);
-            let dead = used.saturating_sub(live);
+            let strippable = reclaim.strippable.get(&number).map_or(0, |bytes| live.min(*bytes));
+            let dead = used.saturating_sub(live - strippable);
+            waste.live_bytes -= strippable;
             waste.dead_bytes += dead;
             // Compare the two fractions by cross-multiplying.
             let is_worse = waste.worst.is_none_or(|(_, its_dead, its_used)| {
@@ -234,13 +244,17 @@ impl Waste {
     }
 
     /// Returns the segment to compact, if compaction is due.
-    fn victim(&self, threshold: Threshold) -> Option<Victim> {
+    fn victim(&self, threshold: Threshold, pressure: DiskPressure) -> Option<Victim> {
         if let Some(segment) = self.empty {
             return Some(Victim { segment, next_offset: None });
         }
         let is_exceeded = self.percent() > threshold.percent && self.dead_bytes > threshold.bytes;
         let is_due = is_exceeded || buggify!(CompactEarly);
-        let (segment, ..) = self.worst.filter(|_| is_due)?;
+        let (segment, ..) = self.worst.filter(|&(_, dead, used)| match pressure {
+            DiskPressure::None => is_due,
+            DiskPressure::Low => is_due || dead > used / 4,
+            DiskPressure::Full => is_due || dead > used / 64,
+        })?;
         Some(Victim { segment, next_offset: Some(DATA_OFFSET) })
     }
 }
@@ -255,24 +269,34 @@ fn move_frames(
 ) -> Result<(Option<u64>, u64), CompactError> {
     // Buffer the records so that their index lookups can be prefetched together, which is worth the copy.
     let (mut found, mut payloads) = (Vec::new(), Vec::new());
+    let expired_ms = core.reclaim().expired_ms;
     let walked = core.log.walk(segment, offset, max_bytes, &mut |frame| {
         // Only records are copied here. The latest ceiling and notes are copied separately, and older ones are dead.
         if frame.kind == KIND_RECORD
             && let Ok(record) = decode_record_view(frame.payload)
         {
-            let payload = payloads.len()..payloads.len() + frame.payload.len();
-            payloads.extend_from_slice(frame.payload);
-            found.push((core.position(record.key), frame.place, payload));
+            let start = payloads.len();
+            let is_stripped = encode_stripped(&record, expired_ms, &mut payloads).is_some();
+            if !is_stripped {
+                payloads.extend_from_slice(frame.payload);
+            }
+            found.push((
+                core.position(record.key),
+                frame.place,
+                start..payloads.len(),
+                is_stripped,
+            ));
         }
     })?;
     core.shards.prefetch(found.iter().map(|(position, ..)| position.token));
     let mut bytes = 0;
-    for (position, place, payload) in found {
+    for (position, place, payload, is_stripped) in found {
         let payload = &payloads[payload];
+        let size = frame_bytes(payload.len() as u64);
         let submit =
             |tag| core.log.submit_with(KIND_RECORD, tag, |to| to.extend_from_slice(payload));
-        match core.shards.move_record(position, place, submit) {
-            Ok(true) => bytes += frame_bytes(payload.len() as u64),
+        match core.shards.move_record(position, place, is_stripped.then_some(size), submit) {
+            Ok(true) => bytes += size,
             Ok(false) => {}
             // The log's queue is full. The next step resumes at this frame.
             Err(LogError::Busy { .. }) => return Ok((Some(place.offset), bytes)),
@@ -280,6 +304,16 @@ fn move_frames(
         }
     }
     Ok((walked.next_offset, bytes))
+}
+
+/// Appends the stripped form of a record to `out`. Returns `None` unless it has one and has expired by `at_ms`.
+fn encode_stripped(view: &RecordView<'_>, at_ms: u64, out: &mut Vec<u8>) -> Option<()> {
+    view.expiry_ms().filter(|ms| (1..=at_ms).contains(ms) && !view.version.is_dot())?;
+    let value = view.value.map(|value| value.to_vec().into());
+    let mut record = Record { version: view.version, expires_ms: view.expires_ms, value };
+    record.strip_if_expired(at_ms);
+    encode_record(&Key::new(view.key.to_vec()).ok()?, &record, out);
+    Some(())
 }
 
 /// Returns the records that the index still locates in `segment` after the scan has copied all frames that it found.
@@ -313,7 +347,7 @@ fn move_one_by_one(core: &Core, left: &[(Position, LogAddress, u64)]) -> Result<
             Ok((kind, payload)) => {
                 let submit =
                     |tag| core.log.submit_with(kind, tag, |to| to.extend_from_slice(&buf[payload]));
-                match core.shards.move_record(position, place, submit) {
+                match core.shards.move_record(position, place, None, submit) {
                     Ok(needed) => moved += if needed { bytes } else { 0 },
                     Err(LogError::Busy { .. }) => return Ok(moved),
                     Err(error) => return Err(error.into()),

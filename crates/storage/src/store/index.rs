@@ -4,6 +4,7 @@
 //! are sorted by [position](Position).
 
 mod entry;
+mod expiries;
 mod leaf;
 mod position;
 mod shard;
@@ -14,6 +15,7 @@ mod writers;
 pub(crate) use self::leaf::VISITED;
 pub(crate) use self::{
     entry::{ENTRY_BYTES, Entry},
+    expiries::Expiry,
     position::{BuildPositionHasher, Position, Secret},
     shard::{BUCKETS, Counts, Merged, SHARDS, Shard, shard_of},
     writers::{TooManyWriters, WriterId, Writers},

@@ -10,6 +10,7 @@ use std::{
 use super::{
     Core,
     compaction::{Step, Threshold, Waste},
+    reclaim::DiskPressure,
 };
 
 /// The bytes of a segment that one step scans. A client write waits for at most one step's frames.
@@ -79,6 +80,7 @@ impl Core {
     fn patience(&self, quiet: bool) -> u32 {
         let percent = Waste::of(self).percent();
         match self.options.compact_at_percent {
+            _ if self.reclaim().pressure != DiskPressure::None => 0,
             _ if quiet => 1,
             limit if percent < limit + limit / 6 => 7,
             // Do not pause: if writes outpaced compaction, the disk would fill up.

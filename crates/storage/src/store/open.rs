@@ -17,8 +17,10 @@ use super::{
     Core, KIND_CEILING, KIND_NOTES, KIND_PROMISE, KIND_RECORD, Recovered, Snapshots, StoreOptions,
     compaction::Compaction,
     names::Folder,
-    shards::{Expiry, Notes, Scratch, Shards, decode_promise},
-    snapshot::{self, BadSnapshot, Contents, snapshot_number, snapshot_path, unfinished_path},
+    shards::{Notes, Scratch, Shards, decode_promise},
+    snapshot::{
+        self, BadSnapshot, Block, Contents, snapshot_number, snapshot_path, unfinished_path,
+    },
 };
 use crate::{
     fs::{Fs, create_dir_durably, durable_replace},
@@ -103,7 +105,7 @@ impl Core {
         for number in 0..SHARDS {
             // Purge only tombstones: the horizon may be ahead of Unix time, so it does not show which values have
             // expired.
-            shards.purge(number, usize::MAX, 0);
+            shards.purge(number, usize::MAX, shards.horizon(), 0);
         }
         let snapshots = Snapshots { newest: recovered.snapshot.clone(), next_number, made: 0 };
         Ok(Self {
@@ -118,6 +120,7 @@ impl Core {
             snapshots: Mutex::new(snapshots),
             compaction: Mutex::new(Compaction::default()),
             compacted: AtomicU64::new(0),
+            reclaim: Mutex::default(),
             has_forgotten: AtomicBool::new(false),
             recovered,
         })
@@ -132,7 +135,6 @@ struct Loaded {
     ceiling: Option<(Timestamp, LogAddress)>,
     notes: Option<(Notes, LogAddress)>,
     promises: Vec<(Key, Version, LogAddress)>,
-    expiries: Vec<Expiry>,
 }
 
 impl Loaded {
@@ -149,7 +151,7 @@ impl Loaded {
             let entry = shards.entry(token, key.as_bytes(), &stamp, false);
             shards.recover_promise(entry.expect("the snapshot has few writers"), key, place);
         }
-        self.expiries.into_iter().for_each(|expiry| shards.recover_expiry(expiry));
+
         if let Some((ceiling, place)) = self.ceiling {
             shards.recover_ceiling(ceiling, place);
         }
@@ -183,8 +185,8 @@ fn load_snapshot(
             Ok((contents, parts)) => {
                 recovered.records = contents.info.records;
                 recovered.snapshot = Some(contents.info);
-                let Contents { secret, writers, ceiling, notes, promises, expiries, .. } = contents;
-                let loaded = Loaded { secret, writers, parts, ceiling, notes, promises, expiries };
+                let Contents { secret, writers, ceiling, notes, promises, .. } = contents;
+                let loaded = Loaded { secret, writers, parts, ceiling, notes, promises };
                 return Ok((loaded, next_number));
             }
             Err(bad) => {
@@ -198,8 +200,8 @@ fn load_snapshot(
     let secret = Secret(options.secret.unwrap_or_else(random));
     let parts = empty_parts(options);
     let (ceiling, notes) = (None, None);
-    let (writers, promises, expiries) = (Writers::new(), Vec::new(), Vec::new());
-    Ok((Loaded { secret, writers, parts, ceiling, notes, promises, expiries }, next_number))
+    let (writers, promises) = (Writers::new(), Vec::new());
+    Ok((Loaded { secret, writers, parts, ceiling, notes, promises }, next_number))
 }
 
 fn empty_parts(options: &StoreOptions) -> Vec<Shard> {
@@ -214,9 +216,14 @@ fn load(
 ) -> Result<(Contents, Vec<Shard>), BadSnapshot> {
     let mut parts = empty_parts(options);
     let mut in_order = true;
-    let contents = snapshot::read(fs, path, number, &mut |entries, writers| {
-        let Some(first) = entries.first() else { return };
-        in_order &= parts[shard_of(first.token())].append(entries, writers).is_ok();
+    let contents = snapshot::read(fs, path, number, &mut |block| match block {
+        Block::Entries(entries, writers) => {
+            let Some(first) = entries.first() else { return };
+            in_order &= parts[shard_of(first.token())].append(entries, writers).is_ok();
+        }
+        Block::Expiries(expiries) => {
+            expiries.iter().for_each(|it| parts[shard_of(it.token)].restore_expiry(*it))
+        }
     })?;
     if in_order { Ok((contents, parts)) } else { Err(BadSnapshot::Damaged { offset: 0 }) }
 }
@@ -246,7 +253,10 @@ impl Replayed {
 }
 
 /// Buffers replayed records by shard, so that each shard is locked once per batch instead of once per record.
-struct Gathered(Vec<Mutex<Vec<Entry>>>);
+struct Gathered(Vec<Mutex<Batch>>);
+
+/// Records with their expiry times.
+type Batch = Vec<(Entry, Option<u64>)>;
 
 impl Gathered {
     /// The number of buffers per shard. Consecutive segments use different ones, which reduces lock contention.
@@ -257,12 +267,12 @@ impl Gathered {
         Self((0..Self::LANES * SHARDS).map(|_| Mutex::default()).collect())
     }
 
-    fn add(&self, entry: Entry, shards: &Shards) {
+    fn add(&self, entry: Entry, expiry_ms: Option<u64>, shards: &Shards) {
         let number = shard_of(entry.token());
         let lane = index(entry.place().segment % Self::LANES as u64);
         let gathered = &self.0[lane * SHARDS + number];
         let mut gathered = gathered.lock().unwrap_or_else(PoisonError::into_inner);
-        gathered.push(entry);
+        gathered.push((entry, expiry_ms));
         if gathered.len() == Self::AT_ONCE {
             shards.recover(number, &mut gathered);
         }
@@ -288,10 +298,7 @@ fn replay(frame: &Frame<'_>, token_of: fn(&[u8]) -> u64, shards: &Shards, replay
                 match shards.entry(token, record.key, &stamp, record.is_tombstone()) {
                     Ok(entry) => {
                         let entry = entry.at(frame.place, frame.bytes.into());
-                        if let Some(at_ms) = record.expiry_ms() {
-                            shards.recover_expiry(Expiry { at_ms, token, content: stamp.content });
-                        }
-                        replayed.records.add(entry, shards);
+                        replayed.records.add(entry, record.expiry_ms(), shards);
                     }
                     Err(error) => replayed.note(error),
                 }

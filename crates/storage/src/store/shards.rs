@@ -24,7 +24,7 @@ use std::{
 };
 
 use quorate_planted::planted;
-use quorate_record::{Key, Record, Stamp, Timestamp, Version};
+use quorate_record::{Key, Record, Stamp, Timestamp, Version, internal::STRIPPED_EXPIRY_MS};
 
 use self::promises::PromiseKind;
 use self::{
@@ -35,13 +35,13 @@ use self::{
     promises::Promise,
 };
 pub(crate) use self::{
-    expiries::Expiry,
     notes::Notes,
     promises::{decode_promise, encode_promise},
     siblings::Incoming,
 };
 use super::{
-    Applied, Bounds, ExpiredValues,
+    Applied, Bounds,
+    footprint::{KEY_MEMORY_BYTES, PROMISE_MEMORY_BYTES},
     promises::{PromiseSurvey, UnfulfilledPromise},
     usage::Usage,
 };
@@ -52,7 +52,7 @@ use crate::{
         queue::{LogAddress, LogError, Progress, Ticket},
     },
     store::index::{
-        Counts, Entry, Position, SHARDS, Secret, Shard, TooManyWriters, Writers, shard_of,
+        Counts, Entry, Merged, Position, SHARDS, Secret, Shard, TooManyWriters, Writers, shard_of,
     },
 };
 
@@ -105,6 +105,8 @@ pub(crate) struct Shards {
     pub(crate) moves: Moves,
     /// The number of promises made to conditional writes, readable without a lock.
     promise_count: AtomicUsize,
+    /// The memory of the records and promises that were dropped since the last snapshot. A restart loads them again for a moment.
+    pub(crate) reloaded_bytes: AtomicU64,
     pub(crate) capacities: Capacities,
     /// Whether a write below the floor is rejected even if the key has a newer record, as conditional writes require.
     is_floor_first: AtomicBool,
@@ -159,6 +161,7 @@ impl Shards {
             horizon: AtomicU64::new(0),
             moves: Moves::default(),
             promise_count: AtomicUsize::new(0),
+            reloaded_bytes: AtomicU64::new(0),
             capacities: Capacities::new(),
             is_floor_first: AtomicBool::new(false),
             waiting: Mutex::default(),
@@ -548,7 +551,9 @@ impl Shards {
             let Part { promises, index, .. } = &mut *part;
             let before = promises.len();
             promises.retain(|promise| !is_needless(promise, index));
-            self.promise_count.fetch_sub(before - promises.len(), Ordering::Relaxed);
+            let removed = before - promises.len();
+            self.promise_count.fetch_sub(removed, Ordering::Relaxed);
+            self.reloaded_bytes.fetch_add(removed as u64 * PROMISE_MEMORY_BYTES, Ordering::Relaxed);
         }
     }
 
@@ -589,7 +594,7 @@ impl Shards {
     }
 
     /// Rewrites a record for compaction if the index still points to `place`, and returns whether it does. The
-    /// entry's address is updated once the copy is durable.
+    /// entry's address is updated once the copy is durable. `stripped_bytes` is the size of the copy if it is stripped.
     ///
     /// # Errors
     /// Any error from `submit`.
@@ -597,6 +602,7 @@ impl Shards {
         &self,
         position: Position,
         place: LogAddress,
+        stripped_bytes: Option<u64>,
         submit: impl FnOnce(u64) -> Result<Ticket, LogError>,
     ) -> Result<bool, LogError> {
         let number = shard_of(position.token);
@@ -616,8 +622,8 @@ impl Shards {
             return Ok(false);
         }
         submit(number as u64)?;
-        self.moves.submitted(entry.bytes());
-        part.submitted(entry, Cause::Moved(place));
+        self.moves.submitted(stripped_bytes.unwrap_or(entry.bytes()));
+        part.move_submitted(entry, place, stripped_bytes.map(|_| STRIPPED_EXPIRY_MS));
         Ok(true)
     }
 
@@ -700,63 +706,37 @@ impl Shards {
         Timestamp::from_bits(self.horizon.load(Ordering::Acquire))
     }
 
-    /// Whether any value may have expired by `at_ms` (milliseconds since the Unix epoch).
-    pub(crate) fn has_expired(&self, at_ms: u64) -> bool {
-        let mut in_use = (0..SHARDS).filter(|number| self.is_in_use(*number));
-        in_use.any(|number| self.part(number).expiries.has_due(at_ms))
-    }
-
-    /// See [`Store::expired`](super::Store::expired).
-    pub(crate) fn expired(&self, at_ms: u64, mut limit: usize) -> ExpiredValues {
-        let mut expired = ExpiredValues::default();
-        for number in (0..SHARDS).filter(|number| self.is_in_use(*number)) {
-            let mut part = self.part(number);
-            let Part { index, expiries, .. } = &mut *part;
-            // The earliest expiry of a shard is examined even beyond the limit.
-            for expiry_ms in expiries.due(at_ms, index).take(limit.max(1)) {
-                limit = limit.saturating_sub(1);
-                expired.count += u64::from(expiry_ms.is_some());
-                expired.earliest_ms = expired.earliest_ms.into_iter().chain(expiry_ms).min();
-            }
-        }
-        expired
-    }
-
-    /// Iterates over the expiry times of each shard. Some may belong to values that have been replaced or removed.
-    pub(crate) fn expiries(&self) -> impl Iterator<Item = Vec<Expiry>> {
-        let in_use = (0..SHARDS).filter(|number| self.is_in_use(*number));
-        in_use.map(|number| self.part(number).expiries.iter().copied().collect())
-    }
-
-    /// Whether any value has an expiry time.
-    pub(crate) fn are_any_expiring(&self) -> bool {
-        let mut in_use = (0..SHARDS).filter(|number| self.is_in_use(*number));
-        in_use.any(|number| !self.part(number).expiries.is_empty())
-    }
-
-    /// Purges up to `limit` records of one shard that are older than the durable purge horizon: tombstones, and
+    /// Purges up to `limit` records of one shard that are older than `horizon`: tombstones, and
     /// values that have expired by `at_ms`. Returns their number. Their segments are added to [`Account::purged_in`],
     /// because they must be kept until the next snapshot.
-    pub(crate) fn purge(&self, number: usize, limit: usize, mut at_ms: u64) -> usize {
-        let mut horizon = self.horizon();
-        let has_some = |part: &Part| {
-            part.index.counts().tombstones > 0
-                || part.expiries.has_due(at_ms.min(horizon.wall_ms()))
-        };
+    pub(crate) fn purge(
+        &self,
+        number: usize,
+        limit: usize,
+        mut horizon: Timestamp,
+        mut at_ms: u64,
+    ) -> usize {
+        let has_some = |part: &Part| part.index.counts().tombstones + part.index.expiring() > 0;
         if !self.is_in_use(number) || !has_some(&self.part(number)) {
             return 0;
         }
         let mut account = self.account();
         let mut part = self.part(number);
         let mut purged = part.index.purge(horizon, limit, &self.writers);
-        let Part { index, expiries, .. } = &mut *part;
         planted!(DroppedAtExpiry, {
             horizon = self.durable_ceiling().map_or(horizon, |(ceiling, _)| ceiling);
             at_ms = u64::MAX;
         });
-        for position in expiries.take_due(horizon, at_ms, limit - purged.len(), index) {
-            purged.extend(index.remove(position, &self.writers));
+        let expired = part
+            .index
+            .expired(at_ms.min(horizon.wall_ms()))
+            .filter(|(entry, _)| entry.timestamp() < horizon);
+        let expired: Vec<Position> =
+            expired.map(|(entry, _)| entry.position()).take(limit - purged.len()).collect();
+        for position in expired {
+            purged.extend(part.index.remove(position, &self.writers));
         }
+        self.reloaded_bytes.fetch_add(purged.len() as u64 * KEY_MEMORY_BYTES, Ordering::Relaxed);
         for tombstone in &purged {
             part.cache.remove(tombstone.position());
             account.usage.remove(tombstone);
@@ -789,22 +769,21 @@ impl Shards {
         positions.len()
     }
 
-    /// Merges replayed records into shard `number`, and leaves `entries` empty.
-    pub(crate) fn recover(&self, number: usize, entries: &mut Vec<Entry>) {
+    /// Merges replayed records, with their expiry times, into shard `number`, and leaves `entries` empty.
+    pub(crate) fn recover(&self, number: usize, entries: &mut Vec<(Entry, Option<u64>)>) {
         // Sort first, because adjacent positions share cache lines.
-        entries.sort_unstable_by_key(Entry::position);
+        entries.sort_unstable_by_key(|(entry, _)| entry.position());
         self.note_use(number);
         let mut part = self.part(number);
-        for entry in entries.drain(..) {
-            part.take_in(entry, &self.writers);
+        for (entry, expiry_ms) in entries.drain(..) {
+            let is_lost = matches!(part.take_in(entry, &self.writers), Merged::Lost(_));
+            // A snapshot can have a later copy of the record, without its expiry.
+            if let Some(at_ms) =
+                expiry_ms.filter(|_| !is_lost || part.index.expiry_of(entry.position()).is_none())
+            {
+                part.index.set_expiry(&entry, at_ms);
+            }
         }
-    }
-
-    /// Restores an expiry time that recovery found.
-    pub(crate) fn recover_expiry(&self, expiry: Expiry) {
-        let number = shard_of(expiry.token);
-        self.note_use(number);
-        self.part(number).expiries.add(expiry);
     }
 
     /// Restores a clock ceiling that recovery found, unless a higher one is known.

@@ -12,7 +12,7 @@ use std::{
 use quorate_planted::{buggify, planted};
 use quorate_record::{Key, MAX_KEY_BYTES, MAX_NODE_ID_BYTES, NodeId, Timestamp, Version, Writer};
 
-use super::shards::{Expiry, Notes, Shards, decode_promise, encode_promise};
+use super::shards::{Notes, Shards, decode_promise, encode_promise};
 use crate::{
     fs::{File, Fs, durable_replace},
     log::{
@@ -20,7 +20,7 @@ use crate::{
         queue::{LogAddress, LogError},
         recovery::OpenError,
     },
-    store::index::{ENTRY_BYTES, Entry, SHARDS, Secret, WriterId, Writers},
+    store::index::{ENTRY_BYTES, Entry, Expiry, SHARDS, Secret, WriterId, Writers},
 };
 
 const MAGIC: [u8; 8] = *b"QUORSNAP";
@@ -53,7 +53,7 @@ const _: () =
     assert!(PROMISES_AT_ONCE * (MAX_KEY_BYTES + MAX_NODE_ID_BYTES + 64) < MAX_BLOCK_BYTES);
 
 const EXPIRIES_AT_ONCE: usize = 2048;
-const EXPIRY_BYTES: usize = 24;
+pub(super) const EXPIRY_BYTES: usize = 24;
 const _: () = assert!(EXPIRIES_AT_ONCE * EXPIRY_BYTES + 1 < MAX_BLOCK_BYTES);
 
 /// The size of each file read and write.
@@ -129,7 +129,7 @@ pub(crate) fn publish(
     let unfinished = unfinished_path(dir);
     let file = fs.create(&unfinished)?;
     let version = match shards.promise_count() {
-        _ if shards.are_any_expiring() => FORMAT_VERSION,
+        _ if shards.expiring() > 0 => FORMAT_VERSION,
         0 => WITHOUT_PROMISES,
         _ => WITHOUT_EXPIRIES,
     };
@@ -138,7 +138,7 @@ pub(crate) fn publish(
     for shard in 0..SHARDS {
         let mut after = None;
         loop {
-            shards.copy_entries(shard, after, batch_entries(), &mut batch);
+            let expiries = shards.copy_with_expiries(shard, after, batch_entries(), &mut batch);
             let Some(last) = batch.last() else { break };
             after = Some(last.position());
             planted!(TombstoneDroppedByAge, {
@@ -149,6 +149,9 @@ pub(crate) fn publish(
             // Add the writers after copying the entries, so that every entry's writer is included.
             writer.add_writers(&shards.writers)?;
             writer.add_entries(shard, &batch)?;
+            if version > WITHOUT_EXPIRIES {
+                writer.add_expiries(&expiries)?;
+            }
         }
     }
     planted!(SnapshotMissesWrites, {
@@ -161,9 +164,7 @@ pub(crate) fn publish(
     if version > WITHOUT_PROMISES {
         writer.add_promises(&shards.durable_promises())?;
     }
-    if version > WITHOUT_EXPIRIES {
-        shards.expiries().try_for_each(|expiries| writer.add_expiries(&expiries))?;
-    }
+
     let (file, records, bytes) = writer.end(seq, shards.durable_ceiling())?;
     // Unless the policy is `Always`, the snapshot may refer to frames that are not durable yet. After a crash, other
     // frames could be written at their addresses.
@@ -171,8 +172,12 @@ pub(crate) fn publish(
     file.sync_data()?;
     drop(file);
     let mut found = 0;
-    let again = read(fs, &unfinished, number, &mut |entries, _| found += entries.len() as u64)
-        .map_err(io::Error::other)?;
+    let again = read(fs, &unfinished, number, &mut |block| {
+        if let Block::Entries(entries, _) = block {
+            found += entries.len() as u64;
+        }
+    })
+    .map_err(io::Error::other)?;
     if (again.info.seq, again.info.bytes, found) != (seq, bytes, records) {
         return Err(
             io::Error::other("the snapshot failed verification after it was written").into()
@@ -196,8 +201,13 @@ pub(crate) struct Contents {
     /// The latest notes.
     pub(crate) notes: Option<(Notes, LogAddress)>,
     pub(crate) promises: Vec<(Key, Version, LogAddress)>,
-    /// The expiry times. Some may belong to values that have been replaced or removed.
-    pub(crate) expiries: Vec<Expiry>,
+}
+
+/// A part of the index in a snapshot.
+pub(crate) enum Block<'a> {
+    Entries(&'a [Entry], &'a Writers),
+    /// The expiry times of earlier entries. Some may belong to values that have been replaced or removed.
+    Expiries(&'a [Expiry]),
 }
 
 /// Reads a snapshot, and passes its entries to `each` in order. On error, the caller must discard the entries that it
@@ -206,7 +216,7 @@ pub(crate) fn read(
     fs: &dyn Fs,
     path: &Path,
     number: u64,
-    each: &mut dyn FnMut(&[Entry], &Writers),
+    each: &mut dyn FnMut(Block<'_>),
 ) -> Result<Contents, BadSnapshot> {
     let mut reader = SnapshotReader::open(fs.open(path)?)?;
     let header = reader.take(HEADER_BYTES)?;
@@ -247,11 +257,15 @@ pub(crate) fn read(
                 entries.clear();
                 fields.entries(&ids, &mut entries).ok_or_else(damaged)?;
                 records += entries.len() as u64;
-                each(&entries, &writers);
+                each(Block::Entries(&entries, &writers));
             }
             NOTES => notes = Some(fields.notes().ok_or_else(damaged)?),
             PROMISES => fields.promises(&mut promises).ok_or_else(damaged)?,
-            EXPIRIES => fields.expiries(&mut expiries).ok_or_else(damaged)?,
+            EXPIRIES => {
+                expiries.clear();
+                fields.expiries(&mut expiries).ok_or_else(damaged)?;
+                each(Block::Expiries(&expiries));
+            }
             END => {
                 let End { seq, ceiling, records: count } = fields.end().ok_or_else(damaged)?;
                 let bytes = reader.size;
@@ -260,7 +274,7 @@ pub(crate) fn read(
                 }
                 let path = path.to_path_buf();
                 let info = SnapshotInfo { path, number, seq, records, bytes };
-                return Ok(Contents { info, secret, writers, ceiling, notes, promises, expiries });
+                return Ok(Contents { info, secret, writers, ceiling, notes, promises });
             }
             _ => return Err(damaged()),
         }

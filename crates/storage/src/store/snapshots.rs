@@ -2,7 +2,7 @@
 
 use std::{
     io,
-    sync::{MutexGuard, PoisonError},
+    sync::{MutexGuard, PoisonError, atomic::Ordering},
 };
 
 use super::{
@@ -25,6 +25,7 @@ impl Core {
             let account = self.shards.account();
             (account.bytes_since_snapshot, account.purged_in.clone())
         };
+        let reloaded_bytes = self.shards.reloaded_bytes.load(Ordering::Relaxed);
         let number = self.lock_snapshots().take_number();
         let sync = || self.log.sync();
         let info = publish(&*self.fs, &self.snapshot_dir, number, &self.shards, sync).map_err(
@@ -38,6 +39,7 @@ impl Core {
             },
         )?;
         self.lock_snapshots().made(&info);
+        self.shards.reloaded_bytes.fetch_sub(reloaded_bytes, Ordering::Relaxed);
         {
             let mut account = self.shards.account();
             account.bytes_since_snapshot -= covered;

@@ -2,7 +2,7 @@ use std::hint::black_box;
 
 use quorate_record::Timestamp;
 
-use super::{Entry, Position, shard::SHARD_BITS};
+use super::{Entry, Position, expiries::Expiries, shard::SHARD_BITS};
 
 /// The capacity of a leaf. A full leaf is split in half.
 const MAX_ENTRIES: usize = BLOCKS * BLOCK_ENTRIES;
@@ -33,6 +33,7 @@ pub(crate) struct Leaf {
     /// A lower bound on the timestamps of this leaf's tombstones, or [`NO_TOMBSTONE`] if it has none.
     oldest_tombstone: Timestamp,
     rows: Box<Rows>,
+    expiries: Expiries,
 }
 
 const NO_TOMBSTONE: Timestamp = Timestamp::from_bits(u64::MAX);
@@ -57,7 +58,12 @@ const _: () = assert!(1 << SLOT_BITS == MAX_ENTRIES);
 impl Default for Leaf {
     fn default() -> Self {
         let rows = Rows { signs: [Sign::GREATEST; MAX_ENTRIES], blocks: Default::default() };
-        Self { len: 0, oldest_tombstone: NO_TOMBSTONE, rows: Box::new(rows) }
+        Self {
+            len: 0,
+            oldest_tombstone: NO_TOMBSTONE,
+            rows: Box::new(rows),
+            expiries: Expiries::default(),
+        }
     }
 }
 
@@ -148,6 +154,7 @@ impl Leaf {
         let signs = &mut self.rows.signs;
         signs.copy_within(before..len, before + 1);
         signs[before] = Sign::least(entry.position()).with_slot(len);
+        self.expiries.insert(before);
         self.push(entry);
     }
 
@@ -169,6 +176,10 @@ impl Leaf {
         low.rows.blocks[BLOCKS / 2..].swap_with_slice(&mut high.rows.blocks[..BLOCKS / 2]);
         low.append(lower);
         high.append(upper);
+        for (at, ms) in self.expiries.due(u64::MAX) {
+            let half = if at < MAX_ENTRIES / 2 { &mut low } else { &mut high };
+            half.set_expiry(at % (MAX_ENTRIES / 2), Some(ms));
+        }
         *self = low;
         high
     }
@@ -177,6 +188,24 @@ impl Leaf {
     pub(crate) fn replace(&mut self, at: usize, entry: Entry) {
         self.note_tombstone(&entry);
         *self.entry_mut(at) = entry;
+    }
+
+    pub(crate) fn expiry(&self, at: usize) -> Option<u64> {
+        self.expiries.get(at)
+    }
+
+    /// Sets the expiry time of an entry, and returns the previous one.
+    pub(crate) fn set_expiry(&mut self, at: usize, ms: Option<u64>) -> Option<u64> {
+        let old = self.expiries.get(at);
+        self.expiries.set(at, ms, self.len);
+        old
+    }
+
+    /// The entries that have expired by `at_ms`, with their expiry times.
+    pub(crate) fn expired(&mut self, at_ms: u64) -> impl Iterator<Item = (&Entry, u64)> {
+        self.expiries.refresh(at_ms);
+        let leaf = &*self;
+        leaf.expiries.due(at_ms).map(move |(at, ms)| (leaf.entry(at), ms))
     }
 
     /// Adds the positions of tombstones older than `horizon` to `found`, until it has `limit` elements. The caller
@@ -211,6 +240,7 @@ impl Leaf {
 
     /// Removes the entry at `at`.
     pub(crate) fn remove(&mut self, at: usize) -> Entry {
+        self.expiries.remove(at);
         let last = self.len - 1;
         let freed = self.rows.signs[at].slot();
         // Move the last entry into the freed slot, so that the used slots stay contiguous.
@@ -236,7 +266,11 @@ impl Leaf {
 
     /// Adds all entries of the next leaf, which must fit.
     pub(crate) fn merge(&mut self, next: &Leaf) {
+        let first = self.len;
         next.entries(0).for_each(|entry| self.insert(self.len, *entry));
+        for (at, ms) in next.expiries.due(u64::MAX) {
+            self.set_expiry(first + at, Some(ms));
+        }
     }
 
     /// Stores an entry in the next free slot.

@@ -1,3 +1,5 @@
+mod expiring;
+
 use std::{
     cmp::Ordering,
     collections::BTreeSet,
@@ -46,6 +48,8 @@ pub(crate) struct Shard {
     sketches: Sketches,
     /// The positions of the damaged entries, so that they can be listed without a full scan.
     damaged: BTreeSet<Position>,
+    /// The number of entries that have an expiry time.
+    expiring: u64,
 }
 
 /// Totals over the entries of a shard.
@@ -98,6 +102,7 @@ impl Shard {
             digests: Box::default(),
             sketches: Sketches::default(),
             damaged: BTreeSet::new(),
+            expiring: 0,
         }
     }
 
@@ -191,6 +196,7 @@ impl Shard {
     /// Removes the entry of a position.
     pub(crate) fn remove(&mut self, position: Position, writers: &Writers) -> Option<Entry> {
         let (leaf, found) = self.find(position);
+        self.set_expiry_at(leaf, found.ok()?, None);
         let entry = self.leaves[leaf].remove(found.ok()?);
         self.count_out(&entry, writers);
         self.tidy(leaf);
@@ -363,6 +369,9 @@ impl Shard {
                     return Merged::Lost(old);
                 }
                 self.leaves[leaf].replace(at, entry);
+                if old.content() != entry.content() {
+                    self.set_expiry_at(leaf, at, None);
+                }
                 self.count_out(&old, writers);
                 Merged::Replaced(old)
             }

@@ -1,104 +1,92 @@
-//! The expiry times of the values in one shard, so that expired values can be purged without a scan.
+//! Queries about expiring values. Each locks one shard at a time, and nothing else.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeMap, ops::Bound, sync::MutexGuard};
 
-use quorate_record::Timestamp;
+use quorate_record::internal::STRIPPED_EXPIRY_MS;
 
-use crate::store::index::{Entry, Position, Shard};
+use super::{Shards, part::Part};
+use crate::store::{
+    ExpiredValues,
+    index::{Entry, Expiry, Position, SHARDS},
+};
 
-/// The expiry time of one value. The content hash covers the expiry time, so this cannot match a value that expires
-/// at another time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Expiry {
-    /// The expiry time, in milliseconds since the Unix epoch.
-    pub(crate) at_ms: u64,
-    /// The token of the value's key.
-    pub(crate) token: u64,
-    /// The content hash of the record.
-    pub(crate) content: u64,
-}
+/// The typical size of the frame of a stripped record.
+const STRIPPED_FRAME_BYTES: u64 = 128;
 
-/// The expiry times of one shard, earliest first. Those of replaced values are removed lazily.
-#[derive(Default)]
-pub(crate) struct Expiries {
-    all: BTreeSet<Expiry>,
-    /// The number of entries after the last cleanup.
-    tidy_len: usize,
-}
+/// The earliest expiry of a shard is taken from at least this many values.
+const SAMPLE: usize = 256;
 
-impl Expiries {
-    /// A set this small is never cleaned up.
-    const FEW: usize = 64;
-
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &Expiry> {
-        self.all.iter()
+impl Shards {
+    fn parts_in_use(&self) -> impl Iterator<Item = MutexGuard<'_, Part>> {
+        (0..SHARDS).filter(|number| self.is_in_use(*number)).map(|number| self.part(number))
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.all.is_empty()
+    /// The number of values that have an expiry time.
+    pub(crate) fn expiring(&self) -> u64 {
+        self.parts_in_use().map(|part| part.index.expiring()).sum()
     }
 
-    /// Whether any value may have expired by `at_ms`.
-    pub(crate) fn has_due(&self, at_ms: u64) -> bool {
-        self.all.first().is_some_and(|first| first.at_ms <= at_ms)
+    /// Whether any value has expired by `at_ms` (milliseconds since the Unix epoch).
+    pub(crate) fn has_expired(&self, at_ms: u64) -> bool {
+        self.parts_in_use().any(|mut part| part.index.expired(at_ms).next().is_some())
     }
 
-    /// Records an expiry time. The record does not have to be in the index.
-    pub(crate) fn add(&mut self, expiry: Expiry) {
-        self.all.insert(expiry);
-    }
-
-    /// Removes the entries of values that are no longer in the index, if the set has doubled since the last cleanup.
-    /// The amortized cost is that of one insertion.
-    pub(crate) fn tidy(&mut self, index: &Shard) {
-        if self.all.len() > 2 * self.tidy_len.max(Self::FEW) {
-            self.all.retain(|expiry| entries(index, expiry).next().is_some());
-            self.tidy_len = self.all.len();
+    /// See [`Store::expired`](crate::Store::expired).
+    pub(crate) fn expired(&self, at_ms: u64, mut limit: usize) -> ExpiredValues {
+        let mut expired = ExpiredValues::default();
+        for mut part in self.parts_in_use() {
+            let count = part.index.expired(at_ms).take(limit.max(1)).count();
+            (expired.count, limit) = (expired.count + count as u64, limit.saturating_sub(count));
+            // Only the few leaves that can lower the minimum are scanned.
+            let times =
+                part.index.expired(expired.earliest_ms.map_or(at_ms, |ms| ms.saturating_sub(1)));
+            let times = times.map(|(entry, ms)| {
+                if ms == STRIPPED_EXPIRY_MS { entry.timestamp().wall_ms().min(at_ms) } else { ms }
+            });
+            expired.earliest_ms = times.take(limit.max(SAMPLE)).chain(expired.earliest_ms).min();
         }
+        expired
     }
 
-    /// Iterates over the expiry times of the values in the index that have expired by `at_ms`, earliest first. An item
-    /// is `None` for a value that has been replaced, so that the caller can bound its work.
-    pub(crate) fn due(&mut self, at_ms: u64, index: &Shard) -> impl Iterator<Item = Option<u64>> {
-        let is_stored = |expiry: &Expiry| entries(index, expiry).next().is_some();
-        // Drop leading entries of replaced values, so that the first item is the earliest expiry.
-        while self.all.first().is_some_and(|first| first.at_ms <= at_ms && !is_stored(first)) {
-            self.all.pop_first();
+    /// How many bytes of each segment compaction can free by stripping the values that have expired by `at_ms`.
+    pub(crate) fn strippable_bytes(&self, at_ms: u64) -> BTreeMap<u64, u64> {
+        let mut segments = BTreeMap::new();
+        for mut part in self.parts_in_use() {
+            for (entry, ms) in part.index.expired(at_ms) {
+                if ms > STRIPPED_EXPIRY_MS && !entry.is_sibling_set(&self.writers) {
+                    *segments.entry(entry.place().segment).or_default() +=
+                        entry.live_bytes().saturating_sub(STRIPPED_FRAME_BYTES);
+                }
+            }
         }
-        let due = self.all.iter().take_while(move |expiry| expiry.at_ms <= at_ms);
-        due.map(move |expiry| is_stored(expiry).then_some(expiry.at_ms))
+        segments
     }
 
-    /// Returns the positions of about `limit` records that are older than `horizon` and expired by both `horizon` and
-    /// `at_ms`. The caller must remove them from the index.
-    pub(crate) fn take_due(
-        &mut self,
-        horizon: Timestamp,
-        at_ms: u64,
+    /// Like [`copy_entries`](Self::copy_entries), and returns the expiry times that those entries had at the same moment.
+    pub(crate) fn copy_with_expiries(
+        &self,
+        shard: usize,
+        after: Option<Position>,
         limit: usize,
-        index: &Shard,
-    ) -> Vec<Position> {
-        let (mut due, mut done) = (Vec::new(), Vec::new());
-        let at_ms = at_ms.min(horizon.wall_ms());
-        for expiry in self.all.iter().take_while(|expiry| expiry.at_ms <= at_ms) {
-            if due.len() >= limit {
-                break;
-            }
-            // One expiry can match several entries: clients can construct keys with the same token and give them
-            // equal values.
-            if entries(index, expiry).all(|entry| entry.timestamp() < horizon) {
-                due.extend(entries(index, expiry).map(Entry::position));
-                done.push(*expiry);
-            }
+        batch: &mut Vec<Entry>,
+    ) -> Vec<Expiry> {
+        batch.clear();
+        if !self.is_in_use(shard) {
+            return Vec::new();
         }
-        done.iter().for_each(|expiry| _ = self.all.remove(expiry));
-        due
+        let index = &self.part(shard).index;
+        batch.extend(
+            index
+                .range((after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded))
+                .take(limit),
+        );
+        let expiry = |it: &Entry| {
+            Some(Expiry {
+                at_ms: index.expiry_of(it.position())?,
+                token: it.token(),
+                content: it.content(),
+            })
+        };
+        if index.expiring() > 0 { batch.iter().filter_map(expiry).collect() } else { Vec::new() }
     }
-}
-
-/// Returns the index entries that match an expiry. There are none if the value has been replaced.
-fn entries<'a>(index: &'a Shard, expiry: &Expiry) -> impl Iterator<Item = &'a Entry> {
-    let (token, content) = (expiry.token, expiry.content);
-    let entries = index.range(Position::first_of(token)..=Position::last_of(token));
-    entries.filter(move |entry| entry.content() == content)
 }

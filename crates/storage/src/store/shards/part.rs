@@ -6,12 +6,7 @@ use std::{
 
 use quorate_planted::planted;
 
-use super::{
-    Account,
-    expiries::{Expiries, Expiry},
-    moves::Moves,
-    promises::Promises,
-};
+use super::{Account, moves::Moves, promises::Promises};
 use crate::{
     log::{
         completion::Completion,
@@ -42,7 +37,6 @@ pub(crate) struct Part {
     pub(crate) promises: Promises,
     /// The cache of recently read durable records.
     pub(super) cache: Cache,
-    pub(crate) expiries: Expiries,
 }
 
 struct Write {
@@ -94,7 +88,7 @@ impl Part {
             oldest: 0,
             cache: Cache::new(cache_bytes),
             promises: Promises::default(),
-            expiries: Expiries::default(),
+
             greatest: HashMap::default(),
         }
     }
@@ -178,6 +172,22 @@ impl Part {
         });
     }
 
+    /// Records that compaction has submitted a copy of the record at `from`. `expiry_ms` is set if the copy has another expiry.
+    pub(super) fn move_submitted(
+        &mut self,
+        entry: Entry,
+        from: LogAddress,
+        expiry_ms: Option<u64>,
+    ) {
+        self.in_flight.push_back(Write {
+            entry,
+            cause: Cause::Moved(from),
+            key_bytes: 0,
+            expiry_ms,
+            waiters: None,
+        });
+    }
+
     /// Records that a new record has been submitted to the log, and returns the number of that write.
     pub(super) fn record_submitted(
         &mut self,
@@ -218,7 +228,7 @@ impl Part {
                 }
                 if is_written {
                     self.merge(entry.at(place, bytes), key_bytes, writers, account);
-                    expiry_ms.into_iter().for_each(|at_ms| self.expires(&entry, at_ms));
+                    expiry_ms.into_iter().for_each(|at_ms| self.index.set_expiry(&entry, at_ms));
                 }
                 self.keys.drain(..key_bytes);
                 if let Cause::Applied(id) = cause {
@@ -252,6 +262,7 @@ impl Part {
                         return moves.settle(bytes, settled.error);
                     });
                     self.relocate(&entry, from, place, bytes, account);
+                    expiry_ms.into_iter().for_each(|at_ms| self.index.set_expiry(&entry, at_ms));
                 }
                 moves.settle(bytes, settled.error);
             }
@@ -270,13 +281,6 @@ impl Part {
         planted!(CachedThoughOverwritten, return account.usage.add(&entry));
         self.cache.remove(entry.position());
         account.usage.add(&entry);
-    }
-
-    /// Records the expiry time of an entry's value. The entry is in the index, unless a newer record won.
-    pub(super) fn expires(&mut self, entry: &Entry, at_ms: u64) {
-        let (token, content) = (entry.token(), entry.content());
-        self.expiries.add(Expiry { at_ms, token, content });
-        self.expiries.tidy(&self.index);
     }
 
     pub(super) fn take_in(&mut self, entry: Entry, writers: &Writers) -> Merged {

@@ -94,7 +94,7 @@ fn a_value_that_was_written_again_stays_as_long_as_the_later_one_says() {
     for at_ms in 10..500 {
         write(&store, 1, expiring(at_ms, at_ms + 20));
     }
-    assert!(store.core.shards.expiries().flatten().count() < 200, "earlier ones are forgotten");
+    assert_eq!(store.core.shards.expiring(), 1, "earlier ones are forgotten");
     write(&store, 2, expiring(10, 20));
     write(&store, 2, Record::live(version(ms(11)), "for ever"));
     assert_eq!(purge(&store, 518), 0);
@@ -136,4 +136,35 @@ fn what_has_expired_gives_its_room_on_the_disk_back() {
     for crash in [Crash::Nothing, Crash::Everything] {
         assert_eq!(contents(&open(&fs.crash(crash)).0).len(), 1);
     }
+}
+
+#[test]
+fn expiry_times_follow_their_keys_through_splits_merges_and_a_snapshot() {
+    let (fs, store) = store();
+    for number in 0..200 {
+        write(&store, number, expiring(10, 20 + number % 4));
+    }
+    assert_eq!(store.expired(21, usize::MAX).count, 100);
+    store.snapshot().unwrap();
+    let store = open(&fs.crash(Crash::Everything)).0;
+    assert_eq!([20, 21, 23].map(|ms| store.expired(ms, usize::MAX).count), [50, 100, 200]);
+}
+
+#[test]
+fn compaction_strips_expired_values_and_keeps_their_digest() {
+    let (fs, store) = store();
+    for number in 0..200 {
+        write(&store, number, Record { value: Some(vec![7; 1_000].into()), ..expiring(10, 20) });
+    }
+    let (digest, live_bytes) = (store.digest(0..=u64::MAX), store.stats().live_bytes);
+    store.strip_expired(19);
+    compact(&store);
+    assert_eq!(store.stats().live_bytes, live_bytes);
+
+    store.strip_expired(1_000);
+    compact(&store);
+    let store = open(&fs.crash(Crash::Everything)).0;
+    assert!(store.stats().live_bytes < live_bytes / 3);
+    assert_eq!(store.digest(0..=u64::MAX), digest);
+    assert_eq!(store.expired(20, usize::MAX).count, 200);
 }

@@ -156,7 +156,7 @@ fn a_snapshot_cut_anywhere_or_with_any_bit_flipped_is_never_believed() {
     let whole = fs.contents(&info.path).unwrap();
     let read = |bytes: &[u8]| {
         fs.tamper(&info.path, |file| *file = bytes.to_vec()).unwrap();
-        snapshot::read(&fs, &info.path, info.number, &mut |_, _| {}).map(|contents| contents.info)
+        snapshot::read(&fs, &info.path, info.number, &mut |_| {}).map(|contents| contents.info)
     };
     assert_eq!(read(&whole).unwrap(), info);
     for len in 0..whole.len() {

@@ -1,0 +1,79 @@
+//! Lets the owner of a store free space that compaction would otherwise leave.
+
+use std::{
+    collections::BTreeMap,
+    sync::{MutexGuard, PoisonError},
+};
+
+use quorate_record::Timestamp;
+
+use super::{Core, Store, index::SHARDS};
+
+/// Counting the strippable bytes scans the expired values, so it is repeated after one millisecond for this many keys.
+const KEYS_PER_MS: u64 = 100;
+
+/// How urgently compaction must free disk space.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum DiskPressure {
+    /// It copies as little as the options allow.
+    #[default]
+    None,
+    /// It starts earlier, and does not pause.
+    Low,
+    /// It takes any segment that has a little dead data.
+    Full,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Reclaim {
+    pub(super) pressure: DiskPressure,
+    /// Compaction strips the values that have expired by this time.
+    pub(super) expired_ms: u64,
+    /// The bytes that stripping would free in each segment, as of `counted_ms`.
+    pub(super) strippable: BTreeMap<u64, u64>,
+    counted_ms: u64,
+}
+
+impl Store {
+    /// Sets how urgently compaction frees space. Under pressure, the files of removed segments are not kept for reuse.
+    #[doc(hidden)]
+    pub fn set_disk_pressure(&self, pressure: DiskPressure) {
+        self.core.reclaim().pressure = pressure;
+        self.core.log.space.set_recycling(pressure == DiskPressure::None);
+    }
+
+    /// Lets compaction remove the contents of the values that have expired by `at_ms`; 0 stops that.
+    #[doc(hidden)]
+    pub fn strip_expired(&self, at_ms: u64) {
+        let mut reclaim = self.core.reclaim();
+        if at_ms < reclaim.counted_ms {
+            (reclaim.strippable, reclaim.counted_ms) = (BTreeMap::new(), 0);
+        }
+        reclaim.expired_ms = at_ms;
+    }
+
+    /// Repeats a complete [purge](Self::purge) from before the store was opened, when it had the purge horizon `horizon`.
+    #[doc(hidden)]
+    pub fn repeat_purge(&self, horizon: Timestamp, at_ms: u64) {
+        for number in 0..SHARDS {
+            self.core.shards.purge(number, usize::MAX, horizon.min(self.horizon()), at_ms);
+        }
+    }
+}
+
+impl Core {
+    pub(super) fn reclaim(&self) -> MutexGuard<'_, Reclaim> {
+        self.reclaim.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Updates the count of strippable bytes if it is outdated.
+    pub(super) fn count_strippable(&self) {
+        let Reclaim { expired_ms, counted_ms, .. } = *self.reclaim();
+        if expired_ms > counted_ms && expired_ms - counted_ms > self.shards.expiring() / KEYS_PER_MS
+        {
+            let strippable = self.shards.strippable_bytes(expired_ms);
+            let mut reclaim = self.reclaim();
+            (reclaim.strippable, reclaim.counted_ms) = (strippable, expired_ms);
+        }
+    }
+}
