@@ -21,7 +21,7 @@ use quorate_record::NodeId;
 use self::plan::{describe, shown};
 use crate::{
     Usage,
-    args::{AbortArgs, ChangeArgs, LayoutArgs, LayoutCommand, OperatorArgs},
+    args::{AbortArgs, ChangeArgs, LayoutArgs, LayoutCommand, OperatorArgs, SuspendArgs},
     nodes::{Contact, Finder, Nodes, block_on},
     terminal::{print, reads_yes},
 };
@@ -34,6 +34,7 @@ pub(crate) fn run(args: &LayoutArgs) -> Result<ExitCode> {
         Some(LayoutCommand::Force(args)) => change(args, true),
         Some(LayoutCommand::Wait(args)) => wait::run(args),
         Some(LayoutCommand::Abort(args)) => abort(args),
+        Some(LayoutCommand::Suspend(args)) => suspend(args),
     }
 }
 
@@ -171,6 +172,32 @@ fn abort(args: &AbortArgs) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
+fn suspend(SuspendArgs { id, wait, .. }: &SuspendArgs) -> Result<ExitCode> {
+    let nodes = Nodes::for_operators(&wait.operator)?;
+    let is_suspended = |page: &LayoutView| page.suspended.iter().any(|it| it == id.as_str());
+    block_on(async {
+        let mut finder = Finder::new(&nodes);
+        let contact = finder.member().await?;
+        let page = look_at(&contact).await?;
+        if !is_suspended(&page) {
+            contact.client.suspend(&contact.addr, *id).await.context("nothing was suspended")?;
+            wait::until_decided(&mut finder, page.epoch).await?;
+        }
+        ensure!(
+            wait::until_settled(&mut finder, wait.timeout).await?,
+            "the suspension has not finished yet; see `quorate layout wait`"
+        );
+        ensure!(
+            is_suspended(&look_at(&finder.member().await?).await?),
+            "{id} is not suspended: it has returned, or another node needs its data"
+        );
+        print(format!(
+            "{id} is suspended. When it starts again, it is rebuilt from the other replicas.\n"
+        ))
+    })?;
+    Ok(ExitCode::SUCCESS)
+}
+
 /// Returns the `/admin/layout` response of the node at `addr`.
 pub(crate) async fn look(nodes: &Nodes, addr: &str) -> Result<LayoutView> {
     get_layout(&nodes.client, addr).await
@@ -228,6 +255,8 @@ fn is_confirmed() -> Result<bool> {
 
 /// Formats the epoch and the ids of its nodes as a line.
 fn epoch_line(page: &LayoutView) -> String {
-    let ids: Vec<_> = page.nodes.iter().map(|node| node.id.as_str()).collect();
+    let note = |id| if page.suspended.contains(id) { " (suspended)" } else { "" };
+    let ids: Vec<_> =
+        page.nodes.iter().map(|node| format!("{}{}", node.id, note(&node.id))).collect();
     format!("epoch {}: {}\n", page.epoch, ids.join(", "))
 }

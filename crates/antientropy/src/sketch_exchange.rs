@@ -110,6 +110,8 @@ pub struct SketchExchange<S> {
     prefers_lists: bool,
     /// The purge horizons of this node and of the peer.
     purge_horizons: (u64, u64),
+    /// Whether no record is pulled that this node lacks below its horizon.
+    skips_deleted: bool,
     /// The expected number of symbols in a differing bucket.
     bucket_symbols: f64,
     differing: Option<Differing>,
@@ -141,6 +143,7 @@ impl<S: Clone + Ord> SketchExchange<S> {
             to_list: Vec::new(),
             prefers_lists: false,
             purge_horizons: (0, 0),
+            skips_deleted: false,
             bucket_symbols: 0.0,
             differing: None,
             sum: Summary::default(),
@@ -157,6 +160,13 @@ impl<S: Clone + Ord> SketchExchange<S> {
     #[must_use]
     pub fn leaving_out_forgotten(self, here: u64, there: u64) -> Self {
         Self { purge_horizons: (here, there), ..self }
+    }
+
+    /// Updates the purge horizons. From now on, values are treated like tombstones if this node lacks them below its horizon. It
+    /// would reject them, and only the peer can tell whether they have expired or must be deleted.
+    #[doc(hidden)]
+    pub fn set_purge_horizons(&mut self, here: u64, there: u64) {
+        (self.purge_horizons, self.skips_deleted) = ((here, there), true);
     }
 
     /// Handles the result of the most recent action. Any other event is ignored.
@@ -331,10 +341,12 @@ impl<S: Clone + Ord> SketchExchange<S> {
         let tokens = |of: &[Symbol]| of.iter().map(|it| it.token).collect::<BTreeSet<_>>();
         let (on_both, others) = (tokens(&found.local), tokens(&found.remote));
         let is_purged = |it: &Symbol, by: u64, has: &BTreeSet<u64>| {
-            it.is_tombstone() && it.timestamp < by && !has.contains(&it.token)
+            it.timestamp < by && !has.contains(&it.token)
         };
-        found.local.retain(|it| !is_purged(it, there, &others));
-        found.remote.retain(|it| !is_purged(it, here, &on_both));
+        found.local.retain(|it| !(it.is_tombstone() && is_purged(it, there, &others)));
+        found.remote.retain(|it| {
+            !((it.is_tombstone() || self.skips_deleted) && is_purged(it, here, &on_both))
+        });
         found
     }
 

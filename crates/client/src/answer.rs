@@ -93,7 +93,8 @@ impl CallFailure {
                 (ClientError::TooLarge { detail, limit_bytes: number("limit_bytes") }, false)
             }
             (_, CallKind::Write) if status.is_server_error() && rejected => {
-                (ClientError::Rejected { detail, acks }, true)
+                // Every node would find the same owners full.
+                (ClientError::Rejected { detail, acks }, status != StatusCode::INSUFFICIENT_STORAGE)
             }
             (StatusCode::GATEWAY_TIMEOUT, CallKind::Write) if !lacking.is_empty() => {
                 (ClientError::Lacking { lacking }, false)

@@ -361,6 +361,15 @@ impl Client {
         json(&self.page(addr, Method::POST, &path, self.options.timeout).await?)
     }
 
+    /// Proposes, through the node at `addr`, to suspend a member that is down. A write that only that member holds is lost.
+    ///
+    /// # Errors
+    /// [`ClientError`]; the call is not retried.
+    pub async fn suspend(&self, addr: &str, node: NodeId) -> Result<(), ClientError> {
+        let path = format!("/admin/suspend?node={node}");
+        self.page(addr, Method::POST, &path, self.options.timeout).await.map(drop)
+    }
+
     /// Aborts the membership change with the given `epoch`, through the node at `addr`.
     ///
     /// # Errors

@@ -13,7 +13,7 @@ use quorate_ring::{MAX_NODES, RingNode};
 
 use crate::{
     Ballot, ChangeProgress, Epoch, EpochAnswer, EpochState, Layout, LayoutNode, Letter, Question,
-    Restore, Vote,
+    Restore, Suspension, Vote,
 };
 
 /// The version of the formats on disk.
@@ -284,10 +284,27 @@ impl Encoded for Layout {
     }
 }
 
+impl Encoded for Suspension {
+    fn put(&self, out: &mut Vec<u8>) {
+        out.push(*self as u8);
+    }
+
+    fn read(input: &mut &[u8]) -> Option<Self> {
+        [Self::Fenced, Self::Sealed, Self::Resumed].get(usize::from(u8::read(input)?)).copied()
+    }
+}
+
+/// Announces a list of suspensions, where releases below level 5 expect the flag of an optional layout.
+const SUSPENSIONS: u8 = 2;
+
 impl Encoded for Epoch {
     fn put(&self, out: &mut Vec<u8>) {
         self.number.put(out);
         self.before.put(out);
+        if !self.suspensions.is_empty() {
+            out.push(SUSPENSIONS);
+            put_all(self.suspensions.clone().into_iter(), out);
+        }
         self.after.put(out);
         put_all(self.lost.iter().copied(), out);
         self.floor.put(out);
@@ -296,9 +313,14 @@ impl Encoded for Epoch {
 
     fn read(input: &mut &[u8]) -> Option<Self> {
         let (number, before) = (u64::read(input)?, Layout::read(input)?);
+        let mut suspensions = BTreeMap::new();
+        if let [SUSPENSIONS, rest @ ..] = *input {
+            *input = rest;
+            suspensions = read_all(input)?;
+        }
         let (after, lost) = (Option::read(input)?, read_all::<_, BTreeSet<_>>(input)?);
         let (floor, incarnations) = (Timestamp::read(input)?, read_all(input)?);
-        Some(Self { number, before, after, lost, floor, incarnations })
+        Some(Self { number, before, after, lost, floor, incarnations, suspensions })
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_planted::planted;
 use quorate_record::{NodeId, Timestamp, Writer};
 
-use crate::Layout;
+use crate::{Layout, Suspension};
 
 /// An epoch that is forced without a vote takes the next multiple of this as its number, so that it
 /// supersedes epochs that the lost nodes may have decided.
@@ -33,6 +33,7 @@ pub struct Epoch {
     /// The incarnation of each node that was known to the voters when they decided this epoch. A
     /// node with a higher incarnation has lost data since then.
     pub incarnations: BTreeMap<NodeId, u64>,
+    pub(crate) suspensions: BTreeMap<NodeId, Suspension>,
 }
 
 impl Epoch {
@@ -46,11 +47,12 @@ impl Epoch {
             lost: BTreeSet::new(),
             floor: Timestamp::ZERO,
             incarnations: BTreeMap::new(),
+            suspensions: BTreeMap::new(),
         }
     }
 
-    /// Creates the next epoch with the given layouts and lost nodes. The write floor and
-    /// incarnations are copied from this epoch.
+    /// Creates the next epoch with the given layouts and lost nodes. The write floor,
+    /// the incarnations and the sealed suspensions are copied from this epoch.
     #[must_use]
     pub fn followed_by(
         &self,
@@ -59,7 +61,9 @@ impl Epoch {
         lost: BTreeSet<NodeId>,
     ) -> Self {
         let (floor, incarnations) = (self.floor, self.incarnations.clone());
-        Self { number: self.number + 1, before, after, lost, floor, incarnations }
+        let mut suspensions = self.suspensions.clone();
+        suspensions.retain(|node, stage| *stage == Suspension::Sealed && before.has(*node));
+        Self { number: self.number + 1, before, after, lost, floor, incarnations, suspensions }
     }
 
     /// Creates the next epoch with the old layout only, which aborts any change in progress.
@@ -72,7 +76,9 @@ impl Epoch {
     /// change is in progress.
     #[must_use]
     pub fn ended(&self) -> Option<Self> {
-        Some(self.followed_by(self.after.clone()?, None, BTreeSet::new()))
+        let mut next = self.followed_by(self.after.clone()?, None, BTreeSet::new());
+        next.suspensions.extend(self.fenced().map(|node| (node, Suspension::Sealed)));
+        Some(next)
     }
 
     /// Whether a layout change is in progress.
@@ -117,7 +123,7 @@ impl Epoch {
         planted!(LeavesWithHints, return self.is_voter(node));
         let stays = self.after.as_ref().is_none_or(|after| after.has(node));
         planted!(JoiningHoldsHints, return stays);
-        self.is_voter(node) && stays
+        self.is_voter(node) && stays && self.suspended().all(|it| it != node)
     }
 
     /// Whether this incarnation of the node, or a later one, was known when the epoch was decided.

@@ -5,6 +5,7 @@ mod answering;
 mod attempt;
 mod change;
 mod restoring;
+mod suspending;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -267,6 +268,7 @@ impl Epochs {
     #[must_use]
     pub fn may_rejoin(&self) -> bool {
         self.is_member()
+            && self.state.epoch.suspended().all(|node| node != self.own.node)
             && (!self.state.is_voter(self.own.node)
                 || (self.knows_vote() && self.state.vote.accepted.is_none()))
     }
@@ -576,5 +578,6 @@ fn awaited(epoch: &Epoch) -> BTreeSet<NodeId> {
     let leaving = epoch.voters().filter(|node| !after.has(*node));
     let mut awaited = Placement::new(epoch).receivers();
     awaited.extend(joining.chain(leaving));
+    epoch.suspended().for_each(|node| _ = awaited.remove(&node));
     awaited
 }

@@ -8,6 +8,7 @@ mod message;
 mod placement;
 mod restore;
 mod state;
+mod suspension;
 mod vote;
 
 pub use codec::EpochDecodeError;
@@ -22,4 +23,5 @@ pub use message::{ChangeProgress, EpochAnswer, Letter, Question};
 pub use placement::{Placement, gained, lacks_data};
 pub use restore::Restore;
 pub use state::EpochState;
+pub use suspension::Suspension;
 pub use vote::{Ballot, Vote};

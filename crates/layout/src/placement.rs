@@ -6,15 +6,17 @@ use quorate_planted::planted;
 use quorate_record::{NodeId, Writer};
 use quorate_ring::Ring;
 
-use crate::{Epoch, Layout};
+use crate::{Epoch, Layout, Suspension};
 
 /// Maps tokens to their owners in an epoch. During a layout change it covers both layouts.
 #[derive(Clone, Debug)]
 pub struct Placement {
     before: Ring<NodeId>,
     after: Option<Ring<NodeId>>,
+    /// The nodes that are lost or suspended.
     lost: BTreeSet<NodeId>,
-    /// Whether N, R or W changes. If so, every owner in the new layout must stream data from the
+    fenced: Option<NodeId>,
+    /// Whether N, R or W changes, or a member is suspended. If so, every owner in the new layout must stream data from the
     /// previous owners.
     is_resized: bool,
 }
@@ -27,11 +29,15 @@ impl Placement {
         let mut is_resized =
             epoch.after.as_ref().is_some_and(|after| sizes(after) != sizes(&epoch.before));
         planted!(ResizedWithoutExchanges, is_resized = false);
+        // A write may be on one owner only, and otherwise on a node that is fenced, or that a suspended one replaces.
+        let mut has_suspended = epoch.suspended().next().is_some();
+        planted!(SealedWithoutExchanges, has_suspended = false);
         Self {
             before: epoch.before.ring(),
             after: epoch.after.as_ref().map(Layout::ring),
-            lost: epoch.lost.clone(),
-            is_resized,
+            lost: epoch.lost.iter().copied().chain(epoch.suspended()).collect(),
+            fenced: epoch.fenced(),
+            is_resized: is_resized || has_suspended,
         }
     }
 
@@ -47,7 +53,7 @@ impl Placement {
         self.after.as_ref()
     }
 
-    /// Whether an operator has declared `node` permanently lost.
+    /// Whether an operator has declared `node` permanently lost, or it is suspended. Such a node owns nothing.
     #[must_use]
     pub fn is_lost(&self, node: NodeId) -> bool {
         self.lost.contains(&node)
@@ -73,7 +79,9 @@ impl Placement {
     #[must_use]
     pub fn receives(&self, node: NodeId, token: u64) -> bool {
         let Some(after) = &self.after else { return false };
-        after.owns(&node, token) && (self.is_resized || !self.before.owns(&node, token))
+        !self.lost.contains(&node)
+            && after.owns(&node, token)
+            && (self.is_resized || !self.before.owns(&node, token))
     }
 
     /// Whether the owners of a token change.
@@ -171,12 +179,15 @@ fn ranges_between(ends: Vec<u64>, holds: impl Fn(u64) -> bool) -> Vec<RangeInclu
 #[must_use]
 pub fn gained(node: NodeId, known: &Placement, next: &Placement) -> Vec<RangeInclusive<u64>> {
     let rings = [known, next].into_iter().flat_map(|it| [&it.before].into_iter().chain(&it.after));
-    ranges_between(ends(rings), |token| next.owns(node, token) && !known.owns(node, token))
+    let mut keeps_data = known.fenced == Some(node);
+    planted!(ResumedWithOldRecords, keeps_data |= known.is_lost(node));
+    let had = |token| known.owns(node, token) || keeps_data && known.before.owns(&node, token);
+    ranges_between(ends(rings), |token| next.owns(node, token) && !had(token))
 }
 
 /// Whether `node` is missing data when it moves from the epoch `known` to the epoch `next`.
 ///
-/// It is if it has lost data since `next` was decided, or if it owns a range in `next` that it
+/// It is if its suspension was sealed, if it has lost data since `next` was decided, or if it owns a range in `next` that it
 /// neither owned in `known` nor received. `is_filled` is whether the node finished streaming its
 /// new ranges in `known`.
 #[must_use]
@@ -185,7 +196,9 @@ pub fn lacks_data(node: Writer, known: &Epoch, is_filled: bool, next: &Epoch) ->
     if !next.is_member(id) {
         return false;
     }
-    if !next.names(node) {
+    let mut is_void = matches!(next.suspension(id), Some(Suspension::Sealed | Suspension::Resumed));
+    planted!(ResumedWithoutRebuild, is_void = false);
+    if is_void || !next.names(node) {
         return true;
     }
     let (had, has) = (Placement::new(known), Placement::new(next));

@@ -14,7 +14,7 @@ use quorate_storage::{
     ClusterNote, HintLog, LayoutFile, LogError, Meta, SnapshotError, Store, StoreCapacity, fs::Fs,
 };
 
-use crate::{Local, level_file};
+use crate::{Local, execute::rejection, level_file, purges::Purges, space::Space};
 
 /// The open data directory of a running node, which executes its [`StoreOp`]s.
 pub struct DataDir {
@@ -25,6 +25,8 @@ pub struct DataDir {
     layout_file: Mutex<(LayoutFile, Vec<u8>)>,
     /// The node, if its directory was restored from a backup.
     pub(crate) restored_node: Option<NodeId>,
+    pub(crate) purges: Mutex<Purges>,
+    pub(crate) space: Mutex<Space>,
 }
 
 /// The kind of thread on which a driver with an event loop should [execute](DataDir::execute) a
@@ -70,6 +72,8 @@ impl DataDir {
             path: path.to_owned(),
             layout_file: Mutex::new(layout),
             restored_node: None,
+            purges: Mutex::default(),
+            space: Mutex::default(),
         }
     }
 
@@ -143,7 +147,19 @@ impl DataDir {
                 None
             }
             StoreOp::Forget { ranges, limit } => Some(self.forget(&ranges, limit)),
-            op => self.local.execute(id, op),
+            StoreOp::NotePurge { horizon, at_ms } => {
+                self.purges.lock().unwrap_or_else(PoisonError::into_inner).add(horizon, at_ms);
+                None
+            }
+            StoreOp::SaveNotes { notes } => {
+                let bytes =
+                    self.purges.lock().unwrap_or_else(PoisonError::into_inner).encode(&notes);
+                rejection(self.store().keep_notes(id, notes.horizon, &bytes))
+            }
+            op => match self.check_space(&op) {
+                Ok(()) => self.local.execute(id, op),
+                Err(why) => Some(StoreResult::Written(Err(why).into())),
+            },
         }
     }
 
@@ -153,13 +169,23 @@ impl DataDir {
     }
 
     fn forget(&self, ranges: &[RangeInclusive<u64>], limit: usize) -> StoreResult {
-        StoreResult::Forgotten(self.store().forget(ranges, limit).map_err(|error| {
-            tracing::warn!(%error, "cannot remove records that have moved to other nodes");
-            match error {
-                SnapshotError::NoSpace | SnapshotError::Log(LogError::NoSpace) => Refusal::DiskFull,
-                _ => Refusal::LogFailed,
-            }
-        }))
+        // The hints that a suspended node has discarded must stay gone like its records.
+        let synced = if limit == usize::MAX {
+            self.hints().sync().map_err(SnapshotError::Log)
+        } else {
+            Ok(())
+        };
+        StoreResult::Forgotten(synced.and_then(|()| self.store().forget(ranges, limit)).map_err(
+            |error| {
+                tracing::warn!(%error, "cannot remove records that have moved to other nodes");
+                match error {
+                    SnapshotError::NoSpace | SnapshotError::Log(LogError::NoSpace) => {
+                        Refusal::DiskFull
+                    }
+                    _ => Refusal::LogFailed,
+                }
+            },
+        ))
     }
 }
 

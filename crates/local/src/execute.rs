@@ -41,7 +41,7 @@ impl Local {
             StoreOp::PersistHint { hint } => hints.add(id, &hint),
             op => return self.execute_now(op),
         };
-        queued.err().map(|error| StoreResult::Written(PutOutcome::Refused(refusal(&error))))
+        rejection(queued)
     }
 
     /// Executes an operation whose result does not wait for a log write.
@@ -121,6 +121,10 @@ impl Local {
                 promises.iter().for_each(|(key, version)| store.release_promise(key, version));
                 return None;
             }
+            StoreOp::StripExpired { at_ms } => {
+                store.strip_expired(at_ms);
+                return None;
+            }
             StoreOp::ForgetHint { target, key, version } => {
                 hints.remove(target, &key, version);
                 return None;
@@ -139,6 +143,11 @@ impl Local {
         });
         records.into_iter().map(|it| (it.id, put_outcome(it.outcome))).chain(hints)
     }
+}
+
+/// The result of a write that the log has not accepted; `None` if a completion follows.
+pub(crate) fn rejection(queued: Result<(), LogError>) -> Option<StoreResult> {
+    queued.err().map(|error| StoreResult::Written(PutOutcome::Refused(refusal(&error))))
 }
 
 fn put_outcome(outcome: Result<Applied, LogError>) -> PutOutcome {

@@ -11,6 +11,8 @@ mod execute;
 mod layout_file;
 mod level_file;
 mod open;
+mod purges;
+mod space;
 mod start;
 
 pub use backup::{RestoreError, RestoredNode, restore};
@@ -33,7 +35,7 @@ pub struct Local {
 
 // A node's notes list the incarnation of every other node, and must fit even for the largest
 // cluster.
-const _: () = assert!(25 + MAX_NODES * (1 + MAX_NODE_ID_BYTES + 8) <= MAX_NOTES_BYTES);
+const _: () = assert!(256 + MAX_NODES * (1 + MAX_NODE_ID_BYTES + 8) <= MAX_NOTES_BYTES);
 
 // Anti-entropy compares the store's buckets directly, so both must use the same number.
 const _: () = assert!(quorate_storage::BUCKETS == quorate_antientropy::BUCKETS);

@@ -11,7 +11,7 @@ use quorate_storage::{
     fs::{Fs, create_dir_durably},
 };
 
-use crate::Local;
+use crate::{Local, purges::Purges};
 
 /// The directory of the hint queue, in the data directory.
 pub const HINTS_DIR: &str = "hints";
@@ -122,14 +122,15 @@ impl Local {
             &mut begin_another_life,
         )?;
         let new_cluster_file = dir.join(NEW_CLUSTER_FILE);
-        let mut notes = match &store_found.notes {
+        let (purges, mut notes) = match &store_found.notes {
             Some(bytes) => {
                 // Best effort: the notes have replaced the marker.
                 let _ = fs.remove(&new_cluster_file);
-                Notes::decode(bytes)?
+                Purges::decode(bytes)?
             }
-            None => first_notes(&store_found, before),
+            None => (Purges::default(), first_notes(&store_found, before)),
         };
+        purges.repeat(&store);
         let is_first_start = store_found.notes.is_none() && notes.counted == 0;
         let is_new_cluster = notes.is_new_cluster(Writer { node, incarnation: before })
             || (is_first_start && fs.open(&new_cluster_file).is_ok());
@@ -143,7 +144,7 @@ impl Local {
         }
         // Write the notes before anything else, so that a later start does not mistake this node
         // for one from a release without notes. If the disk is full, the next start retries.
-        let _ = store.keep_notes(0, notes.horizon, &notes.encode());
+        let _ = store.keep_notes(0, notes.horizon, &purges.encode(&notes));
         let (hint_log, hints_found) =
             HintLog::open(fs, &dir.join(HINTS_DIR), &options.hints, Box::new(on_progress))?;
         let local = Local { store, hints: hint_log };

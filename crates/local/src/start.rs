@@ -5,6 +5,7 @@ use std::{
     io,
     path::Path,
     sync::Arc,
+    time::Duration,
 };
 
 use quorate_layout::{Epoch, Layout};
@@ -22,6 +23,7 @@ use crate::{
     DataDir, Local, LocalOptions, OpenError, Opened, backup,
     layout_file::{self, Initial, Stored},
     level_file,
+    purges::Purges,
 };
 
 /// The settings of a node. Everything else comes from its data directory.
@@ -62,6 +64,10 @@ pub struct StartConfig {
     pub limits: Limits,
     /// See [`NodeConfig::has_fast_path`].
     pub has_fast_path: bool,
+    /// See [`NodeConfig::suspend_after`].
+    pub suspend_after: Option<Duration>,
+    /// The memory for the index of keys and hints, in bytes. Beyond it, new keys are rejected. `None` for no limit.
+    pub max_key_memory_bytes: Option<u64>,
 }
 
 /// A node that has just started, with its data directory.
@@ -125,6 +131,8 @@ impl StartConfig {
             requests: RequestSettings::new(quorum.expect("a layout has a valid quorum")),
             limits: Limits::default(),
             has_fast_path: true,
+            suspend_after: None,
+            max_key_memory_bytes: None,
             founding,
         }
     }
@@ -214,7 +222,7 @@ pub fn start(
     node.restore = restore;
     node.identity = Some((config.process, cluster));
     (node.options, node.requests, node.limits) = (config.options, config.requests, config.limits);
-    node.has_fast_path = config.has_fast_path;
+    (node.has_fast_path, node.suspend_after) = (config.has_fast_path, config.suspend_after);
     // Recovery may have taken seconds, which must not count against the time that the node gives its peers to connect.
     let node = Node::start(node, clock());
 
@@ -228,6 +236,10 @@ pub fn start(
     }
     let mut data_dir = DataDir::new(local, fs, dir, layout_file);
     data_dir.restored_node = restored_node;
+    data_dir.space().max_key_memory_bytes = config.max_key_memory_bytes;
+    if let Some(notes) = &store_found.notes {
+        data_dir.purges = Purges::decode(notes).map_err(OpenError::from)?.0.into();
+    }
     Ok(Started { node, data_dir, fingerprint, store_found, hints_found })
 }
 

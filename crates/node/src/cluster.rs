@@ -1,5 +1,6 @@
 //! The node's knowledge of the cluster and of its own place in it.
 
+pub(crate) mod absences;
 pub(crate) mod cluster_id;
 pub(crate) mod founding;
 pub(crate) mod incarnation;
@@ -7,4 +8,5 @@ pub(crate) mod instances;
 pub(crate) mod layout;
 pub(crate) mod level;
 pub(crate) mod reachability;
+pub(crate) mod space;
 pub(crate) mod usage;

@@ -5,6 +5,7 @@
 
 pub(crate) mod by_node;
 pub(crate) mod clock;
+mod epoch;
 pub(crate) mod ids;
 mod load;
 pub(crate) mod quorums;
@@ -13,12 +14,8 @@ pub(crate) mod recent_rounds;
 pub(crate) mod routing;
 mod waiters;
 
-use std::{
-    collections::BTreeSet,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
-use quorate_layout::Placement;
 use quorate_membership::{Membership, PeerState};
 use quorate_planted::{buggify, planted};
 use quorate_quorum::Quorum;
@@ -26,6 +23,7 @@ use quorate_record::{ClockError, Key, NodeId, Timestamp, Version};
 use quorate_ring::Ring;
 
 pub(crate) use self::{
+    epoch::CurrentEpoch,
     load::Load,
     waiters::{HintWaiter, PromiseRequest, Question, SavedFor, StepWaiter},
 };
@@ -35,7 +33,6 @@ use crate::{
     api::TimesFull,
     context::{
         clock::{NodeClock, UnixTime},
-        quorums::Resize,
         recent_rounds::RecentRounds,
         routing::{Internal, Origin, Routing, StoreWaiter, Timer, Waiter},
     },
@@ -65,36 +62,6 @@ pub(crate) struct Environment {
     /// Whether this node coordinates by the rules of that level.
     pub(crate) stores_results: bool,
     pub(crate) recent_rounds: RecentRounds,
-}
-
-/// The properties of the current epoch that parts need in addition to the ring.
-#[derive(Debug)]
-pub(crate) struct CurrentEpoch {
-    pub(crate) number: u64,
-    /// No member accepts a new version below this.
-    pub(crate) floor: Timestamp,
-    /// Whether this node is a member.
-    pub(crate) is_member: bool,
-    /// Whether this node stays a member whether the change completes or is aborted. Only such a node accepts hints.
-    pub(crate) is_keeper: bool,
-    pub(crate) change: Option<Change>,
-}
-
-/// A layout change that is in progress.
-#[derive(Debug)]
-pub(crate) struct Change {
-    pub(crate) placement: Placement,
-    pub(crate) resize: Resize,
-    /// The nodes that may hold hints.
-    pub(crate) keepers: BTreeSet<NodeId>,
-    /// Whether this node has received all data that moves to it.
-    pub(crate) is_filled: bool,
-}
-
-impl Default for CurrentEpoch {
-    fn default() -> Self {
-        Self { number: 0, floor: Timestamp::ZERO, is_member: true, is_keeper: true, change: None }
-    }
 }
 
 /// A part's access to the shared state, and to calls, store operations and timers.
@@ -188,7 +155,7 @@ impl Context<'_> {
     /// Whether a node owns a token. During a change, either layout counts.
     pub(crate) fn owns_token(&self, node: NodeId, token: u64) -> bool {
         match &self.epoch.change {
-            None => self.ring.owns(&node, token),
+            None => self.ring.owns(&node, token) && !self.is_suspended(node),
             Some(change) => change.placement.owns(node, token),
         }
     }
@@ -196,7 +163,9 @@ impl Context<'_> {
     /// The owners of a token. During a change, those of both layouts.
     pub(crate) fn owners(&self, token: u64) -> Vec<NodeId> {
         match &self.epoch.change {
-            None => self.ring.owners_of(token).copied().collect(),
+            None => {
+                self.ring.owners_of(token).copied().filter(|it| !self.is_suspended(*it)).collect()
+            }
             Some(change) => change.placement.owners(token).collect(),
         }
     }
@@ -230,9 +199,36 @@ impl Context<'_> {
         if self.is_new_owner(token) { Timestamp::ZERO } else { horizon }
     }
 
-    /// Whether an operator has declared a node permanently lost.
+    /// Whether the data of a node is gone for good: an operator has declared it lost, or its suspension is sealed.
     pub(crate) fn is_lost(&self, node: NodeId) -> bool {
-        self.epoch.change.as_ref().is_some_and(|change| change.placement.is_lost(node))
+        let mut is_needed = self.epoch.fenced == Some(node);
+        planted!(RebuiltWithoutFenced, is_needed = false);
+        let is_absent = self.is_suspended(node)
+            || self.epoch.change.as_ref().is_some_and(|change| change.placement.is_lost(node));
+        is_absent && !is_needed
+    }
+
+    pub(crate) fn is_suspended(&self, node: NodeId) -> bool {
+        self.epoch.suspended.contains(&node)
+    }
+
+    /// The members that take part in requests, which may include this node.
+    pub(crate) fn active_members(&self) -> impl Iterator<Item = NodeId> {
+        self.peers
+            .iter()
+            .map(|(peer, _)| peer)
+            .chain([self.id])
+            .filter(|it| !self.is_suspended(*it))
+    }
+
+    /// Whether the store may be asked to use the formats of level 5.
+    pub(crate) fn has_level_5_store(&self) -> bool {
+        self.stores_results && self.level >= Level::SUSPENSION
+    }
+
+    /// The values that have expired by this time need no contents; 0 if none may be stripped.
+    pub(crate) fn strippable_ms(&self) -> u64 {
+        if self.has_level_5_store() { self.clock.expired_everywhere_ms(self.now) } else { 0 }
     }
 
     /// The number of voting owners that is sure to include one with any given acknowledged write or promise.
@@ -244,13 +240,18 @@ impl Context<'_> {
         (owners + 1).saturating_sub(w)
     }
 
-    /// The nodes that must receive a hint for `target`, if the key is moving or `target` no longer owns it.
+    /// The nodes that must receive a hint for `target`, if the key is moving or `target` no longer owns it. While a member is
+    /// fenced, all owners need it, because that member may have had the only other copy.
     pub(crate) fn hint_goes_to(&self, target: NodeId, key: &Key) -> Option<Vec<NodeId>> {
         if self.epoch.number == 0 {
             return None;
         }
         let token = quorate_ring::token(key.as_bytes());
-        let moves = self.epoch.change.as_ref().is_some_and(|it| it.placement.moves(token));
+        let moves = self
+            .epoch
+            .change
+            .as_ref()
+            .is_some_and(|it| self.epoch.fenced.is_some() || it.placement.moves(token));
         (moves || !self.owns_token(target, token)).then(|| self.owners(token))
     }
 

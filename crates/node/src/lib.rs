@@ -34,6 +34,7 @@ pub use cluster::{
     instances::{Claim, Facts, Instance, Process, Verdict},
     layout::LayoutStatus,
     level::{Level, Levels, UpgradeError},
+    space::{Fullness, NoSpace, Shortage},
     usage::{Activity, Usage},
 };
 pub use compat::*;

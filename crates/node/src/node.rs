@@ -3,12 +3,13 @@
 //! | module | routes |
 //! |---|---|
 //! | `commands` | commands of clients and operators |
+//! | `space` | writes while an owner is short of disk or memory |
 //! | `fast` | reads and writes on the fast path |
 //! | `serving` | messages of peers, and requests of the node to itself |
 //! | `responses` | responses of peers |
 //! | `completions` | results of the store |
 //! | `peers`, `processes` | connections |
-//! | `background`, `layouts`, `levels`, `promises` | work that no client waits for |
+//! | `background`, `layouts`, `levels`, `promises`, `suspensions` | work that no client waits for |
 
 use std::{mem, sync::OnceLock, time::Instant};
 
@@ -27,8 +28,8 @@ use crate::{
     Refusal, StoreOp, StoreResult, WireFormat,
     api::TimesFull,
     cluster::{
-        founding::Founding, incarnation::Incarnations, instances::Instances, layout::ClusterLayout,
-        level::ClusterLevel, reachability::Reachability,
+        absences::Absences, founding::Founding, incarnation::Incarnations, instances::Instances,
+        layout::ClusterLayout, level::ClusterLevel, reachability::Reachability, space::Shortages,
     },
     context::{
         Context, CurrentEpoch, Environment, HintWaiter,
@@ -77,7 +78,9 @@ mod readiness;
 mod responses;
 mod serving;
 mod settling;
+mod space;
 mod status;
+mod suspensions;
 #[cfg(test)]
 mod tests;
 
@@ -113,6 +116,8 @@ pub struct Node {
     streams: Streams,
     log_reads: LogReads,
     layout: ClusterLayout,
+    absences: Absences,
+    shortages: Shortages,
     /// The earliest timer of the parts. It is cached until they run again.
     parts_wake: OnceLock<Option<Instant>>,
     /// Whether the coordinator has reported something to other parts since they last ran.
@@ -196,6 +201,8 @@ impl Node {
             streams: Streams::default(),
             log_reads: LogReads::default(),
             layout: ClusterLayout::default(),
+            absences: Absences::new(config.suspend_after, start),
+            shortages: Shortages::default(),
             environment: Environment {
                 id,
                 peers,
@@ -265,7 +272,7 @@ impl Node {
             Input::Connected { peer, incarnation } => self.connected(peer, incarnation, now),
             Input::Lost { peer } => self.disconnected(peer, now),
             Input::Damaged { tokens } => self.repair.add(tokens, context!(self, now)),
-            Input::Usage(usage) => return self.layout.usages.set_own(usage),
+            Input::Usage(usage) => return self.usage_measured(usage, now),
             Input::Activity(activity) => return self.layout.usages.set_activity(activity),
             Input::Woken => self.woken(now),
             Input::Lagged { by } => self.admission.lagged(by),
@@ -447,7 +454,7 @@ impl Node {
                     let CurrentEpoch { number, is_keeper, .. } = self.environment.epoch;
                     let floor = self.incarnations.latest_floor();
                     let is_late = number > 0 && hint.record.version.timestamp < floor;
-                    if is_keeper && !is_late {
+                    if is_keeper && !is_late && !self.expires_before_delivery(&hint, now) {
                         self.handoff.offer(hint, waiter, now.instant);
                     } else {
                         let refused = PutOutcome::Refused(Refusal::NoHintRoom);

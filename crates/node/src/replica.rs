@@ -131,12 +131,21 @@ fn look_up(
     }
 }
 
-/// Truncates fetched records to the limit of a message. It is exceeded only if keys were crafted to share a token.
-pub(crate) fn within_limits(mut response: PeerResponse) -> PeerResponse {
+/// Strips the expired values among fetched records, and applies the limit of a message. That is exceeded only if keys were
+/// crafted to share a token.
+pub(crate) fn for_sending(mut response: PeerResponse, cx: &Context<'_>) -> PeerResponse {
     if let PeerResponse::Fetched(records) = &mut response {
         records.truncate(MAX_ITEMS);
+        strip_expired(records, cx);
     }
     response
+}
+
+/// Removes the contents of the values that have expired on every node.
+pub(crate) fn strip_expired(records: &mut [(Key, Record)], cx: &Context<'_>) {
+    if let at_ms @ 1.. = cx.strippable_ms() {
+        records.iter_mut().for_each(|(_, record)| record.strip_if_expired(at_ms));
+    }
 }
 
 /// Responds with the store's result for [`get`].

@@ -354,6 +354,18 @@ bugs! {
         "A read does not try another replica after one has failed.";
     PurgesOnlyOnce, "purges-only-once",
         "A node starts no further purge round after its first.";
+    SealedWithoutExchanges, "sealed-without-exchanges",
+        "A suspension is sealed before the remaining owners have exchanged their records.";
+    HintsForSuspendedDropped, "hints-for-suspended-dropped",
+        "The required hints for a suspended node are dropped instead of being sent to the remaining owners.";
+    ResumedWithOldRecords, "resumed-with-old-records",
+        "A node keeps its records when its suspension ends.";
+    ResumedWithoutRebuild, "resumed-without-rebuild",
+        "A node counts toward quorums as soon as its suspension ends.";
+    RebuiltWithoutFenced, "rebuilt-without-fenced",
+        "A rebuild does not wait for a member whose suspension is not sealed yet.";
+    PurgeTimeForgotten, "purge-time-forgotten",
+        "A restart loads the expired values that were purged before it.";
     KnownValueFetched, "known-value-fetched",
         "A read does not name the version that its coordinator holds, so replicas always send the value.";
 }

@@ -210,6 +210,14 @@ impl Operation {
         })
     }
 
+    /// Whether the operation may make the value larger.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn may_grow(&self) -> bool {
+        let adds_to_value = |name| matches!(name, "set" | "lset" | "linsert" | "lpushx" | "rpushx");
+        self.commands.iter().any(|it| it.spec().may_create || adds_to_value(it.spec().name()))
+    }
+
     /// If the operation consists only of unconditional `SET`s, returns the last value and its time to live in milliseconds.
     /// Storing that value executes the operation, and each command replies with [`Reply::OK`].
     ///

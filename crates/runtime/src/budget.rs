@@ -44,6 +44,11 @@ impl Budget {
         Share::of(Arc::clone(self), amount)
     }
 
+    /// The total number of units.
+    pub const fn limit(&self) -> usize {
+        self.limit
+    }
+
     /// Whether `amount` units are currently free.
     pub fn has(&self, amount: usize) -> bool {
         self.add(self.used.load(Ordering::Relaxed), amount).is_some()

@@ -7,7 +7,7 @@ mod disk_reads;
 mod large_reads;
 mod links;
 mod members;
-mod memory;
+pub(crate) mod memory;
 mod shares;
 mod timers;
 mod workers;
@@ -65,6 +65,7 @@ pub(crate) struct Driver {
 /// The settings that the driver keeps.
 pub(crate) struct Settings {
     pub(crate) cluster_name: Option<String>,
+    pub(crate) max_read_bytes: usize,
     pub(crate) scripts: Option<Arc<dyn ScriptEngine>>,
 }
 
@@ -109,7 +110,7 @@ impl Driver {
         Started { node, data_dir, fingerprint, .. }: Started,
         lock: DirLock,
         scrub: Scrub,
-        Settings { cluster_name, scripts }: Settings,
+        Settings { cluster_name, max_read_bytes, scripts }: Settings,
         addresses: AddressBook,
         stored: Arc<Notify>,
         tasks: &mut JoinSet<()>,
@@ -138,7 +139,7 @@ impl Driver {
             cluster: Cluster { name: cluster_name, fingerprint },
             lanes,
             workers,
-            value_memory: ValueMemory::default(),
+            value_memory: ValueMemory::new(max_read_bytes),
             renewal: OnceLock::new(),
             renewed: Notify::new(),
             batch_opened: Notify::new(),
@@ -274,8 +275,11 @@ impl Driver {
     async fn report_completions(self: Arc<Self>, stored: Arc<Notify>) {
         loop {
             stored.notified().await;
-            let completions = self.data_dir.completions();
+            let (completions, usage) = (self.data_dir.completions(), self.data_dir.changed_usage());
             self.update(|state, now| {
+                if let Some(usage) = usage {
+                    self.handle(state, Input::Usage(usage), now);
+                }
                 for (id, result) in completions {
                     self.handle(state, Input::Stored { id, result }, now);
                 }

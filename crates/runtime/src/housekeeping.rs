@@ -2,7 +2,7 @@
 
 use std::{error::Error, sync::Arc, time::Duration};
 
-use quorate_node::{Input, Usage};
+use quorate_node::Input;
 
 use crate::{clock::now, driver::Driver};
 
@@ -15,7 +15,7 @@ const MAX_DAMAGED_TOKENS: usize = 1024;
 pub(crate) async fn run(driver: Arc<Driver>, snapshot_interval: Option<Duration>) {
     let (mut last_snapshot, mut reported_up_to) = (now().instant, None);
     loop {
-        report_usage(&driver);
+        driver.report(Input::Usage(driver.data_dir.usage()));
         tokio::time::sleep(snapshot_interval.map_or(TICK, |interval| interval.min(TICK))).await;
 
         let elapsed = now().instant.duration_since(last_snapshot);
@@ -44,12 +44,4 @@ pub(crate) fn report_damage(driver: &Driver, after: Option<u64>) -> Option<u64> 
         driver.report(Input::Damaged { tokens });
     }
     last
-}
-
-fn report_usage(driver: &Driver) {
-    if let Ok(disk) = rustix::fs::statvfs(driver.data_dir.path()) {
-        let free_bytes = disk.f_bavail.saturating_mul(disk.f_frsize);
-        let held_bytes = driver.data_dir.store().stats().live_bytes;
-        driver.report(Input::Usage(Usage::new(free_bytes, held_bytes)));
-    }
 }

@@ -44,6 +44,8 @@ pub struct RuntimeConfig {
     pub scrub_interval: Option<Duration>,
     /// The interpreter for the scripts of Redis clients.
     pub scripts: Option<Arc<dyn ScriptEngine>>,
+    /// The memory for the large values that the node holds for reads, in bytes. It must fit five of the largest.
+    pub max_read_bytes: usize,
 }
 
 /// A running node. Dropping it stops the node without a final snapshot.
@@ -85,6 +87,7 @@ impl RuntimeConfig {
             snapshot_interval: None,
             scrub_interval: None,
             scripts: None,
+            max_read_bytes: crate::driver::memory::MAX_BYTES,
         }
     }
 }
@@ -120,7 +123,11 @@ impl Runtime {
         let identity = Identity { node: id, incarnation, fingerprint, newest: Protocol::NEWEST };
         let scrub = Scrub::new(config.scrub_interval, &dir);
         let mut tasks = JoinSet::new();
-        let kept = Settings { cluster_name, scripts: config.scripts };
+        let kept = Settings {
+            cluster_name,
+            max_read_bytes: config.max_read_bytes,
+            scripts: config.scripts,
+        };
         let driver = Driver::start(started, lock, scrub, kept, book, stored, &mut tasks);
         // The version of a move must be durable before it is announced. If this fails, `follow_members` retries.
         let text = driver.known_addresses();

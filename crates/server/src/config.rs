@@ -96,6 +96,10 @@ pub struct ClusterConfig {
     /// The maximum number of Paxos promises that a node stores. A promise is a replica's
     /// commitment, made for a conditional write, to reject older writes of a key.
     pub max_promises: usize,
+    /// The memory that a node may use, in bytes. `None` takes the limit of its cgroup or machine, and 0 means no limit.
+    pub max_memory_bytes: Option<u64>,
+    /// How long a member may be down before the others suspend it; `None` for never.
+    pub suspend_after: Option<Duration>,
     /// How far a version's timestamp may be ahead of a node's clock, in milliseconds.
     pub max_clock_skew_ms: u64,
     /// How long a client connection may stay idle.
@@ -209,6 +213,8 @@ impl ClusterConfig {
             max_in_flight: 4096,
             max_connections: 4096,
             max_promises: DEFAULT_MAX_PROMISES,
+            max_memory_bytes: None,
+            suspend_after: None,
             idle_timeout: Duration::from_secs(75),
             shutdown_delay: Duration::ZERO,
             max_clock_skew_ms: 10_000,

@@ -9,6 +9,7 @@ mod join;
 mod listen;
 mod live_access;
 pub mod log;
+mod memory;
 mod open_files;
 mod outage;
 mod own_addresses;

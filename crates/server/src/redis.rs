@@ -27,6 +27,7 @@ use crate::{
     admin::{CommandLabels, Environment, RedisStatus},
     config::ClusterConfig,
     http::{HttpLimits, HttpSettings},
+    memory::MemoryLimit,
 };
 
 /// The memory that all connections share for requests and replies, beyond the small amount that each has of its own.
@@ -78,7 +79,7 @@ impl Service {
             access: environment.access.clone(),
             tls: http.tls.clone(),
             limits: http.limits.clone(),
-            memory: Arc::new(Budget::new(SHARED_BYTES)),
+            memory: Arc::new(Budget::new(MemoryLimit::of(config).buffer(SHARED_BYTES, 5))),
             counters: counters.collect(),
             status,
             started: now().instant,

@@ -27,6 +27,7 @@ use crate::{
     http::{self, HttpLimits, HttpSettings, Listeners},
     join::Discovery,
     listen::Bound,
+    memory::MemoryLimit,
     open_files::FileBudget,
     own_addresses,
 };
@@ -174,6 +175,7 @@ async fn serve(
     runtime.addresses = config.nodes.iter().map(|node| (node.id, node.into())).collect();
     (runtime.trust, runtime.resolver) = (trust.clone(), resolver);
     runtime.cluster_name = config.cluster.clone();
+    runtime.max_read_bytes = MemoryLimit::of(&config).buffer(runtime.max_read_bytes, 5);
     runtime.snapshot_interval = config.snapshot_interval;
     runtime.scrub_interval = config.scrub_interval;
     #[cfg(feature = "scripting")]
@@ -315,7 +317,7 @@ fn warn_if_outdated(handle: &Handle, configured: &Layout) {
 
 /// The maximum size of each log's write queue. A write in progress can hold the same amount again.
 /// If the disk cannot keep up with four maximum-size values, a longer queue would not help.
-const LOG_QUEUE_BYTES: u64 = 32 << 20;
+const LOG_QUEUE_BYTES: usize = 32 << 20;
 
 fn start_config(
     config: &ClusterConfig,
@@ -324,19 +326,41 @@ fn start_config(
     addr: SocketAddr,
     files: FileBudget,
 ) -> StartConfig {
-    let mut local = LocalOptions::default();
+    let (mut local, memory) = (LocalOptions::default(), MemoryLimit::of(config));
     for log in [&mut local.store.log, &mut local.hints.log] {
         log.sync = log_sync(config.sync);
-        log.queue_bytes = LOG_QUEUE_BYTES;
+        log.queue_bytes = memory.buffer(LOG_QUEUE_BYTES, 1) as u64;
         log.max_open_files = files.segments;
     }
     let mut start = StartConfig::new(id, founding, this_process(Some(addr)), local);
     start.options = node_options(config);
     start.max_promises = config.max_promises;
+    (start.suspend_after, start.max_key_memory_bytes) = (config.suspend_after, memory.for_keys());
+    let limits = &mut start.limits;
+    for bytes in [
+        &mut limits.queued_bytes,
+        &mut limits.queued_operation_bytes,
+        &mut limits.deferred_bytes,
+        &mut limits.sibling_bytes,
+    ] {
+        *bytes = memory.buffer(*bytes, 1);
+    }
+    start.options.max_peer_bytes = memory.buffer(start.options.max_peer_bytes, 2);
     start.requests = RequestSettings::new(default_quorum(config));
     start.requests.timeout = config.timeout;
     start.requests.max_value_bytes = config.max_value_bytes;
     start
+}
+
+fn http_limits(config: &ClusterConfig, max_refusals: usize) -> HttpLimits {
+    let (full, memory) = (HttpLimits::default(), MemoryLimit::of(config));
+    HttpLimits {
+        idle_timeout: config.idle_timeout,
+        max_refusals,
+        max_body_bytes_in_flight: memory.buffer(full.max_body_bytes_in_flight, 3),
+        max_answer_bytes_in_flight: memory.buffer(full.max_answer_bytes_in_flight, 3),
+        ..full
+    }
 }
 
 fn default_quorum(config: &ClusterConfig) -> Quorum {
@@ -393,11 +417,7 @@ fn http_settings(config: &ClusterConfig, id: NodeId, files: FileBudget) -> HttpS
         max_in_flight: config.max_in_flight,
         max_connections: files.connections,
         allowed_hosts: addresses.chain(config.allowed_hosts.iter().cloned()).collect(),
-        limits: HttpLimits {
-            idle_timeout: config.idle_timeout,
-            max_refusals: files.spare_connections,
-            ..HttpLimits::default()
-        },
+        limits: http_limits(config, files.spare_connections),
         ..HttpSettings::new(id, default_quorum(config))
     }
 }

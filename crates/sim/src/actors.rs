@@ -1,5 +1,6 @@
 //! The clients and operators of a run, and its fault injector, behind one interface.
 
+mod absences;
 pub(crate) mod audit;
 pub(crate) mod backups;
 pub(crate) mod carts;
@@ -14,8 +15,8 @@ pub(crate) mod watchers;
 pub(crate) mod workload;
 
 use self::{
-    audit::Audit, backups::Backups, carts::Carts, layout::LayoutOperator, operator::Operator,
-    plain::PlainClients, watchers::Watchers, workload::Workload,
+    absences::Absences, audit::Audit, backups::Backups, carts::Carts, layout::LayoutOperator,
+    operator::Operator, plain::PlainClients, watchers::Watchers, workload::Workload,
 };
 use crate::{CommandResult, Scenario, Settings, World, faults::Nemesis};
 
@@ -47,6 +48,7 @@ pub(crate) struct Actors {
     pub(crate) audit: Audit,
     pub(crate) backups: Backups,
     layout: Option<LayoutOperator>,
+    absences: Option<Absences>,
 }
 
 impl Actors {
@@ -68,17 +70,33 @@ impl Actors {
             plain: PlainClients::new(scenario, settings),
             audit: Audit::new(scenario, settings),
             backups: Backups::new(scenario, settings),
-            layout: settings.layout_changes.map(|mix| LayoutOperator::new(scenario, mix)),
+            layout: settings
+                .layout_changes
+                .map(|mix| LayoutOperator::new(scenario, mix, settings.suspends)),
+            absences: settings.suspends.then(|| Absences::new(scenario)),
         }
     }
 
     /// The actors, in the order in which they act if several are due.
     pub(crate) fn all(&mut self) -> impl Iterator<Item = &mut dyn Actor> {
-        let Self { nemesis, workload, operator, watchers, carts, plain, audit, backups, layout } =
-            self;
+        let Self {
+            nemesis,
+            workload,
+            operator,
+            watchers,
+            carts,
+            plain,
+            audit,
+            backups,
+            layout,
+            absences,
+        } = self;
         let always: [&mut dyn Actor; 8] =
             [nemesis, workload, operator, watchers, carts, plain, audit, backups];
-        always.into_iter().chain(layout.as_mut().map(|it| it as &mut dyn Actor))
+        always
+            .into_iter()
+            .chain(layout.as_mut().map(|it| it as &mut dyn Actor))
+            .chain(absences.as_mut().map(|it| it as &mut dyn Actor))
     }
 
     /// Whether no request for a key is open.

@@ -6,10 +6,7 @@ use std::time::Duration;
 use quorate_node::{Command, Condition, Expiry, Reply, WriteCommand};
 use quorate_record::Key;
 
-use crate::{
-    Loss, Random, World, WorldOptions,
-    exceptions::{Growth, Quantity},
-};
+use crate::{Loss, Random, World, WorldOptions};
 
 const KEYS_PER_S: u64 = 40;
 const SECONDS: u64 = 90;
@@ -20,13 +17,14 @@ const RETAINED_S: u64 = 30;
 const MAX_PROMISES: usize = 1_000;
 
 /// Runs steady traffic, and returns the world with its violations and coverage. Eight consecutive seeds have all combinations of
-/// expiry or deletes, three or five nodes, and a node that is down or not.
+/// expiry or deletes, three or five nodes, and a node that is down, and then suspended, or not.
 #[must_use]
 pub fn run_steady_traffic(seed: u64) -> World {
     let (has_expiry, nodes, has_node_down) =
         (seed & 1 != 0, if seed & 2 == 0 { 3 } else { 5 }, seed & 4 != 0);
     let mut world = World::before_start(WorldOptions { seed, nodes, ..WorldOptions::default() });
     world.config.max_promises = MAX_PROMISES;
+    world.config.suspend_after = Some(Duration::from_secs(20));
     world.start_all(0..nodes);
     world.run_for(Duration::from_secs(2));
     let running = nodes - usize::from(has_node_down);
@@ -53,25 +51,21 @@ pub fn run_steady_traffic(seed: u64) -> World {
         for (quantity, amount, _) in
             amounts(&world, node).into_iter().filter(|(_, amount, bound)| amount > bound)
         {
-            let growth = Growth { quantity, has_expiry, has_node_down };
-            match growth.exception() {
-                Some(exception) => world.coverage().count(exception.name()),
-                None => world.breaks(format!("[bounded] a node has reached {amount}: {growth:?}")),
-            }
+            world.breaks(format!("[bounded] a node has {amount} {quantity}"));
         }
     }
     world
 }
 
 /// Each quantity with its amount on a running node, and its bound.
-fn amounts(world: &World, node: usize) -> [(Quantity, u64, u64); 4] {
+fn amounts(world: &World, node: usize) -> [(&'static str, u64, u64); 4] {
     let exchanges = world.node(node).and_then(|node| node.anti_entropy());
     let copied = exchanges.map_or(0, |stats| stats.total_pulled + stats.total_pushed);
     let retained = RETAINED_S * KEYS_PER_S;
     [
-        (Quantity::Records, world.records(node).len() as u64, retained),
-        (Quantity::Hints, world.hints(node).len() as u64, KEYS_PER_S),
-        (Quantity::Promises, world.promise_counts()[node] as u64, MAX_PROMISES as u64 * 3 / 4),
-        (Quantity::RecordsCopied, copied, SECONDS * KEYS_PER_S / 50),
+        ("records", world.records(node).len() as u64, retained),
+        ("hints", world.hints(node).len() as u64, KEYS_PER_S),
+        ("promises", world.promise_counts()[node] as u64, MAX_PROMISES as u64 * 3 / 4),
+        ("copied records", copied, SECONDS * KEYS_PER_S / 50),
     ]
 }

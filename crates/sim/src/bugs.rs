@@ -234,6 +234,20 @@ fn setting(bug: Bug) -> Setting {
             Setting::Script(retries::lost_copy_wakes_up)
         }
         Bug::TrimmedResultsLookComplete => Setting::Profile("counters"),
+        Bug::SealedWithoutExchanges => {
+            Setting::Script(scripts::suspensions::last_holder_is_lost_after_the_seal)
+        }
+        Bug::RebuiltWithoutFenced => {
+            Setting::Script(scripts::suspensions::last_holder_is_lost_before_the_seal)
+        }
+        Bug::HintsForSuspendedDropped => {
+            Setting::Script(scripts::suspensions::hints_are_the_only_copies)
+        }
+        Bug::ResumedWithOldRecords => {
+            Setting::Script(scripts::suspensions::deleted_key_meets_an_empty_owner)
+        }
+        Bug::ResumedWithoutRebuild => Setting::Script(scripts::suspensions::second_node_fails),
+        Bug::PurgeTimeForgotten => Setting::Script(scripts::space::restart_follows_a_purge),
         Bug::PurgesOnlyOnce => Setting::SteadyTraffic,
         Bug::KnownValueFetched => Setting::Costs,
         Bug::FastReadIgnoresExpiry => Setting::FastPath("updates"),

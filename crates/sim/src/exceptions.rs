@@ -1,4 +1,4 @@
-//! The known violations of the invariants `available` and `bounded`.
+//! The known violations of the invariant `available`.
 //!
 //! Each is a fault of the product that is not fixed yet. A run counts it in its coverage instead of failing. Remove an exception
 //! together with its cause, and do not widen one to silence a seed.
@@ -15,16 +15,9 @@ pub(crate) enum Exception {
     RaceOutsideRounds,
     /// A write with a context is sent to one owner, and cannot be sent to another if that one is faulty.
     FaultyIssuer,
-    /// A node has restarted during a partition. When that ends, outdated reports of its previous process make it look duplicated.
-    OutdatedDispute,
+
     /// The latency between zones is taken for overload.
     DistanceAsLoad,
-    /// Anti-entropy copies expired values back to owners that have purged them.
-    ExpiredValuesRepaired,
-    /// Anti-entropy sends tombstones to an owner that has purged them since it last reported its horizon.
-    PurgedTombstonesSent,
-    /// While a node is down, nothing is purged, and its hints pile up.
-    PurgeWaitsForAllNodes,
 }
 
 impl Exception {
@@ -35,11 +28,8 @@ impl Exception {
             Self::FailureBesideWrite => "exception: coordinator fails beside an atomic write",
             Self::RaceOutsideRounds => "exception: round races with a write that cannot join it",
             Self::FaultyIssuer => "exception: write with a context and a faulty owner",
-            Self::OutdatedDispute => "exception: restarted node looks duplicated",
+
             Self::DistanceAsLoad => "exception: distance taken for load",
-            Self::ExpiredValuesRepaired => "exception: expired values repaired",
-            Self::PurgedTombstonesSent => "exception: purged tombstones sent",
-            Self::PurgeWaitsForAllNodes => "exception: no purge while a node is down",
         }
     }
 }
@@ -61,8 +51,7 @@ pub(crate) struct FailedRequest {
     pub(crate) is_below_level_5: bool,
     /// Whether one of the key's owners, or a link between them, had a fault.
     pub(crate) has_faulty_owner: bool,
-    /// Whether the node or an owner was taken to have two processes.
-    pub(crate) has_dispute: bool,
+
     pub(crate) has_distance: bool,
 }
 
@@ -72,7 +61,7 @@ impl FailedRequest {
             Self { refusal: Some(Refusal::Overloaded), has_distance: true, .. } => {
                 Exception::DistanceAsLoad
             }
-            Self { has_dispute: true, .. } => Exception::OutdatedDispute,
+
             Self { has_context: true, has_faulty_owner: true, .. } => Exception::FaultyIssuer,
             Self { is_below_level_5: true, is_atomic: true, has_faulty_owner: true, .. }
             | Self { is_below_level_5: true, has_rounds: true, has_raced: true, .. } => {
@@ -87,40 +76,6 @@ impl FailedRequest {
             } => Exception::FailureBesideWrite,
             Self { has_rounds: true, has_raced_outside_rounds: true, .. } => {
                 Exception::RaceOutsideRounds
-            }
-            _ => return None,
-        })
-    }
-}
-
-/// A quantity that must level off under steady traffic.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Quantity {
-    Records,
-    Hints,
-    Promises,
-    RecordsCopied,
-}
-
-/// The circumstances in which a quantity has exceeded its bound.
-#[derive(Debug)]
-pub(crate) struct Growth {
-    pub(crate) quantity: Quantity,
-    pub(crate) has_expiry: bool,
-    pub(crate) has_node_down: bool,
-}
-
-impl Growth {
-    pub(crate) fn exception(&self) -> Option<Exception> {
-        Some(match self {
-            Self { quantity: Quantity::Records | Quantity::Hints, has_node_down: true, .. } => {
-                Exception::PurgeWaitsForAllNodes
-            }
-            Self { quantity: Quantity::RecordsCopied, has_expiry: false, has_node_down: false } => {
-                Exception::PurgedTombstonesSent
-            }
-            Self { quantity: Quantity::RecordsCopied, has_expiry: true, has_node_down: false } => {
-                Exception::ExpiredValuesRepaired
             }
             _ => return None,
         })

@@ -115,27 +115,6 @@ impl Expiries {
         self.0.contains_key(&(key.clone(), value))
     }
 
-    /// The earliest time at which an expired value may legally reappear; `None` if it never may.
-    ///
-    /// A value can reappear only through both a restart, which reloads a purged value from the log, and a clock outage
-    /// (a majority of clocks is wrong). Either the outage occurs before the value expires and causes an early purge, or
-    /// it occurs after the restart and makes the value look unexpired.
-    pub(crate) fn returns_from_us(
-        &self,
-        key: &Key,
-        value: u64,
-        clocks: &ClockHistory,
-    ) -> Option<u64> {
-        let Expiry::ByTrueTime { start_us, ttl_us } = self.0.get(&(key.clone(), value))? else {
-            return None;
-        };
-        let restart_after = |us| clocks.starts_us.iter().copied().find(|at_us| *at_us > us);
-        match clocks.first_outage_us(start_us.start..start_us.end + ttl_us) {
-            Some(outage_us) => restart_after(outage_us),
-            None => clocks.first_outage_us(restart_after(start_us.start + ttl_us)?..u64::MAX),
-        }
-    }
-
     /// The values of a key that expire.
     pub(crate) fn of<'a>(
         &'a self,

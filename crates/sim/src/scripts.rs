@@ -9,6 +9,8 @@ pub(crate) mod purges;
 pub(crate) mod retries;
 pub(crate) mod rounds;
 pub(crate) mod siblings;
+pub(crate) mod space;
+pub(crate) mod suspensions;
 pub(crate) mod votes;
 
 use std::time::Duration;
@@ -235,6 +237,7 @@ mod tests {
         purges::writes_arrive_after_a_purge_round,
         retries::coordinator_hangs,
         retries::lost_copy_wakes_up,
+        retries::replica_hangs_without_hedge_budget,
         retries::writes_race_on_new_keys,
         rounds::add_joins_after_a_write,
         siblings::base_passes_a_lost_dot,
@@ -243,6 +246,16 @@ mod tests {
         siblings::issuer_forgets_a_dot,
         siblings::old_copy_meets_a_new_set,
         siblings::slow_write_follows_a_dot,
+        space::absent_node_gets_only_stamps,
+        space::memory_fills_up,
+        space::restart_follows_a_purge,
+        suspensions::deleted_key_meets_an_empty_owner,
+        suspensions::hints_are_the_only_copies,
+        suspensions::last_holder_is_lost_after_the_seal,
+        suspensions::last_holder_is_lost_before_the_seal,
+        suspensions::return_during_a_change,
+        suspensions::second_node_fails,
+        suspensions::two_nodes_are_absent,
         votes::owner_forgets_an_ack,
         votes::purge_during_a_vote,
         votes::second_disk_is_lost,

@@ -32,6 +32,8 @@ pub struct Settings {
     pub restores_cluster: bool,
     /// Whether a majority of the members is lost after the layout changes, and an operator forces a layout without them.
     pub loses_majority: bool,
+    /// Whether members are absent for seconds while the layout changes, and are suspended.
+    pub suspends: bool,
 }
 
 /// Which nodes use the fast path for plain reads and writes.
@@ -61,6 +63,7 @@ impl Default for Settings {
             layout_changes: None,
             restores_cluster: false,
             loses_majority: false,
+            suspends: false,
         }
     }
 }

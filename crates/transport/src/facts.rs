@@ -8,7 +8,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_node::{Claim, ClusterId, Facts, Instance, Level, Levels, MAX_ITEMS, Process, TraceId};
+use quorate_node::{
+    Claim, ClusterId, Facts, Fullness, Instance, Level, Levels, MAX_ITEMS, Process, Shortage,
+    TraceId,
+};
 use quorate_record::NodeId;
 
 use crate::{DecodeError, cursor::Cursor};
@@ -29,7 +32,12 @@ mod tag {
     pub(super) const KNOWN: u8 = 9;
     pub(super) const WALL_CLOCK: u8 = 10;
     pub(super) const ADDRESSES: u8 = 11;
+    pub(super) const SHORTAGE: u8 = 12;
 }
+
+/// In the order of their codes.
+const FULLNESS: [Fullness; 4] =
+    [Fullness::Ample, Fullness::Low, Fullness::Full, Fullness::Exhausted];
 
 /// Encodes `facts` as a frame body and appends it to `out`.
 pub(crate) fn encode_facts(facts: &Facts, out: &mut Vec<u8>) {
@@ -73,6 +81,9 @@ pub(crate) fn encode_facts(facts: &Facts, out: &mut Vec<u8>) {
     }
     if let Some(addresses) = &facts.addresses {
         entry(tag::ADDRESSES, addresses.as_bytes());
+    }
+    if facts.shortage != Shortage::default() {
+        entry(tag::SHORTAGE, &[facts.shortage.disk as u8, facts.shortage.memory as u8]);
     }
     if let Some(known) = facts.known {
         entry(tag::KNOWN, &known.to_le_bytes());
@@ -125,6 +136,12 @@ fn parse(input: &mut Cursor<'_>) -> Option<Facts> {
             }
             [tag::TRACE] => facts.trace = TraceId::new(u128::from_le_bytes(content.array()?)),
             [tag::ADDRESSES] => facts.addresses = Some(str::from_utf8(content.rest).ok()?.into()),
+            [tag::SHORTAGE] => {
+                let fullness =
+                    |code: u8| *FULLNESS.get(usize::from(code)).unwrap_or(&Fullness::Exhausted);
+                let [disk, memory] = content.array()?.map(fullness);
+                facts.shortage = Shortage::new(disk, memory);
+            }
             [tag::KNOWN] => facts.known = Some(content.u64()?),
             [tag::WALL_CLOCK] => facts.wall_ms = Some(content.u64()?),
             [tag::EPOCH] => facts.epoch = Some(content.u64()?),

@@ -417,6 +417,9 @@ fn put_usage(usage: &Usage, out: &mut Vec<u8>) {
         for number in requests.into_iter().chain(it.release) {
             out.extend(number.to_le_bytes());
         }
+        if let Some(max) = usage.max_key_memory_bytes {
+            out.extend([usage.key_memory_bytes, max].into_iter().flat_map(u64::to_le_bytes));
+        }
     }
 }
 
@@ -650,7 +653,12 @@ fn read_cursor(input: &mut Cursor<'_>) -> Option<LogCursor> {
 
 fn read_usage(input: &mut Cursor<'_>) -> Option<Usage> {
     let usage = Usage::new(input.u64()?, input.u64()?);
-    Some(usage.with_received(input.u64()?, input.u64()?).with_activity(read_activity(input)))
+    let mut usage =
+        usage.with_received(input.u64()?, input.u64()?).with_activity(read_activity(input));
+    if let (Some(_), Some(used), Some(max)) = (usage.activity, input.u64(), input.u64()) {
+        (usage.key_memory_bytes, usage.max_key_memory_bytes) = (used, Some(max));
+    }
+    Some(usage)
 }
 
 fn read_activity(input: &mut Cursor<'_>) -> Option<Activity> {

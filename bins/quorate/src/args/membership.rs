@@ -52,6 +52,10 @@ pub(crate) enum LayoutCommand {
     Wait(WaitArgs),
     /// Abort the change in progress, and return to the previous membership.
     Abort(AbortArgs),
+    /// Suspend a member that is down, so that the others purge deleted and expired keys without it.
+    ///
+    /// It is rebuilt from empty when it returns. A write that only this member holds (w=1) is lost.
+    Suspend(SuspendArgs),
 }
 
 #[derive(Debug, Args)]
@@ -103,4 +107,16 @@ pub(crate) struct WaitArgs {
 pub(crate) struct AbortArgs {
     #[command(flatten)]
     pub(crate) operator: OperatorArgs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct SuspendArgs {
+    /// The member to suspend.
+    #[arg(value_name = "ID")]
+    pub(crate) id: NodeId,
+    /// Accepted for scripts; the command asks no question.
+    #[arg(long, short, hide = true)]
+    pub(crate) yes: bool,
+    #[command(flatten)]
+    pub(crate) wait: WaitArgs,
 }

@@ -5,7 +5,7 @@
 
 use std::{cmp::Reverse, time::Duration};
 
-use quorate_client::internal::{Liveness, NodeStatus, PeerView, Readiness, Voting};
+use quorate_client::internal::{Liveness, NodeStatus, PeerView, Readiness, Voting, Warning};
 
 use super::entry::{Entries, Entry};
 
@@ -116,10 +116,24 @@ impl<'a> Report<'a> {
         self.best.summary.change_text()
     }
 
+    /// The warnings of the healthiest node, and those of each member about itself, most severe first.
+    pub(super) fn warnings(&self) -> Vec<&'a Warning> {
+        let own = self.members.iter().flat_map(|member| {
+            member.page.status.summary.warnings.iter().filter(|it| it.node == member.id)
+        });
+        let mut warnings: Vec<_> = own.chain(&self.best.summary.warnings).collect();
+        warnings.sort_by_key(|it| (it.kind, &it.text));
+        warnings.dedup_by_key(|it| &it.text);
+        warnings
+    }
+
     /// Lists the problems that make `--check` fail. A node that only lags is not one of them.
     pub(super) fn failures(&self) -> Vec<String> {
         let mut failures: Vec<_> =
             self.outage().map(|_| super::text::summary(self)).into_iter().collect();
+        failures.extend(
+            self.warnings().iter().filter(|it| it.kind.is_failure()).map(|it| it.text.clone()),
+        );
         // A node that was never seen has been down for at least as long as a peer has been running.
         let uptime_ms = self.members.iter().filter_map(|it| it.page.status.uptime_ms).max();
         for member in self.members.iter().filter(|it| it.state == State::Down) {

@@ -21,7 +21,8 @@ pub(super) fn render(report: &Report<'_>) -> String {
     let Quorum { n, r, w } = report.best.quorum;
     let settings = format!("{count}, N={n} R={r} W={w}{}", versions(report));
     let mut text = format!("{}\n{settings}\n\n{}", summary(report), table(report));
-    let notes = notes(report);
+    let mut notes = notes(report);
+    notes.extend(report.warnings().iter().map(|it| format!("warning: {}", it.text)));
     if !notes.is_empty() {
         text += &format!("\n{}\n", notes.join("\n"));
     }

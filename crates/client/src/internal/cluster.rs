@@ -93,6 +93,42 @@ pub struct Summary {
     pub change: Option<Sentence>,
     /// The part of `health` that names the requests that cannot be served.
     pub outage: Option<String>,
+    /// Conditions that need an operator, most severe first.
+    pub warnings: Vec<Warning>,
+}
+
+/// A condition that needs an operator.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Warning {
+    pub kind: WarningKind,
+    /// The node that causes it.
+    pub node: String,
+    /// The condition and its remedy.
+    pub text: String,
+}
+
+/// The kinds of [`Warning`], most severe first.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum WarningKind {
+    DiskFull,
+    MemoryFull,
+    PurgeStalled,
+    DiskLow,
+    MemoryLow,
+    Suspended,
+    #[default]
+    #[serde(other)]
+    Unknown,
+}
+
+impl WarningKind {
+    /// Whether the node rejects writes.
+    #[must_use]
+    pub const fn is_failure(self) -> bool {
+        matches!(self, Self::DiskFull | Self::MemoryFull)
+    }
 }
 
 /// A text for operators.

@@ -26,6 +26,8 @@ pub struct LayoutView {
     pub after: Option<Vec<LayoutEntry>>,
     pub after_sizes: Option<Quorum>,
     pub lost: Vec<String>,
+    /// The members that are suspended, or that the change in progress suspends.
+    pub suspended: Vec<String>,
     pub waits_for: Vec<String>,
     pub progress: Vec<NodeProgress>,
     /// The nodes that are ready to be added.

@@ -8,7 +8,7 @@ use std::{
 use quorate_planted::planted;
 use quorate_record::NodeId;
 
-use super::{ASK_AGAIN, Epochs, attempt::Aim};
+use super::{ASK_AGAIN, Epochs, attempt::Aim, suspending::check_quorums};
 use crate::{Epoch, Layout, LayoutError, Placement, Question, epoch::FORCED_STEP, vote::majority};
 
 /// A joining node counts as ready for this long after its last announcement.
@@ -78,7 +78,7 @@ pub enum ChangeError {
     },
     /// No node can be declared lost now, because these other nodes are down or are still being
     /// rebuilt after losing data.
-    #[error("{} down or still recovering, and a lost node may have had the only other copy of a write: wait until \
+    #[error("{} down or still recovering, and an absent node may have the only other copy of a write: wait until \
              all remaining nodes are up and have recovered", list(.0))]
     Recovering(Vec<NodeId>),
     /// These nodes cannot be removed by force, because they are not known to be down.
@@ -94,6 +94,15 @@ pub enum ChangeError {
     /// The layout is invalid.
     #[error(transparent)]
     Layout(#[from] LayoutError),
+    /// The node to suspend is not in the layout.
+    #[error("{0} is not a member of the cluster")]
+    NotAMember(NodeId),
+    /// The node to suspend still responds.
+    #[error("{0} is not down: only an absent member can be suspended")]
+    NotDown(NodeId),
+    /// Some keys would have too few owners besides these suspended members.
+    #[error("some keys would have fewer owners than r, w or a majority while {} suspended", list(.0))]
+    NoQuorumWithout(Vec<NodeId>),
 }
 
 fn list(nodes: &[NodeId]) -> String {
@@ -146,9 +155,12 @@ impl Epochs {
         }
         self.check_nodes(&after, &lost, now)?;
         let next = epoch.followed_by(epoch.before.clone(), Some(after), lost);
+        check_quorums(&next)?;
         if !next.lost.is_empty() {
             check_lost(&next)?;
-            let others = recovering.iter().filter(|node| !next.lost.contains(node));
+            let others = recovering
+                .iter()
+                .filter(|node| !next.lost.contains(node) && next.suspension(**node).is_none());
             let others: Vec<NodeId> = others.copied().collect();
             if !others.is_empty() {
                 return Err(ChangeError::Recovering(others));
@@ -225,7 +237,7 @@ impl Epochs {
         Ok(())
     }
 
-    fn check_epoch(&self, planned: u64) -> Result<(), ChangeError> {
+    pub(super) fn check_epoch(&self, planned: u64) -> Result<(), ChangeError> {
         let now = self.state.epoch.number;
         if planned != now {
             return Err(ChangeError::OtherEpoch { planned, now });

@@ -65,11 +65,14 @@ pub enum Command {
         /// The time that versions have reached, in milliseconds since the Unix epoch.
         time_ms: u64,
     },
+    /// Suspends a member that is down, so that the others purge without it. A write that only this member holds is lost. It is
+    /// rebuilt from empty when it returns. The reply is [`Reply::Layout`](crate::Reply::Layout).
+    Suspend(NodeId),
 }
 
 name_variants! {
     Command: Read, Write, Update, Poll, List, Watch, Replica, FinishUpgrade, ChangeLayout, ForceLayout, AbortLayoutChange,
-    CollectUsage, CompareReplicas, DeclareGone, DeclareTime, InspectReplica,
+    CollectUsage, CompareReplicas, DeclareGone, DeclareTime, InspectReplica, Suspend,
 }
 
 /// A read. The reply is [`Reply::Read`](crate::Reply::Read) or [`Reply::ReadFailed`](crate::Reply::ReadFailed).

@@ -27,6 +27,8 @@ pub struct NodeConfig {
     pub limits: Limits,
     /// Whether plain reads and writes may take the fast path. Turn it off only to compare the two paths.
     pub has_fast_path: bool,
+    /// How long a member may be down before this node proposes to [suspend](crate::Command::Suspend) it; `None` for never.
+    pub suspend_after: Option<Duration>,
     /// The highest clock ceiling that was ever persisted.
     pub ceiling: Timestamp,
     /// The node's most recently persisted state, such as its purge horizon and whether it counts
@@ -90,6 +92,7 @@ impl NodeConfig {
             requests: RequestSettings::new(quorum),
             limits: Limits::default(),
             has_fast_path: true,
+            suspend_after: None,
             ceiling: Timestamp::ZERO,
             notes: Notes::default(),
             hints: HintSummary::default(),

@@ -7,7 +7,9 @@ use quorate_layout::{ChangeError, Placement};
 use quorate_quorum::{GetError, GetReceipt, PutError, PutReceipt};
 use quorate_record::{CausalContext, Key, MediaType, NodeId, Record, Sibling, SiblingSet, Version};
 
-use crate::{ChangeBatch, KeyList, Level, PeerResponse, Refusal, SiblingOverflow, UpgradeError};
+use crate::{
+    ChangeBatch, KeyList, Level, NoSpace, PeerResponse, Refusal, SiblingOverflow, UpgradeError,
+};
 
 /// The reply to a [`Command`](crate::Command).
 #[non_exhaustive]
@@ -212,6 +214,9 @@ pub enum Rejection {
     /// The node cannot execute the command now.
     #[error(transparent)]
     Refused(#[from] Refusal),
+    /// The owners of the key have no room for the write. Deletes still work.
+    #[error("{0}")]
+    NoSpace(NoSpace),
 }
 
 /// A feature that older releases do not support.
@@ -363,6 +368,7 @@ impl<E: fmt::Display> fmt::Display for RequestFailure<E> {
             _ if self.is_contended() => {
                 f.write_str("concurrent writes of the key kept this request from being decided")
             }
+            Some(Refusal::DiskFull) => write!(f, "the disk is full on a replica; {}", self.error),
             Some(reason) => write!(f, "{}; a replica refused: {reason}", self.error),
             None => self.error.fmt(f),
         }

@@ -180,6 +180,12 @@ pub enum StoreOp {
         /// The Unix time in milliseconds by which expiry is judged; `None` to keep expired values.
         at_ms: Option<u64>,
     },
+    /// Adds a purge to all later [`SaveNotes`](Self::SaveNotes), so that it is repeated after a restart. Has no result.
+    #[doc(hidden)]
+    NotePurge { horizon: Timestamp, at_ms: u64 },
+    /// Lets compaction remove the contents of the values that have expired by this time. Has no result.
+    #[doc(hidden)]
+    StripExpired { at_ms: u64 },
     /// Removes records that the node no longer owns. The result is [`StoreResult::Forgotten`].
     Forget {
         /// The token ranges of the records, which must be sorted and disjoint.

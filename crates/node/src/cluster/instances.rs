@@ -97,6 +97,8 @@ struct PeerFacts {
     claims: Vec<Claim>,
     /// Whether any claim still waits for its verdict.
     has_pending: bool,
+    /// When the peer stopped being unresponsive. Its claims cause no dispute until it has responded to a later request.
+    outdated_at: Option<Instant>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -134,6 +136,13 @@ impl Instances {
         self.has_news = true;
     }
 
+    /// Notes that a peer responds again. Its latest facts may name a process that has been restarted meanwhile.
+    pub(crate) fn peer_up(&mut self, peer: NodeId, now: Instant) {
+        if let Some(facts) = self.peers.get_mut(&peer).and_then(|known| known.facts.as_mut()) {
+            facts.outdated_at = facts.as_of.map(|_| now);
+        }
+    }
+
     /// Notes a response of `peer` to a status request that was sent at `sent`.
     pub(crate) fn answered(&mut self, peer: NodeId, sent: Instant) {
         let Some(known) = self.peers.get_mut(&peer) else { return };
@@ -142,6 +151,7 @@ impl Instances {
         }
         if let Some(facts) = &mut known.facts {
             facts.as_of = facts.as_of.max(Some(sent));
+            self.has_news |= facts.outdated_at.take_if(|at| *at <= sent).is_some();
         }
         self.has_news |= !self.arrivals.is_empty();
     }
@@ -322,7 +332,10 @@ impl Instances {
         self.rivals.values().for_each(|(rival, _)| note(id, *rival));
         for (&peer, known) in &self.peers {
             known.accepted.into_iter().for_each(|process| note(peer, process));
-            let facts = known.facts.iter().filter(|_| states.get(&peer) == Some(&PeerState::Up));
+            let facts = known
+                .facts
+                .iter()
+                .filter(|it| it.outdated_at.is_none() && states.get(&peer) == Some(&PeerState::Up));
             let claims = facts.flat_map(|facts| &facts.claims).filter(|claim| !claim.is_pending);
             claims.for_each(|claim| note(claim.node, claim.process));
         }
@@ -509,7 +522,8 @@ impl Instances {
         }
         let before = facts.iter().flat_map(|facts| &facts.claims).map(Claim::summary);
         let is_new = facts.is_none() || !before.eq(claims.iter().map(Claim::summary));
-        let as_of = facts.as_ref().and_then(|facts| facts.as_of);
+        let (as_of, outdated_at) =
+            facts.as_ref().map_or((None, None), |it| (it.as_of, it.outdated_at));
         let has_first = |claim: &&Claim| {
             let first = self.process_of(claim.node);
             first.is_some_and(|first| first.instance != claim.process.instance)
@@ -523,7 +537,7 @@ impl Instances {
             self.has_news |= self.rivals.remove(&from).is_some();
         }
         let has_pending = claims.iter().any(|claim| claim.is_pending);
-        let facts = PeerFacts { number, as_of, claims, has_pending };
+        let facts = PeerFacts { number, as_of, claims, has_pending, outdated_at };
         self.peers.entry(from).or_default().facts = Some(facts);
         self.has_news |= is_new || !self.arrivals.is_empty();
         unproven

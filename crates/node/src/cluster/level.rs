@@ -87,6 +87,8 @@ impl Level {
     pub const FORWARDING: Self = Self(4);
     /// The first level at which records store the results of recent operations, so that any node can retry an update.
     pub const STORED_RESULTS: Self = Self(5);
+    /// The first level at which members can be suspended, and expired values are stripped of their contents.
+    pub const SUSPENSION: Self = Self(5);
     /// The newest level that this release supports.
     pub const NEWEST: Self = Self(5);
 

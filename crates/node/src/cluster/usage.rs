@@ -11,7 +11,7 @@ use std::{
 use quorate_record::NodeId;
 
 use crate::{
-    PeerRequest, PeerResponse, Reply,
+    Fullness, PeerRequest, PeerResponse, Reply, Shortage,
     context::{Context, ids::IdMap, routing::Waiter},
 };
 
@@ -34,6 +34,12 @@ pub struct Usage {
     pub since_ms: u64,
     /// `None` if the node runs an earlier release, or if its driver reports no activity.
     pub activity: Option<Activity>,
+    /// The memory that the node's keys and hints take, in bytes.
+    pub key_memory_bytes: u64,
+    /// The limit on `key_memory_bytes`; `None` if there is none, or if the node runs an earlier release.
+    pub max_key_memory_bytes: Option<u64>,
+    /// How full the node is. The usage of a peer leaves this out; see [`Node::shortage`](crate::Node::shortage).
+    pub shortage: Shortage,
 }
 
 /// A node's statistics for monitoring. The node only passes them on to its peers.
@@ -66,7 +72,16 @@ impl Usage {
     /// The usage of a node that has received nothing in a layout change.
     #[must_use]
     pub const fn new(free_bytes: u64, held_bytes: u64) -> Self {
-        Self { free_bytes, held_bytes, received_bytes: 0, since_ms: 0, activity: None }
+        Self {
+            free_bytes,
+            held_bytes,
+            received_bytes: 0,
+            since_ms: 0,
+            activity: None,
+            key_memory_bytes: 0,
+            max_key_memory_bytes: None,
+            shortage: Shortage::new(Fullness::Ample, Fullness::Ample),
+        }
     }
 
     /// Adds the bytes that the node has received for the current change in the last `since_ms` milliseconds.
@@ -96,7 +111,7 @@ pub(crate) struct Usages {
 
 impl Usages {
     pub(crate) fn set_own(&mut self, usage: Usage) {
-        self.own = Some(usage);
+        self.own = Some(Usage { shortage: Shortage::default(), ..usage });
     }
 
     pub(crate) fn set_activity(&mut self, activity: Activity) {

@@ -70,6 +70,7 @@ impl TryFrom<Reply> for ClientReply {
             Reply::WriteFailed { failure, .. } => Self::Written(Err(failure)),
             Reply::Rejected(Rejection::Refused(why)) => Self::Refused(why),
             Reply::Rejected(Rejection::NotAMember) => Self::Refused(Refusal::NotOwner),
+            Reply::Rejected(Rejection::NoSpace(_)) => Self::Refused(Refusal::DiskFull),
             Reply::Rejected(_) => Self::Refused(Refusal::Malformed),
             other => return Err(Box::new(other)),
         })

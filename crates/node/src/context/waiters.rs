@@ -65,4 +65,6 @@ pub(crate) struct PromiseRequest {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StepWaiter {
     Poll,
+    /// A write that may run only if its key has a value.
+    Existence,
 }

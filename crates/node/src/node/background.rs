@@ -24,6 +24,9 @@ impl Node {
             self.purge.begin(all_report, context!(self, now));
         }
         self.purge.run(context!(self, now));
+        if self.purge.waits_for_exchanges() {
+            self.admission.keep_background_running(now.instant);
+        }
     }
 
     /// The peers that keep the purge horizon from rising, because they are not up or are recovering. A recovering node may have
@@ -33,12 +36,14 @@ impl Node {
             planted!(HorizonOfAnyPeer | RecoveringCountsForHorizon, return true);
             self.incarnations.status(peer).is_some_and(|status| !status.is_recovering)
         };
-        let peers = self.environment.peers.iter();
+        let peers =
+            self.environment.peers.iter().filter(|(id, _)| !self.environment.epoch.is_sealed(*id));
         peers.filter(move |&(id, state)| state != PeerState::Up || !votes(id)).map(|(id, _)| id)
     }
 
     pub(super) fn raise_horizon(&mut self, horizon: Option<Timestamp>, now: Now) {
         if let Some(horizon) = horizon {
+            self.purge.record_time(horizon, context!(self, now));
             self.incarnations.raise_horizon(horizon, context!(self, now));
         }
     }

@@ -97,11 +97,11 @@ impl Node {
             Command::Read(read) => return Ok(self.submit(request, rules.read(read)?, now)),
             Command::Write(write) => {
                 let body = rules.write(write, || self.unix_ms(now))?;
-                return Ok(self.submit(request, body, now));
+                return self.submit_write(request, body, now);
             }
             Command::Update(update) => {
                 let body = rules.update(update, || self.unix_ms(now))?;
-                return Ok(self.submit(request, body, now));
+                return self.submit_write(request, body, now);
             }
             Command::Poll(poll) => {
                 self.start_poll(request, poll, now)?;
@@ -142,6 +142,7 @@ impl Node {
             Command::AbortLayoutChange { on_epoch } => {
                 Some(Reply::Layout(self.abort_change(on_epoch, now)))
             }
+            Command::Suspend(node) => Some(Reply::Layout(self.suspend(node, now))),
             Command::CompareReplicas => Some(Reply::Comparing(self.schedule_exchanges(now))),
             Command::DeclareGone(node) => {
                 self.mark_gone(node, now);
@@ -161,6 +162,7 @@ impl Node {
     /// Continues a command after one of its steps. See [`Context::capture_replies`](crate::context::Context::capture_replies).
     pub(super) fn step_ended(&mut self, request: u64, waiter: StepWaiter, reply: Reply, now: Now) {
         match waiter {
+            StepWaiter::Existence => self.existence_read(request, &reply, now),
             StepWaiter::Poll => {
                 for (poll, step) in self.polls.step_ended(request, reply, context!(self, now)) {
                     self.run_poll(poll, step, now);

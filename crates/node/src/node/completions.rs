@@ -25,7 +25,7 @@ impl Node {
                 cx.respond_as_replica(votes, origin, PeerResponse::Put(outcome));
             }
             (StoreWaiter::Response(origin), StoreResult::Read(response)) => {
-                cx.respond(origin, replica::within_limits(response));
+                cx.respond(origin, replica::for_sending(response, cx));
             }
             (
                 StoreWaiter::Get { origin, token, .. } | StoreWaiter::Version { origin, token, .. },

@@ -62,7 +62,7 @@ impl Node {
 
     /// Whether the request, this node and the cluster qualify for the fast path.
     fn may_be_fast(&self, body: &KeyRequest) -> bool {
-        let Environment { epoch, ring, routing, level, .. } = &self.environment;
+        let Environment { epoch, ring, routing, level, peers, .. } = &self.environment;
         self.fast.is_on()
             && body.extras.as_ref().is_none_or(|it| it.is_blind() && *level >= Level::EXPIRY)
             && !body.wait_for_owners
@@ -70,6 +70,7 @@ impl Node {
             && ring.owners() <= MAX_OWNERS
             && epoch.is_member
             && epoch.change.is_none()
+            && epoch.suspended.iter().all(|it| peers.state(*it) == Some(PeerState::Down))
             && self.incarnations.is_voting()
             && !routing.has_disputes()
     }

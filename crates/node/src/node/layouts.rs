@@ -19,8 +19,7 @@ use crate::{
     Capacity, LayoutStatus, Level, Now, Output, PeerRequest, PeerResponse, Refusal, StoreOp, Usage,
     cluster::{founding::Founding, layout::EarlyMessage},
     context::{
-        Change, CurrentEpoch,
-        quorums::Resize,
+        CurrentEpoch,
         routing::{StoreWaiter, Waiter},
     },
 };
@@ -99,16 +98,18 @@ impl Node {
         if self.level() < Level::LAYOUTS {
             return Err(ChangeError::NotUpgraded);
         }
-        // A node that is down may have lost its data.
+        let recovering = self.unavailable_members();
+        let epochs = self.layout.epochs_mut().ok_or(ChangeError::NotUpgraded)?;
+        epochs.change(change, &recovering, now.instant)
+    }
+
+    /// The members that are being rebuilt, or are down and may have lost their data.
+    pub(super) fn unavailable_members(&self) -> Vec<NodeId> {
         let peers = self.environment.peers.iter().filter(|(peer, state)| {
             *state != PeerState::Up || self.incarnations.is_recovering(*peer)
         });
-        let mut recovering: Vec<NodeId> = peers.map(|(peer, _)| peer).collect();
-        if !self.incarnations.is_voting() {
-            recovering.push(self.environment.id);
-        }
-        let epochs = self.layout.epochs_mut().ok_or(ChangeError::NotUpgraded)?;
-        epochs.change(change, &recovering, now.instant)
+        let own = (!self.incarnations.is_voting()).then_some(self.environment.id);
+        peers.map(|(peer, _)| peer).chain(own).collect()
     }
 
     /// See [`Command::ForceLayout`](crate::Command::ForceLayout).
@@ -154,6 +155,7 @@ impl Node {
         if let Some(epoch) = self.layout.take_unprepared(now.instant) {
             self.carry_out_layout(EpochAction::Found(epoch), now);
         }
+        self.run_suspensions(now);
         self.layout.wake(now.instant);
         while let Some(action) = self.layout.poll_action() {
             self.carry_out_layout(action, now);
@@ -232,6 +234,10 @@ impl Node {
                 if ranges.is_empty() {
                     return self.layout.learn_pending(now.instant);
                 }
+                // A restart has brought back hints that this node discarded before it asked to be resumed.
+                if cx.epoch.is_sealed(cx.id) && self.handoff.count() > 0 {
+                    return self.layout.prepare_later(now.instant);
+                }
                 let request = StoreOp::Forget { ranges, limit: usize::MAX };
                 cx.store(request, StoreWaiter::Forgotten { epoch: epoch.number });
             }
@@ -296,18 +302,8 @@ impl Node {
         let (layout, sloppy) = (&epoch.before, environment.requests.quorum.sloppy());
         environment.requests.quorum = Quorum::new(layout.n(), layout.r(), layout.w(), sloppy)
             .expect("a layout has a valid quorum");
-        environment.epoch = CurrentEpoch {
-            number: epoch.number,
-            floor: epoch.floor,
-            is_member,
-            is_keeper: is_member && epoch.is_keeper(id),
-            change: epoch.after.as_ref().map(|after| Change {
-                placement: placement.clone(),
-                resize: Resize::new(&epoch.before, after),
-                keepers: members.iter().copied().filter(|it| epoch.is_keeper(*it)).collect(),
-                is_filled: false,
-            }),
-        };
+        environment.epoch =
+            CurrentEpoch::new(epoch, &placement, environment.clock.writer(), is_member);
         // Known peers keep their state: one that is connected can still be unresponsive.
         let is_new = |peer: &NodeId| environment.peers.state(*peer).is_none();
         let new: Vec<NodeId> = connected.iter().copied().filter(is_new).collect();
@@ -325,9 +321,14 @@ impl Node {
             false => Vec::new(),
         };
         self.anti_entropy.begin_epoch(others.iter().copied(), shared, context!(self, now));
-        self.handoff.begin_epoch(|node| members.contains(&node), now);
+        self.handoff.begin_epoch(|node| members.contains(&node), &*context!(self, now));
+        self.absences.begin_epoch(now.instant);
         self.admission.resize(resize);
         self.polls.resize(resize);
+        self.shortages
+            .held
+            .values_mut()
+            .for_each(|it| it.body.quorum = resize.quorum(it.body.quorum));
         self.coordinate(now, |it, cx| it.relocate(resize, cx));
         self.lists.relocate(resize, context!(self, now));
         for peer in connected.into_iter().filter(|peer| others.contains(peer)) {

@@ -71,7 +71,10 @@ impl Node {
                 }
                 MembershipAction::Changed { peer, to, .. } => {
                     match to {
-                        PeerState::Up => self.handoff.target_up(peer, now.instant),
+                        PeerState::Up => {
+                            self.handoff.target_up(peer, now.instant);
+                            self.instances.peer_up(peer, now.instant);
+                        }
                         PeerState::Down => self.peer_down(peer, now),
                         PeerState::Suspect => {}
                     }

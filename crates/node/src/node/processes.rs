@@ -107,14 +107,20 @@ impl Node {
             }
             PeerMessage::Response { .. } => None,
         };
-        Some(Facts { levels: self.level.levels(), known, wall_ms, ..facts })
+        Some(Facts {
+            levels: self.level.levels(),
+            shortage: self.shortage(self.environment.id),
+            known,
+            wall_ms,
+            ..facts
+        })
     }
 
     /// The facts to send first over a connection that a peer has opened, once it is [accepted](crate::Verdict::Accepted).
     pub fn facts(&mut self, now: Now) -> Facts {
         let facts = self.instances.facts(&self.environment.peers, now.instant);
         self.parts_wake.take();
-        Facts { levels: self.level.levels(), ..facts }
+        Facts { levels: self.level.levels(), shortage: self.shortage(self.environment.id), ..facts }
     }
 
     pub(super) fn receive_facts(&mut self, from: NodeId, facts: Facts, now: Now) {
@@ -125,6 +131,7 @@ impl Node {
             return;
         }
         if let Some(levels) = facts.levels {
+            self.shortages.set(from, facts.shortage);
             self.level.told(from, levels, now.instant);
             self.note_level();
         }

@@ -166,7 +166,9 @@ impl Node {
         let is_peer_voting =
             || self.environment.peers.is_up(id) && !self.incarnations.is_recovering(id);
         let is_own = id == self.environment.id;
-        !self.is_disputed(id) && if is_own { self.is_settled() } else { is_peer_voting() }
+        !self.is_disputed(id)
+            && !self.environment.epoch.suspended.contains(&id)
+            && if is_own { self.is_settled() } else { is_peer_voting() }
     }
 
     pub(super) fn share_with_voters(&self, quorum: usize) -> KeyShare {

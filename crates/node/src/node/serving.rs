@@ -189,6 +189,7 @@ impl Node {
                 self.incarnations.status_requested(origin, node, incarnation, frames, cx);
             }
             PeerRequest::RaiseFloor => {
+                self.admission.keep_background_running(now.instant);
                 // The floor that this node has promised with its vote must stay above all purge horizons.
                 let mut has_voted = self.layout.epochs().is_some_and(Epochs::has_promised);
                 planted!(ReportsAfterPromise, has_voted = false);

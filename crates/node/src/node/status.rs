@@ -157,7 +157,7 @@ impl Node {
     /// Whether client requests were recently queued or rejected. Background work should then wait.
     #[must_use]
     pub fn is_pressed(&self, now: Instant) -> bool {
-        self.admission.load(now).is_overloaded
+        self.admission.is_overloaded(now)
     }
 }
 
@@ -243,6 +243,12 @@ impl Node {
             rounds: self.purge.rounds(),
             held_back_by: self.not_reporting().collect(),
         }
+    }
+
+    /// How long this node has been unable to complete a purge round.
+    #[must_use]
+    pub fn purge_stalled_for(&self, now: Now) -> Duration {
+        self.purge.overdue(now.instant)
     }
 
     /// The number of log segments that were found [damaged](crate::NodeConfig::damaged_segments) at startup.

@@ -222,6 +222,7 @@ impl AntiEntropy {
         cx: &mut Context<'_>,
     ) -> Vec<(NodeId, u64)> {
         let now = cx.now.instant;
+        self.running.values_mut().for_each(|running| running.set_horizons(horizons(running.peer)));
         let Wanted { for_recovery, for_purge } = wanted;
         let mut prioritised = Vec::new();
         if self.held_until.is_none_or(|until| until <= now) {

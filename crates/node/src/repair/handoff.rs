@@ -1,14 +1,16 @@
 //! Hinted handoff: accepts hints, persists them, and delivers them to their replicas.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     time::{Duration, Instant},
 };
 
 use quorate_hints::{Handed, HintAction, HintBook, HintOptions, HintRefusal, Offer};
 use quorate_planted::planted;
 use quorate_quorum::Failure;
-use quorate_record::{Hint, HintKind, HintSummary, HintsFound, Key, NodeId, Record, Timestamp};
+use quorate_record::{
+    Hint, HintKind, HintSummary, HintsFound, Key, NodeId, Record, Timestamp, Version,
+};
 
 use crate::{
     Capacity, Limits, NodeOptions, Now, Output, PeerRequest, PeerResponse, PutOutcome, Refusal,
@@ -35,6 +37,10 @@ pub(crate) struct Handoff {
     dropped: VecDeque<NodeId>,
     /// Batches that go to several nodes.
     spread: IdMap<Spread>,
+    /// The targets whose hints do not go to them, and so do not wait for them.
+    bypassed: BTreeSet<NodeId>,
+    /// The best-effort hints in the latest batch for each of those.
+    best_effort: BTreeMap<NodeId, BTreeSet<(Key, Version)>>,
     /// The reason of the latest failed lookup, for the offers that the book rejects because of it.
     look_up_failure: Refusal,
 }
@@ -68,7 +74,16 @@ impl Handoff {
         book.restore(hints, now.instant, now.wall_ms);
         let dropped = VecDeque::new();
         let (offers, waiters, spread) = (IdMap::default(), IdMap::default(), IdMap::default());
-        Self { book, offers, waiters, dropped, spread, look_up_failure: Refusal::Damaged }
+        Self {
+            book,
+            offers,
+            waiters,
+            dropped,
+            spread,
+            bypassed: BTreeSet::new(),
+            best_effort: BTreeMap::new(),
+            look_up_failure: Refusal::Damaged,
+        }
     }
 
     pub(crate) fn book(&self) -> &HintBook {
@@ -166,6 +181,17 @@ impl Handoff {
         found: Result<HintsFound, Refusal>,
         now: Instant,
     ) {
+        let hints = found.as_ref().map_or(&[][..], |found| &found.hints);
+        if let Some(first) = hints.first().filter(|it| self.bypassed.contains(&it.target)) {
+            let best_effort = hints.iter().filter(|hint| {
+                planted!(HintsForSuspendedDropped, return true);
+                hint.kind == HintKind::BEST_EFFORT
+            });
+            self.best_effort.insert(
+                first.target,
+                best_effort.map(|it| (it.key.clone(), it.record.version)).collect(),
+            );
+        }
         self.book.read(batch, found.ok(), now);
     }
 
@@ -179,7 +205,9 @@ impl Handoff {
     }
 
     pub(crate) fn target_down(&mut self, target: NodeId) {
-        self.book.target_down(target);
+        if !self.bypassed.contains(&target) {
+            self.book.target_down(target);
+        }
     }
 
     pub(crate) fn next_wake(&self) -> Option<Instant> {
@@ -233,9 +261,23 @@ impl Handoff {
         &mut self,
         target: NodeId,
         batch: u64,
-        hints: Vec<(Key, Record)>,
+        mut hints: Vec<(Key, Record)>,
         cx: &mut Context<'_>,
     ) {
+        replica::strip_expired(&mut hints, cx);
+        let best_effort = self
+            .best_effort
+            .remove(&target)
+            .filter(|_| cx.is_suspended(target))
+            .unwrap_or_default();
+        // The hints of a sealed node could bring back keys that were deleted without it.
+        let is_discarded = |(key, record): &(Key, Record)| {
+            cx.epoch.is_sealed(cx.id) || best_effort.contains(&(key.clone(), record.version))
+        };
+        if hints.iter().all(is_discarded) {
+            self.book.set_pause(Duration::ZERO);
+            return self.book.delivered(batch, &vec![Handed::Dead; hints.len()], cx.now.instant);
+        }
         let goes_to: Vec<_> = hints.iter().map(|(key, _)| cx.hint_goes_to(target, key)).collect();
         if goes_to.iter().all(Option::is_none) {
             let body = PeerRequest::Merge { records: hints };
@@ -258,13 +300,21 @@ impl Handoff {
         }
     }
 
-    /// Starts to deliver the hints for nodes that have left the cluster. They go to the current owners.
-    pub(crate) fn begin_epoch(&mut self, is_member: impl Fn(NodeId) -> bool, now: Now) {
+    /// Starts to deliver the hints for nodes that are suspended or have left the cluster. They go to the current owners.
+    pub(crate) fn begin_epoch(&mut self, is_member: impl Fn(NodeId) -> bool, cx: &Context<'_>) {
         self.spread.clear();
-        let targets: Vec<NodeId> = self.book.targets(now.wall_ms).map(|it| it.target).collect();
-        for target in targets.into_iter().filter(|target| !is_member(*target)) {
-            self.book.target_up(target, now.instant);
+        let targets = self.book.targets(cx.now.wall_ms).map(|it| it.target);
+        let bypassed = targets
+            .filter(|it| !is_member(*it) || cx.epoch.is_sealed(cx.id))
+            .chain(cx.epoch.suspended.iter().copied());
+        let bypassed: BTreeSet<NodeId> = bypassed.collect();
+        for &target in self.bypassed.difference(&bypassed).filter(|it| cx.is_marked_down(**it)) {
+            self.book.target_down(target);
         }
+        for &target in &bypassed {
+            self.book.target_up(target, cx.now.instant);
+        }
+        self.bypassed = bypassed;
     }
 
     /// How many hints this node holds.

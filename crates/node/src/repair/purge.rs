@@ -8,6 +8,9 @@
 //! An expired value is kept like a tombstone, because it also hides older versions. It is purged when the horizon is above its
 //! version and its expiry has passed on every node. The horizon alone does not prove the latter: it follows version time, which
 //! stays ahead of Unix time after clocks were corrected.
+//!
+//! All nodes start their rounds at the same clock times, and drop records a fixed time later. Their exchanges then compare equal
+//! replicas, instead of decoding everything that only one side has purged so far. This affects only the cost.
 
 use std::{
     collections::BTreeSet,
@@ -19,7 +22,7 @@ use quorate_quorum::Failure;
 use quorate_record::{NodeId, Timestamp};
 
 use crate::{
-    Level, NodeOptions, PeerRequest, PeerResponse, StoreOp,
+    Level, NodeOptions, Output, PeerRequest, PeerResponse, StoreOp,
     context::{
         Context,
         routing::{Origin, StoreWaiter, Waiter},
@@ -34,6 +37,11 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 const ROUND_TIMEOUT: Duration = Duration::from_secs(600);
 /// The pause between two batches of tombstones, in which the store does other work.
 const PAUSE: Duration = Duration::from_millis(5);
+
+/// Records are dropped at most this long after the start of their round. Meanwhile, peers learn the new horizon from their pings.
+const MAX_DROP_DELAY: Duration = Duration::from_millis(750);
+/// An expired value is stripped if it is still stored after this many write grace periods. Usually it is purged first.
+const STRIP_AFTER_GRACES: u64 = 4;
 
 /// The write floor and purge horizon of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,8 +60,13 @@ pub struct HorizonStatus {
 pub(crate) struct Purge {
     interval: Duration,
     next_at: Instant,
+    /// When the current round may drop records, and the latest expiry of the values among them.
+    drop_at: Instant,
+    expired_ms: u64,
     step: Step,
     rounds: u64,
+    /// When a round last ended with nothing left that it could purge.
+    done_at: Instant,
     /// Whether the store accepts a time in [`StoreOp::Purge`].
     has_purge_request: bool,
 }
@@ -81,7 +94,7 @@ enum Step {
     Raising,
     /// The store drops tombstones.
     Dropping,
-    /// Between two batches.
+    /// Before a batch.
     Pausing {
         next: Option<u64>,
         until: Instant,
@@ -94,8 +107,11 @@ impl Purge {
         Self {
             interval,
             next_at: now + interval,
+            drop_at: now,
+            expired_ms: 0,
             step: Step::Idle,
             rounds: 0,
+            done_at: now,
             has_purge_request: true,
         }
     }
@@ -110,6 +126,11 @@ impl Purge {
         self.rounds
     }
 
+    /// How long the next successful round is overdue.
+    pub(crate) fn overdue(&self, now: Instant) -> Duration {
+        now.saturating_duration_since(self.done_at + self.interval)
+    }
+
     pub(crate) fn next_wake(&self) -> Option<Instant> {
         match self.step {
             Step::Idle => Some(self.next_at),
@@ -120,7 +141,9 @@ impl Purge {
 
     fn rest(&mut self, now: Instant) {
         self.step = Step::Idle;
-        self.next_at = now + self.interval;
+        let behind = (now + self.interval / 4).saturating_duration_since(self.next_at);
+        let missed = behind.as_micros().div_ceil(self.interval.as_micros().max(1));
+        self.next_at += self.interval.saturating_mul(u32::try_from(missed).unwrap_or(u32::MAX));
     }
 
     /// Peers that the round needs an exchange with.
@@ -144,6 +167,16 @@ impl Purge {
 
     /// Starts a round, or postpones it unless all nodes can report.
     pub(crate) fn begin(&mut self, all_report: bool, cx: &mut Context<'_>) {
+        let interval_ms = u64::try_from(self.interval.as_millis()).unwrap_or(u64::MAX).max(1);
+        self.next_at = cx.now.instant
+            + Duration::from_millis(interval_ms - cx.clock().agreed_ms(cx.now) % interval_ms);
+        self.drop_at = cx.now.instant + MAX_DROP_DELAY.min(self.interval / 2);
+        self.expired_ms = expired_ms(cx);
+        if cx.has_level_5_store() {
+            let at_ms =
+                cx.strippable_ms().saturating_sub(STRIP_AFTER_GRACES.saturating_mul(grace_ms(cx)));
+            cx.output(Output::Store { id: 0, op: StoreOp::StripExpired { at_ms } });
+        }
         planted!(
             PurgesOnlyOnce,
             if self.rounds > 0 {
@@ -152,7 +185,7 @@ impl Purge {
         );
         // During a layout change, the new owners have reported no floor yet.
         let is_settled = cx.epoch.is_member && cx.epoch.change.is_none();
-        if cx.is_voting && !cx.load.is_overloaded && all_report && is_settled {
+        if cx.is_voting && all_report && is_settled {
             self.step = Step::Counting;
             let has_expiry = cx.level >= Level::EXPIRY;
             let at_ms = has_expiry.then(|| promised_floor(cx).wall_ms().min(expired_ms(cx)));
@@ -189,9 +222,11 @@ impl Purge {
         // Earlier owners have purged below the floor of the epoch. Without an equally high horizon, this node would accept
         // records that they have deleted from a restored backup.
         if count == 0 && horizon >= cx.epoch.floor {
+            self.done_at = cx.now.instant;
             return self.rest(cx.now.instant);
         }
-        let nodes: BTreeSet<NodeId> = cx.ring.nodes().iter().map(|node| node.id).collect();
+        let nodes: BTreeSet<NodeId> =
+            cx.ring.nodes().iter().map(|node| node.id).filter(|id| !cx.is_suspended(*id)).collect();
         let round = cx.fresh_id();
         let least = Timestamp::from_bits(u64::MAX);
         self.step = Step::Reporting { round, missing: nodes.clone(), least };
@@ -230,6 +265,7 @@ impl Purge {
         }
         let least = *least;
         if least <= horizon {
+            self.done_at = cx.now.instant;
             self.rest(cx.now.instant);
             return None;
         }
@@ -258,18 +294,34 @@ impl Purge {
         Some(horizon)
     }
 
+    /// Persists the time of this purge together with `horizon`, so that a restart does not load its values again.
+    pub(crate) fn record_time(&mut self, horizon: Timestamp, cx: &mut Context<'_>) {
+        // The clocks may have been corrected during the round.
+        self.expired_ms = self.expired_ms.min(expired_ms(cx));
+        planted!(PurgeTimeForgotten, return);
+        if cx.has_level_5_store() {
+            cx.output(Output::Store {
+                id: 0,
+                op: StoreOp::NotePurge { horizon, at_ms: self.expired_ms },
+            });
+        }
+    }
+
     /// Handles the result of persisting the new horizon.
     pub(crate) fn horizon_saved(&mut self, is_saved: bool, cx: &mut Context<'_>) {
         if !is_saved {
             return self.rest(cx.now.instant);
         }
         self.rounds += 1;
-        self.drop_batch(None, cx);
+        self.done_at = cx.now.instant;
+        self.step = Step::Pausing { next: None, until: self.drop_at };
+        self.run(cx);
     }
 
     fn drop_batch(&mut self, from: Option<u64>, cx: &mut Context<'_>) {
         self.step = Step::Dropping;
-        let at_ms = (cx.level >= Level::EXPIRY && self.has_purge_request).then(|| expired_ms(cx));
+        let at_ms =
+            (cx.level >= Level::EXPIRY && self.has_purge_request).then_some(self.expired_ms);
         cx.store(StoreOp::Purge { from, at_ms }, StoreWaiter::TombstonesDropped);
     }
 

@@ -313,7 +313,7 @@ fn starting_set(
     cx: &mut Context<'_>,
 ) -> Result<SiblingSet, Refusal> {
     // A node that is still receiving the key may lack dots that it issued when it last owned the key.
-    if !cx.ring.owns(&cx.id, quorate_ring::token(key.as_bytes())) {
+    if !cx.ring.owns(&cx.id, quorate_ring::token(key.as_bytes())) || cx.is_suspended(cx.id) {
         return Err(Refusal::NotOwner);
     }
     if !status.votes {

@@ -28,6 +28,8 @@ const MAX_WAIT: Fraction = Fraction(6, 8);
 /// The typical request timeout, as a multiple of the target latency. Longer timeouts are capped at this when the
 /// allowed queue time is computed.
 const TIMEOUT_IN_TARGETS: u32 = 4;
+/// Long enough for the exchanges of a purge round.
+const BACKGROUND_RUNS_FOR: Duration = Duration::from_secs(5);
 
 const _: () = assert!(MAX_EXPECTED_WAIT.0 * MAX_WAIT.1 < MAX_WAIT.0 * MAX_EXPECTED_WAIT.1);
 const _: () = assert!(MAX_WAIT.0 * TIMEOUT_IN_TARGETS <= MAX_WAIT.1 * (TIMEOUT_IN_TARGETS - 1));
@@ -48,21 +50,39 @@ pub(crate) struct Admission {
     limiter: Limiter,
     queue: Queue,
     waits: Histogram,
+    /// Until this time, overload slows background work down but does not stop it.
+    background_until: Option<Instant>,
 }
 
 impl Admission {
     pub(crate) fn new(options: &NodeOptions, limits: &Limits) -> Self {
         let limiter =
             Limiter::new(limits.min_admitted, options.max_in_flight, options.target_latency);
-        Self { limiter, queue: Queue::default(), waits: Histogram::default() }
+        Self {
+            limiter,
+            queue: Queue::default(),
+            waits: Histogram::default(),
+            background_until: None,
+        }
     }
 
     pub(crate) fn load(&self, now: Instant) -> Load {
         Load {
-            is_overloaded: self.limiter.is_overloaded(now),
+            is_overloaded: self.limiter.is_overloaded(now)
+                && self.background_until.is_none_or(|until| until <= now),
             pause: self.limiter.pause(now),
             limit: self.limiter.limit(),
         }
+    }
+
+    /// Keeps hints and exchanges running for a while, because purging needs them. Clients can keep a node busy for ever.
+    pub(crate) fn keep_background_running(&mut self, now: Instant) {
+        self.background_until = Some(now + BACKGROUND_RUNS_FOR);
+    }
+
+    /// Whether a request was recently queued or rejected.
+    pub(crate) fn is_overloaded(&self, now: Instant) -> bool {
+        self.limiter.is_overloaded(now)
     }
 
     /// The current limit on concurrent requests.

@@ -280,7 +280,8 @@ fn was_sent(already_sent: &mut Vec<NodeId>, node: NodeId) -> bool {
 /// The owners, fallbacks and quorum for a request. During a layout change, the request needs a quorum in both layouts.
 fn participants(key: &Key, quorum: Quorum, is_write: bool, cx: &Context<'_>) -> Owners<NodeId> {
     let Some(change) = &cx.epoch.change else {
-        return Owners::of_one(&preference(key, cx), adapted(quorum, cx.ring.owners()));
+        return Owners::of_one(&preference(key, cx), adapted(quorum, cx.ring.owners()))
+            .without(&cx.epoch.suspended);
     };
     let token = quorate_ring::token(key.as_bytes());
     let owners = |ring: &Ring<NodeId>| -> Vec<NodeId> {
@@ -336,6 +337,9 @@ fn preference(key: &Key, cx: &Context<'_>) -> Vec<NodeId> {
     for &node in cx.ring.preference_of_key(key.as_bytes()) {
         if usable == 3 * owners {
             break;
+        }
+        if nodes.len() >= owners && cx.is_suspended(node) {
+            continue;
         }
         usable += usize::from(nodes.len() < owners || !cx.is_marked_down(node));
         nodes.push(node);

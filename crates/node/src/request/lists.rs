@@ -188,7 +188,7 @@ impl Lists {
         let PendingList { request, mut query, deadline, earlier } = pending;
         query.skip_hidden();
         let id = cx.fresh_id();
-        let members = cx.peers.iter().map(|(peer, _)| peer).chain([cx.id]);
+        let members = cx.active_members();
         let waiting: BTreeSet<NodeId> = members.filter(|node| !cx.is_down(*node)).collect();
         let time_left = deadline.saturating_duration_since(cx.now.instant);
         for &node in &waiting {
@@ -429,7 +429,7 @@ impl List {
             }
             keys.push((key.clone(), version));
         }
-        let members = cx.peers.iter().map(|(peer, _)| peer).chain([cx.id]);
+        let members = cx.active_members();
         let mut unreached: Vec<NodeId> = members.filter(|it| !pages.contains_key(it)).collect();
         unreached.sort_unstable();
         let is_complete =

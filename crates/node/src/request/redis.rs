@@ -126,6 +126,7 @@ impl RedisCall {
                     RedisReply::value_too_large(*bytes, *limit_bytes)
                 }
                 Rejection::NotReady { .. } => RedisReply::error("LOADING", why),
+                Rejection::NoSpace(_) => RedisReply::error("OOM", why),
                 Rejection::NotAMember => RedisReply::error("CLUSTERDOWN", why),
                 Rejection::Refused(_) | Rejection::Stopping => RedisReply::error("TRYAGAIN", why),
                 _ => RedisReply::error("ERR", why),

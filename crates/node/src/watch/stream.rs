@@ -193,7 +193,7 @@ impl Stream {
     fn update_members(&mut self, cx: &mut Context<'_>) {
         if self.sources.is_empty() || self.epoch != cx.epoch.number {
             self.end_calls(cx);
-            let members = cx.peers.iter().map(|(peer, _)| peer).chain([cx.id]);
+            let members = cx.active_members();
             let mut known = mem::take(&mut self.sources);
             self.sources = members.map(|it| (it, known.remove(&it).unwrap_or_default())).collect();
             self.epoch = cx.epoch.number;
@@ -330,7 +330,11 @@ impl Stream {
             return true;
         }
         let has_gap = |node: &NodeId| {
-            position.cursors.get(&NodeHash::of(*node)).map_or(may_be_purged, |it| it.has_gap)
+            position
+                .cursors
+                .get(&NodeHash::of(*node))
+                .filter(|_| !cx.is_suspended(*node))
+                .map_or(may_be_purged, |it| it.has_gap)
         };
         // Every owner receives the last change of a key before any owner purges it, so one complete log is enough.
         self.sources.keys().any(has_gap)

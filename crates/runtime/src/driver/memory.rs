@@ -16,14 +16,14 @@ use crate::{Budget, Held};
 /// connections already bound the memory that such values can use.
 pub const SMALL_VALUE_BYTES: usize = 64 << 10;
 
-/// The maximum total size of large values.
-const MAX_BYTES: usize = 160 << 20;
+/// The default limit on the total size of large values.
+pub(crate) const MAX_BYTES: usize = 160 << 20;
 
-/// The memory that must remain free after a new read has made its reservation. Reads that are
+/// One of this many parts of the memory must remain free after a new read has made its reservation. Reads that are
 /// already running need it for values that arrive from peers.
-const HEADROOM_BYTES: usize = 32 << 20;
+const HEADROOM_PARTS: usize = 5;
 
-const _: () = assert!(HEADROOM_BYTES >= 4 * MAX_VALUE_BYTES && MAX_BYTES > 2 * HEADROOM_BYTES);
+const _: () = assert!(MAX_BYTES / HEADROOM_PARTS >= 4 * MAX_VALUE_BYTES);
 
 /// The memory for large values.
 pub(super) struct ValueMemory {
@@ -45,11 +45,15 @@ struct Counted {
 
 impl Default for ValueMemory {
     fn default() -> Self {
-        Self { budget: Arc::new(Budget::new(MAX_BYTES)), released: Arc::default() }
+        Self::new(MAX_BYTES)
     }
 }
 
 impl ValueMemory {
+    pub(super) fn new(max_bytes: usize) -> Self {
+        Self { budget: Arc::new(Budget::new(max_bytes)), released: Arc::default() }
+    }
+
     /// Whether a value of this size fits now.
     pub(super) fn has(&self, bytes: usize) -> bool {
         self.budget.has(bytes)
@@ -57,7 +61,7 @@ impl ValueMemory {
 
     /// Reserves memory for a read that has not started; `None` if it has to wait.
     pub(super) fn reserve(&self, bytes: usize) -> Option<Reservation> {
-        self.has(bytes + HEADROOM_BYTES).then(|| self.take(bytes)).flatten()
+        self.has(bytes + self.budget.limit() / HEADROOM_PARTS).then(|| self.take(bytes)).flatten()
     }
 
     /// Completes when memory was released since the last call.
@@ -143,7 +147,7 @@ mod tests {
     #[test]
     fn new_reads_leave_room_for_the_values_of_peers() {
         let memory = ValueMemory::default();
-        let _reserved = memory.reserve(MAX_BYTES - HEADROOM_BYTES).unwrap();
+        let _reserved = memory.reserve(MAX_BYTES - MAX_BYTES / HEADROOM_PARTS).unwrap();
         assert!(memory.reserve(1).is_none());
         let mut response = PeerResponse::Found(record(MAX_VALUE_BYTES));
         memory.count(&mut response);

@@ -196,6 +196,7 @@ impl View<'_> {
             after: epoch.after.as_ref().map(nodes),
             after_sizes: epoch.after.as_ref().map(sizes),
             lost: names(&epoch.lost.iter().copied().collect::<Vec<_>>()),
+            suspended: epoch.suspended().map(|node| node.to_string()).collect(),
             waits_for: names(&status.waits_for),
             progress: progress.collect(),
             joining: names(&self.joining(&status)),
@@ -296,13 +297,20 @@ impl View<'_> {
             // Only voters collect progress reports, so a joining node knows only its own progress.
             let is_voter = status.epoch.is_voter(id);
             let known = || status.waits_for.iter().copied().filter(|node| is_voter || *node == id);
-            return match known().find(|node| self.is_down(*node)).or(known().next()) {
+            let state = match known().find(|node| self.is_down(*node)).or(known().next()) {
                 Some(node) => self.why_waiting(status, node, with_estimate),
                 None if is_voter => "the change is about to end".to_owned(),
                 None => format!("{id} has its data, and waits for the change to end"),
             };
+            return match status.epoch.fenced() {
+                Some(node) => format!("{node} is being suspended; {state}"),
+                None => state,
+            };
         }
         match self.joining(status) {
+            joining if joining.is_empty() && !self.node.suspended().is_empty() => {
+                format!("no change is in progress; suspended: {}", listed(status.epoch.suspended()))
+            }
             joining if joining.is_empty() => "no change is in progress".to_owned(),
             joining => {
                 let joining = listed(joining);

@@ -163,6 +163,27 @@ fn gauges(view: &View<'_>, registry: &mut Registry) {
         "Capacity of the promise table",
         view.data_dir.store().max_promises() as u64,
     );
+    let own = view.node.writer().node;
+    let (usage, shortage) =
+        (view.node.usages(view.now).remove(&own).unwrap_or_default(), view.node.shortage(own));
+    add("key_memory_bytes", "Memory of the index of keys and hints", usage.key_memory_bytes);
+    add(
+        "key_memory_max_bytes",
+        "Limit on that memory, or 0 for none",
+        usage.max_key_memory_bytes.unwrap_or(0),
+    );
+    add(
+        "disk_shortage",
+        "1 if the disk is running out, 2 or more if it is full",
+        shortage.disk as u64,
+    );
+    add(
+        "memory_shortage",
+        "1 if memory is running out, 2 or more if it is full",
+        shortage.memory as u64,
+    );
+    add("purge_stalled_seconds", "Time since purging has stopped", view.purge_stall().as_secs());
+    add("suspended_nodes", "Members that are suspended", view.node.suspended().len() as u64);
     add("damaged_records", "Stored records that cannot be read", store.damaged);
     add("live_bytes", "Size of the current records", store.live_bytes);
     add("dead_bytes", "Size of obsolete data in the log and snapshots", store.dead_bytes);

@@ -30,6 +30,8 @@ pub(crate) struct Moves {
     owners: usize,
     /// The estimated size of one copy of all data, or `None` if no node has reported its usage.
     copy_bytes: Option<f64>,
+    /// The memory that the keys of one copy take; 0 if it is not known.
+    copy_memory_bytes: f64,
 }
 
 /// The transfer progress of a node that receives data.
@@ -63,13 +65,19 @@ impl Moves {
             }
         }
         let told = before.nodes().iter().filter_map(|node| Some((node.id, usages.get(&node.id)?)));
-        let (mut held, mut owned) = (0.0, 0.0);
+        let (mut held, mut memory, mut owned) = (0.0, 0.0, 0.0);
         for (node, usage) in told {
             held += usage.held_bytes.saturating_sub(usage.received_bytes) as f64;
+            memory += usage.key_memory_bytes as f64;
             owned += before.ownership(&node);
         }
         let copy_bytes = (owned > 0.0).then(|| held / owned);
-        Self { to, owners: after.owners(), copy_bytes }
+        Self {
+            to,
+            owners: after.owners(),
+            copy_bytes,
+            copy_memory_bytes: if owned > 0.0 { memory / owned } else { 0.0 },
+        }
     }
 
     /// An estimate of the bytes that `node` receives.
@@ -97,13 +105,13 @@ impl Moves {
         moves.collect()
     }
 
-    /// Checks that every receiving node has enough free disk space. Nodes that have not reported
+    /// Checks that every receiving node has enough disk space and memory. Nodes that have not reported
     /// their usage are skipped.
     ///
     /// # Errors
     /// A message for the operator that names the node without enough space.
     pub(crate) fn check_room(&self, usages: &BTreeMap<NodeId, Usage>) -> Result<(), String> {
-        for node in self.to.keys() {
+        for (node, from) in &self.to {
             let (Some(usage), Some(bytes)) = (usages.get(node), self.bytes_to(*node)) else {
                 continue;
             };
@@ -112,6 +120,15 @@ impl Moves {
                     "{node} would receive about {}, but its disk has only {} free: free up space there, or add more nodes at once",
                     size(bytes),
                     size(usage.free_bytes),
+                ));
+            }
+            let needed =
+                usage.key_memory_bytes + whole(self.copy_memory_bytes * from.values().sum::<f64>());
+            if let Some(max) = usage.max_key_memory_bytes.filter(|max| needed > *max) {
+                return Err(format!(
+                    "{node} would need about {} of memory for its keys, but has only {}: raise its max_memory_bytes, or add more nodes at once",
+                    size(needed),
+                    size(max)
                 ));
             }
         }

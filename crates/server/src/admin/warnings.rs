@@ -26,8 +26,9 @@ pub(super) fn of_change(
              --remove {node} to move its data instead"
         )
     });
-    let down =
-        peers.iter().filter(|(node, state)| **state != PeerState::Up && !lost.contains(node));
+    let down = peers.iter().filter(|(node, state)| {
+        **state != PeerState::Up && !lost.contains(node) && epoch.suspended().all(|it| it != **node)
+    });
     let down: Vec<NodeId> = down.map(|(node, _)| *node).collect();
     let involved = if down.is_empty() { BTreeSet::new() } else { involved(epoch, after, lost) };
     let down = down.into_iter().filter_map(|node| match after.has(node) {

@@ -39,6 +39,8 @@ pub(super) const FIELDS: &[&str] = &[
     "max_in_flight",
     "max_connections",
     "max_promises",
+    "max_memory_bytes",
+    "suspend_after_s",
     "idle_timeout_s",
     "shutdown_delay_s",
     "max_clock_skew_ms",
@@ -112,6 +114,14 @@ pub(super) fn build(
     fields.set("max_promises", &mut config.max_promises, problems, |max| {
         within(max, 1_024, to_usize(MAX_LIMIT), "the node scans the whole table regularly")
     });
+    fields.set("max_memory_bytes", &mut config.max_memory_bytes, problems, |Bytes(max)| {
+        if max == 0 || max >= 32 << 20 {
+            Ok(Some(max))
+        } else {
+            Err("must be 32 MiB or more, or 0 for no limit".to_owned())
+        }
+    });
+    fields.set("suspend_after_s", &mut config.suspend_after, problems, unless_zero);
     fields.set("idle_timeout_s", &mut config.idle_timeout, problems, |Seconds(timeout)| {
         let fits = timeout >= Duration::from_secs(1);
         if fits { long(timeout) } else { Err("must be 1 s or more".to_owned()) }

@@ -144,6 +144,7 @@ pub(super) fn rejection(rejection: &Rejection) -> Problem {
         Rejection::NotAMember => Problem::unavailable(detail).field("reason", "not_a_member"),
         Rejection::TooManyPolls | Rejection::TooManyWatches => Problem::overloaded(detail),
         Rejection::Refused(why) => refusal(why),
+        Rejection::NoSpace(_) => Problem::new(StatusCode::INSUFFICIENT_STORAGE, detail),
         _ => Problem::unavailable(detail),
     }
 }

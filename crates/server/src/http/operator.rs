@@ -93,17 +93,30 @@ pub(super) async fn backup(service: &Service, query: &str) -> Result<Answer, Pro
 
 /// `POST /admin/gone?node=n3`: declares that another node and its data are permanently lost.
 pub(super) async fn gone(service: &Service, query: &str) -> Result<Answer, Problem> {
-    let [node] = params::named(query, ["node"])?;
-    let node = node.and_then(|name| String::from_utf8(name).ok());
-    let node = node.and_then(|name| NodeId::new(&name).ok());
-    let settings = service.node().settings();
-    match node.filter(|node| service.node().has_node(*node) && *node != settings.node) {
-        Some(node) => {
-            execute(service, Command::DeclareGone(node)).await?;
-            Ok(answer::json(&serde_json::json!({ "gone": node.as_str() })))
+    let node = named_node(query, |node| {
+        service.node().has_node(node) && node != service.node().settings().node
+    })?;
+    execute(service, Command::DeclareGone(node)).await?;
+    Ok(answer::json(&serde_json::json!({ "gone": node.as_str() })))
+}
+
+/// `POST /admin/suspend?node=n3`: proposes to suspend a member that is down.
+pub(super) async fn suspend(service: &Service, query: &str) -> Result<Answer, Problem> {
+    let node = named_node(query, |_| true)?;
+    match execute(service, Command::Suspend(node)).await? {
+        Reply::Layout(Ok(())) => {
+            Ok(answer::json(&serde_json::json!({ "suspending": node.as_str() })))
         }
-        None => Err(Problem::bad("node", "must be the id of another node of this cluster")),
+        Reply::Layout(Err(error)) => Err(Problem::new(StatusCode::CONFLICT, error.to_string())),
+        _ => Err(failure::unexpected_reply()),
     }
+}
+
+fn named_node(query: &str, is_valid: impl Fn(NodeId) -> bool) -> Result<NodeId, Problem> {
+    let [node] = params::named(query, ["node"])?;
+    let node = node.and_then(|name| NodeId::new(str::from_utf8(&name).ok()?).ok());
+    node.filter(|node| is_valid(*node))
+        .ok_or_else(|| Problem::bad("node", "must be the id of another node of this cluster"))
 }
 
 /// `POST /admin/clock?unix_ms=1800000000000`: declares that version timestamps have reached this

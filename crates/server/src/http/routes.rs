@@ -55,6 +55,7 @@ enum Route<'a> {
     Snapshot,
     Backup,
     Gone,
+    Suspend,
     Clock,
     FinishUpgrade,
     Layout,
@@ -68,7 +69,7 @@ enum Route<'a> {
 }
 
 /// Every path except `/kv/{key}` and `/ui/{file}`.
-static PATHS: [(&str, Route<'static>); 29] = [
+static PATHS: [(&str, Route<'static>); 30] = [
     ("/", Route::Index),
     ("/ui", Route::Ui),
     ("/cluster", Route::Cluster),
@@ -86,6 +87,7 @@ static PATHS: [(&str, Route<'static>); 29] = [
     ("/admin/snapshot", Route::Snapshot),
     ("/admin/backup", Route::Backup),
     ("/admin/gone", Route::Gone),
+    ("/admin/suspend", Route::Suspend),
     ("/admin/clock", Route::Clock),
     ("/admin/upgrade/finish", Route::FinishUpgrade),
     ("/admin/layout", Route::Layout),
@@ -230,6 +232,7 @@ impl Service {
             Route::Ring => operator::ring(self, query),
             Route::Snapshot => operator::snapshot(self).await,
             Route::Backup => operator::backup(self, query).await,
+            Route::Suspend => operator::suspend(self, query).await,
             Route::Gone => operator::gone(self, query).await,
             Route::Clock => operator::clock(self, query).await,
             Route::FinishUpgrade => operator::finish_upgrade(self, query).await,
@@ -345,6 +348,7 @@ impl<'a> Route<'a> {
             | Self::Snapshot
             | Self::Backup
             | Self::Gone
+            | Self::Suspend
             | Self::Clock
             | Self::FinishUpgrade
             | Self::Layout => Class::Operator,
@@ -364,6 +368,7 @@ impl<'a> Route<'a> {
             | Self::Snapshot
             | Self::Backup
             | Self::Gone
+            | Self::Suspend
             | Self::Clock
             | Self::FinishUpgrade => "POST",
             Self::Page(DebugPage::Convergence) => "GET, HEAD, POST",

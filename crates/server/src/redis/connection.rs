@@ -44,8 +44,8 @@ const OWN_BYTES: usize = 64 << 10;
 const MAX_OUTPUT_BYTES: usize = 32 << 20;
 /// How long the client may read none of those replies before the connection assumes that it is blocked in sending, and reads ahead.
 const READ_AHEAD_AFTER: Duration = Duration::from_millis(100);
-/// The part of the shared budget that reading ahead leaves free.
-const HEADROOM_BYTES: usize = 64 << 20;
+/// Reading ahead leaves one of this many parts of the shared budget free.
+const HEADROOM_PARTS: usize = 4;
 /// This much is read ahead even without that headroom, so that a client that has sent everything is not taken for blocked.
 const MIN_READ_AHEAD_BYTES: usize = 256 << 10;
 /// How long the client may read nothing once there is no memory to read ahead.
@@ -422,7 +422,7 @@ impl<'a> Connection<'a> {
             || (self.is_reading_ahead
                 && self.client.is_authenticated()
                 && (self.input.memory_bytes() < MIN_READ_AHEAD_BYTES
-                    || self.service.memory.has(HEADROOM_BYTES)))
+                    || self.service.memory.has(self.service.memory.limit() / HEADROOM_PARTS)))
     }
 
     fn may_start(&self) -> bool {
@@ -450,7 +450,7 @@ impl<'a> Connection<'a> {
         self.pipeline.depends_on_more_input()
             && self.may_start()
             && self.client.is_authenticated()
-            && self.service.memory.has(HEADROOM_BYTES)
+            && self.service.memory.has(self.service.memory.limit() / HEADROOM_PARTS)
             && self.exclusive.is_none()
             && !self.held.as_ref().is_some_and(|command| command.spec().is_write())
             && !self.session.has_queued_writes()

@@ -22,6 +22,8 @@ pub(super) struct LayoutOperator {
     random: Random,
     /// Whether the run tolerates lost disks, so that a node may be declared lost.
     loses_disks: bool,
+    /// Whether changes must leave time for suspensions.
+    is_slow: bool,
     next_us: Option<u64>,
     /// The number of the latest epoch, and its deadline if it is a layout change that moves no data.
     watched: (u64, Option<Duration>),
@@ -38,6 +40,7 @@ impl Actor for LayoutOperator {
             self.watch(world);
         }
         let (changes, aborts) = match self.mix {
+            _ if self.is_slow => (0.5, 0.4),
             ElasticMix::Votes => (12.0, 2.0),
             ElasticMix::Horizons => (1.5, 0.4),
             _ => (3.0, 0.4),
@@ -59,12 +62,13 @@ impl Actor for LayoutOperator {
 }
 
 impl LayoutOperator {
-    pub(super) fn new(scenario: &Scenario, mix: ElasticMix) -> Self {
+    pub(super) fn new(scenario: &Scenario, mix: ElasticMix, is_slow: bool) -> Self {
         let random = Random::stream(scenario.seed, "layout operator");
         Self {
             mix,
             random,
             loses_disks: scenario.loses_disks(),
+            is_slow,
             next_us: Some(0),
             watched: (0, None),
         }

@@ -23,6 +23,8 @@ pub(crate) struct PlainClients {
     random: Random,
     /// Whether files are corrupted, so that reads may miss a write until it is repaired.
     rots: bool,
+    /// Whether members are suspended, which loses the writes that have only one ack.
+    suspends: bool,
     next_us: Option<u64>,
     open: BTreeMap<u64, OpenRequest>,
     pub(crate) told: Told,
@@ -65,6 +67,7 @@ impl Actor for PlainClients {
             _ => Operation::Get,
         };
         let acks = match mix == ElasticMix::Hints && operation != Operation::Get {
+            true if self.suspends => Acks::Sloppy,
             true => *self.random.pick(&[Acks::One, Acks::Sloppy]),
             false => Acks::Strict,
         };
@@ -119,6 +122,7 @@ impl PlainClients {
             mix: settings.layout_changes,
             random: Random::stream(scenario.seed, "clients"),
             rots: scenario.rots(),
+            suspends: settings.suspends,
             next_us: settings.layout_changes.map(|_| 0),
             open: BTreeMap::new(),
             told: Told::default(),

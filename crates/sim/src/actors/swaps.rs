@@ -396,18 +396,7 @@ impl Swaps {
                 let call = Call::Swap { expects: value, value: ABSENT };
                 let (coordinator, outcome) = ("its expiry".to_owned(), Told::Unknown);
                 let (start_us, end_us) = (span.from_us, u64::MAX);
-                let expiry = Op { coordinator, start_us, end_us, call, outcome };
-                if let Some(start_us) = self.expiries.returns_from_us(key, value, clocks)
-                    && !is_found_after_replacement(&ops, value)
-                {
-                    let (coordinator, call) =
-                        ("a restart".to_owned(), Call::Swap { expects: ABSENT, value });
-                    ops.extend([
-                        Op { coordinator, start_us, end_us, call, outcome },
-                        expiry.clone(),
-                    ]);
-                }
-                ops.push(expiry);
+                ops.push(Op { coordinator, start_us, end_us, call, outcome });
             }
             coverage.count(SEARCHES);
             match Search::new(&ops).run(MAX_STEPS) {
@@ -422,21 +411,6 @@ impl Swaps {
         }
         (violations, tables)
     }
-}
-
-/// Whether a client has found `value` after another write had certainly replaced it. No expiry explains that.
-fn is_found_after_replacement(ops: &[Op], value: u64) -> bool {
-    let writes = || ops.iter().filter(|op| op.is_done() && op.call != Call::Read);
-    let finds = |op: &&Op| match (&op.call, op.outcome) {
-        (Call::Read, Told::Done { value: found })
-        | (_, Told::Refused { found: Found::Value(found) })
-        | (&Call::Swap { expects: found, .. }, Told::Done { .. }) => found == value,
-        _ => false,
-    };
-    let shows = |op: &&Op| op.outcome == Told::Done { value } || finds(op);
-    let Some(written_us) = ops.iter().filter(shows).map(|op| op.end_us).min() else { return false };
-    let replaced_us = writes().filter(|op| op.start_us > written_us).map(|op| op.end_us).min();
-    replaced_us.is_some_and(|at_us| ops.iter().filter(finds).any(|op| op.start_us > at_us))
 }
 
 fn table(key: &Key, ops: &[Op]) -> String {
@@ -711,16 +685,6 @@ mod tests {
 
     const fn swap(expects: u64, value: u64) -> Call {
         Call::Swap { expects, value }
-    }
-
-    #[test]
-    fn a_value_that_was_deleted_may_not_return_like_one_that_has_expired() {
-        let write = |start_us, value| {
-            op(start_us, start_us + 1, Call::Write { value }, Told::Done { value })
-        };
-        let read = |start_us, value| op(start_us, start_us + 1, Call::Read, Told::Done { value });
-        assert!(!is_found_after_replacement(&[write(0, 1), read(3, ABSENT), read(6, 1)], 1));
-        assert!(is_found_after_replacement(&[write(0, 1), write(3, ABSENT), read(6, 1)], 1));
     }
 
     #[test]

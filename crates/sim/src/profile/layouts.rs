@@ -35,6 +35,20 @@ const BRIEF: Faults = &[
     (Fault::DiskFull, 0.0, 15.0),
     (Fault::Offset, 0.0, 500.0),
 ];
+/// Faults that leave time for a suspension, which needs all other members.
+const RARE: Faults = &[
+    (Fault::Delay, 1.0, 12.0),
+    (Fault::Reordering, 0.0, 0.1),
+    (Fault::Reset, 0.0, 0.0003),
+    (Fault::Stall, 0.0, 20.0),
+    (Fault::OneWay, 0.0, 4.0),
+    (Fault::Kill, 0.0, 6.0),
+    (Fault::PowerLoss, 0.0, 4.0),
+    (Fault::CrashInActions, 0.0, 4.0),
+    (Fault::Pause, 0.0, 4.0),
+    (Fault::IoError, 0.0, 3.0),
+    (Fault::Offset, 0.0, 500.0),
+];
 const SWAPS: Faults = &[(Fault::Condition, 0.6, 0.6), (Fault::List, 0.1, 0.1)];
 const SOME_LOSS: Faults = &[(Fault::Wipe, 8.0, 20.0), (Fault::OldCopy, 0.0, 20.0)];
 const MUCH_LOSS: Faults = &[(Fault::Wipe, 40.0, 80.0), (Fault::OldCopy, 0.0, 60.0)];
@@ -68,10 +82,31 @@ pub(super) fn profiles() -> Vec<Profile> {
             ElasticMix::Conditions,
         )
     };
+    let suspensions = [
+        profile(
+            "suspensions",
+            "absent members are suspended and return, with frequent purges, lost disks and layout changes",
+            &[SWAPS, RARE, SOME_LOSS],
+            ElasticMix::Horizons,
+        ),
+        profile(
+            "suspended-hints",
+            "absent members are suspended while sloppy writes leave hints for them and on them",
+            &[SWAPS, RARE],
+            ElasticMix::Hints,
+        ),
+        profile(
+            "suspended-updates",
+            "absent members are suspended among Redis commands and prefix watches",
+            &[RARE, REDIS, SOME_LOSS],
+            ElasticMix::Conditions,
+        ),
+    ];
     ElasticMix::ALL
         .map(ElasticMix::profile)
         .into_iter()
         .chain([restores, forced, combined])
+        .chain(suspensions)
         .collect()
 }
 
@@ -82,6 +117,11 @@ pub(super) fn settings(name: &str) -> Settings {
         "restores" => Settings { restores_cluster: true, ..of(Some(ElasticMix::Disks)) },
         "forced" => Settings { loses_majority: true, ..of(Some(ElasticMix::Disks)) },
         "combined" => Settings { has_watchers: true, ..of(Some(ElasticMix::Conditions)) },
+        "suspensions" => Settings { suspends: true, ..of(Some(ElasticMix::Horizons)) },
+        "suspended-hints" => Settings { suspends: true, ..of(Some(ElasticMix::Hints)) },
+        "suspended-updates" => {
+            Settings { suspends: true, has_watchers: true, ..of(Some(ElasticMix::Conditions)) }
+        }
         name => of(name.strip_prefix("layout-").and_then(ElasticMix::named)),
     }
 }

@@ -31,6 +31,9 @@ pub(super) fn world(scenario: &Scenario, settings: Settings, with_log: bool) -> 
     world.set_defaults(options::default_quorum(scenario), scenario.timeout);
     world.set_level(settings.level);
     world.config.fast_path = settings.fast_path;
+    if settings.suspends && Random::stream(scenario.seed, "automatic suspension").chance(0.6) {
+        world.config.suspend_after = Some(Duration::from_millis(300));
+    }
     if settings.has_late_reads {
         world.delay_reads();
         world.set_read_faults(settings.layout_changes != Some(ElasticMix::Calm));

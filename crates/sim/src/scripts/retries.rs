@@ -148,6 +148,22 @@ fn value(cluster: &mut Scripted, key: &Key) -> Option<i64> {
     }
 }
 
+/// Each peer hangs in turn while reads have no budget for hedging.
+#[cfg(test)]
+pub(crate) fn replica_hangs_without_hedge_budget(cluster: &mut Scripted) {
+    cluster.world.config.limits.hedge_burst = 0;
+    cluster.begin(3, 0);
+    for peer in [1, 2, 1, 2] {
+        cluster.submit(0, quorate_node::Operation::Put("value".into()));
+        cluster.wait_ms(3_000);
+        cluster.world.pause(peer, std::time::Duration::from_secs(1));
+        cluster.submit(0, quorate_node::Operation::Get);
+        cluster.wait_ms(100);
+        assert!(cluster.actors.plain.are_answered());
+    }
+    assert_eq!(cluster.actors.plain.told.failed, 0);
+}
+
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use quorate_node::{Activity, Input, MAX_BUCKETS, MAX_CELLS, Node, NodeOptions, Usage};
+use quorate_node::{Activity, Input, MAX_BUCKETS, MAX_CELLS, Node, NodeOptions};
 use quorate_storage::{
     ReadError, Step,
     fault::{Crash, FaultFs},
@@ -262,6 +262,8 @@ impl World {
             self.coverage.count("state: snapshot made");
         }
         let scrubbed = store.scrub(self.machines[node].scrubbed, SCRUB_BYTES);
+        let mut usage = process.data_dir.usage();
+        usage.free_bytes = DISK_BYTES.saturating_sub(self.files(node).used_bytes());
         if process.hint_log().maintain().is_ok_and(|more| more) {
             self.coverage.count("state: hints written again");
         }
@@ -270,11 +272,7 @@ impl World {
         self.plan_turn(node, Which::Store);
         self.plan_turn(node, Which::Hints);
         self.report_damage(node);
-        let used_bytes = self.files(node).used_bytes();
-        self.input(
-            node,
-            Input::Usage(Usage::new(DISK_BYTES.saturating_sub(used_bytes), used_bytes)),
-        );
+        self.input(node, Input::Usage(usage));
         self.input(node, Input::Activity(Activity::default()));
     }
 

@@ -6,7 +6,9 @@ use std::{
     time::Duration,
 };
 
-use quorate_layout::{ChangeError, Epoch, EpochState, Layout, LayoutChange, LayoutNode, Placement};
+use quorate_layout::{
+    ChangeError, Epoch, EpochState, Layout, LayoutChange, LayoutNode, Placement, Suspension,
+};
 use quorate_node::{Command, Reply};
 use quorate_record::{Key, NodeId, Version, Writer};
 use quorate_ring::{Ring, RingNode};
@@ -45,13 +47,19 @@ impl Decided {
         Self { placement: Placement::new(&epoch), epoch }
     }
 
+    fn is_completed_by(&self, next: &Epoch) -> bool {
+        self.epoch.after.as_ref() == Some(&next.before)
+            && self.epoch.fenced().is_none_or(|it| next.suspension(it).is_some())
+    }
+
     /// Whether a change that only adds a node also moves data to existing nodes.
     fn moves_too_much(&self) -> bool {
         let Epoch { before, after: Some(after), .. } = &*self.epoch else { return false };
         let sizes = |layout: &Layout| (layout.n(), layout.r(), layout.w());
         let only_adds = after.nodes().len() == before.nodes().len() + 1
             && before.nodes().iter().all(|node| after.nodes().contains(node))
-            && sizes(before) == sizes(after);
+            && sizes(before) == sizes(after)
+            && self.epoch.suspended().next().is_none();
         only_adds && self.placement.receivers().into_iter().any(|node| before.has(node))
     }
 }
@@ -77,7 +85,7 @@ impl Layouts {
     /// it in the incarnation that `epoch` records.
     fn unfilled(&self, epoch: &Epoch) -> Option<NodeId> {
         let change = self.decided.get(&epoch.number.checked_sub(1)?)?;
-        let has_ended = change.epoch.after.as_ref() == Some(&epoch.before);
+        let has_ended = change.is_completed_by(epoch);
         change.placement.receivers().into_iter().find(|&node| {
             let incarnation = epoch.incarnations.get(&node).copied().unwrap_or(0);
             has_ended && !self.filled.contains(&(change.epoch.number, Writer { node, incarnation }))
@@ -209,6 +217,22 @@ impl World {
             .any(|(_, it)| !it.epoch.is_member(self.machines[node].id))
     }
 
+    /// The stage of a node's suspension in the latest epoch.
+    pub(crate) fn suspension(&self, node: usize) -> Option<Suspension> {
+        self.layouts.latest().epoch.suspension(self.machines[node].id)
+    }
+
+    pub(super) fn was_resumed(&self, node: usize) -> bool {
+        self.layouts
+            .decided
+            .values()
+            .any(|it| it.epoch.suspension(name(node)) == Some(Suspension::Resumed))
+    }
+
+    pub(crate) fn is_suspended(&self, node: usize) -> bool {
+        matches!(self.suspension(node), Some(Suspension::Fenced | Suspension::Sealed))
+    }
+
     /// Whether a node votes in the latest epoch.
     pub(crate) fn votes_in_latest_epoch(&self, node: usize) -> bool {
         self.counts(node) && self.epoch_of_member(node) == Some(self.latest_epoch())
@@ -218,7 +242,9 @@ impl World {
     pub(crate) fn survives_loss_of(&self, node: usize) -> bool {
         let members = self.members();
         let votes = |it: &usize| {
-            self.votes_in_latest_epoch(*it) || (*it == node && self.latest_epoch() > 0)
+            self.votes_in_latest_epoch(*it)
+                || self.suspension(*it) == Some(Suspension::Sealed)
+                || (*it == node && self.latest_epoch() > 0)
         };
         self.layouts.giving_up_in < Some(self.latest_epoch())
             && members.contains(&node)
@@ -284,8 +310,18 @@ impl World {
         }
         if is_new {
             let change = number.checked_sub(1).and_then(|it| self.layouts.decided.get(&it));
-            if change.is_some_and(|it| it.epoch.after.as_ref() == Some(&epoch.before)) {
+            if change.is_some_and(|it| it.is_completed_by(&epoch)) {
                 self.coverage.count(CHANGES_COMPLETED);
+            }
+            for stage in epoch.before.ids().filter_map(|it| epoch.suspension(it)) {
+                self.coverage.count(match stage {
+                    Suspension::Fenced => "state: member fenced",
+                    Suspension::Sealed if epoch.is_changing() => {
+                        "state: layout changes without a suspended member"
+                    }
+                    Suspension::Sealed => "state: suspension sealed",
+                    _ => "state: member resumed",
+                });
             }
             self.check_epochs();
         }
@@ -370,7 +406,9 @@ fn describe(epoch: &Epoch) -> String {
         let ids: Vec<String> = layout.ids().map(|id| id.to_string()).collect();
         format!("{} n={} r={} w={}", ids.join(","), layout.n(), layout.r(), layout.w())
     });
-    format!("{}, lost {:?}", layouts.collect::<Vec<_>>().join(" → "), epoch.lost)
+    let suspensions: Vec<_> =
+        epoch.before.ids().filter_map(|it| Some((it, epoch.suspension(it)?))).collect();
+    format!("{}, lost {:?}, {suspensions:?}", layouts.collect::<Vec<_>>().join(" → "), epoch.lost)
 }
 
 /// A layout of these nodes with N = `owners`, and majorities for R and W.

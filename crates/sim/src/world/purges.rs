@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use quorate_layout::Suspension;
 use quorate_record::{Key, NodeId, Record, Timestamp, Version};
 
 use super::{World, name};
@@ -19,6 +20,8 @@ pub(super) struct Purges {
     /// The purge horizon of each node when it was last checked.
     judged: BTreeMap<usize, Timestamp>,
     highest_horizon: Timestamp,
+    /// Values that have expired by this time may have been stripped, and are then purged like tombstones.
+    stripped_ms: u64,
     /// The greatest version of each key that was on its way to a store.
     newest: BTreeMap<Key, Version>,
 }
@@ -31,6 +34,10 @@ impl Purges {
         }
     }
 
+    pub(super) fn note_stripped(&mut self, at_ms: u64) {
+        self.stripped_ms = self.stripped_ms.max(at_ms);
+    }
+
     /// Records a delete or an expiry.
     fn note_end(&mut self, key: &Key, record: &Record) {
         let version = record.version;
@@ -39,7 +46,8 @@ impl Purges {
             *deleted = version.max(*deleted);
         }
         if let Some(expiry_ms) = record.expiry_ms() {
-            self.expiries.insert((key.clone(), version), expiry_ms);
+            let known_ms = self.expiries.entry((key.clone(), version)).or_insert(expiry_ms);
+            *known_ms = if record.is_sibling_set() { expiry_ms } else { expiry_ms.min(*known_ms) };
         }
     }
 }
@@ -64,7 +72,13 @@ impl World {
         let newest = self.purges.newest.entry(key.clone()).or_insert(version);
         *newest = version.max(*newest);
         self.purges.note_end(key, record);
-        if process.node.is_settled()
+        // A sealed node discards what it accepts. Once resumed, it gets versions of its own incarnation back, by merges.
+        let is_void_or_old = match self.suspension(node) {
+            Some(Suspension::Sealed) => true,
+            _ => floor == Timestamp::ZERO && self.was_resumed(node),
+        };
+        if is_void_or_old
+            || process.node.is_settled()
             || version.writer != process.node.writer()
             || version.timestamp < floor
             || process.store().version(key) >= Some(version)
@@ -154,7 +168,8 @@ impl World {
         // The record may be missing if this value or a later one, acknowledged or not, has expired.
         let of_key = self.purges.expiries.range((key.clone(), version)..);
         let mut of_key = of_key.take_while(|((other, _), _)| other == key);
-        let has_expired = of_key.any(|(_, expiry_ms)| *expiry_ms <= horizon.wall_ms());
+        let has_expired = of_key
+            .any(|(_, expiry_ms)| *expiry_ms <= horizon.wall_ms().max(self.purges.stripped_ms));
         if version.timestamp < horizon
             && !is_held
             && !is_deleted

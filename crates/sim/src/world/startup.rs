@@ -1,6 +1,6 @@
 //! Starts and restarts the processes of nodes.
 
-use std::{collections::BTreeMap, path::Path, sync::Arc};
+use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 
 use quorate_layout::Layout;
 use quorate_local::{Local, StartConfig, StartError, Started};
@@ -28,6 +28,8 @@ pub(crate) struct ClusterConfig {
     /// Whether a search for hints to evict takes time, so that other hints have to wait for it.
     pub(crate) has_slow_sweeps: bool,
     pub(crate) fast_path: FastPath,
+    pub(crate) suspend_after: Option<Duration>,
+    pub(crate) max_key_memory_bytes: Option<u64>,
 }
 
 impl ClusterConfig {
@@ -41,6 +43,8 @@ impl ClusterConfig {
             max_promises: DEFAULT_MAX_PROMISES,
             has_slow_sweeps: false,
             fast_path: FastPath::default(),
+            suspend_after: None,
+            max_key_memory_bytes: None,
             founding,
         }
     }
@@ -162,6 +166,8 @@ impl World {
         config.limits = cluster.limits;
         config.store_limits = cluster.store_limits.clone();
         config.max_promises = cluster.max_promises;
+        (config.suspend_after, config.max_key_memory_bytes) =
+            (cluster.suspend_after, cluster.max_key_memory_bytes);
         config.has_fast_path = match cluster.fast_path {
             FastPath::MostNodes => {
                 Random::stream(self.options.seed, &format!("fast path {node}")).chance(0.8)

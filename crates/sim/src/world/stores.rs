@@ -110,6 +110,7 @@ impl World {
                 self.note_hint_forgotten(node, *target, key, *version);
             }
             StoreOp::SaveLayout { state } => self.note_layout_saved(process.node.writer(), state),
+            StoreOp::StripExpired { at_ms } => self.purges.note_stripped(*at_ms),
             StoreOp::Forget { ranges, .. } => self.machines[node].forget(ranges),
             _ => {}
         }
@@ -163,11 +164,15 @@ impl World {
             machine.power_fails_after_operations = Some((at - machine.fs.operations(), crash));
         }
         let results: Vec<(u64, StoreResult)> = process.data_dir.completions().collect();
+        let usage = process.data_dir.changed_usage();
         if let Some(again) = again {
             self.plan(micros(again).max(self.now_us), Happening::Turn { node, life, which });
         }
         self.trace.note(&[self.now_us, 10, node as u64, which as u64, results.len() as u64]);
         self.meter_sync(node, &results);
+        if let Some(usage) = usage {
+            self.input(node, Input::Usage(usage));
+        }
         for (id, result) in results {
             if self.machines[node].life != life {
                 return; // the process ended while it handled an earlier result

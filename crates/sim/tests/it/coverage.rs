@@ -45,7 +45,10 @@ fn seeds_reach_every_input_and_command() {
     assert!(EXCEPTIONS.iter().all(|name| variants.contains(name)));
     let wanted = variants.into_iter().filter(|it| !EXCEPTIONS.contains(it) && coverage.of(it) == 0);
     assert_eq!(
-        missing(wanted.collect(), &["polls", "upgrade", "queues", "watches", "updates", "redis"]),
+        missing(
+            wanted.collect(),
+            &["polls", "upgrade", "queues", "watches", "updates", "redis", "suspensions"]
+        ),
         [""; 0]
     );
 }

@@ -1,9 +1,6 @@
 //! The invariants `cost` and `bounded`.
 
-use quorate_simulator::{
-    Coverage,
-    internal::{RECORDED_COSTS, cost_table, run_steady_traffic},
-};
+use quorate_simulator::internal::{RECORDED_COSTS, cost_table, run_steady_traffic};
 
 #[test]
 fn requests_cost_what_the_table_records() {
@@ -12,18 +9,8 @@ fn requests_cost_what_the_table_records() {
 }
 
 #[test]
-fn steady_traffic_levels_off_apart_from_the_known_exceptions() {
-    let mut coverage = Coverage::default();
+fn steady_traffic_levels_off() {
     for seed in 0..8 {
-        let mut world = run_steady_traffic(seed);
-        assert_eq!(world.broken(), [""; 0], "seed {seed}");
-        coverage.merge(world.coverage());
-    }
-    for name in [
-        "exception: expired values repaired",
-        "exception: purged tombstones sent",
-        "exception: no purge while a node is down",
-    ] {
-        assert!(coverage.of(name) > 0, "`{name}` no longer occurs, so remove it");
+        assert_eq!(run_steady_traffic(seed).broken(), [""; 0], "seed {seed}");
     }
 }

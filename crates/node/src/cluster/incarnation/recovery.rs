@@ -118,12 +118,13 @@ impl Incarnations {
 
     /// Whether this node has completed exchanges with enough of these owners that it cannot lack an acknowledged write.
     fn is_filled(&self, owners: impl Iterator<Item = NodeId>, cx: &Context<'_>) -> bool {
-        let others: Vec<NodeId> = owners.filter(|&owner| owner != cx.id).collect();
+        let (sealed, others): (Vec<_>, Vec<_>) =
+            owners.filter(|&owner| owner != cx.id).partition(|it| cx.epoch.is_sealed(*it));
         let done = |is: fn(&Source) -> bool| {
             others.iter().filter(|peer| self.recovery.done.get(peer).is_some_and(is)).count()
         };
         let w = cx.options.write_quorum;
-        let mut enough = cx.enough_owners();
+        let mut enough = enough_sources(sealed.len(), cx);
         planted!(OneExchangeIsEnough, enough = 1);
         // Fewer than W owners cannot acknowledge a write, so waiting for W costs no availability. If W is N, it keeps a node from
         // voting on its own that has lost its disk and is still started with the option for new clusters.
@@ -186,7 +187,9 @@ impl Incarnations {
         let is_known = || {
             let told = |peer: &NodeId| statuses.get(peer).filter(|_| self.has_promises_of(*peer));
             let votes = |peer: &&NodeId| told(peer).is_some_and(|it| it.votes);
-            others().filter(votes).count() >= cx.enough_owners()
+            let sealed =
+                cx.ring.owners_of_key(key.as_bytes()).filter(|it| cx.epoch.is_sealed(**it));
+            others().filter(votes).count() >= enough_sources(sealed.count(), cx)
                 || others().all(|peer| told(peer).is_some() || gone.contains(peer))
         };
         let floor = self.state.write_floor();
@@ -324,9 +327,7 @@ impl Incarnations {
             // During a change, all earlier owners of the ranges that this node owns in either layout are required.
             Some(change) => {
                 let is_done = |owner: &NodeId| {
-                    *owner == cx.id
-                        || change.placement.is_lost(*owner)
-                        || self.recovery.is_done(*owner)
+                    *owner == cx.id || cx.is_lost(*owner) || self.recovery.is_done(*owner)
                 };
                 let is_missing = |token| {
                     change.placement.owns(cx.id, token) && !cx.ring.owners_of(token).all(is_done)
@@ -349,4 +350,10 @@ impl Incarnations {
             self.recovery.retry_at = Some(now + RETRY_AFTER);
         }
     }
+}
+
+/// The number of voting owners that is sure to include one with any acknowledged write, if `sealed` other owners are suspended.
+/// Those hold no such write, and neither did this node if it has just been resumed.
+fn enough_sources(sealed: usize, cx: &Context<'_>) -> usize {
+    cx.enough_owners().saturating_sub(sealed + usize::from(cx.epoch.is_resumed)).max(1)
 }

@@ -4,7 +4,7 @@ use std::{fmt, net::SocketAddr, time::Duration};
 
 use quorate_record::NodeId;
 
-use crate::{ClusterId, Levels, TraceId};
+use crate::{ClusterId, Levels, Shortage, TraceId};
 
 /// A random number that identifies a process. It does not change when the process restarts its node in a new incarnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -46,6 +46,8 @@ pub struct Facts {
     pub addresses: Option<String>,
     /// The trace that the next message belongs to. Such facts have no other fields, and are not passed to the node.
     pub trace: Option<TraceId>,
+    /// How full the sender is. It is valid if `levels` is set.
+    pub shortage: Shortage,
 }
 
 impl Facts {

@@ -109,7 +109,7 @@ impl Running {
     /// Passes records that were fetched from one side on to the other.
     pub(super) fn forward(
         &mut self,
-        fetched: Vec<(Key, Record)>,
+        mut fetched: Vec<(Key, Record)>,
         limits: Limits,
         cx: &mut Context<'_>,
     ) {
@@ -125,6 +125,12 @@ impl Running {
         // The source cannot read the records that it has skipped.
         *left += answered.saturating_sub(found.len());
         tokens.drain(..answered);
+        if *direction == Direction::Push {
+            let (there, expired_ms) = (self.horizons.1, expired_ms(cx));
+            fetched.retain(|(_, record)| {
+                record.version.timestamp >= there || !record.has_expired(expired_ms)
+            });
+        }
         if fetched.is_empty() {
             return self.fetch_next(limits, cx);
         }
@@ -169,7 +175,7 @@ impl Running {
         if refusals().any(|why| *why == Refusal::Overloaded) {
             return self.wait(cx.now.instant);
         }
-        let deleted = deleted(self.asked.as_ref(), outcomes);
+        let deleted = deleted(self.asked.as_ref(), outcomes, expired_ms(cx));
         let refused = refusals().count();
         if let Some(why) = refusals().next() {
             self.error = Some(format!("{}: a record was refused: {why}", self.peer));
@@ -194,6 +200,12 @@ impl Running {
     }
 }
 
+/// Values that have expired by this time are left to this node's next purge, if a peer has purged them first. A node that is
+/// being rebuilt does not purge.
+fn expired_ms(cx: &Context<'_>) -> u64 {
+    if has_its_data(cx) { cx.unix_time(1).earliest_ms() } else { 0 }
+}
+
 /// Replaces live records at `at` with tombstones. Another owner lacks them, although it holds every acknowledged write below its
 /// purge horizon. So they were deleted, or never acknowledged.
 fn bury(at: NodeId, records: Vec<(Key, Record)>, cx: &mut Context<'_>) {
@@ -206,13 +218,19 @@ fn bury(at: NodeId, records: Vec<(Key, Record)>, cx: &mut Context<'_>) {
 }
 
 /// Implicit tombstones for the live records that were sent and are below the purge horizon of the receiver.
-fn deleted(sent: Option<&SentRequest>, outcomes: &[PutOutcome]) -> Vec<(Key, Record)> {
+fn deleted(
+    sent: Option<&SentRequest>,
+    outcomes: &[PutOutcome],
+    expired_ms: u64,
+) -> Vec<(Key, Record)> {
     let Some(SentRequest { body: PeerRequest::Merge { records }, .. }) = sent else {
         return Vec::new();
     };
     let deleted =
         records.iter().zip(outcomes).filter_map(|((key, record), outcome)| match outcome {
-            PutOutcome::Below(horizon) if !record.is_tombstone() => {
+            PutOutcome::Below(horizon)
+                if !record.is_tombstone() && !record.has_expired(expired_ms) =>
+            {
                 Some((key.clone(), Record::buried(*horizon)))
             }
             _ => None,

@@ -32,8 +32,8 @@ pub(super) struct Running {
     pub(super) bytes_received: u64,
     pub(super) error: Option<String>,
     is_aborted: bool,
-    /// The purge horizons of this node and of the peer, from the start of the exchange or earlier.
-    horizons: (Timestamp, Timestamp),
+    /// The purge horizons of this node and of the peer.
+    pub(super) horizons: (Timestamp, Timestamp),
 }
 
 /// A request of an exchange, and its receiver.
@@ -109,8 +109,8 @@ impl Running {
         let start_at = resume_at.unwrap_or(spread);
         let seed = spread ^ id.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ cx.now.wall_ms.rotate_left(40);
         let (here, there) = horizons;
-        let exchange = SketchExchange::start(ranges, start_at, seed)
-            .leaving_out_forgotten(here.bits(), there.bits());
+        let mut exchange = SketchExchange::start(ranges, start_at, seed);
+        exchange.set_purge_horizons(here.bits(), there.bits());
         Self {
             id,
             peer,
@@ -126,6 +126,12 @@ impl Running {
             is_aborted: false,
             horizons,
         }
+    }
+
+    /// Either side may purge during a long exchange.
+    pub(super) fn set_horizons(&mut self, (here, there): (Timestamp, Timestamp)) {
+        self.horizons = (here, there);
+        self.exchange.set_purge_horizons(here.bits(), there.bits());
     }
 
     /// Whether the exchange can continue now.
@@ -246,8 +252,10 @@ impl Running {
                 Some(PeerResponse::Stamps { items: mut remote, complete: all_remote }),
             ) => {
                 // The first call removes only tokens that `remote` lacks, so it does not affect the second.
-                leave_out_purged(&mut local, &remote, there);
-                leave_out_purged(&mut remote, &local, here);
+                leave_out_purged(&mut local, &remote, |it| {
+                    it.is_tombstone() && it.version.timestamp < there
+                });
+                leave_out_purged(&mut remote, &local, |it| it.version.timestamp < here);
                 ExchangeEvent::Listed {
                     local: Listing { items: local, complete: all_local },
                     remote: Listing { items: remote, complete: all_remote },
@@ -267,14 +275,13 @@ impl Running {
     }
 }
 
-/// Removes tombstones that the other side has purged. Below its horizon, a missing record is equivalent.
+/// Removes the records that the other side lacks and may have purged. Below its horizon, a missing record is a tombstone.
 fn leave_out_purged(
     items: &mut Vec<(u64, Stamp)>,
     others: &[(u64, Stamp)],
-    others_horizon: Timestamp,
+    may_be_purged: impl Fn(&Stamp) -> bool,
 ) {
     items.retain(|(token, stamp)| {
-        let is_purged = stamp.is_tombstone() && stamp.version.timestamp < others_horizon;
-        !is_purged || others.binary_search_by_key(token, |(token, _)| *token).is_ok()
+        !may_be_purged(stamp) || others.binary_search_by_key(token, |(token, _)| *token).is_ok()
     });
 }

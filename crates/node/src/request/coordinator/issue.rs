@@ -129,7 +129,7 @@ impl Coordinator {
 fn issuers(body: &KeyRequest, cx: &Context<'_>) -> VecDeque<NodeId> {
     let owners = cx.ring.owners_of_key(body.key.as_bytes()).copied();
     let mut owners: Vec<NodeId> =
-        owners.filter(|it| !cx.is_down(*it) && !cx.is_lost(*it)).collect();
+        owners.filter(|it| !cx.is_down(*it) && cx.owns(*it, &body.key)).collect();
     owners.sort_by_key(|&owner| (owner != cx.id).then(|| !cx.peers.is_prompt(owner)));
     owners.into()
 }

@@ -4,6 +4,7 @@ mod figures;
 mod history;
 mod summary;
 mod timing;
+mod warnings;
 
 use std::{
     collections::BTreeMap,
@@ -87,7 +88,12 @@ impl View<'_> {
     }
 
     fn summary_of(&self, condition: &Condition) -> Summary {
-        let mut summary = condition.summary();
+        let mut summary = Summary { warnings: self.warnings(), ..condition.summary() };
+        if let Some(outage) = self.space_outage().filter(|_| summary.outage.is_none()) {
+            (summary.level, summary.text) = (Severity::Failing, outage.to_owned());
+            (summary.health, summary.outage) =
+                (Some(summary.text.clone().into()), Some(summary.text.clone()));
+        }
         let (id, status) = (self.node.writer().node, self.node.layout());
         let note = if status.as_ref().is_some_and(|status| !status.is_member) {
             format!(" This node, {id}, is not a member.")

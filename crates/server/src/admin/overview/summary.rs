@@ -86,7 +86,13 @@ impl Condition {
         } else {
             (Severity::Ok, self.all_up().into())
         };
-        Summary { level, text: health.text.clone(), health: Some(health), change: None, outage }
+        Summary {
+            level,
+            text: health.text.clone(),
+            health: Some(health),
+            outage,
+            ..Summary::default()
+        }
     }
 
     fn those(&self, which: impl Fn(&NodeState) -> bool) -> Vec<NodeId> {

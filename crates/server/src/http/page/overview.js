@@ -25,6 +25,7 @@ function summary() {
   return h('div', { class: `summary ${level}` },
     h('h1', { id: 'sentence' }, sentence),
     details && h('p', {}, details),
+    ...(cluster?.summary.warnings ?? []).map(({ text }) => h('p', { role: 'alert' }, text)),
     cluster && h('p', { class: 'note' },
       `Replication factor ${cluster.n} · read quorum ${cluster.r} · write quorum ${cluster.w} · layout epoch ${cluster.epoch}`));
 }

@@ -1,0 +1,136 @@
+//! Measures how full a node is, and protects the reserve that lets it be emptied (decision 53).
+//!
+//! Coordinators stop writes first. The limits here catch what they cannot: a disk that is full on a minority of the owners, peers
+//! of an earlier release, and repair of a node that is smaller than the others.
+
+use std::sync::{MutexGuard, PoisonError};
+
+use quorate_node::{Fullness, Refusal, Shortage, StoreOp, Usage};
+use quorate_record::{HintKind, Key, Record};
+use quorate_storage::internal::DiskPressure;
+
+use crate::DataDir;
+
+const HINT_MEMORY_BYTES: u64 = 32;
+/// A frame without its key and value.
+const FRAME_BYTES: u64 = 64;
+/// The node is measured again once it has written this much, or a sixteenth of its memory for keys.
+const MEASURE_EVERY_BYTES: u64 = 1 << 20;
+
+#[derive(Debug, Default)]
+pub(crate) struct Space {
+    pub(crate) max_key_memory_bytes: Option<u64>,
+    usage: Usage,
+    /// Whether even the records of other replicas no longer fit.
+    is_disk_closed: bool,
+    is_memory_closed: bool,
+    written_bytes: u64,
+    /// The state that the driver has seen.
+    reported: Shortage,
+}
+
+impl DataDir {
+    /// Measures the node's disk and memory. A driver reports this as [`Input::Usage`](quorate_node::Input::Usage) about once a
+    /// second.
+    #[must_use]
+    pub fn usage(&self) -> Usage {
+        let held_bytes = self.store().stats().live_bytes;
+        let mut space = self.space();
+        self.measure(&mut space);
+        (space.usage.held_bytes, space.reported) = (held_bytes, space.usage.shortage);
+        space.usage
+    }
+
+    /// The usage, if writes have changed how full the node is since it was last returned. A driver asks with each batch of
+    /// completions.
+    #[must_use]
+    pub fn changed_usage(&self) -> Option<Usage> {
+        let space = &mut *self.space();
+        (std::mem::replace(&mut space.reported, space.usage.shortage) != space.usage.shortage)
+            .then_some(space.usage)
+    }
+
+    /// Counts a write, and rejects it if it would take the reserve.
+    pub(crate) fn check_space(&self, op: &StoreOp) -> Result<(), Refusal> {
+        let (key, record) = match op {
+            StoreOp::Write { key, record, .. }
+            | StoreOp::Merge { key, record, .. }
+            | StoreOp::WriteBack { key, record, .. } => (key, record),
+            StoreOp::PersistHint { hint } => (&hint.key, &hint.record),
+            _ => return Ok(()),
+        };
+        let mut space = self.space();
+        space.written_bytes += FRAME_BYTES + payload_bytes(key, record);
+        if space.written_bytes
+            >= space.max_key_memory_bytes.map_or(u64::MAX, |max| max / 16).min(MEASURE_EVERY_BYTES)
+        {
+            self.measure(&mut space);
+        }
+        let Shortage { disk, memory, .. } = space.usage.shortage;
+        let stored_bytes = || self.store().record_bytes(key);
+        let grows = || stored_bytes() < Some(payload_bytes(key, record));
+        // The peer protocol has no refusal for memory. A peer retries after `Overloaded`.
+        match op {
+            StoreOp::PersistHint { .. } if disk >= Fullness::Full => Err(Refusal::DiskFull),
+            StoreOp::PersistHint { hint } => {
+                let limit =
+                    if hint.kind == HintKind::BEST_EFFORT { Fullness::Low } else { Fullness::Full };
+                if memory >= limit { Err(Refusal::NoHintRoom) } else { Ok(()) }
+            }
+            _ if space.is_memory_closed && stored_bytes().is_none() => Err(Refusal::Overloaded),
+            _ if record.is_tombstone() => Ok(()),
+            _ if space.is_disk_closed && !self.store().holds(key, &record.stamp()) => {
+                Err(Refusal::DiskFull)
+            }
+            StoreOp::Write { .. } if disk >= Fullness::Exhausted && grows() => {
+                Err(Refusal::DiskFull)
+            }
+            StoreOp::Write { .. } if memory >= Fullness::Exhausted && stored_bytes().is_none() => {
+                Err(Refusal::Overloaded)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub(crate) fn space(&self) -> MutexGuard<'_, Space> {
+        self.space.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn measure(&self, space: &mut Space) {
+        let (store, usage) = (self.store().footprint(), &mut space.usage);
+        space.written_bytes = 0;
+        usage.free_bytes = u64::MAX;
+        if let Some(disk) = self.fs.space(self.path()) {
+            // Compaction copies up to a segment and writes a snapshot before it frees anything. That is half of the reserve.
+            let reserve =
+                (2 * (store.segment_bytes + store.snapshot_bytes)).min(disk.total_bytes / 3);
+            let free = disk.free_bytes.saturating_add(store.preallocated_bytes);
+            let (fullness, pressure) = match free {
+                _ if free < reserve * 3 / 4 => (Fullness::Exhausted, DiskPressure::Full),
+                _ if free < reserve => (Fullness::Full, DiskPressure::Full),
+                _ if free - reserve < (store.log_bytes / 4).max(reserve / 2) => {
+                    (Fullness::Low, DiskPressure::Low)
+                }
+                _ => (Fullness::Ample, DiskPressure::None),
+            };
+            self.store().set_disk_pressure(pressure);
+            (usage.free_bytes, usage.shortage.disk) = (disk.free_bytes, fullness);
+            space.is_disk_closed = free < reserve * 5 / 8;
+        }
+        usage.key_memory_bytes = store.index_bytes + self.hints().stats().hints * HINT_MEMORY_BYTES;
+        usage.max_key_memory_bytes = space.max_key_memory_bytes;
+        let percent =
+            space.max_key_memory_bytes.map_or(0, |max| 100 * usage.key_memory_bytes / max.max(1));
+        usage.shortage.memory = match percent {
+            ..80 => Fullness::Ample,
+            80..100 => Fullness::Low,
+            100..110 => Fullness::Full,
+            110.. => Fullness::Exhausted,
+        };
+        space.is_memory_closed = percent >= 130;
+    }
+}
+
+fn payload_bytes(key: &Key, record: &Record) -> u64 {
+    (key.as_bytes().len() + record.value.as_ref().map_or(0, |value| value.len())) as u64
+}

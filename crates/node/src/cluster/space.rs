@@ -1,0 +1,176 @@
+//! Which nodes are short of disk or memory, and which writes that rules out (decision 53).
+//!
+//! A coordinator rejects such a write before it sends anything. Repair, hints and purging keep running in the space that is left.
+
+use std::{collections::BTreeMap, fmt, time::Instant};
+
+use quorate_record::NodeId;
+
+use crate::{
+    Operation, Update,
+    context::{Context, ids::IdMap},
+    request::KeyRequest,
+};
+
+/// How much of a node's disk or memory is in use.
+#[non_exhaustive]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Fullness {
+    /// There is enough room.
+    #[default]
+    Ample,
+    /// About a fifth of the room is left, or less.
+    Low,
+    /// Only the reserve is left. Coordinators reject the writes that would use it.
+    Full,
+    /// The reserve is running out too. The node itself rejects such writes.
+    Exhausted,
+}
+
+/// How full a node is.
+#[non_exhaustive]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Shortage {
+    /// The file system of its data directory.
+    pub disk: Fullness,
+    /// Its memory for keys.
+    pub memory: Fullness,
+}
+
+impl Shortage {
+    /// The state of a node with this disk and memory.
+    #[must_use]
+    pub const fn new(disk: Fullness, memory: Fullness) -> Self {
+        Self { disk, memory }
+    }
+}
+
+/// Why there is no room for a write.
+#[non_exhaustive]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NoSpace {
+    /// An owner of the key that is full.
+    pub node: NodeId,
+    /// Whether it lacks memory, as opposed to disk space.
+    pub is_memory: bool,
+    /// A member without which deleted keys cannot be purged.
+    pub purge_waits_for: Option<NodeId>,
+}
+
+impl fmt::Display for NoSpace {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let node = self.node;
+        if !self.is_memory {
+            return write!(f, "the disk is full on {node}; delete keys or add disk space");
+        }
+        write!(f, "{node} is out of memory for new keys; delete keys or raise max_memory_bytes")?;
+        self.purge_waits_for.map_or(Ok(()), |absent| {
+            write!(f, ". Deletes free no memory until {absent} is back, or after `quorate layout suspend {absent}`")
+        })
+    }
+}
+
+/// Whether a write fits.
+#[derive(Debug)]
+pub(crate) enum Fit {
+    Yes,
+    IfKeyExists(NoSpace),
+    No(NoSpace),
+}
+
+/// A write that waits for a read of its key.
+#[derive(Debug)]
+pub(crate) struct HeldWrite {
+    pub(crate) body: KeyRequest,
+    pub(crate) deadline: Instant,
+    pub(crate) error: NoSpace,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Shortages {
+    /// Only the nodes that are short of something, which may include this one.
+    nodes: BTreeMap<NodeId, Shortage>,
+    /// By the id of the client request.
+    pub(crate) held: IdMap<HeldWrite>,
+}
+
+impl Shortages {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.nodes.is_empty()
+    }
+
+    pub(crate) fn of(&self, node: NodeId) -> Shortage {
+        self.nodes.get(&node).copied().unwrap_or_default()
+    }
+
+    pub(crate) fn set(&mut self, node: NodeId, shortage: Shortage) {
+        match shortage == Shortage::default() {
+            true => self.nodes.remove(&node),
+            false => self.nodes.insert(node, shortage),
+        };
+    }
+
+    /// One full disk does not stop a write, because its node can reject what it has no room for and still serve. One node without
+    /// memory does: it frees memory only by purging, and for that it must first receive every key.
+    pub(crate) fn fit(&self, write: &KeyRequest, cx: &Context<'_>) -> Fit {
+        let mut owners = cx.owners(quorate_ring::token(write.key.as_bytes()));
+        owners.retain(|owner| !cx.is_marked_down(*owner));
+        let error = |node, is_memory| NoSpace { node, is_memory, purge_waits_for: None };
+        let has_disk = |node: &NodeId| self.of(*node).disk < Fullness::Full;
+        let effect = Effect::of(write);
+        if let Some(&full) = owners.iter().find(|it| !has_disk(it)) {
+            let mut usable = owners.iter().copied().filter(has_disk).count();
+            if write.quorum.sloppy() && usable > 0 {
+                usable = cx
+                    .active_members()
+                    .filter(|it| has_disk(it) && !cx.is_marked_down(*it))
+                    .count();
+            }
+            match effect {
+                _ if usable >= write.quorum.w() => {}
+                Effect::Creates | Effect::Replaces => return Fit::No(error(full, false)),
+                Effect::Script => return Fit::IfKeyExists(error(full, false)),
+                Effect::Deletes | Effect::Edits => {}
+            }
+        }
+        let limit = match effect {
+            Effect::Creates | Effect::Script => Fullness::Full,
+            Effect::Deletes => Fullness::Exhausted,
+            Effect::Replaces | Effect::Edits => return Fit::Yes,
+        };
+        let full = owners.into_iter().find(|owner| self.of(*owner).memory >= limit);
+        full.map_or(Fit::Yes, |node| Fit::IfKeyExists(error(node, true)))
+    }
+}
+
+/// What a write may do to the size of the store.
+#[derive(Clone, Copy, Debug)]
+enum Effect {
+    /// It stores a value, even if the key is absent.
+    Creates,
+    /// It stores a value only over another one.
+    Replaces,
+    /// It stores a tombstone, even if the key is absent.
+    Deletes,
+    /// It removes a value or a part of it, or changes its expiry.
+    Edits,
+    /// It may do anything, and often releases a lock.
+    Script,
+}
+
+impl Effect {
+    fn of(write: &KeyRequest) -> Self {
+        let extras = write.extras.as_deref();
+        let needs_value =
+            extras.and_then(|it| it.condition.as_ref()).is_some_and(|it| !it.holds(None));
+        match extras.and_then(|it| it.update.as_ref()) {
+            Some(Update::Redis(it)) if it.has_script() => Self::Script,
+            Some(Update::Redis(it)) if it.may_create() => Self::Creates,
+            Some(Update::Redis(it)) if it.may_grow() => Self::Replaces,
+            Some(Update::Redis(_) | Update::Expire) => Self::Edits,
+            None if write.operation == Operation::Delete => Self::Deletes,
+            Some(Update::Add(_)) | None if needs_value => Self::Replaces,
+            Some(Update::Add(_)) | None => Self::Creates,
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! Rejects the writes that do not [fit](crate::cluster::space), and tells peers how full this node is.
+
+use quorate_membership::PeerState;
+use quorate_record::NodeId;
+
+use super::Node;
+use crate::{
+    NoSpace, Now, Operation, Rejection, Reply, Shortage, Usage,
+    cluster::space::{Fit, HeldWrite},
+    context::StepWaiter,
+    request::KeyRequest,
+};
+
+impl Node {
+    /// How full this node or a peer is, by its latest report.
+    #[must_use]
+    pub fn shortage(&self, node: NodeId) -> Shortage {
+        self.shortages.of(node)
+    }
+
+    pub(super) fn usage_measured(&mut self, usage: Usage, now: Now) {
+        self.layout.usages.set_own(usage);
+        let cx = context!(self, now);
+        if self.shortages.of(cx.id) != usage.shortage {
+            self.shortages.set(cx.id, usage.shortage);
+            // The facts of the request carry the news.
+            for (peer, _) in cx.peers.iter().filter(|(_, state)| *state == PeerState::Up) {
+                self.incarnations.request_status(peer, cx);
+            }
+        }
+    }
+
+    /// Like [`submit`](Self::submit), for a write or an update.
+    #[inline]
+    pub(super) fn submit_write(
+        &mut self,
+        request: u64,
+        body: KeyRequest,
+        now: Now,
+    ) -> Result<bool, Rejection> {
+        if self.shortages.is_empty() {
+            return Ok(self.submit(request, body, now));
+        }
+        let cx = context!(self, now);
+        match self.shortages.fit(&body, cx) {
+            Fit::Yes => Ok(self.submit(request, body, now)),
+            Fit::No(error) => Err(self.no_space(error)),
+            Fit::IfKeyExists(error) => {
+                cx.capture_replies(request, StepWaiter::Existence);
+                let read = KeyRequest {
+                    key: body.key.clone(),
+                    operation: Operation::Get,
+                    atomic: false,
+                    wait_for_owners: false,
+                    extras: None,
+                    ..body
+                };
+                let deadline = now.instant + body.timeout;
+                self.shortages.held.insert(request, HeldWrite { body, deadline, error });
+                Ok(self.submit(request, read, now))
+            }
+        }
+    }
+
+    /// Continues a held write if its key has a value.
+    pub(super) fn existence_read(&mut self, request: u64, reply: &Reply, now: Now) {
+        let HeldWrite { mut body, deadline, error } =
+            self.shortages.held.remove(&request).expect("it waits for this read");
+        self.environment.routing.delivery(request).waiter = None;
+        let rejection = match reply {
+            Reply::Read(read)
+                if read.receipt.found.as_ref().is_some_and(|it| !it.is_tombstone()) =>
+            {
+                body.timeout = deadline.saturating_duration_since(now.instant);
+                self.submit(request, body, now);
+                return;
+            }
+            Reply::Rejected(rejection) => rejection.clone(),
+            _ => self.no_space(error),
+        };
+        self.environment.routing.reply(request, rejection.into());
+    }
+
+    fn no_space(&self, error: NoSpace) -> Rejection {
+        Rejection::NoSpace(NoSpace { purge_waits_for: self.not_reporting().next(), ..error })
+    }
+}

@@ -1,0 +1,76 @@
+//! Starts, aborts and ends the [suspension](quorate_layout::Suspension) of members.
+
+use std::time::Duration;
+
+use quorate_layout::ChangeError;
+use quorate_planted::planted;
+use quorate_record::{Hint, NodeId};
+
+use super::Node;
+use crate::{Level, Now, context::Environment};
+
+impl Node {
+    /// The members that are suspended, or are being suspended.
+    #[must_use]
+    pub fn suspended(&self) -> &[NodeId] {
+        &self.environment.epoch.suspended
+    }
+
+    /// See [`Command::Suspend`](crate::Command::Suspend).
+    pub(super) fn suspend(&mut self, node: NodeId, now: Now) -> Result<(), ChangeError> {
+        if self.level() < Level::SUSPENSION {
+            return Err(ChangeError::NotUpgraded);
+        }
+        if node == self.environment.id || self.environment.peers.is_up(node) {
+            return Err(ChangeError::NotDown(node));
+        }
+        let unavailable = self.unavailable_members();
+        self.layout.epochs_mut().ok_or(ChangeError::NotUpgraded)?.suspend(
+            node,
+            &unavailable,
+            now.instant,
+        )
+    }
+
+    pub(super) fn run_suspensions(&mut self, now: Now) {
+        if !self.absences.check(&self.environment.peers, now.instant) {
+            return;
+        }
+        let is_needed = self.environment.epoch.fenced.is_some_and(|it| self.is_back_or_needed(it));
+        let Environment { id, epoch, .. } = &self.environment;
+        let epochs = self
+            .layout
+            .epochs_mut()
+            .filter(|it| it.epoch().number == epoch.number && it.can_propose());
+        let Some(epochs) = epochs else { return };
+        // A proposal that is rejected is made again at a later check.
+        if is_needed {
+            let _ = epochs.abort(epoch.number, now.instant);
+        } else if epoch.fenced.is_some() {
+            self.admission.keep_background_running(now.instant);
+        } else if epoch.is_sealed(*id) && self.handoff.count() == 0 {
+            epochs.resume(now.instant);
+        } else if let Some(node) = self.absences.take_due(&epoch.suspended, now.instant) {
+            let _ = self.suspend(node, now);
+        }
+    }
+
+    /// Whether a fenced member has returned, or another one has lost data of which it may have the last copy.
+    fn is_back_or_needed(&self, fenced: NodeId) -> bool {
+        let Environment { id, peers, epoch, .. } = &self.environment;
+        let mut others =
+            peers.iter().map(|(peer, _)| peer).filter(|it| !epoch.suspended.contains(it));
+        let mut is_needed = others.any(|it| self.incarnations.is_recovering(it));
+        planted!(RebuiltWithoutFenced, is_needed = false);
+        fenced == *id || peers.is_up(fenced) || is_needed
+    }
+
+    /// Whether a value will probably expire before the target of its best-effort hint returns. Anti-entropy then sends its stamp.
+    pub(super) fn expires_before_delivery(&self, hint: &Hint, now: Now) -> bool {
+        let down_for = self.absences.down_for(hint.target, now.instant);
+        let time_left =
+            |expiry_ms: u64| Duration::from_millis(expiry_ms.saturating_sub(self.unix_ms(now)));
+        self.environment.options.anti_entropy_interval.is_some()
+            && hint.record.expiry_ms().is_some_and(|ms| time_left(ms) < down_for)
+    }
+}

@@ -1,0 +1,123 @@
+//! The conditions that need an operator before they cause an outage.
+
+use std::time::Duration;
+
+use quorate_client::internal::{Warning, WarningKind};
+use quorate_membership::PeerState;
+use quorate_node::Fullness;
+use quorate_record::NodeId;
+
+use super::share_with_fewer;
+use crate::admin::pages::View;
+
+/// Purging stops briefly whenever a node restarts.
+const MAX_PURGE_STALL: Duration = Duration::from_secs(10);
+/// A round can take this long without a fault, if replicas have much to repair.
+const MAX_PURGE_ROUND: Duration = Duration::from_secs(120);
+
+fn warning(kind: WarningKind, node: NodeId, text: String) -> Warning {
+    Warning { kind, node: node.to_string(), text }
+}
+
+impl View<'_> {
+    /// The warnings about this node and the peers that it reaches, most severe first.
+    pub(crate) fn warnings(&self) -> Vec<Warning> {
+        let mut warnings: Vec<Warning> =
+            self.reachable().flat_map(|node| self.space_warnings(node)).flatten().collect();
+        warnings.extend(self.purge_warning());
+        warnings.extend(self.node.suspended().iter().map(|&node| {
+            let text = format!("{node} is suspended, so its keys have one copy less. Start it, and it is rebuilt from the other replicas.");
+            warning(WarningKind::Suspended, node, text)
+        }));
+        warnings.sort_by(|one, other| (one.kind, &one.node).cmp(&(other.kind, &other.node)));
+        warnings
+    }
+
+    /// The writes that are rejected for lack of space, if there are any.
+    pub(super) fn space_outage(&self) -> Option<&'static str> {
+        let with_disk: Vec<NodeId> =
+            self.reachable().filter(|it| self.node.shortage(*it).disk < Fullness::Full).collect();
+        if with_disk.len() < self.reachable().count()
+            && share_with_fewer(self.node.ring(), self.sizes().w, |it| with_disk.contains(it)) > 0.0
+        {
+            return Some(
+                "The disks are full: writes are rejected, while reads and deletes continue.",
+            );
+        }
+        let is_full = self.reachable().any(|it| self.node.shortage(it).memory >= Fullness::Full);
+        is_full
+            .then_some("The memory is full: new keys are rejected, while other requests continue.")
+    }
+
+    /// How long purging has stopped; zero if there is nothing to purge.
+    pub(crate) fn purge_stall(&self) -> Duration {
+        let (stalled_for, store) = (self.node.purge_stalled_for(self.now), self.data_dir.store());
+        let has_backlog =
+            || store.tombstones() > 0 || store.has_expired(self.node.unix_ms(self.now));
+        if !stalled_for.is_zero() && has_backlog() { stalled_for } else { Duration::ZERO }
+    }
+
+    fn reachable(&self) -> impl Iterator<Item = NodeId> {
+        let peers = self.node.peers().filter(|peer| peer.state != PeerState::Down);
+        peers.map(|peer| peer.id).chain([self.node.writer().node])
+    }
+
+    fn space_warnings(&self, node: NodeId) -> [Option<Warning>; 2] {
+        let describe = |fullness, [low, full]: [WarningKind; 2], resource: &str, remedy: &str| {
+            let (kind, state) = match fullness {
+                Fullness::Ample => return None,
+                Fullness::Low => (low, "running out"),
+                _ => (full, "full"),
+            };
+            Some(warning(
+                kind,
+                node,
+                format!(
+                    "The {resource} of {node} is {state}. Delete keys, add nodes, or {remedy}."
+                ),
+            ))
+        };
+        let shortage = self.node.shortage(node);
+        [
+            describe(
+                shortage.disk,
+                [WarningKind::DiskLow, WarningKind::DiskFull],
+                "disk",
+                "add disk space",
+            ),
+            describe(
+                shortage.memory,
+                [WarningKind::MemoryLow, WarningKind::MemoryFull],
+                "memory",
+                "raise max_memory_bytes",
+            ),
+        ]
+    }
+
+    fn purge_warning(&self) -> Option<Warning> {
+        let stalled_for = Some(self.purge_stall()).filter(|it| *it > MAX_PURGE_STALL)?;
+        let (own, missing) = (self.node.writer().node, self.node.horizon().held_back_by);
+        let down = missing.iter().copied().find(|node| self.reachable().all(|it| it != *node));
+        let rebuilt = self.node.recovery().map(|_| own).or(missing.first().copied());
+        let (node, cause) = match (down, rebuilt) {
+            _ if self.node.is_changing_layout() => (own, "until the layout change ends".to_owned()),
+            (Some(node), _) => (
+                node,
+                format!(
+                    "because {node} is down. Start it, or suspend it with `quorate layout suspend {node}` or the setting suspend_after_s"
+                ),
+            ),
+            (None, Some(node)) => (node, format!("until {node} is rebuilt")),
+            _ if stalled_for > MAX_PURGE_ROUND => (
+                own,
+                format!("on {own}, because its anti-entropy does not finish. See its /debug/ae"),
+            ),
+            _ => return None,
+        };
+        Some(warning(
+            WarningKind::PurgeStalled,
+            node,
+            format!("Purging of deleted and expired keys has stopped {cause}."),
+        ))
+    }
+}

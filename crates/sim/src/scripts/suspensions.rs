@@ -1,0 +1,169 @@
+//! Schedules in which a member is suspended while it has something that the others need, or must not get.
+
+use std::time::Duration;
+
+use quorate_layout::{ChangeError, Suspension};
+use quorate_node::{Command, NodeOptions, Operation, Reply};
+use quorate_record::Key;
+
+use super::{Acks, Scripted, moves_records, plain_keys, without_grace};
+use crate::{Loss, name};
+
+/// The node that is suspended.
+const ABSENT: usize = 2;
+
+/// Writes are only on the absent node and on the first one, which loses its disk after the seal.
+pub(crate) fn last_holder_is_lost_after_the_seal(cluster: &mut Scripted) {
+    cluster.fence_with_unequal_owners(3);
+    if !cluster.is_sealed() {
+        cluster.world.holds_back = None;
+        cluster.wait_for_seal();
+    }
+    cluster.lose_disk(0);
+    cluster.world.start_all([ABSENT]);
+}
+
+/// The same writes, but the disk is lost before the seal. The absent node then has their last copy.
+pub(crate) fn last_holder_is_lost_before_the_seal(cluster: &mut Scripted) {
+    cluster.fence_with_unequal_owners(4);
+    cluster.lose_disk(0);
+    cluster.world.holds_back = None;
+    cluster.wait_ms(8_000);
+    cluster.world.start_all([ABSENT]);
+}
+
+/// Hints for the absent node are the only copies of some writes.
+pub(crate) fn hints_are_the_only_copies(cluster: &mut Scripted) {
+    cluster.configure(&NodeOptions { hint_ttl: Duration::ZERO, ..NodeOptions::default() });
+    cluster.begin(5, 0);
+    cluster.world.end(ABSENT, Loss::Process);
+    cluster.part(&[0], &[1, 3, 4]);
+    cluster.wait_ms(5_000);
+    cluster.write_with_one_ack(0);
+    cluster.wait_ms(500);
+    assert!(cluster.world.hints(0).iter().any(|hint| hint.target == name(ABSENT)));
+    cluster.world.join_all();
+    cluster.wait_ms(3_000);
+    cluster.suspend();
+    assert_eq!(cluster.world.hints(0), []);
+    cluster.world.start_all([ABSENT]);
+}
+
+/// A key is purged without the absent node. When that returns, another owner has lost its disk, and with it its purge horizon.
+pub(crate) fn deleted_key_meets_an_empty_owner(cluster: &mut Scripted) {
+    cluster.configure(&without_grace());
+    cluster.begin(3, 0);
+    cluster.submit(0, Operation::Put("value".into()));
+    cluster.wait_ms(200);
+    cluster.suspend();
+    cluster.delete_and_purge();
+    cluster.holds_back().base =
+        |from, to, request| (from == 0 || to == 0) && moves_records(request);
+    cluster.lose_disk(1);
+    cluster.world.start_all([ABSENT]);
+    cluster.wait_ms(5_000);
+    if cluster.world.record(1, &Key::new("plain").expect("a short key")).is_some() {
+        cluster.world.breaks(
+            "[resurrection] a deleted key is back on a node that was never suspended".to_owned(),
+        );
+    }
+}
+
+/// A second node fails before the absent one returns. That has a purge horizon, below which a missing key counts as deleted.
+pub(crate) fn second_node_fails(cluster: &mut Scripted) {
+    cluster.configure(&without_grace());
+    cluster.begin(3, 0);
+    cluster.submit_for_many_keys(&Operation::Put("value".into()));
+    cluster.delete_and_purge();
+    cluster.suspend();
+    cluster.world.end(1, Loss::Process);
+    cluster.world.start_all([ABSENT]);
+    cluster.wait_until("it is rebuilt from one owner", |world| {
+        !world.is_suspended(ABSENT) && world.votes_in_latest_epoch(ABSENT)
+    });
+    cluster.wait_ms(1_000);
+    cluster.submit_for_many_keys(&Operation::Get);
+    assert_eq!(cluster.actors.plain.told.failed, 0);
+    cluster.world.start_all([1]);
+}
+
+/// No member is suspended while another is absent too, or if keys would lose their quorum.
+#[cfg(test)]
+pub(crate) fn two_nodes_are_absent(cluster: &mut Scripted) {
+    cluster.begin(5, 0);
+    assert_eq!(cluster.propose_suspension(ABSENT), Err(ChangeError::NotDown(name(ABSENT))));
+    [1, ABSENT].into_iter().for_each(|node| cluster.world.end(node, Loss::Process));
+    cluster.wait_ms(500);
+    assert_eq!(cluster.propose_suspension(ABSENT), Err(ChangeError::Recovering(vec![name(1)])));
+    cluster.world.start_all([1]);
+    cluster.wait_ms(3_000);
+    cluster.suspend();
+    cluster.world.end(1, Loss::Process);
+    cluster.wait_ms(500);
+    assert_eq!(
+        cluster.propose_suspension(1),
+        Err(ChangeError::NoQuorumWithout(vec![name(1), name(ABSENT)]))
+    );
+    cluster.world.start_all([1, ABSENT]);
+}
+
+/// The absent node returns during a layout change, and is resumed only after it.
+#[cfg(test)]
+pub(crate) fn return_during_a_change(cluster: &mut Scripted) {
+    cluster.begin(4, 0);
+    cluster.submit_for_many_keys(&Operation::Put("value".into()));
+    cluster.suspend();
+    cluster.holds_back().base = |_, _, request| moves_records(request);
+    cluster.change_weight(0);
+    cluster.wait_for_epoch(0, 3);
+    cluster.world.start_all([ABSENT]);
+    cluster.wait_ms(3_000);
+    assert!(cluster.is_sealed());
+}
+
+impl Scripted {
+    fn submit_for_many_keys(&mut self, operation: &Operation) {
+        for key in plain_keys().take(24) {
+            self.actors.plain.submit(&mut self.world, 0, key, operation.clone(), Acks::Strict);
+        }
+        self.wait_ms(500);
+    }
+
+    /// Writes keys that the second node misses, and fences the absent node while no records can move.
+    fn fence_with_unequal_owners(&mut self, members: usize) {
+        self.configure(&NodeOptions { hint_max_bytes: 0, ..NodeOptions::default() });
+        self.begin(members, 0);
+        self.world.end(1, Loss::Process);
+        self.submit_for_many_keys(&Operation::Put("value".into()));
+        self.world.end(ABSENT, Loss::Process);
+        self.holds_back().base = |_, _, request| moves_records(request);
+        self.world.start_all([1]);
+        self.wait_ms(3_000);
+        assert_eq!(self.propose_suspension(ABSENT), Ok(()));
+        self.wait_ms(2_000);
+    }
+
+    fn propose_suspension(&mut self, node: usize) -> Result<(), ChangeError> {
+        match self.world.execute_now(0, Command::Suspend(name(node))) {
+            Ok(Reply::Layout(outcome)) => outcome,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// Stops the absent node, and suspends it.
+    fn suspend(&mut self) {
+        self.world.end(ABSENT, Loss::Process);
+        self.wait_ms(500);
+        assert_eq!(self.propose_suspension(ABSENT), Ok(()));
+        self.wait_for_seal();
+    }
+
+    fn is_sealed(&self) -> bool {
+        self.world.suspension(ABSENT) == Some(Suspension::Sealed)
+    }
+
+    fn wait_for_seal(&mut self) {
+        self.wait_until("the seal", |world| world.suspension(ABSENT) == Some(Suspension::Sealed));
+        self.wait_ms(200);
+    }
+}
