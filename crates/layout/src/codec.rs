@@ -255,9 +255,15 @@ fn put_map(map: &BTreeMap<NodeId, u64>, out: &mut Vec<u8>) {
     put_all(map.iter().map(|(&node, &incarnation)| (node, incarnation)), out);
 }
 
+/// A flag in the number of vnodes. Releases below level 5 reject it.
+const SPREADS_ZONES: u64 = 1 << 32;
+
 impl Encoded for Layout {
     fn put(&self, out: &mut Vec<u8>) {
-        for size in [u64::from(self.vnodes()), self.n() as u64, self.r() as u64, self.w() as u64] {
+        let flags = if self.spreads_zones() { SPREADS_ZONES } else { 0 };
+        for size in
+            [u64::from(self.vnodes()) | flags, self.n() as u64, self.r() as u64, self.w() as u64]
+        {
             size.put(out);
         }
         (self.nodes().len() as u64).put(out);
@@ -270,7 +276,8 @@ impl Encoded for Layout {
     }
 
     fn read(input: &mut &[u8]) -> Option<Self> {
-        let vnodes = u32::try_from(u64::read(input)?).ok()?;
+        let bits = u64::read(input)?;
+        let vnodes = u32::try_from(bits & !SPREADS_ZONES).ok()?;
         let mut size = || usize::try_from(u64::read(input)?).ok();
         let (n, r, w) = (size()?, size()?, size()?);
         let len = size().filter(|len| *len <= MAX_NODES)?;
@@ -280,7 +287,7 @@ impl Encoded for Layout {
             let weight = f64::from_bits(u64::read(input)?);
             nodes.push(LayoutNode::new(RingNode { id, zone, weight }).at(Option::read(input)?));
         }
-        Self::new(nodes, vnodes, n, r, w).ok()
+        Some(Self::new(nodes, vnodes, n, r, w).ok()?.with_spread_zones(bits & SPREADS_ZONES != 0))
     }
 }
 

@@ -15,6 +15,7 @@ pub struct Layout {
     n: usize,
     r: usize,
     w: usize,
+    spreads_zones: bool,
 }
 
 // Ring validation rejects NaN weights, so equality is reflexive.
@@ -90,7 +91,19 @@ impl Layout {
         // Validate without building the ring, which allocates memory for every vnode: layouts are
         // also decoded from peer messages.
         Ring::validate(nodes.iter().map(|node| node.place.clone()).collect(), vnodes, n)?;
-        Ok(Self { nodes, vnodes, n, r, w })
+        Ok(Self { nodes, vnodes, n, r, w, spreads_zones: false })
+    }
+
+    /// Sets whether the owners of each key are [spread evenly](Ring::with_spread_zones) over the zones.
+    #[must_use]
+    pub fn with_spread_zones(self, spreads_zones: bool) -> Self {
+        Self { spreads_zones, ..self }
+    }
+
+    /// Whether the owners of each key are spread evenly over the zones.
+    #[must_use]
+    pub const fn spreads_zones(&self) -> bool {
+        self.spreads_zones
     }
 
     /// A layout that places keys as `ring` does.
@@ -99,14 +112,17 @@ impl Layout {
     /// [`LayoutError::Quorum`] if `r` or `w` is zero or exceeds the number of owners.
     pub fn of_ring(ring: &Ring<NodeId>, r: usize, w: usize) -> Result<Self, LayoutError> {
         let nodes = ring.nodes().iter().cloned().map(LayoutNode::new).collect();
-        Self::new(nodes, ring.vnodes(), ring.owners(), r, w)
+        Ok(Self::new(nodes, ring.vnodes(), ring.owners(), r, w)?
+            .with_spread_zones(ring.spreads_zones()))
     }
 
     /// Builds the ring that maps keys to their owners.
     #[must_use]
     pub fn ring(&self) -> Ring<NodeId> {
         let places = self.nodes.iter().map(|node| node.place.clone()).collect();
-        Ring::new(places, self.vnodes, self.n).expect("`Layout::new` validated the ring")
+        Ring::new(places, self.vnodes, self.n)
+            .expect("`Layout::new` validated the ring")
+            .with_spread_zones(self.spreads_zones)
     }
 
     /// The nodes, in the order of their ids.
@@ -171,6 +187,6 @@ impl Layout {
             let places = layout.nodes.iter().map(|node| node.place.clone());
             (places.collect::<Vec<_>>(), layout.vnodes, layout.n, layout.r, layout.w)
         };
-        places(self) == places(other)
+        places(self) == places(other) && self.spreads_zones == other.spreads_zones
     }
 }

@@ -19,6 +19,7 @@ pub struct Placement {
     /// Whether N, R or W changes, or a member is suspended. If so, every owner in the new layout must stream data from the
     /// previous owners.
     is_resized: bool,
+    has_zones: bool,
 }
 
 impl Placement {
@@ -37,6 +38,12 @@ impl Placement {
             after: epoch.after.as_ref().map(Layout::ring),
             lost: epoch.lost.iter().copied().chain(epoch.suspended()).collect(),
             fenced: epoch.fenced(),
+            has_zones: epoch
+                .after
+                .iter()
+                .chain([&epoch.before])
+                .flat_map(Layout::nodes)
+                .any(|it| it.place.zone.is_some()),
             is_resized: is_resized || has_suspended,
         }
     }
@@ -81,7 +88,25 @@ impl Placement {
         let Some(after) = &self.after else { return false };
         !self.lost.contains(&node)
             && after.owns(&node, token)
-            && (self.is_resized || !self.before.owns(&node, token))
+            && (self.is_resized
+                || !self.before.owns(&node, token)
+                || self.changes_local_quorums(token))
+    }
+
+    /// Whether a zone's number of owners changes, or an owner moves to another zone. A majority of a zone's later owners could
+    /// then miss a write that a majority of its earlier ones has acknowledged.
+    fn changes_local_quorums(&self, token: u64) -> bool {
+        let Some(after) = self.after.as_ref().filter(|_| self.has_zones) else { return false };
+        let [before, after] = [&self.before, after].map(|ring| {
+            let mut owners: Vec<_> =
+                ring.owners_of(token).places().map(|it| &ring.nodes()[it]).collect();
+            owners.sort_by_key(|node| &node.zone);
+            owners
+        });
+        before.iter().map(|it| &it.zone).ne(after.iter().map(|it| &it.zone))
+            || before
+                .iter()
+                .any(|old| after.iter().any(|new| new.id == old.id && new.zone != old.zone))
     }
 
     /// Whether the owners of a token change.

@@ -1,5 +1,7 @@
 //! The sorted vnodes of a ring, and the search for the vnode that a token belongs to.
 
+mod spread;
+
 use crate::recency::Recency;
 use std::ops::RangeInclusive;
 
@@ -39,6 +41,7 @@ pub(crate) struct Circle {
     shift: u32,
     gaps: Vec<Gaps>,
     zones: usize,
+    spread: Option<spread::Spread>,
 }
 
 /// The distance from a vnode back to the previous vnode of the same node, and to the previous vnode
@@ -92,7 +95,7 @@ impl Circle {
         let wrapped = Vnode { token: u64::MAX, ..vnodes[0] };
         vnodes.extend([wrapped; SCAN + 1]);
         vnodes.shrink_to_fit();
-        Self { vnodes, starts, shift, gaps, zones }
+        Self { vnodes, starts, shift, gaps, zones, spread: None }
     }
 
     /// The number of vnodes, excluding the padding at the end.
@@ -141,6 +144,9 @@ impl Circle {
             NEAR => self.vnodes.partition_point(|other| other.token < vnode.token),
             _ => from.position,
         };
+        if let Some(node) = self.spread_node(position, taken) {
+            return (node, Walked { position, offset: 0 });
+        }
         let (mut offset, mut skip) = match taken {
             NEAR if new_zone => (0, NEAR),
             NEAR => (0, NEAR - self.zones),

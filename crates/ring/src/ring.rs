@@ -42,6 +42,7 @@ pub struct Ring<I> {
     vnodes: u32,
     owners: usize,
     fingerprint: u64,
+    spreads_zones: bool,
 }
 
 /// The reason why [`Ring::new`] rejected its input.
@@ -130,7 +131,26 @@ impl<I: AsRef<[u8]>> Ring<I> {
         }
         let circle = Circle::new(tokens, &zone_of, zones);
         let fingerprint = fingerprint::of(&nodes, vnodes, owners);
-        Ok(Self { nodes, circle, vnodes, owners, fingerprint })
+        Ok(Self { nodes, circle, vnodes, owners, fingerprint, spreads_zones: false })
+    }
+
+    /// With `true`, deals the owners of each key evenly over the zones. Otherwise every zone gets one, and the rest follow the
+    /// ring whatever their zone. This changes the [fingerprint](Self::fingerprint), whose bits are inverted.
+    #[must_use]
+    pub fn with_spread_zones(mut self, spreads_zones: bool) -> Self {
+        if self.spreads_zones {
+            self = Self::new(self.nodes, self.vnodes, self.owners).expect("it is a ring already");
+        }
+        if spreads_zones {
+            self.circle.spread_zones(&number_zones(&self.nodes).0, self.owners);
+            (self.spreads_zones, self.fingerprint) = (true, !self.fingerprint);
+        }
+        self
+    }
+
+    /// Whether the owners are [spread evenly](Self::with_spread_zones) over the zones.
+    pub const fn spreads_zones(&self) -> bool {
+        self.spreads_zones
     }
 
     /// Checks whether [`new`](Self::new) accepts these arguments, without building the ring. The
