@@ -108,6 +108,8 @@ pub(crate) enum Command {
     BugSeeds,
     /// Print the round trips, syncs and peer traffic of each kind of request.
     Costs,
+    /// Print the peer messages of requests and of idle nodes, on 3 to 100 nodes.
+    Scaling,
     /// Check that stored data levels off under steady traffic of keys that expire or are deleted.
     Steady {
         /// A half-open range of seeds, such as 0..8.

@@ -89,6 +89,10 @@ fn dispatch(command: Command) -> Result<bool> {
             print!("{}", quorate_simulator::internal::cost_table());
             Ok(true)
         }
+        Command::Scaling => {
+            print!("{}", quorate_simulator::internal::scaling_table());
+            Ok(true)
+        }
         Command::Steady { seeds } => Ok(seeds.filter(|seed| !is_bounded(*seed)).count() == 0),
         Command::Restores { seeds, jobs, log } => {
             Ok(layouts::run(seeds, None, jobs.get().into(), |seed| {

@@ -218,6 +218,12 @@ impl HintBook {
         self.pause = pause;
     }
 
+    /// Multiplies the size of the batches for a distant target, because each takes a round trip.
+    #[doc(hidden)]
+    pub fn set_batches_at_once(&mut self, target: NodeId, count: usize) {
+        self.target(target).handoff.batches_at_once = count;
+    }
+
     /// Sets the maximum number of hints in one batch, from 1 to [`MAX_WINDOW`](crate::MAX_WINDOW),
     /// which is the default.
     pub fn set_max_batch(&mut self, limit: usize) {
@@ -511,7 +517,7 @@ impl HintBook {
         let max_batch = self.max_batch;
         let handoff = &mut self.target(target).handoff;
         handoff.begin_reading(batch, if is_gentle { GENTLE_WINDOW } else { MAX_WINDOW });
-        let max_hints = if buggify!(OneHintABatch) { 1 } else { handoff.window().min(max_batch) };
+        let max_hints = if buggify!(OneHintABatch) { 1 } else { handoff.batch_len(max_batch) };
         let after = handoff.last_place();
         let max_bytes = MAX_BATCH_BYTES;
         self.actions.push_back(HintAction::Read { target, batch, after, max_hints, max_bytes });

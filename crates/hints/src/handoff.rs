@@ -28,6 +28,9 @@ pub const LONGEST_BACKOFF: Duration = Duration::from_secs(30);
 /// has reported overload. Until then, the batch size doubles.
 const SLOW_GROWTH: usize = 8;
 
+/// A target accepts no more records in one message.
+const MAX_MESSAGE_RECORDS: usize = 1_024;
+
 const _: () = assert!(FIRST_WINDOW <= GENTLE_WINDOW && GENTLE_WINDOW <= MAX_WINDOW);
 
 /// The state of hint delivery to one target.
@@ -68,6 +71,7 @@ enum Step {
 pub(crate) struct Handoff {
     up: bool,
     step: Step,
+    pub(crate) batches_at_once: usize,
     window: usize,
     slow_from: usize, // at or above this size, the window grows linearly
     failures: u32,    // consecutive
@@ -80,6 +84,7 @@ impl Handoff {
         Self {
             up: false,
             step: Step::Ready,
+            batches_at_once: 1,
             window: FIRST_WINDOW,
             slow_from: MAX_WINDOW,
             failures: 0,
@@ -99,6 +104,11 @@ impl Handoff {
 
     pub(crate) fn window(&self) -> usize {
         self.window
+    }
+
+    /// The number of hints to send next, if a window may have `max`.
+    pub(crate) fn batch_len(&self, max: usize) -> usize {
+        (self.window.min(max) * self.batches_at_once).min(MAX_MESSAGE_RECORDS)
     }
 
     pub(crate) fn last_error(&self) -> Option<&str> {

@@ -5,6 +5,7 @@
 
 pub(crate) mod by_node;
 pub(crate) mod clock;
+pub(crate) mod distances;
 mod epoch;
 pub(crate) mod ids;
 mod load;
@@ -13,6 +14,7 @@ pub(crate) mod ranges;
 pub(crate) mod recent_rounds;
 pub(crate) mod routing;
 mod waiters;
+mod zones;
 
 use std::time::{Duration, Instant};
 
@@ -26,6 +28,7 @@ pub(crate) use self::{
     epoch::CurrentEpoch,
     load::Load,
     waiters::{HintWaiter, PromiseRequest, Question, SavedFor, StepWaiter},
+    zones::{local_owners, zone_in},
 };
 use crate::{
     Capacity, ChangingOwners, Counters, EvaluationJob, Level, Limits, NodeOptions, Now, Output,
@@ -33,6 +36,7 @@ use crate::{
     api::TimesFull,
     context::{
         clock::{NodeClock, UnixTime},
+        distances::Distances,
         recent_rounds::RecentRounds,
         routing::{Internal, Origin, Routing, StoreWaiter, Timer, Waiter},
     },
@@ -50,6 +54,7 @@ pub(crate) struct Environment {
     pub(crate) ring: Ring<NodeId>,
     pub(crate) epoch: CurrentEpoch,
     pub(crate) peers: Membership<NodeId>,
+    pub(crate) distances: Distances,
     pub(crate) clock: NodeClock,
     pub(crate) counters: Counters,
     pub(crate) routing: Routing,
@@ -76,6 +81,7 @@ pub(crate) struct Context<'a> {
     pub(crate) epoch: &'a CurrentEpoch,
     /// Which peers are up.
     pub(crate) peers: &'a Membership<NodeId>,
+    pub(crate) distances: &'a Distances,
     /// Whether this node votes for all of its keys.
     pub(crate) is_voting: bool,
     /// The client load, to which background work yields.
@@ -103,6 +109,7 @@ impl Environment {
             ring: &self.ring,
             epoch: &self.epoch,
             peers: &self.peers,
+            distances: &self.distances,
             is_voting,
             load,
             has_promises: self.has_promises,

@@ -34,6 +34,7 @@ use crate::{
     context::{
         Context, CurrentEpoch, Environment, HintWaiter,
         clock::NodeClock,
+        distances::Distances,
         recent_rounds::RecentRounds,
         routing::{Internal, Origin, Routing, Timer},
     },
@@ -216,6 +217,7 @@ impl Node {
                 recent_rounds: RecentRounds::new(requests.timeout, start),
                 ring,
                 epoch: CurrentEpoch::default(),
+                distances: Distances::default(),
                 options,
                 requests,
                 limits,

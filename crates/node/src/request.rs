@@ -42,6 +42,16 @@ pub(crate) struct KeyRequest {
     pub(crate) extras: Option<Box<WriteExtras>>,
 }
 
+impl KeyRequest {
+    /// The round trips to a majority of all zones that the request usually needs.
+    pub(crate) fn round_trips(&self) -> u32 {
+        match self.operation {
+            Operation::Get => u32::from(self.quorum.r() > 1),
+            _ => u32::from(self.quorum.w() > 1) + u32::from(self.atomic),
+        }
+    }
+}
+
 /// What a request does with its key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Operation {

@@ -81,6 +81,7 @@ impl Surroundings {
             times_full: TimesFull::default(),
             ring,
             epoch: CurrentEpoch::default(),
+            distances: Default::default(),
             peers,
             clock,
             counters,

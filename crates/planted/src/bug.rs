@@ -366,6 +366,12 @@ bugs! {
         "A rebuild does not wait for a member whose suspension is not sealed yet.";
     PurgeTimeForgotten, "purge-time-forgotten",
         "A restart loads the expired values that were purged before it.";
+    LocalQuorumOfOne, "local-quorum-of-one",
+        "A request with a local quorum waits for one owner of its zone.";
+    RebuiltFromOtherZones, "rebuilt-from-other-zones",
+        "A rebuild does not wait for the owners in the node's own zone.";
+    FastReadTrustsOneOwner, "fast-read-trusts-one-owner",
+        "A coordinator that does not own a key returns one owner's record although the other has another version.";
     KnownValueFetched, "known-value-fetched",
         "A read does not name the version that its coordinator holds, so replicas always send the value.";
 }

@@ -61,6 +61,18 @@ impl<I: Clone + Ord> Owners<I> {
         self
     }
 
+    /// Adds further owners, which get a write but do not count toward its quorums.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_uncounted(mut self, others: impl IntoIterator<Item = I>) -> Self {
+        for other in others {
+            if !self.iter().any(|owner| *owner == other) {
+                self.owners.push((other, Layouts::NEITHER));
+            }
+        }
+        self
+    }
+
     pub(crate) fn are_distinct(&self) -> bool {
         are_distinct(&self.iter().chain(&self.fallbacks).collect::<Vec<_>>())
     }

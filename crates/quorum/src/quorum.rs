@@ -8,6 +8,7 @@ pub struct Quorum {
     r: usize,
     w: usize,
     sloppy: bool,
+    is_local: bool,
 }
 
 impl Quorum {
@@ -29,7 +30,22 @@ impl Quorum {
         if !(1..=n).contains(&w) {
             return Err(QuorumError::WriteOutOfRange { w, n });
         }
-        Ok(Self { n, r, w, sloppy })
+        Ok(Self { n, r, w, sloppy, is_local: false })
+    }
+
+    /// Stands for a majority of the owners in the coordinator's zone, out of `n` in all zones. Its size depends on the key, so `r` and
+    /// `w` are only lower bounds.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn local(n: usize) -> Self {
+        Self { n, r: 1, w: 1, sloppy: false, is_local: true }
+    }
+
+    /// Whether this is a [local](Self::local) quorum.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_local(&self) -> bool {
+        self.is_local
     }
 
     /// The size of the smallest majority of `n` nodes. Any two majorities overlap.
@@ -101,6 +117,7 @@ impl Layouts {
     pub(crate) const FIRST: Self = Self(1);
     pub(crate) const SECOND: Self = Self(2);
     pub(crate) const BOTH: Self = Self(3);
+    pub(crate) const NEITHER: Self = Self(0);
 
     pub(crate) const fn has(self, layout: InLayout) -> bool {
         self.0 & layout.0 != 0

@@ -75,6 +75,8 @@ pub struct Swap<I, V, P> {
     is_promise_held: bool,
     /// Whether the operation fails if the current attempt does.
     is_last_attempt: bool,
+    /// The round trip to the farthest owner.
+    distance: Duration,
     jitter: u64,
     /// When the current attempt began.
     tried_at: Instant,
@@ -186,6 +188,7 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
             must_write: false,
             is_promise_held: false,
             is_last_attempt: false,
+            distance: Duration::ZERO,
             jitter,
             tried_at: now,
             wake_at: None,

@@ -248,6 +248,10 @@ fn setting(bug: Bug) -> Setting {
         }
         Bug::ResumedWithoutRebuild => Setting::Script(scripts::suspensions::second_node_fails),
         Bug::PurgeTimeForgotten => Setting::Script(scripts::space::restart_follows_a_purge),
+        Bug::LocalQuorumOfOne | Bug::RebuiltFromOtherZones => {
+            Setting::Script(scripts::regions::local_writes_outlast_a_disk)
+        }
+        Bug::FastReadTrustsOneOwner => Setting::FastPath("atomic"),
         Bug::PurgesOnlyOnce => Setting::SteadyTraffic,
         Bug::KnownValueFetched => Setting::Costs,
         Bug::FastReadIgnoresExpiry => Setting::FastPath("updates"),

@@ -52,7 +52,7 @@ pub fn cost_table() -> String {
     let key = Key::new("key").expect("a short key");
     for (kind, preparation, request) in KINDS {
         for (rank, role) in [(0, "first owner"), (1, "other owner"), (3, "not an owner")] {
-            let mut world = quiet_world();
+            let mut world = quiet_world(NODES, false);
             let mut nodes = world.owners_of(&key);
             nodes.extend((0..NODES).find(|node| !nodes.contains(node)));
             for earlier in preparation {
@@ -72,11 +72,44 @@ pub fn cost_table() -> String {
     table
 }
 
-/// A cluster with constant delays, and no traffic but pings.
-fn quiet_world() -> World {
-    let node = NodeOptions { anti_entropy_interval: None, ..NodeOptions::default() };
+/// Measures the peer messages of a request at any node and at an owner, and those of an idle node, by cluster size.
+#[must_use]
+pub fn scaling_table() -> String {
+    const REQUESTS: usize = 300;
+    const IDLE: Duration = Duration::from_secs(20);
+    let mut table =
+        "nodes      get  at owner       put  at owner  idle, per node and second\n".to_owned();
+    for nodes in [3, 6, 12, 25, 50, 100] {
+        let mut world = quiet_world(nodes, false);
+        let _ = write!(table, "{nodes:<4}");
+        for (request, is_routed) in
+            [(get as Request, false), (get, true), (put, false), (put, true)]
+        {
+            world.meter = Some(Default::default());
+            for number in 0..REQUESTS {
+                let key = Key::new(format!("key{number}")).expect("a short key");
+                let node = if is_routed { world.owners_of(&key)[0] } else { number % nodes };
+                execute(&mut world, node, request(key));
+            }
+            let messages = world.meter.take().unwrap_or_default().messages;
+            let _ = write!(table, "{:>10.1}", messages as f64 / REQUESTS as f64);
+        }
+        let mut world = quiet_world(nodes, true);
+        world.run_for(IDLE);
+        world.meter = Some(Default::default());
+        world.run_for(IDLE);
+        let idle = world.meter.take().map_or(0, |it| it.messages + it.pings);
+        let _ = writeln!(table, "{:>27.0}", idle as f64 / nodes as f64 / IDLE.as_secs_f64());
+    }
+    table
+}
+
+/// A cluster with constant delays, and no clients.
+fn quiet_world(nodes: usize, has_anti_entropy: bool) -> World {
+    let mut node = NodeOptions::default();
+    node.anti_entropy_interval.take_if(|_| !has_anti_entropy);
     let mut world = World::before_start(WorldOptions {
-        nodes: NODES,
+        nodes,
         node,
         sync_time: Duration::ZERO,
         ..WorldOptions::default()
@@ -84,7 +117,7 @@ fn quiet_world() -> World {
     world.network().delay = Duration::ZERO;
     world.config.fast_path = FastPath::AllNodes;
     world.set_zones(&[vec![ROUND_TRIP / 2]]);
-    world.start_all(0..NODES);
+    world.start_all(0..nodes);
     world.run_for(Duration::from_secs(2));
     world
 }

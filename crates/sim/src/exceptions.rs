@@ -15,9 +15,6 @@ pub(crate) enum Exception {
     RaceOutsideRounds,
     /// A write with a context is sent to one owner, and cannot be sent to another if that one is faulty.
     FaultyIssuer,
-
-    /// The latency between zones is taken for overload.
-    DistanceAsLoad,
 }
 
 impl Exception {
@@ -28,8 +25,6 @@ impl Exception {
             Self::FailureBesideWrite => "exception: coordinator fails beside an atomic write",
             Self::RaceOutsideRounds => "exception: round races with a write that cannot join it",
             Self::FaultyIssuer => "exception: write with a context and a faulty owner",
-
-            Self::DistanceAsLoad => "exception: distance taken for load",
         }
     }
 }
@@ -51,17 +46,11 @@ pub(crate) struct FailedRequest {
     pub(crate) is_below_level_5: bool,
     /// Whether one of the key's owners, or a link between them, had a fault.
     pub(crate) has_faulty_owner: bool,
-
-    pub(crate) has_distance: bool,
 }
 
 impl FailedRequest {
     pub(crate) fn exception(&self) -> Option<Exception> {
         Some(match self {
-            Self { refusal: Some(Refusal::Overloaded), has_distance: true, .. } => {
-                Exception::DistanceAsLoad
-            }
-
             Self { has_context: true, has_faulty_owner: true, .. } => Exception::FaultyIssuer,
             Self { is_below_level_5: true, is_atomic: true, has_faulty_owner: true, .. }
             | Self { is_below_level_5: true, has_rounds: true, has_raced: true, .. } => {

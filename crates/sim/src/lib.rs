@@ -99,7 +99,7 @@ pub use world::{CommandResult, Deadline, NoReply, World, WorldOptions, layouts::
 pub mod internal {
     pub use crate::{
         bounded::run_steady_traffic,
-        cost::{RECORDED_COSTS, cost_table},
+        cost::{RECORDED_COSTS, cost_table, scaling_table},
     };
 }
 

@@ -132,10 +132,6 @@ impl Network {
         }
     }
 
-    pub(crate) fn has_distances(&self) -> bool {
-        self.distances_us.iter().any(|it| *it > 0)
-    }
-
     pub(crate) fn is_open(&self, from: usize, to: usize) -> bool {
         self.walls[from * self.nodes + to] == 0
     }

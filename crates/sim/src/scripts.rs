@@ -6,6 +6,7 @@ pub(crate) mod floors;
 pub(crate) mod machines;
 pub(crate) mod promises;
 pub(crate) mod purges;
+pub(crate) mod regions;
 pub(crate) mod retries;
 pub(crate) mod rounds;
 pub(crate) mod siblings;
@@ -235,6 +236,8 @@ mod tests {
         purges::horizon_rises_during_a_recovery,
         purges::old_copy_has_a_deleted_value,
         purges::writes_arrive_after_a_purge_round,
+        regions::local_writes_outlast_a_disk,
+        regions::region_is_cut_off,
         retries::coordinator_hangs,
         retries::lost_copy_wakes_up,
         retries::replica_hangs_without_hedge_budget,

@@ -34,6 +34,8 @@ pub struct Settings {
     pub loses_majority: bool,
     /// Whether members are absent for seconds while the layout changes, and are suspended.
     pub suspends: bool,
+    /// Whether each key has at least two owners in each of two zones, and plain requests use local quorums.
+    pub has_local_quorums: bool,
 }
 
 /// Which nodes use the fast path for plain reads and writes.
@@ -64,6 +66,7 @@ impl Default for Settings {
             restores_cluster: false,
             loses_majority: false,
             suspends: false,
+            has_local_quorums: false,
         }
     }
 }

@@ -33,6 +33,7 @@ mod tag {
     pub(super) const WALL_CLOCK: u8 = 10;
     pub(super) const ADDRESSES: u8 = 11;
     pub(super) const SHORTAGE: u8 = 12;
+    pub(super) const TO_MAJORITY: u8 = 13;
 }
 
 /// In the order of their codes.
@@ -84,6 +85,9 @@ pub(crate) fn encode_facts(facts: &Facts, out: &mut Vec<u8>) {
     }
     if facts.shortage != Shortage::default() {
         entry(tag::SHORTAGE, &[facts.shortage.disk as u8, facts.shortage.memory as u8]);
+    }
+    if let ms @ 1.. = u16::try_from(facts.to_majority.as_millis()).unwrap_or(u16::MAX) {
+        entry(tag::TO_MAJORITY, &ms.to_le_bytes());
     }
     if let Some(known) = facts.known {
         entry(tag::KNOWN, &known.to_le_bytes());
@@ -141,6 +145,10 @@ fn parse(input: &mut Cursor<'_>) -> Option<Facts> {
                     |code: u8| *FULLNESS.get(usize::from(code)).unwrap_or(&Fullness::Exhausted);
                 let [disk, memory] = content.array()?.map(fullness);
                 facts.shortage = Shortage::new(disk, memory);
+            }
+            [tag::TO_MAJORITY] => {
+                facts.to_majority =
+                    Duration::from_millis(u16::from_le_bytes(content.array()?).into());
             }
             [tag::KNOWN] => facts.known = Some(content.u64()?),
             [tag::WALL_CLOCK] => facts.wall_ms = Some(content.u64()?),

@@ -39,6 +39,9 @@ pub enum Consistency {
     Quorum,
     /// Linearizable, if all requests for the key use this level.
     Atomic,
+    /// A majority of the key's owners in the coordinator's zone. A read sees the writes that were acknowledged at this level in
+    /// the same zone. Writes still go to all owners, but wait for no other zone.
+    Local,
 }
 
 /// A number of replicas.

@@ -75,6 +75,8 @@ pub struct ReadReply {
     pub siblings: Option<Box<Siblings>>,
     /// The key's old and new owners, if a layout change is currently moving the key.
     pub changing_owners: Option<Box<ChangingOwners>>,
+    /// Whether the quorum in the receipt is that of the coordinator's zone.
+    pub is_local: bool,
 }
 
 /// The concurrent values of a key.
@@ -97,6 +99,8 @@ pub struct WriteReply {
     pub expires_ms: Option<u64>,
     /// The key's old and new owners, if a layout change is currently moving the key.
     pub changing_owners: Option<Box<ChangingOwners>>,
+    /// Whether the quorum in the receipt is that of the coordinator's zone.
+    pub is_local: bool,
 }
 
 /// The result of an update.
@@ -239,6 +243,8 @@ pub enum Feature {
     Updates,
     /// The writes of Redis clients, other than a plain `SET`.
     Redis,
+    /// Requests with [`Consistency::Local`](crate::Consistency::Local).
+    LocalQuorums,
 }
 
 impl Feature {
@@ -249,6 +255,7 @@ impl Feature {
             Self::Conditions | Self::Updates => Level::PROMISES,
             Self::Expiry | Self::Lists | Self::Polls | Self::Watches | Self::Redis => Level::EXPIRY,
             Self::Siblings => Level::SIBLINGS,
+            Self::LocalQuorums => Level::REGIONS,
         }
     }
 }
@@ -264,6 +271,7 @@ impl fmt::Display for Feature {
             Self::Siblings => "writes with a context",
             Self::Updates => "atomic updates",
             Self::Redis => "Redis commands",
+            Self::LocalQuorums => "local quorums",
         })
     }
 }
@@ -290,7 +298,14 @@ impl ReadReply {
     /// The reply to a read that has found the record in `receipt`.
     #[must_use]
     pub const fn new(receipt: GetReceipt<NodeId, Record>) -> Self {
-        Self { receipt, media_type: None, sibling_count: 0, siblings: None, changing_owners: None }
+        Self {
+            receipt,
+            media_type: None,
+            sibling_count: 0,
+            siblings: None,
+            changing_owners: None,
+            is_local: false,
+        }
     }
 
     /// Converts the stored record to its client-visible form by stripping its attributes, and sets
@@ -316,7 +331,7 @@ impl WriteReply {
     /// The reply to a write of a value that does not expire.
     #[must_use]
     pub const fn new(receipt: PutReceipt<NodeId, Version>) -> Self {
-        Self { receipt, expires_ms: None, changing_owners: None }
+        Self { receipt, expires_ms: None, changing_owners: None, is_local: false }
     }
 }
 

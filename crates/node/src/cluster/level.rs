@@ -89,6 +89,8 @@ impl Level {
     pub const STORED_RESULTS: Self = Self(5);
     /// The first level at which members can be suspended, and expired values are stripped of their contents.
     pub const SUSPENSION: Self = Self(5);
+    /// The first level with local quorums, and with layouts that spread replicas evenly over zones.
+    pub const REGIONS: Self = Self(5);
     /// The newest level that this release supports.
     pub const NEWEST: Self = Self(5);
 

@@ -28,6 +28,9 @@ impl Resize {
     /// An R or W that met the earlier default also meets the later default, because requests in the later layout rely on that.
     #[must_use]
     pub fn quorum(self, quorum: Quorum) -> Quorum {
+        if quorum.is_local() {
+            return Quorum::local(self.to.n());
+        }
         let quorum = adapted(quorum, self.from.n());
         let (r, w) = (self.r(quorum.r()), self.size(quorum.w(), self.from.w(), self.to.w()));
         Quorum::new(self.to.n(), r, w, quorum.sloppy()).expect("sizes are between one and all")

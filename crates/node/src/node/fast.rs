@@ -1,5 +1,8 @@
 //! Runs requests on the [fast path](crate::request::fast), and hands them over to the coordinator when something unexpected happens.
 
+mod hand_over;
+mod remote;
+
 use std::time::{Duration, Instant};
 
 use quorate_membership::PeerState;
@@ -12,20 +15,13 @@ use crate::{
     Capacity, Level, Now, Operation, Output, PeerRequest, PeerResponse, PutOutcome, ReadReply,
     Reply, StoreOp, StoreResult, WriteReply,
     api::peer::value_bytes,
-    context::{
-        Environment,
-        routing::{Origin, StoreWaiter, Waiter},
-    },
+    context::Environment,
     replica,
     request::{
         KeyRequest,
-        coordinator::{
-            HandedOverRead, HandedOverWrite, announces_version, is_hanging, max_wait_for_node,
-            resolve_ttl,
-        },
+        coordinator::{announces_version, max_wait_for_node, resolve_ttl},
         fast::{
-            Compared, FastRead, FastRequest, FastWrite, MAX_OWN_DELAY, MAX_OWNERS, call_id,
-            place_of,
+            Compared, FastRead, FastRequest, FastWrite, MAX_DISTANCE, MAX_OWNERS, call_id, place_of,
         },
         record_of,
         stored_results::marked_as_write,
@@ -52,7 +48,7 @@ impl Node {
             (false, false) => self.begin_write(request, body, None, now.instant, now),
             // Rounds would reject its version, so it joins them.
             _ if self.coordinator.is_contended(&body.key, &*context!(self, now)) => Some(body),
-            _ if self.own_place(&body).is_none() => Some(body),
+            _ if self.writable_token(&body).is_none() => Some(body),
             _ => self.begin_read(request, body, now),
         };
         if let Some(body) = declined {
@@ -66,6 +62,7 @@ impl Node {
         self.fast.is_on()
             && body.extras.as_ref().is_none_or(|it| it.is_blind() && *level >= Level::EXPIRY)
             && !body.wait_for_owners
+            && !body.quorum.is_local()
             && body.quorum.n() == ring.owners()
             && ring.owners() <= MAX_OWNERS
             && epoch.is_member
@@ -83,31 +80,40 @@ impl Node {
         is_full
     }
 
-    /// Starts a read, or the first phase of an atomic write, of a key that this node owns. Returns the request if it does not qualify.
+    /// Starts a read, or the first phase of an atomic write. Returns the request if it does not qualify.
     fn begin_read(&mut self, request: u64, body: KeyRequest, now: Now) -> Option<KeyRequest> {
         let hedge_after = self.coordinator.hedge_after(body.timeout);
         let due = self.fast.read_due(now.instant + hedge_after);
-        let Environment { id, ring, peers, routing, counters, .. } = &mut self.environment;
+        let Environment { id, ring, peers, routing, counters, distances, .. } =
+            &mut self.environment;
         let token = quorate_ring::token(body.key.as_bytes());
-        let (mut is_owner, mut nearest) = (false, None);
+        let (mut is_owner, mut nearest, mut second) = (false, None, None);
         for &owner in ring.owners_of(token) {
             if owner == *id {
                 is_owner = true;
-            } else if let Some(distance) = peers.prompt_rtt(owner)
-                && nearest.is_none_or(|(least, _)| distance < least)
-            {
-                nearest = Some((distance, owner));
+            } else if let Some(distance) = peers.prompt_rtt(owner) {
+                if nearest.is_none_or(|(least, _)| distance < least) {
+                    second = nearest.replace((distance, owner));
+                } else if second.is_none_or(|(least, _)| distance < least) {
+                    second = Some((distance, owner));
+                }
             }
         }
         let is_read = body.operation == Operation::Get;
         let nearest = match if is_read { body.quorum.r() } else { body.quorum.w() } {
             1 => None,
-            2 if nearest.is_some() => nearest.map(|(_, node)| node),
+            2 if nearest.is_some_and(|(_, node)| distances.to(node) < MAX_DISTANCE) => {
+                nearest.map(|(_, node)| node)
+            }
             _ => return Some(body),
         };
         // Deadlines must stay sorted, which excludes the rare read with a shorter timeout than those before it.
-        if !is_owner || due > now.instant + body.timeout {
+        if due > now.instant + body.timeout {
             return Some(body);
+        }
+        if !is_owner {
+            let Some((first, (_, second))) = nearest.zip(second) else { return Some(body) };
+            return self.begin_remote_read(request, body, [first, second], due, now);
         }
         counters.reads += u64::from(is_read);
         let KeyRequest { quorum, atomic, timeout, .. } = body;
@@ -132,23 +138,22 @@ impl Node {
         None
     }
 
-    /// This node's index among the owners of a write, and the key's token. `None` unless it is an owner, and all others are up and have room.
-    fn own_place(&self, write: &KeyRequest) -> Option<(usize, u64)> {
+    /// The token of a write's key; `None` unless all owners that are not suspended are up and have room.
+    fn writable_token(&self, write: &KeyRequest) -> Option<u64> {
         let bytes = match &write.operation {
             Operation::Put(value) => value.len(),
             _ => 0,
         };
-        let Environment { id, ring, peers, routing, .. } = &self.environment;
+        let Environment { id, ring, peers, routing, epoch, .. } = &self.environment;
         let token = quorate_ring::token(write.key.as_bytes());
-        let mut own_place = None;
-        for (place, &owner) in ring.owners_of(token).enumerate() {
-            if owner == *id {
-                own_place = Some((place, token));
-            } else if peers.state(owner) != Some(PeerState::Up) || !routing.has_room(owner, bytes) {
-                return None;
-            }
-        }
-        own_place
+        let is_ready = |owner: &NodeId| {
+            owner == id
+                || (peers.state(*owner) == Some(PeerState::Up) && routing.has_room(*owner, bytes))
+                || epoch.suspended.contains(owner)
+        };
+        (write.quorum.w() + epoch.suspended.len() <= ring.owners()
+            && ring.owners_of(token).all(is_ready))
+        .then_some(token)
     }
 
     /// Sends a write to all owners. Returns the request if it does not qualify.
@@ -160,7 +165,7 @@ impl Node {
         began: Instant,
         now: Now,
     ) -> Option<KeyRequest> {
-        let Some((own_place, token)) = self.own_place(&body) else { return Some(body) };
+        let Some(token) = self.writable_token(&body) else { return Some(body) };
         let Environment { clock, routing, .. } = &mut self.environment;
         let version = match announced {
             Some(timestamp) => Some(Version { timestamp, writer: clock.writer() }),
@@ -186,24 +191,33 @@ impl Node {
             timeout,
             began,
             held: 0,
+            sent: cx.ring.owners_of(token).filter(|it| !cx.is_suspended(**it)).count(),
             has_replied: false,
         };
         let slot = self.fast.insert(FastRequest::Write(write));
-        let Environment { id, ring, routing, counters, .. } = &mut self.environment;
+        let Environment { id, ring, routing, counters, epoch, .. } = &mut self.environment;
         counters.writes += 1;
+        let mut own_call = None;
         for (place, &to) in ring.owners_of(token).enumerate() {
-            if to != *id {
+            if to == *id {
+                own_call = Some(call_id(slot, place));
+            } else if !epoch.suspended.contains(&to) {
                 routing.begin_fast_call(to, bytes);
                 let (key, record) = (key.clone(), record.clone());
                 let body = PeerRequest::Put { key, record, hint_for: None };
                 routing.send(to, call_id(slot, place), 2 * timeout, body);
             }
         }
-        let id = call_id(slot, own_place);
-        routing.note_change(id, &key);
-        routing.output(Output::Store { id, op: StoreOp::Write { key, record, floor, horizon } });
+        if let Some(id) = own_call {
+            routing.note_change(id, &key);
+            routing
+                .output(Output::Store { id, op: StoreOp::Write { key, record, floor, horizon } });
+        }
         // Deadlines must stay sorted, which excludes the rare write with a shorter timeout than those before it.
-        if !self.fast.expect_write(slot, max_wait_for_node(timeout), now.instant) {
+        // After a slow first phase, the usual deadline would be too late.
+        if now.instant > began + timeout / 4
+            || !self.fast.expect_write(slot, max_wait_for_node(timeout), now.instant)
+        {
             self.hand_over(slot, now);
         }
         None
@@ -256,6 +270,10 @@ impl Node {
     ) -> Option<PeerResponse> {
         let Some(request) = self.fast.get(id) else { return Some(response) };
         let (is_expected, sent, bytes) = match request {
+            FastRequest::Remote(_) => {
+                self.remote_responded(from, id, fence, response, now);
+                return None;
+            }
             FastRequest::Read(read) => {
                 let compared = read.compared.as_ref().filter(|_| read.nearest == Some(from));
                 let Some(Compared { own, asked, .. }) = compared else { return Some(response) };
@@ -373,32 +391,72 @@ impl Node {
         let Some(FastRequest::Read(read)) = self.fast.remove(id) else { return };
         let FastRead { request, quorum, began, nearest, compared, write, .. } = read;
         let (own, announced) = compared.map_or((None, None), |it| (it.own, it.announced));
-        let Environment { id, clock, .. } = &mut self.environment;
-        // Keep later versions of this node above them, unless they are too far ahead.
-        let seen = own.as_ref().map(|own| own.version.timestamp).max(theirs.map(|it| it.timestamp));
-        let unseen = seen.filter(|seen| *seen > clock.greatest_version().timestamp);
-        let is_observed = unseen.is_none_or(|seen| clock.observe(seen, now).is_ok());
+        let is_newest =
+            self.observe_newest(own.as_ref().map(|own| own.version).max(theirs), announced, now);
         if let Some(write) = write {
-            // Its deadline on the fast path is half of its timeout from now.
-            let is_early = now.instant <= began + write.timeout / 4;
-            // A round may have begun during the query, and could not tell its outcome after this write.
-            let is_alone = !self.coordinator.is_contended(&write.key, &*context!(self, now));
-            let is_newest = is_observed && (announced.is_none() || seen < announced);
-            let declined = match is_newest && is_early && is_alone && self.may_be_fast(&write) {
-                true => self.begin_write(request, *write, announced, began, now),
-                false => Some(*write),
-            };
-            return declined.map_or((), |write| self.restart_write(request, write, began, now));
+            return self.continue_write(request, *write, is_newest, announced, began, now);
         }
+        let from = std::iter::once(self.environment.id).chain(nearest).collect();
+        self.reply_with_record(request, own, quorum, from, began, now);
+    }
+
+    /// Keeps later versions of this node above the newest that the replicas have, unless that is too far ahead. Returns whether the
+    /// announced version, or else the next one, exceeds it.
+    fn observe_newest(
+        &mut self,
+        seen: Option<Version>,
+        announced: Option<Timestamp>,
+        now: Now,
+    ) -> bool {
+        let (clock, seen) = (&mut self.environment.clock, seen.map(|it| it.timestamp));
+        let unseen = seen.filter(|seen| *seen > clock.greatest_version().timestamp);
+        unseen.is_none_or(|seen| clock.observe(seen, now).is_ok())
+            && (announced.is_none() || seen < announced)
+    }
+
+    /// Starts the second phase of an atomic write.
+    fn continue_write(
+        &mut self,
+        request: u64,
+        write: KeyRequest,
+        is_newest: bool,
+        announced: Option<Timestamp>,
+        began: Instant,
+        now: Now,
+    ) {
+        // A round may have begun during the query, and could not tell its outcome after this write.
+        let is_alone = !self.coordinator.is_contended(&write.key, &*context!(self, now));
+        let declined = match is_newest && is_alone && self.may_be_fast(&write) {
+            true => self.begin_write(request, write, announced, began, now),
+            false => Some(write),
+        };
+        if let Some(write) = declined {
+            self.restart_write(request, write, began, now);
+        }
+    }
+
+    fn reply_with_record(
+        &mut self,
+        request: u64,
+        found: Option<Record>,
+        quorum: Quorum,
+        from: Vec<NodeId>,
+        began: Instant,
+        now: Now,
+    ) {
+        let took = self.environment.distances.delay(
+            now.instant.saturating_duration_since(began),
+            1,
+            &from,
+        );
         let receipt = GetReceipt {
-            found: own,
+            found,
             r: quorum.r(),
             n: quorum.n(),
-            from: std::iter::once(*id).chain(nearest).collect(),
+            from,
             repaired: Vec::new(),
             sloppy: false,
         };
-        let took = now.instant.saturating_duration_since(began);
         self.reply_to_client(request, Reply::Read(ReadReply::new(receipt)), took);
     }
 
@@ -406,7 +464,7 @@ impl Node {
     fn held(&mut self, id: u64, now: Now) {
         let Some(FastRequest::Write(write)) = self.fast.get(id) else { return };
         write.held |= 1 << place_of(id);
-        let (held, quorum) = (write.held.count_ones() as usize, write.quorum);
+        let (held, sent, quorum) = (write.held.count_ones() as usize, write.sent, write.quorum);
         let mut needed = quorum.w();
         planted!(FastWriteAckedEarly, needed -= 1);
         if !write.has_replied && held >= needed {
@@ -422,18 +480,22 @@ impl Node {
                 lacking: Vec::new(),
                 round: Round::First,
             };
-            for (place, owner) in owners {
+            for (place, owner) in
+                owners.filter(|(_, it)| !self.environment.epoch.suspended.contains(it))
+            {
                 let list =
                     if write.is_held(place) { &mut receipt.acks } else { &mut receipt.lacking };
                 list.push(owner);
             }
             let took = now.instant.saturating_duration_since(write.began);
+            let took =
+                self.environment.distances.delay(took, 1 + u32::from(write.atomic), &receipt.acks);
             let request = write.request;
             let written =
                 WriteReply { expires_ms: write.record.expiry_ms(), ..WriteReply::new(receipt) };
             self.reply_to_client(request, Reply::Written(written), took);
         }
-        if held == quorum.n() {
+        if held == sent {
             self.fast.remove(id);
         }
     }
@@ -443,140 +505,6 @@ impl Node {
         self.admission.succeeded(took);
         self.admission.left();
         self.environment.routing.reply(request, reply);
-    }
-}
-
-/// Handing over.
-impl Node {
-    /// Hands over the requests whose fast-path deadline has passed.
-    pub(super) fn hand_over_late(&mut self, now: Now) {
-        while let Some((due, id)) = self.fast.poll_due(now.instant) {
-            let is_delayed = now.instant > due + MAX_OWN_DELAY;
-            if !self.keeps_waiting(id, is_delayed, now) {
-                self.hand_over(id, now);
-            }
-        }
-    }
-
-    /// Keeps an overdue read on the fast path if it cannot hedge, because the coordinator would only wait as well.
-    ///
-    /// It also stays if this node `is_delayed` itself: the response may already have arrived, and a hedge would only add work.
-    fn keeps_waiting(&mut self, id: u64, is_delayed: bool, now: Now) -> bool {
-        let Some(FastRequest::Read(read)) = self.fast.get(id) else { return false };
-        let (Some(peer), Some(Compared { own, asked, .. })) = (read.nearest, &read.compared) else {
-            return false;
-        };
-        let is_restarted = read.write.is_some() || own.is_none();
-        let (until, asked) = (read.began + max_wait_for_node(read.timeout), *asked);
-        let may_hedge = self.coordinator.may_hedge()
-            || is_hanging(&self.environment.peers, peer, asked, now.instant);
-        let keeps_waiting =
-            (is_delayed || !may_hedge) && self.fast.schedule_recheck(id, until, now.instant);
-        if keeps_waiting && !is_delayed {
-            self.environment.peers.overdue(peer, asked);
-        } else if !keeps_waiting && is_restarted {
-            self.environment.peers.overdue(peer, asked);
-            self.coordinator.spend_hedge();
-        }
-        keeps_waiting
-    }
-
-    /// Hands over all requests, after an event that only the coordinator can handle.
-    pub(super) fn hand_over_all(&mut self, now: Now) {
-        for id in self.fast.ids() {
-            self.hand_over(id, now);
-        }
-    }
-
-    /// Hands over the request with this slot or call id. Later responses go to the coordinator.
-    pub(super) fn hand_over(&mut self, id: u64, now: Now) {
-        match self.fast.remove(id) {
-            Some(FastRequest::Read(read)) => self.hand_over_read(id, read, now),
-            Some(FastRequest::Write(write)) => self.hand_over_write(id, write, now),
-            None => {}
-        }
-    }
-
-    fn hand_over_read(&mut self, slot: u64, read: FastRead, now: Now) {
-        let FastRead { request, key, quorum, atomic, write, timeout, began, hedge_after, .. } =
-            read;
-        let routing = &mut self.environment.routing;
-        let (id, call, quorum) = (routing.fresh_id(), call_id(slot, 1), (quorum, atomic));
-        let pending = read.nearest.zip(read.compared);
-        if let Some((to, compared)) = &pending {
-            routing.adopt_call(call, *to, Waiter::Read { id }, 0, compared.asked);
-        }
-        let (Some((to, Compared { own: Some(own), asked, .. })), None) = (pending, &write) else {
-            // Nothing is known yet that is worth keeping, so the request starts again.
-            routing.end_call(call);
-            return match write {
-                Some(write) => self.restart_write(request, *write, began, now),
-                None => self.coordinate(now, |it, cx| {
-                    it.begin_read(request, key, quorum, timeout, began + timeout, cx);
-                }),
-            };
-        };
-        let taken = HandedOverRead {
-            request,
-            key,
-            quorum,
-            timeout,
-            began,
-            own,
-            asked,
-            hedge_after,
-            to,
-            call,
-        };
-        self.coordinate(now, |it, cx| it.take_over_read(id, taken, cx));
-    }
-
-    /// Passes an atomic write that has no version yet to the coordinator.
-    fn restart_write(&mut self, request: u64, mut write: KeyRequest, began: Instant, now: Now) {
-        write.timeout = (began + write.timeout).saturating_duration_since(now.instant);
-        self.coordinate(now, |it, cx| it.start(request, write, cx));
-    }
-
-    fn hand_over_write(&mut self, slot: u64, write: FastWrite, now: Now) {
-        let Environment { id: own, ring, routing, .. } = &mut self.environment;
-        let id = routing.fresh_id();
-        let waiter = Waiter::Write { id, round: Round::First };
-        let (bytes, began) = (value_bytes(&write.record), write.began);
-        let mut owners = Vec::with_capacity(ring.owners());
-        for (place, &owner) in ring.owners_of(write.token).enumerate() {
-            let call = call_id(slot, place);
-            if write.is_held(place) {
-                owners.push((owner, None));
-            } else if owner == *own {
-                // The pending store operation becomes the response to a call of this node to itself.
-                let (stored, call) = (call, routing.fresh_id());
-                let origin = Origin::Own { call };
-                routing.adopt_store(stored, StoreWaiter::Put { origin, votes: true });
-                routing.adopt_call(call, owner, waiter, 0, began);
-                owners.push((owner, Some(call)));
-            } else {
-                routing.adopt_call(call, owner, waiter, bytes, began);
-                planted!(HandOverAssumesAcks, {
-                    routing.end_call(call);
-                    owners.push((owner, None));
-                    continue;
-                });
-                owners.push((owner, Some(call)));
-            }
-        }
-        let FastWrite { request, key, record, quorum, atomic, timeout, has_replied, .. } = write;
-        let taken = HandedOverWrite {
-            request,
-            key,
-            record,
-            quorum,
-            atomic,
-            timeout,
-            began,
-            owners,
-            has_replied,
-        };
-        self.coordinate(now, |it, cx| it.take_over_write(id, taken, cx));
     }
 }
 

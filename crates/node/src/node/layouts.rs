@@ -95,7 +95,8 @@ impl Node {
         change: LayoutChange,
         now: Now,
     ) -> Result<(), ChangeError> {
-        if self.level() < Level::LAYOUTS {
+        if self.level() < if change.after.spreads_zones() { Level::REGIONS } else { Level::LAYOUTS }
+        {
             return Err(ChangeError::NotUpgraded);
         }
         let recovering = self.unavailable_members();

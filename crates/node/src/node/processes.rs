@@ -107,20 +107,24 @@ impl Node {
             }
             PeerMessage::Response { .. } => None,
         };
-        Some(Facts {
-            levels: self.level.levels(),
-            shortage: self.shortage(self.environment.id),
-            known,
-            wall_ms,
-            ..facts
-        })
+        Some(Facts { known, wall_ms, ..self.with_own_state(facts) })
     }
 
     /// The facts to send first over a connection that a peer has opened, once it is [accepted](crate::Verdict::Accepted).
     pub fn facts(&mut self, now: Now) -> Facts {
         let facts = self.instances.facts(&self.environment.peers, now.instant);
         self.parts_wake.take();
-        Facts { levels: self.level.levels(), shortage: self.shortage(self.environment.id), ..facts }
+        self.with_own_state(facts)
+    }
+
+    fn with_own_state(&self, facts: Facts) -> Facts {
+        let id = self.environment.id;
+        Facts {
+            levels: self.level.levels(),
+            shortage: self.shortage(id),
+            to_majority: self.environment.distances.to_majority(id),
+            ..facts
+        }
     }
 
     pub(super) fn receive_facts(&mut self, from: NodeId, facts: Facts, now: Now) {
@@ -132,6 +136,7 @@ impl Node {
         }
         if let Some(levels) = facts.levels {
             self.shortages.set(from, facts.shortage);
+            self.environment.distances.reported(from, facts.to_majority);
             self.level.told(from, levels, now.instant);
             self.note_level();
         }

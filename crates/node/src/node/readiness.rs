@@ -8,7 +8,10 @@ use quorate_record::NodeId;
 use quorate_ring::Ring;
 
 use super::Node;
-use crate::{Now, Process, RecoveryStatus};
+use crate::{
+    Now, Process, RecoveryStatus,
+    context::{local_owners, zone_in},
+};
 
 /// The requests that a node must be able to serve to be ready.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,6 +21,8 @@ pub enum ReadyFor {
     Requests,
     /// Atomic requests, which need a majority of owners, for at least half of the key space.
     AtomicRequests,
+    /// Requests with a local quorum, for at least half of the key space.
+    LocalRequests,
     /// Requests with the default quorum, for all keys.
     AllKeys,
 }
@@ -120,6 +125,7 @@ impl Node {
         let quorum = self.environment.requests.quorum;
         let [r, w] = match requests {
             ReadyFor::AtomicRequests => [Quorum::majority(quorum.n()); 2],
+            ReadyFor::LocalRequests => [1; 2],
             ReadyFor::Requests | ReadyFor::AllKeys => [quorum.r(), quorum.w()],
         };
         // A node that has just started is probably about to reach the remaining keys.
@@ -141,10 +147,27 @@ impl Node {
             Err(NotReady::ClockSkew)
         } else if self.share_with_voters(r) < required {
             Err(NotReady::TooFewReplicas { needed: r })
+        } else if let Some(needed) =
+            (requests == ReadyFor::LocalRequests).then(|| self.missing_local_quorum()).flatten()
+        {
+            Err(NotReady::TooFewReplicas { needed })
         } else {
             let peers = self.reachability.awaited(&self.environment.peers, now.instant);
             if peers.is_empty() { Ok(()) } else { Err(NotReady::NotReachedBy(peers)) }
         }
+    }
+
+    /// The size of a local quorum, if more than half of the keys lack one.
+    fn missing_local_quorum(&self) -> Option<usize> {
+        const SAMPLES: u64 = 256;
+        let ring = &self.environment.ring;
+        let zone = zone_in(ring, self.environment.id).flatten();
+        let mut missing = (0..SAMPLES).filter_map(|sample| {
+            let owners = local_owners(ring, zone, u64::MAX / SAMPLES * sample);
+            let needed = Quorum::majority(owners.len());
+            (owners.into_iter().filter(|it| self.is_voter(*it)).count() < needed).then_some(needed)
+        });
+        missing.nth(usize::try_from(SAMPLES / 2).expect("a small number"))
     }
 
     /// Whether every key has at least `r` voting owners that are up, counting this node.

@@ -136,8 +136,9 @@ impl Node {
             _ => (None, None),
         };
         if let Some(wall_ms) = wall_ms {
-            let Environment { peers, clock, .. } = &mut self.environment;
+            let Environment { id, peers, clock, distances, .. } = &mut self.environment;
             peers.ponged(peer, sent, now.instant);
+            distances.update(*id, peers, now.instant);
             self.instances.answered(peer, sent);
             clock.peer_reported(peer, wall_ms, sent, peers, now);
             self.coordinate(now, Coordinator::resume_writes);

@@ -183,6 +183,12 @@ impl Node {
         })
     }
 
+    /// The round trip to a peer when nothing is queued; zero if it is in the same data center.
+    #[must_use]
+    pub fn distance(&self, peer: NodeId) -> Duration {
+        self.environment.distances.to(peer)
+    }
+
     /// The observations behind the state of a peer; `None` if there is no such peer.
     #[must_use]
     pub fn evidence(&self, peer: NodeId, now: Now) -> Option<Evidence> {

@@ -265,6 +265,7 @@ impl Handoff {
         cx: &mut Context<'_>,
     ) {
         replica::strip_expired(&mut hints, cx);
+        self.book.set_batches_at_once(target, cx.distances.batches_at_once(target));
         let best_effort = self
             .best_effort
             .remove(&target)

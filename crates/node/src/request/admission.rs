@@ -132,7 +132,10 @@ impl Admission {
         }
         // Cap the timeout, so that clients with long timeouts cannot build up a long queue that delays everyone else.
         let time = body.timeout.min(TIMEOUT_IN_TARGETS * cx.options.target_latency);
-        let queued = Queued { request, body, arrived: now, until: now + MAX_WAIT.of(time) };
+        // A write that starts too late to finish would have an unknown outcome.
+        let needed = body.round_trips() * cx.distances.to_majority(cx.id);
+        let max_wait = MAX_WAIT.of(time.min(body.timeout.saturating_sub(needed)));
+        let queued = Queued { request, body, arrived: now, until: now + max_wait };
         let is_too_large = self.queue.bytes_with(&queued) > cx.limits.queued_bytes;
         if is_too_large {
             cx.note_full(Capacity::QueuedBytes);

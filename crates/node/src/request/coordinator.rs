@@ -90,7 +90,7 @@ pub(crate) struct Coordinator {
 pub(crate) enum Report {
     /// A request no longer counts as running.
     Left,
-    /// A request has succeeded after this time.
+    /// A request has succeeded after this time, not counting the distance to its replicas.
     Succeeded { took: Duration },
     /// A request has timed out.
     TimedOut,
@@ -279,6 +279,9 @@ fn was_sent(already_sent: &mut Vec<NodeId>, node: NodeId) -> bool {
 
 /// The owners, fallbacks and quorum for a request. During a layout change, the request needs a quorum in both layouts.
 fn participants(key: &Key, quorum: Quorum, is_write: bool, cx: &Context<'_>) -> Owners<NodeId> {
+    if quorum.is_local() {
+        return cx.local_participants(quorate_ring::token(key.as_bytes()), is_write);
+    }
     let Some(change) = &cx.epoch.change else {
         return Owners::of_one(&preference(key, cx), adapted(quorum, cx.ring.owners()))
             .without(&cx.epoch.suspended);

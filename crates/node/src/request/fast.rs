@@ -15,7 +15,7 @@ use std::{
 };
 
 use quorate_quorum::Quorum;
-use quorate_record::{Key, NodeId, Record, Timestamp};
+use quorate_record::{Key, NodeId, Record, Timestamp, Version};
 
 use crate::request::KeyRequest;
 
@@ -36,6 +36,8 @@ const MAX_WRITE_TIME: Duration = Duration::from_millis(400);
 /// A node that handles a deadline later than this is itself delayed, and may not have read its peers' responses yet.
 pub(crate) const MAX_OWN_DELAY: Duration = Duration::from_millis(2);
 
+/// A request may start again when it is handed over, which would cost too much with a replica that is this far away.
+pub(crate) const MAX_DISTANCE: Duration = Duration::from_millis(20);
 /// How often an overdue read that cannot hedge is checked.
 const RECHECK_AFTER: Duration = Duration::from_millis(20);
 
@@ -78,6 +80,30 @@ struct Slot {
 pub(crate) enum FastRequest {
     Read(FastRead),
     Write(FastWrite),
+    Remote(RemoteRead),
+}
+
+/// A read, or the first phase of an atomic write, of a key that this node does not own.
+#[derive(Debug)]
+pub(crate) struct RemoteRead {
+    pub(crate) request: u64,
+    pub(crate) body: KeyRequest,
+    pub(crate) began: Instant,
+    /// The timestamp that an atomic write has announced.
+    pub(crate) announced: Option<Timestamp>,
+    pub(crate) owners: [NodeId; 2],
+    /// The version that each has, once it has responded.
+    pub(crate) versions: [Option<Option<Version>>; 2],
+    /// The record of the first.
+    pub(crate) found: Option<Record>,
+}
+
+impl RemoteRead {
+    /// The owners that have not responded, with their indexes.
+    pub(crate) fn pending(&self) -> impl Iterator<Item = (usize, NodeId)> + use<> {
+        let is_pending = self.versions.map(|it| it.is_none());
+        self.owners.into_iter().enumerate().filter(move |(place, _)| is_pending[*place])
+    }
 }
 
 #[derive(Debug)]
@@ -119,6 +145,8 @@ pub(crate) struct FastWrite {
     pub(crate) began: Instant,
     /// The owners that have stored the record: one bit per index in the preference list.
     pub(crate) held: u16,
+    /// The number of owners that are not suspended, and so get the record.
+    pub(crate) sent: usize,
     pub(crate) has_replied: bool,
 }
 
@@ -188,6 +216,7 @@ impl FastPath {
         slot.request.as_ref().map(|request| match request {
             FastRequest::Read(read) => read.request,
             FastRequest::Write(write) => write.request,
+            FastRequest::Remote(read) => read.request,
         })
     }
 

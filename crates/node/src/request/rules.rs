@@ -120,6 +120,7 @@ impl RequestRules {
         let consistency = always_atomic.map(|_| Consistency::Atomic).or(consistency);
         let (default_r, default_w, default_sloppy) = match consistency {
             None => (default.r(), default.w(), default.sloppy()),
+            Some(Consistency::Local) => return self.local_quorum(options),
             Some(Consistency::Eventual) => (1, 1, default.sloppy()),
             Some(Consistency::Quorum | Consistency::Atomic) => (majority, majority, false),
         };
@@ -130,7 +131,7 @@ impl RequestRules {
         })?;
 
         let (name, is_enough, needs) = match consistency {
-            None | Some(Consistency::Eventual) => return Ok(quorum),
+            None | Some(Consistency::Eventual | Consistency::Local) => return Ok(quorum),
             Some(Consistency::Quorum) => ("quorum", r + w > n, "r + w > n"),
             Some(Consistency::Atomic) => ("atomic", r.min(w) >= majority, "majorities as r and w"),
         };
@@ -143,6 +144,22 @@ impl RequestRules {
             return Err(Rejection::invalid("consistency", reason));
         }
         Ok(quorum)
+    }
+
+    fn local_quorum(&self, options: &RequestOptions) -> Result<Quorum, Rejection> {
+        let given = [
+            ("r", options.r.is_some()),
+            ("w", options.w.is_some()),
+            ("sloppy", options.sloppy == Some(true)),
+        ];
+        if let Some((option, _)) = given.into_iter().find(|(_, is_given)| *is_given) {
+            return Err(Rejection::invalid(
+                option,
+                "consistency=local always waits for a majority of the owners in this zone",
+            ));
+        }
+        self.require(Feature::LocalQuorums)?;
+        Ok(Quorum::local(self.settings.quorum.n()))
     }
 
     /// The whole timeout of a request with these options.
@@ -316,6 +333,9 @@ impl RequestRules {
     }
 
     fn check_list(&self, list: &ListCommand) -> Result<Quorum, Rejection> {
+        if list.options.consistency == Some(Consistency::Local) {
+            return Err(Rejection::invalid("consistency", "a list reads the nodes of all zones"));
+        }
         let quorum = self.quorum(&list.options, false)?;
         check_prefix(&list.prefix)?;
         if !(1..=MAX_LISTED).contains(&list.limit) {

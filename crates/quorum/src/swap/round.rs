@@ -31,6 +31,12 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
         self.is_last_attempt = true;
     }
 
+    /// Sets the round trip to the farthest owner, so that a rejected write waits for its response too.
+    #[doc(hidden)]
+    pub const fn set_distance(&mut self, distance: Duration) {
+        self.distance = distance;
+    }
+
     /// Whether all owners have rejected the write with this version.
     #[doc(hidden)]
     pub fn was_rejected(&self, version: &V) -> bool {
@@ -60,7 +66,10 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
             && self.has_responsive_majority()
         {
             let took = now.saturating_duration_since(self.tried_at);
-            self.wake_at = Some(now + MIN_WAIT.max(took / 4));
+            let is_rejected =
+                matches!(self.step, Step::Writing { .. }) && self.may_be_rejected_by_all();
+            let distance = if is_rejected { self.distance * 5 / 4 } else { Duration::ZERO };
+            self.wake_at = Some(now + MIN_WAIT.max(took / 4) + distance);
         }
     }
 

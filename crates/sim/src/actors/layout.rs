@@ -133,6 +133,9 @@ impl LayoutOperator {
                 node.place.zone = Some((*random.pick(&["a", "b", "c"])).to_owned());
             }
         }
+        if before.spreads_zones() {
+            return in_two_zones(nodes, before, random);
+        }
         let (mut n, mut r, mut w) = (before.n(), before.r(), before.w());
         if random.chance(if self.mix == ElasticMix::Sizes { 0.7 } else { 0.05 }) {
             n = 3 + random.index(3);
@@ -148,4 +151,25 @@ impl LayoutOperator {
 
 fn status(world: &World, node: usize) -> Option<LayoutStatus> {
     world.node(node)?.layout()
+}
+
+/// A layout in which a local quorum still has two owners, so that it survives the loss of a disk.
+fn in_two_zones(
+    mut nodes: Vec<LayoutNode>,
+    before: &Layout,
+    random: &mut Random,
+) -> Option<Layout> {
+    const ZONES: [&str; 2] = ["zone0", "zone1"];
+    for zone in nodes.iter_mut().map(|node| &mut node.place.zone) {
+        if zone.as_deref().is_none_or(|it| !ZONES.contains(&it)) {
+            *zone = Some((*random.pick(&ZONES)).to_owned());
+        }
+    }
+    let has_two = ZONES
+        .iter()
+        .all(|zone| nodes.iter().filter(|it| it.place.zone.as_deref() == Some(zone)).count() >= 2);
+    let n = if random.chance(0.3) { 4 + random.index(3) } else { before.n() };
+    let layout =
+        Layout::new(nodes, before.vnodes(), n, Quorum::majority(n), Quorum::majority(n)).ok()?;
+    has_two.then(|| layout.with_spread_zones(true))
 }

@@ -5,7 +5,8 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use quorate_node::{
-    Command, Operation, ReadCommand, ReadReply, Replicas, Reply, WriteCommand, WriteReply,
+    Command, Consistency, Operation, ReadCommand, ReadReply, Replicas, Reply, WriteCommand,
+    WriteReply,
 };
 use quorate_record::{Key, Version};
 
@@ -25,6 +26,9 @@ pub(crate) struct PlainClients {
     rots: bool,
     /// Whether members are suspended, which loses the writes that have only one ack.
     suspends: bool,
+    has_local_quorums: bool,
+    /// The greatest version of each key that each zone has acknowledged.
+    in_zones: BTreeMap<(String, Key), Version>,
     next_us: Option<u64>,
     open: BTreeMap<u64, OpenRequest>,
     pub(crate) told: Told,
@@ -39,6 +43,8 @@ pub(crate) enum Acks {
     Sloppy,
     /// One owner or fallback acknowledges a write.
     One,
+    /// A majority of the owners in the coordinator's zone.
+    Local,
 }
 
 struct OpenRequest {
@@ -48,6 +54,8 @@ struct OpenRequest {
     is_at_member: bool,
     /// The greatest version that a strict quorum had acknowledged when the request began.
     least: Option<Version>,
+    /// For a local quorum, the coordinator and its epoch. `least` is then that of its zone.
+    local_at: Option<(usize, u64)>,
 }
 
 impl Actor for PlainClients {
@@ -69,6 +77,7 @@ impl Actor for PlainClients {
         let acks = match mix == ElasticMix::Hints && operation != Operation::Get {
             true if self.suspends => Acks::Sloppy,
             true => *self.random.pick(&[Acks::One, Acks::Sloppy]),
+            false if self.has_local_quorums => Acks::Local,
             false => Acks::Strict,
         };
         // Requests also go to nodes that are in an old epoch or were removed.
@@ -78,15 +87,24 @@ impl Actor for PlainClients {
 
     fn take_result(&mut self, result: &CommandResult, world: &mut World) -> bool {
         let CommandResult { request, reply, .. } = result;
-        let Some(OpenRequest { key, is_strict, is_at_member, least }) = self.open.remove(request)
+        let Some(OpenRequest { key, is_strict, is_at_member, least, local_at }) =
+            self.open.remove(request)
         else {
             return false;
         };
         world.check_accepted_as_valid(result);
+        let zone = local_at.and_then(|(node, epoch)| world.zone_since(node, epoch));
+        let least = least.filter(|_| local_at.is_none() || zone.is_some());
         match reply {
             Ok(Reply::Written(WriteReply { receipt, .. })) => {
-                if is_strict && least >= Some(receipt.version) {
+                if (is_strict || zone.is_some()) && least >= Some(receipt.version) {
                     world.breaks(format!("[order] #{request} writes {key} below {least:?}"));
+                }
+                if let Some(zone) = zone {
+                    world.coverage().count("state: write with a local quorum");
+                    let greatest =
+                        self.in_zones.entry((zone, key.clone())).or_insert(receipt.version);
+                    *greatest = receipt.version.max(*greatest);
                 }
                 world.require(key, receipt.version, is_strict);
                 self.told.succeeded += 1;
@@ -123,6 +141,8 @@ impl PlainClients {
             random: Random::stream(scenario.seed, "clients"),
             rots: scenario.rots(),
             suspends: settings.suspends,
+            has_local_quorums: settings.has_local_quorums,
+            in_zones: BTreeMap::new(),
             next_us: settings.layout_changes.map(|_| 0),
             open: BTreeMap::new(),
             told: Told::default(),
@@ -141,10 +161,17 @@ impl PlainClients {
         operation: Operation,
         acks: Acks,
     ) {
-        let least = world.required.get(&key).and_then(|it| it.strictly).filter(|_| !self.rots);
+        let local_at =
+            (acks == Acks::Local).then(|| (node, world.node(node).map_or(0, |it| it.epoch())));
+        let least = match local_at {
+            Some((_, epoch)) => world
+                .zone_since(node, epoch)
+                .and_then(|zone| self.in_zones.get(&(zone, key.clone())).copied()),
+            None => world.required.get(&key).and_then(|it| it.strictly).filter(|_| !self.rots),
+        };
         let is_at_member = world.epoch_of_member(node).is_some();
         let is_strict = acks == Acks::Strict;
-        let open = OpenRequest { key: key.clone(), is_strict, is_at_member, least };
+        let open = OpenRequest { key: key.clone(), is_strict, is_at_member, least, local_at };
         let mut command = match operation {
             Operation::Get => Command::Read(ReadCommand::new(key)),
             Operation::Put(value) => Command::Write(WriteCommand::new(key, Some(value))),
@@ -152,6 +179,7 @@ impl PlainClients {
         };
         let options = command.options_mut().expect("it is a client's command");
         options.timeout = Some(TIMEOUT);
+        options.consistency = local_at.map(|_| Consistency::Local);
         options.sloppy = is_strict.then_some(false);
         options.w = (acks == Acks::One).then_some(Replicas::Count(1));
         self.open.insert(world.submit_with_deadline(node, command, Deadline::after(TIMEOUT)), open);

@@ -84,6 +84,12 @@ pub(super) fn profiles() -> Vec<Profile> {
     };
     let suspensions = [
         profile(
+            "local",
+            "local quorums in two distant zones, with lost disks, purges, suspensions and layout changes",
+            &[SWAPS, RARE, SOME_LOSS],
+            ElasticMix::Horizons,
+        ),
+        profile(
             "suspensions",
             "absent members are suspended and return, with frequent purges, lost disks and layout changes",
             &[SWAPS, RARE, SOME_LOSS],
@@ -117,6 +123,7 @@ pub(super) fn settings(name: &str) -> Settings {
         "restores" => Settings { restores_cluster: true, ..of(Some(ElasticMix::Disks)) },
         "forced" => Settings { loses_majority: true, ..of(Some(ElasticMix::Disks)) },
         "combined" => Settings { has_watchers: true, ..of(Some(ElasticMix::Conditions)) },
+        "local" => Settings { has_local_quorums: true, ..settings("suspensions") },
         "suspensions" => Settings { suspends: true, ..of(Some(ElasticMix::Horizons)) },
         "suspended-hints" => Settings { suspends: true, ..of(Some(ElasticMix::Hints)) },
         "suspended-updates" => {

@@ -55,7 +55,7 @@ pub(super) fn world(scenario: &Scenario, settings: Settings, with_log: bool) -> 
             *Random::stream(scenario.seed, "watch retention").pick(&[Duration::ZERO, long]);
     }
     if settings.layout_changes.is_some() {
-        found_with_spare_machines(scenario, &mut world);
+        found_with_spare_machines(scenario, settings, &mut world);
     } else if !scenario.begins_in_part() {
         world.start_all(0..scenario.nodes);
     }
@@ -86,10 +86,14 @@ fn zone_delays(scenario: &Scenario) -> Vec<Vec<Duration>> {
 }
 
 /// Founds the cluster on some of the machines. The others wait to join it.
-fn found_with_spare_machines(scenario: &Scenario, world: &mut World) {
+fn found_with_spare_machines(scenario: &Scenario, settings: Settings, world: &mut World) {
     let mut random = Random::stream(scenario.seed, "founders");
-    let founders = (scenario.owners + random.index(3)).min(scenario.nodes);
-    world.change_layouts(founders, scenario.owners);
+    let owners = if settings.has_local_quorums { 4 + random.index(3) } else { scenario.owners };
+    let founders = (owners + random.index(3)).min(scenario.nodes);
+    match settings.has_local_quorums {
+        true => world.found_in_zones(founders, owners, 2, Duration::from_millis(15)),
+        false => world.change_layouts(founders, owners),
+    }
     world.set_join_option(random.below(3) == 0);
     world.start_all(founders..scenario.nodes);
     while !(0..founders).all(|node| world.counts(node)) && world.now() < FOUNDED_WITHIN {

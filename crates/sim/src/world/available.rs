@@ -34,6 +34,8 @@ struct Request {
     /// The number of owners that it needs; `None` if it may fail in any case.
     needed: Option<usize>,
     is_write: bool,
+    /// Whether it needs the owners in the zone of its node.
+    is_local: bool,
     is_atomic: bool,
     has_context: bool,
     /// Whether it is a write that cannot join a round.
@@ -48,11 +50,17 @@ struct KeyActivity {
     last_reply_outside_rounds_us: u64,
     /// When an owner last received a record whose version was not promised.
     last_write_us: u64,
+    /// When an owner last had no room in its promise table.
+    last_full_table_us: Option<u64>,
 }
 
 impl Availability {
     pub(super) fn note_write(&mut self, key: &Key, now_us: u64) {
         self.keys.entry(key.clone()).or_default().last_write_us = now_us;
+    }
+
+    pub(super) fn note_full_table(&mut self, key: Key, now_us: u64) {
+        self.keys.entry(key).or_default().last_full_table_us = Some(now_us);
     }
 
     pub(super) fn note_promise(&mut self, key: &Key, now_us: u64) {
@@ -95,6 +103,7 @@ impl World {
             needed: quorum.map(|it| if is_write { it.w() } else { it.r() }),
             is_write,
             is_atomic,
+            is_local: quorum.is_some_and(|it| it.is_local()),
             is_outside_rounds: is_write && !is_round && (!is_atomic || !is_majority || waits),
             is_below_level_5: nodes.any(|it| it.level() < Level::STORED_RESULTS),
             has_context,
@@ -134,6 +143,14 @@ impl World {
         let mut layouts =
             self.epochs_from(request.epoch).flat_map(|it| self.owners_in(it, &request.key));
         layouts.all(|(layout, owners)| {
+            if request.is_local {
+                // A node that changes its zone uses the old one in both layouts.
+                let own = self.zone_since(request.node, request.epoch);
+                let (up, down): (Vec<_>, Vec<_>) = owners
+                    .filter(|it| layout.node(name(*it)).is_some_and(|it| it.place.zone == own))
+                    .partition(|it| self.are_connected(request.node, *it, since_us));
+                return up.len() > down.len();
+            }
             // A request that spans a change of N, R or W can need the default quorum of another layout.
             let default = if request.is_write { layout.w() } else { layout.r() };
             let needed = if is_fixed {
@@ -182,6 +199,12 @@ impl World {
         let Request { node, key, start_us, .. } = request;
         let (since_us, activity) =
             (start_us.saturating_sub(LEAD_US), self.availability.keys.get(key));
+        // `max_promises` is a stated limit, and many runs lower it to a few keys.
+        if refusal == Some(Refusal::Overloaded)
+            && activity.is_some_and(|it| it.last_full_table_us >= Some(*start_us))
+        {
+            return None;
+        }
         let layouts = self.epochs_from(request.epoch).flat_map(|it| self.owners_in(it, key));
         let nodes: Vec<usize> = layouts.flat_map(|(_, owners)| owners).chain([*node]).collect();
         let is_cut_off =
@@ -200,7 +223,6 @@ impl World {
             is_below_level_5: request.is_below_level_5,
 
             has_faulty_owner: nodes.iter().any(is_cut_off),
-            has_distance: self.network.has_distances(),
         })
     }
 

@@ -58,9 +58,17 @@ impl Decided {
         let sizes = |layout: &Layout| (layout.n(), layout.r(), layout.w());
         let only_adds = after.nodes().len() == before.nodes().len() + 1
             && before.nodes().iter().all(|node| after.nodes().contains(node))
-            && sizes(before) == sizes(after)
-            && self.epoch.suspended().next().is_none();
-        only_adds && self.placement.receivers().into_iter().any(|node| before.has(node))
+            && sizes(before) == sizes(after);
+        let (old, new) = (self.placement.before(), self.placement.after());
+        let gains = |node| {
+            !self
+                .placement
+                .ranges(|token| {
+                    !old.owns(&node, token) && new.is_some_and(|it| it.owns(&node, token))
+                })
+                .is_empty()
+        };
+        only_adds && before.ids().any(gains)
     }
 }
 
@@ -104,6 +112,38 @@ impl World {
         // A checker must know in which epoch a node received a command.
         self.delays_commands = false;
         self.start_all(0..first);
+    }
+
+    /// Like [`change_layouts`](Self::change_layouts), with the machines and the owners of each key dealt evenly over `zones`. A
+    /// message to another zone takes `delay` longer.
+    pub(crate) fn found_in_zones(
+        &mut self,
+        first: usize,
+        owners: usize,
+        zones: usize,
+        delay: Duration,
+    ) {
+        let plain = layout(0..first, owners);
+        let nodes = (0..first).map(|node| {
+            LayoutNode::new(RingNode::new(name(node)).with_zone(format!("zone{}", node % zones)))
+        });
+        let layout = Layout::new(nodes.collect(), plain.vnodes(), owners, plain.r(), plain.w());
+        self.found(layout.expect("the sizes are valid").with_spread_zones(true));
+        self.network.set_distances(
+            |from, to| if from % zones == to % zones { Duration::ZERO } else { delay },
+        );
+        self.delays_commands = false;
+        self.start_all(0..first);
+    }
+
+    /// The zone that a node has had in all epochs from `first` on.
+    pub(crate) fn zone_since(&self, node: usize, first: u64) -> Option<String> {
+        let mut zones = self
+            .layouts
+            .decided
+            .range(first..)
+            .map(|(_, it)| it.epoch.before.node(name(node))?.place.zone.clone());
+        zones.next()?.filter(|zone| zones.all(|it| it.as_ref() == Some(zone)))
     }
 
     /// Deals the machines over as many zones as `delays` has rows. `delays[a][b]` is added to each message from zone `a` to zone

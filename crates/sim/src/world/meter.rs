@@ -12,16 +12,20 @@ pub(crate) struct Meter {
     pub(crate) syncs: usize,
     pub(crate) messages: usize,
     pub(crate) bytes: usize,
+    /// Pings and their responses.
+    pub(crate) pings: usize,
 }
 
 impl World {
-    /// Counts a message, unless it is a ping. Its id and timeout are left out, because their sizes depend on earlier events.
+    /// Counts a message. Its id and timeout are left out, because their sizes depend on earlier events.
     pub(super) fn meter_message(&mut self, message: &PeerMessage) {
         let Some(meter) = &mut self.meter else { return };
         let mut message = message.clone();
         match &mut message {
             PeerMessage::Request { body: PeerRequest::Status { .. }, .. }
-            | PeerMessage::Response { body: PeerResponse::Status { .. }, .. } => return,
+            | PeerMessage::Response { body: PeerResponse::Status { .. }, .. } => {
+                return meter.pings += 1;
+            }
             PeerMessage::Request { id, time_left, .. } => (*id, *time_left) = (0, Duration::ZERO),
             PeerMessage::Response { id, .. } => *id = 0,
         }

@@ -56,7 +56,11 @@ impl World {
             }
             self.count_store_result(node, &result);
             self.machines[node].applying.remove(&id);
-            self.machines[node].promising.remove(&id);
+            if let Some((key, _)) = self.machines[node].promising.remove(&id)
+                && process.store().promises() >= process.store().max_promises()
+            {
+                self.availability.note_full_table(key, self.now_us);
+            }
             self.handle(node, process, Input::Stored { id, result });
         } else if let Some(log) = log {
             self.plan_turn_of(node, &mut process.turns, log);

@@ -13,10 +13,14 @@ use std::{
 };
 
 use quorate_planted::planted;
+use quorate_quorum::Quorum;
 use quorate_record::{Key, NodeId, Timestamp};
 
 use super::Incarnations;
-use crate::{Standing, context::Context};
+use crate::{
+    Standing,
+    context::{Context, zone_in},
+};
 
 /// The pause after a failed exchange.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
@@ -130,8 +134,23 @@ impl Incarnations {
         // voting on its own that has lost its disk and is still started with the option for new clusters.
         let is_begun = || self.is_new_cluster() && 1 + done(|peer| peer.is_new) >= enough.max(w);
         others.iter().all(|peer| self.recovery.is_done(*peer))
-            || done(|peer| peer.votes) >= enough
+            || (done(|peer| peer.votes) >= enough && self.has_local_writes(&others, cx))
             || is_begun()
+    }
+
+    /// Whether this node has the writes that only its zone has acknowledged: it has completed exchanges with all `others` in that
+    /// zone, or with so many that one of them was part of every local majority.
+    fn has_local_writes(&self, others: &[NodeId], cx: &Context<'_>) -> bool {
+        planted!(RebuiltFromOtherZones, return true);
+        // A node that was suspended has acknowledged nothing, and in a single zone a local majority is an ordinary one.
+        if cx.epoch.is_resumed || others.iter().all(|it| zone_in(cx.ring, *it) == Some(cx.zone())) {
+            return true;
+        }
+        let local = || others.iter().filter(|it| zone_in(cx.ring, **it) == Some(cx.zone()));
+        let voting = local().filter(|it| self.recovery.done.get(it).is_some_and(|it| it.votes));
+        let owners = local().count() + 1;
+        local().all(|it| self.recovery.is_done(*it))
+            || voting.count() > owners - Quorum::majority(owners)
     }
 
     /// The number of nodes, including this one, that were started in a cluster that was declared new.

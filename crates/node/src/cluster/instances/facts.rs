@@ -48,6 +48,8 @@ pub struct Facts {
     pub trace: Option<TraceId>,
     /// How full the sender is. It is valid if `levels` is set.
     pub shortage: Shortage,
+    /// The sender's round trip to a majority of the nodes. It is valid if `levels` is set.
+    pub to_majority: Duration,
 }
 
 impl Facts {

@@ -83,7 +83,8 @@ impl Running {
 
     /// Fetches the next batch of records, or reports that all have moved.
     pub(super) fn fetch_next(&mut self, limits: Limits, cx: &mut Context<'_>) {
-        let max = batch_records(limits, cx);
+        let max =
+            (batch_records(limits, cx) * cx.distances.batches_at_once(self.peer)).min(MAX_ITEMS);
         let Step::Move { direction, tokens, records, left, began, sets } = &mut self.step else {
             return;
         };

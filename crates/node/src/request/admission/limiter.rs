@@ -19,6 +19,8 @@ const MAX_LOOP_DELAY: Duration = Duration::from_millis(15);
 /// when the mean latency of successful requests exceeds `target`, and rises otherwise. This is additive increase and
 /// multiplicative decrease, as in TCP's congestion control (Chiu and Jain, 1989).
 ///
+/// The latencies do not include the round trips to distant replicas, which no limit can shorten.
+///
 /// Failures are ignored: they are also slow when replicas are down, and then a lower limit would not help. A timeout counts as a
 /// slow request only if others are queued and all peers are up.
 ///

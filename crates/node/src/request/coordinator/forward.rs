@@ -111,18 +111,19 @@ pub(super) fn may_join_round(body: &KeyRequest, cx: &Context<'_>) -> bool {
 
 /// Forwarding.
 impl Coordinator {
-    /// The first owner of a key that responds, or else this node.
+    /// The first owner of a key that responds and is close to a majority, or else this node.
     pub(super) fn preferred(&self, key: &Key, cx: &Context<'_>) -> NodeId {
         let is_avoided = |peer: NodeId| {
             self.forwarding.avoided.get(&peer).is_some_and(|until| cx.now.instant < *until)
                 || self.overdue.is_unresponsive(peer)
         };
-        let mut owners = cx.owners(quorate_ring::token(key.as_bytes())).into_iter();
-        let first = owners.find(|&owner| match owner == cx.id {
+        let mut owners = cx.owners(quorate_ring::token(key.as_bytes()));
+        owners.retain(|&owner| match owner == cx.id {
             true => !self.forwarding.is_stopping,
             false => cx.peers.is_up(owner) && !is_avoided(owner),
         });
-        first.unwrap_or(cx.id)
+        let owners = || owners.iter().copied();
+        owners().find(|it| cx.distances.is_well_placed(*it, owners())).unwrap_or(cx.id)
     }
 
     /// Passes a client's operation to the queue of its key, on this node or at the preferred coordinator.
@@ -159,6 +160,10 @@ impl Coordinator {
         }
         cx.recent_rounds.active_promise(key, cx.now.instant).is_none_or(|it| it.is_for(cx.id))
             && sees_majority(key, cx)
+            && cx.distances.is_well_placed(
+                cx.id,
+                cx.ring.owners_of(pending.token()).copied().filter(|it| cx.peers.is_up(*it)),
+            )
             && !is_too_far_ahead(key, majorities(cx), cx)
     }
 
@@ -259,7 +264,9 @@ impl Coordinator {
         let pending = if is_rejected { sent.pending } else { sent.into_lost() };
         // A client with a very short timeout says nothing about the peer.
         if is_timeout && now >= pending.began + cx.options.target_latency {
-            self.forwarding.avoid(from, AVOID_AFTER_TIMEOUT, now);
+            // While this node passes the peer over and others do not, two coordinators compete. With tickets, trying it again is safe.
+            let time = if cx.stores_results { AVOID_AFTER_REJECTION } else { AVOID_AFTER_TIMEOUT };
+            self.forwarding.avoid(from, time, now);
         }
         if is_timeout || failure.is_contended() || !(is_rejected || pending.is_retryable()) {
             return self.finish(pending, Ok(outcome), cx);

@@ -13,7 +13,7 @@ use crate::{
     Capacity, Operation, PeerRequest, PeerResponse, Refusal, Rejection, Reply, RequestFailure,
     SiblingWrite,
     api::peer::value_bytes,
-    context::{Context, quorums::Resize, routing::Waiter},
+    context::{Context, local_owners, quorums::Resize, routing::Waiter},
     request::KeyRequest,
 };
 
@@ -124,12 +124,18 @@ impl Coordinator {
     }
 }
 
-/// The owners that may issue the dot of a write: this node first, then prompt peers. During a layout change, these are the
+/// The owners that may issue the dot of a write: this node first, then prompt and near peers. During a layout change, these are the
 /// earlier owners, which have the data.
 fn issuers(body: &KeyRequest, cx: &Context<'_>) -> VecDeque<NodeId> {
     let owners = cx.ring.owners_of_key(body.key.as_bytes()).copied();
     let mut owners: Vec<NodeId> =
         owners.filter(|it| !cx.is_down(*it) && cx.owns(*it, &body.key)).collect();
-    owners.sort_by_key(|&owner| (owner != cx.id).then(|| !cx.peers.is_prompt(owner)));
+    if body.quorum.is_local() {
+        let local = local_owners(cx.ring, cx.zone(), quorate_ring::token(body.key.as_bytes()));
+        owners.retain(|owner| local.contains(owner));
+    }
+    owners.sort_by_key(|&owner| {
+        (owner != cx.id).then(|| (!cx.peers.is_prompt(owner), cx.distances.to(owner)))
+    });
     owners.into()
 }

@@ -5,7 +5,9 @@ use std::time::Instant;
 use quorate_quorum::{GetError, GetReceipt, PutError, PutReceipt, Round};
 use quorate_record::Key;
 
-use super::{Coordinator, Report, retry::RetryState, swap::majorities};
+use super::{
+    Coordinator, Report, retry::RetryState, swap::majorities, take_back::SLOW_ROUND_TRIPS,
+};
 use crate::{
     Expiry, KeyAction, KeyOperation, Operation, OperationOutcome, OperationResult, PeerResponse,
     ReadReply, RedisReply, Refusal, Reply, RequestFailure, UpdateReply, WriteReply,
@@ -109,7 +111,8 @@ impl PendingOperation {
                     lacking: Vec::new(),
                     round: Round::First,
                 };
-                let written = WriteReply { receipt, expires_ms, changing_owners };
+                let written =
+                    WriteReply { expires_ms, changing_owners, ..WriteReply::new(receipt) };
                 match self.operation.action {
                     KeyAction::Update(_) => Reply::Updated(UpdateReply { written, value }),
                     _ => Reply::Written(written),
@@ -166,8 +169,9 @@ impl Coordinator {
             }
         };
         match &outcome {
-            Ok(OperationOutcome::Decided { .. }) => {
+            Ok(OperationOutcome::Decided { acks, .. }) => {
                 let took = cx.now.instant.saturating_duration_since(pending.began);
+                let took = cx.distances.delay(took, SLOW_ROUND_TRIPS, acks);
                 self.reports.push_back(Report::Succeeded { took });
             }
             Ok(OperationOutcome::Failed { failure, .. })

@@ -450,9 +450,13 @@ impl Coordinator {
                 GetAction::Reply(result) => {
                     read.has_replied = true;
                     match &result {
-                        Ok(_) => {
-                            let began = read.deadline - read.timeout;
-                            let took = now.saturating_duration_since(began);
+                        Ok(receipt) => {
+                            let took = now.saturating_duration_since(read.deadline - read.timeout);
+                            let took = cx.distances.delay(
+                                took,
+                                1 + u32::from(read.written_back.is_some()),
+                                &receipt.from,
+                            );
                             self.reports.push_back(Report::Succeeded { took });
                         }
                         Err(GetError::TimedOut { .. }) => self.reports.push_back(Report::TimedOut),
@@ -469,7 +473,11 @@ impl Coordinator {
                                 receipt.found = receipt.found.as_ref().and_then(without_expired);
                             }
                             let changing_owners = cx.changing_owners(&read.key);
-                            Reply::Read(ReadReply { changing_owners, ..ReadReply::new(receipt) })
+                            Reply::Read(ReadReply {
+                                changing_owners,
+                                is_local: read.quorum.0.is_local(),
+                                ..ReadReply::new(receipt)
+                            })
                         }
                         Err(error) => Reply::ReadFailed(RequestFailure::new(error, reason, false)),
                     };

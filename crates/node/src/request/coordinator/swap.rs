@@ -109,6 +109,9 @@ impl Coordinator {
             Swap::start_in(owners(&key, &purpose, cx), goal, above, jitter, timeout, now).merging(
                 |one, other| Record::merge_siblings(&one.payload, &other.payload).map(found),
             );
+        swap.set_distance(
+            cx.distances.farthest(cx.ring.owners_of(quorate_ring::token(key.as_bytes()))),
+        );
         let held_promise = held.as_ref().map(|(promise, _)| *promise);
         if let Some((promise, record)) = held {
             swap.set_down(|owner| cx.is_marked_down(*owner), now);

@@ -30,7 +30,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// A coordinator is pinged after this plus a round trip, and has this plus two round trips to respond.
 const PATIENCE: Duration = Duration::from_millis(35);
 /// A round whose first attempt fails takes this many round trips, including the forwarding.
-const SLOW_ROUND_TRIPS: u32 = 5;
+pub(super) const SLOW_ROUND_TRIPS: u32 = 5;
 
 #[derive(Debug, Default)]
 pub(super) struct Overdue {
@@ -120,8 +120,10 @@ impl Coordinator {
                 self.overdue.probe(to, PATIENCE + 2 * rtt + stall, cx);
             }
             // It may be cut off from the other owners.
-            let is_stuck =
-                waited >= time_left.max(SLOW_ROUND_TRIPS * rtt).max(cx.options.target_latency);
+            let is_stuck = waited
+                >= time_left
+                    .max(SLOW_ROUND_TRIPS * rtt.max(cx.distances.to_majority(to)))
+                    .max(cx.options.target_latency);
             if is_stuck {
                 self.forwarding.avoid(to, waited.min(AVOID_AFTER_TIMEOUT), now);
             }

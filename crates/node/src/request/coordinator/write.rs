@@ -410,9 +410,16 @@ impl Coordinator {
                 PutAction::Reply(result) => {
                     (write.has_replied, write.is_querying) = (true, false);
                     match &result {
-                        Ok(_) => {
-                            let began = write.end - 2 * write.timeout;
-                            let took = cx.now.instant.saturating_duration_since(began);
+                        Ok(receipt) => {
+                            let took = cx
+                                .now
+                                .instant
+                                .saturating_duration_since(write.end - 2 * write.timeout);
+                            let took = cx.distances.delay(
+                                took,
+                                1 + u32::from(write.atomic),
+                                &receipt.acks,
+                            );
                             self.reports.push_back(Report::Succeeded { took });
                         }
                         Err(PutError::TimedOut { .. }) => self.reports.push_back(Report::TimedOut),
@@ -445,7 +452,8 @@ impl Coordinator {
         // The expiry of a set is that of other values.
         let expires_ms = write.record.expiry_ms().filter(|_| !write.record.is_sibling_set());
         let changing_owners = cx.changing_owners(&write.key);
-        let written = WriteReply { receipt, expires_ms, changing_owners };
+        let written =
+            WriteReply { receipt, expires_ms, changing_owners, is_local: write.quorum.is_local() };
         if write.wait_for_owners && !written.receipt.lacking.is_empty() {
             let deadline = write.end - write.timeout;
             return self.wait_for_owners(

@@ -1,0 +1,109 @@
+//! The round trips between nodes when nothing is queued, which tell distance from load (decision 54).
+
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
+
+use quorate_membership::{Membership, PeerState};
+use quorate_quorum::Quorum;
+use quorate_record::NodeId;
+
+const UPDATE_EVERY: Duration = Duration::from_millis(500);
+/// A shorter round trip counts as none, so a cluster in one data center has empty tables.
+const MIN_DISTANCE: Duration = Duration::from_millis(4);
+/// A coordinator may be twice as far from a majority as the best owner, plus this.
+const TOLERANCE: Duration = Duration::from_millis(5);
+/// Background transfers get one more batch size for each such part of a round trip. It equals their longest pause.
+const TIME_PER_BATCH: Duration = Duration::from_millis(30);
+
+#[derive(Debug, Default)]
+pub(crate) struct Distances {
+    to_peers: BTreeMap<NodeId, Duration>,
+    /// Each node's round trip to a majority, as it has reported it. Nodes that used their own view would disagree and compete.
+    to_majority: BTreeMap<NodeId, Duration>,
+    update_at: Option<Instant>,
+}
+
+impl Distances {
+    /// Takes over the measurements of the failure detector, unless that was done recently.
+    pub(crate) fn update(&mut self, own: NodeId, peers: &Membership<NodeId>, now: Instant) {
+        if self.update_at.is_some_and(|at| now < at) {
+            return;
+        }
+        // A peer that has yet to respond for the first time may be far away.
+        let is_complete =
+            peers.iter().all(|(peer, state)| state != PeerState::Up || peers.rtt(peer).is_some());
+        let is_complete = is_complete && peers.iter().all(|(_, state)| state != PeerState::Suspect);
+        self.update_at = Some(now + if is_complete { UPDATE_EVERY } else { UPDATE_EVERY / 20 });
+        let usual = |peer| {
+            peers
+                .rtt(peer)
+                .filter(|rtt| *rtt >= MIN_DISTANCE)
+                .and_then(|rtt| Some(rtt.min(peers.evidence(peer, now)?.usual_rtt?)))
+        };
+        self.to_peers = peers
+            .iter()
+            .filter_map(|(peer, _)| Some((peer, usual(peer).filter(|rtt| *rtt >= MIN_DISTANCE)?)))
+            .collect();
+
+        let up = peers.iter().filter(|(_, state)| *state != PeerState::Down);
+        let mut nearest: Vec<Duration> = up.map(|(peer, _)| self.to(peer)).collect();
+        nearest.sort_unstable();
+        nearest.truncate(Quorum::majority(peers.iter().count() + 1) - 1);
+        let (reported, measured) = (self.to_majority(own), nearest.pop().unwrap_or_default());
+        // The choice of coordinators must not follow jitter.
+        if reported.abs_diff(measured) > reported / 4 {
+            // Peers get whole milliseconds.
+            self.reported(
+                own,
+                Duration::new(measured.as_secs(), measured.subsec_millis() * 1_000_000),
+            );
+        }
+    }
+
+    pub(crate) fn reported(&mut self, node: NodeId, to_majority: Duration) {
+        match to_majority.is_zero() {
+            true => self.to_majority.remove(&node),
+            false => self.to_majority.insert(node, to_majority),
+        };
+    }
+
+    /// The round trip from this node to a peer.
+    pub(crate) fn to(&self, peer: NodeId) -> Duration {
+        self.to_peers.get(&peer).copied().unwrap_or_default()
+    }
+
+    pub(crate) fn to_majority(&self, node: NodeId) -> Duration {
+        self.to_majority.get(&node).copied().unwrap_or_default()
+    }
+
+    /// Whether `node` reaches a majority about as quickly as the best of `owners`.
+    pub(crate) fn is_well_placed(
+        &self,
+        node: NodeId,
+        owners: impl Iterator<Item = NodeId>,
+    ) -> bool {
+        let Some(own) = self.to_majority.get(&node) else { return true };
+        owners.map(|it| self.to_majority(it)).min().is_none_or(|best| *own <= 2 * best + TOLERANCE)
+    }
+
+    /// The part of a request's latency that this many round trips to its replicas do not explain.
+    pub(crate) fn delay(&self, took: Duration, round_trips: u32, replicas: &[NodeId]) -> Duration {
+        took.saturating_sub(round_trips * self.farthest(replicas))
+    }
+
+    /// The longest round trip to any of `nodes`.
+    pub(crate) fn farthest<'a>(&self, nodes: impl IntoIterator<Item = &'a NodeId>) -> Duration {
+        if self.to_peers.is_empty() {
+            return Duration::ZERO;
+        }
+        nodes.into_iter().map(|it| self.to(*it)).max().unwrap_or_default()
+    }
+
+    /// How many ordinary batches to send at once, so that a transfer to a distant peer is as fast as to a near one.
+    pub(crate) fn batches_at_once(&self, peer: NodeId) -> usize {
+        1 + usize::try_from(self.to(peer).as_millis().min(1_000) / TIME_PER_BATCH.as_millis())
+            .expect("a small number")
+    }
+}
