@@ -173,7 +173,7 @@ pub(crate) mod tests {
         ("import", "from-reference NODE token"),
         ("doctor", "repair json"),
         ("bench", "mix conditions distribution keys key-prefix value-bytes seed load connections rate \
-            arrivals max-outstanding secs warm-up nodes config ca r w consistency timeout token \
+            arrivals max-outstanding secs warm-up nodes config ca r w consistency route-to-owners timeout token \
             json html quiet progress"),
     ];
 
@@ -324,7 +324,7 @@ pub(crate) mod tests {
             (BenchMix::Standard(Mix::D), Some(1e4), 10..=20)
         );
         assert_eq!((args.r, args.w), (Some(Replicas::All), Some(Replicas::Count(2))));
-        assert_eq!(args.consistency, Some(Consistency::Atomic));
+        assert_eq!(args.consistency.unwrap().consistency, Some(Consistency::Atomic));
         assert_eq!((args.secs, args.json), (Duration::from_millis(500), Some("-".into())));
         assert_eq!(args.nodes, ["a:1", "b:2"]);
         assert_eq!(bench(&["--json", "x.json"]).unwrap().json, Some("x.json".into()));

@@ -2,13 +2,16 @@ use std::{fs, io, path::Path, process::ExitCode};
 
 use anyhow::{Context, Result};
 use quorate_client::ClientOptions;
-use quorate_load::{LoadError, LoadProgress, LoadReport, Mix, Pace, Plan, Requests, Workload};
+use quorate_load::{
+    LoadError, LoadProgress, LoadReport, Mix, Pace, Plan, Requests, RunOptions, Workload, Writes,
+};
 use quorate_server::config::ConfigErrors;
 use tokio::{runtime, signal::ctrl_c};
 
 use crate::{
     Usage,
     args::{BenchArgs, BenchMix},
+    data::check_local,
     files,
     nodes::{ConfigFile, authority_of, client_addrs, token, usual_config},
     terminal::{can_rewrite_lines, is_dumb, note, print},
@@ -36,13 +39,8 @@ pub(crate) fn run(args: &BenchArgs) -> Result<ExitCode> {
         }
     };
     let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
-    let outcome = match args.conditions {
-        _ if args.mix == BenchMix::Add => {
-            runtime.block_on(quorate_load::run_adds(&plan, stop, on_progress))
-        }
-        true => runtime.block_on(quorate_load::run_with_conditions(&plan, stop, on_progress)),
-        false => runtime.block_on(quorate_load::run(&plan, stop, on_progress)),
-    };
+    let outcome =
+        runtime.block_on(quorate_load::run_with(&plan, options(args)?, stop, on_progress));
     if shows_progress && !is_dumb() {
         note("\r\x1b[K");
     }
@@ -55,6 +53,20 @@ pub(crate) fn run(args: &BenchArgs) -> Result<ExitCode> {
     let is_nothing = report.total.done == 0 && report.total.per_second == 0.0;
     let is_wrong = report.sum.is_some_and(|sum| !sum.is_correct);
     Ok(if is_nothing || is_wrong { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+}
+
+fn options(args: &BenchArgs) -> Result<RunOptions, Usage> {
+    let mut options = RunOptions::default();
+    options.writes = match args.conditions {
+        _ if args.mix == BenchMix::Add => Writes::Adds,
+        true => Writes::Conditional,
+        false => Writes::Plain,
+    };
+    let is_global = options.writes != Writes::Plain || args.r.or(args.w).is_some();
+    check_local(args.consistency, is_global, "--r, --w, --conditions or --mix add")?;
+    options.routes_to_owners = args.route_to_owners;
+    options.local_quorums = args.consistency.is_some_and(|it| it.local);
+    Ok(options)
 }
 
 fn plan(args: &BenchArgs) -> Result<Plan> {
@@ -92,7 +104,7 @@ fn plan(args: &BenchArgs) -> Result<Plan> {
         requests: Requests {
             r: args.r,
             w: args.w,
-            consistency: args.consistency,
+            consistency: args.consistency.and_then(|it| it.consistency),
             timeout: args.timeout,
             client,
         },

@@ -7,8 +7,7 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 use quorate_client::{
-    Conditional, Consistency, Content, FoundContent, GetOptions, PutOptions, Quorums, Replicas,
-    Written,
+    Conditional, Content, FoundContent, GetOptions, PutOptions, Quorums, Replicas, Written,
 };
 use quorate_record::{Key, MAX_VALUE_BYTES};
 use quorate_transfer::Entry;
@@ -24,6 +23,7 @@ use crate::{
 
 /// Stores a value.
 pub(crate) fn put(args: PutArgs) -> Result<ExitCode> {
+    check_local(args.consistency, args.if_absent || args.if_match.is_some(), "a condition")?;
     let key = key(&args.key)?;
     let value = match args.value {
         Some(value) if value != "-" => value.into_vec(),
@@ -97,6 +97,7 @@ pub(crate) fn get(args: &KeyArgs) -> Result<ExitCode> {
 /// Deletes a value.
 pub(crate) fn delete(args: &DeleteArgs) -> Result<ExitCode> {
     let key = key(args.key.as_deref().unwrap_or_default())?;
+    check_local(args.consistency, args.if_match.is_some(), "a condition")?;
     let (if_match, nodes) =
         (&args.if_match, connect(&args.client, args.consistency, args.r, args.w)?);
     let options = PutOptions::default();
@@ -116,15 +117,28 @@ pub(crate) fn delete(args: &DeleteArgs) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
+/// Rejects `--consistency local` together with `options` that would override it.
+pub(crate) fn check_local(
+    consistency: Option<Quorums>,
+    are_given: bool,
+    options: &str,
+) -> Result<(), Usage> {
+    if are_given && consistency.is_some_and(|it| it.local) {
+        return Err(Usage(format!("--consistency local cannot be combined with {options}")));
+    }
+    Ok(())
+}
+
 /// Creates a client that sends `--consistency`, `--r` and `--w` with every request. The node checks the combination.
 pub(crate) fn connect(
     args: &ClientArgs,
-    consistency: Option<Consistency>,
+    consistency: Option<Quorums>,
     r: Option<Replicas>,
     w: Option<Replicas>,
 ) -> Result<Nodes> {
-    let mut quorums = Quorums::default();
-    (quorums.consistency, quorums.r, quorums.w) = (consistency, r, w);
+    let mut quorums = consistency.unwrap_or_default();
+    (quorums.r, quorums.w) = (r, w);
+    check_local(consistency, r.or(w).is_some(), "--r or --w")?;
     let mut nodes = Nodes::for_clients(args)?;
     nodes.client = nodes.client.with_quorums(quorums);
     Ok(nodes)

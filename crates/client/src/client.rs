@@ -150,7 +150,18 @@ impl Client {
     /// ```
     #[must_use]
     pub fn with_quorums(self, quorums: Quorums) -> Self {
+        if quorums.local {
+            self.members.prefer_first_zone();
+        }
         Self { quorums, ..self }
+    }
+
+    /// Prefers the nodes in `zone`, once the client has discovered them. Requests go to another zone only if none of them responds.
+    /// List a node of this zone first, because it serves the calls until then. A [`fixed`](Self::fixed) client is not affected.
+    #[must_use]
+    pub fn with_zone(self, zone: impl Into<String>) -> Self {
+        self.members.prefer_zone(zone.into());
+        self
     }
 
     /// Returns the default consistency level and quorums that were set with
@@ -433,7 +444,7 @@ impl Client {
         options: &PutOptions,
     ) -> Result<Written, ClientError> {
         check(key)?;
-        let call = self.write_call(method, key, content, options)?;
+        let call = self.write_call(method, key, content, options, self.quorums)?;
         self.call(&call, CallKind::Write, options.timeout).await?.written()
     }
 
@@ -446,7 +457,7 @@ impl Client {
         condition: (HeaderName, HeaderValue),
     ) -> Result<Conditional, ClientError> {
         check(key)?;
-        let mut call = self.write_call(method, key, content, options)?;
+        let mut call = self.write_call(method, key, content, options, self.quorums.global())?;
         call.condition = Some(condition);
         conditional(&self.call(&call, CallKind::Write, options.timeout).await?)
     }
@@ -457,8 +468,9 @@ impl Client {
         key: &[u8],
         content: Content,
         options: &PutOptions,
+        defaults: Quorums,
     ) -> Result<HttpCall, ClientError> {
-        let target = target::of_write(key, options, self.quorums, content.expiry);
+        let target = target::of_write(key, options, defaults, content.expiry);
         let (body, media_type) = content.into_parts()?;
         Ok(HttpCall { media_type, ..self.client_call(method, target, body).of_key(key) })
     }
@@ -571,7 +583,7 @@ impl Client {
                 self.members.ask_soon();
             }
             tried.push(at);
-            at = (at + 1) % known.len();
+            at = known.next(at, &tried);
             if !failure.members.is_empty() {
                 known = self.members.told(&failure.members);
                 at = known.first(None);

@@ -5,10 +5,11 @@
 //! `GET /cluster`. The client may not be able to reach those addresses from its network, so it uses
 //! a discovered node only after a successful health check.
 
+mod places;
+
 use std::{
-    collections::BTreeMap,
     sync::{
-        Arc, PoisonError, RwLock,
+        Arc, Mutex, MutexGuard, PoisonError, RwLock,
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
     time::Duration,
@@ -17,7 +18,7 @@ use std::{
 use bytes::Bytes;
 use hyper::{Method, StatusCode};
 use quorate_record::NodeId;
-use quorate_ring::{Ring, RingNode};
+
 use tokio::{
     task::JoinSet,
     time::{Instant, timeout},
@@ -25,11 +26,11 @@ use tokio::{
 
 use crate::{
     AddressError, ClientOptions,
-    internal::ClusterView,
     node::Endpoint,
     pool::{HttpAnswer, HttpCall, Pool, SendState},
     resolver::first_resolved,
 };
+use places::{Page, Places, PreferredZone};
 
 /// The delay before the first discovery, which spares short-lived clients the extra requests. A
 /// node failure also triggers a discovery after this delay.
@@ -51,6 +52,7 @@ pub(crate) struct Members {
     seeds: Vec<Arc<Member>>,
     options: ClientOptions,
     known: RwLock<Arc<Known>>,
+    zone: Mutex<PreferredZone>,
     since: Instant,
     /// The time of the next discovery, in milliseconds after `since`. `u64::MAX` disables
     /// discovery.
@@ -73,23 +75,6 @@ pub(crate) struct Known {
     places: Option<Places>,
 }
 
-/// The ring, used to route requests to the owners of their keys.
-struct Places {
-    ring: Arc<Ring<NodeId>>,
-    /// Maps node ids to indices in `Known::members`.
-    members: BTreeMap<NodeId, usize>,
-}
-
-/// A parsed response to `GET /cluster`.
-struct Page {
-    nodes: Vec<(NodeId, String)>,
-    /// The nodes that own keys.
-    places: Vec<RingNode<NodeId>>,
-    vnodes: u32,
-    owners: usize,
-    fingerprint: u64,
-}
-
 impl Members {
     /// Creates the list from the seed addresses `addrs`. `is_learning` enables discovery of further
     /// nodes.
@@ -109,9 +94,27 @@ impl Members {
             known: RwLock::new(Arc::new(Known::new(seeds.clone(), 0, None))),
             seeds,
             options: options.clone(),
+            zone: Mutex::new(PreferredZone::None),
             since: Instant::now(),
             due_ms: AtomicU64::new(due_ms),
         })
+    }
+
+    pub(crate) fn prefer_zone(&self, zone: String) {
+        *self.zone() = PreferredZone::Named(zone);
+        self.ask_within(Duration::ZERO);
+    }
+
+    /// Prefers the zone of the first node that responds, unless a zone is preferred already.
+    pub(crate) fn prefer_first_zone(&self) {
+        if let zone @ PreferredZone::None = &mut *self.zone() {
+            *zone = PreferredZone::OfFirstNode;
+        }
+        self.ask_within(Duration::ZERO);
+    }
+
+    fn zone(&self) -> MutexGuard<'_, PreferredZone> {
+        self.zone.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn known(&self) -> Arc<Known> {
@@ -222,7 +225,7 @@ impl Members {
                 members.push(member);
             }
         }
-        let places = page.places(&members, known.places.as_ref());
+        let places = page.places(&members, known.places.as_ref(), &mut self.zone());
         self.replace(members, None, places);
     }
 
@@ -304,20 +307,24 @@ impl Known {
         self.members.iter().map(|member| member.pool.authority().to_owned()).collect()
     }
 
-    /// Chooses the node to try first. This is the preferred node, unless it does not own the key
-    /// with this `token` and an owner is up.
+    /// Chooses the node to try first for the key with this `token`.
     pub(crate) fn first(&self, token: Option<u64>) -> usize {
         let current = self.current.load(Ordering::Relaxed);
-        let (Some(places), Some(token)) = (&self.places, token) else { return current };
-        let mut first = None;
-        for owner in places.ring.owners_of(token) {
-            match places.members.get(owner) {
-                Some(&at) if at == current => return current,
-                Some(&at) if self.members[at].is_up() => first = first.or(Some(at)),
-                _ => {}
-            }
-        }
-        first.unwrap_or(current)
+        self.places
+            .as_ref()
+            .map_or(current, |it| it.best(token, current, |at| self.members[at].is_up()))
+    }
+
+    /// Chooses the node to try after the one at index `at` has failed.
+    pub(crate) fn next(&self, at: usize, tried: &[usize]) -> usize {
+        let near = self
+            .places
+            .iter()
+            .flat_map(|it| &it.near)
+            .copied()
+            .filter(|it| self.members[*it].is_up());
+        let following = (1..self.len()).map(|step| (at + step) % self.len());
+        near.chain(following).find(|it| !tried.contains(it)).unwrap_or((at + 1) % self.len())
     }
 
     /// Waits for the name lookup of the node at index `at`. If it is slow, also looks up the nodes
@@ -349,46 +356,6 @@ impl Known {
         // A concurrent call may have changed the node already.
         let next = (at + 1) % self.len();
         let _ = self.current.compare_exchange(at, next, Ordering::Relaxed, Ordering::Relaxed);
-    }
-}
-
-impl Page {
-    /// Parses the response. Returns `None` if it is not a cluster description, for example because
-    /// a proxy served another page.
-    fn read(body: &[u8]) -> Option<Self> {
-        let page: ClusterView = serde_json::from_slice(body).ok()?;
-        let (mut nodes, mut places) = (Vec::new(), Vec::new());
-        for node in page.nodes {
-            let id = NodeId::new(&node.id).ok()?;
-            nodes.extend(node.addr.map(|addr| (id, addr)));
-            let Some(weight) = node.weight else { continue };
-            let place = RingNode::new(id).with_weight(weight);
-            places.push(match node.zone {
-                Some(zone) => place.with_zone(zone),
-                None => place,
-            });
-        }
-        Some(Self {
-            nodes,
-            places,
-            vnodes: page.vnodes,
-            owners: page.quorum.n,
-            fingerprint: u64::from_str_radix(&page.fingerprint?, 16).ok()?,
-        })
-    }
-
-    /// Builds the routing table. Returns `None` if the client's ring does not match the cluster's
-    /// fingerprint, because keys would be routed to the wrong nodes.
-    fn places(self, members: &[Arc<Member>], known: Option<&Places>) -> Option<Places> {
-        let known = known.filter(|known| known.ring.fingerprint() == self.fingerprint);
-        let ring = match known {
-            Some(known) => Arc::clone(&known.ring),
-            None => Arc::new(Ring::new(self.places, self.vnodes, self.owners).ok()?),
-        };
-        let at = |addr: &str| members.iter().position(|member| member.pool.authority() == addr);
-        let members = self.nodes.iter().filter_map(|(id, addr)| Some((*id, at(addr)?)));
-        let members = members.collect();
-        (ring.fingerprint() == self.fingerprint).then_some(Places { ring, members })
     }
 }
 

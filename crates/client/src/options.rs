@@ -130,6 +130,20 @@ pub struct Quorums {
     pub r: Option<Replicas>,
     /// How many replicas must acknowledge a write.
     pub w: Option<Replicas>,
+    /// Whether to wait only for a majority of the replicas in the zone of the node that gets the request (`consistency=local`). A read
+    /// then sees the writes that were acknowledged in the same zone, so the client prefers one zone: that of
+    /// [`with_zone`](crate::Client::with_zone), or else that of the first node that responds.
+    ///
+    /// It does not apply to calls that have a consistency level or a quorum, nor to conditional writes, updates and locks, which are
+    /// always atomic.
+    pub local: bool,
+}
+
+impl Quorums {
+    /// The settings for requests that are always atomic.
+    pub(crate) const fn global(self) -> Self {
+        Self { local: false, ..self }
+    }
 }
 
 /// The options of a write. Options that are `None` default to the cluster's configuration.

@@ -156,7 +156,7 @@ impl Client {
         check(key)?;
         let method = if content.is_some() { Method::PUT } else { Method::DELETE };
         let content = content.unwrap_or_else(|| Content::new(Bytes::new()));
-        let call = self.write_call(method, key, content, options)?;
+        let call = self.write_call(method, key, content, options, self.quorums())?;
         let context = HeaderValue::try_from(context.to_string()).expect("a context is base64url");
         // A node of an earlier release would ignore the header and replace all values. It rejects
         // the parameter.

@@ -32,7 +32,7 @@ pub(crate) fn of_write(
     let timeout = options.timeout.map(|after| after - reserve(after));
     let PutOptions { w, sloppy, consistency, wait_for_owners, .. } = *options;
     let consistency = consistency.or(defaults.consistency);
-    let quorums = Quorums { consistency, r: defaults.r, w: w.or(defaults.w) };
+    let quorums = Quorums { consistency, w: w.or(defaults.w), ..defaults };
     let target = of_key(key, quorums, sloppy, timeout, wait_for_owners);
     let expiry = expiry.map(Expiry::parameter);
     expiry.into_iter().fold(target, |target, (name, ms)| with_parameter(target, name, ms))
@@ -42,7 +42,7 @@ pub(crate) fn of_write(
 pub(crate) fn of_read(key: &[u8], options: &GetOptions, defaults: Quorums) -> String {
     let GetOptions { r, sloppy, consistency, timeout } = *options;
     let consistency = consistency.or(defaults.consistency);
-    let quorums = Quorums { consistency, r: r.or(defaults.r), w: defaults.w };
+    let quorums = Quorums { consistency, r: r.or(defaults.r), ..defaults };
     of_key(key, quorums, sloppy, timeout, false)
 }
 
@@ -61,7 +61,7 @@ pub(crate) fn with_parameter(mut target: String, name: &str, value: impl Display
 
 fn of_key(
     key: &[u8],
-    Quorums { consistency, r, w }: Quorums,
+    Quorums { consistency, r, w, local }: Quorums,
     sloppy: Option<bool>,
     timeout: Option<Duration>,
     wait: bool,
@@ -71,11 +71,14 @@ fn of_key(
     let has_dot_segment = key.split(|&byte| byte == b'/').any(|part| matches!(part, b"." | b".."));
     let encoded = if has_dot_segment { ENCODED_WITH_SLASHES } else { ENCODED };
     target.extend(percent_encode(key, encoded));
+    let is_local =
+        local && consistency.is_none() && r.is_none() && w.is_none() && sloppy != Some(true);
     let parameters = [
         r.map(|r| format!("r={r}")),
         w.map(|w| format!("w={w}")),
         sloppy.map(|sloppy| format!("sloppy={sloppy}")),
         consistency.map(|level| format!("consistency={level}")),
+        is_local.then(|| "consistency=local".to_owned()),
         timeout
             .map(|timeout| format!("timeout_ms={}", timeout.as_millis().clamp(1, MAX_TIMEOUT_MS))),
         wait.then(|| "wait=owners".to_owned()),
@@ -102,7 +105,7 @@ mod tests {
     #[test]
     fn the_options_of_a_call_override_the_defaults_of_the_client() {
         let (r, w) = (Some(Replicas::All), Some(Replicas::One));
-        let defaults = Quorums { consistency: Some(Consistency::Quorum), r, w };
+        let defaults = Quorums { consistency: Some(Consistency::Quorum), r, w, local: false };
         let get = GetOptions { consistency: Some(Consistency::Eventual), ..GetOptions::default() };
         assert_eq!(super::of_read(b"k", &get, defaults), "/kv/k?r=all&w=one&consistency=eventual");
         let put = PutOptions { w: Some(Replicas::Count(2)), ..PutOptions::default() };

@@ -76,7 +76,7 @@ impl Client {
         expires: Expires,
         options: &PutOptions,
     ) -> Result<Counter, ClientError> {
-        let target = add_target(key, by, expires, options, self.quorums());
+        let target = add_target(key, by, expires, options, self.quorums().global());
         let call = self.update_call(Method::POST, key, target)?;
         Counter::read(&self.call(&call, CallKind::Write, options.timeout).await?)
     }
@@ -122,7 +122,7 @@ impl Client {
         expires: Expires,
         options: &PutOptions,
     ) -> Result<HttpCall, ClientError> {
-        let mut target = target::of_write(key, options, self.quorums(), expires.expiry());
+        let mut target = target::of_write(key, options, self.quorums().global(), expires.expiry());
         if expires == Expires::Never {
             target = target::with_parameter(target, "ttl_ms", "none");
         }

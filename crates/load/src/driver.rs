@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorate_client::{AddressError, ClientError};
+use quorate_client::{AddressError, Client, ClientError, ClientOptions, Quorums};
 use tokio::{
     sync::Semaphore,
     task::{JoinSet, spawn_blocking},
@@ -13,7 +13,7 @@ use tokio::{
 };
 
 use crate::{
-    LoadProgress, LoadReport, Mix, Pace, Phase, Plan, PlanError, SumCheck, Workload,
+    LoadProgress, LoadReport, Mix, Pace, Phase, Plan, PlanError, SumCheck,
     counters::Counters,
     pace::Schedule,
     preload::load,
@@ -80,7 +80,7 @@ pub async fn run(
     stop: impl Future<Output = ()>,
     on_progress: impl FnMut(&LoadProgress),
 ) -> Result<LoadReport, LoadError> {
-    run_as(plan, Writes::Plain, stop, on_progress).await
+    run_with(plan, RunOptions::default(), stop, on_progress).await
 }
 
 /// Runs a load test with conditional writes, and returns its report. A read-modify-write succeeds
@@ -94,7 +94,13 @@ pub async fn run_with_conditions(
     stop: impl Future<Output = ()>,
     on_progress: impl FnMut(&LoadProgress),
 ) -> Result<LoadReport, LoadError> {
-    run_as(plan, Writes::Conditional, stop, on_progress).await
+    run_with(
+        plan,
+        RunOptions { writes: Writes::Conditional, ..RunOptions::default() },
+        stop,
+        on_progress,
+    )
+    .await
 }
 
 /// Runs a load test in which every operation adds 1 to a counter, and returns its report. The plan's
@@ -111,26 +117,50 @@ pub async fn run_adds(
     stop: impl Future<Output = ()>,
     on_progress: impl FnMut(&LoadProgress),
 ) -> Result<LoadReport, LoadError> {
-    let workload = Workload { mix: Mix::Put, value_bytes: 0..=0, ..plan.workload.clone() };
-    run_as(&Plan { workload, load: false, ..plan.clone() }, Writes::Adds, stop, on_progress).await
+    run_with(plan, RunOptions { writes: Writes::Adds, ..RunOptions::default() }, stop, on_progress)
+        .await
+}
+
+/// How a run sends the requests of its [`Plan`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RunOptions {
+    /// The kind of the writes.
+    pub writes: Writes,
+    /// Whether plain requests go to an owner of their key, instead of the connection's node.
+    pub routes_to_owners: bool,
+    /// Whether plain requests use [local quorums](quorate_client::Quorums::local).
+    pub local_quorums: bool,
 }
 
 /// How a run writes.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Writes {
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Writes {
+    /// Without conditions.
+    #[default]
     Plain,
-    /// Inserts and read-modify-writes are conditional.
+    /// As in [`run_with_conditions`].
     Conditional,
-    /// Each put is an add.
+    /// As in [`run_adds`].
     Adds,
 }
 
-async fn run_as(
+/// Runs a load test with `options`, and returns its report.
+///
+/// # Errors
+/// The same errors as [`run`] and [`run_adds`].
+pub async fn run_with(
     plan: &Plan,
-    writes: Writes,
+    options: RunOptions,
     stop: impl Future<Output = ()>,
     mut on_progress: impl FnMut(&LoadProgress),
 ) -> Result<LoadReport, LoadError> {
+    let (mut plan, writes) = (plan.clone(), options.writes);
+    if writes == Writes::Adds {
+        (plan.workload.mix, plan.workload.value_bytes, plan.load) = (Mix::Put, 0..=0, false);
+    }
+    let plan = &plan;
     plan.check()?;
     let mut stop = pin!(stop);
     let mut sessions = open(plan).await?;
@@ -142,6 +172,10 @@ async fn run_as(
     }
     if writes == Writes::Conditional {
         sessions.iter_mut().try_for_each(Session::expect_conditions)?;
+    }
+    if options.routes_to_owners || options.local_quorums {
+        let clients = plain_clients(plan, options).await?;
+        sessions.iter_mut().for_each(|session| session.use_client(&clients));
     }
     let mut sum_before = None;
     if writes == Writes::Adds {
@@ -172,11 +206,38 @@ async fn run_as(
     if stopped && run.state().tally.measured().is_zero() {
         return Err(LoadError::Stopped);
     }
-    let report = LoadReport::new(plan, stopped, &mut run.state().tally);
+    let mut report = LoadReport::new(plan, stopped, &mut run.state().tally);
+    if options.local_quorums {
+        report.setup.consistency.get_or_insert_with(|| "local".to_owned());
+    }
     let Some((counters, before)) = sum_before else { return Ok(report) };
     let after = counters.sum().await;
     let totals = run.state().tally.totals;
     Ok(report.into_adds(SumCheck::new(before, after, totals)))
+}
+
+/// Creates one client for each node of the plan, which prefers that node.
+async fn plain_clients(plan: &Plan, options: RunOptions) -> Result<Vec<Arc<Client>>, AddressError> {
+    let mut quorums = Quorums::default();
+    quorums.local = options.local_quorums;
+    let mut clients = Vec::new();
+    for (index, node) in plan.nodes.iter().enumerate() {
+        let nodes = plan.nodes[index..].iter().chain(&plan.nodes[..index]);
+        let settings = ClientOptions {
+            retries: 0,
+            idle_connections: plan.connections,
+            ..plan.requests.client()
+        };
+        let client = if options.routes_to_owners {
+            Client::new(nodes, settings)?
+        } else {
+            Client::fixed(nodes, settings)?
+        };
+        let client = client.with_quorums(quorums);
+        client.discover(node).await;
+        clients.push(Arc::new(client));
+    }
+    Ok(clients)
 }
 
 /// Opens all connections before the measurement.

@@ -52,7 +52,7 @@ mod workload;
 mod zipf;
 
 pub use counters::SumCheck;
-pub use driver::{LoadError, run, run_adds, run_with_conditions};
+pub use driver::{LoadError, RunOptions, Writes, run, run_adds, run_with, run_with_conditions};
 pub use keys::Distribution;
 pub use latency::{LatencySummary, Percentile};
 pub use mix::{LoadOperation, Mix, UnknownName};

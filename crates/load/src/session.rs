@@ -23,6 +23,8 @@ pub(crate) struct Session {
     put: PutOptions,
     /// The client for conditional writes, if the run measures them.
     conditional: Option<Client>,
+    /// The client that replaces `connection` for plain requests, if they are routed or local.
+    plain: Option<Arc<Client>>,
     /// The client for batched writes during preloading. `None` afterwards, or if the node has
     /// failed or does not support batches.
     batches: Option<Client>,
@@ -70,6 +72,7 @@ impl Session {
             get: requests.get(),
             put: requests.put(),
             conditional: None,
+            plain: None,
             puts_add: false,
             key: KeyBuffer { bytes: key_prefix.into(), prefix_bytes: key_prefix.len() },
             reached: true,
@@ -83,6 +86,11 @@ impl Session {
         let (later, first) = self.nodes.split_at(self.node_index);
         self.conditional = Some(Client::new(first.iter().chain(later), options)?);
         Ok(())
+    }
+
+    /// Sends all later plain requests through the client for this session's node.
+    pub(crate) fn use_client(&mut self, clients: &[Arc<Client>]) {
+        self.plain = Some(Arc::clone(&clients[self.node_index]));
     }
 
     /// Makes all later puts add 1 to the counter under their key.
@@ -178,21 +186,26 @@ impl Session {
                 _ => {}
             }
         }
+        let client = self.plain.as_deref();
         match operation.operation {
-            LoadOperation::Get => read(connection, key, &self.get).await,
+            LoadOperation::Get => read(client, connection, key, &self.get).await,
             LoadOperation::Put if self.puts_add => {
                 let added = connection.add(key, 1, Expires::Never, &self.put).await;
                 added.map(|_counter| OperationOutcome::Done)
             }
             LoadOperation::Put | LoadOperation::Insert => {
-                write(connection, key, &operation.value, &self.put).await
+                write(client, connection, key, &operation.value, &self.put).await
             }
             LoadOperation::ReadModifyWrite => {
-                read(connection, key, &self.get).await?;
-                write(connection, key, &operation.value, &self.put).await
+                read(client, connection, key, &self.get).await?;
+                write(client, connection, key, &operation.value, &self.put).await
             }
             LoadOperation::Delete => {
-                connection.delete(key, &self.put).await.map(|_written| OperationOutcome::Done)
+                let deleted = match client {
+                    Some(client) => client.delete(key, &self.put).await,
+                    None => connection.delete(key, &self.put).await,
+                };
+                deleted.map(|_written| OperationOutcome::Done)
             }
         }
     }
@@ -225,21 +238,30 @@ fn outcome(written: Conditional) -> OperationOutcome {
 }
 
 async fn read(
+    client: Option<&Client>,
     connection: &mut Connection,
     key: &[u8],
     options: &GetOptions,
 ) -> Result<OperationOutcome, ClientError> {
-    let found = connection.get(key, options).await?;
+    let found = match client {
+        Some(client) => client.get(key, options).await?,
+        None => connection.get(key, options).await?,
+    };
     Ok(if found.is_some() { OperationOutcome::Done } else { OperationOutcome::Absent })
 }
 
 async fn write(
+    client: Option<&Client>,
     connection: &mut Connection,
     key: &[u8],
     value: &Bytes,
     options: &PutOptions,
 ) -> Result<OperationOutcome, ClientError> {
-    connection.put(key, value.clone(), options).await.map(|_written| OperationOutcome::Done)
+    let written = match client {
+        Some(client) => client.put(key, value.clone(), options).await,
+        None => connection.put(key, value.clone(), options).await,
+    };
+    written.map(|_written| OperationOutcome::Done)
 }
 
 /// The kind of an error in the report.

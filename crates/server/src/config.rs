@@ -58,6 +58,8 @@ pub struct ClusterConfig {
     pub nodes: Vec<ClusterNode>,
     /// The number of virtual nodes on the ring for a node of weight 1.
     pub vnodes: u32,
+    /// Whether the replicas of each key are spread evenly over the zones. Otherwise only one per zone is certain.
+    pub spread_zones: bool,
     /// The replication factor: how many nodes store each key. From 1 to the number of nodes.
     pub n: usize,
     /// The read quorum: how many replicas must respond to a read. From 1 to `n`.
@@ -195,6 +197,7 @@ impl ClusterConfig {
         Self {
             nodes,
             vnodes: 64,
+            spread_zones: false,
             n,
             r: majority,
             w: majority,

@@ -71,6 +71,7 @@ impl JoinInfo {
             }
         }
         (config.nodes, config.vnodes) = (nodes, vnodes);
+        config.spread_zones = self.founding.spread_zones;
         (config.n, config.r, config.w) = (n, r, w);
         config.cluster = config.cluster.take().or(cluster);
     }
@@ -107,8 +108,12 @@ pub(crate) fn to_json(
     };
     let ClusterConfig { nodes, vnodes, n, r, w, cluster, .. } = founding;
     let nodes: Vec<Value> = nodes.iter().map(node).collect();
-    let founding =
-        json!({ "nodes": nodes, "vnodes": vnodes, "n": n, "r": r, "w": w, "cluster": cluster });
+    // Earlier releases reject fields that they do not know.
+    let spread_zones = founding.spread_zones.then_some(true);
+    let founding = json!({
+        "nodes": nodes, "vnodes": vnodes, "n": n, "r": r, "w": w, "cluster": cluster,
+        "spread_zones": spread_zones,
+    });
     let epoch = STANDARD.encode(EpochState::new(epoch.clone()).encode());
     let required_auth = required_auth.map(RequiredAuth::to_json);
     without_nulls(json!({

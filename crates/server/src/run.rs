@@ -378,7 +378,7 @@ pub fn fingerprint(config: &ClusterConfig) -> Result<u64, quorate_ring::RingErro
 
 fn ring(config: &ClusterConfig) -> Result<Ring<NodeId>, quorate_ring::RingError> {
     let nodes = config.nodes.iter().map(layouts::place);
-    Ring::new(nodes.collect(), config.vnodes, config.n)
+    Ok(Ring::new(nodes.collect(), config.vnodes, config.n)?.with_spread_zones(config.spread_zones))
 }
 
 fn node_options(config: &ClusterConfig) -> NodeOptions {

@@ -3,7 +3,7 @@
 use std::{ops::RangeInclusive, path::PathBuf, time::Duration};
 
 use clap::Args;
-use quorate_client::{Consistency, Replicas};
+use quorate_client::{Quorums, Replicas};
 use quorate_load::{Arrivals, Distribution, Mix};
 use quorate_server::config::parse_duration;
 
@@ -92,9 +92,12 @@ pub(crate) struct BenchArgs {
     /// The write quorum: a number, one, quorum or all.
     #[arg(long, env = "QUORATE_W", value_parser = replicas, value_name = "COUNT")]
     pub(crate) w: Option<Replicas>,
-    /// The consistency mode: eventual, quorum or atomic.
+    /// The consistency mode: eventual, local, quorum or atomic.
     #[arg(long, env = "QUORATE_CONSISTENCY", value_parser = consistency, value_name = "LEVEL")]
-    pub(crate) consistency: Option<Consistency>,
+    pub(crate) consistency: Option<Quorums>,
+    /// Send each plain request to an owner of its key, like a client that knows the ring.
+    #[arg(long, env = "QUORATE_ROUTE_TO_OWNERS", value_parser = clap::builder::FalseyValueParser::new())]
+    pub(crate) route_to_owners: bool,
     /// The request deadline, such as 800ms. By default, the nodes use their configured deadline and the client waits
     /// 2s.
     #[arg(long, env = "QUORATE_TIMEOUT", value_parser = parse_duration, value_name = "TIME")]

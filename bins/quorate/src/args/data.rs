@@ -3,7 +3,7 @@
 use std::{ffi::OsString, time::Duration};
 
 use clap::Args;
-use quorate_client::{CausalContext, Consistency, Position, Replicas};
+use quorate_client::{CausalContext, Consistency, Position, Quorums, Replicas};
 use quorate_record::Version;
 use quorate_server::config::parse_duration;
 
@@ -36,9 +36,9 @@ pub(crate) struct PutArgs {
     /// with 1, although the value is stored.
     #[arg(long, env = "QUORATE_WAIT_OWNERS", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) wait_owners: bool,
-    /// The consistency level: eventual, quorum or atomic. Default: the cluster's quorums.
+    /// The consistency level: eventual, local, quorum or atomic. Default: the cluster's quorums.
     #[arg(long, env = "QUORATE_PUT_CONSISTENCY", value_parser = consistency, value_name = "LEVEL")]
-    pub(crate) consistency: Option<Consistency>,
+    pub(crate) consistency: Option<Quorums>,
     /// The read quorum: a number of replicas, one, quorum or all.
     #[arg(long, env = "QUORATE_PUT_R", value_parser = replicas, value_name = "COUNT")]
     pub(crate) r: Option<Replicas>,
@@ -69,9 +69,9 @@ pub(crate) struct DeleteArgs {
     /// Do not ask for confirmation with --prefix.
     #[arg(long, env = "QUORATE_YES", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) yes: bool,
-    /// The consistency level: eventual, quorum or atomic. Default: the cluster's quorums.
+    /// The consistency level: eventual, local, quorum or atomic. Default: the cluster's quorums.
     #[arg(long, env = "QUORATE_DELETE_CONSISTENCY", value_parser = consistency, value_name = "LEVEL")]
-    pub(crate) consistency: Option<Consistency>,
+    pub(crate) consistency: Option<Quorums>,
     /// The read quorum: a number of replicas, one, quorum or all.
     #[arg(long, env = "QUORATE_DELETE_R", value_parser = replicas, value_name = "COUNT")]
     pub(crate) r: Option<Replicas>,
@@ -159,9 +159,9 @@ pub(crate) struct KeyArgs {
     /// not an error.
     #[arg(long, env = "QUORATE_GET_SIBLINGS", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) siblings: bool,
-    /// The consistency level: eventual, quorum or atomic. Default: the cluster's quorums.
+    /// The consistency level: eventual, local, quorum or atomic. Default: the cluster's quorums.
     #[arg(long, env = "QUORATE_GET_CONSISTENCY", value_parser = consistency, value_name = "LEVEL")]
-    pub(crate) consistency: Option<Consistency>,
+    pub(crate) consistency: Option<Quorums>,
     /// The read quorum: a number of replicas, one, quorum or all.
     #[arg(long, env = "QUORATE_GET_R", value_parser = replicas, value_name = "COUNT")]
     pub(crate) r: Option<Replicas>,
@@ -212,10 +212,15 @@ pub(super) fn replicas(text: &str) -> Result<Replicas, String> {
     }
 }
 
-pub(super) fn consistency(text: &str) -> Result<Consistency, String> {
+/// Parses a consistency level into the client's settings for it.
+pub(super) fn consistency(text: &str) -> Result<Quorums, String> {
     let levels = [Consistency::Eventual, Consistency::Quorum, Consistency::Atomic];
-    let level = levels.into_iter().find(|level| level.to_string() == text);
-    level.ok_or_else(|| "expected eventual, quorum or atomic".to_owned())
+    let mut quorums = Quorums::default();
+    quorums.consistency = levels.into_iter().find(|level| level.to_string() == text);
+    quorums.local = text == "local";
+    (quorums != Quorums::default())
+        .then_some(quorums)
+        .ok_or_else(|| "expected eventual, quorum or atomic, or local".to_owned())
 }
 
 #[cfg(test)]

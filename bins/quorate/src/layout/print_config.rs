@@ -95,6 +95,9 @@ fn render(page: &LayoutView, mut settings: Settings) -> Result<String> {
     }
     settings.retain(|name, _| name != "nodes" && !LAYOUT_FIELDS.contains(&name.as_str()));
 
+    settings.remove("spread_zones");
+    settings.extend(page.spread_zones.then(|| ("spread_zones".to_owned(), true.into())));
+
     let lines = nodes.iter().map(|node| {
         let fields = node.iter().map(|(name, value)| format!("\"{name}\": {value}"));
         format!("  {{{}}}", fields.collect::<Vec<_>>().join(", "))

@@ -21,12 +21,37 @@ pub(super) fn render(report: &Report<'_>) -> String {
     let Quorum { n, r, w } = report.best.quorum;
     let settings = format!("{count}, N={n} R={r} W={w}{}", versions(report));
     let mut text = format!("{}\n{settings}\n\n{}", summary(report), table(report));
+    text += &zones(report);
     let mut notes = notes(report);
     notes.extend(report.warnings().iter().map(|it| format!("warning: {}", it.text)));
     if !notes.is_empty() {
         text += &format!("\n{}\n", notes.join("\n"));
     }
     text
+}
+
+/// Formats one line per zone, with its nodes and its round trips to the other zones. Empty unless there are several.
+fn zones(report: &Report<'_>) -> String {
+    let summary = &report.best.summary;
+    let Some(zone_loss) = &summary.zone_loss else { return String::new() };
+    let lines = summary.zones.iter().map(|zone| {
+        let members = report.members.iter().filter(|it| zone.nodes.iter().any(|id| id == it.id));
+        let view = members.map(|it| &it.page.status.summary.zones).find(|zones| !zones.is_empty());
+        let others = view.into_iter().flatten().filter(|other| other.name != zone.name);
+        let trips: Vec<_> =
+            others.filter_map(|it| Some(format!("{:.1} ms to {}", it.rtt_ms?, it.name))).collect();
+        let trips = if trips.is_empty() {
+            String::new()
+        } else {
+            format!(" (round trip: {})", trips.join(", "))
+        };
+        format!("zone {}: {}{trips}", zone.name, zone.nodes.join(", "))
+    });
+    let lines: Vec<_> = lines
+        .chain([zone_loss.clone()])
+        .map(|line| line.replace(char::is_control, "\u{fffd}"))
+        .collect();
+    format!("\n{}\n", lines.join("\n"))
 }
 
 /// The clause that names the releases of the members that have responded.

@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from quorate_kv._request import Call
+    from quorate_kv._routing import Routes
 
 _FIRST_PAUSE_S = 0.01
 _LONGEST_PAUSE_S = 0.5
@@ -55,9 +56,8 @@ class Nodes:
                 raise ValueError("token must not be empty")
             self.headers["Authorization"] = f"Bearer {token}"
 
-    def request(self, at: int, call: Call, target: bytes) -> dict[str, Any]:
-        """Return a request to the node with the index `at`, as arguments for httpcore."""
-        address = self.addresses[at]
+    def request(self, address: Address, call: Call, target: bytes) -> dict[str, Any]:
+        """Return a request to one node, as arguments for httpcore."""
         return {
             "method": call.method,
             "url": httpcore.URL(scheme=self.scheme, host=address.host, port=address.port, target=target),
@@ -88,12 +88,15 @@ class Limits:
 class Attempts:
     """The retry state of one call, across all its requests."""
 
-    def __init__(self, nodes: Nodes, call: Call) -> None:
+    def __init__(self, nodes: Nodes, call: Call, routes: Routes) -> None:
         """Start the call's timeout."""
         self._nodes = nodes
         self._call = call
         self._deadline = monotonic() + call.timeout
         self._at = nodes.first
+        self._routes = routes
+        self._routed = routes.choose(call.target)
+        """The nodes to try first. Their failures do not count as retries."""
         self._failed = 0
         self._indeterminate: IndeterminateError | None = None
 
@@ -102,7 +105,7 @@ class Attempts:
         now, call = monotonic(), self._call
         addresses = self._nodes.addresses
         untried = min(len(addresses) - 1, self._nodes.retries) - self._failed
-        has_others = untried > 0
+        has_others = untried > 0 or bool(self._routed)
         target, deadline = call.target, self._deadline
         if call.poll_until is not None:
             remaining = max(call.poll_until - now, 0)
@@ -116,7 +119,9 @@ class Attempts:
             # sent, so it gets all the time.
             deadline = now + (deadline - now) / 2
         hosts = [addresses[(self._at + 1 + i) % len(addresses)].host for i in range(untried)]
-        return self._nodes.request(self._at, call, target), Limits(deadline, self._deadline, hosts)
+        if self._routed:
+            hosts.append(addresses[self._at].host)
+        return self._nodes.request(self._address(), call, target), Limits(deadline, self._deadline, hosts)
 
     def answered(self, answer: Answer) -> float | None:
         """Handle a response: return `None` on success, or else the seconds to wait before retrying.
@@ -131,17 +136,25 @@ class Attempts:
 
     def broken(self, error: Exception) -> float:
         """Handle a transport error: return the seconds to wait before retrying, or raise the call's error."""
-        detail = f"{self._nodes.addresses[self._at]}: {str(error) or type(error).__name__}"
+        detail = f"{self._address()}: {str(error) or type(error).__name__}"
         if self._call.is_write and not isinstance(error, _NOT_SENT):
             return self._after(Failure(IndeterminateError(detail), may_repeat=False))
         return self._after(Failure(UnavailableError(detail), may_repeat=True))
 
+    def _address(self) -> Address:
+        return self._routed[0] if self._routed else self._nodes.addresses[self._at]
+
     def _after(self, failure: Failure) -> float:
         count = len(self._nodes.addresses)
-        if failure.is_nodes:
-            self._nodes.failed(self._at)
-        self._at = (self._at + 1) % count
-        self._failed += 1
+        if self._routed:
+            address = self._routed.pop(0)
+            if failure.is_nodes:
+                self._routes.failed.add(address)
+        else:
+            if failure.is_nodes:
+                self._nodes.failed(self._at)
+            self._at = (self._at + 1) % count
+            self._failed += 1
         may_repeat = failure.may_repeat
         if isinstance(failure.error, IndeterminateError):
             self._indeterminate, may_repeat = failure.error, self._call.may_resend

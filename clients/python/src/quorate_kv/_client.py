@@ -9,6 +9,7 @@ from quorate_kv._answer import Answer, Value, Written
 from quorate_kv._arguments import check_seconds, to_bytes
 from quorate_kv._attempts import TRANSPORT_ERRORS, Attempts, Nodes
 from quorate_kv._counter import Counter, add_call, expire_call, read_counter, read_expired
+from quorate_kv._discovery import Discovery
 from quorate_kv._errors import ConditionError, TooManySiblingsError, UnavailableError
 from quorate_kv._keys import ListedKey, Pages
 from quorate_kv._lease import Lease
@@ -48,6 +49,8 @@ class Client:
         tls: ssl.SSLContext | None = None,
         timeout: float = 2.0,
         retries: int = 3,
+        zone: str | None = None,
+        route_to_owners: bool = False,
     ) -> None:
         """Create a client. Connections are opened on first use.
 
@@ -57,9 +60,14 @@ class Client:
 
         `timeout` is the time limit for a call in seconds, including retries. `retries` is the maximum number of
         retries, each on the next node.
+
+        With `zone`, calls prefer the nodes of that zone. With `route_to_owners`, they go to an owner of their key,
+        which saves a hop and requires the extra `routing`. Either makes the client discover the nodes in the
+        background. Until then, and if those nodes fail, calls go to `nodes`.
         """
         check_seconds("timeout", timeout)
         self._nodes = Nodes(nodes, tls, token, retries)
+        self._discovery = Discovery(self._nodes, tls, zone, route_to_owners=route_to_owners)
         self._timeout = timeout
         self._pool = PerProcess(lambda: Pool(tls))
         self._lock_queues = PerProcess(LockQueues)
@@ -336,7 +344,7 @@ class Client:
 
     def _call(self, call: Call) -> Answer:
         pool = self._pool.get() if call.is_cleanup else self._open_pool()
-        attempts = Attempts(self._nodes, call)
+        attempts = Attempts(self._nodes, call, self._discovery.routes())
         while True:
             request, limits = attempts.request()
             try:

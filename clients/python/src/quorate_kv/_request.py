@@ -13,11 +13,12 @@ from quorate_kv._arguments import check_flag, check_seconds, check_type, header_
 Replicas: TypeAlias = int | Literal["one", "quorum", "all"]
 """How many replicas must respond to a read or acknowledge a write."""
 
-Consistency: TypeAlias = Literal["eventual", "quorum", "atomic"]
+Consistency: TypeAlias = Literal["eventual", "local", "quorum", "atomic"]
 """The consistency mode of a call.
 
 With `quorum`, a read sees every write that was acknowledged before the read began. With `atomic`, the key is
-linearizable, provided that all its reads and writes use this mode.
+linearizable, provided that all its reads and writes use this mode. With `local`, a call waits only for the zone of the
+node that gets it, and a read sees the writes that were acknowledged in that zone.
 """
 
 MAX_KEY_BYTES = 1024

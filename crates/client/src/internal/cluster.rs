@@ -13,6 +13,7 @@ pub struct ClusterView {
     pub epoch: u64,
     pub changing: bool,
     pub vnodes: u32,
+    pub spread_zones: bool,
     /// Identifies the placement of keys, in hexadecimal.
     pub fingerprint: Option<String>,
     pub nodes: Vec<MemberView>,
@@ -95,6 +96,22 @@ pub struct Summary {
     pub outage: Option<String>,
     /// Conditions that need an operator, most severe first.
     pub warnings: Vec<Warning>,
+    /// In the order of their names. Empty unless there are several.
+    pub zones: Vec<ZoneView>,
+    /// What the loss of any one zone would do.
+    pub zone_loss: Option<String>,
+}
+
+/// The members in one zone.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ZoneView {
+    pub name: String,
+    pub nodes: Vec<String>,
+    /// The shortest usual round trip from the reporting node. `None` if it reaches no peer there.
+    pub rtt_ms: Option<f64>,
+    /// Whether some keys would have no quorum without the zone, given the nodes that are down now.
+    pub is_essential: bool,
 }
 
 /// A condition that needs an operator.
@@ -118,6 +135,7 @@ pub enum WarningKind {
     DiskLow,
     MemoryLow,
     Suspended,
+    ShortTimeout,
     #[default]
     #[serde(other)]
     Unknown,

@@ -21,10 +21,12 @@ pub struct LayoutView {
     #[serde(flatten)]
     pub quorum: Quorum,
     pub vnodes: u32,
+    pub spread_zones: bool,
     pub nodes: Vec<LayoutEntry>,
     /// The nodes after the change in progress.
     pub after: Option<Vec<LayoutEntry>>,
     pub after_sizes: Option<Quorum>,
+    pub after_spread_zones: Option<bool>,
     pub lost: Vec<String>,
     /// The members that are suspended, or that the change in progress suspends.
     pub suspended: Vec<String>,

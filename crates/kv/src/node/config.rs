@@ -23,7 +23,7 @@ pub struct Config {
     id: String,
     cluster: Cluster,
     secret: Option<Secret>,
-    pub(super) is_atomic: bool,
+    pub(super) consistency: Option<quorate_node::Consistency>,
     pub(super) is_new_cluster: bool,
 }
 
@@ -97,7 +97,15 @@ impl Config {
     /// majority of the replicas, and take a little longer.
     #[must_use]
     pub fn atomic(self) -> Self {
-        Self { is_atomic: true, ..self }
+        Self { consistency: Some(quorate_node::Consistency::Atomic), ..self }
+    }
+
+    /// Makes requests wait only for a majority of the replicas in this node's zone, unless they have a consistency level or a quorum. A
+    /// read sees the writes that were acknowledged in the same zone. Conditional writes, updates, locks and key listings still
+    /// involve all zones. This replaces [`atomic`](Self::atomic).
+    #[must_use]
+    pub fn local_quorums(self) -> Self {
+        Self { consistency: Some(quorate_node::Consistency::Local), ..self }
     }
 
     /// Declares that the cluster has never had data, like `quorate serve --new-cluster`. The
@@ -112,7 +120,7 @@ impl Config {
     }
 
     fn of(id: impl Into<String>, cluster: Cluster) -> Self {
-        Self { id: id.into(), cluster, secret: None, is_atomic: false, is_new_cluster: false }
+        Self { id: id.into(), cluster, secret: None, consistency: None, is_new_cluster: false }
     }
 
     /// Validates the configuration and, for a joining node, fetches the rest of it from a member.

@@ -78,27 +78,39 @@ impl Node {
         let mut all = self.options(options.consistency);
         (all.r, all.sloppy, all.timeout) =
             (options.r.map(replicas), options.sloppy, options.timeout);
-        all
+        global_if_sized(all)
     }
 
     pub(super) fn write_options(&self, options: &PutOptions) -> RequestOptions {
         let mut all = self.options(options.consistency);
         (all.w, all.sloppy, all.timeout) =
             (options.w.map(replicas), options.sloppy, options.timeout);
-        all
+        global_if_sized(all)
     }
 
     fn options(&self, consistency: Option<Consistency>) -> RequestOptions {
-        let consistency = consistency.or(self.is_atomic.then_some(Consistency::Atomic));
         let mut options = RequestOptions::default();
         options.needs_ready_cluster = true;
-        options.consistency = consistency.map(|level| match level {
-            Consistency::Eventual => quorate_node::Consistency::Eventual,
-            Consistency::Quorum => quorate_node::Consistency::Quorum,
-            Consistency::Atomic => quorate_node::Consistency::Atomic,
-        });
+        options.consistency = consistency
+            .map(|level| match level {
+                Consistency::Eventual => quorate_node::Consistency::Eventual,
+                Consistency::Quorum => quorate_node::Consistency::Quorum,
+                Consistency::Atomic => quorate_node::Consistency::Atomic,
+            })
+            .or(self.consistency);
         options
     }
+}
+
+/// Drops the default of a local quorum, for a request that involves all zones.
+pub(super) fn global(mut options: RequestOptions) -> RequestOptions {
+    options.consistency.take_if(|it| *it == quorate_node::Consistency::Local);
+    options
+}
+
+fn global_if_sized(options: RequestOptions) -> RequestOptions {
+    let has_quorum = options.r.is_some() || options.w.is_some() || options.sloppy == Some(true);
+    if has_quorum { global(options) } else { options }
 }
 
 pub(super) fn to_key(bytes: impl AsRef<[u8]>) -> Result<Key, NodeError> {

@@ -5,7 +5,7 @@ use quorate_client::{GetOptions, KeyPage, PageSource};
 use quorate_node::{Command, ListCommand, Reply};
 use quorate_record::Key;
 
-use super::{Node, NodeError};
+use super::{Node, NodeError, execute::global};
 
 /// The stream of [`ListedKey`](crate::ListedKey) items that [`Node::list`] returns. It has the
 /// methods of [`quorate_client::KeyStream`], and ends after the first [`NodeError`].
@@ -27,7 +27,7 @@ impl PageSource for Node {
 
     async fn page_of_keys(&self, prefix: Bytes, after: Option<Key>) -> Result<KeyPage, NodeError> {
         let mut list = ListCommand::new(prefix);
-        (list.after, list.options) = (after, self.read_options(&GetOptions::default()));
+        (list.after, list.options) = (after, global(self.read_options(&GetOptions::default())));
         let Reply::Listed(page) = self.execute(Command::List(list)).await? else {
             unreachable!("a successful list has a page");
         };

@@ -39,7 +39,7 @@ impl Node {
         let node = Self {
             node: self.node.clone(),
             owned: None,
-            is_atomic: false,
+            consistency: None,
             lock_queues: self.lock_queues.clone(),
         };
         self.lock_queues.acquire(NodeSource(node), key.as_ref(), options).await

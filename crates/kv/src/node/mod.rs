@@ -47,8 +47,8 @@ pub struct Node {
     node: EmbeddedHandle,
     /// Keeps the node running. It is `None` only in the copy through which a lock sends its requests.
     owned: Option<EmbeddedNode>,
-    /// Whether requests without a consistency level are atomic.
-    is_atomic: bool,
+    /// The level of requests that have none.
+    consistency: Option<quorate_node::Consistency>,
     lock_queues: LockQueues,
 }
 
@@ -67,7 +67,7 @@ impl Node {
         Ok(Self {
             node: node.handle(),
             owned: Some(node),
-            is_atomic: config.is_atomic,
+            consistency: config.consistency,
             lock_queues: LockQueues::default(),
         })
     }

@@ -4,7 +4,10 @@ use quorate_client::{Expires, PutOptions};
 use quorate_node::{Command, Condition, Expiry, Reply, UpdateCommand, UpdateError, UpdateReply};
 use quorate_record::Version;
 
-use super::{Conditional, Node, NodeError, Written, execute::to_key};
+use super::{
+    Conditional, Node, NodeError, Written,
+    execute::{global, to_key},
+};
 
 /// A counter after a successful [`Node::add`].
 #[non_exhaustive]
@@ -91,7 +94,7 @@ impl Node {
         if options.wait_for_owners {
             return Err(NodeError::BadRequest("an update cannot wait for all owners".to_owned()));
         }
-        command.options = self.write_options(options);
+        command.options = global(self.write_options(options));
         command.expiry = match expires {
             Expires::Never => None,
             Expires::After(ttl) => {

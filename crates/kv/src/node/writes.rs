@@ -5,7 +5,10 @@ use quorate_client::{Content, PutOptions};
 use quorate_node::{Command, Condition, Expiry, Reply, WriteCommand};
 use quorate_record::{MediaType, Version};
 
-use super::{Node, NodeError, execute::to_key};
+use super::{
+    Node, NodeError,
+    execute::{global, to_key},
+};
 
 /// The result of a successful write.
 #[non_exhaustive]
@@ -143,6 +146,9 @@ impl Node {
     ) -> Result<Conditional, NodeError> {
         (write.condition, write.wait_for_owners) = (condition, options.wait_for_owners);
         write.options = self.write_options(options);
+        if write.condition.is_some() {
+            write.options = global(write.options);
+        }
         let reply = match self.execute(Command::Write(write)).await? {
             Reply::Written(reply) => reply,
             Reply::ConditionFailed { current } => return Ok(Conditional::Refused { current }),

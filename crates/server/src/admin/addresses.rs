@@ -22,6 +22,7 @@ pub(super) fn with_current(layout: &Layout, handle: &Handle) -> Layout {
     let nodes = layout.nodes().iter().map(current).collect();
     Layout::new(nodes, layout.vnodes(), layout.n(), layout.r(), layout.w())
         .expect("only addresses have changed")
+        .with_spread_zones(layout.spreads_zones())
 }
 
 impl View<'_> {

@@ -38,7 +38,8 @@ pub(crate) fn founding(config: &ClusterConfig) -> Result<Layout, LayoutError> {
         let addr = Some(node.dialled().to_string()).filter(|addr| addr.len() <= MAX_ADDR_BYTES);
         LayoutNode::new(place(node)).at(addr)
     });
-    Layout::new(nodes.collect(), config.vnodes, config.n, config.r, config.w)
+    let layout = Layout::new(nodes.collect(), config.vnodes, config.n, config.r, config.w)?;
+    Ok(layout.with_spread_zones(config.spread_zones))
 }
 
 /// Applies `changes` to the current layout, and returns the new one.
@@ -96,7 +97,8 @@ pub(crate) fn changed(changes: &NodeChanges, status: &LayoutStatus) -> Result<La
     let usual = |size| if n == before.n() { size } else { Quorum::majority(n) };
     let r = changes.r.unwrap_or(usual(before.r()));
     let w = changes.w.unwrap_or(usual(before.w()));
-    Layout::new(nodes, before.vnodes(), n, r, w).map_err(|error| error.to_string())
+    let layout = Layout::new(nodes, before.vnodes(), n, r, w).map_err(|error| error.to_string())?;
+    Ok(layout.with_spread_zones(changes.spread_zones.unwrap_or(before.spreads_zones())))
 }
 
 /// Computes which data a layout change moves. Returns the plan without warnings, and the moves.
@@ -192,6 +194,8 @@ impl View<'_> {
             unconfirmed: names(&status.unconfirmed),
             quorum: sizes(&epoch.before),
             vnodes: epoch.before.vnodes(),
+            spread_zones: epoch.before.spreads_zones(),
+            after_spread_zones: epoch.after.as_ref().map(Layout::spreads_zones),
             nodes: nodes(&epoch.before),
             after: epoch.after.as_ref().map(nodes),
             after_sizes: epoch.after.as_ref().map(sizes),

@@ -204,8 +204,8 @@ impl NodeApi for ServedNode {
         self.view(|view| view.page(&page))
     }
 
-    fn cluster(&self, key: Option<&Key>, ring: bool) -> Value {
-        json!(self.view(|view| view.cluster(key, ring)))
+    fn cluster(&self, key: Option<&Key>, max_arcs: usize) -> Value {
+        json!(self.view(|view| view.cluster(key, max_arcs)))
     }
 
     fn overview(&self) -> BoxFuture<'_, Value> {

@@ -208,8 +208,8 @@ impl NodeApi for BackendAdapter {
         self.backend.debug(page)
     }
 
-    fn cluster(&self, key: Option<&Key>, ring: bool) -> Value {
-        self.backend.cluster(key, ring)
+    fn cluster(&self, key: Option<&Key>, max_arcs: usize) -> Value {
+        self.backend.cluster(key, max_arcs > 0)
     }
 
     fn overview(&self) -> BoxFuture<'_, Value> {

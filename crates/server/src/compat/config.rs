@@ -213,6 +213,9 @@ impl TryFrom<ClusterConfig> for Config {
                 refuse(name.to_owned());
             }
         }
+        if all.spread_zones {
+            refuse("spread_zones".to_owned());
+        }
         if all.cluster.is_some() {
             refuse("cluster".to_owned());
         }

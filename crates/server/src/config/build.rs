@@ -21,6 +21,7 @@ use crate::http::Access;
 pub(super) const FIELDS: &[&str] = &[
     "nodes",
     "vnodes",
+    "spread_zones",
     "n",
     "r",
     "w",
@@ -91,6 +92,7 @@ pub(super) fn build(
         let fits = u32::try_from(vnodes).ok().filter(|vnodes| (1..=MAX_VNODES).contains(vnodes));
         fits.ok_or(format!("{vnodes} is out of range: 1 to {MAX_VNODES}"))
     });
+    fields.set("spread_zones", &mut config.spread_zones, problems, Ok);
     fields.set("sloppy", &mut config.sloppy, problems, Ok);
     fields.set("read_repair", &mut config.read_repair, problems, |text: String| parsed(&text));
     fields.set("timeout_ms", &mut config.timeout, problems, |Millis(it)| check_timeout(it));

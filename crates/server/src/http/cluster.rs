@@ -9,6 +9,11 @@ use serde_json::{Value, json};
 
 use super::{Answer, answer, failure, params, problem::Problem, service::Service};
 
+/// More arcs would be too small to see.
+const MAX_DRAWN_ARCS: usize = 1024;
+/// All arcs of 256 nodes with the default `vnodes`. They are listed under the node's lock.
+const MAX_ROUTED_ARCS: usize = 256 * 64 + 1;
+
 /// Lists the nodes. `key=` adds the owners of a key, `replicas=true` the version that each of them
 /// has, and `ring=true` the owners of each arc of the ring.
 pub(super) async fn call(
@@ -21,7 +26,17 @@ pub(super) async fn call(
     let key = key.map_err(|error| Problem::bad("key", error.to_string()))?;
     let is_set =
         |name, value: Option<Vec<u8>>| value.map_or(Ok(false), |text| params::flag(name, &text));
-    let mut page = service.node().cluster(key.as_ref(), is_set("ring", ring)?);
+    let max_arcs = match ring.as_deref() {
+        Some(b"all") => MAX_ROUTED_ARCS,
+        _ => {
+            if is_set("ring", ring)? {
+                MAX_DRAWN_ARCS
+            } else {
+                0
+            }
+        }
+    };
+    let mut page = service.node().cluster(key.as_ref(), max_arcs);
     if is_set("replicas", replicas)? {
         let key = key.ok_or_else(|| Problem::bad("replicas", "requires a key"))?;
         if !principal.allows_key(key.as_bytes(), false) {

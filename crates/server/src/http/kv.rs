@@ -157,7 +157,7 @@ fn check_representation(headers: &HeaderMap) -> Result<(), Problem> {
 
 fn write_response(written: &WriteReply, this: NodeId, has_waited: bool) -> Result<Answer, Problem> {
     let receipt = &written.receipt;
-    let proof = receipt::written(receipt, written.changing_owners.as_deref(), this, has_waited);
+    let proof = receipt::written(written, this, has_waited);
     let headers = receipt::version(&receipt.version).into_iter().chain([proof]);
     if has_waited && !receipt.lacking.is_empty() {
         let lacking: Vec<&str> = receipt.lacking.iter().map(NodeId::as_str).collect();
@@ -185,7 +185,7 @@ fn update_response(updated: &UpdateReply, this: NodeId) -> Result<Answer, Proble
 }
 
 fn read_response(read: &ReadReply, request: &HeaderMap) -> Result<Answer, Problem> {
-    let proof = receipt::read(&read.receipt, read.changing_owners.as_deref());
+    let proof = receipt::read(read);
     let found = read.receipt.found.as_ref();
     let version = found.map(|record| receipt::version(&record.version));
     let precondition =

@@ -31,8 +31,8 @@ pub(crate) trait NodeApi: Send + Sync + 'static {
 
     fn debug(&self, page: DebugPage) -> Value;
 
-    /// The nodes of the cluster; optionally with the owners of `key`, and with the arcs of the ring.
-    fn cluster(&self, key: Option<&Key>, ring: bool) -> Value;
+    /// The nodes of the cluster; optionally with the owners of `key`, and with up to `max_arcs` arcs of the ring.
+    fn cluster(&self, key: Option<&Key>, max_arcs: usize) -> Value;
 
     fn overview(&self) -> BoxFuture<'_, Value>;
 
@@ -140,6 +140,8 @@ pub struct NodeChanges {
     pub weights: Vec<(NodeId, f64)>,
     /// The new zone of each node whose zone changes. An empty string clears the zone.
     pub zones: Vec<(NodeId, String)>,
+    /// Whether to spread the replicas of each key evenly over the zones. `None` leaves it unchanged.
+    pub spread_zones: Option<bool>,
     /// The new replication factor: the number of nodes that own each key. `None` leaves it
     /// unchanged.
     pub n: Option<usize>,

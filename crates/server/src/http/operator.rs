@@ -15,12 +15,21 @@ pub(super) fn health() -> Answer {
 }
 
 /// `GET /ready`: whether a load balancer should send requests to this node. With `strict=true`, every key must have a quorum.
+/// With `consistency=local`, the quorums in this zone are enough.
 pub(super) fn ready(service: &Service, query: &str) -> Result<Answer, Problem> {
     // Other parameters are ignored, because some health checkers add their own.
-    let strict = query.split('&').find(|pair| pair.split('=').next() == Some("strict"));
-    let requests = match params::named(strict.unwrap_or_default(), ["strict"])? {
-        [Some(text)] if params::flag("strict", &text)? => ReadyFor::AllKeys,
-        _ => ReadyFor::Requests,
+    let named = |name| {
+        let pair = query.split('&').find(|pair| pair.split('=').next() == Some(name));
+        params::named(pair.unwrap_or_default(), [name]).map(|[value]| value)
+    };
+    let is_strict = named("strict")?.map_or(Ok(false), |text| params::flag("strict", &text))?;
+    let requests = match (is_strict, named("consistency")?.as_deref()) {
+        (true, Some(b"local")) => {
+            return Err(Problem::bad("strict", "cannot be combined with consistency=local"));
+        }
+        (true, _) => ReadyFor::AllKeys,
+        (false, Some(b"local")) => ReadyFor::LocalRequests,
+        (false, _) => ReadyFor::Requests,
     };
     if service.is_stopping() {
         return Err(Problem::unavailable("the node is stopping, but still serves requests"));
@@ -194,9 +203,22 @@ async fn execute(service: &Service, command: Command) -> Result<Reply, Problem> 
 }
 
 fn node_changes(query: &str) -> Result<NodeChanges, Problem> {
-    let [epoch, add, remove, lost, weight, zone, n, r, w, force, plan] = params::named(
+    let [epoch, add, remove, lost, weight, zone, spread, n, r, w, force, plan] = params::named(
         query,
-        ["epoch", "add", "remove", "lost", "weight", "zone", "n", "r", "w", "force", "plan"],
+        [
+            "epoch",
+            "add",
+            "remove",
+            "lost",
+            "weight",
+            "zone",
+            "spread_zones",
+            "n",
+            "r",
+            "w",
+            "force",
+            "plan",
+        ],
     )?;
     let size = |name, value: Option<Vec<u8>>| {
         let size = |text: Vec<u8>| number(&text).and_then(|size| usize::try_from(size).ok());
@@ -238,6 +260,7 @@ fn node_changes(query: &str) -> Result<NodeChanges, Problem> {
         lost: nodes("lost", lost)?,
         weights: weights.collect::<Result<_, _>>()?,
         zones: pairs("zone", zone)?,
+        spread_zones: spread.map(|text| params::flag("spread_zones", &text)).transpose()?,
         n: size("n", n)?,
         r: size("r", r)?,
         w: size("w", w)?,

@@ -178,7 +178,8 @@ fn level(text: &[u8]) -> Result<Consistency, Problem> {
         b"eventual" => Ok(Consistency::Eventual),
         b"quorum" => Ok(Consistency::Quorum),
         b"atomic" => Ok(Consistency::Atomic),
-        _ => Err(Problem::bad("consistency", "must be `eventual`, `quorum` or `atomic`")),
+        b"local" => Ok(Consistency::Local),
+        _ => Err(Problem::bad("consistency", "must be `eventual`, `local`, `quorum` or `atomic`")),
     }
 }
 

@@ -4,9 +4,9 @@ use std::io::Write as _;
 
 use bytes::Bytes;
 use hyper::header::{ETAG, HeaderName, HeaderValue};
-use quorate_node::ChangingOwners;
-use quorate_quorum::{GetReceipt, Holder, PutReceipt};
-use quorate_record::{NodeId, Record, Version};
+use quorate_node::{ChangingOwners, ReadReply, WriteReply};
+use quorate_quorum::Holder;
+use quorate_record::{NodeId, Version};
 
 const QUORATE_VERSION: HeaderName = HeaderName::from_static("quorate-version");
 const QUORATE_RECEIPT: HeaderName = HeaderName::from_static("quorate-receipt");
@@ -26,24 +26,16 @@ pub(super) fn version(version: &Version) -> [(HeaderName, HeaderValue); 2] {
 }
 
 /// `Quorate-Receipt` of a write; see [`add_written`].
-pub(super) fn written(
-    receipt: &PutReceipt<NodeId, Version>,
-    owners: Option<&ChangingOwners>,
-    this: NodeId,
-    waited: bool,
-) -> (HeaderName, HeaderValue) {
+pub(super) fn written(reply: &WriteReply, this: NodeId, waited: bool) -> (HeaderName, HeaderValue) {
     let mut text = Vec::with_capacity(USUAL_BYTES);
-    add_written(receipt, owners, this, waited, &mut text);
+    add_written(reply, this, waited, &mut text);
     (QUORATE_RECEIPT, header(Bytes::from(text)))
 }
 
 /// `Quorate-Receipt` of a read; see [`add_read`].
-pub(super) fn read(
-    receipt: &GetReceipt<NodeId, Record>,
-    owners: Option<&ChangingOwners>,
-) -> (HeaderName, HeaderValue) {
+pub(super) fn read(reply: &ReadReply) -> (HeaderName, HeaderValue) {
     let mut text = Vec::with_capacity(USUAL_BYTES);
-    add_read(receipt, owners, &mut text);
+    add_read(reply, &mut text);
     (QUORATE_RECEIPT, header(Bytes::from(text)))
 }
 
@@ -52,13 +44,8 @@ pub(super) fn read(
 ///
 /// If the client `waited` for all owners, the receipt also has `owners=all`, or lists the owners
 /// that do not have the write yet, as in `lacking=n2`.
-pub(super) fn add_written(
-    receipt: &PutReceipt<NodeId, Version>,
-    owners: Option<&ChangingOwners>,
-    this: NodeId,
-    waited: bool,
-    text: &mut Vec<u8>,
-) {
+pub(super) fn add_written(reply: &WriteReply, this: NodeId, waited: bool, text: &mut Vec<u8>) {
+    let (receipt, owners) = (&reply.receipt, reply.changing_owners.as_deref());
     let replica_of = |node: &NodeId| {
         let hint = receipt.hinted.iter().find(|(_, holder)| *holder == Holder::Fallback(*node));
         hint.map_or(*node, |(replica, _)| *replica)
@@ -78,20 +65,17 @@ pub(super) fn add_written(
         list(text, b" lacking=", &receipt.lacking, add_node);
         text.extend_from_slice(if receipt.lacking.is_empty() { b" owners=all" } else { b"" });
     }
-    end(text, receipt.sloppy);
+    end(text, receipt.sloppy, reply.is_local);
 }
 
 /// Appends the receipt of a read, such as `r=2/3 from=n1,n3 repaired=n2 quorum=strict`.
-pub(super) fn add_read(
-    receipt: &GetReceipt<NodeId, Record>,
-    owners: Option<&ChangingOwners>,
-    text: &mut Vec<u8>,
-) {
+pub(super) fn add_read(reply: &ReadReply, text: &mut Vec<u8>) {
+    let (receipt, owners) = (&reply.receipt, reply.changing_owners.as_deref());
     text.extend_from_slice(b"r=");
     add_quorums(text, receipt.from.iter().copied(), receipt.n, owners);
     list(text, b" from=", &receipt.from, add_node);
     list(text, b" repaired=", &receipt.repaired, add_node);
-    end(text, receipt.sloppy);
+    end(text, receipt.sloppy, reply.is_local);
 }
 
 /// Appends how many of `n` replicas responded, such as `2/3`. During a layout change it is
@@ -142,8 +126,12 @@ fn list<T>(text: &mut Vec<u8>, word: &[u8], items: &[T], add: impl Fn(&mut Vec<u
     }
 }
 
-fn end(text: &mut Vec<u8>, sloppy: bool) {
-    text.extend_from_slice(if sloppy { b" quorum=sloppy" } else { b" quorum=strict" });
+fn end(text: &mut Vec<u8>, sloppy: bool, is_local: bool) {
+    text.extend_from_slice(match (sloppy, is_local) {
+        (_, true) => b" quorum=local",
+        (true, _) => b" quorum=sloppy",
+        _ => b" quorum=strict",
+    });
 }
 
 fn header(text: Bytes) -> HeaderValue {
@@ -152,7 +140,7 @@ fn header(text: Bytes) -> HeaderValue {
 
 #[cfg(test)]
 mod tests {
-    use quorate_quorum::Round;
+    use quorate_quorum::{PutReceipt, Round};
 
     use super::*;
 
@@ -173,7 +161,9 @@ mod tests {
             lacking: ids("c,e"),
             round: Round::First,
         };
-        let (_, text) = written(&receipt, Some(&owners), ids("a")[0], false);
+        let mut reply = WriteReply::new(receipt);
+        reply.changing_owners = Some(Box::new(owners));
+        let (_, text) = written(&reply, ids("a")[0], false);
         assert_eq!(text, "w=2/3+3/4 acks=a,b,d,f hinted=e@f quorum=sloppy");
     }
 }

@@ -228,21 +228,19 @@ fn whole(
 ) -> Answer {
     let mut fields = Vec::with_capacity(USUAL_BYTES);
     let (status, value) = match success {
-        SuccessRef::Written(WriteReply {
-            receipt, expires_ms, changing_owners: owners, ..
-        }) => {
+        SuccessRef::Written(reply @ WriteReply { receipt, expires_ms, .. }) => {
             add_version(&receipt.version, &mut fields);
-            receipt::add_written(receipt, owners.as_deref(), settings.node, false, &mut fields);
+            receipt::add_written(reply, settings.node, false, &mut fields);
             add_expiry(*expires_ms, &mut fields);
             fields.extend_from_slice(COMMON_FIELDS);
             (StatusCode::NO_CONTENT, Bytes::new())
         }
         SuccessRef::Updated(_) => unreachable!("an update does not take the fast path"),
-        SuccessRef::Read(ReadReply { receipt, media_type, changing_owners: owners, .. }) => {
+        SuccessRef::Read(reply @ ReadReply { receipt, media_type, .. }) => {
             if let Some(record) = &receipt.found {
                 add_version(&record.version, &mut fields);
             }
-            receipt::add_read(receipt, owners.as_deref(), &mut fields);
+            receipt::add_read(reply, &mut fields);
             add_expiry(receipt.found.as_ref().and_then(|record| record.expires_ms), &mut fields);
             fields.extend_from_slice(COMMON_FIELDS);
             add_type(media_type.as_ref(), &mut fields);

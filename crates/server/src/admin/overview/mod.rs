@@ -5,6 +5,7 @@ mod history;
 mod summary;
 mod timing;
 mod warnings;
+mod zones;
 
 use std::{
     collections::BTreeMap,
@@ -30,9 +31,6 @@ pub(crate) use figures::{Figures, Snapshot};
 pub(crate) use history::SAMPLE_EVERY;
 pub(crate) use summary::rounded;
 pub(crate) use timing::{Operation, Outcome, RequestTimes};
-
-/// The maximum number of arcs returned for drawing the ring. More would be too small to see.
-const MAX_ARCS: usize = 1024;
 
 /// The request statistics and node state changes that this process has observed.
 #[derive(Debug, Default)]
@@ -88,7 +86,10 @@ impl View<'_> {
     }
 
     fn summary_of(&self, condition: &Condition) -> Summary {
-        let mut summary = Summary { warnings: self.warnings(), ..condition.summary() };
+        let zones = self.zones(condition);
+        let zone_loss = zones::describe_loss(&zones);
+        let mut summary =
+            Summary { warnings: self.warnings(), zones, zone_loss, ..condition.summary() };
         if let Some(outage) = self.space_outage().filter(|_| summary.outage.is_none()) {
             (summary.level, summary.text) = (Severity::Failing, outage.to_owned());
             (summary.health, summary.outage) =
@@ -222,9 +223,9 @@ impl View<'_> {
         }
     }
 
-    /// `GET /cluster`: lists the nodes. Adds the owners of `key` if it is given, and the ring's arcs with their
-    /// owners if `ring_wanted` is set.
-    pub(crate) fn cluster(&self, key: Option<&Key>, ring_wanted: bool) -> wire::ClusterView {
+    /// `GET /cluster`: lists the nodes. Adds the owners of `key` if it is given, and up to `max_arcs` of the
+    /// ring's arcs with their owners.
+    pub(crate) fn cluster(&self, key: Option<&Key>, max_arcs: usize) -> wire::ClusterView {
         let ring = self.node.ring();
         let condition = self.condition();
         let epoch = self.node.layout().map(|status| status.epoch);
@@ -254,6 +255,7 @@ impl View<'_> {
             epoch: self.node.epoch(),
             changing: self.node.is_changing_layout(),
             vnodes: ring.vnodes(),
+            spread_zones: ring.spreads_zones(),
             fingerprint: Some(format!("{:016x}", ring.fingerprint())),
             nodes: nodes.collect(),
         };
@@ -264,8 +266,8 @@ impl View<'_> {
             page.place =
                 Some(wire::KeyPlace { token: format!("{token:016x}"), at: turn(token), owners });
         }
-        if ring_wanted {
-            let every = ring.arcs().count().div_ceil(MAX_ARCS);
+        if max_arcs > 0 {
+            let every = ring.arcs().count().div_ceil(max_arcs);
             let arcs = ring.arcs().step_by(every).map(|(tokens, owners)| {
                 (turn(*tokens.start()), owners.filter_map(index).collect())
             });

@@ -15,6 +15,9 @@ const MAX_PURGE_STALL: Duration = Duration::from_secs(10);
 /// A round can take this long without a fault, if replicas have much to repair.
 const MAX_PURGE_ROUND: Duration = Duration::from_secs(120);
 
+/// A forwarded update that meets one conflict takes this many round trips.
+const ROUND_TRIPS_PER_TIMEOUT: u32 = 6;
+
 fn warning(kind: WarningKind, node: NodeId, text: String) -> Warning {
     Warning { kind, node: node.to_string(), text }
 }
@@ -25,6 +28,7 @@ impl View<'_> {
         let mut warnings: Vec<Warning> =
             self.reachable().flat_map(|node| self.space_warnings(node)).flatten().collect();
         warnings.extend(self.purge_warning());
+        warnings.extend(self.timeout_warning());
         warnings.extend(self.node.suspended().iter().map(|&node| {
             let text = format!("{node} is suspended, so its keys have one copy less. Start it, and it is rebuilt from the other replicas.");
             warning(WarningKind::Suspended, node, text)
@@ -92,6 +96,16 @@ impl View<'_> {
                 "raise max_memory_bytes",
             ),
         ]
+    }
+
+    fn timeout_warning(&self) -> Option<Warning> {
+        let (distance, peer) = self.reachable().map(|it| (self.node.distance(it), it)).max()?;
+        let (own, needed) = (self.node.writer().node, distance * ROUND_TRIPS_PER_TIMEOUT);
+        (self.config.timeout < needed).then(|| {
+let (distance_ms, needed_ms) = (distance.as_millis(), needed.as_millis().next_multiple_of(500));
+let text = format!("A round trip from {own} to {peer} takes {distance_ms} ms, so updates may time out. Raise timeout_ms to {needed_ms}.");
+warning(WarningKind::ShortTimeout, own, text)
+})
     }
 
     fn purge_warning(&self) -> Option<Warning> {

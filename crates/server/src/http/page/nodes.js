@@ -64,10 +64,22 @@ function row(node, columns) {
 
 export function nodeTable() {
   const columns = state.overview ? FIGURES : [];
-  const nodes = [...state.cluster.nodes];
+  const nodes = [...state.cluster.nodes].sort((a, b) => (a.zone ?? '').localeCompare(b.zone ?? ''));
   // In a long table, the nodes that need attention come first.
   const isFine = (node) => node.state === 'up' && node.membership === 'member';
   if (nodes.length > COLORS.length) nodes.sort((a, b) => isFine(a) - isFine(b));
   return table([{ name: 'Node' }, { name: 'State' }, ...columns.map(({ name }) => ({ name, isNumber: true }))],
     nodes.map((node) => row(node, columns)));
+}
+
+/** The zones with their round trips, or `null` unless there are several. */
+export function zoneTable() {
+  const { node, summary } = state.cluster;
+  if (!summary.zones?.length) return null;
+  const cells = (zone) => [
+    zone.name, zone.nodes.join(', '), zone.rtt_ms === null ? '–' : latency(zone.rtt_ms * 1000),
+    zone.is_essential ? badge('degraded', 'some keys have no quorum') : badge('ok', 'requests continue'),
+  ];
+  return table([{ name: 'Zone' }, { name: 'Nodes' }, { name: `Round trip from ${node}`, isNumber: true }, { name: 'If it is lost' }],
+    summary.zones.map((zone) => ({ id: zone.name, cells: cells(zone) })));
 }

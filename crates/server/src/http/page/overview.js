@@ -2,7 +2,7 @@
 
 import { card, h, notice, patch } from './dom.js';
 import { count, duration, latency, percent, plural, rate, size } from './format.js';
-import { nodeTable } from './nodes.js';
+import { nodeTable, zoneTable } from './nodes.js';
 import { ringCard } from './ring.js';
 import { isOffline, needsToken, state, subscribe } from './state.js';
 import { trafficCharts } from './traffic.js';
@@ -25,6 +25,7 @@ function summary() {
   return h('div', { class: `summary ${level}` },
     h('h1', { id: 'sentence' }, sentence),
     details && h('p', {}, details),
+    cluster?.summary.zone_loss && h('p', {}, cluster.summary.zone_loss),
     ...(cluster?.summary.warnings ?? []).map(({ text }) => h('p', { role: 'alert' }, text)),
     cluster && h('p', { class: 'note' },
       `Replication factor ${cluster.n} · read quorum ${cluster.r} · write quorum ${cluster.w} · layout epoch ${cluster.epoch}`));
@@ -87,7 +88,7 @@ export function overviewView(_, signal) {
   subscribe(() => {
     patch(top, summary(), missingStatistics(), totals(), layoutChange());
     details.hidden = !state.cluster;
-    patch(nodes, state.cluster && nodeTable());
+    patch(nodes, state.cluster && nodeTable(), state.cluster && zoneTable());
   }, signal);
   return [top, details];
 }

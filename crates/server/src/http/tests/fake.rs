@@ -223,7 +223,7 @@ impl NodeApi for Fake {
         receiver
     }
 
-    fn cluster(&self, _: Option<&Key>, _: bool) -> Value {
+    fn cluster(&self, _: Option<&Key>, _: usize) -> Value {
         Value::Null
     }
 
