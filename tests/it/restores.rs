@@ -164,7 +164,16 @@ fn backups_restore_from_and_to_an_earlier_release() {
     let mut cluster = Cluster::of(3).lay_out();
     set_program(&mut cluster, "n1", Some(&earlier));
     cluster.start_all();
-    write_keys(&cluster);
+    // The first release has neither TTLs nor content types.
+    let has_attributes = newest_level(cluster.node("n1")) >= 3;
+    let assert_has_keys = |cluster: &Cluster, id| match has_attributes {
+        true => assert_has_keys(cluster, id),
+        false => assert_eq!(cluster.node(id).held_value("k").as_deref(), Some(&b"value"[..])),
+    };
+    match has_attributes {
+        true => write_keys(&cluster),
+        false => drop(cluster.node("n1").request("PUT", "/kv/k?w=all", "value").expect_status(204)),
+    }
     ["n1", "n2"].iter().for_each(|id| back_up(&cluster, id, "monday"));
 
     let lacks_layout = newest_level(cluster.node("n1")) < 4;
