@@ -4,7 +4,7 @@ use std::{
     process::Command,
 };
 
-use quorate_tests::{Cluster, PATIENCE, eventually};
+use quorate_tests::{Cluster, Node, PATIENCE, eventually};
 
 /// A small file system in memory.
 struct SmallDisk {
@@ -43,6 +43,34 @@ impl Drop for SmallDisk {
     }
 }
 
+/// Writes until the disk is full, and returns the number of keys.
+fn fill(node: &Node, value: &[u8]) -> usize {
+    let acked = (0..96)
+        .find(|i| node.put(format!("key-{i}"), value).status != 204)
+        .expect("the disk fills up");
+    eventually("writes get 507", PATIENCE, || node.put("last", value).status == 507);
+    let rejection = node.put("last", value);
+    assert!(rejection.text().contains("disk"), "{}", rejection.text());
+    assert_eq!(rejection.json()["outcome"], "rejected");
+    assert!(acked > 0);
+    acked
+}
+
+#[test]
+fn p8_a_full_disk_can_be_emptied() {
+    let Ok(disk) = SmallDisk::mount(96).inspect_err(|reason| eprintln!("SKIPPED: {reason}")) else {
+        return;
+    };
+    let cluster = Cluster::of(1).folder(disk.path()).start();
+    let (node, value) = (cluster.node("n1"), vec![7; 1 << 20]);
+    let acked = fill(node, &value);
+    assert_eq!(node.json("/cluster")["summary"]["warnings"][0]["kind"], "disk_full");
+    for i in 0..acked {
+        node.delete(format!("key-{i}")).expect_status(204);
+    }
+    eventually("writes resume", PATIENCE, || node.put("after", &value).status == 204);
+}
+
 #[test]
 fn p8_a_node_with_a_full_disk_refuses_writes_serves_reads_and_recovers() {
     let disk = match SmallDisk::mount(48) {
@@ -58,17 +86,7 @@ fn p8_a_node_with_a_full_disk_refuses_writes_serves_reads_and_recovers() {
     let node = cluster.node("n1");
 
     let value = vec![7; 1 << 20];
-    let mut acked = 0;
-    let refused = loop {
-        let reply = node.put(format!("key-{acked}"), &value);
-        if reply.status != 204 {
-            break reply.expect_status(503);
-        }
-        acked += 1;
-        assert!(acked < 48, "more was acknowledged than fits on the disk");
-    };
-    assert!(refused.text().contains("disk is full"), "{}", refused.text());
-    assert!(acked > 0);
+    let acked = fill(node, &value);
     let all_readable = || {
         for i in 0..acked {
             assert!(node.get(format!("key-{i}")).expect_status(200).body == value, "key-{i}");

@@ -1,0 +1,54 @@
+//! Purging without a member that is down, and its return.
+
+use quorate_tests::{Cluster, PATIENCE, eventually, run};
+
+/// Stores two keys on all nodes, kills n3, and deletes one of them.
+fn delete_without_n3(cluster: &mut Cluster) {
+    for key in ["kept", "deleted"] {
+        cluster.node("n1").request("PUT", &format!("/kv/{key}?w=all"), "value").expect_status(204);
+    }
+    cluster.kill("n3");
+    cluster.node("n1").delete("deleted").expect_status(204);
+}
+
+fn await_purge(cluster: &Cluster) {
+    eventually("the tombstone and its hint are gone", PATIENCE, || {
+        cluster.running().all(|node| node.held("deleted").is_none() && node.hints() == 0)
+    });
+}
+
+fn assert_n3_is_rebuilt(cluster: &mut Cluster) {
+    cluster.spawn("n3");
+    let node = cluster.node("n3");
+    eventually("n3 is rebuilt", PATIENCE, || {
+        node.try_held("deleted").is_ok_and(|it| it.is_none())
+            && node.try_held("kept").is_ok_and(|it| it.is_some())
+            && node.is_ready()
+    });
+    node.get("deleted").expect_status(404);
+    assert_eq!(node.get("kept").expect_status(200).text(), "value");
+}
+
+#[test]
+fn p3_a_suspended_node_returns_without_the_keys_that_were_purged() {
+    let mut cluster = Cluster::of(3).start();
+    let addr = cluster.node("n1").addr().to_string();
+    cluster.node("n1").request("POST", "/admin/suspend?node=n3", "").expect_status(409);
+    delete_without_n3(&mut cluster);
+    eventually("the stall is reported", PATIENCE, || {
+        run(&["status", "--node", &addr]).stdout.contains("quorate layout suspend n3")
+    });
+    let suspended = run(&["layout", "suspend", "n3", "--node", &addr]);
+    assert!(suspended.stdout.contains("suspended"), "{}", suspended.stderr);
+    await_purge(&cluster);
+    assert_n3_is_rebuilt(&mut cluster);
+}
+
+#[test]
+fn a_node_is_suspended_automatically_and_returns_while_another_is_down() {
+    let mut cluster = Cluster::of(3).field("suspend_after_s", 3).start();
+    delete_without_n3(&mut cluster);
+    await_purge(&cluster);
+    cluster.kill("n2");
+    assert_n3_is_rebuilt(&mut cluster);
+}
