@@ -61,6 +61,10 @@ demo-cart:
 demo-redis:
     scripts/demo-redis
 
+# Demo: local requests continue in a region that is cut off
+demo-regions:
+    scripts/demo-regions
+
 # Run all tests
 test *args:
     cargo test --workspace "$@"

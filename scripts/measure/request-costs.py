@@ -1,8 +1,10 @@
 """Measure the CPU time and the throughput of each kind of request, beside those of Redis and Valkey.
 
-Each store runs as three processes on loopback, and syncs every write. The cases take turns of one second, so that all
-meet the same drift of the machine. The output is the table of docs/performance.md: medians of the turns, and the median
-ratio to a base case in the same round. Needs Linux, wrk, and the servers that are named.
+Each store runs as three processes on loopback, and syncs every write. Quorate also runs on 6 and 12 nodes.
+
+The cases take turns of one second, so that all meet the same drift of the machine. The output is the table of
+docs/performance.md: medians of the turns, and the median ratio to a base case in the same round. Needs Linux, wrk, and
+the servers that are named.
 """
 
 from __future__ import annotations
@@ -34,6 +36,7 @@ TTL = Case(query="?ttl_ms=3600000")
 ATOMIC = Case(query="?consistency=atomic", get_query="?consistency=atomic")
 CREATE = Case(put_fields=("If-None-Match: *",))
 CLOCK_TICKS = 100
+SCALING_KEYS = size(20_000, 1000)
 
 
 @dataclass(frozen=True)
@@ -52,9 +55,9 @@ def free_port() -> int:
 
 
 @contextmanager
-def quorate(binary: Path) -> Iterator[tuple[Cluster, Cluster]]:
-    """Run three nodes. Return them with their HTTP addresses, and with their Redis addresses."""
-    with local_cluster(binary, 3, {}) as nodes:
+def quorate(binary: Path, count: int = 3) -> Iterator[tuple[Cluster, Cluster]]:
+    """Run a cluster. Return its nodes with their HTTP addresses, and with their Redis addresses."""
+    with local_cluster(binary, count, {}) as nodes:
         addresses = [f"127.0.0.1:{free_port()}" for _ in nodes.ids]
         for node, address in zip(nodes.ids, addresses, strict=True):
             nodes.start(node, options=["--redis-addr", address])
@@ -111,6 +114,31 @@ def drive_redis(generator: str, nodes: Cluster, mix: str, pipeline: int = 1) -> 
     return Turn(requests, failed, requests / microseconds, (nodes.cpu_ticks() - before) / requests)
 
 
+def drive_bench(binary: Path, nodes: Cluster, mix: str, options: list[str]) -> Turn:
+    """Put nodes under load with `quorate bench`, with the same number of connections per node at any size."""
+    command = [str(binary), "bench", "--nodes", ",".join(nodes.addresses), "--mix", mix, "--keys", str(SCALING_KEYS)]
+    command += ["--connections", str(PLAIN.connections // 3 * len(nodes.pids)), "--value-bytes", str(PLAIN.value_bytes)]
+    command += ["--distribution", "uniform", "--warm-up", "0s", "--secs", "1", "--json", *options]
+    before = nodes.cpu_ticks()
+    total = json.loads(subprocess.run(command, check=True, stdout=subprocess.PIPE).stdout)["total"]
+    return Turn(total["done"], total["failed"], total["per_second"] / 1e6, (nodes.cpu_ticks() - before) / total["done"])
+
+
+def start_scaling(stack: ExitStack, binary: Path, load: Callable[..., Turn]) -> list[Row]:
+    """Start and fill clusters of several sizes, and return their cases."""
+    rows = []
+    for count in (3, 6, 12):
+        http, resp = stack.enter_context(quorate(binary, count))
+        drive_bench(binary, http, "get", ["--load"])
+        load(resp, "load", 16)
+        cases = {f"Redis {mix.upper()}": partial(load, resp, mix) for mix in ("get", "set")}
+        for mix in ("get", "put"):
+            cases[mix.upper()] = partial(drive_bench, binary, http, mix, [])
+            cases[f"{mix.upper()} at an owner"] = partial(drive_bench, binary, http, mix, ["--route-to-owners"])
+        rows += [Row(f"{count} nodes: {name}", run, f"3 nodes: {name}") for name, run in cases.items()]
+    return rows
+
+
 def start(stack: ExitStack, binary: Path, others: list[str]) -> list[Row]:
     """Start and fill the stores, and return the cases."""
     load = partial(drive_redis, build_load_generator())
@@ -134,7 +162,7 @@ def start(stack: ExitStack, binary: Path, others: list[str]) -> list[Row]:
         for label, mix, pipeline in [("GET", "get", 1), ("GET, pipelines of 16", "get", 16), ("SET", write, 1)]:
             base = f"{stores[0][0]}: {label}" if stores and name != stores[0][0] else None
             rows.append(Row(f"{name}: {label}", partial(load, nodes, mix, pipeline), base))
-    return rows
+    return rows + start_scaling(stack, binary, load)
 
 
 def main() -> None:
