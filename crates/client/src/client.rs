@@ -156,7 +156,7 @@ impl Client {
         Self { quorums, ..self }
     }
 
-    /// Prefers the nodes in `zone`, once the client has discovered them. Requests go to another zone only if none of them responds.
+    /// Prefers the nodes in `zone`, once the client has discovered them. Requests go to another zone only if they keep failing.
     /// List a node of this zone first, because it serves the calls until then. A [`fixed`](Self::fixed) client is not affected.
     #[must_use]
     pub fn with_zone(self, zone: impl Into<String>) -> Self {
@@ -578,12 +578,17 @@ impl Client {
                 }
                 Err(failure) => failure,
             };
-            if failure.is_node_failure {
+            // Another zone might miss this client's local writes, which a moment of overload does not justify.
+            let is_busy = failure.retry_after.is_some() && failure.members.is_empty();
+            let near = known.next_in_zone(at).filter(|_| {
+                self.quorums.local && is_busy && attempts + 1 < self.options.retries as usize
+            });
+            if failure.is_node_failure && near.is_none() {
                 known.failed(at);
                 self.members.ask_soon();
             }
             tried.push(at);
-            at = known.next(at, &tried);
+            at = near.unwrap_or_else(|| known.next(at, &tried));
             if !failure.members.is_empty() {
                 known = self.members.told(&failure.members);
                 at = known.first(None);

@@ -315,6 +315,13 @@ impl Known {
             .map_or(current, |it| it.best(token, current, |at| self.members[at].is_up()))
     }
 
+    /// The next node of the preferred zone that is up, which may be the one at index `at` again. `None` if that is in another zone.
+    pub(crate) fn next_in_zone(&self, at: usize) -> Option<usize> {
+        let near = &self.places.as_ref()?.near;
+        let (earlier, later) = near.split_at(near.iter().position(|it| *it == at)? + 1);
+        later.iter().chain(earlier).copied().find(|it| self.members[*it].is_up())
+    }
+
     /// Chooses the node to try after the one at index `at` has failed.
     pub(crate) fn next(&self, at: usize, tried: &[usize]) -> usize {
         let near = self

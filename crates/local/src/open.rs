@@ -103,6 +103,7 @@ impl Local {
         // Incarnations are numbered by their wall-clock start time, so later ones are greater.
         let wanted = Meta { node, cluster: fingerprint, incarnation: wall_ms };
         let mut meta = Meta::open(&*fs, dir, wanted)?;
+        let options = &crate::space::fit_to_disk(options, &*fs, dir);
         let before = meta.incarnation;
         let progress = Box::new(on_progress.clone());
         // The lost data may include the clock ceiling, and wall clocks can go backward, so only a

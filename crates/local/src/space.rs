@@ -3,17 +3,24 @@
 //! Coordinators stop writes first. The limits here catch what they cannot: a disk that is full on a minority of the owners, peers
 //! of an earlier release, and repair of a node that is smaller than the others.
 
-use std::sync::{MutexGuard, PoisonError};
+use std::{
+    path::Path,
+    sync::{MutexGuard, PoisonError},
+};
 
 use quorate_node::{Fullness, Refusal, Shortage, StoreOp, Usage};
 use quorate_record::{HintKind, Key, Record};
-use quorate_storage::internal::DiskPressure;
+use quorate_storage::{fs::Fs, internal::DiskPressure};
 
-use crate::DataDir;
+use crate::{DataDir, LocalOptions};
 
 const HINT_MEMORY_BYTES: u64 = 32;
 /// A frame without its key and value.
 const FRAME_BYTES: u64 = 64;
+/// More than a stripped record with the longest key.
+const SMALL_BYTES: u64 = 2 << 10;
+/// Room for a few writes of the largest size, which may be under way when the disk becomes full.
+const MIN_RESERVE_BYTES: u64 = 64 << 20;
 /// The node is measured again once it has written this much, or a sixteenth of its memory for keys.
 const MEASURE_EVERY_BYTES: u64 = 1 << 20;
 
@@ -77,6 +84,12 @@ impl DataDir {
                     if hint.kind == HintKind::BEST_EFFORT { Fullness::Low } else { Fullness::Full };
                 if memory >= limit { Err(Refusal::NoHintRoom) } else { Ok(()) }
             }
+            // Purging waits until replicas agree on the keys that it is about to remove.
+            StoreOp::Merge { .. }
+                if disk.max(memory) >= Fullness::Full && self.awaits_purge(key, record) =>
+            {
+                Ok(())
+            }
             _ if space.is_memory_closed && stored_bytes().is_none() => Err(Refusal::Overloaded),
             _ if record.is_tombstone() => Ok(()),
             _ if space.is_disk_closed && !self.store().holds(key, &record.stamp()) => {
@@ -92,6 +105,13 @@ impl DataDir {
         }
     }
 
+    /// Whether a record is a tombstone, or an expired value that is hardly larger.
+    fn awaits_purge(&self, key: &Key, record: &Record) -> bool {
+        record.is_tombstone()
+            || payload_bytes(key, record) <= SMALL_BYTES
+                && record.has_expired(self.store().expired_ms().max(1))
+    }
+
     pub(crate) fn space(&self) -> MutexGuard<'_, Space> {
         self.space.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -101,9 +121,10 @@ impl DataDir {
         space.written_bytes = 0;
         usage.free_bytes = u64::MAX;
         if let Some(disk) = self.fs.space(self.path()) {
-            // Compaction copies up to a segment and writes a snapshot before it frees anything. That is half of the reserve.
-            let reserve =
-                (2 * (store.segment_bytes + store.snapshot_bytes)).min(disk.total_bytes / 3);
+            // Compaction copies up to a segment and writes a snapshot before it frees anything. Deletes and repair need room meanwhile.
+            let reserve = (4 * store.segment_bytes + 3 * store.snapshot_bytes)
+                .max(MIN_RESERVE_BYTES)
+                .min(disk.total_bytes / 3);
             let free = disk.free_bytes.saturating_add(store.preallocated_bytes);
             let (fullness, pressure) = match free {
                 _ if free < reserve * 3 / 4 => (Fullness::Exhausted, DiskPressure::Full),
@@ -129,6 +150,18 @@ impl DataDir {
         };
         space.is_memory_closed = percent >= 130;
     }
+}
+
+/// Shrinks the segments on a small disk. Only a sealed segment can be compacted, and its copy must fit in the reserve.
+pub(crate) fn fit_to_disk(options: &LocalOptions, fs: &dyn Fs, dir: &Path) -> LocalOptions {
+    let mut options = options.clone();
+    if let Some(disk) = fs.space(dir) {
+        for log in [&mut options.store.log, &mut options.hints.log] {
+            log.segment_bytes =
+                log.segment_bytes.min((disk.total_bytes / 16).max(1).next_multiple_of(1 << 20));
+        }
+    }
+    options
 }
 
 fn payload_bytes(key: &Key, record: &Record) -> u64 {

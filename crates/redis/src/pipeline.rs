@@ -223,6 +223,11 @@ impl<T> Pipeline<T> {
     /// Records how a batch has ended.
     pub fn complete(&mut self, Batch { key, parts, .. }: Batch, completion: Completion) {
         self.running -= 1;
+        let is_worth_splitting = match &completion {
+            Completion::Aborted(_) => true,
+            Completion::Rejected(reply) => reply.has_code("OOM"),
+            _ => false,
+        };
         match completion {
             Completion::Applied(replies) if parts.len() > 1 => {
                 let mut replies = replies.into_iter();
@@ -232,7 +237,7 @@ impl<T> Pipeline<T> {
                 }
             }
             // Each operation may succeed on its own.
-            Completion::Aborted(_) if parts.len() > 1 => {
+            _ if is_worth_splitting && parts.len() > 1 => {
                 let lane = self.lanes.get_mut(&key).expect("its batch was running");
                 for part in parts.into_iter().rev() {
                     lane.push_front(Part { may_merge: false, ..part });

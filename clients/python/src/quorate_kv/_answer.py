@@ -171,6 +171,8 @@ class Answer:
         # Unless the node says that it rejected the write, the write may have taken effect.
         if call.is_write and outcome != "rejected":
             return Failure(IndeterminateError(detail, needed=needed, acked=acked), may_repeat=False)
+        if self.status == HTTPStatus.INSUFFICIENT_STORAGE:
+            return Failure(UnavailableError(detail), may_repeat=False, is_nodes=False)
         retry_after = self.headers.get("retry-after", "")
         return Failure(
             UnavailableError(detail, needed=needed, acked=acked),

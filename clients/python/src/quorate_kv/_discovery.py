@@ -74,6 +74,8 @@ class Discovery:
                     page = self._describe(pool, address, with_ring=False)
                     if (page["node"], page["fingerprint"]) == (node["id"], cluster["fingerprint"]):
                         reached[node["id"]] = address
+        # An owner in another zone may be far away, and may lack this client's local writes.
+        self._zone = self._zone or next((it["zone"] for it in nodes.values() if it["id"] == cluster["node"]), None)
         near = [index for index, node in nodes.items() if self._zone is not None and node["zone"] == self._zone]
         random.shuffle(near)  # so that the clients of a zone use different nodes
         addresses = {index: reached[node["id"]] for index, node in nodes.items() if node["id"] in reached}
@@ -85,6 +87,8 @@ class Discovery:
         deadline = monotonic() + _TIMEOUT_S
         with limited(Limits(deadline, deadline, [])):
             answer = Answer.of(pool.request(**self._nodes.request(address, call, call.target)))
+        if with_ring and answer.status == HTTPStatus.BAD_REQUEST:  # an earlier release
+            return self._describe(pool, address, with_ring=False)
         if answer.status != HTTPStatus.OK or "via" in answer.headers:
             raise ValueError("no node responded directly")
         return dict(json.loads(answer.body))

@@ -5,7 +5,7 @@ use quorate_record::NodeId;
 
 use super::Node;
 use crate::{
-    NoSpace, Now, Operation, Rejection, Reply, Shortage, Usage,
+    NoSpace, Now, Operation, Refusal, Rejection, Reply, Shortage, Usage,
     cluster::space::{Fit, HeldWrite},
     context::StepWaiter,
     request::KeyRequest,
@@ -76,6 +76,10 @@ impl Node {
                 return;
             }
             Reply::Rejected(rejection) => rejection.clone(),
+            // Nothing was written, and a retry may find the key.
+            Reply::ReadFailed(failure) => {
+                Rejection::Refused(failure.reason.clone().unwrap_or(Refusal::TooLate))
+            }
             _ => self.no_space(error),
         };
         self.environment.routing.reply(request, rejection.into());

@@ -52,6 +52,13 @@ impl Store {
         reclaim.expired_ms = at_ms;
     }
 
+    /// The time that was last passed to [`strip_expired`](Self::strip_expired).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn expired_ms(&self) -> u64 {
+        self.core.reclaim().expired_ms
+    }
+
     /// Repeats a complete [purge](Self::purge) from before the store was opened, when it had the purge horizon `horizon`.
     #[doc(hidden)]
     pub fn repeat_purge(&self, horizon: Timestamp, at_ms: u64) {
