@@ -239,7 +239,11 @@ impl Core {
         let head = decode_record_head(payload).ok().filter(|head| head.key.starts_with(prefix))?;
         // The value of a key that is no longer in the index was deleted, and its tombstone may be gone from the log.
         let is_lasting = head.name.is_some() && head.expiry_ms.is_none();
-        if is_lasting && self.shards.get(self.position(head.key)).is_none() {
+        // A record that is newer than the index was discarded with its range, and would hide the current one from a watcher.
+        let current = self.shards.get(self.position(head.key));
+        if current.map_or(is_lasting, |it| {
+            it.timestamp() < head.version.timestamp && !head.version.is_dot()
+        }) {
             return None;
         }
         let key = Key::new(head.key.to_vec()).ok()?;
