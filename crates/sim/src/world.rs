@@ -104,6 +104,8 @@ pub struct World {
     pub(crate) promised: BTreeSet<Version>,
     /// The versions of writes outside rounds that some owner has rejected as too low.
     pub(crate) outbid_writes: BTreeSet<Version>,
+    /// The promises that were released unused.
+    released: BTreeSet<Version>,
     layouts: Layouts,
     /// How far ahead of true time the time was that an operator last declared with `Command::DeclareTime`.
     declared_ahead_us: i64,
@@ -178,6 +180,7 @@ impl World {
             handshakes: BTreeMap::new(),
             promised: BTreeSet::new(),
             outbid_writes: BTreeSet::new(),
+            released: BTreeSet::new(),
             // Reserve one more endpoint for an extra process.
             network: Network::new(options.network.clone(), options.nodes + 1, wires),
             declared_ahead_us: i64::MIN,

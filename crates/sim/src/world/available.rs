@@ -4,7 +4,7 @@
 //! it began, its timeout allows the round trips, and no stated limit is reached. A node for which this holds for half of the keys
 //! reports that it is ready. [`exceptions`](crate::exceptions) lists the known violations.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, ops::Range};
 
 use quorate_node::{
     Command, Consistency, Level, NotReady, Refusal, Rejection, Reply, Scope, internal::ReadyFor,
@@ -13,7 +13,7 @@ use quorate_quorum::{PutError, Quorum};
 use quorate_record::{Key, NodeId};
 
 use super::{World, name};
-use crate::{describe::describe_reply, exceptions::FailedRequest};
+use crate::{describe::describe_reply, exceptions::FailedRequest, network::micros};
 
 /// How long before a request the faults must have ended. The failure detector needs a few pings to notice that.
 const LEAD_US: u64 = 2_000_000;
@@ -23,6 +23,8 @@ pub(super) struct Availability {
     is_checked: bool,
     open: BTreeMap<u64, Request>,
     keys: BTreeMap<Key, KeyActivity>,
+    /// The times for which the simulator has delayed the scripts of each node.
+    slow_scripts_us: BTreeMap<usize, Vec<Range<u64>>>,
 }
 
 #[derive(Debug)]
@@ -55,6 +57,18 @@ struct KeyActivity {
 }
 
 impl Availability {
+    pub(super) fn note_slow_script(&mut self, node: usize, during_us: Range<u64>) {
+        self.slow_scripts_us.entry(node).or_default().push(during_us);
+    }
+
+    /// Whether the scripts of one node were delayed for more than half of this time.
+    fn has_waited_for_scripts(&self, Range { start, end }: Range<u64>) -> bool {
+        let overlap = |it: &Range<u64>| it.end.min(end).saturating_sub(it.start.max(start));
+        self.slow_scripts_us
+            .values()
+            .any(|all| all.iter().map(overlap).sum::<u64>() > (end - start) / 2)
+    }
+
     pub(super) fn note_write(&mut self, key: &Key, now_us: u64) {
         self.keys.entry(key.clone()).or_default().last_write_us = now_us;
     }
@@ -199,6 +213,14 @@ impl World {
         let Request { node, key, start_us, .. } = request;
         let (since_us, activity) =
             (start_us.saturating_sub(LEAD_US), self.availability.keys.get(key));
+        // A script holds up the queue of its key. Forwarded operations time out after seven eighths of their time.
+        let has_timed_out = self.now_us - start_us >= micros(self.config.requests.timeout) * 3 / 4;
+        if has_timed_out
+            && request.is_atomic
+            && self.availability.has_waited_for_scripts(*start_us..self.now_us)
+        {
+            return None;
+        }
         // `max_promises` is a stated limit, and many runs lower it to a few keys.
         if refusal == Some(Refusal::Overloaded)
             && activity.is_some_and(|it| it.last_full_table_us >= Some(*start_us))

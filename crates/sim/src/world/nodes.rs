@@ -87,6 +87,9 @@ impl World {
                 let longest_us = if self.disk.chance(0.1) { 300_000 } else { 2_000 };
                 let (at_us, life) =
                     (self.now_us + self.disk.below(longest_us), self.machines[node].life);
+                if self.is_late(at_us) {
+                    self.availability.note_slow_script(node, self.now_us..at_us);
+                }
                 self.plan(at_us, Happening::Evaluate { node, life, job });
             }
             Output::Reply { request, reply } => self.replied(node, request, *reply),

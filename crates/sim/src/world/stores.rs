@@ -104,6 +104,7 @@ impl World {
                             machine.promised.remove(key);
                         }
                     }
+                    self.released.insert(*version);
                 }
             }
             StoreOp::WriteBack { key, record, .. } if record.is_sibling_set() => {
@@ -221,6 +222,8 @@ impl World {
         if let Some(promised) = promised
             && *outcome == PutOutcome::Stored
             && applied < promised
+// A recovering node can copy a promise just before its release.
+&& !self.released.contains(&promised)
             && promised.timestamp >= process.store().horizon()
             && machine.answered_for.get(&key) < Some(&applied)
         {

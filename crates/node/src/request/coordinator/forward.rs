@@ -19,7 +19,7 @@ use super::{
     contention::Contention,
     pending::{PendingOperation, Sender},
     retry::{RetryState, Route},
-    swap::majorities,
+    swap::{Purpose, majorities},
     write::{Entry, is_too_far_ahead},
 };
 use crate::{
@@ -124,6 +124,27 @@ impl Coordinator {
         });
         let owners = || owners.iter().copied();
         owners().find(|it| cx.distances.is_well_placed(*it, owners())).unwrap_or(cx.id)
+    }
+
+    /// Makes the current attempt of a round its last, if it competes with the key's first coordinator over a long distance. They could
+    /// outbid each other until their deadlines, and the timeouts would keep peers from agreeing on one.
+    pub(super) fn yield_to_first_choice(&mut self, id: u64, cx: &Context<'_>) {
+        let Some(swapping) = self.swaps.get_mut(&id).filter(|it| it.stores_results) else { return };
+        let Purpose::Round(round) = &mut swapping.purpose else { return };
+        if let Some(first) = first_choice(&swapping.key, cx).filter(|it| *it != cx.id)
+            && !cx
+                .distances
+                .farthest(&cx.owners(quorate_ring::token(swapping.key.as_bytes())))
+                .is_zero()
+            && self
+                .queues
+                .open(&round.members)
+                .all(|(_, it)| it.is_retryable() && it.retry.route != Route::Local)
+        {
+            self.forwarding.avoided.remove(&first);
+            (round.gives_way, round.returns_copies) = (true, true);
+            swapping.swap.give_way();
+        }
     }
 
     /// Passes a client's operation to the queue of its key, on this node or at the preferred coordinator.
@@ -272,6 +293,12 @@ impl Coordinator {
             return self.finish(pending, Ok(outcome), cx);
         }
         self.forwarding.avoid(from, AVOID_AFTER_REJECTION, now);
+        if failure.reason == Some(Refusal::NotOwner)
+            && let Some(first) = first_choice(&pending.key, cx).filter(|it| *it != from)
+        {
+            // The peer has yielded to it.
+            self.forwarding.avoided.remove(&first);
+        }
         if is_rejected {
             self.retry_locally(pending, false, cx)
         } else {
@@ -413,6 +440,14 @@ fn is_aborted_delete(pending: &PendingOperation, outcome: &OperationOutcome) -> 
 fn can_execute(operation: &KeyOperation, cx: &Context<'_>) -> bool {
     let has_script = || operation.redis().is_some_and(|it| it.has_script());
     operation.action != KeyAction::Unknown && (cx.requests.runs_scripts || !has_script())
+}
+
+/// The coordinator that all nodes prefer unless it has recently failed them.
+fn first_choice(key: &Key, cx: &Context<'_>) -> Option<NodeId> {
+    let token = quorate_ring::token(key.as_bytes());
+    let owners =
+        || cx.ring.owners_of(token).copied().filter(|it| *it == cx.id || cx.peers.is_up(*it));
+    owners().find(|it| cx.distances.is_well_placed(*it, owners()))
 }
 
 /// Whether a majority of a key's owners is not marked down.

@@ -139,9 +139,9 @@ impl Coordinator {
         cx: &mut Context<'_>,
     ) {
         let outcome = pending.final_outcome(outcome, cx);
-        let pending = match outcome {
-            Ok(OperationOutcome::Failed { .. }) if cx.now.instant < pending.deadline => {
-                self.overdue.await_copy(pending)
+        let pending = match &outcome {
+            Ok(failure @ OperationOutcome::Failed { .. }) if cx.now.instant < pending.deadline => {
+                self.overdue.await_copy(pending, failure)
             }
             _ => Some(pending),
         };

@@ -120,7 +120,7 @@ impl KeyQueues {
     }
 
     /// The operations among `ids` that have no reply yet.
-    fn open<'a>(
+    pub(super) fn open<'a>(
         &'a self,
         ids: &'a [u64],
     ) -> impl Iterator<Item = (u64, &'a PendingOperation)> + Clone {
@@ -348,7 +348,7 @@ impl Coordinator {
             }
             Err(error) if round.gives_way && !matches!(error.error, PutError::TimedOut { .. }) => {
                 self.requeue(members, cx);
-                self.give_way(&swapping.key, cx);
+                self.give_way(&swapping.key, round.returns_copies, cx);
             }
             Err(error) => {
                 for id in members {
@@ -368,9 +368,15 @@ impl Coordinator {
     }
 
     /// Passes the waiting operations of this node's clients to the preferred coordinator.
-    fn give_way(&mut self, key: &Key, cx: &mut Context<'_>) {
+    fn give_way(&mut self, key: &Key, returns_copies: bool, cx: &mut Context<'_>) {
         for id in self.queues.waiting.get(key).cloned().unwrap_or_default() {
-            if self.queues.operations[&id].pending.can_give_way()
+            let Some(QueuedOperation { pending, .. }) = self.queues.operations.get(&id) else {
+                continue;
+            };
+            if returns_copies && pending.is_retryable() && matches!(pending.sender, Sender::Peer(_))
+            {
+                self.dequeue(id, Ok(super::retry::indeterminate(Some(Refusal::NotOwner), cx)), cx);
+            } else if pending.can_give_way()
                 && let Some(pending) = self.queues.remove(id, cx)
             {
                 self.retry_elsewhere(pending, cx);

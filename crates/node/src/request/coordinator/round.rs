@@ -23,6 +23,8 @@ pub(super) struct Round {
     evaluations: Vec<Evaluation>,
     /// Whether the round ends if another coordinator is using the key.
     pub(super) gives_way: bool,
+    /// Whether forwarded operations then go back to their senders.
+    pub(super) returns_copies: bool,
     /// Whether the key has had another round within the last second.
     pub(super) is_key_reused: bool,
     /// The results that the record of the latest attempt lists; `None` below level 5.
@@ -46,6 +48,7 @@ impl Round {
             attempt: None,
             evaluations: Vec::new(),
             gives_way: false,
+            returns_copies: false,
             is_key_reused: false,
             results: None,
             verdicts: Vec::new(),

@@ -112,6 +112,7 @@ impl Coordinator {
         swap.set_distance(
             cx.distances.farthest(cx.ring.owners_of(quorate_ring::token(key.as_bytes()))),
         );
+
         let held_promise = held.as_ref().map(|(promise, _)| *promise);
         if let Some((promise, record)) = held {
             swap.set_down(|owner| cx.is_marked_down(*owner), now);
@@ -213,6 +214,7 @@ impl Coordinator {
             cx.counters.below += 1;
             // Keep later versions of this node above it. A version that is too far ahead is ignored.
             let _ = cx.observe_version(by.timestamp);
+            self.yield_to_first_choice(id, cx);
         }
         self.swap_event(id, event, cx);
     }

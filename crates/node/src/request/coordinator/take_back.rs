@@ -13,7 +13,7 @@ use quorate_record::NodeId;
 
 use super::{
     Coordinator,
-    forward::{AVOID_AFTER_TIMEOUT, SentOperation, unknown_outcome},
+    forward::{AVOID_AFTER_TIMEOUT, SentOperation},
     pending::PendingOperation,
     sorted,
 };
@@ -37,7 +37,8 @@ pub(super) struct Overdue {
     check_at: Option<Instant>,
     probes: BTreeMap<NodeId, Probe>,
     /// The copies that were taken back, by the id of their forward. An operation whose retry has not produced a reply waits here.
-    copies: IdMap<Option<Box<PendingOperation>>>,
+    /// It keeps the failure of that retry.
+    copies: IdMap<Option<Box<(PendingOperation, OperationOutcome)>>>,
 }
 
 /// A ping without a response so far.
@@ -70,10 +71,14 @@ impl Overdue {
     }
 
     /// Lets an operation wait for a copy that may still bring its reply. Returns it if there is none.
-    pub(super) fn await_copy(&mut self, pending: PendingOperation) -> Option<PendingOperation> {
+    pub(super) fn await_copy(
+        &mut self,
+        pending: PendingOperation,
+        failure: &OperationOutcome,
+    ) -> Option<PendingOperation> {
         let open = pending.retry.overdue_copies.iter().find(|id| self.copies.contains_key(id));
         let Some(&id) = open else { return Some(pending) };
-        self.copies.insert(id, Some(Box::new(pending)));
+        self.copies.insert(id, Some(Box::new((pending, failure.clone()))));
         None
     }
 
@@ -159,14 +164,12 @@ impl Coordinator {
         let Some(waiting) = self.overdue.copies.remove(&id) else { return };
         match (response, waiting.map(|it| *it)) {
             (Some(PeerResponse::Forwarded(outcome)), waiting) if has_written(&outcome) => {
-                if let Some(pending) = waiting.or_else(|| self.cancel_retry(id, cx)) {
+                if let Some(pending) = waiting.map(|it| it.0).or_else(|| self.cancel_retry(id, cx))
+                {
                     self.finish(pending, Ok(*outcome), cx);
                 }
             }
-            (_, Some(pending)) => {
-                let outcome = unknown_outcome(&pending, cx);
-                self.finish(pending, Ok(outcome), cx);
-            }
+            (_, Some((pending, failure))) => self.finish(pending, Ok(failure), cx),
             (_, None) => {}
         }
     }
@@ -177,8 +180,9 @@ impl Coordinator {
         if let Some((&id, _)) = self.forwarding.sent.iter().find(|(_, it)| has_copy(&it.pending)) {
             return self.forwarding.sent.remove(&id).map(SentOperation::into_lost);
         }
-        let waiting = self.overdue.copies.values_mut().find_map(|it| it.take_if(|it| has_copy(it)));
-        waiting.map(|it| *it).or_else(|| self.queues.remove_where(has_copy, cx))
+        let waiting =
+            self.overdue.copies.values_mut().find_map(|it| it.take_if(|it| has_copy(&it.0)));
+        waiting.map(|it| it.0).or_else(|| self.queues.remove_where(has_copy, cx))
     }
 }
 
