@@ -120,3 +120,27 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot purge expired values"
           description: They keep using memory and disk space. Start the node in `held_back_by` of /admin/status, or fix the clocks.
+
+      - alert: QuorateDiskFull
+        expr: quorate_disk_shortage >= 2
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "the disk of {{ $labels.instance }} is full"
+          description: It accepts only deletes. Delete keys, or add disk space or nodes.
+
+      - alert: QuorateMemoryRunsOut
+        expr: quorate_memory_shortage >= 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is running out of memory for keys"
+          description: At the limit, new keys are rejected. Delete keys, add nodes, or raise max_memory_bytes.
+
+      - alert: QuoratePurgingStopped
+        expr: quorate_purge_stalled_seconds > 840
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has stopped purging deleted and expired keys"
+          description: "`quorate status` names the cause. Start a node that is down, or suspend it with `quorate layout suspend` or suspend_after_s."

@@ -103,3 +103,23 @@ tests:
         exp_samples:
           - labels: 'ALERTS{alertname="QuorateExpiredValuesRemain", alertstate="firing", instance="n1", severity="warning"}'
             value: 1
+
+  - name: shortages and stalled purging alert for their node only
+    interval: 1m
+    input_series:
+      - {series: 'quorate_disk_shortage{instance="n1"}', values: '2x20'}
+      - {series: 'quorate_disk_shortage{instance="n2"}', values: '1x20'}
+      - {series: 'quorate_memory_shortage{instance="n1"}', values: '1x20'}
+      - {series: 'quorate_memory_shortage{instance="n2"}', values: '0x20'}
+      - {series: 'quorate_purge_stalled_seconds{instance="n1"}', values: '0+60x20'}
+      - {series: 'quorate_purge_stalled_seconds{instance="n2"}', values: '30x20'}
+    promql_expr_test:
+      - expr: ALERTS{alertname=~"Quorate(DiskFull|MemoryRunsOut|PurgingStopped)", alertstate="firing"}
+        eval_time: 20m
+        exp_samples:
+          - labels: 'ALERTS{alertname="QuorateDiskFull", alertstate="firing", instance="n1", severity="critical"}'
+            value: 1
+          - labels: 'ALERTS{alertname="QuorateMemoryRunsOut", alertstate="firing", instance="n1", severity="warning"}'
+            value: 1
+          - labels: 'ALERTS{alertname="QuoratePurgingStopped", alertstate="firing", instance="n1", severity="warning"}'
+            value: 1

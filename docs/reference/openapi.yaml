@@ -118,6 +118,7 @@ paths:
         "431": {$ref: "#/components/responses/HeadTooLong"}
         "503": {$ref: "#/components/responses/TooFewReplicas"}
         "504": {$ref: "#/components/responses/TooLate"}
+        "507": {$ref: "#/components/responses/NoSpace"}
     delete:
       operationId: deleteValue
       tags: [values]
@@ -147,6 +148,7 @@ paths:
         "431": {$ref: "#/components/responses/HeadTooLong"}
         "503": {$ref: "#/components/responses/TooFewReplicas"}
         "504": {$ref: "#/components/responses/TooLate"}
+        "507": {$ref: "#/components/responses/NoSpace"}
     post:
       operationId: addToValue
       tags: [values]
@@ -176,6 +178,7 @@ paths:
         "431": {$ref: "#/components/responses/HeadTooLong"}
         "503": {$ref: "#/components/responses/TooFewReplicas"}
         "504": {$ref: "#/components/responses/TooLate"}
+        "507": {$ref: "#/components/responses/NoSpace"}
     patch:
       operationId: expireValue
       tags: [values]
@@ -202,6 +205,7 @@ paths:
         "431": {$ref: "#/components/responses/HeadTooLong"}
         "503": {$ref: "#/components/responses/TooFewReplicas"}
         "504": {$ref: "#/components/responses/TooLate"}
+        "507": {$ref: "#/components/responses/NoSpace"}
   /batch:
     post:
       operationId: batch
@@ -317,7 +321,7 @@ paths:
       security: [{clientToken: []}]
       parameters:
         - {$ref: "#/components/parameters/queryKey"}
-        - {name: ring, in: query, description: Include the owners of each range of the ring., schema: {$ref: "#/components/schemas/Flag"}}
+        - {name: ring, in: query, description: Include the owners of each range of the ring., schema: {anyOf: [{$ref: "#/components/schemas/Flag"}, {enum: [all]}]}}
         - {name: replicas, in: query, description: Include the version of `key` on each owner., schema: {$ref: "#/components/schemas/Flag"}}
       responses:
         "200":
@@ -429,6 +433,7 @@ paths:
           in: query
           description: Require a read quorum for every key, and not only for half of the key space.
           schema: {type: boolean, default: false}
+        - {name: consistency, in: query, description: "With `local`, require only the quorums in this zone.", schema: {type: string}}
       responses:
         "200":
           description: The node is ready for traffic.
@@ -663,6 +668,7 @@ paths:
         - {name: lost, in: query, description: Comma-separated ids of nodes to remove whose data is lost., schema: {type: string}}
         - {name: weight, in: query, description: "New weights, like `n1=2,n4=1`.", schema: {type: string}}
         - {name: zone, in: query, description: "New zones, like `n1=a,n4=b`.", schema: {type: string}}
+        - {name: spread_zones, in: query, description: Spread replicas evenly over the zones., schema: {$ref: "#/components/schemas/Flag"}}
         - {name: n, in: query, description: The replication factor., schema: {type: integer, minimum: 1}}
         - {name: r, in: query, description: The read quorum., schema: {type: integer, minimum: 1}}
         - {name: w, in: query, description: The write quorum., schema: {type: integer, minimum: 1}}
@@ -701,6 +707,30 @@ paths:
         "403": {$ref: "#/components/responses/Forbidden"}
         "409":
           description: No change is in progress.
+          content:
+            application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}
+        "413": {$ref: "#/components/responses/TooLarge"}
+        "414": {$ref: "#/components/responses/TooLong"}
+        "415": {$ref: "#/components/responses/Encoded"}
+        "421": {$ref: "#/components/responses/OtherHost"}
+        "431": {$ref: "#/components/responses/HeadTooLong"}
+  /admin/suspend:
+    post:
+      operationId: suspendMember
+      tags: [operators]
+      summary: Suspend a member that is down
+      parameters:
+        - {name: node, in: query, required: true, description: The member., schema: {$ref: "#/components/schemas/NodeId"}}
+      responses:
+        "200":
+          description: The nodes are voting on the suspension.
+          content:
+            application/json: {schema: {$ref: "#/components/schemas/Page"}}
+        "400": {$ref: "#/components/responses/BadRequest"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "409":
+          description: The member cannot be suspended now.
           content:
             application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}
         "413": {$ref: "#/components/responses/TooLarge"}
@@ -927,7 +957,7 @@ components:
     r: {name: r, in: query, description: Replicas that must respond., schema: {$ref: "#/components/schemas/Replicas"}}
     w: {name: w, in: query, description: Replicas that must acknowledge., schema: {$ref: "#/components/schemas/Replicas"}}
     sloppy: {name: sloppy, in: query, description: Whether fallback nodes may replace replicas that are down., schema: {$ref: "#/components/schemas/Flag"}}
-    consistency: {name: consistency, in: query, description: The consistency mode., schema: {enum: [eventual, quorum, atomic]}}
+    consistency: {name: consistency, in: query, description: The consistency mode., schema: {enum: [eventual, local, quorum, atomic]}}
     timeout_ms: {name: timeout_ms, in: query, description: The request deadline in milliseconds., schema: {type: integer, minimum: 1, maximum: 60000}}
     wait: {name: wait, in: query, description: Respond only when all owners of the key have stored the write., schema: {enum: [owners]}}
     wait_ms: {name: wait_ms, in: query, description: 'Long poll: wait up to this many milliseconds for the version to differ from `If-None-Match`.', schema: {type: integer, minimum: 1, maximum: 60000}}
@@ -950,6 +980,10 @@ components:
     Receipt: {description: 'The nodes that took part in the request: `w=2/3 acks=n1,n3 hinted=n2@n1 quorum=strict`.', schema: {type: string}}
 
   responses:
+    NoSpace:
+      description: A disk is full, or memory is too full for a new key. Nothing was written.
+      content:
+        application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}
     Value:
       description: The value.
       headers:
@@ -1147,6 +1181,7 @@ components:
         r: {type: integer}
         w: {type: integer}
         vnodes: {type: integer}
+        spread_zones: {type: boolean}
         fingerprint: {type: string, description: Rings with the same fingerprint place all keys identically.}
         epoch: {type: integer, description: Increases whenever the layout changes.}
         changing: {type: boolean}
