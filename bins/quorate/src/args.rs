@@ -168,12 +168,12 @@ pub(crate) mod tests {
         ("layout change", "add remove lost weight zone n r w yes on-epoch OPERATOR"),
         ("layout force", "add remove lost weight zone n r w yes on-epoch OPERATOR"),
         ("layout wait", "timeout OPERATOR"),
-        ("layout abort", "OPERATOR"),
+        ("layout abort", "OPERATOR"), ("layout suspend", "timeout OPERATOR"),
         ("export", "prefix output compact OPERATOR token"),
         ("import", "from-reference NODE token"),
         ("doctor", "repair json"),
         ("bench", "mix conditions distribution keys key-prefix value-bytes seed load connections rate \
-            arrivals max-outstanding secs warm-up nodes config ca r w consistency route-to-owners timeout token \
+            arrivals max-outstanding secs warm-up nodes config ca r w consistency timeout token \
             json html quiet progress"),
     ];
 

@@ -157,8 +157,9 @@ pub(crate) fn fit_to_disk(options: &LocalOptions, fs: &dyn Fs, dir: &Path) -> Lo
     let mut options = options.clone();
     if let Some(disk) = fs.space(dir) {
         for log in [&mut options.store.log, &mut options.hints.log] {
-            log.segment_bytes =
-                log.segment_bytes.min((disk.total_bytes / 16).max(1).next_multiple_of(1 << 20));
+            // A segment must hold the largest frame.
+            let bytes = (disk.total_bytes / 16).max(log.max_payload_bytes + (64 << 10));
+            log.segment_bytes = log.segment_bytes.min(bytes.next_multiple_of(1 << 20));
         }
     }
     options

@@ -96,7 +96,7 @@ pub(crate) struct BenchArgs {
     #[arg(long, env = "QUORATE_CONSISTENCY", value_parser = consistency, value_name = "LEVEL")]
     pub(crate) consistency: Option<Quorums>,
     /// Send each plain request to an owner of its key, like a client that knows the ring.
-    #[arg(long, env = "QUORATE_ROUTE_TO_OWNERS", value_parser = clap::builder::FalseyValueParser::new())]
+    #[arg(long, env = "QUORATE_BENCH_ROUTE_TO_OWNERS", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) route_to_owners: bool,
     /// The request deadline, such as 800ms. By default, the nodes use their configured deadline and the client waits
     /// 2s.

@@ -76,7 +76,7 @@ pub(crate) struct ChangeArgs {
     #[arg(long, env = "QUORATE_ZONE", value_delimiter = ',', value_name = "ID=ZONE")]
     pub(crate) zone: Vec<String>,
     /// Spread the replicas of each key evenly over the zones. This matters if there are more replicas than zones.
-    #[arg(long, env = "QUORATE_SPREAD_ZONES", num_args = 0..=1, default_missing_value = "true", value_name = "BOOL")]
+    #[arg(long, env = "QUORATE_LAYOUT_SPREAD_ZONES", num_args = 0..=1, default_missing_value = "true", value_name = "BOOL")]
     pub(crate) spread_zones: Option<bool>,
     /// The new replication factor. R and W become majorities of it unless they are also given.
     #[arg(long, env = "QUORATE_N", value_name = "COUNT")]

@@ -417,6 +417,9 @@ mod tests {
         assert_eq!(purge.compared(id("n3"), later), Some(horizon));
 
         purge.horizon_saved(true, &mut surroundings.context());
+        assert_eq!(surroundings.store_requests(), [], "the peers get time to reach this horizon");
+        surroundings.pass(MS * 750);
+        purge.run(&mut surroundings.context());
         purge.dropped(Some(3), surroundings.now.instant);
         surroundings.pass(PAUSE);
         purge.run(&mut surroundings.context());
@@ -445,6 +448,7 @@ mod tests {
         let mut surroundings = Surroundings::new(3);
         let (mut purge, _) = reporting(&mut surroundings);
         purge.purge_without_time();
+        surroundings.pass(MS * 750);
         let cx = &mut surroundings.context();
         cx.level = Level::EXPIRY;
         purge.horizon_saved(true, cx);

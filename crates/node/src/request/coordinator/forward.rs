@@ -129,19 +129,24 @@ impl Coordinator {
     /// Makes the current attempt of a round its last, if it competes with the key's first coordinator over a long distance. They could
     /// outbid each other until their deadlines, and the timeouts would keep peers from agreeing on one.
     pub(super) fn yield_to_first_choice(&mut self, id: u64, cx: &Context<'_>) {
-        let Some(swapping) = self.swaps.get_mut(&id).filter(|it| it.stores_results) else { return };
-        let Purpose::Round(round) = &mut swapping.purpose else { return };
-        if let Some(first) = first_choice(&swapping.key, cx).filter(|it| *it != cx.id)
-            && !cx
-                .distances
-                .farthest(&cx.owners(quorate_ring::token(swapping.key.as_bytes())))
-                .is_zero()
-            && self
-                .queues
-                .open(&round.members)
-                .all(|(_, it)| it.is_retryable() && it.retry.route != Route::Local)
-        {
+        let Some(swapping) = self.swaps.get(&id).filter(|it| it.stores_results) else { return };
+        let (key, Some(round)) = (&swapping.key, swapping.round()) else { return };
+        let is_distant = !cx
+            .distances
+            .farthest(cx.ring.owners_of(quorate_ring::token(key.as_bytes())))
+            .is_zero();
+        let can_move =
+            |(_, it): (u64, &PendingOperation)| it.is_retryable() && it.retry.route != Route::Local;
+        if !is_distant || !self.queues.open(&round.members).all(can_move) {
+            return;
+        }
+        if let Some(first) = first_choice(key, cx) {
             self.forwarding.avoided.remove(&first);
+        }
+        if self.preferred(key, cx) != cx.id
+            && let Some(swapping) = self.swaps.get_mut(&id)
+            && let Purpose::Round(round) = &mut swapping.purpose
+        {
             (round.gives_way, round.returns_copies) = (true, true);
             swapping.swap.give_way();
         }
@@ -444,9 +449,8 @@ fn can_execute(operation: &KeyOperation, cx: &Context<'_>) -> bool {
 
 /// The coordinator that all nodes prefer unless it has recently failed them.
 fn first_choice(key: &Key, cx: &Context<'_>) -> Option<NodeId> {
-    let token = quorate_ring::token(key.as_bytes());
-    let owners =
-        || cx.ring.owners_of(token).copied().filter(|it| *it == cx.id || cx.peers.is_up(*it));
+    let owners = cx.owners(quorate_ring::token(key.as_bytes()));
+    let owners = || owners.iter().copied().filter(|it| *it == cx.id || cx.peers.is_up(*it));
     owners().find(|it| cx.distances.is_well_placed(*it, owners()))
 }
 

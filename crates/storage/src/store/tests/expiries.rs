@@ -154,7 +154,7 @@ fn expiry_times_follow_their_keys_through_splits_merges_and_a_snapshot() {
 fn compaction_strips_expired_values_and_keeps_their_digest() {
     let (fs, store) = store();
     for number in 0..200 {
-        write(&store, number, Record { value: Some(vec![7; 1_000].into()), ..expiring(10, 20) });
+        write(&store, number, Record { value: Some(vec![7; 900].into()), ..expiring(10, 20) });
     }
     let (digest, live_bytes) = (store.digest(0..=u64::MAX), store.stats().live_bytes);
     store.strip_expired(19);
