@@ -75,6 +75,12 @@ impl<T: Copy + Ord, V: Copy + Ord, R: Clone> ResultList<T, V, R> {
             Verdict::Wait
         } else if let Some(stored) = stored {
             Verdict::Applied(stored.clone())
+        } else if is_overwritten == Some(true)
+            && ticket.has_lost_copy
+            && ticket.atomic_write != self.write
+        {
+            // The lost copy may have been applied, and read, under a version that is no longer known.
+            Verdict::Unknown
         } else if let Some(round) = ticket.doubt.filter(|_| is_overwritten == Some(true)) {
             // The write was stored, or can be ordered just before a concurrent one.
             Verdict::Applied(StoredResult { id: ticket.id, hop: 0, round, reply: None })

@@ -253,6 +253,7 @@ mod tests {
         space::memory_fills_up,
         space::restart_follows_a_purge,
         suspensions::deleted_key_meets_an_empty_owner,
+        suspensions::deleted_key_outruns_the_epoch,
         suspensions::hints_are_the_only_copies,
         suspensions::last_holder_is_lost_after_the_seal,
         suspensions::last_holder_is_lost_before_the_seal,

@@ -49,8 +49,9 @@ pub(crate) fn hints_are_the_only_copies(cluster: &mut Scripted) {
     cluster.world.start_all([ABSENT]);
 }
 
-/// A key is purged without the absent node. When that returns, another owner has lost its disk, and with it its purge horizon.
-pub(crate) fn deleted_key_meets_an_empty_owner(cluster: &mut Scripted) {
+/// A key is purged without the absent node. Another owner then loses its disk, and with it its purge horizon, and cannot copy from
+/// the third.
+fn purge_and_lose_a_disk(cluster: &mut Scripted) -> Key {
     cluster.configure(&without_grace());
     cluster.begin(3, 0);
     cluster.submit(0, Operation::Put("value".into()));
@@ -60,13 +61,42 @@ pub(crate) fn deleted_key_meets_an_empty_owner(cluster: &mut Scripted) {
     cluster.holds_back().base =
         |from, to, request| (from == 0 || to == 0) && moves_records(request);
     cluster.lose_disk(1);
+    Key::new("plain").expect("a short key")
+}
+
+/// The absent node returns while an owner has no purge horizon.
+pub(crate) fn deleted_key_meets_an_empty_owner(cluster: &mut Scripted) {
+    let key = purge_and_lose_a_disk(cluster);
+    cluster.wait_ms(1_000);
     cluster.world.start_all([ABSENT]);
     cluster.wait_ms(5_000);
-    if cluster.world.record(1, &Key::new("plain").expect("a short key")).is_some() {
+    if cluster.world.record(1, &key).is_some() {
         cluster.world.breaks(
             "[resurrection] a deleted key is back on a node that was never suspended".to_owned(),
         );
     }
+}
+
+/// The absent node reaches an empty owner before either knows of the suspension. No read quorum may have only the old value.
+#[cfg(test)]
+pub(crate) fn deleted_key_outruns_the_epoch(cluster: &mut Scripted) {
+    let key = purge_and_lose_a_disk(cluster);
+    cluster.world.start_all([ABSENT]);
+    cluster.part(&[0], &[1, ABSENT]);
+    cluster.wait_ms(3_000);
+    cluster.world.join_all();
+    cluster.wait_ms(3_000);
+    for step in 0..400 {
+        let world = &cluster.world;
+        let has_value = |node| world.record(node, &key).is_some_and(|it| !it.is_tombstone());
+        let holders = (0..3).filter(|node| world.counts(*node) && has_value(*node)).count();
+        assert!(holders <= usize::from(step < 100), "{step}");
+        if step == 40 {
+            cluster.world.holds_back = None;
+        }
+        cluster.wait_ms(50);
+    }
+    assert!((0..3).all(|node| cluster.world.counts(node)));
 }
 
 /// A second node fails before the absent one returns. That has a purge horizon, below which a missing key counts as deleted.

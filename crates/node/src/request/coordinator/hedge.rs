@@ -62,6 +62,8 @@ impl HedgePolicy {
             self.deviation = took / 2;
             return;
         };
+        // The response of a replica that had hung must not keep the next reads from hedging.
+        let took = took.min(2 * mean + DELAY_WITHOUT_BUDGET / 4);
         self.deviation = (self.deviation * 3 + mean.abs_diff(took)) / 4;
         self.mean = Some((mean * 7 + took) / 8);
     }
