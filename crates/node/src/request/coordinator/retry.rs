@@ -130,6 +130,12 @@ impl PendingOperation {
         })
     }
 
+    /// Whether an atomic write that counts as stored under its `first` timestamp may instead have taken effect in a round whose results
+    /// were overwritten at `since`. Readers would then have seen another version.
+    pub(super) fn may_have_later_version(&self, first: Timestamp, since: Timestamp) -> bool {
+        self.retry.attempts.iter().any(|it| first < it.round && it.round <= since)
+    }
+
     /// Whether no earlier attempt can have written another version than this.
     fn can_only_have(&self, version: Version) -> bool {
         self.retry.ticket.is_some_and(|it| !it.has_lost_copy)
