@@ -1,23 +1,30 @@
 //! The encoding of hashes, sets, lists and sorted sets as one value. `docs/format.md` specifies it.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+mod sorted_set;
+
+use std::{
+    any::Any,
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    ops::Range,
+};
 
 use bytes::{Buf, Bytes};
 
+pub(crate) use self::sorted_set::SortedSet;
 use crate::{Reply, ValueType, error};
 
 const VERSION: u8 = 1;
 /// The version and the number of elements.
 const HEADER_BYTES: usize = 1 + 4;
 /// The maximum encoded size. Each change rewrites and replicates the whole value.
-const MAX_COLLECTION_BYTES: usize = 1 << 20;
+pub(crate) const MAX_COLLECTION_BYTES: usize = 1 << 20;
 
-const TOO_LARGE: Reply = error::fixed(
+pub(crate) const TOO_LARGE: Reply = error::fixed(
     "ERR collection would exceed the maximum size of 1 MiB; split it over several keys",
 );
 
 /// A decoded collection. An absent key is the empty collection.
-pub(crate) trait Collection: Default {
+pub(crate) trait Collection: Default + Any {
     const TYPE: ValueType;
 
     fn len(&self) -> usize;
@@ -170,31 +177,66 @@ impl Collection for Hash {
     }
 }
 
-/// Distinct members, sorted by score and then by member. No score is NaN or negative zero.
-pub(crate) type SortedSet = Vec<(f64, Bytes)>;
+/// A field of an encoded hash, found without decoding the others.
+pub(crate) struct EncodedField<'a> {
+    hash: &'a Bytes,
+    count: u32,
+    name: &'a [u8],
+    /// The position of its value, if the field exists.
+    value: Option<Range<usize>>,
+}
 
-impl Collection for SortedSet {
-    const TYPE: ValueType = ValueType::SortedSet;
-
-    fn len(&self) -> usize {
-        self.len()
-    }
-
-    fn write_elements(&self, out: &mut Writer) -> Result<(), Reply> {
-        self.iter().try_for_each(|(score, member)| {
-            out.write(&score.to_le_bytes())?;
-            out.write_string(member)
+impl<'a> EncodedField<'a> {
+    /// Returns `None` if the hash is malformed, or has this field twice.
+    pub(crate) fn find(hash: &'a Bytes, name: &'a [u8]) -> Option<Self> {
+        let (&[VERSION, ref count @ ..], mut rest) = hash.split_first_chunk::<HEADER_BYTES>()?
+        else {
+            return None;
+        };
+        let (count, mut value) = (u32::from_le_bytes(*count), None);
+        let split = |bytes: &'a [u8]| {
+            let (len, rest) = bytes.split_first_chunk()?;
+            rest.split_at_checked(usize::try_from(u32::from_le_bytes(*len)).ok()?)
+        };
+        for _ in 0..count {
+            let (field, after_field) = split(rest)?;
+            let (bytes, after_value) = split(after_field)?;
+            rest = after_value;
+            let end = hash.len() - rest.len();
+            // Names often share their start.
+            if field.last() == name.last()
+                && field == name
+                && value.replace(end - bytes.len()..end).is_some()
+            {
+                return None;
+            }
+        }
+        (count > 0 && rest.is_empty() && hash.len() <= MAX_COLLECTION_BYTES).then_some(Self {
+            hash,
+            count,
+            name,
+            value,
         })
     }
 
-    fn read_elements(input: &mut Bytes, count: u32) -> Option<Self> {
-        let is_score = |score: &f64| !score.is_nan() && score.to_bits() != (-0.0_f64).to_bits();
-        let elements = (0..count).map(|_| {
-            let score = read_array(input).map(f64::from_le_bytes).filter(is_score)?;
-            Some((score, read_string(input)?))
-        });
-        let elements: Self = elements.collect::<Option<_>>()?;
-        let members: BTreeSet<_> = elements.iter().map(|(_, member)| member).collect();
-        (members.len() == elements.len() && elements.is_sorted()).then_some(elements)
+    pub(crate) fn value(&self) -> Option<Bytes> {
+        self.value.clone().map(|range| self.hash.slice(range))
+    }
+
+    /// Encodes the hash with another value for this field.
+    pub(crate) fn replaced(&self, value: &[u8]) -> Result<Bytes, Reply> {
+        let mut out =
+            Writer(Vec::with_capacity(self.hash.len() + self.name.len() + value.len() + 8));
+        if let Some(old) = &self.value {
+            out.write(&self.hash[..old.start - size_of::<u32>()])?;
+            out.write_string(value)?;
+            out.write(&self.hash[old.end..])?;
+        } else {
+            out.write(self.hash)?;
+            out.0[1..HEADER_BYTES].copy_from_slice(&(self.count + 1).to_le_bytes());
+            out.write_string(self.name)?;
+            out.write_string(value)?;
+        }
+        Ok(out.0.into())
     }
 }

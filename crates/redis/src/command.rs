@@ -11,6 +11,9 @@ use crate::{
     workload::TokenId,
 };
 
+/// Each repetition of a key can cost a pass over its value.
+const MAX_REPEATED_KEYS: usize = 64;
+
 /// A request with a known name and an acceptable number of arguments.
 ///
 /// The arguments themselves are checked when the command runs. As in Redis, a bad argument therefore
@@ -46,7 +49,26 @@ impl Command {
         {
             return Err(error::subcommand(spec.name(), &rest[0], &["usage"]));
         }
-        Ok(Self { spec, args, token: None })
+        let command = Self { spec, args, token: None };
+        if spec.needs_one_key {
+            command.check_one_key()?;
+        }
+        Ok(command)
+    }
+
+    fn check_one_key(&self) -> Result<(), Reply> {
+        let (name, first) = (self.spec.name(), self.keys().next());
+        if self.named_keys().any(|key| Some(key) != first) {
+            return Err(error::formatted(format!(
+                "CROSSSLOT '{name}' would not be atomic, and works only if all its keys are the same"
+            )));
+        }
+        match self.named_keys().nth(MAX_REPEATED_KEYS) {
+            Some(_) => Err(error::formatted(format!(
+                "ERR '{name}' can name its key at most {MAX_REPEATED_KEYS} times"
+            ))),
+            None => Ok(()),
+        }
     }
 
     /// The command's entry in the command table.
@@ -63,18 +85,28 @@ impl Command {
 
     /// The keys, in order and with repetitions. A script with an invalid number of keys has none.
     pub fn keys(&self) -> impl Iterator<Item = &Bytes> {
+        self.named_keys().take(if self.spec.needs_one_key { 1 } else { usize::MAX })
+    }
+
+    fn named_keys(&self) -> impl Iterator<Item = &Bytes> {
+        let counted = |at: usize| {
+            let count = usize::try_from(integer::parse(&self.args[at])?).ok()?;
+            self.args[at + 1..].get(..count).filter(|keys| !keys.is_empty())
+        };
         let (keys, step) = match self.spec.keys {
             Keys::None => (&[][..], 1),
             Keys::First => (&self.args[1..2], 1),
             Keys::AfterUsage => (&self.args[2..3], 1),
             Keys::All => (&self.args[1..], 1),
             Keys::Pairs => (&self.args[1..], 2),
-            Keys::Counted => {
-                let count = integer::parse(&self.args[2]).and_then(|it| usize::try_from(it).ok());
-                (count.and_then(|count| self.args[3..].get(..count)).unwrap_or_default(), 1)
-            }
+            Keys::FirstTwo => (&self.args[1..3], 1),
+            Keys::AfterOperator => (&self.args[2..], 1),
+            Keys::Counted | Keys::FirstAndCounted => (counted(2).unwrap_or_default(), 1),
+            // The handler reports an invalid count.
+            Keys::CountedFirst => (counted(1).unwrap_or(&self.args[2..3]), 1),
         };
-        keys.iter().step_by(step)
+        let destination = (self.spec.keys == Keys::FirstAndCounted).then(|| &self.args[1]);
+        destination.into_iter().chain(keys.iter().step_by(step))
     }
 
     /// The approximate size in memory.
@@ -102,10 +134,10 @@ impl Command {
     /// Divides a command into equivalent commands with one key each.
     pub(crate) fn split_by_key(self) -> Result<Vec<Self>, Reply> {
         let args_per_key = match self.spec.keys {
-            Keys::All if self.args.len() == 2 => return Ok(vec![self]),
+            _ if self.spec.needs_one_key || self.args.len() == 2 => return Ok(vec![self]),
             Keys::All => 1,
             Keys::Pairs => 2,
-            Keys::None | Keys::First | Keys::Counted | Keys::AfterUsage => return Ok(vec![self]),
+            _ => return Ok(vec![self]),
         };
         let (name, groups) = (&self.args[..1], self.args[1..].chunks_exact(args_per_key));
         if !groups.remainder().is_empty() {

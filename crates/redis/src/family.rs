@@ -1,8 +1,13 @@
 //! The commands, with one module per family, and the state of the key that they work on.
 
+pub(crate) mod bitmap;
+pub(crate) mod combine;
+mod decoded;
 pub(crate) mod hash;
+pub(crate) mod hyperloglog;
 pub(crate) mod key;
 pub(crate) mod list;
+pub(crate) mod random;
 mod range;
 mod scan;
 pub(crate) mod script;
@@ -13,18 +18,25 @@ pub(crate) mod zset;
 use bytes::Bytes;
 use quorate_record::MAX_EXPIRY_MS;
 
-use crate::{Change, Command, Environment, Reply, Value, ValueType, collection::Collection, error};
+use crate::{Change, Command, Environment, Family, Reply, Value, ValueType, error};
 
-/// Executes a command, given its arguments after the key. Their number matches the arity in the
+/// Executes a command, given its arguments after the key, or all of them if it could have several keys.
+/// Their number matches the arity in the
 /// table. A handler that returns an error has not changed the state.
 pub(crate) type Handler = fn(&mut KeyState, &[Bytes]) -> Result<Reply, Reply>;
 
 /// A key while the commands of an operation are applied to it.
-#[derive(Clone)]
 pub(crate) struct KeyState {
     /// The value, which has not expired.
     value: Option<Value>,
     is_changed: bool,
+    decoded: Option<Box<dyn decoded::Decoded>>,
+    /// Whether `decoded` has changes that the bytes of `value` lack.
+    has_stale_bytes: bool,
+    /// The most that those changes add to the value.
+    reserved_bytes: usize,
+    /// How often a field was looked up in an encoded hash.
+    field_searches: usize,
     now_ms: u64,
     random_state: u64,
     max_value_bytes: usize,
@@ -32,33 +44,73 @@ pub(crate) struct KeyState {
     command_name: &'static str,
 }
 
+/// The state before a command or a script that may have to be undone.
+struct Checkpoint {
+    value: Option<Value>,
+    is_changed: bool,
+}
+
 impl KeyState {
     pub(crate) fn new(value: Option<Value>, environment: &Environment<'_>) -> Self {
         let Environment { now_ms, seed: random_state, max_value_bytes, .. } = *environment;
         let value = value.filter(|value| value.expires_ms.is_none_or(|at_ms| at_ms > now_ms));
-        Self { value, is_changed: false, now_ms, random_state, max_value_bytes, command_name: "" }
+        Self {
+            value,
+            is_changed: false,
+            decoded: None,
+            has_stale_bytes: false,
+            reserved_bytes: 0,
+            field_searches: 0,
+            now_ms,
+            random_state,
+            max_value_bytes,
+            command_name: "",
+        }
     }
 
     pub(crate) fn execute(&mut self, command: &Command) -> Reply {
         let handler = command.spec().handler.expect("an operation has only commands for one key");
         self.command_name = command.spec().name();
-        let before = command.spec().is_write().then(|| (self.value.clone(), self.is_changed));
-        let size = |value: &Option<Value>| value.as_ref().map_or(0, |value| value.bytes.len());
-        let old_bytes = size(&self.value);
-        let mut reply = handler(self, &command.args()[2..]).unwrap_or_else(|error| error);
+        let spec = command.spec();
+        let edits_elements =
+            !matches!(spec.family(), Family::String | Family::Key) && !spec.needs_one_key;
+        let may_overflow = if edits_elements {
+            spec.is_write() && !self.reserve(command)
+        } else {
+            spec.is_write() && (spec.family() != Family::Key || spec.may_create)
+        };
+        let (before, old_bytes) = (may_overflow.then(|| self.checkpoint()), self.stored_bytes());
+        let mut reply = handler(self, &command.args()[if spec.needs_one_key { 1 } else { 2 }..])
+            .unwrap_or_else(|error| error);
         reply.release_value(old_bytes);
-        let (bytes, limit_bytes) = (size(&self.value), self.max_value_bytes);
-        match before {
+        let Some(before) = before else { return reply };
+        let error = match (self.try_encode(), self.stored_bytes()) {
+            (Err(error), _) => error,
             // A value from before the limit was lowered can still be edited, unless it grows.
-            Some(before) if bytes > limit_bytes.max(old_bytes) => {
-                (self.value, self.is_changed) = before;
-                Reply::value_too_large(bytes, limit_bytes)
+            (_, bytes) if bytes > self.max_value_bytes.max(old_bytes) => {
+                Reply::value_too_large(bytes, self.max_value_bytes)
             }
-            _ => reply,
-        }
+            _ => return reply,
+        };
+        self.roll_back(before);
+        error
     }
 
-    pub(crate) fn into_change(self) -> Change {
+    fn checkpoint(&mut self) -> Checkpoint {
+        Checkpoint { value: self.encoded().cloned(), is_changed: self.is_changed }
+    }
+
+    fn roll_back(&mut self, to: Checkpoint) {
+        self.replace(to.value);
+        self.is_changed = to.is_changed;
+    }
+
+    fn stored_bytes(&self) -> usize {
+        self.value.as_ref().map_or(0, |value| value.bytes.len())
+    }
+
+    pub(crate) fn into_change(mut self) -> Change {
+        self.encoded();
         if self.is_changed { self.value.map_or(Change::Delete, Change::Put) } else { Change::Keep }
     }
 
@@ -70,28 +122,9 @@ impl KeyState {
         }
     }
 
-    fn load<C: Collection>(&self) -> Result<C, Reply> {
-        self.bytes(C::TYPE)?.map_or_else(|| Ok(C::default()), C::decode)
-    }
-
-    /// Stores a collection and keeps the expiry. An empty collection deletes the key.
-    fn store<C: Collection>(&mut self, collection: &C) -> Result<(), Reply> {
-        let bytes = (collection.len() > 0).then(|| collection.encode()).transpose()?;
-        self.replace(bytes.map(|bytes| Value::new(bytes, C::TYPE.media_type(), self.expires_ms())));
-        Ok(())
-    }
-
-    /// Stores a collection from which `removed` elements were removed, and replies with that number.
-    fn store_removal<C: Collection>(&mut self, rest: &C, removed: usize) -> Result<Reply, Reply> {
-        if removed > 0 {
-            self.store(rest)?;
-        }
-        Ok(Reply::count(removed))
-    }
-
     fn replace(&mut self, value: Option<Value>) {
-        self.value = value;
-        self.is_changed = true;
+        (self.value, self.is_changed) = (value, true);
+        (self.decoded, self.has_stale_bytes) = (None, false);
     }
 
     fn expires_ms(&self) -> Option<u64> {
@@ -101,8 +134,12 @@ impl KeyState {
     /// Sets the expiry of the existing value. A time that is not in the future deletes it.
     fn expire_at(&mut self, at_ms: i64) {
         let at_ms = u64::try_from(at_ms).unwrap_or(0).min(MAX_EXPIRY_MS);
-        let value = self.value.take().filter(|_| at_ms > self.now_ms);
-        self.replace(value.map(|value| Value { expires_ms: Some(at_ms), ..value }));
+        match &mut self.value {
+            Some(value) if at_ms > self.now_ms => {
+                (value.expires_ms, self.is_changed) = (Some(at_ms), true)
+            }
+            _ => self.replace(None),
+        }
     }
 
     /// Removes the expiry, and returns whether there was one.
@@ -130,4 +167,13 @@ impl KeyState {
 /// long to be an option gives an empty result, so that large values are not copied.
 pub(crate) fn keyword(arg: &[u8]) -> Vec<u8> {
     if arg.len() <= 16 { arg.to_ascii_lowercase() } else { Vec::new() }
+}
+
+/// Parses one of two options, and returns whether it is the second.
+fn either(arg: &[u8], options: [&str; 2]) -> Result<bool, Reply> {
+    options
+        .iter()
+        .position(|it| it.as_bytes().eq_ignore_ascii_case(arg))
+        .map(|index| index == 1)
+        .ok_or(error::SYNTAX)
 }

@@ -10,6 +10,17 @@ pub(crate) fn argument(text: &[u8]) -> Result<i64, Reply> {
     parse(text).ok_or(error::NOT_AN_INTEGER)
 }
 
+/// Parses a count of at least `min`. Anything else gets the error with this text.
+pub(crate) fn at_least(min: i64, text: &[u8], error: &'static str) -> Result<usize, Reply> {
+    parse(text).filter(|it| *it >= min).map(magnitude).ok_or(error::fixed(error))
+}
+
+/// Parses a number whose sign is an option, so that it must have a positive counterpart.
+pub(crate) fn symmetric(text: &[u8]) -> Result<i64, Reply> {
+    const OUT_OF_RANGE: &str = "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807";
+    Some(argument(text)?).filter(|it| *it != i64::MIN).ok_or(error::fixed(OUT_OF_RANGE))
+}
+
 /// Parses the optional last argument of a command that pops elements.
 pub(crate) fn pop_count(args: &[bytes::Bytes]) -> Result<Option<usize>, Reply> {
     match args {

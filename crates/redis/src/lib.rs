@@ -31,6 +31,7 @@ mod collection;
 mod command;
 mod completion_codec;
 mod database;
+mod dump;
 mod error;
 mod family;
 mod float;
@@ -71,6 +72,7 @@ pub use value::{Value, ValueType};
 pub mod internal {
     pub use crate::{
         completion_codec::{decode_completion, encode_completion},
+        dump::{deserialize as from_dump, sealed as seal_dump, serialize as to_dump},
         rename::{Rename, RenameAction, RenameEvent, RenameTime, VersionedValue},
         script_clock::ScriptClock,
         workload::{TokenId, Workload},

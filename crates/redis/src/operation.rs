@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 use crate::{
     Command, Family, Reply, ScriptEngine, Value, error,
     family::{KeyState, script, string},
-    table::{LEVEL_4, SCRIPT_LEVEL},
+    table::LEVEL_4,
 };
 
 /// The maximum [size](Reply::size_bytes) of the replies of one operation: the largest value, and a
@@ -59,7 +59,7 @@ pub enum Watch {
 pub struct Environment<'a> {
     /// The time in milliseconds since the Unix epoch. A value that has expired by then is absent.
     pub now_ms: u64,
-    /// Determines which members `SPOP` removes, and the random numbers of scripts.
+    /// Determines the choices of commands such as `SPOP`, and the random numbers of scripts.
     pub seed: u64,
     /// A command fails if it would make the value larger than this.
     pub max_value_bytes: usize,
@@ -247,7 +247,7 @@ impl Operation {
     #[must_use]
     pub fn level(&self) -> u32 {
         let level = |command: &Command| match command.spec().family() {
-            Family::Script => *SCRIPT_LEVEL,
+            Family::Script => script::level(command),
             _ => command.spec().level,
         };
         self.commands.iter().map(level).fold(LEVEL_4, u32::max)
@@ -265,7 +265,7 @@ impl Operation {
     pub fn uses_time(&self) -> bool {
         self.commands.iter().any(|command| match command.spec().name() {
             "set" => string::has_expiry(&command.args()[2..]),
-            "setex" | "psetex" | "getex" | "ttl" | "pttl" => true,
+            "setex" | "psetex" | "getex" | "ttl" | "pttl" | "restore" => true,
             "expire" | "pexpire" | "expireat" | "pexpireat" => true,
             _ => command.spec().family() == Family::Script,
         })
@@ -277,7 +277,14 @@ impl Operation {
     pub fn passes_over_value(&self) -> Option<usize> {
         let passes = |command: &Command| match (command.spec().family(), command.spec().name()) {
             (Family::Script, _) | (_, "setrange" | "hscan" | "sscan" | "zscan") => None,
-            (Family::String | Family::Key, name) => Some(usize::from(name == "append")),
+            (_, "setbit" | "bitfield" | "restore") => None,
+            (_, "srandmember" | "hrandfield" | "zrandmember") if command.args().len() > 2 => None,
+            (
+                _,
+                "append" | "bitcount" | "bitpos" | "bitfield_ro" | "bitop" | "dump" | "pfadd"
+                | "pfcount" | "pfmerge",
+            ) => Some(1),
+            (Family::String | Family::Key, _) => Some(0),
             _ => Some(1),
         };
         self.commands.iter().map(passes).sum()

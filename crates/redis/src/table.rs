@@ -2,7 +2,9 @@
 
 use std::{fmt, sync::LazyLock};
 
-use crate::family::{Handler, hash, key, list, set, string, zset};
+use crate::family::{
+    Handler, bitmap, combine, hash, hyperloglog, key, list, random, set, string, zset,
+};
 
 /// A group of related commands.
 ///
@@ -20,7 +22,7 @@ pub enum Family {
     Transaction,
     /// Lua scripts.
     Script,
-    /// Strings and counters.
+    /// Strings, counters, bitmaps and HyperLogLogs.
     String,
     /// Commands for a value of any type, such as `DEL` and `EXPIRE`.
     Key,
@@ -65,14 +67,19 @@ pub(crate) enum Keys {
     Counted,
     /// The key follows the subcommand `USAGE`.
     AfterUsage,
+    FirstTwo,
+    /// All arguments but the first.
+    AfterOperator,
+    /// The first argument is the number of keys that follow it.
+    CountedFirst,
+    /// The first argument, and those that the second one counts.
+    FirstAndCounted,
 }
 
 /// The first level of a cluster at which nodes forward commands to each other.
 pub(crate) const LEVEL_4: u32 = 4;
 
-/// The level of a script, which may call any command.
-pub(crate) static SCRIPT_LEVEL: LazyLock<u32> =
-    LazyLock::new(|| TABLE.iter().map(|spec| spec.level).fold(LEVEL_4, u32::max));
+const LEVEL_5: u32 = 5;
 
 /// An entry of the command table.
 pub struct CommandSpec {
@@ -83,6 +90,8 @@ pub struct CommandSpec {
     /// Whether the command may write a key that is absent.
     pub(crate) may_create: bool,
     pub(crate) keys: Keys,
+    /// Whether the command cannot be divided by key, so that all its keys must be the same.
+    pub(crate) needs_one_key: bool,
     /// Executes the command for one key. `None` if the caller executes the command.
     pub(crate) handler: Option<Handler>,
     /// The level of a cluster from which every node knows the command and all of its options. Below
@@ -142,8 +151,10 @@ impl CommandSpec {
     #[must_use]
     pub const fn key_positions(&self) -> [i64; 3] {
         match self.keys {
-            Keys::None | Keys::Counted | Keys::AfterUsage => [0, 0, 0],
-            Keys::First => [1, 1, 1],
+            Keys::None | Keys::Counted | Keys::AfterUsage | Keys::CountedFirst => [0, 0, 0],
+            Keys::First | Keys::FirstAndCounted => [1, 1, 1],
+            Keys::FirstTwo => [1, 2, 1],
+            Keys::AfterOperator => [2, -1, 1],
             Keys::All if self.arity > 0 => [1, self.arity - 1, 1],
             Keys::All => [1, -1, 1],
             Keys::Pairs => [1, -1, 2],
@@ -152,6 +163,10 @@ impl CommandSpec {
 
     const fn keys(self, keys: Keys) -> Self {
         Self { keys, ..self }
+    }
+
+    const fn same_keys(self, keys: Keys) -> Self {
+        Self { keys, needs_one_key: true, ..self }
     }
 
     const fn writes(self) -> Self {
@@ -187,6 +202,7 @@ const fn external(name: &'static str, arity: i64, family: Family) -> CommandSpec
         family,
         is_write: false,
         keys: Keys::None,
+        needs_one_key: false,
         handler: None,
         may_create: false,
         level: LEVEL_4,
@@ -280,6 +296,18 @@ static TABLE: &[CommandSpec] = &[
     write("incrbyfloat", 3, Family::String, string::incrbyfloat, LEVEL_4),
     write("append", 3, Family::String, string::append, LEVEL_4),
     write("setrange", 4, Family::String, string::setrange, LEVEL_4),
+    read("substr", 4, Family::String, string::getrange, LEVEL_5),
+    write("msetnx", -3, Family::String, string::msetnx, LEVEL_5).same_keys(Keys::Pairs),
+    read("getbit", 3, Family::String, bitmap::getbit, LEVEL_5),
+    read("bitcount", -2, Family::String, bitmap::bitcount, LEVEL_5),
+    read("bitpos", -3, Family::String, bitmap::bitpos, LEVEL_5),
+    read("bitfield_ro", -2, Family::String, bitmap::bitfield, LEVEL_5),
+    write("setbit", 4, Family::String, bitmap::setbit, LEVEL_5),
+    write("bitfield", -2, Family::String, bitmap::bitfield, LEVEL_5),
+    edit("bitop", -4, Family::String, bitmap::bitop, LEVEL_5).same_keys(Keys::AfterOperator),
+    read("pfcount", -2, Family::String, hyperloglog::pfcount, LEVEL_5).same_keys(Keys::All),
+    write("pfadd", -2, Family::String, hyperloglog::pfadd, LEVEL_5),
+    write("pfmerge", -2, Family::String, hyperloglog::pfmerge, LEVEL_5).same_keys(Keys::All),
     read("exists", -2, Family::Key, key::exists, LEVEL_4).keys(Keys::All),
     read("touch", -2, Family::Key, key::exists, LEVEL_4).keys(Keys::All),
     read("type", 2, Family::Key, key::type_name, LEVEL_4),
@@ -295,6 +323,8 @@ static TABLE: &[CommandSpec] = &[
     edit("expireat", -3, Family::Key, key::expireat, LEVEL_4),
     edit("pexpireat", -3, Family::Key, key::pexpireat, LEVEL_4),
     edit("persist", 2, Family::Key, key::persist, LEVEL_4),
+    read("dump", 2, Family::Key, key::dump, LEVEL_5),
+    write("restore", -4, Family::Key, key::restore, LEVEL_5),
     read("hget", 3, Family::Hash, hash::hget, LEVEL_4),
     read("hmget", -3, Family::Hash, hash::hmget, LEVEL_4),
     read("hgetall", 2, Family::Hash, hash::hgetall, LEVEL_4),
@@ -310,6 +340,7 @@ static TABLE: &[CommandSpec] = &[
     edit("hdel", -3, Family::Hash, hash::hdel, LEVEL_4),
     write("hincrby", 4, Family::Hash, hash::hincrby, LEVEL_4),
     write("hincrbyfloat", 4, Family::Hash, hash::hincrbyfloat, LEVEL_4),
+    read("hrandfield", -2, Family::Hash, random::hrandfield, LEVEL_5),
     read("smembers", 2, Family::Set, set::smembers, LEVEL_4),
     read("sismember", 3, Family::Set, set::sismember, LEVEL_4),
     read("smismember", -3, Family::Set, set::smismember, LEVEL_4),
@@ -318,6 +349,15 @@ static TABLE: &[CommandSpec] = &[
     write("sadd", -3, Family::Set, set::sadd, LEVEL_4),
     edit("srem", -3, Family::Set, set::srem, LEVEL_4),
     edit("spop", -2, Family::Set, set::spop, LEVEL_4),
+    read("srandmember", -2, Family::Set, random::srandmember, LEVEL_5),
+    read("sunion", -2, Family::Set, set::smembers, LEVEL_5).same_keys(Keys::All),
+    read("sinter", -2, Family::Set, set::smembers, LEVEL_5).same_keys(Keys::All),
+    read("sdiff", -2, Family::Set, combine::sdiff, LEVEL_5).same_keys(Keys::All),
+    read("sintercard", -3, Family::Set, combine::sintercard, LEVEL_5).same_keys(Keys::CountedFirst),
+    edit("smove", 4, Family::Set, combine::smove, LEVEL_5).same_keys(Keys::FirstTwo),
+    edit("sunionstore", -3, Family::Set, combine::store_sets, LEVEL_5).same_keys(Keys::All),
+    edit("sinterstore", -3, Family::Set, combine::store_sets, LEVEL_5).same_keys(Keys::All),
+    edit("sdiffstore", -3, Family::Set, combine::store_sets, LEVEL_5).same_keys(Keys::All),
     read("llen", 2, Family::List, list::llen, LEVEL_4),
     read("lindex", 3, Family::List, list::lindex, LEVEL_4),
     read("lrange", 4, Family::List, list::lrange, LEVEL_4),
@@ -328,6 +368,13 @@ static TABLE: &[CommandSpec] = &[
     edit("ltrim", 4, Family::List, list::ltrim, LEVEL_4),
     edit("lrem", 4, Family::List, list::lrem, LEVEL_4),
     edit("lset", 4, Family::List, list::lset, LEVEL_4),
+    read("lpos", -3, Family::List, list::lpos, LEVEL_5),
+    edit("linsert", 5, Family::List, list::linsert, LEVEL_5),
+    edit("lpushx", -3, Family::List, list::lpushx, LEVEL_5),
+    edit("rpushx", -3, Family::List, list::rpushx, LEVEL_5),
+    edit("rpoplpush", 3, Family::List, list::rpoplpush, LEVEL_5).same_keys(Keys::FirstTwo),
+    edit("lmove", 5, Family::List, list::lmove, LEVEL_5).same_keys(Keys::FirstTwo),
+    edit("lmpop", -4, Family::List, list::lmpop, LEVEL_5).same_keys(Keys::CountedFirst),
     read("zscore", 3, Family::SortedSet, zset::zscore, LEVEL_4),
     read("zcard", 2, Family::SortedSet, zset::zcard, LEVEL_4),
     read("zcount", 4, Family::SortedSet, zset::zcount, LEVEL_4),
@@ -345,6 +392,29 @@ static TABLE: &[CommandSpec] = &[
     edit("zremrangebyrank", 4, Family::SortedSet, zset::zremrangebyrank, LEVEL_4),
     edit("zpopmin", -2, Family::SortedSet, zset::zpopmin, LEVEL_4),
     edit("zpopmax", -2, Family::SortedSet, zset::zpopmax, LEVEL_4),
+    read("zmscore", -3, Family::SortedSet, zset::zmscore, LEVEL_5),
+    read("zlexcount", 4, Family::SortedSet, zset::zlexcount, LEVEL_5),
+    read("zrangebylex", -4, Family::SortedSet, zset::zrangebylex, LEVEL_5),
+    read("zrevrangebylex", -4, Family::SortedSet, zset::zrevrangebylex, LEVEL_5),
+    read("zrandmember", -2, Family::SortedSet, random::zrandmember, LEVEL_5),
+    edit("zremrangebylex", 4, Family::SortedSet, zset::zremrangebylex, LEVEL_5),
+    edit("zmpop", -4, Family::SortedSet, zset::zmpop, LEVEL_5).same_keys(Keys::CountedFirst),
+    edit("zrangestore", -5, Family::SortedSet, zset::zrangestore, LEVEL_5)
+        .same_keys(Keys::FirstTwo),
+    read("zintercard", -3, Family::SortedSet, combine::zintercard, LEVEL_5)
+        .same_keys(Keys::CountedFirst),
+    read("zunion", -3, Family::SortedSet, combine::sorted_sets, LEVEL_5)
+        .same_keys(Keys::CountedFirst),
+    edit("zunionstore", -4, Family::SortedSet, combine::sorted_sets, LEVEL_5)
+        .same_keys(Keys::FirstAndCounted),
+    read("zinter", -3, Family::SortedSet, combine::sorted_sets, LEVEL_5)
+        .same_keys(Keys::CountedFirst),
+    edit("zinterstore", -4, Family::SortedSet, combine::sorted_sets, LEVEL_5)
+        .same_keys(Keys::FirstAndCounted),
+    read("zdiff", -3, Family::SortedSet, combine::sorted_sets, LEVEL_5)
+        .same_keys(Keys::CountedFirst),
+    edit("zdiffstore", -4, Family::SortedSet, combine::sorted_sets, LEVEL_5)
+        .same_keys(Keys::FirstAndCounted),
 ];
 
 #[cfg(test)]

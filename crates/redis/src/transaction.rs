@@ -115,6 +115,7 @@ fn is_safe_to_split(command: &Command) -> bool {
     match spec.name() {
         "set" => !string::is_conditional_set(&command.args()[2..]),
         "setex" | "psetex" | "mset" | "getex" => true,
+        "restore" => false,
         _ => !spec.is_write() || spec.family() == Family::Key,
     }
 }

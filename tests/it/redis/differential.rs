@@ -102,13 +102,15 @@ fn is_deterministic(request: &Request) -> bool {
 }
 
 fn requests() -> impl Strategy<Value = Vec<Request>> {
-    (generate::sequence(), vec((any::<Index>(), step()), 0..30)).prop_map(|(mut steps, more)| {
-        steps.iter_mut().for_each(|step| step.retain(is_deterministic));
-        for (position, step) in more {
-            steps.insert(position.index(steps.len() + 1), step);
-        }
-        steps.concat()
-    })
+    (generate::sequence(&generate::TEMPLATES), vec((any::<Index>(), step()), 0..30)).prop_map(
+        |(mut steps, more)| {
+            steps.iter_mut().for_each(|step| step.retain(is_deterministic));
+            for (position, step) in more {
+                steps.insert(position.index(steps.len() + 1), step);
+            }
+            steps.concat()
+        },
+    )
 }
 
 /// Removes the order of keys and members, and the server's version and connection id.

@@ -4,31 +4,34 @@ use bytes::Bytes;
 
 use super::{KeyState, scan::scan};
 use crate::{
-    Reply,
-    collection::{Collection, Hash},
+    Reply, ValueType,
+    collection::{Collection, EncodedField, Hash},
     error,
     float::Extended,
     integer,
 };
 
+/// Decoding a hash costs about as much as this many searches in its bytes.
+const MAX_FIELD_SEARCHES: usize = 16;
+
 pub(crate) fn hget(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
-    Ok(Reply::bulk_or_null(state.load::<Hash>()?.get(&args[0]).cloned()))
+    Ok(Reply::bulk_or_null(field(state, &args[0])?))
 }
 
 pub(crate) fn hmget(state: &mut KeyState, fields: &[Bytes]) -> Result<Reply, Reply> {
-    let hash: Hash = state.load()?;
+    let hash = state.load::<Hash>()?;
     let values = fields.iter().map(|field| Reply::bulk_or_null(hash.get(field).cloned()));
     Ok(Reply::Array(values.collect()))
 }
 
 pub(crate) fn hgetall(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
-    let hash: Hash = state.load()?;
+    let hash = state.load::<Hash>()?;
     let bulk = |bytes: &Bytes| Reply::Bulk(bytes.clone());
     Ok(Reply::Map(hash.iter().map(|(field, value)| (bulk(field), bulk(value))).collect()))
 }
 
 pub(crate) fn hexists(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
-    Ok(Reply::flag(state.load::<Hash>()?.get(&args[0]).is_some()))
+    Ok(Reply::flag(field(state, &args[0])?.is_some()))
 }
 
 pub(crate) fn hlen(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
@@ -44,11 +47,11 @@ pub(crate) fn hvals(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
 }
 
 pub(crate) fn hstrlen(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
-    Ok(Reply::count(state.load::<Hash>()?.get(&args[0]).map_or(0, Bytes::len)))
+    Ok(Reply::count(field(state, &args[0])?.map_or(0, |value| value.len())))
 }
 
 pub(crate) fn hscan(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
-    scan(state, args, |hash: Hash| {
+    scan(state, args, |hash: &Hash| {
         hash.iter().map(|(field, value)| (field.clone(), Some(value.clone()))).collect()
     })
 }
@@ -58,9 +61,12 @@ pub(crate) fn hset(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply>
     if !pairs.remainder().is_empty() {
         return Err(error::wrong_arity(state.command_name));
     }
-    let mut hash: Hash = state.load()?;
+    if let [name, value] = args {
+        return set_field(state, name, value.clone()).map(Reply::flag);
+    }
+    let hash = state.load::<Hash>()?;
     let added = pairs.filter(|pair| hash.insert(pair[0].clone(), pair[1].clone())).count();
-    state.store(&hash)?;
+    state.commit();
     Ok(Reply::count(added))
 }
 
@@ -69,28 +75,23 @@ pub(crate) fn hmset(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply
 }
 
 pub(crate) fn hsetnx(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
-    let mut hash: Hash = state.load()?;
-    let is_new = hash.insert(args[0].clone(), args[1].clone());
-    if is_new {
-        state.store(&hash)?;
-    }
-    Ok(Reply::flag(is_new))
+    Ok(Reply::flag(
+        field(state, &args[0])?.is_none() && set_field(state, &args[0], args[1].clone())?,
+    ))
 }
 
 pub(crate) fn hdel(state: &mut KeyState, fields: &[Bytes]) -> Result<Reply, Reply> {
-    let mut hash: Hash = state.load()?;
+    let hash = state.load::<Hash>()?;
     let removed = fields.iter().filter(|field| hash.remove(field)).count();
-    state.store_removal(&hash, removed)
+    Ok(state.commit_count(removed))
 }
 
 pub(crate) fn hincrby(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
     let increment = integer::argument(&args[1])?;
-    let mut hash: Hash = state.load()?;
-    let current = hash.get(&args[0]).map_or(Some(0), |text| integer::parse(text));
+    let current = field(state, &args[0])?.map_or(Some(0), |text| integer::parse(&text));
     let current = current.ok_or(error::fixed("ERR hash value is not an integer"))?;
     let sum = current.checked_add(increment).ok_or(error::OVERFLOW)?;
-    hash.insert(args[0].clone(), sum.to_string().into());
-    state.store(&hash)?;
+    set_field(state, &args[0], sum.to_string().into())?;
     Ok(Reply::Integer(sum))
 }
 
@@ -99,11 +100,37 @@ pub(crate) fn hincrbyfloat(state: &mut KeyState, args: &[Bytes]) -> Result<Reply
     if !increment.is_finite() {
         return Err(error::fixed("ERR value is NaN or Infinity"));
     }
-    let mut hash: Hash = state.load()?;
-    let current = hash.get(&args[0]).map_or(Some(Extended::ZERO), |text| Extended::parse(text));
+    let current =
+        field(state, &args[0])?.map_or(Some(Extended::ZERO), |text| Extended::parse(&text));
     let current = current.ok_or(error::fixed("ERR hash value is not a float"))?;
     let sum = current.format_sum(increment)?;
-    hash.insert(args[0].clone(), sum.clone());
-    state.store(&hash)?;
+    set_field(state, &args[0], sum.clone())?;
     Ok(Reply::Bulk(sum))
+}
+
+/// The bytes of the hash, unless it is decoded or worth decoding.
+fn searchable(state: &mut KeyState) -> Result<Option<Bytes>, Reply> {
+    state.field_searches += 1;
+    Ok(state
+        .bytes(ValueType::Hash)?
+        .filter(|_| state.decoded.is_none() && state.field_searches <= MAX_FIELD_SEARCHES))
+}
+
+fn field(state: &mut KeyState, name: &[u8]) -> Result<Option<Bytes>, Reply> {
+    Ok(match searchable(state)?.as_ref().and_then(|hash| EncodedField::find(hash, name)) {
+        Some(field) => field.value(),
+        None => state.load::<Hash>()?.get(name).cloned(),
+    })
+}
+
+/// Returns whether the field is new.
+fn set_field(state: &mut KeyState, name: &Bytes, value: Bytes) -> Result<bool, Reply> {
+    if let Some(field) = searchable(state)?.as_ref().and_then(|hash| EncodedField::find(hash, name))
+    {
+        super::string::edit(state, field.replaced(&value)?);
+        return Ok(field.value().is_none());
+    }
+    let is_new = state.load::<Hash>()?.insert(name.clone(), value);
+    state.commit();
+    Ok(is_new)
 }

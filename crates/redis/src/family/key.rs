@@ -1,9 +1,9 @@
-//! Commands for a value of any type: existence, deletion and expiry. They do not decode the value.
+//! Commands for a value of any type: existence, deletion, expiry and serialization.
 
 use bytes::Bytes;
 
 use super::{KeyState, keyword};
-use crate::{Reply, error, integer};
+use crate::{Reply, dump, error, integer};
 
 /// The unit and the origin of an expiry time, named after the options of `SET`.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -48,8 +48,7 @@ pub(crate) fn memory_usage(state: &mut KeyState, args: &[Bytes]) -> Result<Reply
         }
         _ => return Err(error::SYNTAX),
     }
-    let value = state.value.as_ref();
-    Ok(value.map_or(Reply::Null, |value| Reply::count(args[0].len() + value.bytes.len())))
+    Ok(state.encoded().map_or(Reply::Null, |value| Reply::count(args[0].len() + value.bytes.len())))
 }
 
 pub(crate) fn del(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
@@ -94,6 +93,36 @@ pub(crate) fn expireat(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Re
 
 pub(crate) fn pexpireat(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
     set_expiry(state, args, TimeFormat::PxAt)
+}
+
+pub(crate) fn dump(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
+    state.encoded().map(dump::serialize).transpose().map(Reply::bulk_or_null)
+}
+
+pub(crate) fn restore(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+    let (mut replaces, mut format, mut options) = (false, TimeFormat::Px, args[2..].iter());
+    while let Some(option) = options.next() {
+        match &keyword(option)[..] {
+            b"replace" => replaces = true,
+            b"absttl" => format = TimeFormat::PxAt,
+            // These only guide eviction.
+            b"idletime" | b"freq" => _ = integer::argument(options.next().ok_or(error::SYNTAX)?)?,
+            _ => return Err(error::SYNTAX),
+        }
+    }
+    if state.value.is_some() && !replaces {
+        return Err(error::fixed("BUSYKEY Target key name already exists."));
+    }
+    let expires_ms = match integer::argument(&args[0])? {
+        ..0 => return Err(error::fixed("ERR Invalid TTL value, must be >= 0")),
+        0 => None,
+        time => Some(format.to_unix_ms(time, state)?),
+    };
+    state.replace(Some(dump::deserialize(&args[1])?));
+    if let Some(at_ms) = expires_ms {
+        state.expire_at(at_ms);
+    }
+    Ok(Reply::OK)
 }
 
 fn get_expiry(state: &KeyState, format: TimeFormat) -> Reply {

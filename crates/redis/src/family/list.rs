@@ -1,8 +1,10 @@
 //! List commands.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 
-use super::KeyState;
+use super::{KeyState, combine::MultiPop, either, keyword};
 use crate::{Reply, collection::List, error, integer};
 
 pub(crate) fn llen(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
@@ -10,15 +12,16 @@ pub(crate) fn llen(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
 }
 
 pub(crate) fn lindex(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
-    let mut list: List = state.load()?;
+    let list = state.load::<List>()?;
     if list.is_empty() {
         return Ok(Reply::Null);
     }
-    Ok(Reply::bulk_or_null(element(&mut list, &args[0])?.cloned()))
+    Ok(Reply::bulk_or_null(element(list, &args[0])?.cloned()))
 }
 
 pub(crate) fn lrange(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
-    load_range(state, args).map(Reply::bulk_array)
+    let (list, range) = load_range(state, args)?;
+    Ok(Reply::bulk_array(list.range(range).cloned()))
 }
 
 pub(crate) fn lpush(state: &mut KeyState, elements: &[Bytes]) -> Result<Reply, Reply> {
@@ -38,16 +41,18 @@ pub(crate) fn rpop(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply>
 }
 
 pub(crate) fn ltrim(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
-    let kept = load_range(state, args)?;
+    let (list, kept) = load_range(state, args)?;
+    list.truncate(kept.end);
+    list.drain(..kept.start);
     if state.value.is_some() {
-        state.store(&kept)?;
+        state.commit();
     }
     Ok(Reply::OK)
 }
 
 pub(crate) fn lrem(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
     let (count, target) = (integer::argument(&args[0])?, &args[1]);
-    let mut list: List = state.load()?;
+    let list = state.load::<List>()?;
     let matches = list.iter().filter(|element| *element == target).count();
     let removed = if count == 0 { matches } else { integer::magnitude(count).min(matches) };
     // A negative count removes the last matches.
@@ -57,17 +62,97 @@ pub(crate) fn lrem(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply>
         seen += usize::from(element == target);
         element != target || !ordinals.contains(&(seen - 1))
     });
-    state.store_removal(&list, removed)
+    Ok(state.commit_count(removed))
 }
 
 pub(crate) fn lset(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
-    let mut list: List = state.load()?;
+    let list = state.load::<List>()?;
     if list.is_empty() {
         return Err(error::fixed("ERR no such key"));
     }
-    *element(&mut list, &args[0])?.ok_or(error::fixed("ERR index out of range"))? = args[1].clone();
-    state.store(&list)?;
+    *element(list, &args[0])?.ok_or(error::fixed("ERR index out of range"))? = args[1].clone();
+    state.commit();
     Ok(Reply::OK)
+}
+
+pub(crate) fn lpushx(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+    if state.value.is_some() { lpush(state, args) } else { Ok(Reply::count(0)) }
+}
+
+pub(crate) fn rpushx(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+    if state.value.is_some() { rpush(state, args) } else { Ok(Reply::count(0)) }
+}
+
+pub(crate) fn linsert(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+    let is_after = either(&args[0], ["before", "after"])?;
+    let list = state.load::<List>()?;
+    let Some(pivot) = list.iter().position(|element| *element == args[1]) else {
+        return Ok(Reply::Integer(if list.is_empty() { 0 } else { -1 }));
+    };
+    list.insert(pivot + usize::from(is_after), args[2].clone());
+    let len = list.len();
+    Ok(state.commit_count(len))
+}
+
+pub(crate) fn lpos(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+    const ZERO_RANK: Reply = error::fixed(
+        "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use negative to start from the end of the list",
+    );
+    let (mut rank, mut count, mut max_len) = (1, None, 0);
+    for option in args[1..].chunks(2) {
+        match (&keyword(&option[0])[..], option.get(1)) {
+            (b"rank", Some(text)) => {
+                rank = Some(integer::argument(text)?).filter(|it| *it != 0).ok_or(ZERO_RANK)?
+            }
+            (b"count", Some(text)) => {
+                count = Some(integer::at_least(0, text, "ERR COUNT can't be negative")?)
+            }
+            (b"maxlen", Some(text)) => {
+                max_len = integer::at_least(0, text, "ERR MAXLEN can't be negative")?
+            }
+            _ => return Err(error::SYNTAX),
+        }
+    }
+    let (list, limit) =
+        (state.load::<List>()?, |count| if count == 0 { usize::MAX } else { count });
+    let positions = (0..list.len())
+        .take(limit(max_len))
+        .map(|it| if rank < 0 { list.len() - 1 - it } else { it });
+    let mut matches = positions
+        .filter(|it| list[*it] == args[0])
+        .skip(integer::magnitude(rank) - 1)
+        .map(Reply::count);
+    Ok(match count {
+        Some(count) => Reply::Array(matches.take(limit(count)).collect()),
+        None => matches.next().unwrap_or(Reply::Null),
+    })
+}
+
+pub(crate) fn rpoplpush(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
+    rotate(state, true, false)
+}
+
+pub(crate) fn lmove(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+    rotate(state, either(&args[2], ["left", "right"])?, either(&args[3], ["left", "right"])?)
+}
+
+pub(crate) fn lmpop(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+    let request = MultiPop::parse(args, ["left", "right"])?;
+    let (list, pop_one) =
+        (state.load::<List>()?, if request.is_from_end { List::pop_back } else { List::pop_front });
+    let popped: Vec<_> = (0..request.count).map_while(|_| pop_one(list)).map(Reply::Bulk).collect();
+    state.commit_count(popped.len());
+    Ok(request.reply(popped))
+}
+
+fn rotate(state: &mut KeyState, from_right: bool, to_right: bool) -> Result<Reply, Reply> {
+    let list = state.load::<List>()?;
+    let Some(element) = (if from_right { list.pop_back() } else { list.pop_front() }) else {
+        return Ok(Reply::Null);
+    };
+    list.insert(if to_right { list.len() } else { 0 }, element.clone());
+    state.commit();
+    Ok(Reply::Bulk(element))
 }
 
 fn element<'a>(list: &'a mut List, index: &[u8]) -> Result<Option<&'a mut Bytes>, Reply> {
@@ -75,10 +160,14 @@ fn element<'a>(list: &'a mut List, index: &[u8]) -> Result<Option<&'a mut Bytes>
     Ok(position.and_then(|position| list.get_mut(position)))
 }
 
-fn load_range(state: &KeyState, args: &[Bytes]) -> Result<List, Reply> {
+fn load_range<'a>(
+    state: &'a mut KeyState,
+    args: &[Bytes],
+) -> Result<(&'a mut List, Range<usize>), Reply> {
     let (first, last) = (integer::argument(&args[0])?, integer::argument(&args[1])?);
-    let mut list: List = state.load()?;
-    Ok(list.drain(integer::positions(first, last, list.len())).collect())
+    let list = state.load::<List>()?;
+    let range = integer::positions(first, last, list.len());
+    Ok((list, range))
 }
 
 fn push(
@@ -86,10 +175,10 @@ fn push(
     elements: &[Bytes],
     push_one: fn(&mut List, Bytes),
 ) -> Result<Reply, Reply> {
-    let mut list: List = state.load()?;
-    elements.iter().for_each(|element| push_one(&mut list, element.clone()));
-    state.store(&list)?;
-    Ok(Reply::count(list.len()))
+    let list = state.load::<List>()?;
+    elements.iter().for_each(|element| push_one(list, element.clone()));
+    let len = list.len();
+    Ok(state.commit_count(len))
 }
 
 fn pop(
@@ -101,13 +190,13 @@ fn pop(
         return Err(error::wrong_arity(state.command_name));
     }
     let count = integer::pop_count(args)?;
-    let mut list: List = state.load()?;
+    let list = state.load::<List>()?;
     if list.is_empty() {
         return Ok(if count.is_some() { Reply::NullArray } else { Reply::Null });
     }
-    let mut popped: Vec<_> = (0..count.unwrap_or(1)).map_while(|_| pop_one(&mut list)).collect();
+    let mut popped: Vec<_> = (0..count.unwrap_or(1)).map_while(|_| pop_one(list)).collect();
     if !popped.is_empty() {
-        state.store(&list)?;
+        state.commit();
     }
     Ok(if count.is_some() { Reply::bulk_array(popped) } else { Reply::bulk_or_null(popped.pop()) })
 }

@@ -5,7 +5,11 @@ use std::ops::{Bound, RangeBounds};
 use bytes::Bytes;
 
 use super::keyword;
-use crate::{Reply, collection::SortedSet, error, float, integer};
+use crate::{
+    Reply,
+    collection::{Collection, SortedSet},
+    error, float, integer,
+};
 
 /// The property of an element that a range refers to.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -43,19 +47,31 @@ impl<'a> Range<'a> {
         }
     }
 
-    /// Divides elements into those in the range and the others. Ranks count in the given order.
-    pub(super) fn partition(&self, elements: SortedSet) -> (SortedSet, SortedSet) {
-        let (len, mut next_rank) = (elements.len(), 0);
-        elements.into_iter().partition(|(score, member)| {
-            next_rank += 1;
-            match self {
-                Self::Rank { first, last } => {
-                    integer::positions(*first, *last, len).contains(&(next_rank - 1))
-                }
-                Self::Score(bounds) => bounds.contains(score),
-                Self::Lex(bounds) => bounds.contains(&LexPoint::Member(member)),
+    /// The elements in the range. Ranks count in the given direction.
+    pub(super) fn select<'s>(
+        &'s self,
+        set: &'s SortedSet,
+        is_reversed: bool,
+    ) -> Box<dyn Iterator<Item = (f64, &'s Bytes)> + 's> {
+        let elements = set.iter(is_reversed);
+        match self {
+            Self::Rank { first, last } => {
+                let ranks = integer::positions(*first, *last, set.len());
+                Box::new(elements.take(ranks.end).skip(ranks.start))
             }
-        })
+            Self::Score(bounds @ (min, max)) => {
+                let up_to_end =
+                    if is_reversed { (*min, Bound::Unbounded) } else { (Bound::Unbounded, *max) };
+                Box::new(
+                    elements
+                        .take_while(move |it| up_to_end.contains(&it.0))
+                        .filter(|it| bounds.contains(&it.0)),
+                )
+            }
+            Self::Lex(bounds) => {
+                Box::new(elements.filter(|it| bounds.contains(&LexPoint::Member(it.1))))
+            }
+        }
     }
 }
 
@@ -130,10 +146,10 @@ impl<'a> Query<'a> {
         Ok(Self { range, is_reversed, skip, take, with_scores })
     }
 
-    pub(super) fn select(&self, mut elements: SortedSet) -> impl Iterator<Item = (f64, Bytes)> {
-        if self.is_reversed {
-            elements.reverse();
-        }
-        self.range.partition(elements).0.into_iter().skip(self.skip).take(self.take)
+    pub(super) fn select<'s>(
+        &'s self,
+        set: &'s SortedSet,
+    ) -> impl Iterator<Item = (f64, &'s Bytes)> {
+        self.range.select(set, self.is_reversed).skip(self.skip).take(self.take)
     }
 }

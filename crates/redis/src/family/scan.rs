@@ -8,14 +8,14 @@ use crate::{Glob, Reply, collection::Collection, error, integer};
 
 /// Scans the `elements` of a collection: each is a name that `MATCH` applies to, and maybe a value.
 pub(super) fn scan<C: Collection>(
-    state: &KeyState,
+    state: &mut KeyState,
     args: &[Bytes],
-    elements: impl FnOnce(C) -> Vec<(Bytes, Option<Bytes>)>,
+    elements: impl FnOnce(&C) -> Vec<(Bytes, Option<Bytes>)>,
 ) -> Result<Reply, Reply> {
     if !is_cursor(&args[0]) {
         return Err(error::fixed("ERR invalid cursor"));
     }
-    let mut elements = elements(state.load()?);
+    let mut elements = elements(state.load::<C>()?);
     // Redis does not check the options if the key is absent.
     if !elements.is_empty()
         && let Some(glob) = parse_options(&args[1..])?

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::KeyState;
 use crate::{
-    Command, Environment, Family, Reply, Script, error, integer, plan::combine,
+    Command, CommandSpec, Environment, Family, Reply, Script, error, integer, plan::combine,
     session::connection, unsupported,
 };
 
@@ -43,6 +43,13 @@ pub(crate) fn calls_time(command: &Command) -> bool {
     command.spec().family() == Family::Script && parts().any(|it| it.eq_ignore_ascii_case(b"time"))
 }
 
+/// The highest level of the commands that a script or its arguments name. A script that needs no new command is still forwarded
+/// during an upgrade.
+pub(crate) fn level(command: &Command) -> u32 {
+    let words = command.args().iter().flat_map(|arg| arg.split(|byte| b"'\"[]".contains(byte)));
+    words.filter_map(CommandSpec::find).map(|spec| spec.level).max().unwrap_or(0)
+}
+
 /// Runs a script. Its writes are undone if it accesses another key, or if it stops where Redis would
 /// continue: at a limit, or at something that Quorate leaves out.
 pub(crate) fn eval(
@@ -54,9 +61,9 @@ pub(crate) fn eval(
     let Some(engine) = environment.scripts else { return error::NO_SCRIPTING };
     let (keys, args) = command.args()[3..].split_at(command.keys().count());
     let script = Script { body: &command.args()[1], keys, args, seed: state.random() };
-    let (before, mut has_other_key) = (state.clone(), false);
+    let (before, mut has_other_key) = (state.checkpoint(), false);
     let mut call = |args: Vec<Bytes>| {
-        let called = parse(args)?;
+        let called = parse(args).inspect_err(|error| has_other_key |= *error == UNDECLARED_KEY)?;
         let spec = called.spec();
         if spec.handler.is_none() {
             let now_us = environment
@@ -92,7 +99,7 @@ pub(crate) fn eval(
         result => result,
     };
     result.unwrap_or_else(|error| {
-        *state = before;
+        state.roll_back(before);
         error
     })
 }
@@ -102,6 +109,7 @@ fn parse(args: Vec<Bytes>) -> Result<Command, Reply> {
         Reply::Error(text) if text.starts_with(b"ERR wrong number of arguments") => {
             error::fixed("ERR Wrong number of args calling Redis command from script")
         }
+        _ if error.has_code("CROSSSLOT") => UNDECLARED_KEY,
         _ => UNKNOWN,
     })
 }

@@ -128,6 +128,13 @@ pub(crate) fn setnx(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply
     Ok(Reply::flag(set_with(state, &args[0], &options)? == Reply::OK))
 }
 
+pub(crate) fn msetnx(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+    if !args.len().is_multiple_of(2) {
+        return Err(error::wrong_arity("msetnx"));
+    }
+    setnx(state, &args[args.len() - 1..])
+}
+
 pub(crate) fn setex(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
     let expiry = Some((TimeFormat::Ex, &args[0][..]));
     set_with(state, &args[1], &Options { expiry, ..Options::default() })
@@ -231,17 +238,17 @@ fn add(state: &mut KeyState, increment: i64) -> Result<Reply, Reply> {
     Ok(Reply::Integer(sum))
 }
 
-fn load(state: &KeyState) -> Result<Option<Bytes>, Reply> {
+pub(super) fn load(state: &KeyState) -> Result<Option<Bytes>, Reply> {
     state.bytes(ValueType::String)
 }
 
 /// Changes the bytes, and keeps the expiry and the media type.
-fn edit(state: &mut KeyState, bytes: Bytes) {
+pub(super) fn edit(state: &mut KeyState, bytes: Bytes) {
     let media_type = state.value.as_mut().and_then(|value| value.media_type.take());
     state.replace(Some(Value::new(bytes, media_type, state.expires_ms())));
 }
 
-fn check_length(len: usize) -> Result<usize, Reply> {
+pub(super) fn check_length(len: usize) -> Result<usize, Reply> {
     let too_long = error::fixed("ERR string exceeds maximum allowed size (proto-max-bulk-len)");
     if len <= MAX_VALUE_BYTES { Ok(len) } else { Err(too_long) }
 }

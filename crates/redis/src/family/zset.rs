@@ -1,15 +1,19 @@
 //! Sorted set commands.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use bytes::Bytes;
 
 use super::{
-    KeyState, keyword,
+    KeyState,
+    combine::MultiPop,
+    keyword,
     range::{By, Order, Query, Range},
     scan::scan,
 };
-use crate::{Reply, collection::SortedSet, error, float, integer};
+use crate::{
+    Reply,
+    collection::{Collection, SortedSet},
+    error, float, integer,
+};
 
 /// The options of `ZADD`, by their names.
 #[derive(Default)]
@@ -68,8 +72,7 @@ impl AddOptions {
 }
 
 pub(crate) fn zscore(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
-    let element = state.load::<SortedSet>()?.into_iter().find(|(_, member)| *member == args[0]);
-    Ok(element.map_or(Reply::Null, |(score, _)| Reply::Double(score)))
+    Ok(state.load::<SortedSet>()?.score(&args[0]).map_or(Reply::Null, Reply::Double))
 }
 
 pub(crate) fn zcard(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
@@ -78,15 +81,15 @@ pub(crate) fn zcard(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
 
 pub(crate) fn zcount(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
     let range = Range::parse(By::Score, &args[0], &args[1])?;
-    Ok(Reply::count(range.partition(state.load()?).0.len()))
+    Ok(Reply::count(range.select(state.load::<SortedSet>()?, false).count()))
 }
 
 pub(crate) fn zrank(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
-    Ok(rank(state.load::<SortedSet>()?.iter(), &args[0]))
+    Ok(rank(state.load::<SortedSet>()?.iter(false), &args[0]))
 }
 
 pub(crate) fn zrevrank(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
-    Ok(rank(state.load::<SortedSet>()?.iter().rev(), &args[0]))
+    Ok(rank(state.load::<SortedSet>()?.iter(true), &args[0]))
 }
 
 pub(crate) fn zrange(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
@@ -111,8 +114,10 @@ pub(crate) fn zscan(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply
         true => format!("{score:.0}"),
         false => float::format_double(score),
     };
-    scan(state, args, |elements: SortedSet| {
-        elements.into_iter().map(|(score, member)| (member, Some(format(score).into()))).collect()
+    scan(state, args, |set: &SortedSet| {
+        set.iter(false)
+            .map(|(score, member)| (member.clone(), Some(format(score).into())))
+            .collect()
     })
 }
 
@@ -125,10 +130,9 @@ pub(crate) fn zincrby(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Rep
 }
 
 pub(crate) fn zrem(state: &mut KeyState, members: &[Bytes]) -> Result<Reply, Reply> {
-    let members = BTreeSet::from_iter(members);
-    let elements = state.load::<SortedSet>()?.into_iter();
-    let (removed, rest): (SortedSet, _) = elements.partition(|(_, it)| members.contains(it));
-    state.store_removal(&rest, removed.len())
+    let set = state.load::<SortedSet>()?;
+    let removed = members.iter().filter(|member| set.remove(member)).count();
+    Ok(state.commit_count(removed))
 }
 
 pub(crate) fn zremrangebyscore(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
@@ -139,47 +143,87 @@ pub(crate) fn zremrangebyrank(state: &mut KeyState, args: &[Bytes]) -> Result<Re
     remove_range(state, args, By::Rank)
 }
 
+pub(crate) fn zremrangebylex(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+    remove_range(state, args, By::Lex)
+}
+
 pub(crate) fn zpopmin(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
-    pop(state, args, |elements, count| elements.drain(..count).collect())
+    pop(state, args, false)
 }
 
 pub(crate) fn zpopmax(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
-    pop(state, args, |elements, count| elements.drain(elements.len() - count..).rev().collect())
+    pop(state, args, true)
 }
 
-fn rank<'a>(mut elements: impl Iterator<Item = &'a (f64, Bytes)>, member: &Bytes) -> Reply {
+pub(crate) fn zmpop(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+    let request = MultiPop::parse(args, ["min", "max"])?;
+    let popped = take(state, request.count, request.is_from_end)?.into_iter();
+    Ok(request.reply(popped.map(|(member, score)| Reply::Array(vec![member, score])).collect()))
+}
+
+pub(crate) fn zmscore(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+    let set = state.load::<SortedSet>()?;
+    Ok(Reply::Array(
+        args.iter().map(|member| set.score(member).map_or(Reply::Null, Reply::Double)).collect(),
+    ))
+}
+
+pub(crate) fn zlexcount(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+    let range = Range::parse(By::Lex, &args[0], &args[1])?;
+    Ok(Reply::count(range.select(state.load::<SortedSet>()?, false).count()))
+}
+
+pub(crate) fn zrangebylex(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+    query(state, args, Some(Order { by: By::Lex, is_reversed: false }))
+}
+
+pub(crate) fn zrevrangebylex(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+    query(state, args, Some(Order { by: By::Lex, is_reversed: true }))
+}
+
+pub(crate) fn zrangestore(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+    if args[4..].iter().any(|option| option.eq_ignore_ascii_case(b"withscores")) {
+        return Err(error::SYNTAX);
+    }
+    let result: SortedSet =
+        Query::parse(&args[2..], None)?.select(state.load::<SortedSet>()?).collect();
+    state.overwrite(&result)
+}
+
+fn rank<'a>(mut elements: impl Iterator<Item = (f64, &'a Bytes)>, member: &Bytes) -> Reply {
     elements.position(|(_, other)| other == member).map_or(Reply::Null, Reply::count)
 }
 
-fn query(state: &KeyState, args: &[Bytes], implied: Option<Order>) -> Result<Reply, Reply> {
+fn query(state: &mut KeyState, args: &[Bytes], implied: Option<Order>) -> Result<Reply, Reply> {
     let query = Query::parse(args, implied)?;
-    let elements = query.select(state.load()?);
-    if query.with_scores {
-        return Ok(Reply::Pairs(elements.map(member_and_score).collect()));
+    Ok(listed(query.select(state.load::<SortedSet>()?), query.with_scores))
+}
+
+pub(super) fn listed<'a>(
+    elements: impl Iterator<Item = (f64, &'a Bytes)>,
+    with_scores: bool,
+) -> Reply {
+    if with_scores {
+        return Reply::Pairs(elements.map(member_and_score).collect());
     }
-    Ok(Reply::bulk_array(elements.map(|(_, member)| member)))
+    Reply::bulk_array(elements.map(|(_, member)| member.clone()))
 }
 
 fn add(state: &mut KeyState, args: &[Bytes], mut options: AddOptions) -> Result<Reply, Reply> {
     let pairs = options.parse(args)?;
-    let elements = state.load::<SortedSet>()?.into_iter();
-    let mut scores: BTreeMap<_, _> = elements.map(|(score, member)| (member, score)).collect();
+    let set = state.load::<SortedSet>()?;
     let (mut added, mut changed, mut last_score) = (0, 0, None);
     for (given, member) in pairs {
-        let old = scores.get(member).copied();
+        let old = set.score(member);
+        // Only `INCR` can fail here, and it has one pair.
         last_score = options.new_score(old, given)?;
         if let Some(new) = last_score.filter(|new| old != Some(*new)) {
-            scores.insert(member.clone(), new + 0.0); // turns -0 into 0
+            set.insert(new, member);
             added += usize::from(old.is_none());
             changed += 1;
         }
     }
-    if changed > 0 {
-        let mut elements: SortedSet = scores.into_iter().map(|(it, score)| (score, it)).collect();
-        // The sort is stable, so equal scores stay in the order of their members.
-        elements.sort_by(|(a, _), (b, _)| a.total_cmp(b));
-        state.store(&elements)?;
-    }
+    state.commit_count(changed);
     if options.incr {
         return Ok(last_score.map_or(Reply::Null, Reply::Double));
     }
@@ -187,28 +231,33 @@ fn add(state: &mut KeyState, args: &[Bytes], mut options: AddOptions) -> Result<
 }
 
 fn remove_range(state: &mut KeyState, args: &[Bytes], by: By) -> Result<Reply, Reply> {
-    let (removed, rest) = Range::parse(by, &args[0], &args[1])?.partition(state.load()?);
-    state.store_removal(&rest, removed.len())
+    let range = Range::parse(by, &args[0], &args[1])?;
+    let members: Vec<_> =
+        range.select(state.load::<SortedSet>()?, false).map(|it| it.1.clone()).collect();
+    zrem(state, &members)
 }
 
-fn pop(
-    state: &mut KeyState,
-    args: &[Bytes],
-    take: fn(&mut SortedSet, usize) -> SortedSet,
-) -> Result<Reply, Reply> {
+fn pop(state: &mut KeyState, args: &[Bytes], is_from_end: bool) -> Result<Reply, Reply> {
     let count = integer::pop_count(args)?;
-    let mut elements: SortedSet = state.load()?;
-    let available = count.unwrap_or(1).min(elements.len());
-    let popped = take(&mut elements, available).into_iter().map(member_and_score);
-    if available > 0 {
-        state.store(&elements)?;
-    }
+    let popped = take(state, count.unwrap_or(1), is_from_end)?;
     Ok(match count {
-        Some(_) => Reply::Pairs(popped.collect()),
-        None => Reply::Array(popped.flat_map(<[_; 2]>::from).collect()),
+        Some(_) => Reply::Pairs(popped),
+        None => Reply::Array(popped.into_iter().flat_map(<[_; 2]>::from).collect()),
     })
 }
 
-fn member_and_score((score, member): (f64, Bytes)) -> (Reply, Reply) {
-    (Reply::Bulk(member), Reply::Double(score))
+/// Removes the first or last elements, and returns their members and scores.
+fn take(
+    state: &mut KeyState,
+    count: usize,
+    is_from_end: bool,
+) -> Result<Vec<(Reply, Reply)>, Reply> {
+    let elements = state.load::<SortedSet>()?.iter(is_from_end).take(count);
+    let (members, pairs): (Vec<_>, _) =
+        elements.map(|it| (it.1.clone(), member_and_score(it))).unzip();
+    zrem(state, &members).map(|_| pairs)
+}
+
+pub(super) fn member_and_score((score, member): (f64, &Bytes)) -> (Reply, Reply) {
+    (Reply::Bulk(member.clone()), Reply::Double(score))
 }

@@ -73,6 +73,11 @@ fn the_table_knows_which_commands_create_a_key() {
     for spec in TABLE.iter().filter(|spec| spec.handler.is_some() && spec.is_write) {
         let mut args = vec![spec.name.into()];
         args.resize(integer::magnitude(spec.arity), "1".into());
+        match spec.name {
+            "bitfield" => args.extend(["SET", "u8", "0", "1"].map(Into::into)),
+            "restore" => args[3] = crate::dump::sealed(vec![0, 0]),
+            _ => {}
+        }
         let operation = Operation::new("1".into(), vec![Command::new(args).unwrap()]).unwrap();
         let outcome = operation.apply(None, &Environment::new(0, 0)).unwrap();
         assert_eq!(operation.may_create(), outcome.change != Change::Keep, "{spec:?}");

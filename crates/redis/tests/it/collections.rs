@@ -125,3 +125,24 @@ fn a_small_reply_does_not_keep_a_large_value_in_memory() {
         assert!(value.is_unique(), "{line}");
     }
 }
+
+#[test]
+fn a_transaction_keeps_the_writes_before_and_after_one_that_does_not_fit() {
+    let (mut store, large) = (Store::default(), "x".repeat(600 << 10));
+    for line in [
+        "MULTI",
+        "RPUSH k a",
+        &format!("RPUSH k {large}"),
+        "EXPIRE k 9",
+        &format!("RPUSH k b {large}"),
+        "RPUSH k c",
+    ] {
+        store.run(line);
+    }
+    assert!(store.run("EXEC").contains("collection would exceed"));
+    assert_eq!(
+        [store.run("LLEN k"), store.run("LPOS k c"), store.run("TTL k")],
+        [":3", ":2", ":9"]
+    );
+    assert!(store.run("RPOPLPUSH k other").starts_with("-CROSSSLOT"));
+}

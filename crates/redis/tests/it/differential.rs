@@ -1,6 +1,7 @@
 //! Compares this crate with a real Redis 7.0. `QUORATE_REDIS_CASES` sets the number of cases per test.
 
 mod generate;
+mod one_key;
 mod server;
 
 use std::{
@@ -51,7 +52,9 @@ fn request(name: &str, key: &[u8], rest: impl IntoIterator<Item = Bytes>) -> Req
 fn normalize(requests: &[Request], mut replies: Vec<Frame>) -> Vec<Frame> {
     fn normalize_one(request: &Request, reply: &mut Frame) {
         match (&request[0][..], reply.kind) {
-            (b"SMEMBERS", _) => reply.items.sort(),
+            (b"SRANDMEMBER" | b"HRANDFIELD" | b"ZRANDMEMBER", b'$') => reply.text.clear(),
+            (b"SRANDMEMBER" | b"HRANDFIELD" | b"ZRANDMEMBER", _) => reply.items.clear(),
+            (b"SMEMBERS" | b"SUNION" | b"SINTER" | b"SDIFF", _) => reply.items.sort(),
             (b"SSCAN", b'*') => reply.items[1].items.sort(),
             (b"SPOP", b'$') => reply.text.clear(),
             (b"SPOP", _) => reply.items.clear(),
@@ -185,7 +188,7 @@ fn compare(server: &mut Server, protocol: Protocol, steps: &[Vec<Request>]) -> T
 #[test]
 fn command_sequences_get_the_same_replies_in_both_protocol_versions() {
     let requests = Cell::new(0);
-    check(generate::sequence(), |server, steps| {
+    check(generate::sequence(&TEMPLATES), |server, steps| {
         requests.set(requests.get() + steps.iter().map(Vec::len).sum::<usize>());
         compare(server, Protocol::Resp2, &steps)?;
         compare(server, Protocol::Resp3, &steps)
@@ -262,7 +265,11 @@ fn every_command_of_the_crate_has_a_template() {
     use Family::{Connection, Keyspace, Script, Transaction};
     for spec in CommandSpec::all() {
         let is_external = matches!(spec.family(), Connection | Keyspace | Script | Transaction);
-        let mut words = TEMPLATES.iter().flat_map(|family| family.split([' ', '!']));
+        let mut words = TEMPLATES
+            .iter()
+            .chain(&one_key::TEMPLATES)
+            .chain(&[one_key::COMPARED_SEPARATELY])
+            .flat_map(|family| family.split([' ', '!']));
         // The two stores need different amounts of space.
         let is_comparable = !is_external && spec.name() != "memory";
         assert!(

@@ -42,7 +42,7 @@ fn has_written(rest: &str) -> bool {
 fn a_script_that_stops_where_redis_would_continue_writes_nothing() {
     for rest in [
         "PUBLISH news x",
-        "HRANDFIELD k",
+        "SORT k",
         "KEYS *",
         "SELECT 1",
         "MEMORY STATS",

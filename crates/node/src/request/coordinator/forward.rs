@@ -23,8 +23,8 @@ use super::{
     write::{Entry, is_too_far_ahead},
 };
 use crate::{
-    Forward, KeyAction, KeyOperation, OperationOutcome, OperationResult, PeerRequest, PeerResponse,
-    Refusal, RequestFailure,
+    Forward, KeyAction, KeyOperation, Level, OperationOutcome, OperationResult, PeerRequest,
+    PeerResponse, Refusal, RequestFailure,
     context::{
         Context,
         ids::IdMap,
@@ -160,7 +160,7 @@ impl Coordinator {
         // A transaction may be too large for one message.
         let fits = pending.operation.value_bytes() <= MAX_VALUE_BYTES;
         // The first release of level 4 closes the connection if it cannot decode an operation.
-        let is_known_to_peers = pending.operation.level() <= cx.level;
+        let is_known_to_peers = cx.level >= Level::NEWEST || pending.operation.level() <= cx.level;
         if !cx.can_forward() || !is_known_to_peers || !fits || buggify!(CoordinateLocally) {
             pending.retry.route = Route::Local;
         }

@@ -6,6 +6,7 @@ use proptest::{collection::vec, prelude::*};
 use crate::frame::words;
 
 pub(super) type Request = Vec<Bytes>;
+type Templates = &'static [&'static str];
 
 /// The keys that commands share. They include the empty key and a binary one.
 pub(super) const KEYS: [&[u8]; 3] = [b"k", b"", b"\xff\0\r\n"];
@@ -57,6 +58,14 @@ fn choices(placeholder: &str) -> Option<&'static str> {
         "b" => "-inf|-inf|+inf|+inf|0|1|2|(0|(1|(2|-1|1.5|(inf|(-inf|(|| 1|1e400|nan|[1",
         "l" => "-|+|-|+|[A|(A|[B|(ab|[|(|A|+a",
         "g" => "*|**|?|a*|*b*|[A-B]|[^A]*|\\*|a?c|[|",
+        "s" => "k",
+        "j" => "0|1|2|3|7|8|9|17|100|-1|-2|-9|-100",
+        "y" => "u1|u4|u8|i5|i8|i16|u63|i64|u64|i0",
+        "p" => "0|3|8|#1|#2|-1",
+        "w" => "WRAP|SAT|FAIL|sat",
+        "d" => "LEFT|RIGHT|left|UP",
+        "u" => "BIT|BYTE|bit|WORD",
+        "m" => "MIN|MAX|SUM",
         "o" => "NX|XX|GET|get|KEEPTTL|PERSIST",
         "e" => "EX|PX|EXAT|PXAT|px",
         "c" => "NX|XX|GT|LT|gt",
@@ -88,9 +97,9 @@ impl Dice {
         }
     }
 
-    fn request(&mut self, main_family: usize) -> Request {
-        let family = if self.below(5) < 4 { main_family } else { self.below(TEMPLATES.len()) };
-        let template = self.pick(TEMPLATES[family].split("; "));
+    fn request(&mut self, templates: Templates, main_family: usize) -> Request {
+        let family = if self.below(5) < 4 { main_family } else { self.below(templates.len()) };
+        let template = self.pick(templates[family].split("; "));
         let mut request = Vec::new();
         for word in template.trim_start_matches('!').split(' ') {
             match word {
@@ -127,10 +136,10 @@ fn has_distant_expiry(request: &Request) -> bool {
 }
 
 /// One request, or a whole transaction.
-fn step(main_family: usize) -> impl Strategy<Value = Vec<Request>> {
+fn step(templates: Templates, main_family: usize) -> impl Strategy<Value = Vec<Request>> {
     let request = vec(any::<u16>(), 24)
         .no_shrink()
-        .prop_map(move |numbers| Dice(numbers.into_iter()).request(main_family));
+        .prop_map(move |numbers| Dice(numbers.into_iter()).request(templates, main_family));
     let other = prop::sample::select(&["ECHO a", "MULTI", "WATCH k"][..]).prop_map(words);
     let body = vec(prop_oneof![12 => request.clone(), 1 => other], 0..6);
     let transaction = (body, prop::bool::weighted(0.9)).prop_map(|(mut body, is_executed)| {
@@ -143,7 +152,7 @@ fn step(main_family: usize) -> impl Strategy<Value = Vec<Request>> {
 }
 
 /// A sequence of steps, most of which use the commands of one family.
-pub(super) fn sequence() -> impl Strategy<Value = Vec<Vec<Request>>> {
-    let of_family = |family| vec(step(family), 1..60);
-    prop::strategy::Union::new((0..TEMPLATES.len()).map(of_family))
+pub(super) fn sequence(templates: Templates) -> impl Strategy<Value = Vec<Vec<Request>>> {
+    let of_family = |family| vec(step(templates, family), 1..60);
+    prop::strategy::Union::new((0..templates.len()).map(of_family))
 }

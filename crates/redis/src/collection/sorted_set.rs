@@ -1,0 +1,93 @@
+//! Sorted sets.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+
+use super::{Collection, Writer, read_array, read_string};
+use crate::{Reply, ValueType};
+
+/// Distinct members, sorted by score and then by member. No score is NaN or negative zero.
+#[derive(Default)]
+pub(crate) struct SortedSet {
+    scores: BTreeMap<Bytes, f64>,
+    /// The members, after the [sortable bits](sortable) of their scores.
+    order: BTreeSet<(i64, Bytes)>,
+}
+
+/// Converts the bits of a score to an integer with the same order, and back, as `f64::total_cmp` does.
+const fn sortable(bits: i64) -> i64 {
+    if bits < 0 { bits ^ i64::MAX } else { bits }
+}
+
+fn entry(score: f64, member: &Bytes) -> (i64, Bytes) {
+    (sortable(score.to_bits().cast_signed()), member.clone())
+}
+
+impl SortedSet {
+    pub(crate) fn score(&self, member: &[u8]) -> Option<f64> {
+        self.scores.get(member).copied()
+    }
+
+    pub(crate) fn insert(&mut self, score: f64, member: &Bytes) {
+        let score = score + 0.0; // turns -0 into 0
+        if let Some(old) = self.scores.insert(member.clone(), score) {
+            self.order.remove(&entry(old, member));
+        }
+        self.order.insert(entry(score, member));
+    }
+
+    /// Returns whether the member existed.
+    pub(crate) fn remove(&mut self, member: &Bytes) -> bool {
+        self.scores.remove(member).is_some_and(|score| self.order.remove(&entry(score, member)))
+    }
+
+    /// The scores and members, in ascending or descending order.
+    pub(crate) fn iter(&self, is_reversed: bool) -> impl Iterator<Item = (f64, &Bytes)> {
+        let mut entries = self.order.iter();
+        let entries =
+            std::iter::from_fn(
+                move || if is_reversed { entries.next_back() } else { entries.next() },
+            );
+        entries.map(|(bits, member)| (f64::from_bits(sortable(*bits).cast_unsigned()), member))
+    }
+}
+
+impl<'a> FromIterator<(f64, &'a Bytes)> for SortedSet {
+    fn from_iter<I: IntoIterator<Item = (f64, &'a Bytes)>>(elements: I) -> Self {
+        let mut set = Self::default();
+        elements.into_iter().for_each(|(score, member)| set.insert(score, member));
+        set
+    }
+}
+
+impl Collection for SortedSet {
+    const TYPE: ValueType = ValueType::SortedSet;
+
+    fn len(&self) -> usize {
+        self.scores.len()
+    }
+
+    fn write_elements(&self, out: &mut Writer) -> Result<(), Reply> {
+        self.iter(false).try_for_each(|(score, member)| {
+            out.write(&score.to_le_bytes())?;
+            out.write_string(member)
+        })
+    }
+
+    fn read_elements(input: &mut Bytes, count: u32) -> Option<Self> {
+        let is_score = |score: &f64| !score.is_nan() && score.to_bits() != (-0.0_f64).to_bits();
+        let elements = (0..count).map(|_| {
+            let score = read_array(input).map(f64::from_le_bytes).filter(is_score)?;
+            Some((score, read_string(input)?))
+        });
+        let elements = elements.collect::<Option<Vec<_>>>().filter(|it| it.is_sorted())?;
+        let (len, order) = (
+            elements.len(),
+            elements.iter().map(|(score, member)| entry(*score, member)).collect(),
+        );
+        let scores: BTreeMap<_, _> =
+            elements.into_iter().map(|(score, member)| (member, score)).collect();
+        (scores.len() == len).then_some(Self { scores, order })
+    }
+}

@@ -1,0 +1,162 @@
+//! The payloads of `DUMP` and `RESTORE`: a type, a value as in an RDB file, the RDB version and a checksum.
+//!
+//! Values are written in the plain encodings, which Redis 5 and later accept. The compact ones are only read.
+
+mod packed;
+mod reader;
+
+use bytes::Bytes;
+use crc::{CRC_64_REDIS, Crc};
+
+use self::reader::Reader;
+use crate::{
+    Reply, Value, ValueType,
+    collection::{Collection, Hash, List, Set, SortedSet},
+    error, float,
+};
+
+const RDB_VERSION: u16 = 9;
+static CHECKSUM: Crc<u64> = Crc::<u64>::new(&CRC_64_REDIS);
+
+const BAD_CHECKSUM: Reply = error::fixed("ERR DUMP payload version or checksum are wrong");
+const MALFORMED: Reply = error::fixed("ERR Bad data format");
+const UNSUPPORTED: Reply = error::fixed(
+    "ERR Quorate cannot store this type: a stream, a module's value, or a hash with expiring fields",
+);
+
+/// The first byte of a payload.
+mod kind {
+    pub(super) const STRING: u8 = 0;
+    pub(super) const LIST: u8 = 1;
+    pub(super) const SET: u8 = 2;
+    pub(super) const HASH: u8 = 4;
+    pub(super) const ZSET: u8 = 5;
+    pub(super) const LIST_ZIPLIST: u8 = 10;
+    pub(super) const SET_INTSET: u8 = 11;
+    pub(super) const ZSET_ZIPLIST: u8 = 12;
+    pub(super) const HASH_ZIPLIST: u8 = 13;
+    pub(super) const LIST_ZIPLISTS: u8 = 14;
+    pub(super) const HASH_LISTPACK: u8 = 16;
+    pub(super) const ZSET_LISTPACK: u8 = 17;
+    pub(super) const LIST_LISTPACKS: u8 = 18;
+    pub(super) const SET_LISTPACK: u8 = 20;
+}
+
+/// Serializes a value, without its expiry and a string's media type.
+///
+/// # Errors
+/// The reply for a damaged collection.
+pub fn serialize(value: &Value) -> Result<Bytes, Reply> {
+    let (bytes, mut out) = (value.bytes.clone(), Vec::with_capacity(value.bytes.len() + 16));
+    let mut start = |kind, len| {
+        out.push(kind);
+        write_length(len, &mut out);
+    };
+    match value.value_type() {
+        ValueType::String => {
+            start(kind::STRING, bytes.len());
+            out.extend(&bytes);
+        }
+        ValueType::List => {
+            let list = List::decode(bytes)?;
+            start(kind::LIST, list.len());
+            list.iter().for_each(|it| write_string(it, &mut out));
+        }
+        ValueType::Set => {
+            let set = Set::decode(bytes)?;
+            start(kind::SET, set.len());
+            set.iter().for_each(|it| write_string(it, &mut out));
+        }
+        ValueType::Hash => {
+            let hash = Hash::decode(bytes)?;
+            start(kind::HASH, hash.len());
+            hash.iter().flat_map(<[_; 2]>::from).for_each(|it| write_string(it, &mut out));
+        }
+        ValueType::SortedSet => {
+            let set = SortedSet::decode(bytes)?;
+            start(kind::ZSET, set.len());
+            for (score, member) in set.iter(true) {
+                write_string(member, &mut out);
+                out.extend(score.to_le_bytes());
+            }
+        }
+    }
+    Ok(sealed(out))
+}
+
+/// Appends the version and the checksum to a type and its value.
+#[must_use]
+pub fn sealed(mut body: Vec<u8>) -> Bytes {
+    body.extend(RDB_VERSION.to_le_bytes());
+    body.extend(CHECKSUM.checksum(&body).to_le_bytes());
+    body.into()
+}
+
+/// Parses a payload of any RDB version, because a type keeps its encoding.
+///
+/// # Errors
+/// The reply for a payload that is malformed, too large, or of a type that Quorate lacks.
+pub fn deserialize(payload: &Bytes) -> Result<Value, Reply> {
+    let checked = payload
+        .split_last_chunk()
+        .filter(|(rest, sum)| CHECKSUM.checksum(rest) == u64::from_le_bytes(**sum));
+    let Some(([kind, body @ .., _, _], _)) = checked else { return Err(BAD_CHECKSUM) };
+    let mut input = Reader::new(payload.slice_ref(body));
+    let value = match *kind {
+        kind::STRING => Value::new(input.string()?, None, None),
+        kind::LIST | kind::LIST_ZIPLIST | kind::LIST_ZIPLISTS | kind::LIST_LISTPACKS => {
+            let elements = input.elements(*kind)?;
+            stored(elements.len(), &List::from(elements))?
+        }
+        kind::SET | kind::SET_INTSET | kind::SET_LISTPACK => {
+            let members = input.elements(*kind)?;
+            stored(members.len(), &Set::from_iter(members))?
+        }
+        kind::HASH | kind::HASH_ZIPLIST | kind::HASH_LISTPACK => {
+            let (strings, mut hash) = (input.elements(*kind)?, Hash::default());
+            for [field, value] in strings.as_chunks().0 {
+                hash.insert(field.clone(), value.clone());
+            }
+            stored(strings.len().div_ceil(2), &hash)?
+        }
+        kind::ZSET | kind::ZSET_ZIPLIST | kind::ZSET_LISTPACK => {
+            let score = |bytes: &[u8]| match *kind {
+                kind::ZSET => {
+                    bytes.try_into().ok().map(f64::from_le_bytes).filter(|it| !it.is_nan())
+                }
+                _ => float::parse_score_bound(bytes),
+            };
+            let strings = input.elements(*kind)?;
+            let set: Option<SortedSet> = strings
+                .as_chunks()
+                .0
+                .iter()
+                .map(|[member, it]| Some((score(it)?, member)))
+                .collect();
+            stored(strings.len().div_ceil(2), &set.ok_or(MALFORMED)?)?
+        }
+        _ => return Err(UNSUPPORTED),
+    };
+    input.finish().map(|()| value)
+}
+
+/// Encodes a collection, unless it is empty or some of its `count` elements were duplicates.
+fn stored<C: Collection>(count: usize, collection: &C) -> Result<Value, Reply> {
+    if count == 0 || count != collection.len() {
+        return Err(MALFORMED);
+    }
+    Ok(Value::new(collection.encode()?, C::TYPE.media_type(), None))
+}
+
+fn write_length(len: usize, out: &mut Vec<u8>) {
+    match u32::try_from(len).expect("values are far smaller").to_be_bytes() {
+        [0, 0, 0, low @ ..64] => out.push(low),
+        [0, 0, high @ ..64, low] => out.extend([0x40 | high, low]),
+        bytes => out.extend([0x80].into_iter().chain(bytes)),
+    }
+}
+
+fn write_string(string: &[u8], out: &mut Vec<u8>) {
+    write_length(string.len(), out);
+    out.extend(string);
+}

@@ -1,0 +1,103 @@
+//! Keeps a collection decoded from one command of an operation to the next, and encodes it once at the end.
+
+use std::any::Any;
+
+use bytes::Bytes;
+
+use super::KeyState;
+use crate::{
+    Command, Reply, Value, ValueType,
+    collection::{Collection, MAX_COLLECTION_BYTES},
+};
+
+/// The most that an argument adds to a collection beyond its own bytes: a length with a score or a 64-bit sum.
+const ELEMENT_BYTES: usize = 24;
+/// The longest text of an 80-bit float.
+const FLOAT_BYTES: usize = 5 << 10;
+
+/// A collection of any type.
+pub(super) trait Decoded: Any {
+    fn value_type(&self) -> ValueType;
+    fn has_elements(&self) -> bool;
+    fn to_bytes(&self) -> Result<Bytes, Reply>;
+}
+
+impl<C: Collection> Decoded for C {
+    fn value_type(&self) -> ValueType {
+        C::TYPE
+    }
+
+    fn has_elements(&self) -> bool {
+        self.len() > 0
+    }
+
+    fn to_bytes(&self) -> Result<Bytes, Reply> {
+        self.encode()
+    }
+}
+
+impl KeyState {
+    /// The key's collection, which is empty if the key is absent. Call [`commit`](Self::commit) after changing it.
+    pub(super) fn load<C: Collection>(&mut self) -> Result<&mut C, Reply> {
+        if self.decoded.as_ref().is_none_or(|it| it.value_type() != C::TYPE) {
+            self.decoded =
+                Some(Box::new(self.bytes(C::TYPE)?.map_or_else(|| Ok(C::default()), C::decode)?));
+        }
+        let decoded: &mut dyn Any = self.decoded.as_deref_mut().expect("it was just decoded");
+        Ok(decoded.downcast_mut().expect("it has this type"))
+    }
+
+    /// Makes the loaded collection the key's value, and keeps the expiry. An empty collection deletes the key.
+    pub(super) fn commit(&mut self) {
+        let Some(decoded) = self.decoded.as_ref().filter(|it| it.has_elements()) else {
+            return self.replace(None);
+        };
+        self.value.get_or_insert_with(|| {
+            Value::new(Bytes::new(), decoded.value_type().media_type(), None)
+        });
+        (self.is_changed, self.has_stale_bytes) = (true, true);
+    }
+
+    /// Commits the loaded collection if `count` elements have changed, and replies with that number.
+    pub(super) fn commit_count(&mut self, count: usize) -> Reply {
+        if count > 0 {
+            self.commit();
+        }
+        Reply::count(count)
+    }
+
+    /// Replaces any value and its expiry with the result of a `STORE` command, and replies with its size.
+    pub(super) fn overwrite<C: Collection>(&mut self, result: &C) -> Result<Reply, Reply> {
+        let bytes = (result.len() > 0).then(|| result.encode()).transpose()?;
+        if bytes.is_some() || self.value.is_some() {
+            self.replace(bytes.map(|bytes| Value::new(bytes, C::TYPE.media_type(), None)));
+        }
+        Ok(Reply::count(result.len()))
+    }
+
+    /// Counts the most that a write can add. Returns whether the collection then certainly fits, so that it need not be encoded yet.
+    pub(super) fn reserve(&mut self, command: &Command) -> bool {
+        self.reserved_bytes +=
+            command.args().iter().skip(1).map(|arg| arg.len() + ELEMENT_BYTES).sum::<usize>();
+        self.reserved_bytes +=
+            if command.spec().name() == "hincrbyfloat" { FLOAT_BYTES } else { 0 };
+        self.stored_bytes() + self.reserved_bytes <= MAX_COLLECTION_BYTES.min(self.max_value_bytes)
+    }
+
+    /// Brings the bytes of the value up to date.
+    pub(super) fn try_encode(&mut self) -> Result<(), Reply> {
+        if let (true, Some(value), Some(decoded)) =
+            (self.has_stale_bytes, &mut self.value, &self.decoded)
+        {
+            value.bytes = decoded.to_bytes()?;
+        }
+        (self.has_stale_bytes, self.reserved_bytes) = (false, 0);
+        Ok(())
+    }
+
+    /// The value with current bytes, between two writes.
+    pub(super) fn encoded(&mut self) -> Option<&Value> {
+        self.try_encode().expect("room for the changes was reserved");
+        self.value.as_ref()
+    }
+}

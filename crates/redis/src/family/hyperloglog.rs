@@ -1,0 +1,151 @@
+//! HyperLogLogs, with the hash and the two encodings of Redis, so that they keep counting after a migration.
+//!
+//! The header is `HYLL`, the encoding, three zeros, and a cached count whose top bit marks it as outdated. The dense encoding packs
+//! the registers into six bits each. The sparse one has runs: `00llllll` and `01llllll llllllll` of zeros, and `1vvvvvll` of a value.
+
+use std::f64::consts::LN_2;
+
+use bytes::Bytes;
+
+use super::{
+    KeyState,
+    string::{edit, load},
+};
+use crate::{Reply, error};
+
+const INDEX_BITS: u32 = 14;
+const REGISTERS: usize = 1 << INDEX_BITS;
+/// The bits of a hash that remain after the index.
+const RANK_BITS: usize = 50;
+const HEADER_BYTES: usize = 16;
+const DENSE_BYTES: usize = REGISTERS * 6 / 8;
+const MAX_SPARSE_BYTES: usize = 3000;
+
+const INVALID: Reply = error::fixed("WRONGTYPE Key is not a valid HyperLogLog string value.");
+const CORRUPT: Reply = error::fixed("INVALIDOBJ Corrupted HLL object detected");
+
+/// The registers, one byte each.
+struct Registers(Vec<u8>);
+
+pub(crate) fn pfadd(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+    let (mut registers, mut is_changed) = (Registers::load(state)?, state.value.is_none());
+    for element in args {
+        is_changed |= registers.add(element);
+    }
+    if is_changed {
+        edit(state, registers.encode());
+    }
+    Ok(Reply::flag(is_changed))
+}
+
+pub(crate) fn pfcount(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
+    Ok(Reply::Integer(Registers::load(state)?.estimate()))
+}
+
+/// Merging a key with itself only creates it.
+pub(crate) fn pfmerge(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
+    let bytes = Registers::load(state)?.encode();
+    edit(state, bytes);
+    Ok(Reply::OK)
+}
+
+impl Registers {
+    fn load(state: &KeyState) -> Result<Self, Reply> {
+        let Some(string) = load(state)? else { return Ok(Self(vec![0; REGISTERS])) };
+        let (header, body) = string.split_at_checked(HEADER_BYTES).ok_or(INVALID)?;
+        match &header[..5] {
+            b"HYLL\0" if body.len() == DENSE_BYTES => {
+                let unpack = |&[a, b, c]: &[u8; 3]| {
+                    [a, a >> 6 | b << 2, b >> 4 | c << 4, c >> 2].map(|it| it & 63)
+                };
+                Ok(Self(body.as_chunks().0.iter().flat_map(unpack).collect()))
+            }
+            b"HYLL\x01" => Self::from_sparse(body).ok_or(CORRUPT),
+            _ => Err(INVALID),
+        }
+    }
+
+    fn from_sparse(mut body: &[u8]) -> Option<Self> {
+        let mut registers = Vec::with_capacity(REGISTERS);
+        while registers.len() < REGISTERS {
+            let (value, len) = match *body.split_off_first()? {
+                byte @ ..0x40 => (0, usize::from(byte)),
+                byte @ 0x40..0x80 => {
+                    (0, usize::from(byte & 63) << 8 | usize::from(*body.split_off_first()?))
+                }
+                byte => ((byte >> 2 & 31) + 1, usize::from(byte & 3)),
+            };
+            registers.resize(registers.len() + len + 1, value);
+        }
+        (registers.len() == REGISTERS && body.is_empty()).then_some(Self(registers))
+    }
+
+    fn to_sparse(&self) -> Option<Vec<u8>> {
+        let mut body = Vec::new();
+        for run in self
+            .0
+            .chunk_by(|a, b| a == b)
+            .flat_map(|run| run.chunks(if run[0] == 0 { REGISTERS } else { 4 }))
+        {
+            match (run[0], u16::try_from(run.len() - 1).ok()?.to_be_bytes()) {
+                _ if HEADER_BYTES + body.len() >= MAX_SPARSE_BYTES => return None,
+                (0, [0, len @ ..64]) => body.push(len),
+                (0, [high, low]) => body.extend([0x40 | high, low]),
+                (value @ 1..=32, [_, len]) => body.push(0x80 | (value - 1) << 2 | len),
+                _ => return None,
+            }
+        }
+        Some(body)
+    }
+
+    fn encode(&self) -> Bytes {
+        let pack = |&[a, b, c, d]: &[u8; 4]| [a | b << 6, b >> 2 | c << 4, c >> 4 | d << 2];
+        let (encoding, body) = match self.to_sparse() {
+            Some(body) => (1, body),
+            None => (0, self.0.as_chunks().0.iter().flat_map(pack).collect()),
+        };
+        [&b"HYLL"[..], &[encoding], &[0; 10], &[0x80], &body].concat().into()
+    }
+
+    /// Returns whether a register has changed.
+    fn add(&mut self, element: &[u8]) -> bool {
+        let hash = murmur64a(element);
+        let rank = u8::try_from((hash >> INDEX_BITS | 1 << RANK_BITS).trailing_zeros() + 1)
+            .expect("it is at most 51");
+        let register = &mut self.0[usize::try_from(hash % REGISTERS as u64).expect("it is small")];
+        std::mem::replace(register, rank.max(*register)) < rank
+    }
+
+    /// Ertl, "New cardinality estimation algorithms for HyperLogLog sketches", 2017, algorithm 6.
+    #[expect(clippy::cast_possible_truncation, reason = "the estimate saturates")]
+    fn estimate(&self) -> i64 {
+        let (mut counts, m) = ([0.0; 64], REGISTERS as f64);
+        self.0.iter().for_each(|rank| counts[usize::from(*rank)] += 1.0);
+        let z = counts[1..=RANK_BITS]
+            .iter()
+            .rfold(m * tau(1.0 - counts[RANK_BITS + 1] / m), |z, count| (z + count) / 2.0);
+        (m * m / (2.0 * LN_2) / (z + m * sigma(counts[0] / m))).round() as i64
+    }
+}
+
+fn sigma(x: f64) -> f64 {
+    x + (1..64).map(|k| x.powf(f64::from(k).exp2()) * f64::from(k - 1).exp2()).sum::<f64>()
+}
+
+fn tau(x: f64) -> f64 {
+    let terms =
+        (1..64).map(|k| f64::from(-k).exp2()).map(|power| (1.0 - x.powf(power)).powi(2) * power);
+    (1.0 - x - terms.sum::<f64>()) / 3.0
+}
+
+/// Appleby's MurmurHash64A, with Redis's seed.
+fn murmur64a(bytes: &[u8]) -> u64 {
+    let (multiply, mix) =
+        (|it: u64| it.wrapping_mul(0xc6a4_a793_5bd1_e995), |it: u64| it ^ it >> 47);
+    let (words, rest) = bytes.as_chunks();
+    let words = words.iter().map(|word| multiply(mix(multiply(u64::from_le_bytes(*word)))));
+    let rest = rest.iter().rev().map(|byte| u64::from(*byte)).reduce(|word, byte| word << 8 | byte);
+    mix(multiply(mix(words
+        .chain(rest)
+        .fold(0xadc8_3b19 ^ multiply(bytes.len() as u64), |hash, word| multiply(hash ^ word)))))
+}
