@@ -4,6 +4,7 @@ mod admin;
 mod compat;
 pub mod config;
 mod embed;
+mod handshakes;
 pub mod http;
 mod join;
 mod listen;

@@ -7,6 +7,7 @@
 //! start to drain, and a connection above the limit gets a proper error reply.
 
 use std::{
+    io,
     net::SocketAddr,
     pin::pin,
     sync::{Arc, atomic::Ordering},
@@ -183,6 +184,23 @@ impl Connections {
         let (id, service, mut stopped) = (self.last_id, Arc::clone(service), self.stop.subscribe());
         self.tasks.spawn(async move {
             let Some(tls) = &service.tls else {
+                let is_tls = tokio::select! {
+                    is_tls = starts_handshake(&socket) => is_tls,
+                    _ = stopped.changed() => false,
+                };
+                if is_tls {
+                    let cause = "this node has no TLS: use redis:// instead of rediss://";
+                    crate::handshakes::log_failure(&io::Error::new(
+                        io::ErrorKind::InvalidData,
+                        cause,
+                    ));
+                    return output::close(
+                        socket,
+                        Some(Reply::error("ERR", cause)),
+                        Linger::REJECTED,
+                    )
+                    .await;
+                }
                 return connection::serve(socket, (id, port), &service, stopped).await;
             };
             // Boxed, so that plaintext connections do not pay for the size of the TLS future.
@@ -195,10 +213,16 @@ impl Connections {
                     Ok((stream, _)) => {
                         connection::serve(stream, (id, port), &service, stopped).await
                     }
-                    Err(error) => tracing::debug!(%error, "a TLS handshake failed"),
+                    Err(error) => crate::handshakes::log_failure(&error),
                 }
             })
             .await;
         });
     }
+}
+
+/// Whether a new connection begins with a TLS record. It would otherwise wait forever, as an incomplete inline command.
+async fn starts_handshake(socket: &TcpStream) -> bool {
+    let mut first = [0; 2];
+    timeout(REJECTED_HANDSHAKE, socket.peek(&mut first)).await.is_ok() && first == [22, 3]
 }

@@ -14,8 +14,10 @@ use rustls::{
     client::{Resumption, WebPkiServerVerifier, danger::ServerCertVerifier, verify_server_name},
     crypto::{CryptoProvider, ring},
     pki_types::{CertificateDer, DnsName, PrivateKeyDer, ServerName, UnixTime},
-    server::{ParsedCertificate, WebPkiClientVerifier, danger::ClientCertVerifier},
-    version::TLS13,
+    server::{
+        NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier, danger::ClientCertVerifier,
+    },
+    version::{TLS12, TLS13},
 };
 use tokio::{net::TcpStream, time::timeout};
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
@@ -41,12 +43,16 @@ const SPEAK_TLS: &str = "HTTP/1.1 400 Bad Request\r\nContent-Type: application/p
     Connection: close\r\nContent-Length: 136\r\n\r\n\
     {\"type\":\"about:blank\",\"title\":\"Bad request\",\"status\":400,\"detail\":\"this node speaks TLS only: use https://, and --ca FILE with quorate\"}";
 
+const SPEAK_TLS_IN_RESP: &str =
+    "-ERR this node speaks TLS only: use rediss://, or --tls with redis-cli\r\n";
+
 /// A node's TLS configuration, as most recently loaded from its [`TlsFiles`].
 ///
 /// Client certificates are optional, but one that is presented must be signed by the cluster's CA.
 /// When this node dials a peer, the peer must present a certificate for its node id.
 ///
-/// Only TLS 1.3 is supported. Session resumption is disabled, so certificates are verified on every
+/// Peers use TLS 1.3, and clients 1.2 or 1.3.
+/// Session resumption is disabled, so certificates are verified on every
 /// connection.
 #[derive(Clone)]
 pub struct Tls(Arc<Inner>);
@@ -113,7 +119,9 @@ impl Tls {
         let mut place = self.0.handshakes.enter();
         let handshake = async {
             let mut first = [0];
-            socket.peek(&mut first).await?;
+            if socket.peek(&mut first).await? == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
             if first != [HANDSHAKE_RECORD] {
                 return Err(speak_tls(&socket));
             }
@@ -206,11 +214,12 @@ fn server_config(
     key: PrivateKeyDer<'static>,
 ) -> Result<ServerConfig, rustls::Error> {
     let mut config = ServerConfig::builder_with_provider(Arc::clone(provider))
-        .with_protocol_versions(&[&TLS13])?
+        .with_protocol_versions(&[&TLS13, &TLS12])?
         .with_client_cert_verifier(clients)
         .with_single_cert(chain, key)?;
     config.alpn_protocols = vec![ALPN.to_vec()];
     config.send_tls13_tickets = 0;
+    config.session_storage = Arc::new(NoServerSessionStorage {});
     Ok(config)
 }
 
@@ -314,7 +323,11 @@ fn malformed(what: &'static str, error: &dyn fmt::Display) -> TlsProblem {
 fn speak_tls(socket: &TcpStream) -> io::Error {
     // Read the request first: closing a socket with unread data sends a reset, which can discard
     // the response.
-    let _ = socket.try_read(&mut [0; 4096]);
-    let _ = socket.try_write(SPEAK_TLS.as_bytes());
+    let mut request = [0; 4096];
+    let _ = socket.try_read(&mut request);
+    let line = request.split(|byte| *byte == b'\n').next().unwrap_or_default();
+    let is_resp = line.starts_with(b"*")
+        || line.ends_with(b"\r") && !line.windows(6).any(|it| it == b" HTTP/");
+    let _ = socket.try_write(if is_resp { SPEAK_TLS_IN_RESP } else { SPEAK_TLS }.as_bytes());
     io::Error::new(io::ErrorKind::InvalidData, "it does not speak TLS")
 }

@@ -229,7 +229,7 @@ async fn encrypted(
     };
     match accepted {
         Ok((stream, shown)) => serve_connection(stream, opened, registered, shown, served).await,
-        Err(error) => tracing::debug!(%error, "a TLS handshake failed"),
+        Err(error) => crate::handshakes::log_failure(&error),
     }
 }
 
