@@ -53,6 +53,23 @@ impl Database {
         })
     }
 
+    /// The database of a stored key, and the client's name for it. `None` if it belongs to one of the store's own tables.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_stored(key: &Key) -> Option<(Self, &[u8])> {
+        let Some(rest) = key.as_bytes().strip_prefix(RESERVED_PREFIX) else {
+            return Some((Self(0), key.as_bytes()));
+        };
+        let mut parts = rest.strip_prefix(b"db")?.splitn(2, |byte| *byte == b'/');
+        Some((Self::parse(parts.next()?).ok()?, parts.next()?))
+    }
+
+    /// The number that `SELECT` takes.
+    #[must_use]
+    pub const fn index(self) -> usize {
+        self.0 as usize
+    }
+
     /// Checks that a key has a [stored key](Self::stored_key).
     pub(crate) fn check_key(self, key: &Bytes) -> Result<(), Reply> {
         let is_valid = self.is_stored_unchanged(key) && key.len() <= MAX_KEY_BYTES;

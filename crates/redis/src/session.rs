@@ -48,6 +48,12 @@ pub trait Host {
 
     /// The facts that `INFO`, `TIME` and similar commands report.
     fn info(&self) -> ServerInfo;
+
+    /// The fields that only `INFO` reports, separated by spaces, after the name of their section.
+    #[doc(hidden)]
+    fn statistics(&self) -> Vec<(&'static str, String)> {
+        vec![("Memory", "maxmemory:0".to_owned())]
+    }
 }
 
 /// Interprets the requests of one connection.
@@ -121,7 +127,7 @@ impl Session {
         match command.spec().name() {
             "exec" | "reset" | "quit" => true,
             _ if self.transaction.is_some() => false,
-            "select" | "watch" | "wait" | "script" => true,
+            "select" | "watch" | "wait" | "script" | "info" => true,
             // A transaction sets the client's name only when it has its reply.
             "client" | "hello" => true,
             _ => command.spec().family() == Family::Keyspace,

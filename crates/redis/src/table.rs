@@ -121,6 +121,22 @@ impl CommandSpec {
         Some(SORTED[index].1).filter(|spec| spec.name.len() == name.len())
     }
 
+    /// Whether a command is supported, given its name in `INFO commandstats`, such as `get` or `client|id`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn supports(name: &str) -> bool {
+        const SUBCOMMANDS: &str = "client|id client|getname client|setname client|setinfo command|count command|list command|info \
+            config|get function|flush memory|usage script|load script|exists script|flush";
+        Self::find(name.as_bytes()).is_some() || SUBCOMMANDS.split(' ').any(|it| it == name)
+    }
+
+    /// The position in [`all`](Self::all).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn index(&'static self) -> usize {
+        (std::ptr::from_ref(self).addr() - TABLE.as_ptr().addr()) / size_of::<Self>()
+    }
+
     /// The name, in lower case.
     #[must_use]
     pub const fn name(&self) -> &'static str {

@@ -24,6 +24,11 @@ impl MemoryLimit {
         )
     }
 
+    #[cfg(feature = "redis")]
+    pub(crate) const fn bytes(self) -> Option<u64> {
+        self.0
+    }
+
     /// The part for the index. Repair and a restart can add a quarter to it.
     pub(crate) fn for_keys(self) -> Option<u64> {
         self.0.map(|bytes| (bytes - bytes.min(FULL_BUFFERS_FROM_BYTES) / 2).min(bytes / 10 * 7))

@@ -1,5 +1,6 @@
 //! The Redis protocol listener. It moves bytes between sockets and `quorate-redis`, and executes commands on the node.
 
+mod census;
 mod client;
 mod connection;
 mod cursors;
@@ -9,6 +10,7 @@ mod listener;
 mod output;
 mod rename;
 mod scripts;
+mod statistics;
 mod stop;
 mod store;
 
@@ -21,7 +23,7 @@ use quorate_runtime::{Budget, Handle, now};
 use quorate_transport::Tls;
 
 pub(crate) use self::listener::serve;
-use self::{scripts::ScriptCache, store::Store};
+use self::{census::Census, scripts::ScriptCache, statistics::Statistics, store::Store};
 use crate::{
     LiveAccess,
     admin::{CommandLabels, Environment, RedisStatus},
@@ -43,6 +45,9 @@ pub(crate) struct Service {
     tls: Option<Tls>,
     limits: HttpLimits,
     memory: Arc<Budget>,
+    memory_limit: MemoryLimit,
+    statistics: Statistics,
+    census: Census,
     status: Arc<RedisStatus>,
     /// The counters of each family, in the order of [`OUTCOMES`]. `None` stands for unknown commands.
     counters: Vec<(Option<Family>, [Counter; 4])>,
@@ -80,6 +85,9 @@ impl Service {
             tls: http.tls.clone(),
             limits: http.limits.clone(),
             memory: Arc::new(Budget::new(MemoryLimit::of(config).buffer(SHARED_BYTES, 5))),
+            memory_limit: MemoryLimit::of(config),
+            statistics: Statistics::new(),
+            census: Census::default(),
             counters: counters.collect(),
             status,
             started: now().instant,

@@ -42,6 +42,10 @@ impl Session {
                 Ok(Reply::status("RESET"))
             }
             "ping" | "echo" => Ok(stateless(command, 0).expect("they need no state")),
+            "info" => server::execute(
+                command,
+                &super::ServerInfo { statistics: host.statistics(), ..host.info() },
+            ),
             _ => server::execute(command, &host.info()),
         };
         result.unwrap_or_else(|error| error)

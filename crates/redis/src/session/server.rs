@@ -34,6 +34,9 @@ pub struct ServerInfo {
     pub max_value_bytes: usize,
     /// The number of nodes that have a write when it is acknowledged.
     pub majority: usize,
+    /// Further fields of `INFO`, by the name of their section.
+    #[doc(hidden)]
+    pub statistics: Vec<(&'static str, String)>,
 }
 
 pub(super) fn execute(command: &Command, server: &ServerInfo) -> Result<Reply, Reply> {
@@ -64,19 +67,29 @@ fn info(args: &[Bytes], server: &ServerInfo) -> Reply {
     let sections = [
         ("Server", &identity[..]),
         ("Clients", &format!("connected_clients:{connections} maxclients:{max_connections}")),
-        ("Memory", "maxmemory:0 maxmemory_policy:noeviction"),
+        ("Memory", "maxmemory_policy:noeviction"),
         ("Persistence", "loading:0"),
+        ("Stats", ""),
         ("Replication", "role:master connected_slaves:0"),
+        ("Commandstats", ""),
         ("Cluster", "cluster_enabled:0"),
         ("Keyspace", ""),
     ];
     let has = |name: &str| args.iter().any(|arg| arg.eq_ignore_ascii_case(name.as_bytes()));
-    let wants_all = args.is_empty() || ["default", "all", "everything"].into_iter().any(has);
+    let is_wanted = |name: &str| {
+        let is_default = name != "Commandstats" && (args.is_empty() || has("default"));
+        is_default || [name, "all", "everything"].into_iter().any(has)
+    };
     let mut text = String::new();
-    for (name, fields) in sections.into_iter().filter(|(name, _)| wants_all || has(name)) {
+    for (name, fields) in sections.into_iter().filter(|(name, _)| is_wanted(name)) {
         let gap = if text.is_empty() { "" } else { "\r\n" };
         write!(text, "{gap}# {name}\r\n").expect("writing to a String cannot fail");
-        text.extend(fields.split_whitespace().flat_map(|field| [field, "\r\n"]));
+        let more = server
+            .statistics
+            .iter()
+            .filter(|it| it.0 == name)
+            .flat_map(|it| it.1.split_whitespace());
+        text.extend(fields.split_whitespace().chain(more).flat_map(|field| [field, "\r\n"]));
     }
     Reply::Verbatim(text.into())
 }

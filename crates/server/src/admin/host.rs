@@ -48,7 +48,7 @@ fn cpu_time() -> Duration {
 }
 
 /// Reads the resident set size, which is the second field of `statm`, in pages (proc(5)).
-fn resident_bytes() -> Option<u64> {
+pub(crate) fn resident_bytes() -> Option<u64> {
     let sizes = fs::read_to_string("/proc/self/statm").ok()?;
     let pages: u64 = sizes.split(' ').nth(1)?.parse().ok()?;
     Some(pages * page_size() as u64)

@@ -12,6 +12,8 @@ mod served_node;
 mod warnings;
 
 #[cfg(feature = "redis")]
+pub(crate) use host::resident_bytes;
+#[cfg(feature = "redis")]
 pub(crate) use overview::{Operation, Outcome, RequestTimes};
 #[cfg(feature = "redis")]
 pub(crate) use redis_status::CommandLabels;

@@ -1,6 +1,6 @@
 //! The rights of one client, and the server as its session sees it.
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering};
 
 use bytes::Bytes;
 use quorate_quorum::Quorum;
@@ -22,6 +22,7 @@ pub(super) struct Client<'a> {
 impl<'a> Client<'a> {
     pub(super) fn new(service: &'a Service, port: u16) -> Self {
         service.status.connections.inc();
+        service.statistics.connections.fetch_add(1, Ordering::Relaxed);
         let access = service.access.current();
         Self { service, port, principal: access.client(None), access, password: None }
     }
@@ -79,6 +80,10 @@ impl Host for Client<'_> {
 
     fn splits_transactions(&self) -> bool {
         self.service.splits_transactions
+    }
+
+    fn statistics(&self) -> Vec<(&'static str, String)> {
+        self.service.info_fields(self.allows(b"", false))
     }
 
     fn info(&self) -> ServerInfo {

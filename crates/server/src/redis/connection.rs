@@ -4,6 +4,7 @@
 //! However the connection ends, the commands that have started run to their end, so that no transaction is left half done.
 
 use std::{
+    cell::LazyCell,
     future::poll_fn,
     io,
     pin::{Pin, pin},
@@ -17,7 +18,7 @@ use futures_util::{
     stream::{FuturesUnordered, StreamExt},
 };
 use quorate_redis::{
-    Action, Batch, Command, Completion, Family, Host, KeyspaceCommand, Pipeline, Reply,
+    Action, Batch, Command, CommandSpec, Completion, Host, KeyspaceCommand, Pipeline, Reply,
     RequestLimits, Session, Watch,
 };
 use quorate_runtime::Held;
@@ -35,6 +36,7 @@ use super::{
     keyspace,
     output::{self, Linger, Output},
     scripts::Resolved,
+    statistics::Call,
     stop::StopSignal,
 };
 
@@ -70,8 +72,8 @@ struct Connection<'a> {
     /// A command that waits for all earlier ones.
     held: Option<Command>,
     /// A command that all later ones wait for.
-    exclusive: Option<(Option<Family>, BoxFuture<'a, Finished>)>,
-    pipeline: Pipeline<Option<Family>>,
+    exclusive: Option<(Call, BoxFuture<'a, Finished>)>,
+    pipeline: Pipeline<Call>,
     output: Output,
     memory: Held,
     /// Whether replies can still reach the client.
@@ -94,6 +96,7 @@ enum Finished {
     Reply(Reply),
     Watch(Result<Watch, Reply>),
     Script(Resolved),
+    Counted(Result<Command, Reply>),
 }
 
 enum Event {
@@ -282,15 +285,17 @@ impl<'a> Connection<'a> {
         if self.held.is_some() || !self.input.is_empty() {
             self.client.refresh();
         }
+        let now = LazyCell::new(Instant::now);
         loop {
             let may_write = self.has_unplanned_commands() && !self.is_rest_read_only(socket);
             self.pipeline.set_more_input(may_write);
             while self.may_start()
-                && let Some((reply, protocol, family)) =
+                && let Some((reply, protocol, call)) =
                     self.pipeline.pop_reply(|it| self.session.execute_local(it, &mut self.client))
             {
                 if self.is_replying {
-                    self.service.count(family, &reply);
+                    self.service.count(call.spec.map(CommandSpec::family), &reply);
+                    self.service.statistics.count(call, &reply, *now);
                     self.output.push(&reply, protocol);
                 }
             }
@@ -300,10 +305,25 @@ impl<'a> Connection<'a> {
             else {
                 return;
             };
-            let family = command.as_ref().ok().map(|command| command.spec().family());
+            let call = Call { spec: command.as_ref().ok().map(Command::spec), began: *now };
+            let command = match command {
+                Ok(info) if info.spec().name() == "info" && self.client.allows(b"", false) => {
+                    self.count_keys(info, call);
+                    continue;
+                }
+                command => command,
+            };
             let action = self.session.handle(command, &mut self.client);
-            self.act(action, family);
+            self.act(action, call);
         }
+    }
+
+    /// Holds an `INFO` back until its counts of keys are current.
+    fn count_keys(&mut self, info: Command, call: Call) {
+        let Service { census, store, .. } = self.service;
+        let counted =
+            async move { Finished::Counted(census.prepare(&info, store).await.map(|()| info)) };
+        self.exclusive = Some((call, counted.boxed()));
     }
 
     fn next_command(&mut self) -> Option<Result<Command, Reply>> {
@@ -341,16 +361,16 @@ impl<'a> Connection<'a> {
         }
     }
 
-    fn act(&mut self, action: Action, family: Option<Family>) {
+    fn act(&mut self, action: Action, call: Call) {
         let (Service { store, scripts, .. }, protocol) = (self.service, self.session.protocol());
         let future = match action {
-            Action::Reply(reply) => return self.pipeline.push_reply(reply, protocol, family),
+            Action::Reply(reply) => return self.pipeline.push_reply(reply, protocol, call),
             Action::Close(reply) => {
                 self.stop_reading();
-                return self.pipeline.push_reply(reply, protocol, family);
+                return self.pipeline.push_reply(reply, protocol, call);
             }
             Action::Run(database, plan) => {
-                return self.pipeline.push_plan(database, plan, protocol, family);
+                return self.pipeline.push_plan(database, plan, protocol, call);
             }
             Action::Watch(key) => store.watch(key).map(Finished::Watch).boxed(),
             // Nobody would get the result of these scans.
@@ -358,19 +378,20 @@ impl<'a> Connection<'a> {
                 KeyspaceCommand::Scan(..) | KeyspaceCommand::Keys(..) | KeyspaceCommand::Count(_),
             ) if !self.is_replying => return,
             Action::Keyspace(command) => {
-                keyspace::execute(command, store).map(Finished::Reply).boxed()
+                keyspace::execute(command, store, &self.service.census).map(Finished::Reply).boxed()
             }
             Action::Script(command) => {
                 scripts.execute(command, self.client.caller(), store).map(Finished::Script).boxed()
             }
         };
-        self.exclusive = Some((family, future));
+        self.exclusive = Some((call, future));
     }
 
     fn finish(&mut self, finished: Finished) {
-        let (family, _) = self.exclusive.take().expect("it was running");
+        let (call, _) = self.exclusive.take().expect("it was running");
         let action = match finished {
             Finished::Reply(reply) => Action::Reply(reply),
+            Finished::Counted(info) => self.session.handle(info, &mut self.client),
             Finished::Watch(state) => Action::Reply(self.session.watch(state)),
             Finished::Script(Resolved::Reply(reply)) => {
                 Action::Reply(self.session.reply_or_queue(reply))
@@ -379,7 +400,7 @@ impl<'a> Connection<'a> {
                 self.session.run_script(command, &self.client)
             }
         };
-        self.act(action, family);
+        self.act(action, call);
     }
 
     /// Lets the client's current pipeline finish, after which the connection closes.

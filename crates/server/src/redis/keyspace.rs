@@ -6,6 +6,7 @@ use quorate_node::{MAX_LISTED, WriteCommand};
 use quorate_redis::{Database, Glob, KeyspaceCommand, Reply, Scan, ValueType};
 
 use super::{
+    census::Census,
     cursors::{self, Position},
     rename,
     store::Store,
@@ -21,13 +22,11 @@ const MIN_PAGE: usize = 100;
 /// The number of keys that are read or deleted at a time.
 const AT_ONCE: usize = 64;
 
-pub(super) async fn execute(command: KeyspaceCommand, store: &Store) -> Reply {
+pub(super) async fn execute(command: KeyspaceCommand, store: &Store, census: &Census) -> Reply {
     let result = match command {
         KeyspaceCommand::Scan(database, arguments) => scan(database, &arguments, store).await,
         KeyspaceCommand::Keys(database, pattern) => keys(database, &pattern, store).await,
-        KeyspaceCommand::Count(database) => {
-            visit(database, b"", store, |_| Ok(())).await.map(Reply::count)
-        }
+        KeyspaceCommand::Count(database) => count(database, store, census).await.map(Reply::count),
         KeyspaceCommand::Rename { from, to } => Ok(rename::execute(from, to, store).await),
         KeyspaceCommand::Flush(databases) => {
             let ranges = databases.into_iter().flat_map(|database| database.ranges(b""));
@@ -68,6 +67,16 @@ async fn scan(database: Database, scan: &Scan, store: &Store) -> Result<Reply, R
     Ok(Reply::Array(vec![cursor, Reply::bulk_array(keys.into_iter().flatten())]))
 }
 
+/// Counts the keys of a database, or estimates their number if there are too many.
+async fn count(database: Database, store: &Store, census: &Census) -> Result<usize, Reply> {
+    census.refresh(&store.handle).await;
+    let estimate = census.latest()[database.index()].keys;
+    // A few keys are counted in any case, because the estimate may be from before a flush.
+    let limit = if estimate > 2 * MAX_KEYS { MAX_LISTED } else { MAX_KEYS };
+    let counted = visit(database, b"", limit, store, |_| Ok(())).await?;
+    Ok(if counted > limit { estimate.max(counted) } else { counted })
+}
+
 async fn keys(database: Database, pattern: &Glob, store: &Store) -> Result<Reply, Reply> {
     let (mut found, mut bytes) = (Vec::new(), 0);
     let collect = |key: Bytes| {
@@ -80,14 +89,20 @@ async fn keys(database: Database, pattern: &Glob, store: &Store) -> Result<Reply
             _ => Err(Reply::error("ERR", "the matching keys exceed 8 MiB; use SCAN")),
         }
     };
-    visit(database, pattern.literal_prefix(), store, collect).await?;
+    if visit(database, pattern.literal_prefix(), MAX_KEYS, store, collect).await? > MAX_KEYS {
+        return Err(Reply::error(
+            "ERR",
+            format!("KEYS examines at most {MAX_KEYS} keys; use SCAN"),
+        ));
+    }
     Ok(Reply::bulk_array(found))
 }
 
-/// Calls `each` for the keys with a prefix, and returns their number.
+/// Calls `each` for the keys with a prefix, and returns their number. It stops once that exceeds `limit`.
 async fn visit(
     database: Database,
     prefix: &[u8],
+    limit: usize,
     store: &Store,
     mut each: impl FnMut(Bytes) -> Result<(), Reply>,
 ) -> Result<usize, Reply> {
@@ -97,9 +112,8 @@ async fn visit(
         loop {
             let page = store.list(range.prefix(), after, MAX_LISTED).await?;
             count += page.keys.len();
-            if count > MAX_KEYS {
-                let message = format!("KEYS and DBSIZE examine at most {MAX_KEYS} keys; use SCAN");
-                return Err(Reply::error("ERR", message));
+            if count > limit {
+                return Ok(count);
             }
             page.keys.iter().try_for_each(|(stored, _)| each(range.client_key(stored)))?;
             after = page.next;

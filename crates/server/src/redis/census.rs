@@ -1,0 +1,141 @@
+//! Estimates how many keys each database has.
+//!
+//! A store keeps its keys in the order of their hashes, so its first ones are a random sample, as are the keys that one node owns.
+
+use std::{
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use futures_util::{
+    FutureExt,
+    future::{BoxFuture, Shared, join_all},
+};
+use quorate_node::MAX_LISTED;
+use quorate_redis::{Command, Database, Reply};
+use quorate_runtime::{Handle, now};
+use tokio::{
+    task::spawn_blocking,
+    time::{Instant, timeout},
+};
+
+use super::store::Store;
+
+const SAMPLE_KEYS: usize = 8192;
+const SAMPLE_BYTES: u64 = 64 << 20;
+/// A sample is reused for this many times as long as it took, which bounds the cost of frequent requests.
+const REUSE_FACTOR: u32 = 50;
+/// Clients send `INFO` when they connect, so it reports the previous sample if the disk is slow.
+const MAX_WAIT: Duration = Duration::from_millis(100);
+/// The ledger of imports, which Redis clients do not see.
+const LEDGER_PREFIX: &[u8] = b"quorate-import/";
+
+#[derive(Clone, Copy, Default)]
+pub(super) struct KeyCount {
+    pub(super) keys: usize,
+    pub(super) expiring: usize,
+    pub(super) mean_ttl_ms: u64,
+}
+
+type Counts = [KeyCount; Database::COUNT as usize];
+
+#[derive(Clone, Default)]
+pub(super) struct Census(Arc<Mutex<State>>);
+
+#[derive(Default)]
+struct State {
+    counts: Counts,
+    valid_until: Option<Instant>,
+    running: Option<Shared<BoxFuture<'static, ()>>>,
+}
+
+impl Census {
+    pub(super) fn latest(&self) -> Counts {
+        self.state().counts
+    }
+
+    /// Updates the counts for an `INFO` command. If that names the section, no database is missed, because copy tools rely on it.
+    pub(super) async fn prepare(&self, info: &Command, store: &Store) -> Result<(), Reply> {
+        if !info.args().iter().any(|it| it.eq_ignore_ascii_case(b"keyspace")) {
+            let _ = timeout(MAX_WAIT, self.refresh(&store.handle)).await;
+            return Ok(());
+        }
+        self.refresh(&store.handle).await;
+        let pages = join_all(Database::all().map(|database| first_page(database, store))).await;
+        for (count, page) in self.state().counts.iter_mut().zip(pages) {
+            let (listed, has_more) = page?;
+            count.keys = if has_more { count.keys.max(listed).max(1) } else { listed };
+            count.expiring = count.expiring.min(count.keys);
+        }
+        Ok(())
+    }
+
+    /// Takes a new sample, unless the last one is recent.
+    pub(super) async fn refresh(&self, handle: &Handle) {
+        let start = || {
+            let (census, handle, began) = (self.clone(), handle.clone(), Instant::now());
+            let job = spawn_blocking(move || {
+                let (counts, mut state) = (sample(&handle), census.state());
+                *state = State {
+                    counts: counts.unwrap_or(state.counts),
+                    valid_until: Some(began + began.elapsed() * REUSE_FACTOR),
+                    running: None,
+                };
+            });
+            job.map(drop).boxed().shared()
+        };
+        let running = match &mut *self.state() {
+            state if state.valid_until > Some(Instant::now()) => return,
+            state => state.running.get_or_insert_with(start).clone(),
+        };
+        running.await;
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Counts the first keys of a database in the whole cluster, and returns whether there are more.
+async fn first_page(database: Database, store: &Store) -> Result<(usize, bool), Reply> {
+    let (mut count, mut has_more) = (0, false);
+    for range in database.ranges(b"") {
+        let page = store.list(range.prefix(), None, MAX_LISTED).await?;
+        (count, has_more) = (count + page.keys.len(), has_more || page.next.is_some());
+    }
+    Ok((count, has_more))
+}
+
+#[expect(clippy::cast_possible_truncation, reason = "the counts are estimates")]
+fn sample(handle: &Handle) -> Option<Counts> {
+    let (share, now_ms) =
+        handle.inspect(|node| (node.ring().ownership(&node.writer().node), node.unix_ms(now())));
+    let store = handle.data_dir().store();
+    let (scanned, has_more) =
+        store.scan_keys(None, SAMPLE_KEYS, SAMPLE_BYTES).ok().filter(|_| share > 0.0)?;
+    let (mut counts, mut ttls_ms) = (Counts::default(), [0; Database::COUNT as usize]);
+    for (key, record) in
+        scanned.records.iter().filter(|(_, it)| !it.is_tombstone() && !it.has_expired(now_ms))
+    {
+        let Some((database, _)) =
+            Database::of_stored(key).filter(|_| !key.as_bytes().starts_with(LEDGER_PREFIX))
+        else {
+            continue;
+        };
+        let count = &mut counts[database.index()];
+        count.keys += 1;
+        count.expiring += usize::from(record.expiry_ms().is_some());
+        ttls_ms[database.index()] += record.expiry_ms().map_or(0, |ms| ms.saturating_sub(now_ms));
+    }
+    let per_sampled = if has_more {
+        store.stats().keys as f64 / scanned.records.len().max(1) as f64
+    } else {
+        1.0
+    };
+    for (count, ttls_ms) in counts.iter_mut().zip(ttls_ms) {
+        count.mean_ttl_ms = ttls_ms / count.expiring.max(1) as u64;
+        [count.keys, count.expiring] = [count.keys, count.expiring]
+            .map(|it| (it as f64 * per_sampled / share).round() as usize);
+    }
+    Some(counts)
+}
