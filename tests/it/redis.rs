@@ -7,6 +7,7 @@ mod commands;
 mod connections;
 mod differential;
 mod limits;
+mod migration;
 mod scripts;
 
 use quorate_tests::{Builder, Cluster, Node};

@@ -12,6 +12,7 @@ mod message;
 mod pieces;
 mod record;
 mod redis_request;
+mod redis_value;
 mod segment;
 mod stream;
 
@@ -23,6 +24,7 @@ pub use http::{http_head, http_json, http_key, http_params};
 pub use message::{any_message, message, variant_name};
 pub use record::record;
 pub use redis_request::redis_request;
+pub use redis_value::redis_value;
 pub use segment::{segment, small_log};
 pub use stream::{hello, stream};
 
@@ -43,6 +45,7 @@ pub const LAWS: &[(&str, Law)] = &[
     ("message", message),
     ("record", record),
     ("redis_request", redis_request),
+    ("redis_value", redis_value),
     ("segment", segment),
     ("stream", stream),
 ];

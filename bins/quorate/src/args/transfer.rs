@@ -22,6 +22,9 @@ pub(crate) struct BackupArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct ExportArgs {
+    /// A Redis or Valkey server to copy to instead of a file, such as `redis://:PASSWORD@HOST:6379`.
+    #[arg(value_name = "URL")]
+    pub(crate) url: Option<PathBuf>,
     /// Export only keys with this prefix.
     #[arg(
         long,
@@ -48,7 +51,7 @@ pub(crate) struct ExportArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct ImportArgs {
-    /// The files to import. If omitted or -, the input is read from stdin.
+    /// The files to import, or a server such as `redis://:PASSWORD@HOST:6379`. If omitted or -, the input is read from stdin.
     #[arg(value_name = "FILE")]
     pub(crate) sources: Vec<PathBuf>,
     /// Read mini-dynamo data directories (kv_ID.wal, kv_ID.snap.json and hints_ID.wal) instead of JSON lines.

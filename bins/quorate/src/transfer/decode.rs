@@ -43,6 +43,9 @@ pub(super) fn foreign_format(start: &[u8]) -> Option<&'static str> {
             "the input is compressed with xz; pipe it through `xz -dc`"
         }
         [b'B', b'Z', b'h', ..] => "the input is compressed with bzip2; pipe it through `bzip2 -dc`",
+        _ if start.starts_with(b"REDIS0") || start.starts_with(b"VALKEY0") => {
+            "the input is an RDB file; start redis-server on it, and import from redis://HOST:PORT"
+        }
         [b'P', b'K', 3, 4, ..] => "the input is a zip archive; extract it first",
         _ if start.contains(&0) && start.get(257..262) == Some(b"ustar") => {
             "the input is a tar archive; extract it first, and use `quorate restore` if it holds a node backup"

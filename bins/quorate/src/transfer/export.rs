@@ -21,8 +21,19 @@ use crate::{
     terminal::note,
 };
 
-/// Runs `quorate export`: writes all values as JSON lines.
+/// Runs `quorate export`: writes all values as JSON lines, or to a Redis server.
 pub(crate) fn export(args: &ExportArgs) -> Result<ExitCode> {
+    match super::redis_url(args.url.as_ref().unwrap_or(&args.output))? {
+        #[cfg(feature = "redis")]
+        Some(url) => return super::redis::export(url, args),
+        _ if args.url.is_some() => {
+            return Err(crate::Usage(
+                "expected a URL such as redis://HOST:6379; name a file with --output".into(),
+            )
+            .into());
+        }
+        _ => {}
+    }
     let mut output = Output::replacing(&args.output)?;
     let (prefix, is_file) = (args.prefix.as_bytes(), output.is_file());
     let write =

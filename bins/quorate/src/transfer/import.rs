@@ -22,7 +22,7 @@ use crate::{
     terminal::{note, print},
 };
 
-/// Runs `quorate import`: loads JSON lines or mini-dynamo data directories into the cluster.
+/// Runs `quorate import`: loads JSON lines, a Redis server or mini-dynamo data directories into the cluster.
 pub(crate) fn import(args: &ImportArgs) -> Result<ExitCode> {
     if args.from_reference {
         ensure!(!args.sources.is_empty(), "--from-reference needs at least one directory to read");
@@ -33,12 +33,18 @@ pub(crate) fn import(args: &ImportArgs) -> Result<ExitCode> {
     let mut options = ImportOptions::default();
     (options.overwrite, options.dry_run) = (args.overwrite, args.dry_run);
     options.prefix = args.prefix.as_bytes().to_vec().into();
-    let (outcome, done, in_databases) = block_on(async {
+    let (outcome, done, in_databases, exit) = block_on(async {
         nodes.first_alive().await?;
         let import = Import::with_options(Arc::new(nodes.client), options);
-        let mut run = Run { args, import, progress: Progress::new(), in_databases: 0 };
+        let mut run = Run {
+            args,
+            import,
+            progress: Progress::new(),
+            in_databases: 0,
+            exit: Ok(ExitCode::SUCCESS),
+        };
         let outcome = run.all().await;
-        Ok((outcome, run.import.done(), run.in_databases))
+        Ok((outcome, run.import.done(), run.in_databases, run.exit))
     })?;
     let rejection = match outcome {
         Ok(()) => None,
@@ -65,7 +71,7 @@ pub(crate) fn import(args: &ImportArgs) -> Result<ExitCode> {
     if done.written + done.left == 0 && args.prefix.as_bytes().contains(&b'\\') {
         note("warning: no key has this prefix; to decode its backslashes, add --escaped\n");
     }
-    rejection.map_or(Ok(ExitCode::SUCCESS), Err)
+    rejection.map_or(exit, Err)
 }
 
 /// An import in progress.
@@ -75,6 +81,8 @@ struct Run<'a> {
     progress: Progress,
     /// The number of entries that match `--prefix` only within their Redis database.
     in_databases: u64,
+    /// An error if a source has keys that cannot be copied. The others are imported first.
+    exit: Result<ExitCode>,
 }
 
 impl Run<'_> {
@@ -97,7 +105,11 @@ impl Run<'_> {
             [] => self.add_stream(io::stdin().lock(), "stdin").await?,
             paths => {
                 for path in paths {
-                    self.add_file(path).await?;
+                    match super::redis_url(path)? {
+                        #[cfg(feature = "redis")]
+                        Some(url) => self.add_redis(url).await?,
+                        _ => self.add_file(path).await?,
+                    }
                 }
             }
         }
@@ -118,6 +130,23 @@ impl Run<'_> {
         }
         for entry in reference.into_entries() {
             self.add(entry).await?;
+        }
+        Ok(())
+    }
+
+    #[cfg(feature = "redis")]
+    async fn add_redis(&mut self, url: &str) -> Result<()> {
+        let mut source = super::redis::Source::open(url, self.args.prefix.as_bytes())?;
+        if self.args.dry_run {
+            source.print_missing_commands()?;
+        }
+        while let Some(entries) = source.read()? {
+            for entry in entries {
+                self.add(entry).await?;
+            }
+        }
+        if self.exit.is_ok() {
+            self.exit = source.left_out.exit_code();
         }
         Ok(())
     }

@@ -1,0 +1,53 @@
+//! Copying from and to a Redis server, for which a second cluster stands in.
+
+use quorate_tests::{Cluster, Finished, run};
+
+use super::cluster_of;
+
+/// Runs a command of `cluster` against the Redis port of `other`.
+fn copy(command: &[&str], cluster: &Cluster, other: &Cluster) -> Finished {
+    let (addr, url) = (
+        cluster.node("n1").addr().to_string(),
+        format!("redis://{}", other.node("n1").redis_addr()),
+    );
+    run(&[command, &[&url, "--node", &addr]].concat())
+}
+
+#[test]
+fn all_types_and_databases_move_in_and_out_with_their_expiries() {
+    let [source, cluster, target] = [1, 3, 1].map(|nodes| cluster_of(nodes).start());
+    let mut original = source.node("n1").redis();
+    original.expect("SET s 1 EX 999; RPUSH l a b; SELECT 3; HSET h f v; SADD t a; ZADD z 1.5 a; PFADD p a; EXPIRE z 999", ":1");
+    assert_eq!(copy(&["import", "--dry-run"], &cluster, &source).code, Some(0));
+    cluster.node("n2").redis().expect("DBSIZE", ":0");
+    for (command, other) in
+        [("import", &source), ("import", &source), ("export", &target), ("export", &target)]
+    {
+        let copied = copy(&[command], &cluster, other);
+        assert_eq!(copied.code, Some(0), "{}", copied.stderr);
+    }
+    let mut copied = target.node("n1").redis();
+    for line in "SELECT 0,DBSIZE,DUMP s,PEXPIRETIME s,DUMP l,SELECT 3,DBSIZE,DUMP h,DUMP t,DUMP z,PEXPIRETIME z,PFCOUNT p".split(',') {
+assert_eq!(copied.run(line), original.run(line), "{line}");
+}
+    let info = cluster.node("n3").redis().run("INFO keyspace").to_string();
+    assert!(
+        info.contains("db0:keys=2,expires=1") && info.contains("db3:keys=4,expires=1"),
+        "{info}"
+    );
+    assert!(copied.run("INFO commandstats").to_string().contains("cmdstat_restore:calls=12,"));
+}
+
+#[test]
+fn a_key_that_does_not_fit_is_named_and_the_others_are_copied() {
+    let (cluster, target) =
+        (cluster_of(1).start(), cluster_of(1).field("max_value_bytes", 5).start());
+    cluster.node("n1").redis().expect("MSET small 1 large 123456", "+OK");
+    let copied = copy(&["export"], &cluster, &target);
+    assert!(
+        copied.code == Some(1) && copied.stderr.contains("cannot copy large"),
+        "{}",
+        copied.stderr
+    );
+    target.node("n1").redis().expect("EXISTS small large", ":1");
+}
