@@ -320,8 +320,8 @@ impl Coordinator {
         self.route(pending, cx);
     }
 
-    /// Coordinates an operation whose forwarded copy has had no effect.
-    fn retry_locally(
+    /// Coordinates an operation that has a ticket, or whose forwarded copy has had no effect.
+    pub(super) fn retry_locally(
         &mut self,
         mut pending: PendingOperation,
         is_declined: bool,
