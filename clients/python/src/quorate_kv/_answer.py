@@ -171,12 +171,12 @@ class Answer:
         # Unless the node says that it rejected the write, the write may have taken effect.
         if call.is_write and outcome != "rejected":
             return Failure(IndeterminateError(detail, needed=needed, acked=acked), may_repeat=False)
-        if self.status == HTTPStatus.INSUFFICIENT_STORAGE:
-            return Failure(UnavailableError(detail), may_repeat=False, is_nodes=False)
+        has_space = self.status != HTTPStatus.INSUFFICIENT_STORAGE  # otherwise every node would reject it
         retry_after = self.headers.get("retry-after", "")
         return Failure(
             UnavailableError(detail, needed=needed, acked=acked),
-            may_repeat=True,
+            may_repeat=has_space,
+            is_nodes=has_space,
             retry_after=float(retry_after) if retry_after.isdecimal() else 0,
         )
 

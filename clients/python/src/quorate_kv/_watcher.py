@@ -181,7 +181,9 @@ class Watcher:
         target = f"/watch?prefix={quote(self._prefix, safe='')}".encode()
         call = Call("GET", target, max(self._timeout, _OPEN_TIMEOUT_S), headers=headers)
         limits = _limits(call.timeout)
-        answer: Answer | Exception = yield Open(self._nodes.request(self._nodes.addresses[self._at], call, target), limits)
+        answer: Answer | Exception = yield Open(
+            self._nodes.request(self._nodes.addresses[self._at], call, target), limits
+        )
         if isinstance(answer, Exception):
             raise UnavailableError(str(answer) or type(answer).__name__)
         if answer.status == HTTPStatus.NOT_IMPLEMENTED:
