@@ -15,6 +15,8 @@ pub(crate) enum Exception {
     RaceOutsideRounds,
     /// A write with a context is sent to one owner, and cannot be sent to another if that one is faulty.
     FaultyIssuer,
+    /// A node has restarted during a partition. When that ends, outdated reports of its previous process make it look duplicated.
+    OutdatedDispute,
 }
 
 impl Exception {
@@ -25,6 +27,7 @@ impl Exception {
             Self::FailureBesideWrite => "exception: coordinator fails beside an atomic write",
             Self::RaceOutsideRounds => "exception: round races with a write that cannot join it",
             Self::FaultyIssuer => "exception: write with a context and a faulty owner",
+            Self::OutdatedDispute => "exception: restarted node looks duplicated",
         }
     }
 }
@@ -46,11 +49,14 @@ pub(crate) struct FailedRequest {
     pub(crate) is_below_level_5: bool,
     /// Whether one of the key's owners, or a link between them, had a fault.
     pub(crate) has_faulty_owner: bool,
+    /// Whether the node or an owner was taken to have two processes.
+    pub(crate) has_dispute: bool,
 }
 
 impl FailedRequest {
     pub(crate) fn exception(&self) -> Option<Exception> {
         Some(match self {
+            Self { has_dispute: true, .. } => Exception::OutdatedDispute,
             Self { has_context: true, has_faulty_owner: true, .. } => Exception::FaultyIssuer,
             Self { is_below_level_5: true, is_atomic: true, has_faulty_owner: true, .. }
             | Self { is_below_level_5: true, has_rounds: true, has_raced: true, .. } => {

@@ -17,7 +17,11 @@ impl Scripted {
 
 /// Two of a zone's three owners acknowledge writes while they are cut off. One loses its disk, and reaches all but the other.
 pub(crate) fn local_writes_outlast_a_disk(cluster: &mut Scripted) {
-    cluster.configure(&NodeOptions { hint_max_bytes: 0, ..NodeOptions::default() });
+    cluster.configure(&NodeOptions {
+        hint_max_bytes: 0,
+        write_quorum: 4,
+        ..NodeOptions::default()
+    });
     cluster.world.found_in_zones(6, 6, 2, Duration::from_millis(10));
     cluster.wait_ms(4_000);
     cluster.part(&[0, 2], &[1, 3, 4, 5]);

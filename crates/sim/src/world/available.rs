@@ -243,7 +243,7 @@ impl World {
                 || self.availability.open.values().any(|it| it.key == *key && it.is_outside_rounds),
             is_beside_write: activity.is_some_and(|it| it.last_write_us >= *start_us),
             is_below_level_5: request.is_below_level_5,
-
+            has_dispute: nodes.iter().any(|it| self.was_disputed(*it, *start_us)),
             has_faulty_owner: nodes.iter().any(is_cut_off),
         })
     }
