@@ -60,8 +60,9 @@ impl Census {
             let _ = timeout(MAX_WAIT, self.refresh(&store.handle)).await;
             return Ok(());
         }
-        self.refresh(&store.handle).await;
         let pages = join_all(Database::all().map(|database| first_page(database, store))).await;
+        // In this order, no sample is under way that would replace the exact counts.
+        self.refresh(&store.handle).await;
         for (count, page) in self.state().counts.iter_mut().zip(pages) {
             let (listed, has_more) = page?;
             count.keys = if has_more { count.keys.max(listed).max(1) } else { listed };

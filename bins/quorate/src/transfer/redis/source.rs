@@ -1,5 +1,7 @@
 //! Reads all keys of a running server, with `SCAN` and `DUMP`.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Context, Result};
 use quorate_record::{MAX_EXPIRY_MS, Timestamp};
 use quorate_redis::{CommandSpec, Database, internal::from_dump};
@@ -21,8 +23,8 @@ const ASSUMED_BYTES: i64 = 1 << 20;
 pub(in crate::transfer) struct Source {
     connection: Connection,
     prefix: Vec<u8>,
-    /// The databases that have not been started, in descending order.
-    databases: Vec<usize>,
+    /// The databases that have not been started.
+    databases: BTreeSet<usize>,
     database: usize,
     /// 0 between two databases.
     cursor: u64,
@@ -45,8 +47,16 @@ impl Source {
             );
         }
         let index = |line: &str| line.strip_prefix("db")?.split_once(':')?.0.parse().ok();
+        let mut databases: BTreeSet<usize> =
+            info(&mut connection, "keyspace")?.lines().filter_map(index).collect();
+        // Some servers and proxies list no databases, which must not pass for an empty source.
+        databases.extend(
+            Database::all()
+                .map(Database::index)
+                .filter(|it| *it == 0 || cmd("SELECT").arg(it).exec(&mut connection).is_ok()),
+        );
         Ok(Self {
-            databases: info(&mut connection, "keyspace")?.lines().rev().filter_map(index).collect(),
+            databases,
             has_absolute_expiry: cmd("PEXPIRETIME").arg("key").exec(&mut connection).is_ok(),
             connection,
             prefix: prefix.to_vec(),
@@ -72,14 +82,14 @@ impl Source {
                 )
             })
         });
-        print(missing.collect::<std::collections::BTreeSet<_>>().into_iter().collect::<String>())
+        print(missing.collect::<BTreeSet<_>>().into_iter().collect::<String>())
     }
 
     /// Returns the next entries, or `None` after the last.
     pub(in crate::transfer) fn read(&mut self) -> Result<Option<Vec<Entry>>> {
         while self.keys.is_empty() {
             if self.cursor == 0 {
-                let Some(database) = self.databases.pop() else { return Ok(None) };
+                let Some(database) = self.databases.pop_first() else { return Ok(None) };
                 cmd("SELECT").arg(database).exec(&mut self.connection).context("SELECT failed")?;
                 self.database = database;
             }
@@ -105,14 +115,19 @@ impl Source {
             .arg("COUNT")
             .arg(SCAN_COUNT)
             .query(&mut self.connection)?;
-        // The import counts the other databases' keys that its prefix excludes.
-        keys.retain(|key| self.database > 0 || key.starts_with(&self.prefix));
+        // A key whose name matches in another database is kept, so that the import warns of it.
+        let stored =
+            |key: &[u8]| Database::all().nth(self.database)?.stored_key(&key.to_vec().into()).ok();
+        keys.retain(|key| {
+            key.starts_with(&self.prefix)
+                || stored(key).is_some_and(|it| it.as_bytes().starts_with(&self.prefix))
+        });
         if keys.is_empty() {
             return Ok(());
         }
         let mut requests = pipe();
         for key in &keys {
-            requests.cmd("MEMORY").arg("USAGE").arg(key);
+            requests.cmd("MEMORY").arg("USAGE").arg(key).arg("SAMPLES").arg(0);
         }
         let sizes: Vec<Value> = requests.ignore_errors().query(&mut self.connection)?;
         for (key, size) in keys.into_iter().zip(sizes) {
