@@ -196,9 +196,13 @@ impl Coordinator {
         self.hedge.answered(took);
     }
 
+    /// Stops using the promises of earlier rounds, because the owners change.
+    pub(crate) fn forget_held_promises(&mut self) {
+        self.holds.forget_records();
+    }
+
     /// Restarts the current round of each open request with the new owners. Deadlines do not change.
     pub(crate) fn relocate(&mut self, resize: Resize, cx: &mut Context<'_>) {
-        self.holds.forget_records();
         for wait in &mut self.version_waits {
             if let VersionWait::First { body, .. } = wait {
                 body.quorum = resize.quorum(body.quorum);
