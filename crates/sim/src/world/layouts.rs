@@ -435,6 +435,11 @@ impl World {
         }
     }
 
+    /// The latest epoch among the outputs of a node that have been executed.
+    pub(super) fn adopted_by(&self, node: usize) -> Option<u64> {
+        self.layouts.adopted.get(&node).copied()
+    }
+
     /// Forgets the epoch of a machine whose disk was replaced, because its node may now start in an earlier one.
     pub(super) fn forget_epoch(&mut self, node: usize) {
         self.layouts.adopted.remove(&node);

@@ -130,7 +130,9 @@ impl World {
         floor: Timestamp,
     ) {
         self.check_skew(node, record);
-        self.check_promised(process.node.epoch(), key, record.version);
+        // An input can write and then adopt an epoch, so the node may be ahead of this output.
+        let epoch = self.adopted_by(node).unwrap_or_else(|| process.node.epoch());
+        self.check_promised(epoch, key, record.version);
         self.check_floor(node, process, (key, record), floor);
         self.excuse_purged(node, process, key);
         let machine = &mut self.machines[node];
