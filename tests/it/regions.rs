@@ -61,7 +61,10 @@ async fn a_local_client_uses_its_zone_and_keeps_conditional_writes_global() {
         .with_zone("c");
     client.discover(&addr).await;
     let written = client.put(b"cat", "meow", &options).await.unwrap();
-    assert_eq!(written.receipt, "w=1/1 acks=n3 quorum=local");
+    assert!(written.version.to_string().contains("-n3."), "n3 coordinates: {written:?}");
+    // Other zones are listed too if they acknowledge first.
+    let receipt = written.receipt;
+    assert!(receipt.starts_with("w=1/1 acks=n3") && receipt.ends_with("quorum=local"), "{receipt}");
     let created = client.create(b"lock", "mine", &options).await.unwrap();
     assert!(matches!(created, Conditional::Written(it) if it.receipt.ends_with("quorum=strict")));
 }
