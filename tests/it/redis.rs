@@ -8,6 +8,7 @@ mod connections;
 mod differential;
 mod limits;
 mod migration;
+mod pubsub;
 mod scripts;
 
 use quorate_tests::{Builder, Cluster, Node};

@@ -40,7 +40,7 @@ impl Frame {
                 frame.text = Bytes::from(data).slice(..len);
             }
             (b'$', Err(_)) => frame.kind = b'N',
-            (b'*' | b'~' | b'%', Ok(len)) => {
+            (b'*' | b'~' | b'%' | b'>', Ok(len)) => {
                 let len = if kind == b'%' { 2 * len } else { len };
                 frame.items = (0..len).map(|_| Self::try_read(input)).collect::<Result<_, _>>()?;
             }

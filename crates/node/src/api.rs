@@ -30,6 +30,7 @@ mod options;
 pub(crate) mod outcome;
 mod output;
 pub(crate) mod peer;
+pub(crate) mod pubsub;
 mod reply;
 pub(crate) mod store;
 pub(crate) mod trace;

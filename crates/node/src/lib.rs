@@ -5,6 +5,7 @@ mod cluster;
 mod compat;
 mod context;
 mod node;
+mod pubsub;
 mod repair;
 mod replica;
 mod request;
@@ -65,5 +66,12 @@ pub use watch::{
 /// Items for the other Quorate crates. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::{api::peer::Prepare, cluster::founding::FOUNDER_REDIAL, node::ReadyFor};
+    pub use crate::{
+        api::{
+            peer::Prepare,
+            pubsub::{Delivery, RelayAck, RelayBatch, RelayEvent},
+        },
+        cluster::founding::FOUNDER_REDIAL,
+        node::ReadyFor,
+    };
 }

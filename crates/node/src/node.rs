@@ -38,6 +38,7 @@ use crate::{
         recent_rounds::RecentRounds,
         routing::{Internal, Origin, Routing, Timer},
     },
+    pubsub::PubSub,
     repair::{anti_entropy::AntiEntropy, damaged::Repair, handoff::Handoff, purge::Purge},
     replica::{
         Replica,
@@ -116,6 +117,7 @@ pub struct Node {
     waits: Waits,
     streams: Streams,
     log_reads: LogReads,
+    pubsub: PubSub,
     layout: ClusterLayout,
     absences: Absences,
     shortages: Shortages,
@@ -173,6 +175,7 @@ impl Node {
         // Differs between the starts of a node, even if its clock or its data directory was set back.
         let instance = config.identity.map(|(process, _)| process.instance());
         let this_start = format!("{writer:?} {instance:?} {ceiling:?} {}", now.wall_ms);
+        let start_id = quorate_ring::token(this_start.as_bytes());
         let mut node = Self {
             now,
             startup: Startup::new(start),
@@ -185,7 +188,7 @@ impl Node {
             parts_have_work: false,
             voter_shares: readiness::KeyShares::default(),
             clock_shares: readiness::KeyShares::default(),
-            coordinator: Coordinator::new(&limits, quorate_ring::token(this_start.as_bytes())),
+            coordinator: Coordinator::new(&limits, start_id),
             replica: Replica::default(),
             issuer: Issuer::default(),
             instances: Instances::default(),
@@ -201,6 +204,7 @@ impl Node {
             waits: Waits::default(),
             streams: Streams::default(),
             log_reads: LogReads::default(),
+            pubsub: PubSub::new(start_id),
             layout: ClusterLayout::default(),
             absences: Absences::new(config.suspend_after, start),
             shortages: Shortages::default(),
@@ -370,6 +374,7 @@ impl Node {
             self.run_level(now);
             self.run_promises(now);
             self.run_startup(now);
+            self.pubsub.run(context!(self, now));
             if !self.environment.routing.has_internal() {
                 self.parts_have_work = false;
                 return;

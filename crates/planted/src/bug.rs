@@ -374,6 +374,12 @@ bugs! {
         "A coordinator that does not own a key returns one owner's record although the other has another version.";
     KnownValueFetched, "known-value-fetched",
         "A read does not name the version that its coordinator holds, so replicas always send the value.";
+    DroppedMessagesUnreported, "dropped-messages-unreported",
+        "A node drops the pub/sub messages for a peer without reporting the loss.";
+    UnannouncedSubscriberStays, "unannounced-subscriber-stays",
+        "A subscriber stays connected although a peer has published without knowing of it.";
+    RelayedTwice, "relayed-twice",
+        "A node delivers the messages of a batch again when it is sent again.";
 }
 
 impl Bug {

@@ -94,7 +94,7 @@ impl Command {
             self.args[at + 1..].get(..count).filter(|keys| !keys.is_empty())
         };
         let (keys, step) = match self.spec.keys {
-            Keys::None => (&[][..], 1),
+            Keys::None | Keys::ShardChannels => (&[][..], 1),
             Keys::First => (&self.args[1..2], 1),
             Keys::AfterUsage => (&self.args[2..3], 1),
             Keys::All => (&self.args[1..], 1),

@@ -2,7 +2,10 @@
 
 use bytes::{Buf, Bytes};
 
-use crate::{Completion, Reply};
+use crate::{
+    Completion, Reply,
+    pubsub::{Deferred, MAX_CHANNEL_BYTES, Message},
+};
 
 /// Appends the completion of an operation whose round has succeeded.
 pub fn encode_completion(completion: &Completion, out: &mut Vec<u8>) {
@@ -45,11 +48,23 @@ fn put_reply(reply: &Reply, out: &mut Vec<u8>) {
         Reply::Set(_) => 9,
         Reply::Map(_) => 10,
         Reply::Pairs(_) => 11,
+        Reply::Deferred(_) => 12,
+        Reply::Pushes(_) => unreachable!("no operation replies with a push"),
     });
     match reply {
         Reply::Status(text) | Reply::Error(text) | Reply::Bulk(text) | Reply::Verbatim(text) => {
-            put_length(text.len(), out);
-            out.extend_from_slice(text);
+            put_bytes(text, out);
+        }
+        Reply::Deferred(work) => {
+            let Deferred::Script(messages, result) = &**work else {
+                unreachable!("only scripts publish")
+            };
+            put_list(messages, out, |message, out| {
+                out.push(message.is_sharded.into());
+                put_bytes(&message.channel, out);
+                put_bytes(&message.payload, out);
+            });
+            put_reply(result, out);
         }
         Reply::Integer(number) => out.extend(number.to_le_bytes()),
         Reply::Double(number) => out.extend(number.to_le_bytes()),
@@ -81,8 +96,25 @@ fn read_reply(input: &mut Bytes, depth: usize) -> Option<Reply> {
         9 => Reply::Set(read_list(input, item)?),
         10 => Reply::Map(read_list(input, pair)?),
         11 => Reply::Pairs(read_list(input, pair)?),
+        12 if depth == 0 => Reply::Deferred(Box::new(Deferred::Script(
+            read_list(input, read_message)?,
+            item(input)?,
+        ))),
         _ => return None,
     })
+}
+
+fn read_message(input: &mut Bytes) -> Option<Message> {
+    Some(Message {
+        is_sharded: input.try_get_u8().ok()? != 0,
+        channel: read_bytes(input).filter(|it| it.len() <= MAX_CHANNEL_BYTES)?,
+        payload: read_bytes(input)?,
+    })
+}
+
+fn put_bytes(bytes: &[u8], out: &mut Vec<u8>) {
+    put_length(bytes.len(), out);
+    out.extend_from_slice(bytes);
 }
 
 fn put_length(length: usize, out: &mut Vec<u8>) {

@@ -41,6 +41,7 @@ mod integer;
 mod operation;
 mod pipeline;
 mod plan;
+mod pubsub;
 mod rename;
 mod reply;
 mod request;
@@ -73,6 +74,7 @@ pub mod internal {
     pub use crate::{
         completion_codec::{decode_completion, encode_completion},
         dump::{deserialize as from_dump, sealed as seal_dump, serialize as to_dump},
+        pubsub::{Deferred, MAX_CHANNEL_BYTES, Message, PubSubCommand, TopicKind},
         rename::{Rename, RenameAction, RenameEvent, RenameTime, VersionedValue},
         script_clock::ScriptClock,
         workload::{TokenId, Workload},

@@ -70,6 +70,9 @@ pub struct Environment<'a> {
     /// The clock of `TIME` in scripts, in microseconds since the Unix epoch. The default is `now_ms`.
     #[doc(hidden)]
     pub clock_us: Option<&'a dyn Fn() -> u64>,
+    /// Whether scripts may publish. Their replies are then [`Reply::Deferred`].
+    #[doc(hidden)]
+    pub has_pubsub: bool,
 }
 
 /// The result of applying an [`Operation`].
@@ -129,6 +132,7 @@ impl Environment<'_> {
             scripts: None,
             elapsed,
             clock_us: None,
+            has_pubsub: false,
         }
     }
 }

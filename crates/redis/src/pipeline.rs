@@ -135,6 +135,7 @@ impl<T> Pipeline<T> {
         self.discards_replies = true;
         for slot in &mut self.slots {
             match &mut slot.state {
+                State::Done(reply) if reply.publishes() => {}
                 State::Done(reply) => *reply = Reply::Null,
                 State::Running(progress) => progress.discard_replies(),
             }

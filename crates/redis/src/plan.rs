@@ -128,6 +128,11 @@ impl Plan {
         self.steps.iter().map(bytes).sum()
     }
 
+    /// Whether the transaction publishes a message apart from its operations.
+    pub(crate) fn publishes(&self) -> bool {
+        self.steps.iter().any(|step| matches!(step, Step::Done(reply) if reply.publishes()))
+    }
+
     /// The operations, in the order in which their keys are first mentioned. Their keys are distinct.
     ///
     /// A [`Pipeline`](crate::Pipeline) runs those of a transaction in the order of their last write instead.

@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::float;
+use crate::{float, pubsub::Deferred};
 
 /// The protocol version of a connection.
 #[non_exhaustive]
@@ -45,6 +45,12 @@ pub enum Reply {
     Map(Vec<(Reply, Reply)>),
     /// An array of two-element arrays, such as members with scores. A flat array in RESP2.
     Pairs(Vec<(Reply, Reply)>),
+    /// Consecutive pushes. Each is an array in RESP2.
+    #[doc(hidden)]
+    Pushes(Vec<Vec<Reply>>),
+    /// A placeholder that the caller replaces. Only a caller that has enabled pub/sub gets one.
+    #[doc(hidden)]
+    Deferred(Box<Deferred>),
 }
 
 impl Reply {
@@ -143,6 +149,10 @@ impl Reply {
             Self::Status(text) | Self::Error(text) | Self::Bulk(text) | Self::Verbatim(text) => {
                 text.len()
             }
+            Self::Pushes(pushes) => {
+                pushes.iter().flatten().map(|it| it.measure(element_bytes)).sum()
+            }
+            Self::Deferred(work) => work.size_bytes(),
             _ => self.children().map(|child| child.measure(element_bytes)).sum(),
         };
         element_bytes + content_bytes
@@ -221,6 +231,13 @@ impl Reply {
             Self::Null | Self::NullArray if is_resp3 => out(b"_\r\n"),
             Self::Null => out(b"$-1\r\n"),
             Self::NullArray => out(b"*-1\r\n"),
+            Self::Pushes(pushes) => {
+                for items in pushes {
+                    write_header(if is_resp3 { b'>' } else { b'*' }, items.len(), out);
+                    items.iter().for_each(|item| item.write(protocol, out));
+                }
+            }
+            Self::Deferred(_) => write_line(b'-', b"ERR this server does not support pub/sub", out),
             Self::Array(items) | Self::Set(items) => {
                 let is_set = is_resp3 && matches!(self, Self::Set(_));
                 write_header(if is_set { b'~' } else { b'*' }, items.len(), out);
@@ -258,6 +275,8 @@ impl PartialEq for Reply {
             (Self::Null, Self::Null) | (Self::NullArray, Self::NullArray) => true,
             (Self::Array(a), Self::Array(b)) | (Self::Set(a), Self::Set(b)) => a == b,
             (Self::Map(a), Self::Map(b)) | (Self::Pairs(a), Self::Pairs(b)) => a == b,
+            (Self::Pushes(a), Self::Pushes(b)) => a == b,
+            (Self::Deferred(a), Self::Deferred(b)) => a == b,
             _ => false,
         }
     }

@@ -2,6 +2,7 @@
 
 pub(crate) mod connection;
 mod keyspace;
+mod pubsub;
 mod scripts;
 mod server;
 
@@ -43,6 +44,12 @@ pub trait Host {
         true
     }
 
+    /// Whether the caller executes [`Reply::Deferred`].
+    #[doc(hidden)]
+    fn has_pubsub(&self) -> bool {
+        false
+    }
+
     /// Whether any transaction with several keys runs key by key.
     fn splits_transactions(&self) -> bool;
 
@@ -65,6 +72,7 @@ pub struct Session {
     database: Database,
     transaction: Option<Transaction>,
     watched: Option<Watched>,
+    is_subscribed: bool,
 }
 
 /// The first key that `WATCH` has named. A transaction can use no other.
@@ -99,7 +107,15 @@ impl Session {
     #[must_use]
     pub fn new(id: i64) -> Self {
         let (protocol, database) = Default::default();
-        Self { id, protocol, name: None, database, transaction: None, watched: None }
+        Self {
+            id,
+            protocol,
+            name: None,
+            database,
+            transaction: None,
+            watched: None,
+            is_subscribed: false,
+        }
     }
 
     /// The protocol version in which the reply to the last request is encoded.
@@ -118,7 +134,7 @@ impl Session {
     #[doc(hidden)]
     #[must_use]
     pub fn has_queued_writes(&self) -> bool {
-        self.transaction.iter().flat_map(Transaction::commands).any(|it| it.spec().is_write())
+        self.transaction.as_ref().is_some_and(Transaction::has_writes)
     }
 
     /// Whether all earlier commands must have completed before `command` is [handled](Self::handle).
@@ -130,7 +146,10 @@ impl Session {
             "select" | "watch" | "wait" | "script" | "info" => true,
             // A transaction sets the client's name only when it has its reply.
             "client" | "hello" => true,
-            _ => command.spec().family() == Family::Keyspace,
+            _ => {
+                command.spec().family() == Family::Keyspace
+                    || command.spec().changes_subscriptions()
+            }
         }
     }
 
@@ -143,10 +162,12 @@ impl Session {
         }
         let command = command.and_then(|command| self.check(&command, host).map(|()| command));
         let name = command.as_ref().map_or("", |command| command.spec().name());
-        let is_script = command.as_ref().is_ok_and(|it| it.spec().family() == Family::Script);
+        let queues_itself = command
+            .as_ref()
+            .is_ok_and(|it| matches!(it.spec().family(), Family::Script | Family::PubSub));
         if let Some(transaction) = &mut self.transaction
             && !matches!(name, "exec" | "discard" | "quit" | "reset")
-            && !is_script
+            && !queues_itself
         {
             return Action::Reply(transaction.queue(command));
         }
@@ -187,6 +208,7 @@ impl Session {
         if !host.is_authenticated() && !matches!(spec.name(), "auth" | "hello" | "quit" | "reset") {
             return Err(NOT_AUTHENTICATED);
         }
+        self.check_while_subscribed(command)?;
         for (index, key) in command.keys().enumerate() {
             if index == MAX_KEYS {
                 return Err(error::formatted(format!(
@@ -220,6 +242,7 @@ impl Session {
                 Reply::OK
             }
             (Family::Connection | Family::Transaction, _) => self.execute_local(&command, host),
+            (Family::PubSub, _) => self.pubsub(command, host),
             (Family::Keyspace, _) => {
                 return KeyspaceCommand::parse(&command, self.database, host).map(Action::Keyspace);
             }

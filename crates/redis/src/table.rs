@@ -34,6 +34,8 @@ pub enum Family {
     List,
     /// Sorted sets.
     SortedSet,
+    /// Publishing and subscribing.
+    PubSub,
 }
 
 impl Family {
@@ -51,6 +53,7 @@ impl Family {
             Self::Set => "set",
             Self::List => "list",
             Self::SortedSet => "sorted_set",
+            Self::PubSub => "pubsub",
         }
     }
 }
@@ -74,6 +77,8 @@ pub(crate) enum Keys {
     CountedFirst,
     /// The first argument, and those that the second one counts.
     FirstAndCounted,
+    /// None, but `COMMAND` reports shard channels as keys.
+    ShardChannels,
 }
 
 /// The first level of a cluster at which nodes forward commands to each other.
@@ -126,7 +131,8 @@ impl CommandSpec {
     #[must_use]
     pub fn supports(name: &str) -> bool {
         const SUBCOMMANDS: &str = "client|id client|getname client|setname client|setinfo command|count command|list command|info \
-            config|get function|flush memory|usage script|load script|exists script|flush";
+            config|get function|flush memory|usage script|load script|exists script|flush \
+            pubsub|channels pubsub|numsub pubsub|numpat pubsub|shardchannels pubsub|shardnumsub";
         Self::find(name.as_bytes()).is_some() || SUBCOMMANDS.split(' ').any(|it| it == name)
     }
 
@@ -161,6 +167,20 @@ impl CommandSpec {
         self.is_write
     }
 
+    /// Whether the command may change a key, or publishes a message.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_effect(&self) -> bool {
+        self.is_write || matches!(self.name, "publish" | "spublish")
+    }
+
+    /// Whether the command subscribes or unsubscribes.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn changes_subscriptions(&self) -> bool {
+        self.family == Family::PubSub && self.name.ends_with("subscribe")
+    }
+
     /// The position of the first key, that of the last key, and the step between keys, as `COMMAND`
     /// reports them. A last position of -1 is the last argument. All three are 0 if the command has
     /// no keys at fixed positions.
@@ -172,7 +192,8 @@ impl CommandSpec {
             Keys::FirstTwo => [1, 2, 1],
             Keys::AfterOperator => [2, -1, 1],
             Keys::All if self.arity > 0 => [1, self.arity - 1, 1],
-            Keys::All => [1, -1, 1],
+            Keys::ShardChannels if self.arity > 0 => [1, 1, 1],
+            Keys::All | Keys::ShardChannels => [1, -1, 1],
             Keys::Pairs => [1, -1, 2],
         }
     }
@@ -223,6 +244,10 @@ const fn external(name: &'static str, arity: i64, family: Family) -> CommandSpec
         may_create: false,
         level: LEVEL_4,
     }
+}
+
+const fn pubsub(name: &'static str, arity: i64) -> CommandSpec {
+    CommandSpec { level: LEVEL_5, ..external(name, arity, Family::PubSub) }
 }
 
 const fn read(
@@ -293,6 +318,15 @@ static TABLE: &[CommandSpec] = &[
     external("eval_ro", -3, Family::Script).keys(Keys::Counted),
     external("evalsha_ro", -3, Family::Script).keys(Keys::Counted),
     external("script", -2, Family::Script),
+    pubsub("subscribe", -2),
+    pubsub("unsubscribe", -1),
+    pubsub("psubscribe", -2),
+    pubsub("punsubscribe", -1),
+    pubsub("ssubscribe", -2).keys(Keys::ShardChannels),
+    pubsub("sunsubscribe", -1).keys(Keys::ShardChannels),
+    pubsub("pubsub", -2),
+    pubsub("publish", 3),
+    pubsub("spublish", 3).keys(Keys::ShardChannels),
     read("get", 2, Family::String, string::get, LEVEL_4),
     read("mget", -2, Family::String, string::mget, LEVEL_4).keys(Keys::All),
     read("strlen", 2, Family::String, string::strlen, LEVEL_4),

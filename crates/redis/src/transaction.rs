@@ -44,7 +44,10 @@ impl Transaction {
             "exec" | "discard" | "quit" | "reset" => false,
             // These would change the database or the permissions of commands that are planned together.
             "select" | "auth" | "hello" => false,
-            _ => command.is_for_keys() || !matches!(family, Family::Keyspace | Family::Script),
+            _ => {
+                command.is_for_keys()
+                    || !matches!(family, Family::Keyspace | Family::Script | Family::PubSub)
+            }
         };
         if !is_allowed {
             let text = format!("ERR '{name}' is not allowed inside a transaction");
@@ -66,6 +69,12 @@ impl Transaction {
 
     pub(crate) fn commands(&self) -> impl Iterator<Item = &Command> {
         self.commands.iter().flatten()
+    }
+
+    pub(crate) fn has_writes(&self) -> bool {
+        self.commands
+            .iter()
+            .any(|it| it.as_ref().map_or_else(Reply::publishes, |it| it.spec().is_write()))
     }
 
     fn push(&mut self, bytes: usize, command: Result<Command, Reply>) -> Reply {

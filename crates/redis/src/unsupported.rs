@@ -10,13 +10,7 @@ pub(crate) struct Feature {
     pub(crate) commands: &'static str,
 }
 
-pub(crate) const FEATURES: [Feature; 5] = [
-    Feature {
-        name: "pub/sub",
-        alternative: "watch a key prefix with GET /watch over HTTP, or use a message broker",
-        commands: "subscribe unsubscribe psubscribe punsubscribe ssubscribe sunsubscribe publish \
-                   spublish pubsub",
-    },
+pub(crate) const FEATURES: [Feature; 4] = [
     Feature {
         name: "blocking commands",
         alternative: "poll with LPOP, RPOP, ZPOPMIN or ZPOPMAX, or use a job queue",
@@ -53,7 +47,9 @@ pub(crate) fn reply(name: &[u8]) -> Option<Reply> {
 
 /// Whether a command has failed at a size limit that is lower than in Redis.
 pub(crate) fn is_size_limit(reply: &Reply) -> bool {
-    const PREFIXES: [&str; 4] = [
+    const PREFIXES: [&str; 6] = [
+        "ERR channel is longer",
+        "ERR message exceeds",
         "ERR collection would exceed",
         "ERR pattern is longer",
         "ERR string exceeds",

@@ -8,6 +8,7 @@ mod large_reads;
 mod links;
 mod members;
 pub(crate) mod memory;
+pub(crate) mod pubsub;
 mod shares;
 mod timers;
 mod workers;
@@ -19,13 +20,15 @@ use std::{
 };
 
 use quorate_local::{DataDir, Lane, Started};
-use quorate_node::{Envelope, IdMap, Input, Node, Now, Output, PeerMessage, Reply, StoreOp};
+use quorate_node::{
+    Envelope, IdMap, Input, Node, Now, Output, PeerMessage, Reply, StoreOp, internal::Delivery,
+};
 use quorate_record::NodeId;
 use quorate_redis::ScriptEngine;
 use quorate_storage::DirLock;
 use quorate_transport::{Outbox, PeerLinks, SendError};
 use tokio::{
-    sync::{Notify, oneshot},
+    sync::{Notify, mpsc, oneshot},
     task::JoinSet,
 };
 
@@ -86,6 +89,7 @@ struct State {
     node: Node,
     /// The reply channels of the commands in progress, by request id.
     replies: IdMap<oneshot::Sender<Box<Reply>>>,
+    subscribers: IdMap<mpsc::UnboundedSender<Delivery>>,
     /// The streams that peers have opened, by connection number.
     inbound: BTreeMap<u64, Inbound>,
     connections: Connections,
@@ -118,6 +122,7 @@ impl Driver {
         let state = State {
             node,
             replies: IdMap::default(),
+            subscribers: IdMap::default(),
             inbound: BTreeMap::new(),
             connections: Connections::default(),
             last_id: 0,
@@ -234,6 +239,9 @@ impl Driver {
                 Some(Output::Store { id, op }) => self.store(state, id, op, now),
                 Some(Output::Evaluate(job)) => self.workers.queue(job),
                 Some(Output::Reply { request, reply }) => state.reply(request, reply),
+                Some(Output::Deliver { subscribers, delivery }) => {
+                    state.deliver(&subscribers, &delivery)
+                }
                 Some(Output::Verdict(verdict)) => self.apply_verdict(state, verdict, now),
                 Some(Output::EpochAdopted(epoch)) => self.adopted(&state.node, &epoch),
                 Some(Output::Renew { above, why }) => {

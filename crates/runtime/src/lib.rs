@@ -24,3 +24,9 @@ pub use handle::{Handle, PendingReply, Stopped, WeakHandle};
 pub use principal::Principal;
 pub use runtime::{Runtime, RuntimeConfig, RuntimeError};
 pub use scrub::ScrubStatus;
+
+/// Items for the other Quorate crates. They may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::driver::pubsub::PubSubClient;
+}

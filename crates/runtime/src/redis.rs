@@ -70,6 +70,7 @@ impl Handle {
     ) -> Result<T, Reply> {
         let work = move |mut environment: Environment<'_>| {
             (environment.now_ms, environment.seed) = (now_ms, random());
+            environment.has_pubsub = true;
             work(&environment)
         };
         let done = self.0.on_worker(workload, now().instant + WORKER_TIMEOUT, work).await;

@@ -8,6 +8,7 @@ mod input;
 mod keyspace;
 mod listener;
 mod output;
+mod pubsub;
 mod rename;
 mod scripts;
 mod statistics;

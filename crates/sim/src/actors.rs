@@ -9,6 +9,7 @@ mod lists;
 mod operator;
 pub(crate) mod plain;
 mod polls;
+mod pubsub;
 pub(crate) mod swaps;
 pub(crate) mod updates;
 pub(crate) mod watchers;
@@ -16,7 +17,8 @@ pub(crate) mod workload;
 
 use self::{
     absences::Absences, audit::Audit, backups::Backups, carts::Carts, layout::LayoutOperator,
-    operator::Operator, plain::PlainClients, watchers::Watchers, workload::Workload,
+    operator::Operator, plain::PlainClients, pubsub::PubSubClients, watchers::Watchers,
+    workload::Workload,
 };
 use crate::{CommandResult, Scenario, Settings, World, faults::Nemesis};
 
@@ -47,6 +49,7 @@ pub(crate) struct Actors {
     pub(crate) plain: PlainClients,
     pub(crate) audit: Audit,
     pub(crate) backups: Backups,
+    pub(crate) pubsub: PubSubClients,
     layout: Option<LayoutOperator>,
     absences: Option<Absences>,
 }
@@ -70,6 +73,7 @@ impl Actors {
             plain: PlainClients::new(scenario, settings),
             audit: Audit::new(scenario, settings),
             backups: Backups::new(scenario, settings),
+            pubsub: PubSubClients::new(seed, settings),
             layout: settings
                 .layout_changes
                 .map(|mix| LayoutOperator::new(scenario, mix, settings.suspends)),
@@ -88,11 +92,12 @@ impl Actors {
             plain,
             audit,
             backups,
+            pubsub,
             layout,
             absences,
         } = self;
-        let always: [&mut dyn Actor; 8] =
-            [nemesis, workload, operator, watchers, carts, plain, audit, backups];
+        let always: [&mut dyn Actor; 9] =
+            [nemesis, workload, operator, watchers, carts, plain, audit, backups, pubsub];
         always
             .into_iter()
             .chain(layout.as_mut().map(|it| it as &mut dyn Actor))

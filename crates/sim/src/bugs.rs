@@ -73,6 +73,9 @@ pub fn known(bug: Bug) -> (Profile, u64) {
 
 fn setting(bug: Bug) -> Setting {
     match bug {
+        Bug::DroppedMessagesUnreported | Bug::UnannouncedSubscriberStays | Bug::RelayedTwice => {
+            Setting::Profile("pubsub")
+        }
         Bug::WatchResumesAtEnd => Setting::Profile("watches"),
         Bug::WatchReportsKeyOnce => Setting::Profile("positions"),
         Bug::WatchIgnoresGaps => Setting::Profile("positions"),

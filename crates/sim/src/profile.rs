@@ -550,6 +550,14 @@ impl Profile {
             },
             Self {
                 nodes: &[3, 3, 4, 5],
+                ..Self::of(
+                    "pubsub",
+                    "publishers and subscribers on all nodes, with partitions and crashes",
+                    &[NETWORK, PARTITION, PROCESS],
+                )
+            },
+            Self {
+                nodes: &[3, 3, 4, 5],
                 keys: 8..=60,
                 operations: 400..=800,
                 atomic: 0.5,
@@ -644,6 +652,7 @@ impl Profile {
             "polls" | "leases" => Settings { stresses_polls: true, ..default },
             "queues" | "tables" | "counters" => Settings { has_small_limits: true, ..default },
             "watches" => Settings { has_watchers: true, has_small_limits: true, ..default },
+            "pubsub" => Settings { has_pubsub: true, ..default },
             "positions" => Settings { has_watchers: true, ..default },
             "siblings" => Settings { has_siblings: true, ..default },
             "carts" => Settings {

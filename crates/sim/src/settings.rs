@@ -36,6 +36,8 @@ pub struct Settings {
     pub suspends: bool,
     /// Whether each key has at least two owners in each of two zones, and plain requests use local quorums.
     pub has_local_quorums: bool,
+    /// Whether clients publish and subscribe.
+    pub has_pubsub: bool,
 }
 
 /// Which nodes use the fast path for plain reads and writes.
@@ -67,6 +69,7 @@ impl Default for Settings {
             loses_majority: false,
             suspends: false,
             has_local_quorums: false,
+            has_pubsub: false,
         }
     }
 }

@@ -124,6 +124,8 @@ pub struct World {
     open: BTreeMap<u64, OpenCommand>,
     next_request: u64,
     results: Vec<CommandResult>,
+    /// The events for each subscriber so far.
+    pub(crate) deliveries: BTreeMap<u64, Vec<quorate_node::internal::Delivery>>,
     /// Whether commands take time to reach their node.
     delays_commands: bool,
     trace: Trace,
@@ -195,6 +197,7 @@ impl World {
             open: BTreeMap::new(),
             next_request: 0,
             results: Vec::new(),
+            deliveries: BTreeMap::new(),
             delays_commands: true,
             variants: Vec::new(),
             trace: Trace::default(),
@@ -374,6 +377,12 @@ impl World {
     /// The time of the next event.
     pub(crate) fn next_us(&self) -> Option<u64> {
         self.agenda.peek().map(|planned| planned.0.at_us)
+    }
+
+    /// Identifies the process of a node that has been a member ever since `epoch`.
+    pub(crate) fn member_process(&self, node: usize, epoch: u64) -> Option<u64> {
+        (self.is_running(node) && !self.has_left_since(node, epoch))
+            .then(|| self.machines[node].life)
     }
 
     pub(crate) fn now_us(&self) -> u64 {

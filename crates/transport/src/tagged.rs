@@ -8,6 +8,7 @@
 
 mod forward;
 mod redis;
+mod relay;
 mod rounds;
 mod siblings;
 
@@ -62,6 +63,7 @@ mod request {
     pub(super) const RELEASE: u16 = 17;
     pub(super) const ANNOUNCE: u16 = 18;
     pub(super) const FORWARD_WITH_TICKET: u16 = 19;
+    pub(super) const RELAY: u16 = 20;
 }
 
 mod response {
@@ -87,6 +89,7 @@ mod response {
     pub(super) const KNOWN: u16 = 19;
     pub(super) const TAKEN: u16 = 20;
     pub(super) const RELEASED: u16 = 21;
+    pub(super) const RELAYED: u16 = 22;
     pub(super) const REFUSED: u16 = 0xffff;
 }
 
@@ -201,6 +204,10 @@ fn encode_request(body: &PeerRequest, out: &mut Vec<u8>) {
             rounds::put_ticket(ticket, out);
             forward::put_forward(forward, out);
         }
+        PeerRequest::Relay(batch) => {
+            out.extend(request::RELAY.to_le_bytes());
+            relay::put_batch(batch, out);
+        }
         PeerRequest::Unknown => out.extend(UNKNOWN.to_le_bytes()),
         other => unreachable!("{other:?} is not in the tagged format"),
     }
@@ -284,6 +291,10 @@ fn encode_response(body: &PeerResponse, out: &mut Vec<u8>) {
         PeerResponse::Taken(promise) => {
             out.extend(response::TAKEN.to_le_bytes());
             rounds::put_timestamp(promise, out);
+        }
+        PeerResponse::Relayed(ack) => {
+            out.extend(response::RELAYED.to_le_bytes());
+            relay::put_ack(ack, out);
         }
         PeerResponse::Released => out.extend(response::RELEASED.to_le_bytes()),
         PeerResponse::Uncounted(body) => {
@@ -476,6 +487,7 @@ fn parse_request(input: &mut Cursor<'_>) -> Option<PeerMessage> {
             let timeout = Duration::from_millis(u32::from_le_bytes(input.array()?).into());
             PeerRequest::Watch { key, above, timeout }
         }
+        request::RELAY => PeerRequest::Relay(Box::new(relay::read_batch(input)?)),
         request::USAGE => PeerRequest::Usage { own: input.option(read_usage)? },
         request::READ_LOG => PeerRequest::ReadLog(Box::new(read_log_read(input)?)),
         request::ISSUE => PeerRequest::Issue(Box::new(siblings::read_write(input)?)),
@@ -525,6 +537,7 @@ fn parse_response_body(input: &mut Cursor<'_>, may_not_count: bool) -> Option<Pe
             PeerResponse::Promises { promises: rounds::read_promises(input)?, next }
         }
         response::STORED => PeerResponse::Changed,
+        response::RELAYED => PeerResponse::Relayed(relay::read_ack(input)?),
         response::USAGE => PeerResponse::Usage(read_usage(input)?),
         response::KEYS => {
             let horizon = Timestamp::from_bits(input.u64()?);

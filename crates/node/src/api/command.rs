@@ -68,11 +68,14 @@ pub enum Command {
     /// Suspends a member that is down, so that the others purge without it. A write that only this member holds is lost. It is
     /// rebuilt from empty when it returns. The reply is [`Reply::Layout`](crate::Reply::Layout).
     Suspend(NodeId),
+    /// A command of the connection with the number `subscriber`. The reply is [`Reply::PubSub`](crate::Reply::PubSub).
+    #[doc(hidden)]
+    PubSub { subscriber: u64, command: quorate_redis::internal::PubSubCommand },
 }
 
 name_variants! {
     Command: Read, Write, Update, Poll, List, Watch, Replica, FinishUpgrade, ChangeLayout, ForceLayout, AbortLayoutChange,
-    CollectUsage, CompareReplicas, DeclareGone, DeclareTime, InspectReplica, Suspend,
+    CollectUsage, CompareReplicas, DeclareGone, DeclareTime, InspectReplica, Suspend, PubSub,
 }
 
 /// A read. The reply is [`Reply::Read`](crate::Reply::Read) or [`Reply::ReadFailed`](crate::Reply::ReadFailed).

@@ -55,6 +55,9 @@ pub enum Output {
         /// The reason, for the log.
         why: String,
     },
+    /// Pass an event to the connections of these subscribers. Only pub/sub commands cause this.
+    #[doc(hidden)]
+    Deliver { subscribers: Vec<u64>, delivery: super::pubsub::Delivery },
 }
 
 /// An outgoing message with the data that precedes it on the connection.

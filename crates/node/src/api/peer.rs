@@ -253,6 +253,9 @@ pub enum PeerRequest {
     /// to be sent again, valid after that timestamp.
     #[doc(hidden)]
     ForwardWithTicket(Box<Forward>, Ticket<Timestamp, Version>),
+    /// Continues the pub/sub stream to the node. The response is [`PeerResponse::Relayed`].
+    #[doc(hidden)]
+    Relay(Box<super::pubsub::RelayBatch>),
     /// A request from a later release. The response is [`PeerResponse::Unsupported`].
     Unknown,
 }
@@ -372,6 +375,9 @@ pub enum PeerResponse {
     /// The node has received a [`PeerRequest::Release`].
     #[doc(hidden)]
     Released,
+    /// The node has received a [`PeerRequest::Relay`].
+    #[doc(hidden)]
+    Relayed(super::pubsub::RelayAck),
     /// The node rejected the request and will not execute it.
     Refused(Refusal),
     /// The node does not know the request.

@@ -58,6 +58,9 @@ pub enum Reply {
     Done,
     /// The command was not started, and had no effect.
     Rejected(Rejection),
+    /// The reply for a client of pub/sub.
+    #[doc(hidden)]
+    PubSub(quorate_redis::Reply),
 }
 
 /// The result of a read.

@@ -403,7 +403,10 @@ impl Node {
                     Output::Store { op, .. } => store_conversions::is_extension(op),
                     Output::Reply { reply, .. } => reply_conversions::is_extension(reply),
                     Output::EpochAdopted(_) => true,
-                    Output::Verdict(_) | Output::Renew { .. } | Output::Evaluate(_) => false,
+                    Output::Verdict(_)
+                    | Output::Renew { .. }
+                    | Output::Evaluate(_)
+                    | Output::Deliver { .. } => false,
                 }
         });
         outputs.remove(place?)

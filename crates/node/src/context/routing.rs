@@ -66,6 +66,7 @@ pub(crate) enum Waiter {
     Log { stream: u64 },
     Usage { id: u64 },
     Inspection { request: u64 },
+    Relay,
     Nothing,
 }
 
@@ -470,6 +471,7 @@ impl Routing {
                     | Waiter::Issue { .. }
                     | Waiter::Forward { .. }
                     | Waiter::Probe
+                    | Waiter::Relay
                     | Waiter::OwnRecord { .. }
             )
         };
@@ -493,6 +495,7 @@ impl Routing {
                         | PeerResponse::TooManySiblings(_)
                         | PeerResponse::Forwarded(_)
                         | PeerResponse::Declined
+                        | PeerResponse::Relayed(_)
                         | PeerResponse::Below(_)
                 ),
             }

@@ -133,6 +133,10 @@ impl Node {
                 self.level.finish(request, context!(self, now));
                 None
             }
+            Command::PubSub { subscriber, command } => {
+                self.pubsub.command(request, subscriber, command, context!(self, now));
+                None
+            }
             Command::CollectUsage => {
                 self.layout.usages.ask(request, context!(self, now));
                 None

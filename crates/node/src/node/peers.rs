@@ -18,6 +18,7 @@ impl Node {
         self.incarnation_reported(peer, news, now);
         self.environment.peers.connected(peer, now.instant);
         self.layout.set_connected(peer, true);
+        self.pubsub.connected(peer, now.instant);
         self.level.parted(peer);
         self.anti_entropy.compare_soon(peer, now.instant);
         self.incarnations.request_status(peer, context!(self, now));

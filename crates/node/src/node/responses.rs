@@ -119,6 +119,7 @@ impl Node {
                 Ok(PeerResponse::Unsupported) => self.layout.unsupported(to, now.instant),
                 _ => {}
             },
+            Waiter::Relay => self.pubsub.responded(to, outcome.ok(), context!(self, now)),
             Waiter::Nothing => {}
         }
     }

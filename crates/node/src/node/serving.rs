@@ -93,7 +93,7 @@ impl Node {
             || self.environment.peers.state(from).is_some()
     }
 
-    /// Whether a message is valid in any epoch, as those about layouts, levels and disk usage are. So is the request for a
+    /// Whether a message is valid in any epoch, as those about layouts, levels, disk usage and pub/sub are. So is the request for a
     /// dot, which cannot be repeated in a new epoch and counts toward no quorum, and a forwarded operation, which the
     /// receiver coordinates in its own epoch.
     fn is_valid_in_any_epoch(&self, message: &PeerMessage) -> bool {
@@ -103,6 +103,7 @@ impl Node {
                 PeerRequest::Layout(_)
                     | PeerRequest::RaiseLevel { .. }
                     | PeerRequest::Usage { .. }
+                    | PeerRequest::Relay(_)
                     | PeerRequest::Issue(_)
                     | PeerRequest::Forward(_)
                     | PeerRequest::ForwardWithTicket(..)
@@ -113,6 +114,7 @@ impl Node {
                     Waiter::Layout
                         | Waiter::RaiseLevel { .. }
                         | Waiter::Usage { .. }
+                        | Waiter::Relay
                         | Waiter::Issue { .. }
                         | Waiter::Forward { .. }
                 )
@@ -273,6 +275,7 @@ impl Node {
                     cx.respond(origin, PeerResponse::Unsupported);
                 }
             }
+            PeerRequest::Relay(batch) => self.pubsub.serve(origin, *batch, cx),
             PeerRequest::Usage { own } => {
                 if let (Origin::Peer { node, .. }, Some(usage)) = (origin, own) {
                     self.layout.usages.told(node, usage, now.instant);

@@ -100,6 +100,7 @@ impl Node {
                 self.anti_entropy.next_wake(),
                 self.promises.next_wake(),
                 self.layout.next_wake(),
+                self.pubsub.next_wake(),
             ];
             wakes.into_iter().flatten().min()
         });

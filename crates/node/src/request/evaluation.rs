@@ -60,6 +60,8 @@ pub(crate) struct Attempt {
     pub(crate) capacity: usize,
     pub(crate) time: UnixTime,
     pub(crate) max_value_bytes: usize,
+    /// Whether every node can decode the reply of a script that publishes.
+    pub(crate) has_pubsub: bool,
 }
 
 /// The effect of applying operations to a record.
@@ -156,6 +158,7 @@ impl Attempt {
         let mut environment = worker.copied().unwrap_or(Environment::new(0, 0));
         environment.now_ms = time.earliest_ms();
         environment.max_value_bytes = self.max_value_bytes;
+        environment.has_pubsub = self.has_pubsub;
         let (mut record, mut latest) = (self.found.clone(), self.latest);
         let (mut is_changed, mut results) = (false, Vec::new());
         let mut reply_bytes = 0;
@@ -263,6 +266,7 @@ mod tests {
             capacity: 2,
             time,
             max_value_bytes: 9,
+            has_pubsub: true,
         };
         EvaluationJob::new(
             attempt,

@@ -177,7 +177,11 @@ pub(crate) fn decode_reply(mut input: Bytes) -> Option<OperationResult> {
 fn is_data(reply: &Reply) -> bool {
     match reply {
         Reply::Array(items) | Reply::Set(items) => items.iter().any(is_data),
-        Reply::Bulk(_) | Reply::Verbatim(_) | Reply::Map(_) | Reply::Pairs(_) => true,
+        Reply::Bulk(_)
+        | Reply::Verbatim(_)
+        | Reply::Map(_)
+        | Reply::Pairs(_)
+        | Reply::Deferred(_) => true,
         _ => false,
     }
 }

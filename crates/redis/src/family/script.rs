@@ -4,8 +4,11 @@ use bytes::Bytes;
 
 use super::KeyState;
 use crate::{
-    Command, CommandSpec, Environment, Family, Reply, Script, error, integer, plan::combine,
-    session::connection, unsupported,
+    Command, CommandSpec, Environment, Family, Reply, Script, error, integer,
+    plan::combine,
+    pubsub::{Deferred, MAX_MESSAGE_BYTES, Message},
+    session::connection,
+    unsupported,
 };
 
 const SEVERAL_KEYS: Reply = error::fixed("CROSSSLOT a script can have only one key");
@@ -15,6 +18,8 @@ const UNDECLARED_KEY: Reply = error::fixed(
 const UNKNOWN: Reply = error::fixed("ERR Unknown Redis command called from script");
 const NOT_ALLOWED: Reply = error::fixed("ERR This Redis command is not allowed from script");
 const READ_ONLY: Reply = error::fixed("ERR Write commands are not allowed from read-only scripts.");
+const TOO_MANY_MESSAGES: Reply =
+    error::fixed("ERR message exceeds the 4 MiB that a script can publish in all");
 const TOO_DEEP: Reply =
     error::fixed("ERR the script's result is nested too deeply; nothing was written");
 
@@ -62,9 +67,17 @@ pub(crate) fn eval(
     let (keys, args) = command.args()[3..].split_at(command.keys().count());
     let script = Script { body: &command.args()[1], keys, args, seed: state.random() };
     let (before, mut has_other_key) = (state.checkpoint(), false);
+    let (mut messages, mut message_bytes) = (Vec::new(), 0);
     let mut call = |args: Vec<Bytes>| {
         let called = parse(args).inspect_err(|error| has_other_key |= *error == UNDECLARED_KEY)?;
         let spec = called.spec();
+        if spec.family() == Family::PubSub && spec.has_effect() {
+            let message = Message::parse(&called)?;
+            message_bytes += message.size_bytes();
+            check_publishing(command, message_bytes, environment)?;
+            messages.push(message);
+            return Ok(Reply::Integer(0)); // the subscribers are counted only when it is sent
+        }
         if spec.handler.is_none() {
             let now_us = environment
                 .clock_us
@@ -95,13 +108,35 @@ pub(crate) fn eval(
     let result = match result {
         _ if has_other_key => Err(UNDECLARED_KEY),
         Ok(error @ Reply::Error(_)) if is_last_unsupported => Err(error),
-        Ok(reply) if reply.depth() > Reply::MAX_DEPTH => Err(TOO_DEEP),
+        Ok(reply) if reply.depth() + usize::from(!messages.is_empty()) > Reply::MAX_DEPTH => {
+            Err(TOO_DEEP)
+        }
+        Ok(reply) if !messages.is_empty() => {
+            Ok(Reply::Deferred(Box::new(Deferred::Script(messages, reply))))
+        }
         result => result,
     };
     result.unwrap_or_else(|error| {
         state.roll_back(before);
         error
     })
+}
+
+fn check_publishing(
+    script: &Command,
+    total_bytes: usize,
+    environment: &Environment<'_>,
+) -> Result<(), Reply> {
+    if !environment.has_pubsub {
+        return Err(UNKNOWN);
+    }
+    if !script.spec().is_write() {
+        return Err(READ_ONLY);
+    }
+    if total_bytes > MAX_MESSAGE_BYTES {
+        return Err(TOO_MANY_MESSAGES);
+    }
+    Ok(())
 }
 
 fn parse(args: Vec<Bytes>) -> Result<Command, Reply> {

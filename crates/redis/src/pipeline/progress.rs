@@ -21,6 +21,7 @@ pub(super) struct Progress {
     /// The reply that replaces those of the operations.
     failure: Option<Reply>,
     pub(super) may_have_written: bool,
+    may_publish: bool,
 }
 
 impl Progress {
@@ -36,6 +37,7 @@ impl Progress {
             remaining_writes: operations.iter().filter(|it| !it.is_read_only()).count(),
             failure: None,
             may_have_written: false,
+            may_publish: plan.publishes() || operations.iter().any(Operation::has_script),
             plan,
         }
     }
@@ -54,7 +56,14 @@ impl Progress {
         !self.may_have_written && self.failure.as_ref().is_some_and(Reply::is_retryable)
     }
 
+    /// Discards the replies, unless they may carry messages to publish.
     pub(super) fn discard_replies(&mut self) {
+        if !self.may_publish {
+            self.drop_replies();
+        }
+    }
+
+    fn drop_replies(&mut self) {
         (self.replies, self.reply_memory_bytes) = (None, 0);
     }
 
@@ -93,7 +102,7 @@ impl Progress {
         let Some(kept) = &mut self.replies else { return };
         self.reply_bytes += replies.iter().map(Reply::size_bytes).sum::<usize>();
         if self.command_bytes + self.reply_bytes > MAX_TOTAL_REPLY_BYTES {
-            return self.discard_replies();
+            return self.drop_replies();
         }
         self.reply_memory_bytes += replies.iter().map(Reply::memory_bytes).sum::<usize>();
         kept[index] = replies;

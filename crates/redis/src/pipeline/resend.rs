@@ -55,11 +55,14 @@ impl<T> Pipeline<T> {
                 State::Done(_) => None,
             })
         };
+        let publishes = || {
+            self.slots.iter().any(|slot| matches!(&slot.state, State::Done(it) if it.publishes()))
+        };
         Some(if !is_retryable || self.start.is_none() {
             Delivery::Unchanged
         } else if self.start != Some(self.first) {
             Delivery::WithoutLoading
-        } else if has_more_input || plans().any(|it| it.may_have_written) {
+        } else if has_more_input || plans().any(|it| it.may_have_written) || publishes() {
             Delivery::Indeterminate
         } else if plans().any(|it| it.remaining_writes > 0) {
             Delivery::Delayed

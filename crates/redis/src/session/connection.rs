@@ -2,8 +2,10 @@
 
 use bytes::Bytes;
 
-use super::{Host, Session, server};
-use crate::{Command, Database, Protocol, Reply, error, family::keyword, integer};
+use super::{Host, Session, pubsub::deferred, server};
+use crate::{
+    Command, Database, Protocol, Reply, error, family::keyword, integer, pubsub::PubSubCommand,
+};
 
 const WRONG_PASSWORD: Reply =
     error::fixed("WRONGPASS invalid username-password pair or user is disabled.");
@@ -37,9 +39,16 @@ impl Session {
                 Ok(Reply::OK)
             }
             "reset" => {
-                *self = Self::new(self.id);
+                let was_subscribed = std::mem::replace(self, Self::new(self.id)).is_subscribed;
                 host.authenticate(None);
-                Ok(Reply::status("RESET"))
+                Ok(if was_subscribed {
+                    deferred(PubSubCommand::Reset)
+                } else {
+                    Reply::status("RESET")
+                })
+            }
+            "ping" if self.expects_only_pushes() && args.len() < 2 => {
+                Ok(Reply::bulk_array(["pong".into(), args.first().cloned().unwrap_or_default()]))
             }
             "ping" | "echo" => Ok(stateless(command, 0).expect("they need no state")),
             "info" => server::execute(

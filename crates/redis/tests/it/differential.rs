@@ -262,9 +262,10 @@ fn the_command_table_agrees_with_redis() {
 
 #[test]
 fn every_command_of_the_crate_has_a_template() {
-    use Family::{Connection, Keyspace, Script, Transaction};
+    use Family::{Connection, Keyspace, PubSub, Script, Transaction};
     for spec in CommandSpec::all() {
-        let is_external = matches!(spec.family(), Connection | Keyspace | Script | Transaction);
+        let is_external =
+            matches!(spec.family(), Connection | Keyspace | PubSub | Script | Transaction);
         let mut words = TEMPLATES
             .iter()
             .chain(&one_key::TEMPLATES)

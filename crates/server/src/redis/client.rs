@@ -27,6 +27,10 @@ impl<'a> Client<'a> {
         Self { service, port, principal: access.client(None), access, password: None }
     }
 
+    pub(super) const fn principal(&self) -> &Principal {
+        &self.principal
+    }
+
     /// This client as a user of the script cache.
     pub(super) fn caller(&self) -> Caller {
         self.service.scripts.caller(self.password.as_deref(), self.allows(b"", true))
@@ -76,6 +80,10 @@ impl Host for Client<'_> {
 
     fn allows_scripts(&self) -> bool {
         self.service.allows_scripts
+    }
+
+    fn has_pubsub(&self) -> bool {
+        true
     }
 
     fn splits_transactions(&self) -> bool {

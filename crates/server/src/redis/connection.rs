@@ -3,6 +3,8 @@
 //! Many clients send a whole pipeline before they read any reply, so reading continues while replies wait to be written.
 //! However the connection ends, the commands that have started run to their end, so that no transaction is left half done.
 
+mod replies;
+
 use std::{
     cell::LazyCell,
     future::poll_fn,
@@ -18,8 +20,8 @@ use futures_util::{
     stream::{FuturesUnordered, StreamExt},
 };
 use quorate_redis::{
-    Action, Batch, Command, CommandSpec, Completion, Host, KeyspaceCommand, Pipeline, Reply,
-    RequestLimits, Session, Watch,
+    Action, Batch, Command, Completion, Host, KeyspaceCommand, Pipeline, Reply, RequestLimits,
+    Session, Watch,
 };
 use quorate_runtime::Held;
 use tokio::{
@@ -35,6 +37,7 @@ use super::{
     input::{Input, READ_BYTES},
     keyspace,
     output::{self, Linger, Output},
+    pubsub::PubSub,
     scripts::Resolved,
     statistics::Call,
     stop::StopSignal,
@@ -62,6 +65,10 @@ enum Exceeded {
     NoMemory,
     #[error("the client did not authenticate, finish its request or read its replies in time")]
     TooSlow,
+    #[error("the subscriber does not read its messages in time")]
+    Backlog,
+    #[error("the subscriber may have missed a message, or has lost its rights")]
+    Interrupted,
 }
 
 struct Connection<'a> {
@@ -74,6 +81,8 @@ struct Connection<'a> {
     /// A command that all later ones wait for.
     exclusive: Option<(Call, BoxFuture<'a, Finished>)>,
     pipeline: Pipeline<Call>,
+    /// `None` until the client uses pub/sub.
+    pubsub: Option<Box<PubSub>>,
     output: Output,
     memory: Held,
     /// Whether replies can still reach the client.
@@ -102,6 +111,8 @@ enum Finished {
 enum Event {
     Completed(Batch, Completion),
     Finished(Finished),
+    /// The node has sent a message or a reply of pub/sub.
+    PubSub,
     /// The socket has delivered bytes, or has ended.
     Read,
     /// A chunk that was read ahead is ready to be parsed.
@@ -128,6 +139,7 @@ pub(super) async fn serve(
         input: Input::new(),
         held: None,
         exclusive: None,
+        pubsub: None,
         pipeline: Pipeline::new(service.orders_pipelines),
         output: Output::default(),
         memory: service.memory.hold(0).expect("nothing always fits"),
@@ -208,6 +220,7 @@ impl<'a> Connection<'a> {
                     tracing::debug!(%error, "cannot write to a Redis connection");
                     self.stop_replying();
                 }
+                Event::PubSub => {}
                 Event::Blocked => self.is_reading_ahead = true,
                 Event::Exceeded(limit) => self.disconnect(&limit),
                 Event::Draining => self.drain(),
@@ -228,6 +241,8 @@ impl<'a> Connection<'a> {
         {
             return Poll::Ready(Event::Finished(finished));
         }
+        // A steady flow of messages must not keep the connection from writing and reading.
+        let has_news = self.pubsub.as_mut().is_some_and(|it| it.poll(cx).is_ready());
         if let Poll::Ready(result) = self.output.poll_write(socket, cx) {
             return Poll::Ready(Event::Written(result));
         }
@@ -248,6 +263,9 @@ impl<'a> Connection<'a> {
         }
         if self.may_read() && self.input.poll_read(socket, cx).is_ready() {
             return Poll::Ready(Event::Read);
+        }
+        if has_news {
+            return Poll::Ready(Event::PubSub);
         }
         let Some((deadline, event)) = self.deadline() else {
             (self.stalled_since, self.timer) = (None, None);
@@ -293,13 +311,12 @@ impl<'a> Connection<'a> {
                 && let Some((reply, protocol, call)) =
                     self.pipeline.pop_reply(|it| self.session.execute_local(it, &mut self.client))
             {
-                if self.is_replying {
-                    self.service.count(call.spec.map(CommandSpec::family), &reply);
-                    self.service.statistics.count(call, &reply, *now);
-                    self.output.push(&reply, protocol);
-                }
+                self.reply(reply, protocol, call, *now);
             }
-            let is_blocked = self.exclusive.is_some() || !self.pipeline.has_room();
+            self.advance_pubsub();
+            let is_blocked = self.exclusive.is_some()
+                || !self.pipeline.has_room()
+                || self.pubsub.as_ref().is_some_and(|it| it.is_full());
             let Some(command) =
                 (self.may_start() && !is_blocked).then(|| self.next_command()).flatten()
             else {
@@ -334,8 +351,12 @@ impl<'a> Connection<'a> {
                 Err(reply) => return Some(Err(reply)),
             },
         };
-        if !self.pipeline.is_empty()
-            && (self.session.must_wait(&command) || self.pipeline.must_wait(&command))
+        // Which commands are allowed depends on the subscriptions.
+        let awaits_change = self.pubsub.as_ref().is_some_and(|it| it.is_changing())
+            && !command.spec().changes_subscriptions();
+        if awaits_change
+            || (!self.pipeline.is_empty()
+                && (self.session.must_wait(&command) || self.pipeline.must_wait(&command)))
         {
             self.held = Some(command);
             return None;
@@ -421,6 +442,7 @@ impl<'a> Connection<'a> {
     fn stop_replying(&mut self) {
         (self.is_replying, self.is_reading_ahead, self.output) = (false, false, Output::default());
         self.pipeline.discard_replies();
+        self.pubsub = None;
     }
 
     /// Closes the connection as soon as the writes that have started have ended.
@@ -455,7 +477,10 @@ impl<'a> Connection<'a> {
 
     /// Whether a command has been parsed, and has no encoded reply yet.
     fn has_commands(&self) -> bool {
-        !self.pipeline.is_empty() || self.exclusive.is_some() || self.held.is_some()
+        !self.pipeline.is_empty()
+            || self.exclusive.is_some()
+            || self.held.is_some()
+            || self.pubsub.as_ref().is_some_and(|it| it.has_replies())
     }
 
     /// Whether the client has sent commands whose operations the pipeline does not have yet.
@@ -473,7 +498,7 @@ impl<'a> Connection<'a> {
             && self.client.is_authenticated()
             && self.service.memory.has(self.service.memory.limit() / HEADROOM_PARTS)
             && self.exclusive.is_none()
-            && !self.held.as_ref().is_some_and(|command| command.spec().is_write())
+            && !self.held.as_ref().is_some_and(|command| command.spec().has_effect())
             && !self.session.has_queued_writes()
             && self.input.has_only_reads(socket)
     }
@@ -494,7 +519,10 @@ impl<'a> Connection<'a> {
         let requests = self.input.memory_bytes()
             + self.held.as_ref().map_or(0, Command::size_bytes)
             + self.session.queued_bytes();
-        let bytes = requests + self.pipeline.size_bytes() + self.output.memory_bytes();
+        let bytes = requests
+            + self.pipeline.size_bytes()
+            + self.output.memory_bytes()
+            + self.pubsub.as_ref().map_or(0, |it| it.memory_bytes());
         bytes.saturating_sub(OWN_BYTES)
     }
 }

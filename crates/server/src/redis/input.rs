@@ -115,7 +115,7 @@ impl Input {
                 break;
             }
         }
-        let is_write = |name: &Bytes| CommandSpec::find(name).is_some_and(CommandSpec::is_write);
+        let is_write = |name: &Bytes| CommandSpec::find(name).is_some_and(CommandSpec::has_effect);
         let mut parser = self.parser.clone();
         for chunk in [&self.current].into_iter().chain(&self.backlog) {
             let mut rest = &chunk[..];

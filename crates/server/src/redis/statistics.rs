@@ -16,6 +16,12 @@ pub(super) struct Call {
     pub(super) began: Instant,
 }
 
+impl Call {
+    pub(super) fn is(&self, name: &str) -> bool {
+        self.spec.is_some_and(|spec| spec.name() == name)
+    }
+}
+
 pub(super) struct Statistics {
     /// In the order of the command table.
     commands: Vec<CommandCounts>,

@@ -122,7 +122,9 @@ pub(super) fn settings(name: &str) -> Settings {
     match name {
         "restores" => Settings { restores_cluster: true, ..of(Some(ElasticMix::Disks)) },
         "forced" => Settings { loses_majority: true, ..of(Some(ElasticMix::Disks)) },
-        "combined" => Settings { has_watchers: true, ..of(Some(ElasticMix::Conditions)) },
+        "combined" => {
+            Settings { has_watchers: true, has_pubsub: true, ..of(Some(ElasticMix::Conditions)) }
+        }
         "local" => Settings { has_local_quorums: true, ..settings("suspensions") },
         "suspensions" => Settings { suspends: true, ..of(Some(ElasticMix::Horizons)) },
         "suspended-hints" => Settings { suspends: true, ..of(Some(ElasticMix::Hints)) },

@@ -17,6 +17,7 @@ use crate::{
 impl Run {
     /// Checks the histories of all clients.
     pub(crate) fn judge(mut self) -> (RunReport, World) {
+        self.actors.pubsub.check(&mut self.world);
         self.actors.watchers.check(&mut self.world);
         // An overloaded node may delay a poll for any time.
         if !self.settings.has_small_limits {

@@ -93,6 +93,11 @@ impl World {
                 self.plan(at_us, Happening::Evaluate { node, life, job });
             }
             Output::Reply { request, reply } => self.replied(node, request, *reply),
+            Output::Deliver { subscribers, delivery } => {
+                for id in subscribers {
+                    self.deliveries.entry(id).or_default().push(delivery.clone());
+                }
+            }
             Output::Verdict(verdict) => process.verdicts.push_back(verdict),
             Output::EpochAdopted(epoch) => self.adopted(node, epoch),
             Output::Renew { above, why } => {

@@ -47,7 +47,7 @@ fn seeds_reach_every_input_and_command() {
     assert_eq!(
         missing(
             wanted.collect(),
-            &["polls", "upgrade", "queues", "watches", "updates", "redis", "suspensions"]
+            &["polls", "upgrade", "queues", "watches", "updates", "redis", "suspensions", "pubsub"]
         ),
         [""; 0]
     );

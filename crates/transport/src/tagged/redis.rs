@@ -54,13 +54,13 @@ pub(super) fn read_completion(input: &mut Cursor<'_>) -> Option<Completion> {
     Some(completion)
 }
 
-fn put_list<T>(items: &[T], out: &mut Vec<u8>, put: impl Fn(&T, &mut Vec<u8>)) {
+pub(super) fn put_list<T>(items: &[T], out: &mut Vec<u8>, put: impl Fn(&T, &mut Vec<u8>)) {
     out.extend(u32::try_from(items.len()).expect("the list fits in a frame").to_le_bytes());
     items.iter().for_each(|item| put(item, out));
 }
 
 /// Allocates for the items that are there, not for the announced count.
-fn read_list<T>(
+pub(super) fn read_list<T>(
     input: &mut Cursor<'_>,
     read: impl Fn(&mut Cursor<'_>) -> Option<T>,
 ) -> Option<Vec<T>> {

@@ -6,8 +6,10 @@ use arbitrary::{Result, Unstructured};
 use bytes::Bytes;
 use quorate_node::{
     Condition, KeyListEntry, Level, MAX_ITEMS, MAX_LISTED, PeerRequest, PeerResponse, Usage,
+    internal::{RelayAck, RelayBatch, RelayEvent},
 };
 use quorate_record::Version;
+use quorate_redis::internal::{Message, TopicKind};
 
 use super::{
     fields::{key, list, option, outcome, record, refusal, timestamp, version},
@@ -15,7 +17,7 @@ use super::{
 };
 
 pub(super) fn request(input: &mut Unstructured<'_>) -> Result<PeerRequest> {
-    Ok(match input.int_in_range(0..=8)? {
+    Ok(match input.int_in_range(0..=9)? {
         0 => PeerRequest::RaiseLevel { level: Level::new(input.arbitrary()?) },
         1 => PeerRequest::Promise {
             version: version(input)?,
@@ -37,13 +39,20 @@ pub(super) fn request(input: &mut Unstructured<'_>) -> Result<PeerRequest> {
             above: option(input, version)?,
             key: key(input)?,
         },
+        9 => PeerRequest::Relay(Box::new(RelayBatch {
+            process: input.arbitrary()?,
+            start: input.arbitrary()?,
+            first: input.arbitrary()?,
+            dropped_age: age(input)?,
+            events: list(input, MAX_ITEMS, relay_event)?,
+        })),
         _ => PeerRequest::Usage { own: option(input, usage)? },
     })
 }
 
 pub(super) fn response(input: &mut Unstructured<'_>) -> Result<PeerResponse> {
     let is_uncounted = input.ratio(1, 8)?;
-    let body = match input.int_in_range(0..=11)? {
+    let body = match input.int_in_range(0..=12)? {
         0 => PeerResponse::Unsupported,
         1 => PeerResponse::Level(Level::new(input.arbitrary()?)),
         2 => PeerResponse::Promised(option(input, record)?),
@@ -62,9 +71,38 @@ pub(super) fn response(input: &mut Unstructured<'_>) -> Result<PeerResponse> {
         },
         9 => PeerResponse::Changed,
         10 => PeerResponse::Usage(usage(input)?),
+        12 => PeerResponse::Relayed(RelayAck {
+            process: input.arbitrary()?,
+            next: input.arbitrary()?,
+            filtered_age: age(input)?,
+        }),
         _ => PeerResponse::Refused(refusal(input)?),
     };
     Ok(if is_uncounted { PeerResponse::Uncounted(Box::new(body)) } else { body })
+}
+
+fn age(input: &mut Unstructured<'_>) -> Result<Option<Duration>> {
+    option(input, |input| input.arbitrary().map(Duration::from_micros))
+}
+
+fn relay_event(input: &mut Unstructured<'_>) -> Result<RelayEvent> {
+    let name = Bytes::copy_from_slice(key(input)?.as_bytes());
+    Ok(match input.int_in_range(0..=2)? {
+        0 => RelayEvent::Subscribers {
+            kind: *input.choose(&TopicKind::ALL)?,
+            name,
+            count: input.arbitrary::<u16>()?.into(),
+        },
+        1 => RelayEvent::Listed,
+        _ => RelayEvent::Message(
+            Message {
+                is_sharded: input.arbitrary()?,
+                channel: name,
+                payload: input.arbitrary::<Vec<u8>>()?.into(),
+            }
+            .into(),
+        ),
+    })
 }
 
 fn condition(input: &mut Unstructured<'_>) -> Result<Condition<Version>> {

@@ -219,6 +219,7 @@ impl Coordinator {
             found: found.filter(|found| found.is_held).map(|found| found.payload),
             last,
             capacity: round.capacity,
+            has_pubsub: cx.stores_results,
             time: cx.unix_time(Quorum::majority(cx.ring.owners())),
             max_value_bytes: cx.requests.max_value_bytes,
         };

@@ -20,8 +20,16 @@ fn create() -> KeyOperation {
 fn evaluated(operations: &[KeyOperation], found: Option<Record>, ms: u64) -> Evaluation {
     let time = Surroundings::new(1).context().unix_time(1);
     let (latest, last) = (found.as_ref().map(|it| it.version), version(ms));
-    let attempt =
-        Attempt { id: (1, 1), found, latest, last, capacity: 10, time, max_value_bytes: 100 };
+    let attempt = Attempt {
+        id: (1, 1),
+        found,
+        latest,
+        last,
+        capacity: 10,
+        time,
+        max_value_bytes: 100,
+        has_pubsub: true,
+    };
     attempt.evaluate((0..).zip(operations), None)
 }
 

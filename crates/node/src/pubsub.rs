@@ -1,0 +1,310 @@
+//! Routes the messages of Redis clients to the subscribers on all nodes (decision 55).
+//!
+//! A node sends each peer one ordered stream, with the changes of its subscriptions and the messages for that peer's
+//! subscribers. No stream exists until a client uses pub/sub.
+
+mod link;
+mod outbound;
+mod subscribers;
+mod topics;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Instant,
+};
+
+use bytes::Bytes;
+use quorate_record::NodeId;
+use quorate_redis::{
+    Glob, Reply as RedisReply,
+    internal::{Message, PubSubCommand, TopicKind},
+};
+
+use self::{link::Link, subscribers::Subscribers};
+use crate::{
+    Output, PeerResponse, Refusal, Rejection, Reply,
+    api::pubsub::{Delivery, RelayBatch},
+    context::{Context, ids::IdMap, routing::Origin},
+};
+
+#[derive(Debug, Default)]
+pub(crate) struct PubSub {
+    process: u64,
+    is_in_use: bool,
+    subscribers: Subscribers,
+    links: BTreeMap<NodeId, Link>,
+    /// The position at which a new link starts. It is above those of removed links, in case their peer returns.
+    first_position: u64,
+    published: Option<Instant>,
+    /// The open commands by request id, each with the number of peers that it waits for.
+    pending: IdMap<(Pending, usize)>,
+    next_wake: Option<Instant>,
+}
+
+#[derive(Debug)]
+enum Pending {
+    Reply(RedisReply),
+    Subscribe {
+        subscriber: u64,
+        reply: RedisReply,
+    },
+    /// `uncounted` are the peers whose subscriptions were unknown at the start.
+    Publish {
+        message: Arc<Message>,
+        receivers: usize,
+        uncounted: Vec<NodeId>,
+    },
+    Channels(TopicKind, Bytes),
+    CountSubscribers(TopicKind, Vec<Bytes>),
+    CountPatterns,
+}
+
+impl PubSub {
+    /// `process` must differ between the starts of a node.
+    pub(crate) fn new(process: u64) -> Self {
+        Self { process, ..Self::default() }
+    }
+
+    pub(crate) const fn next_wake(&self) -> Option<Instant> {
+        self.next_wake
+    }
+
+    pub(crate) fn command(
+        &mut self,
+        request: u64,
+        subscriber: u64,
+        command: PubSubCommand,
+        cx: &mut Context<'_>,
+    ) {
+        self.add_links(cx);
+        let is_change = command.changes_subscriptions();
+        let pending = match command {
+            PubSubCommand::Unsubscribe(kind, names) => self.unsubscribe(subscriber, kind, names),
+            PubSubCommand::Reset => {
+                self.subscribers.remove_all(subscriber);
+                Pending::Reply(RedisReply::Status("RESET".into()))
+            }
+            _ if !cx.epoch.is_member => {
+                Pending::Reply(RedisReply::error("CLUSTERDOWN", Rejection::NotAMember))
+            }
+            PubSubCommand::Publish(message) => return self.publish(request, Arc::new(message), cx),
+            PubSubCommand::Subscribe(kind, names) => self.subscribe(subscriber, kind, names),
+            PubSubCommand::Channels(kind, pattern) => Pending::Channels(kind, pattern),
+            PubSubCommand::CountSubscribers(kind, names) => Pending::CountSubscribers(kind, names),
+            PubSubCommand::CountPatterns => Pending::CountPatterns,
+        };
+        if is_change {
+            let delivery =
+                Delivery::Changed { is_subscribed: self.subscribers.contains(subscriber) };
+            cx.output(Output::Deliver { subscribers: vec![subscriber], delivery });
+            self.announce(cx.now.instant);
+        }
+        let awaited = self.links.values_mut().filter(|link| is_change || !link.knows_topics());
+        let peers = awaited.map(|link| link.hold(request)).count();
+        self.wait_or_reply(request, pending, peers, cx);
+    }
+
+    pub(crate) fn serve(&mut self, origin: Origin, batch: RelayBatch, cx: &mut Context<'_>) {
+        self.add_links(cx);
+        let link = match origin {
+            Origin::Peer { node, .. } => self.links.get_mut(&node),
+            _ => None,
+        };
+        let ack =
+            link.and_then(|link| link.receive(batch, self.process, &mut self.subscribers, cx));
+        cx.respond(
+            origin,
+            ack.map_or(PeerResponse::Refused(Refusal::NotOwner), PeerResponse::Relayed),
+        );
+    }
+
+    pub(crate) fn responded(
+        &mut self,
+        peer: NodeId,
+        response: Option<PeerResponse>,
+        cx: &mut Context<'_>,
+    ) {
+        if let Some(link) = self.links.get_mut(&peer) {
+            link.responded(response, &mut self.subscribers, cx);
+        }
+    }
+
+    pub(crate) fn connected(&mut self, peer: NodeId, now: Instant) {
+        if let Some(link) = self.links.get_mut(&peer) {
+            link.probe(now);
+        }
+    }
+
+    /// Replies to the commands that need not wait any longer, and sends the batches that are due.
+    pub(crate) fn run(&mut self, cx: &mut Context<'_>) {
+        if !self.is_in_use {
+            return;
+        }
+        self.add_links(cx);
+        self.release_commands(cx);
+        if !cx.epoch.is_member {
+            self.subscribers.disconnect(|_| true, cx);
+        }
+        self.announce(cx.now.instant);
+        self.links.retain(|peer, link| {
+            self.first_position = self.first_position.max(link.outbound.end());
+            cx.peers.state(*peer).is_some()
+        });
+        self.links.values_mut().for_each(|link| link.send(self.process, &self.subscribers, cx));
+        self.next_wake = self.links.values().filter_map(|link| link.next_wake(cx)).min();
+    }
+
+    fn add_links(&mut self, cx: &Context<'_>) {
+        self.is_in_use = true;
+        for (peer, _) in cx.peers.iter() {
+            let new = || {
+                Link::new(
+                    peer,
+                    self.first_position,
+                    self.published,
+                    &self.subscribers,
+                    cx.now.instant,
+                )
+            };
+            self.links.entry(peer).or_insert_with(new);
+        }
+    }
+
+    fn announce(&mut self, now: Instant) {
+        for event in std::mem::take(&mut self.subscribers.changes) {
+            self.links.values_mut().for_each(|link| link.outbound.push(event.clone(), now));
+        }
+    }
+
+    fn subscribe(&mut self, subscriber: u64, kind: TopicKind, names: Vec<Bytes>) -> Pending {
+        if !self.subscribers.has_room(kind, &names) {
+            return Pending::Reply(RedisReply::error(
+                "ERR",
+                "the subscriptions of this node would exceed 32 MiB",
+            ));
+        }
+        let pushes = names.into_iter().map(|name| {
+            self.subscribers.add(subscriber, kind, &name);
+            kind.confirmation(true, Some(name), self.subscribers.count(subscriber, kind))
+        });
+        Pending::Subscribe { subscriber, reply: RedisReply::Pushes(pushes.collect()) }
+    }
+
+    fn unsubscribe(&mut self, subscriber: u64, kind: TopicKind, names: Vec<Bytes>) -> Pending {
+        let mut pushes = Vec::new();
+        for name in if names.is_empty() { self.subscribers.names(subscriber, kind) } else { names }
+        {
+            self.subscribers.remove(subscriber, kind, &name);
+            pushes.push(kind.confirmation(
+                false,
+                Some(name),
+                self.subscribers.count(subscriber, kind),
+            ));
+        }
+        if pushes.is_empty() {
+            pushes.push(kind.confirmation(false, None, self.subscribers.count(subscriber, kind)));
+        }
+        Pending::Reply(RedisReply::Pushes(pushes))
+    }
+
+    fn publish(&mut self, request: u64, message: Arc<Message>, cx: &mut Context<'_>) {
+        self.published = Some(cx.now.instant);
+        let (mut receivers, mut uncounted, mut peers) =
+            (self.subscribers.deliver(&message, cx), Vec::new(), 0);
+        for (&peer, link) in &mut self.links {
+            if link.offer(&message, cx.now.instant) && !cx.is_marked_down(peer) {
+                match link.knows_topics() {
+                    true => receivers += link.receivers(&message),
+                    false => uncounted.push(peer),
+                }
+                link.hold(request);
+                peers += 1;
+            }
+        }
+        self.wait_or_reply(request, Pending::Publish { message, receivers, uncounted }, peers, cx);
+    }
+
+    fn release_commands(&mut self, cx: &mut Context<'_>) {
+        let mut released = Vec::new();
+        for link in self.links.values_mut() {
+            while let Some((request, is_acknowledged)) = link.release(cx) {
+                if !is_acknowledged
+                    && matches!(self.pending.get(&request), Some((Pending::Subscribe { .. }, _)))
+                {
+                    link.note_unannounced(cx.now.instant);
+                }
+                released.push(request);
+            }
+        }
+        for request in released {
+            let (pending, peers) = self.pending.remove(&request).expect("it waits for this peer");
+            self.wait_or_reply(request, pending, peers - 1, cx);
+        }
+    }
+
+    fn wait_or_reply(
+        &mut self,
+        request: u64,
+        pending: Pending,
+        peers: usize,
+        cx: &mut Context<'_>,
+    ) {
+        if peers > 0 {
+            self.pending.insert(request, (pending, peers));
+            return;
+        }
+        let reply = match pending {
+            Pending::Reply(reply) => reply,
+            Pending::Subscribe { subscriber, reply } => {
+                self.subscribers.confirm(subscriber, cx.now.instant);
+                reply
+            }
+            Pending::Publish { message, receivers, uncounted } => {
+                let links = uncounted.iter().filter_map(|peer| self.links.get(peer));
+                RedisReply::count(receivers + links.map(|it| it.receivers(&message)).sum::<usize>())
+            }
+            Pending::Channels(kind, pattern) => match Glob::new(&pattern) {
+                Ok(glob) => {
+                    let names: BTreeSet<_> =
+                        self.names(kind, cx).filter(|it| glob.matches(it)).collect();
+                    RedisReply::bulk_array(names.into_iter().cloned())
+                }
+                Err(error) => error,
+            },
+            Pending::CountSubscribers(kind, names) => {
+                let entry = |name: Bytes| {
+                    let own = self.subscribers.topics.of(kind).get(&name).map_or(0, BTreeSet::len);
+                    let others: usize =
+                        self.peer_topics(kind, cx).filter_map(|it| it.get(&name)).sum();
+                    [RedisReply::Bulk(name), RedisReply::count(own + others)]
+                };
+                RedisReply::Array(names.into_iter().flat_map(entry).collect())
+            }
+            Pending::CountPatterns => {
+                RedisReply::count(self.names(TopicKind::Pattern, cx).collect::<BTreeSet<_>>().len())
+            }
+        };
+        cx.reply(request, Reply::PubSub(reply));
+    }
+
+    /// The names that have subscribers, once for each node.
+    fn names(&self, kind: TopicKind, cx: &Context<'_>) -> impl Iterator<Item = &Bytes> {
+        self.subscribers
+            .topics
+            .of(kind)
+            .keys()
+            .chain(self.peer_topics(kind, cx).flat_map(BTreeMap::keys))
+    }
+
+    fn peer_topics(
+        &self,
+        kind: TopicKind,
+        cx: &Context<'_>,
+    ) -> impl Iterator<Item = &BTreeMap<Bytes, usize>> {
+        self.links
+            .iter()
+            .filter(|(peer, _)| !cx.is_marked_down(**peer))
+            .map(move |(_, link)| link.topics.of(kind))
+    }
+}

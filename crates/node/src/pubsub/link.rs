@@ -1,0 +1,290 @@
+//! The two streams between this node and one peer.
+
+use std::{
+    collections::VecDeque,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use quorate_planted::planted;
+use quorate_record::NodeId;
+use quorate_redis::internal::Message;
+
+use super::{outbound::Outbound, subscribers::Subscribers, topics::Topics};
+use crate::{
+    PeerRequest, PeerResponse,
+    api::pubsub::{RelayAck, RelayBatch, RelayEvent},
+    context::{Context, routing::Waiter},
+};
+
+/// How long commands wait for a peer that makes no progress, in addition to two round trips.
+const PATIENCE: Duration = Duration::from_millis(300);
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+const RETRY_AFTER: Duration = Duration::from_millis(50);
+
+#[derive(Debug)]
+pub(super) struct Link {
+    peer: NodeId,
+    /// The peer's process, and the one before it, whose batches may still arrive.
+    process: Option<u64>,
+    former_process: Option<u64>,
+    pub(super) outbound: Outbound,
+    sending: Sending,
+    /// The commands that wait for the peer, each with the position that it must acknowledge.
+    waiting: VecDeque<(u64, u64)>,
+    unannounced: Option<Unannounced>,
+    inbound: Option<Inbound>,
+    /// The number of the peer's subscribers for each topic.
+    pub(super) topics: Topics<usize>,
+    /// Since when `topics` is incomplete. Meanwhile the peer gets every message.
+    incomplete_since: Option<Instant>,
+    /// When a message was last not sent to the peer.
+    filtered: Option<Instant>,
+}
+
+/// One batch is in flight at a time, which keeps the order, and leaves the connection to replication.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Sending {
+    NotBefore(Instant),
+    InFlight {
+        start: u64,
+    },
+    /// The peer runs a release without pub/sub.
+    Unsupported,
+}
+
+/// Subscriptions that were confirmed before the peer knew of them.
+#[derive(Clone, Copy, Debug)]
+struct Unannounced {
+    since: Instant,
+    /// The position at which the peer knows all of them.
+    end: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Inbound {
+    start: u64,
+    next: u64,
+}
+
+impl Link {
+    /// `published` is the time of this node's latest message.
+    pub(super) fn new(
+        peer: NodeId,
+        position: u64,
+        published: Option<Instant>,
+        own: &Subscribers,
+        now: Instant,
+    ) -> Self {
+        let mut outbound = Outbound::starting_at(position);
+        outbound.restart(own.listing(), now);
+        Self {
+            peer,
+            process: None,
+            former_process: None,
+            outbound,
+            sending: Sending::NotBefore(now),
+            waiting: VecDeque::new(),
+            unannounced: None,
+            inbound: None,
+            topics: Topics::default(),
+            incomplete_since: Some(now),
+            filtered: published,
+        }
+    }
+
+    /// Sends at least one event, whose acknowledgement shows whether the peer still has the stream.
+    pub(super) fn probe(&mut self, now: Instant) {
+        if self.sending == Sending::Unsupported {
+            self.sending = Sending::NotBefore(now);
+        }
+        self.outbound.push(RelayEvent::Listed, now);
+    }
+
+    pub(super) const fn knows_topics(&self) -> bool {
+        self.incomplete_since.is_none()
+    }
+
+    pub(super) fn receivers(&self, message: &Message) -> usize {
+        self.topics.matching(message).map(|(_, count)| count).sum()
+    }
+
+    /// Queues a message if the peer may have a subscriber for it. Returns whether it has.
+    pub(super) fn offer(&mut self, message: &Arc<Message>, now: Instant) -> bool {
+        let is_wanted = self.sending != Sending::Unsupported
+            && (!self.knows_topics() || self.receivers(message) > 0);
+        match is_wanted {
+            true => self.outbound.push(RelayEvent::Message(Arc::clone(message)), now),
+            false => self.filtered = Some(now),
+        }
+        is_wanted
+    }
+
+    /// Makes a command wait until the peer has all queued events, and has listed its subscriptions.
+    pub(super) fn hold(&mut self, request: u64) {
+        self.waiting.push_back((request, self.outbound.end()));
+    }
+
+    /// The next command that need not wait any longer, and whether the peer has its events.
+    pub(super) fn release(&mut self, cx: &Context<'_>) -> Option<(u64, bool)> {
+        let &(request, position) = self.waiting.front()?;
+        let is_acknowledged = position <= self.outbound.first;
+        let awaits_topics =
+            self.deadline(self.incomplete_since, cx).is_some_and(|at| cx.now.instant < at);
+        if (is_acknowledged && !awaits_topics) || self.is_unresponsive(cx) {
+            self.waiting.pop_front();
+            return Some((request, is_acknowledged));
+        }
+        None
+    }
+
+    pub(super) fn note_unannounced(&mut self, now: Instant) {
+        planted!(UnannouncedSubscriberStays, return);
+        let since = self.unannounced.map_or(now, |it| it.since);
+        self.unannounced = Some(Unannounced { since, end: self.outbound.end() });
+    }
+
+    /// Sends the next batch if it is due. `process` is this node's.
+    pub(super) fn send(&mut self, process: u64, own: &Subscribers, cx: &mut Context<'_>) {
+        let now = cx.now.instant;
+        // The queue of a responsive peer is bounded by the publishers that wait for it.
+        if self.outbound.exceeds_limits(now) && self.is_unresponsive(cx) {
+            self.restart(own, now);
+        }
+        if self.next_send(cx).is_some_and(|at| at <= now) {
+            self.sending = Sending::InFlight { start: self.outbound.start };
+            let body = PeerRequest::Relay(Box::new(self.outbound.batch(process, now)));
+            // A batch that is slow to transmit must not time out on every attempt.
+            let waited = self.outbound.waiting_since.map_or(Duration::ZERO, |since| now - since);
+            cx.call_within(
+                CALL_TIMEOUT + waited.min(2 * CALL_TIMEOUT),
+                self.peer,
+                body,
+                Waiter::Relay,
+            );
+        }
+    }
+
+    pub(super) fn next_wake(&self, cx: &Context<'_>) -> Option<Instant> {
+        let waits = [self.outbound.waiting_since, self.incomplete_since].into_iter();
+        let deadlines =
+            waits.filter(|_| !self.waiting.is_empty()).filter_map(|it| self.deadline(it, cx));
+        deadlines.chain(self.next_send(cx)).filter(|at| *at > cx.now.instant).min()
+    }
+
+    /// Handles the response to a batch; `None` if the call has failed.
+    pub(super) fn responded(
+        &mut self,
+        response: Option<PeerResponse>,
+        own: &mut Subscribers,
+        cx: &mut Context<'_>,
+    ) {
+        let (Sending::InFlight { start }, now) = (self.sending, cx.now.instant) else { return };
+        self.sending = match response {
+            Some(PeerResponse::Relayed(_)) => Sending::NotBefore(now),
+            Some(PeerResponse::Unsupported) => {
+                self.forget_inbound(now);
+                Sending::Unsupported
+            }
+            _ => Sending::NotBefore(now + RETRY_AFTER),
+        };
+        let Some(PeerResponse::Relayed(ack)) = response else { return };
+        self.identify(ack.process, own, now);
+        match ack.next {
+            _ if start != self.outbound.start => {}
+            Some(next) => self.outbound.acknowledge(next, now),
+            None => self.restart(own, now),
+        }
+        if let Some(Unannounced { since, end }) = self.unannounced {
+            if ack.filtered_age.is_some_and(|age| age <= now - since) {
+                own.disconnect(|confirmed| *confirmed.end() >= since, cx);
+            }
+            self.unannounced.take_if(|_| end <= self.outbound.first);
+        }
+    }
+
+    /// Applies the new events of a batch. Returns `None` if it is from a process that has been replaced.
+    pub(super) fn receive(
+        &mut self,
+        batch: RelayBatch,
+        process: u64,
+        own: &mut Subscribers,
+        cx: &mut Context<'_>,
+    ) -> Option<RelayAck> {
+        let (start, first, now) = (batch.start, batch.first, cx.now.instant);
+        if self.former_process == Some(batch.process) {
+            self.probe(now);
+            return None;
+        }
+        self.identify(batch.process, own, now);
+        if first == start && self.inbound.is_none_or(|it| it.start < start) {
+            self.forget_inbound(now);
+            self.inbound = Some(Inbound { start, next: start });
+            self.probe(now);
+            // The time in transit makes the message seem newer, which errs on the side of disconnecting.
+            if let Some(age) = batch.dropped_age {
+                own.disconnect(|confirmed| age <= now - *confirmed.start(), cx);
+            }
+        }
+        let mut ack =
+            RelayAck { process, next: None, filtered_age: self.filtered.map(|at| now - at) };
+        if let Some(inbound) =
+            self.inbound.as_mut().filter(|it| it.start == start && first <= it.next)
+        {
+            let mut known = usize::try_from(inbound.next - first).unwrap_or(usize::MAX);
+            planted!(RelayedTwice, known = 0);
+            inbound.next = inbound.next.max(first.saturating_add(batch.events.len() as u64));
+            ack.next = Some(inbound.next);
+            batch.events.into_iter().skip(known).for_each(|event| self.apply(event, own, cx));
+        }
+        Some(ack)
+    }
+
+    fn apply(&mut self, event: RelayEvent, own: &Subscribers, cx: &mut Context<'_>) {
+        match event {
+            RelayEvent::Subscribers { kind, name, count: 0 } => self.topics.remove(kind, &name),
+            RelayEvent::Subscribers { kind, name, count } => {
+                *self.topics.get_or_insert(kind, &name) = count
+            }
+            RelayEvent::Listed => self.incomplete_since = None,
+            RelayEvent::Message(message) => _ = own.deliver(&message, cx),
+        }
+    }
+
+    /// Ends both streams if the peer has restarted.
+    fn identify(&mut self, process: u64, own: &Subscribers, now: Instant) {
+        if let Some(former) = self.process.replace(process).filter(|it| *it != process) {
+            (self.former_process, self.outbound.waiting_since) = (Some(former), None);
+            self.forget_inbound(now);
+            self.restart(own, now);
+        }
+    }
+
+    fn forget_inbound(&mut self, now: Instant) {
+        (self.inbound, self.topics, self.incomplete_since) = (None, Topics::default(), Some(now));
+    }
+
+    fn restart(&mut self, own: &Subscribers, now: Instant) {
+        self.outbound.restart(own.listing(), now);
+        let positions = self.waiting.iter_mut().map(|(_, position)| position);
+        for position in positions.chain(self.unannounced.as_mut().map(|it| &mut it.end)) {
+            *position = self.outbound.end();
+        }
+    }
+
+    fn next_send(&self, cx: &Context<'_>) -> Option<Instant> {
+        let Sending::NotBefore(at) = self.sending else { return None };
+        (self.outbound.waiting_since.is_some() && !cx.is_marked_down(self.peer)).then_some(at)
+    }
+
+    fn is_unresponsive(&self, cx: &Context<'_>) -> bool {
+        cx.peers.state(self.peer).is_none()
+            || cx.is_marked_down(self.peer)
+            || self.sending == Sending::Unsupported
+            || self.deadline(self.outbound.waiting_since, cx).is_some_and(|at| at <= cx.now.instant)
+    }
+
+    fn deadline(&self, since: Option<Instant>, cx: &Context<'_>) -> Option<Instant> {
+        Some(since? + PATIENCE + 2 * cx.distances.to(self.peer))
+    }
+}

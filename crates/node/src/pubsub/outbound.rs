@@ -1,0 +1,95 @@
+//! The events that a peer has not acknowledged yet.
+
+use std::{
+    collections::VecDeque,
+    time::{Duration, Instant},
+};
+
+use quorate_planted::planted;
+
+use crate::api::pubsub::{RelayBatch, RelayEvent};
+
+/// The size of a batch, unless it has only one event.
+const MAX_BATCH_BYTES: usize = 1 << 20;
+/// How much is kept for an unresponsive peer besides the listing of subscriptions, and for how long its messages are.
+const MAX_BYTES: usize = 32 << 20;
+const MAX_AGE: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Default)]
+pub(super) struct Outbound {
+    /// The position at which the current stream begins.
+    pub(super) start: u64,
+    /// The position of the first queued event.
+    pub(super) first: u64,
+    events: VecDeque<RelayEvent>,
+    /// When each queued message was published.
+    published: VecDeque<Instant>,
+    bytes: usize,
+    listing_bytes: usize,
+    /// When the newest dropped message was published, until the peer knows of the loss.
+    dropped: Option<Instant>,
+    /// Since when events have waited without any being acknowledged.
+    pub(super) waiting_since: Option<Instant>,
+}
+
+impl Outbound {
+    pub(super) fn starting_at(position: u64) -> Self {
+        Self { start: position, first: position, ..Self::default() }
+    }
+
+    /// The position after the last event.
+    pub(super) fn end(&self) -> u64 {
+        self.first + self.events.len() as u64
+    }
+
+    pub(super) fn push(&mut self, event: RelayEvent, now: Instant) {
+        if matches!(event, RelayEvent::Message(_)) {
+            self.published.push_back(now);
+        }
+        self.bytes += event.size_bytes();
+        self.events.push_back(event);
+        self.waiting_since.get_or_insert(now);
+    }
+
+    /// Drops the queued events, and begins a new stream.
+    pub(super) fn restart(&mut self, listing: impl Iterator<Item = RelayEvent>, now: Instant) {
+        let mut dropped = self.published.back().copied().or(self.dropped);
+        planted!(DroppedMessagesUnreported, dropped = None);
+        *self =
+            Self { dropped, waiting_since: self.waiting_since, ..Self::starting_at(self.end()) };
+        listing.for_each(|event| self.push(event, now));
+        self.listing_bytes = self.bytes;
+    }
+
+    pub(super) fn exceeds_limits(&self, now: Instant) -> bool {
+        self.bytes > self.listing_bytes + MAX_BYTES
+            || self.published.front().is_some_and(|at| now > *at + MAX_AGE)
+    }
+
+    pub(super) fn batch(&self, process: u64, now: Instant) -> RelayBatch {
+        let (mut events, mut bytes) = (Vec::new(), 0);
+        for event in &self.events {
+            bytes += event.size_bytes();
+            if !events.is_empty() && bytes > MAX_BATCH_BYTES {
+                break;
+            }
+            events.push(event.clone());
+        }
+        let dropped_age = self.dropped.map(|at| now - at);
+        RelayBatch { process, start: self.start, first: self.first, dropped_age, events }
+    }
+
+    /// Removes the events before `next`.
+    pub(super) fn acknowledge(&mut self, next: u64, now: Instant) {
+        while self.first < next
+            && let Some(event) = self.events.pop_front()
+        {
+            if matches!(event, RelayEvent::Message(_)) {
+                self.published.pop_front();
+            }
+            self.bytes -= event.size_bytes();
+            self.first += 1;
+            (self.dropped, self.waiting_since) = (None, self.events.front().map(|_| now));
+        }
+    }
+}

@@ -1,0 +1,206 @@
+//! The pub/sub commands. The node executes them (decision 55).
+
+use bytes::Bytes;
+
+use crate::{Command, Glob, Host, Reply, error, family::keyword};
+
+/// The maximum length of a channel or a pattern.
+pub const MAX_CHANNEL_BYTES: usize = 1024;
+/// The maximum length of a message, and the maximum size of all messages of a script.
+pub(crate) const MAX_MESSAGE_BYTES: usize = 4 << 20;
+/// The maximum number of channels that one command names.
+const MAX_NAMES: usize = 100_000;
+
+const NOT_ALLOWED: Reply = error::fixed(
+    "NOPERM this user has no permissions to access one of the channels used as arguments",
+);
+
+/// The three separate namespaces of subscriptions.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum TopicKind {
+    Channel,
+    Pattern,
+    ShardChannel,
+}
+
+/// A published message.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Message {
+    /// Whether it was sent with `SPUBLISH`.
+    pub is_sharded: bool,
+    pub channel: Bytes,
+    pub payload: Bytes,
+}
+
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PubSubCommand {
+    Publish(Message),
+    Subscribe(TopicKind, Vec<Bytes>),
+    /// Without names, this ends all subscriptions of the kind.
+    Unsubscribe(TopicKind, Vec<Bytes>),
+    /// Ends all subscriptions.
+    Reset,
+    /// Lists the channels that have subscribers and match a pattern.
+    Channels(TopicKind, Bytes),
+    CountSubscribers(TopicKind, Vec<Bytes>),
+    CountPatterns,
+}
+
+/// Pub/sub work that stands in for a reply.
+///
+/// A connection does the work when the reply is due. A message is therefore published once, after the earlier commands, and only
+/// if its transaction or script has been applied.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Deferred {
+    Command(PubSubCommand),
+    /// The messages of a script, and its result.
+    Script(Vec<Message>, Reply),
+}
+
+#[doc(hidden)]
+impl TopicKind {
+    pub const ALL: [Self; 3] = [Self::Channel, Self::Pattern, Self::ShardChannel];
+
+    /// The push that confirms one name of a command. `count` is the number of subscriptions afterward.
+    #[must_use]
+    pub fn confirmation(self, subscribes: bool, name: Option<Bytes>, count: usize) -> Vec<Reply> {
+        let (on, off) = match self {
+            Self::Channel => ("subscribe", "unsubscribe"),
+            Self::Pattern => ("psubscribe", "punsubscribe"),
+            Self::ShardChannel => ("ssubscribe", "sunsubscribe"),
+        };
+        let verb = Reply::text(if subscribes { on } else { off });
+        vec![verb, Reply::bulk_or_null(name), Reply::count(count)]
+    }
+}
+
+impl Message {
+    /// Parses `PUBLISH` or `SPUBLISH`.
+    pub(crate) fn parse(command: &Command) -> Result<Self, Reply> {
+        let (channel, payload) = (checked(&command.args()[1])?, command.args()[2].clone());
+        if payload.len() > MAX_MESSAGE_BYTES {
+            return Err(error::fixed("ERR message exceeds 4 MiB"));
+        }
+        Ok(Self { is_sharded: command.spec().name() == "spublish", channel, payload })
+    }
+
+    /// The approximate size in memory.
+    #[must_use]
+    pub const fn size_bytes(&self) -> usize {
+        size_of::<Self>() + self.channel.len() + self.payload.len()
+    }
+
+    /// The push for a subscriber of the channel, or of `pattern`.
+    #[must_use]
+    pub fn to_push(&self, pattern: Option<Bytes>) -> Reply {
+        let mut items = match pattern {
+            Some(pattern) => vec![Reply::text("pmessage"), Reply::Bulk(pattern)],
+            None => vec![Reply::text(if self.is_sharded { "smessage" } else { "message" })],
+        };
+        items.extend([self.channel.clone(), self.payload.clone()].map(Reply::Bulk));
+        Reply::Pushes(vec![items])
+    }
+}
+
+#[doc(hidden)]
+impl PubSubCommand {
+    pub(crate) fn parse(command: &Command) -> Result<Self, Reply> {
+        use TopicKind::{Channel, Pattern, ShardChannel};
+        let args = &command.args()[1..];
+        Ok(match command.spec().name() {
+            "publish" | "spublish" => Self::Publish(Message::parse(command)?),
+            "subscribe" => Self::Subscribe(Channel, names(args)?),
+            "psubscribe" => Self::Subscribe(Pattern, names(args)?),
+            "ssubscribe" => Self::Subscribe(ShardChannel, names(args)?),
+            "unsubscribe" => Self::Unsubscribe(Channel, names(args)?),
+            "punsubscribe" => Self::Unsubscribe(Pattern, names(args)?),
+            "sunsubscribe" => Self::Unsubscribe(ShardChannel, names(args)?),
+            _ => match (&keyword(&args[0])[..], &args[1..]) {
+                (b"channels", []) => Self::Channels(Channel, "*".into()),
+                (b"channels", [pattern]) => Self::Channels(Channel, checked(pattern)?),
+                (b"shardchannels", []) => Self::Channels(ShardChannel, "*".into()),
+                (b"shardchannels", [pattern]) => Self::Channels(ShardChannel, checked(pattern)?),
+                (b"numsub", rest) => Self::CountSubscribers(Channel, names(rest)?),
+                (b"shardnumsub", rest) => Self::CountSubscribers(ShardChannel, names(rest)?),
+                (b"numpat", []) => Self::CountPatterns,
+                _ => {
+                    let known = ["channels", "numsub", "numpat", "shardchannels", "shardnumsub"];
+                    return Err(error::subcommand("pubsub", &args[0], &known));
+                }
+            },
+        })
+    }
+
+    /// Checks the client's rights. The caller filters the reply to [`Channels`](Self::Channels).
+    ///
+    /// # Errors
+    /// `NOPERM`.
+    pub fn check(&self, host: &impl Host) -> Result<(), Reply> {
+        let is_allowed = match self {
+            Self::Publish(message) => host.allows(&message.channel, true),
+            Self::Subscribe(TopicKind::Pattern, patterns) => {
+                let is_allowed = |it: Glob| host.allows(it.literal_prefix(), false);
+                host.allows(b"", false)
+                    || patterns.iter().all(|it| Glob::new(it).is_ok_and(is_allowed))
+            }
+            Self::Subscribe(_, names) | Self::CountSubscribers(_, names) => {
+                names.iter().all(|name| host.allows(name, false))
+            }
+            Self::CountPatterns => host.allows(b"", false),
+            Self::Unsubscribe(..) | Self::Reset | Self::Channels(..) => true,
+        };
+        if is_allowed { Ok(()) } else { Err(NOT_ALLOWED) }
+    }
+
+    #[must_use]
+    pub const fn changes_subscriptions(&self) -> bool {
+        matches!(self, Self::Subscribe(..) | Self::Unsubscribe(..) | Self::Reset)
+    }
+}
+
+impl Deferred {
+    pub(crate) fn size_bytes(&self) -> usize {
+        use PubSubCommand::{CountSubscribers, Publish, Subscribe, Unsubscribe};
+        match self {
+            Self::Script(messages, reply) => {
+                messages.iter().map(Message::size_bytes).sum::<usize>() + reply.size_bytes()
+            }
+            Self::Command(Publish(message)) => message.size_bytes(),
+            Self::Command(
+                Subscribe(_, names) | Unsubscribe(_, names) | CountSubscribers(_, names),
+            ) => names.iter().map(|name| size_of::<Bytes>() + name.len()).sum(),
+            Self::Command(_) => MAX_CHANNEL_BYTES,
+        }
+    }
+}
+
+impl Reply {
+    /// Whether this stands for a `PUBLISH`, or for a script that has called it.
+    pub(crate) fn publishes(&self) -> bool {
+        let Self::Deferred(work) = self else { return false };
+        matches!(**work, Deferred::Script(..) | Deferred::Command(PubSubCommand::Publish(_)))
+    }
+}
+
+fn names(args: &[Bytes]) -> Result<Vec<Bytes>, Reply> {
+    if args.len() > MAX_NAMES {
+        return Err(error::formatted(format!(
+            "ERR a command can have at most {MAX_NAMES} channels"
+        )));
+    }
+    args.iter().map(checked).collect()
+}
+
+/// Returns a copy, so that a subscription does not keep the buffer of its request.
+fn checked(name: &Bytes) -> Result<Bytes, Reply> {
+    if name.len() > MAX_CHANNEL_BYTES {
+        return Err(error::formatted(format!(
+            "ERR channel is longer than {MAX_CHANNEL_BYTES} bytes"
+        )));
+    }
+    Ok(Bytes::copy_from_slice(name))
+}

@@ -1,0 +1,64 @@
+//! Connects the clients of pub/sub to the node.
+
+use std::task::{Context, Poll};
+
+use quorate_node::{Command, internal::Delivery};
+use quorate_redis::internal::PubSubCommand;
+use tokio::sync::mpsc;
+
+use super::State;
+use crate::{Handle, PendingReply};
+
+/// A client of pub/sub. Dropping it ends its subscriptions.
+#[doc(hidden)]
+pub struct PubSubClient {
+    handle: Handle,
+    id: u64,
+    deliveries: mpsc::UnboundedReceiver<Delivery>,
+    has_subscribed: bool,
+}
+
+#[doc(hidden)]
+impl PubSubClient {
+    #[must_use]
+    pub fn new(handle: Handle) -> Self {
+        let (sender, deliveries) = mpsc::unbounded_channel();
+        let mut state = handle.0.lock();
+        let id = state.fresh_id();
+        state.subscribers.insert(id, sender);
+        drop(state);
+        Self { handle, id, deliveries, has_subscribed: false }
+    }
+
+    /// Commands take effect in the order of the calls. The caller checks the client's rights.
+    pub fn execute(&mut self, command: PubSubCommand) -> PendingReply {
+        self.has_subscribed |= command.changes_subscriptions();
+        self.handle.0.submit(Box::new(Command::PubSub { subscriber: self.id, command })).1.into()
+    }
+
+    /// The queue has no limit, so the caller must keep polling, and limit its own backlog.
+    pub fn poll_delivery(&mut self, cx: &mut Context<'_>) -> Poll<Delivery> {
+        self.deliveries.poll_recv(cx).map(|it| it.unwrap_or(Delivery::Gap))
+    }
+
+    pub fn try_delivery(&mut self) -> Option<Delivery> {
+        self.deliveries.try_recv().ok()
+    }
+}
+
+impl Drop for PubSubClient {
+    fn drop(&mut self) {
+        self.handle.0.lock().subscribers.remove(&self.id);
+        if self.has_subscribed {
+            drop(self.execute(PubSubCommand::Reset));
+        }
+    }
+}
+
+impl State {
+    pub(super) fn deliver(&self, subscribers: &[u64], delivery: &Delivery) {
+        for sender in subscribers.iter().filter_map(|id| self.subscribers.get(id)) {
+            let _ = sender.send(delivery.clone()); // the receiver outlives its entry
+        }
+    }
+}

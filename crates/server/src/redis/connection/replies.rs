@@ -1,0 +1,55 @@
+//! Passes replies and messages to the output.
+
+use quorate_redis::{CommandSpec, Protocol, Reply};
+use tokio::time::Instant;
+
+use super::{Connection, Exceeded, HEADROOM_PARTS, MAX_OUTPUT_BYTES, OWN_BYTES};
+use crate::redis::{
+    pubsub::{PubSub, is_deferred},
+    statistics::Call,
+};
+
+impl Connection<'_> {
+    /// Takes the next reply of the pipeline.
+    pub(super) fn reply(&mut self, reply: Reply, protocol: Protocol, call: Call, now: Instant) {
+        if is_deferred(&reply, &call) || self.pubsub.as_ref().is_some_and(|it| it.has_replies()) {
+            let new = || Box::new(PubSub::new(self.service.store.handle.clone()));
+            self.pubsub.get_or_insert_with(new).push(reply, protocol, call, &self.client);
+        } else if self.is_replying {
+            self.encode(&reply, protocol, call, now);
+        }
+    }
+
+    /// Encodes the messages and the replies of pub/sub that are due.
+    pub(super) fn advance_pubsub(&mut self) {
+        if self.pubsub.is_none() {
+            return;
+        }
+        let is_closing = !self.input.is_open() && self.input.is_empty() && !self.has_commands();
+        self.pubsub.take_if(|_| is_closing || !self.is_replying);
+        while let Some(pubsub) = &mut self.pubsub {
+            if pubsub
+                .write_messages(&mut self.client, self.session.protocol(), &mut self.output)
+                .is_err()
+            {
+                return self.disconnect(&Exceeded::Interrupted);
+            }
+            // Slow subscribers leave memory for the other clients.
+            let memory = &self.service.memory;
+            let lacks_room = || !memory.has(memory.limit() / HEADROOM_PARTS);
+            if pubsub.backlog_bytes() > MAX_OUTPUT_BYTES
+                || (pubsub.backlog_bytes() > 16 * OWN_BYTES && lacks_room())
+            {
+                return self.disconnect(&Exceeded::Backlog);
+            }
+            let Some((reply, protocol, call)) = pubsub.pop_reply(&mut self.session) else { return };
+            self.encode(&reply, protocol, call, Instant::now());
+        }
+    }
+
+    fn encode(&mut self, reply: &Reply, protocol: Protocol, call: Call, now: Instant) {
+        self.service.count(call.spec.map(CommandSpec::family), reply);
+        self.service.statistics.count(call, reply, now);
+        self.output.push(reply, protocol);
+    }
+}

@@ -1,0 +1,248 @@
+//! Executes the [`Deferred`] work in the replies of one connection, and interleaves those replies with messages.
+
+use std::{
+    collections::VecDeque,
+    task::{Context, Poll},
+};
+
+use futures_util::{
+    FutureExt,
+    future::{BoxFuture, join_all, ready},
+};
+use quorate_node::{RedisCall, Reply as NodeReply, internal::Delivery};
+use quorate_redis::{
+    Host, Protocol, Reply, Session,
+    internal::{Deferred, PubSubCommand},
+};
+use quorate_runtime::{Handle, internal::PubSubClient};
+
+use super::{client::Client, output::Output, statistics::Call};
+
+/// The number and the size of the replies that wait for the node, at which no further command starts.
+const MAX_REPLIES: usize = 1024;
+const MAX_REPLY_BYTES: usize = 1 << 20;
+/// Messages are encoded only while less than this is unsent. Until then, subscribers share their memory.
+const MAX_ENCODED_BYTES: usize = 32 << 10;
+
+pub(super) struct PubSub {
+    node: PubSubClient,
+    replies: VecDeque<QueuedReply>,
+    reply_bytes: usize,
+    /// How many of the replies are to changes of subscriptions.
+    changes: usize,
+    backlog: VecDeque<Delivery>,
+    /// The size of the messages in the backlog, and this connection's share of their memory.
+    backlog_bytes: usize,
+    backlog_share_bytes: usize,
+}
+
+struct QueuedReply {
+    state: State,
+    protocol: Protocol,
+    call: Call,
+    bytes: usize,
+    is_change: bool,
+}
+
+enum State {
+    Running(BoxFuture<'static, Reply>),
+    Done(Reply),
+}
+
+/// The subscriber has missed a message, or may no longer read a channel.
+pub(super) struct Interrupted;
+
+/// Whether a reply has deferred work.
+pub(super) fn is_deferred(reply: &Reply, call: &Call) -> bool {
+    match reply {
+        Reply::Array(items) => {
+            call.is("exec") && items.iter().any(|it| matches!(it, Reply::Deferred(_)))
+        }
+        reply => matches!(reply, Reply::Deferred(_)),
+    }
+}
+
+impl PubSub {
+    pub(super) fn new(handle: Handle) -> Self {
+        Self {
+            node: PubSubClient::new(handle),
+            replies: VecDeque::new(),
+            reply_bytes: 0,
+            changes: 0,
+            backlog: VecDeque::new(),
+            backlog_bytes: 0,
+            backlog_share_bytes: 0,
+        }
+    }
+
+    pub(super) fn has_replies(&self) -> bool {
+        !self.replies.is_empty()
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.replies.len() >= MAX_REPLIES || self.reply_bytes >= MAX_REPLY_BYTES
+    }
+
+    pub(super) const fn is_changing(&self) -> bool {
+        self.changes > 0
+    }
+
+    pub(super) const fn backlog_bytes(&self) -> usize {
+        self.backlog_bytes
+    }
+
+    pub(super) const fn memory_bytes(&self) -> usize {
+        self.reply_bytes + self.backlog_share_bytes
+    }
+
+    /// Starts the work of a reply, if it has any, and queues the reply after the earlier ones.
+    pub(super) fn push(
+        &mut self,
+        reply: Reply,
+        protocol: Protocol,
+        call: Call,
+        client: &Client<'_>,
+    ) {
+        let (mut bytes, earlier_changes) = (reply.size_bytes(), self.changes);
+        if call.is("pubsub") {
+            bytes = bytes.max(MAX_REPLY_BYTES / 16); // a list of channels may be long
+        }
+        let state = match reply {
+            reply if !is_deferred(&reply, &call) => State::Done(reply),
+            Reply::Array(items) => {
+                let items = join_all(items.into_iter().map(|item| self.resolve(item, client)));
+                State::Running(items.map(Reply::Array).boxed())
+            }
+            reply => State::Running(self.resolve(reply, client)),
+        };
+        self.reply_bytes += bytes;
+        self.replies.push_back(QueuedReply {
+            state,
+            protocol,
+            call,
+            bytes,
+            is_change: self.changes > earlier_changes,
+        });
+    }
+
+    /// Completes when the node has delivered something, or has replied to the oldest command.
+    pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let mut progress = Poll::Pending;
+        for QueuedReply { state, .. } in &mut self.replies {
+            let State::Running(future) = state else { continue };
+            let Poll::Ready(reply) = future.poll_unpin(cx) else { break };
+            (*state, progress) = (State::Done(reply), Poll::Ready(()));
+        }
+        if let Poll::Ready(delivery) = self.node.poll_delivery(cx) {
+            self.add_to_backlog(delivery);
+            progress = Poll::Ready(());
+        }
+        while let Some(delivery) = self.node.try_delivery() {
+            self.add_to_backlog(delivery);
+            progress = Poll::Ready(());
+        }
+        progress
+    }
+
+    /// Encodes messages, up to the next change of subscriptions.
+    pub(super) fn write_messages(
+        &mut self,
+        client: &mut Client<'_>,
+        protocol: Protocol,
+        output: &mut Output,
+    ) -> Result<(), Interrupted> {
+        if !self.backlog.is_empty() {
+            client.refresh();
+        }
+        while output.unsent_bytes() < MAX_ENCODED_BYTES {
+            match self.backlog.front() {
+                None | Some(Delivery::Changed { .. }) => break,
+                Some(Delivery::Message { message, pattern, receivers })
+                    if client.allows(&message.channel, false) =>
+                {
+                    output.push(&message.to_push(pattern.clone()), protocol);
+                    self.backlog_bytes -= message.size_bytes();
+                    self.backlog_share_bytes -= share(message.size_bytes(), *receivers);
+                    self.backlog.pop_front();
+                }
+                Some(_) => return Err(Interrupted),
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes the oldest reply if it is ready. That to a change follows the messages from before the change.
+    pub(super) fn pop_reply(&mut self, session: &mut Session) -> Option<(Reply, Protocol, Call)> {
+        let QueuedReply { state: State::Done(reply), is_change, .. } = self.replies.front_mut()?
+        else {
+            return None;
+        };
+        if *is_change {
+            let &Delivery::Changed { is_subscribed } = self.backlog.front()? else { return None };
+            session.set_subscribed(is_subscribed);
+            self.backlog.pop_front();
+            self.changes -= 1;
+        }
+        let reply = std::mem::replace(reply, Reply::Null);
+        let QueuedReply { protocol, call, bytes, .. } = self.replies.pop_front()?;
+        self.reply_bytes -= bytes;
+        Some((reply, protocol, call))
+    }
+
+    fn add_to_backlog(&mut self, delivery: Delivery) {
+        if let Delivery::Message { message, receivers, .. } = &delivery {
+            self.backlog_bytes += message.size_bytes();
+            self.backlog_share_bytes += share(message.size_bytes(), *receivers);
+        }
+        self.backlog.push_back(delivery);
+    }
+
+    fn resolve(&mut self, reply: Reply, client: &Client<'_>) -> BoxFuture<'static, Reply> {
+        let Reply::Deferred(work) = reply else { return ready(reply).boxed() };
+        match *work {
+            Deferred::Command(command) => self.execute(command, client),
+            Deferred::Script(messages, result) => {
+                let publish = |message| self.execute(PubSubCommand::Publish(message), client);
+                let failure = |replies: Vec<Reply>| {
+                    replies.into_iter().find(|it| matches!(it, Reply::Error(_)))
+                };
+                let failure = join_all(messages.into_iter().map(publish)).map(failure);
+                // The script has been applied, so the client must not retry it.
+                let reply = |failure: Option<Reply>| match failure {
+                    Some(error) if error.is_retryable() => error.after_partial_write(),
+                    failure => failure.unwrap_or(result),
+                };
+                failure.map(reply).boxed()
+            }
+        }
+    }
+
+    fn execute(
+        &mut self,
+        command: PubSubCommand,
+        client: &Client<'_>,
+    ) -> BoxFuture<'static, Reply> {
+        if let Err(error) = command.check(client) {
+            return ready(error).boxed();
+        }
+        self.changes += usize::from(command.changes_subscriptions());
+        let lists_for =
+            matches!(command, PubSubCommand::Channels(..)).then(|| client.principal().clone());
+        let reply = self.node.execute(command).map(move |reply| match (reply, lists_for) {
+            (Ok(NodeReply::PubSub(Reply::Array(mut names))), Some(principal)) => {
+                names.retain(
+                    |it| matches!(it, Reply::Bulk(name) if principal.allows_key(name, false)),
+                );
+                Reply::Array(names)
+            }
+            (Ok(NodeReply::PubSub(reply)), _) => reply,
+            (Ok(failure), _) => RedisCall::error(&failure),
+            (Err(stopped), _) => Reply::indeterminate(stopped),
+        });
+        reply.boxed()
+    }
+}
+
+const fn share(bytes: usize, receivers: usize) -> usize {
+    size_of::<Delivery>() + bytes / receivers
+}

@@ -1,0 +1,136 @@
+//! Pub/sub across nodes.
+
+use std::thread;
+
+use quorate_tests::{
+    Node, PATIENCE, eventually,
+    resp::{Connection, words},
+};
+use serde_json::json;
+
+use super::cluster_of;
+
+fn subscribe(node: &Node, channel: &str) -> Connection {
+    let mut redis = node.redis();
+    redis.expect(&format!("SUBSCRIBE {channel}"), &format!("*3 $subscribe ${channel} :1"));
+    redis
+}
+
+#[track_caller]
+fn expect_message(redis: &mut Connection, payload: &str) {
+    assert_eq!(redis.reply().items[2].text, payload);
+}
+
+fn await_subscribers(node: &Node, count: usize) {
+    eventually("the subscribers are counted", PATIENCE, || {
+        node.redis().run("PUBSUB NUMSUB c").items[1].text == count.to_string()
+    });
+}
+
+#[test]
+fn subscribers_on_all_nodes_get_the_messages_of_all_nodes_in_order() {
+    const MESSAGES: usize = 2_000;
+    let mut cluster = cluster_of(3).start();
+    let mut subscribers: Vec<_> = cluster.running().map(|node| subscribe(node, "c")).collect();
+    cluster.running().for_each(|node| await_subscribers(node, 3));
+    thread::scope(|scope| {
+        for (publisher, mut redis) in cluster.running().map(Node::redis).enumerate() {
+            let requests: Vec<_> =
+                (0..MESSAGES).map(|i| words(&format!("PUBLISH c {publisher}{i}"))).collect();
+            scope
+                .spawn(move || assert!(redis.pipeline(&requests).iter().all(|it| it.kind == b':')));
+        }
+    });
+    for redis in &mut subscribers {
+        let mut next = [0; 3];
+        for _ in 0..3 * MESSAGES {
+            let text = redis.reply().items.remove(2).text;
+            let expected = &mut next[usize::from(text[0] - b'0')];
+            assert_eq!(text.slice(1..), expected.to_string());
+            *expected += 1;
+        }
+    }
+
+    // The restart of a node does not disturb the subscribers of the others.
+    cluster.kill("n3");
+    await_subscribers(cluster.node("n1"), 2);
+    subscribers[2] = subscribe(cluster.node("n2"), "c");
+    cluster.start("n3");
+    await_subscribers(cluster.node("n3"), 3);
+    cluster.node("n3").redis().expect("PUBLISH c back", ":3");
+    subscribers.iter_mut().for_each(|redis| expect_message(redis, "back"));
+}
+
+#[test]
+fn a_subscriber_that_misses_messages_is_disconnected() {
+    let cluster = cluster_of(3).start();
+    let [mut reading, _stuck, mut hung] =
+        ["n1", "n1", "n3"].map(|id| subscribe(cluster.node(id), "c"));
+    await_subscribers(cluster.node("n1"), 3);
+    cluster.pause("n3");
+    let (mut publisher, payload) = (cluster.node("n1").redis(), "x".repeat(1 << 20));
+    for _ in 0..64 {
+        assert_eq!(publisher.call(&["PUBLISH", "c", &payload]).kind, b':');
+        assert_eq!(reading.reply().items[2].text.len(), payload.len());
+    }
+    cluster.resume("n3");
+    eventually("n3 closes the connection", PATIENCE, || hung.try_call(&["PING"]).is_err());
+    await_subscribers(cluster.node("n1"), 1);
+}
+
+#[test]
+fn transactions_and_scripts_publish_once_and_only_if_they_are_applied() {
+    const SCRIPT: &str = "EVAL redis.call('PUBLISH','c',redis.call('INCR',KEYS[1]))";
+    let cluster = cluster_of(3).field("timeout_ms", 10_000).start();
+    let (mut subscriber, mut redis) =
+        (subscribe(cluster.node("n1"), "c"), cluster.node("n2").redis());
+    cluster.running().for_each(|node| await_subscribers(node, 1));
+    thread::scope(|scope| {
+        for mut redis in cluster.running().map(Node::redis) {
+            scope
+                .spawn(move || (0..20).for_each(|_| redis.expect(&format!("{SCRIPT} 1 n"), "nil")));
+        }
+    });
+    let counts: std::collections::BTreeSet<_> =
+        (0..60).map(|_| subscriber.reply().items.remove(2).text).collect();
+    assert_eq!(counts.len(), 60);
+    redis.expect("WATCH n; INCR n; MULTI; PUBLISH c failed; EXEC", "*-1");
+    redis.expect(&format!("{SCRIPT}redis.call('GET','other') 1 n"), "-CROSSSLOT");
+    redis.expect("MULTI; PUBLISH c applied; INCR n; EXEC", "*2 :1 :62");
+    expect_message(&mut subscriber, "applied");
+
+    // This client does not wait for its replies.
+    redis.send(b"SET data 1\r\nPUBLISH c written\r\n");
+    drop(redis);
+    expect_message(&mut subscriber, "written");
+    cluster.node("n3").redis().expect("GET data", "$1");
+}
+
+#[test]
+fn tokens_and_limits_apply_to_channels() {
+    let tokens = json!(["all", {"token": "reader", "read_only": true}, {"token": "app", "key_prefix": "app/"}]);
+    let cluster =
+        cluster_of(1).field("client_auth", "token").field("client_tokens", tokens).start();
+    let (mut other, mut redis) = (cluster.node("n1").redis(), cluster.node("n1").redis());
+    other.expect("AUTH reader; SUBSCRIBE secret", "*3 $subscribe $secret :1");
+    for (lines, expected) in [
+        ("SUBSCRIBE a", "-NOAUTH"),
+        ("AUTH reader; PUBLISH a x", "-NOPERM"),
+        ("AUTH app; PUBLISH app/a x", ":0"),
+        ("SUBSCRIBE app/a secret", "-NOPERM"),
+        ("PSUBSCRIBE app?*", "-NOPERM"),
+        ("PUBSUB NUMSUB secret", "-NOPERM"),
+        ("PUBSUB CHANNELS", "*0"),
+        ("EVAL redis.call('PUBLISH','secret','x') 0", "-NOPERM"),
+        ("MULTI; SUBSCRIBE app/a; EXEC", "-EXECABORT"),
+        ("PSUBSCRIBE app/*", "*3 $psubscribe $app/* :1"),
+        ("RESET; AUTH all; PUBLISH secret first", ":1"),
+        (&format!("SUBSCRIBE {}", "c".repeat(1025)), "-ERR channel is longer"),
+        (&format!("PUBLISH c {}", "x".repeat(5 << 20)), "-ERR message exceeds"),
+        (&format!("PSUBSCRIBE{}", " p".repeat(20_000)), "-ERR the subscriptions"),
+        ("PUBSUB NUMPAT", ":0"),
+    ] {
+        redis.expect(lines, expected);
+    }
+    expect_message(&mut other, "first");
+}
