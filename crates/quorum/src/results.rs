@@ -49,6 +49,8 @@ pub enum Verdict<T, R> {
         /// The start of the list.
         since: T,
     },
+    /// An atomic write counts as applied before a concurrent one, but its version is unknown.
+    Overwritten,
     /// The list does not reach back to the operation's first attempt.
     Unknown,
 }
@@ -80,7 +82,7 @@ impl<T: Copy + Ord, V: Copy + Ord, R: Clone> ResultList<T, V, R> {
             && ticket.atomic_write != self.write
         {
             // The lost copy may have been applied, and read, under a version that is no longer known.
-            Verdict::Unknown
+            Verdict::Overwritten
         } else if let Some(round) = ticket.doubt.filter(|_| is_overwritten == Some(true)) {
             // The write was stored, or can be ordered just before a concurrent one.
             Verdict::Applied(StoredResult { id: ticket.id, hop: 0, round, reply: None })

@@ -380,6 +380,26 @@ impl<E> RequestFailure<E> {
     }
 }
 
+impl RequestFailure<PutError> {
+    /// The end of an atomic write that has been overwritten before it learned its version. It needs no further acknowledgement.
+    pub(crate) fn without_version(acked: usize) -> Self {
+        Self::new(
+            PutError::TooFewReplicas {
+                needed: 0,
+                acked,
+                outcome: quorate_quorum::Outcome::Indeterminate,
+            },
+            None,
+            true,
+        )
+    }
+
+    /// Whether this is a success for a client that gets no version.
+    pub(crate) fn lacks_only_version(&self) -> bool {
+        self.is_contended() && matches!(self.error, PutError::TooFewReplicas { needed: 0, .. })
+    }
+}
+
 impl<E: fmt::Display> fmt::Display for RequestFailure<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.reason {

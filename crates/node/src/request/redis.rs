@@ -84,6 +84,11 @@ impl RedisCall {
         match *reply {
             Reply::Redis(reply) => reply.completion,
             Reply::Written(_) => Completion::Applied(vec![RedisReply::OK; commands]),
+            Reply::WriteFailed { failure, is_conditional: false, .. }
+                if failure.lacks_only_version() =>
+            {
+                Completion::Applied(vec![RedisReply::OK; commands])
+            }
             Reply::Read(ReadReply { receipt, media_type, .. }) => {
                 let value = receipt.found.and_then(|record| value(record, media_type));
                 // The read has decided that the value is alive, and a later one may do so again.

@@ -94,3 +94,20 @@ fn every_command_is_forwarded_at_the_newest_level() {
     // A script has the highest level of any command.
     assert!(operation("EVAL script 1 k").level() <= crate::Level::NEWEST.number());
 }
+
+#[test]
+fn a_set_succeeds_without_knowing_its_version() {
+    let complete = |failure| {
+        let reply = Reply::WriteFailed { failure, version: None, is_conditional: false };
+        call("SET k v").completion(Box::new(reply), &Environment::new(0, 0))
+    };
+    assert_eq!(
+        complete(crate::RequestFailure::without_version(2)),
+        Completion::Applied(vec![RedisReply::OK])
+    );
+    let error = PutError::TooFewReplicas { needed: 2, acked: 2, outcome: Outcome::Indeterminate };
+    assert!(matches!(
+        complete(crate::RequestFailure::new(error, None, true)),
+        Completion::Unknown(_)
+    ));
+}

@@ -32,6 +32,8 @@ pub(super) enum Call {
 /// The outcome of an operation, as its client knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Told {
+    /// A Redis `SET` has succeeded under a version that is not known.
+    Stored,
     Read(Option<Value>),
     /// `number` is the new value, if the client knows it.
     Written {
@@ -98,7 +100,9 @@ impl Op {
             Told::Read(value) => value?.version,
             Told::Written { version, .. } => Some(version),
             Told::ConditionFailed { current: version } | Told::Unknown { version } => version,
-            Told::NotMet | Told::NotFound | Told::NotAnInteger | Told::Rejected => None,
+            Told::Stored | Told::NotMet | Told::NotFound | Told::NotAnInteger | Told::Rejected => {
+                None
+            }
         }
     }
 
@@ -140,6 +144,7 @@ impl Register {
             Told::Read(found) => {
                 self.seen_as(found.and_then(|it| it.version)).filter(|it| it.value == found)
             }
+            Told::Stored => Some(Self { value: self.written(op.call, None)?, ..self }),
             Told::NotFound => self.value.is_none().then_some(self),
             Told::NotAnInteger => self.value.is_some_and(|it| it.number < 0).then_some(self),
             Told::Written { version, expires_ms, number } => {
@@ -196,7 +201,7 @@ impl fmt::Display for Op {
         }
         let outcome = match told {
             Told::Read(_) => "read",
-            Told::Written { .. } => "written",
+            Told::Stored | Told::Written { .. } => "written",
             Told::ConditionFailed { .. } | Told::NotMet => "condition failed",
             Told::NotFound => "not found",
             Told::NotAnInteger => "not an integer",

@@ -91,6 +91,11 @@ pub(super) fn told(redis: &RedisCall, reply: &Reply, call: Call) -> Option<Told>
         (Call::Put { .. }, [RedisReply::Null]) | (Call::Delete, [RedisReply::Integer(0)]) => {
             Some(Told::NotMet)
         }
+        (Call::Put { .. }, [RedisReply::Status(_)])
+            if matches!(reply, Reply::WriteFailed { .. }) =>
+        {
+            Some(Told::Stored)
+        }
         (Call::Put { number, expires_ms }, [RedisReply::Status(_)]) => {
             written(expires_ms, Some(number))
         }

@@ -5,7 +5,7 @@ use quorate_record::{NodeId, Timestamp};
 
 use super::{Coordinator, Purpose, Round, RunningSwap, indeterminate};
 use crate::{
-    OperationResult, PeerResponse,
+    OperationOutcome, OperationResult, PeerResponse, RequestFailure,
     context::Context,
     request::{
         evaluation::Evaluation,
@@ -43,7 +43,7 @@ impl Coordinator {
                 Verdict::Applied(StoredResult { round: first, .. })
                     if pending.may_have_later_version(first, results.since) =>
                 {
-                    round.verdicts.push((*id, Verdict::Unknown))
+                    round.verdicts.push((*id, Verdict::Overwritten))
                 }
                 verdict => round.verdicts.push((*id, verdict)),
             }
@@ -101,6 +101,10 @@ impl Coordinator {
                     if let Some(pending) = self.queues.remove(id, cx) {
                         self.hand_back(&pending, PeerResponse::Below(since), cx);
                     }
+                }
+                Verdict::Overwritten => {
+                    let failure = RequestFailure::without_version(majority.0.len());
+                    self.dequeue(id, Ok(OperationOutcome::Failed { failure, version: None }), cx);
                 }
                 Verdict::Unknown => self.dequeue(id, Ok(indeterminate(None, cx)), cx),
             }
