@@ -67,6 +67,7 @@ mod transfer;
 mod updates;
 mod upgrade;
 mod waits;
+mod warnings;
 mod watchers;
 
 // The modules that `redis::differential` shares with the tests of `quorate-redis` expect this name.

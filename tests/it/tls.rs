@@ -12,6 +12,8 @@ use rcgen::{
 use rustix::process::Signal;
 use serde_json::json;
 
+use crate::warnings::set_field;
+
 type Ca = CertifiedIssuer<'static, KeyPair>;
 
 fn ca() -> Ca {
@@ -231,5 +233,33 @@ fn a_node_does_not_start_if_others_can_read_its_private_key() {
     assert_eq!(refused.code, Some(2), "{refused:?}");
     for word in ["tls.key", "n1.key", "chmod 600"] {
         assert!(refused.stderr.contains(word), "{refused:?}");
+    }
+}
+
+#[test]
+fn tls_is_turned_on_one_node_at_a_time() {
+    let (mut cluster, ca) = (Cluster::of(3).redis().secret(&"s".repeat(40)).start(), ca());
+    fs::write(cluster.folder().join("ca.crt"), ca.pem()).unwrap();
+    set_field(&cluster, "tls", json!({"cert": "{id}.crt", "key": "{id}.key", "ca": "ca.crt"}));
+    for is_optional in [true, false] {
+        set_field(&cluster, "tls_optional", is_optional.into());
+        for id in ["n1", "n2", "n3"] {
+            write_certificate(cluster.folder(), &ca, id, &[]);
+            cluster.stop(id);
+            cluster.spawn(id);
+            wait_until_ready(&cluster, id);
+            wait_for_write(&cluster, id, 3);
+            let node = cluster.node(id);
+            node.redis().expect(
+                "PING",
+                if is_optional { "+PONG" } else { "-ERR this node speaks TLS only" },
+            );
+            if is_optional {
+                assert!(node.json("/cluster").to_string().contains("Remove tls_optional"));
+                eventually("n3 reaches all nodes", PATIENCE, || {
+                    cluster.node("n3").request("PUT", "/kv/a?w=all&sloppy=false", "").status == 204
+                });
+            }
+        }
     }
 }

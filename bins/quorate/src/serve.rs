@@ -1,3 +1,5 @@
+mod reload;
+
 use std::{
     io::{self, Write},
     path::{Path, PathBuf},
@@ -8,7 +10,7 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use quorate_server::{
-    Address, Ended, JoinError, JoinInfo, LiveAccess, RequiredAuth, ServeConfig, Tls,
+    Address, Ended, JoinError, JoinInfo, LiveAccess, RequiredAuth, ServeConfig,
     config::{ClusterConfig, ClusterNode, Overrides, ValueError, addr_beside},
     http::Access,
     local::Local,
@@ -16,6 +18,7 @@ use quorate_server::{
 use quorate_storage::RealFs;
 use tokio::sync::oneshot;
 
+use self::reload::{Reload, stop_asked};
 use crate::{
     Usage,
     args::ServeArgs,
@@ -149,6 +152,8 @@ fn serve(
     };
     let too_open = until_too_open(probe, access.clone(), tls.is_some());
     let reload = Reload {
+        id,
+        running: config.clone(),
         source: source.clone(),
         tls: tls.clone(),
         access: access.clone(),
@@ -319,72 +324,4 @@ fn announce(line: String) {
         drop(stdout.write_all(line.as_bytes()).and_then(|()| stdout.flush()));
     };
     drop(thread::Builder::new().name("announce".into()).spawn(print));
-}
-
-/// Completes when the node should stop. Until then, reloads certificates, tokens and secrets on each SIGHUP.
-async fn stop_asked(signals: Signals, reload: Reload) {
-    let reload = Arc::new(reload);
-    let reloads = async {
-        loop {
-            signals.hung_up().await;
-            let (done, is_done) = oneshot::channel();
-            let reload = Arc::clone(&reload);
-            // Use a detached thread: a file on an unreachable network mount must not block shutdown.
-            let read = move || {
-                reload.run();
-                let _ = done.send(()); // the node may have stopped
-            };
-            if let Err(error) = thread::Builder::new().name("reload".into()).spawn(read) {
-                tracing::error!(%error, "SIGHUP: cannot start the reload thread; nothing was reloaded");
-            }
-            let _ = is_done.await; // fails if the thread could not be started
-        }
-    };
-    tokio::select! {
-        () = reloads => {}
-        () = signals.stopped() => {}
-    }
-}
-
-/// The settings that SIGHUP reloads: certificates, tokens and secrets. All other settings require a restart.
-struct Reload {
-    source: ConfigSource,
-    tls: Option<Tls>,
-    access: LiveAccess,
-    /// The authentication that the cluster requires. A reload that would require less is rejected.
-    required_auth: RequiredAuth,
-}
-
-impl Reload {
-    fn run(&self) {
-        match self.tls.as_ref().map(Tls::reload) {
-            Some(Ok(())) => tracing::info!("reloaded the certificates"),
-            Some(Err(error)) => tracing::error!(%error, "still using the old certificates"),
-            None => {}
-        }
-        match self.replace_access() {
-            Ok(true) => tracing::info!("read the tokens and secrets again"),
-            Ok(false) if self.tls.is_some() => {}
-            Ok(false) => {
-                tracing::info!(
-                    "SIGHUP: without TLS, tokens or secrets there is nothing to read again"
-                );
-            }
-            Err(error) => {
-                tracing::error!("still using the old tokens and secrets: {error:#}");
-            }
-        }
-    }
-
-    /// Reloads the tokens and secrets. Returns whether any were configured before or after the reload.
-    fn replace_access(&self) -> Result<bool> {
-        let config = self.source.reload(&self.access.current())?;
-        self.source.log_warnings(&config);
-        let access = config.access;
-        self.required_auth.check(&access, self.tls.is_some())?;
-        let none = Access::default();
-        let has_any = access != none || *self.access.current() != none;
-        self.access.replace(access)?;
-        Ok(has_any)
-    }
 }

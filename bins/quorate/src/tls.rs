@@ -72,7 +72,10 @@ impl Speaking<'_> {
     /// Builds the client options, with TLS if a certificate authority is known. The certificate of a configured node
     /// must match its id, and that of any other node must match its address.
     pub(crate) fn options(&self, config: Option<&ClusterConfig>) -> Result<ClientOptions> {
-        let files = config.and_then(|config| config.tls.as_ref());
+        let files = config.and_then(|config| match self.node.starts_with("https://") {
+            true => config.tls.as_ref(),
+            false => config.required_tls(),
+        });
         let ca = self.ca.or(files.map(|files| files.ca.as_path()));
         let Some(ca) = ca.filter(|_| is_wanted(self.node)) else {
             if self.node.starts_with("https://") {

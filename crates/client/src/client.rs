@@ -475,7 +475,7 @@ impl Client {
         Ok(HttpCall { media_type, ..self.client_call(method, target, body).of_key(key) })
     }
 
-    async fn page(
+    pub(crate) async fn page(
         &self,
         addr: &str,
         method: Method,

@@ -28,6 +28,14 @@ pub async fn get_json<T: DeserializeOwned>(
     serde_json::from_str(&client.get_text(addr, path).await?).map_err(invalid)
 }
 
+/// Reports to the node at `addr` that a backup of the whole cluster has been completed.
+pub async fn report_backup(client: &Client, addr: &str) -> Result<(), ClientError> {
+    client
+        .page(addr, hyper::Method::POST, "/admin/last-backup", std::time::Duration::from_secs(5))
+        .await
+        .map(drop)
+}
+
 /// Parses a response that a method of [`Client`] has returned as JSON.
 pub fn from_json<'a, T: Deserialize<'a>>(response: &'a Value) -> Result<T, ClientError> {
     T::deserialize(response).map_err(invalid)

@@ -8,5 +8,6 @@ pub(crate) mod instances;
 pub(crate) mod layout;
 pub(crate) mod level;
 pub(crate) mod reachability;
+pub(crate) mod reports;
 pub(crate) mod space;
 pub(crate) mod usage;

@@ -29,7 +29,8 @@ use crate::{
     api::TimesFull,
     cluster::{
         absences::Absences, founding::Founding, incarnation::Incarnations, instances::Instances,
-        layout::ClusterLayout, level::ClusterLevel, reachability::Reachability, space::Shortages,
+        layout::ClusterLayout, level::ClusterLevel, reachability::Reachability, reports::Reports,
+        space::Shortages,
     },
     context::{
         Context, CurrentEpoch, Environment, HintWaiter,
@@ -118,6 +119,7 @@ pub struct Node {
     streams: Streams,
     log_reads: LogReads,
     pubsub: PubSub,
+    reports: Reports,
     layout: ClusterLayout,
     absences: Absences,
     shortages: Shortages,
@@ -205,6 +207,7 @@ impl Node {
             streams: Streams::default(),
             log_reads: LogReads::default(),
             pubsub: PubSub::new(start_id),
+            reports: Reports::default(),
             layout: ClusterLayout::default(),
             absences: Absences::new(config.suspend_after, start),
             shortages: Shortages::default(),

@@ -10,6 +10,7 @@ mod access;
 mod build;
 mod checks;
 mod credentials;
+mod differences;
 mod fields;
 mod load;
 mod node;
@@ -117,6 +118,10 @@ pub struct ClusterConfig {
     pub access: Access,
     /// The paths of the TLS files, relative to the working directory. `{id}` in a path is replaced by the node's id.
     pub tls: Option<TlsFiles>,
+    /// Whether clients and peers may also connect without TLS, while the cluster is being moved to it.
+    pub tls_optional: bool,
+    /// The age of the last cluster backup at which the node warns. `None` disables the warning.
+    pub max_backup_age: Option<Duration>,
     /// Whether to allow non-loopback addresses without a secret. Peers and operators are then not authenticated.
     pub insecure: bool,
     /// Whether Redis clients may delete all keys with `FLUSHALL`, or with `FLUSHDB` in database 0, which is the key
@@ -225,6 +230,8 @@ impl ClusterConfig {
             allowed_hosts: Vec::new(),
             access: Access::default(),
             tls: None,
+            tls_optional: false,
+            max_backup_age: None,
             insecure: false,
             redis_allow_flush: false,
             redis_split_transactions: false,
@@ -360,7 +367,8 @@ impl ClusterConfig {
     /// If the address is not a loopback address, there is neither a cluster secret nor TLS, and
     /// [`insecure`](Self::insecure) is not set.
     pub fn check_addr(&self, addr: &Address) -> Result<(), ValueError> {
-        if self.insecure || self.tls.is_some() || !self.access.cluster_secrets.is_empty() {
+        if self.insecure || self.required_tls().is_some() || !self.access.cluster_secrets.is_empty()
+        {
             return Ok(());
         }
         values::check_local(addr)
@@ -399,11 +407,22 @@ impl ClusterConfig {
     /// [`ConfigErrors`] names the file that cannot be used.
     pub fn load_tls(&self, id: NodeId, source: &Path) -> Result<Option<Tls>, ConfigErrors> {
         let loaded = self.tls.as_ref().map(|files| Tls::load(files.of(id), id)).transpose();
+        if let Ok(Some(tls)) = &loaded
+            && self.tls_optional
+        {
+            tls.allow_plaintext();
+        }
         loaded.map_err(|error| {
             let (field, what) = (format!("tls.{}", error.file), error.to_string());
             let problems = vec![Problem { field, place: None, what }];
             ConfigErrors { source: source.display().to_string(), problems }
         })
+    }
+
+    /// The TLS files, unless some nodes may not have TLS yet.
+    #[must_use]
+    pub fn required_tls(&self) -> Option<&TlsFiles> {
+        self.tls.as_ref().filter(|_| !self.tls_optional)
     }
 
     /// Returns the node with this id.

@@ -18,6 +18,14 @@ struct Inner {
     /// The cluster secrets from `current`, in the form that the peer handshake uses.
     peers: Option<Secrets>,
     replaced: Notify,
+    last_reload: RwLock<ReloadOutcome>,
+}
+
+/// The parts of the latest reload that have not taken effect.
+#[derive(Clone, Default)]
+pub(crate) struct ReloadOutcome {
+    pub(crate) has_failed: bool,
+    pub(crate) ignored: Vec<String>,
 }
 
 /// The error from trying to enable or disable the cluster secret on a running node. That requires a
@@ -38,6 +46,7 @@ impl LiveAccess {
             current: RwLock::new(Arc::new(access)),
             peers,
             replaced: Notify::new(),
+            last_reload: RwLock::default(),
         }))
     }
 
@@ -62,6 +71,17 @@ impl LiveAccess {
         *self.0.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(access);
         self.0.replaced.notify_waiters();
         Ok(())
+    }
+
+    /// Notes for the node's warnings whether a reload has failed, and which changed settings it has ignored.
+    #[doc(hidden)]
+    pub fn note_reload(&self, has_failed: bool, ignored: Vec<String>) {
+        *self.0.last_reload.write().unwrap_or_else(PoisonError::into_inner) =
+            ReloadOutcome { has_failed, ignored };
+    }
+
+    pub(crate) fn last_reload(&self) -> ReloadOutcome {
+        self.0.last_reload.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Completes at the first replacement after this call, even if it is not polled until later.

@@ -22,7 +22,7 @@ use quorate_transport::{Acceptor, Address, StreamOptions, Tls, Trust};
 
 use crate::{
     LiveAccess, RequiredAuth, ServeConfig,
-    admin::{Environment, ServedNode, layouts},
+    admin::{Environment, LastBackup, ServedNode, layouts},
     config::{ClusterConfig, ConfigErrors, ReadRepair, SyncPolicy, ValueError},
     http::{self, HttpLimits, HttpSettings, Listeners},
     join::Discovery,
@@ -211,6 +211,8 @@ async fn serve(
         started: now().instant,
         access,
         times: Arc::default(),
+        tls: tls.clone(),
+        last_backup: LastBackup::load(&data_dir),
         redis: redis_status,
     };
     let settings = HttpSettings { tls, ..http_settings(&config, id, files) };
@@ -224,7 +226,7 @@ async fn serve(
         )
     });
     let node = Arc::new(ServedNode::new(handle.clone(), acceptor, config, settings, environment));
-    let history = tokio::spawn(Arc::clone(&node).keep_history());
+    let history = tokio::spawn(Arc::clone(&node).monitor());
     on_listening(addr);
     on_started(addr, &handle);
 

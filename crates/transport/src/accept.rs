@@ -203,7 +203,9 @@ impl Acceptor {
         let hello = Hello::read_headers(headers)?;
         let peer = hello.check(&self.identity, |node| self.may_enter(node))?;
         let is_named = || shown.is_some_and(|certificate| certificate.names(peer.node));
-        if self.trust.tls().is_some() && !is_named() {
+        if self.trust.tls().is_some_and(|tls| shown.is_some() || !tls.allows_plaintext())
+            && !is_named()
+        {
             return Err(HandshakeError::NoCertificate { is: peer.node, of: self.identity.node });
         }
         let answer = Hello::answer(peer, &self.identity);

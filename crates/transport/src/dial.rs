@@ -143,9 +143,16 @@ pub(crate) async fn dial_at(
         };
         // Tune the socket now, because it is not accessible once TLS wraps it.
         let _ = tune(&socket, options.stall);
-        let agreed = tls.connect(socket, to).await;
-        let socket = agreed.map_err(|source| DialError::Tls { addr, source })?;
-        shake_hands(socket, addr, host, to, own, trust, options).await
+        match tls.connect(socket, to).await {
+            Ok(socket) => shake_hands(socket, addr, host, to, own, trust, options).await,
+            Err(error) if tls.falls_back_after(&error) => {
+                let socket = TcpStream::connect(addr)
+                    .await
+                    .map_err(|source| DialError::Connect { addr, source })?;
+                shake_hands(socket, addr, host, to, own, trust, options).await
+            }
+            Err(source) => Err(DialError::Tls { addr, source }),
+        }
     };
     timeout(HANDSHAKE_TIMEOUT, handshake)
         .await

@@ -64,6 +64,7 @@ mod request {
     pub(super) const ANNOUNCE: u16 = 18;
     pub(super) const FORWARD_WITH_TICKET: u16 = 19;
     pub(super) const RELAY: u16 = 20;
+    pub(super) const REPORT: u16 = 21;
 }
 
 mod response {
@@ -90,6 +91,7 @@ mod response {
     pub(super) const TAKEN: u16 = 20;
     pub(super) const RELEASED: u16 = 21;
     pub(super) const RELAYED: u16 = 22;
+    pub(super) const REPORT: u16 = 23;
     pub(super) const REFUSED: u16 = 0xffff;
 }
 
@@ -208,6 +210,10 @@ fn encode_request(body: &PeerRequest, out: &mut Vec<u8>) {
             out.extend(request::RELAY.to_le_bytes());
             relay::put_batch(batch, out);
         }
+        PeerRequest::Report { kind } => {
+            out.extend(request::REPORT.to_le_bytes());
+            out.push(*kind);
+        }
         PeerRequest::Unknown => out.extend(UNKNOWN.to_le_bytes()),
         other => unreachable!("{other:?} is not in the tagged format"),
     }
@@ -295,6 +301,10 @@ fn encode_response(body: &PeerResponse, out: &mut Vec<u8>) {
         PeerResponse::Relayed(ack) => {
             out.extend(response::RELAYED.to_le_bytes());
             relay::put_ack(ack, out);
+        }
+        PeerResponse::Report(report) => {
+            out.extend(response::REPORT.to_le_bytes());
+            put_sized(report, out);
         }
         PeerResponse::Released => out.extend(response::RELEASED.to_le_bytes()),
         PeerResponse::Uncounted(body) => {
@@ -488,6 +498,7 @@ fn parse_request(input: &mut Cursor<'_>) -> Option<PeerMessage> {
             PeerRequest::Watch { key, above, timeout }
         }
         request::RELAY => PeerRequest::Relay(Box::new(relay::read_batch(input)?)),
+        request::REPORT => PeerRequest::Report { kind: input.array::<1>()?[0] },
         request::USAGE => PeerRequest::Usage { own: input.option(read_usage)? },
         request::READ_LOG => PeerRequest::ReadLog(Box::new(read_log_read(input)?)),
         request::ISSUE => PeerRequest::Issue(Box::new(siblings::read_write(input)?)),
@@ -538,6 +549,7 @@ fn parse_response_body(input: &mut Cursor<'_>, may_not_count: bool) -> Option<Pe
         }
         response::STORED => PeerResponse::Changed,
         response::RELAYED => PeerResponse::Relayed(relay::read_ack(input)?),
+        response::REPORT => PeerResponse::Report(read_value(input)?),
         response::USAGE => PeerResponse::Usage(read_usage(input)?),
         response::KEYS => {
             let horizon = Timestamp::from_bits(input.u64()?);

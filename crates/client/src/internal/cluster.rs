@@ -136,6 +136,14 @@ pub enum WarningKind {
     MemoryLow,
     Suspended,
     ShortTimeout,
+    CertificateExpiring,
+    ReloadFailed,
+    RestartNeeded,
+    SettingsDiffer,
+    ClockOffset,
+    FewCopies,
+    TlsOptional,
+    BackupOld,
     #[default]
     #[serde(other)]
     Unknown,

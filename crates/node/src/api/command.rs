@@ -68,6 +68,12 @@ pub enum Command {
     /// Suspends a member that is down, so that the others purge without it. A write that only this member holds is lost. It is
     /// rebuilt from empty when it returns. The reply is [`Reply::Layout`](crate::Reply::Layout).
     Suspend(NodeId),
+    /// Replaces this node's monitoring report of a kind. The reply is [`Reply::Done`](crate::Reply::Done).
+    #[doc(hidden)]
+    SetReport { kind: u8, report: Bytes },
+    /// Collects the reports of all nodes. The reply is [`Reply::Reports`](crate::Reply::Reports).
+    #[doc(hidden)]
+    CollectReports { kind: u8 },
     /// A command of the connection with the number `subscriber`. The reply is [`Reply::PubSub`](crate::Reply::PubSub).
     #[doc(hidden)]
     PubSub { subscriber: u64, command: quorate_redis::internal::PubSubCommand },
@@ -75,7 +81,7 @@ pub enum Command {
 
 name_variants! {
     Command: Read, Write, Update, Poll, List, Watch, Replica, FinishUpgrade, ChangeLayout, ForceLayout, AbortLayoutChange,
-    CollectUsage, CompareReplicas, DeclareGone, DeclareTime, InspectReplica, Suspend, PubSub,
+    CollectUsage, CompareReplicas, DeclareGone, DeclareTime, InspectReplica, Suspend, PubSub, SetReport, CollectReports,
 }
 
 /// A read. The reply is [`Reply::Read`](crate::Reply::Read) or [`Reply::ReadFailed`](crate::Reply::ReadFailed).

@@ -256,6 +256,9 @@ pub enum PeerRequest {
     /// Continues the pub/sub stream to the node. The response is [`PeerResponse::Relayed`].
     #[doc(hidden)]
     Relay(Box<super::pubsub::RelayBatch>),
+    /// Requests a monitoring report. The response is [`PeerResponse::Report`].
+    #[doc(hidden)]
+    Report { kind: u8 },
     /// A request from a later release. The response is [`PeerResponse::Unsupported`].
     Unknown,
 }
@@ -375,6 +378,9 @@ pub enum PeerResponse {
     /// The node has received a [`PeerRequest::Release`].
     #[doc(hidden)]
     Released,
+    /// A monitoring report.
+    #[doc(hidden)]
+    Report(Bytes),
     /// The node has received a [`PeerRequest::Relay`].
     #[doc(hidden)]
     Relayed(super::pubsub::RelayAck),

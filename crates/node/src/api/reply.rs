@@ -61,6 +61,9 @@ pub enum Reply {
     /// The reply for a client of pub/sub.
     #[doc(hidden)]
     PubSub(quorate_redis::Reply),
+    /// The reports of the nodes that have responded.
+    #[doc(hidden)]
+    Reports(Vec<(NodeId, Bytes)>),
 }
 
 /// The result of a read.
@@ -407,7 +410,7 @@ impl<E: fmt::Display> fmt::Display for RequestFailure<E> {
                 f.write_str("concurrent writes of the key kept this request from being decided")
             }
             Some(Refusal::DiskFull) => write!(f, "the disk is full on a replica; {}", self.error),
-            Some(reason) => write!(f, "{}; a replica refused: {reason}", self.error),
+            Some(reason) => write!(f, "a replica refused: {reason}; {}", self.error),
             None => self.error.fmt(f),
         }
     }

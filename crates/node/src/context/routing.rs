@@ -66,6 +66,7 @@ pub(crate) enum Waiter {
     Log { stream: u64 },
     Usage { id: u64 },
     Inspection { request: u64 },
+    Report { request: u64 },
     Relay,
     Nothing,
 }

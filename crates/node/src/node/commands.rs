@@ -137,6 +137,14 @@ impl Node {
                 self.pubsub.command(request, subscriber, command, context!(self, now));
                 None
             }
+            Command::SetReport { kind, report } => {
+                self.reports.own.insert(kind, report);
+                Some(Reply::Done)
+            }
+            Command::CollectReports { kind } => {
+                self.reports.collect(request, kind, context!(self, now));
+                None
+            }
             Command::CollectUsage => {
                 self.layout.usages.ask(request, context!(self, now));
                 None

@@ -120,6 +120,9 @@ impl Node {
                 _ => {}
             },
             Waiter::Relay => self.pubsub.responded(to, outcome.ok(), context!(self, now)),
+            Waiter::Report { request } => {
+                self.reports.responded(request, to, outcome.ok(), context!(self, now))
+            }
             Waiter::Nothing => {}
         }
     }

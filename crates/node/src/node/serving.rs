@@ -276,6 +276,7 @@ impl Node {
                 }
             }
             PeerRequest::Relay(batch) => self.pubsub.serve(origin, *batch, cx),
+            PeerRequest::Report { kind } => cx.respond(origin, self.reports.response(kind)),
             PeerRequest::Usage { own } => {
                 if let (Origin::Peer { node, .. }, Some(usage)) = (origin, own) {
                     self.layout.usages.told(node, usage, now.instant);

@@ -7,7 +7,12 @@ use prometheus_client::{
         EncodeLabelSet, EncodeMetric, MetricEncoder, NoLabelSet,
         text::{encode, encode_registry},
     },
-    metrics::{MetricType, counter::Counter, family::Family, gauge::Gauge},
+    metrics::{
+        MetricType,
+        counter::Counter,
+        family::Family,
+        gauge::{ConstGauge, Gauge},
+    },
     registry::Registry,
 };
 use quorate_histogram::Histogram;
@@ -39,6 +44,7 @@ pub(crate) fn text(view: &View<'_>, host: &Host) -> String {
     let help = "Values that a key has after a write with a context";
     registry.register("siblings", help, Siblings(view.node.sibling_counts().clone()));
     disk(host, &mut registry);
+    warnings(view, &mut registry);
     if let Some(redis) = &view.environment.redis {
         redis.register(&mut registry);
     }
@@ -46,6 +52,29 @@ pub(crate) fn text(view: &View<'_>, host: &Host) -> String {
     encode_registry(&mut text, &process(view, host)).expect("writing into memory cannot fail");
     encode(&mut text, &registry).expect("writing into memory cannot fail");
     text
+}
+
+fn warnings(view: &View<'_>, registry: &mut Registry) {
+    let (warnings, active) = (view.warnings(), Family::<[(&str, String); 2], Gauge>::default());
+    for warning in &warnings {
+        let kind = serde_json::json!(warning.kind).as_str().unwrap_or_default().to_owned();
+        active.get_or_create(&[("kind", kind), ("about", warning.node.clone())]).set(1);
+    }
+    registry.register("warning", "1 for each warning of `quorate status`", active);
+    let mut add = |name: &str, help: &str, value: u64| {
+        registry.register(name, help, ConstGauge::new(value as f64))
+    };
+    add(
+        "last_backup_timestamp_seconds",
+        "When the last cluster backup ended; 0 if none has",
+        view.environment.last_backup.unix_s(),
+    );
+    let expires_s = view.environment.tls.as_ref().map_or(0, |tls| tls.expires_s());
+    add(
+        "certificate_expiry_timestamp_seconds",
+        "When the certificate or its CA expires; 0 without TLS",
+        expires_s,
+    );
 }
 
 fn counters(view: &View<'_>, registry: &mut Registry) {

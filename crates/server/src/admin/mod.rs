@@ -2,17 +2,20 @@
 
 mod addresses;
 mod host;
+mod last_backup;
 pub(crate) mod layouts;
 mod metrics;
 mod moves;
 mod overview;
 mod pages;
 mod redis_status;
+mod reports;
 mod served_node;
 mod warnings;
 
 #[cfg(feature = "redis")]
 pub(crate) use host::resident_bytes;
+pub(crate) use last_backup::LastBackup;
 #[cfg(feature = "redis")]
 pub(crate) use overview::{Operation, Outcome, RequestTimes};
 #[cfg(feature = "redis")]

@@ -17,16 +17,17 @@ use quorate_node::{Command, Node, Refusal, Rejection, Reply, RequestRules, inter
 use quorate_record::{Key, NodeId};
 use quorate_runtime::{Access, Handle, PendingReply, Principal, Stopped, now};
 use quorate_storage::BackupError;
-use quorate_transport::{Acceptor, Address};
+use quorate_transport::{Acceptor, Address, Tls};
 use serde_json::{Value, json};
 use tokio::sync::{Mutex, Semaphore, oneshot};
 
 use super::{
-    RedisStatus, addresses,
+    LastBackup, RedisStatus, addresses,
     host::Host,
     layouts, metrics,
-    overview::{Figures, Observed, RequestTimes, SAMPLE_EVERY},
+    overview::{Figures, Observed, RequestTimes, SAMPLE_EVERY, SetupReport},
     pages::{View, millis},
+    reports::Report,
     warnings,
 };
 use crate::{
@@ -40,6 +41,9 @@ use crate::{
 /// The approximate limit on log bytes read for one page of keys. The scan blocks other requests.
 const MAX_SCANNED_BYTES: u64 = 1 << 20;
 
+/// The pause between two collections of the peers' setup, for each node. The rate of requests then does not grow with the cluster.
+const SETUP_PAUSE_PER_NODE: Duration = Duration::from_secs(1);
+
 /// Information about the node's process, for the status pages.
 pub(crate) struct Environment {
     /// The address at which other machines reach the node.
@@ -48,6 +52,8 @@ pub(crate) struct Environment {
     pub(crate) founding: ClusterConfig,
     pub(crate) started: Instant,
     pub(crate) access: LiveAccess,
+    pub(crate) tls: Option<Tls>,
+    pub(crate) last_backup: LastBackup,
     /// The latencies of client requests, from all listeners.
     pub(crate) times: Arc<RequestTimes>,
     /// `None` if the node has no Redis listener.
@@ -106,9 +112,27 @@ impl ServedNode {
         self.view(|view| view.ready(ReadyFor::AtomicRequests)).is_ok()
     }
 
-    /// Samples the history that the web page shows.
-    pub(crate) async fn keep_history(self: Arc<Self>) {
+    /// Keeps the statistics and the warnings up to date.
+    pub(crate) async fn monitor(self: Arc<Self>) {
+        tokio::join!(self.keep_history(), self.collect_setups());
+    }
+
+    async fn collect_setups(&self) {
         loop {
+            let nodes = self.handle.inspect(|node| node.peers().count() + 1);
+            tokio::time::sleep(SETUP_PAUSE_PER_NODE.mul_f64(nodes as f64)).await;
+            let setups = SetupReport::collect(&self.handle).await;
+            self.environment
+                .last_backup
+                .raise(setups.values().map(|it| it.last_backup_s).max().unwrap_or(0));
+            self.observed.set_setups(setups);
+        }
+    }
+
+    /// Samples the history that the web page shows.
+    async fn keep_history(&self) {
+        loop {
+            self.view(|view| view.setup_report()).publish(&self.handle);
             self.report_activity();
             tokio::time::sleep(SAMPLE_EVERY).await;
             self.view(|view| view.sample());
@@ -221,6 +245,10 @@ impl NodeApi for ServedNode {
             self.observed.add_history(&mut page);
             page
         })
+    }
+
+    fn note_cluster_backup(&self) {
+        self.environment.last_backup.raise(self.handle.inspect(|node| node.unix_ms(now())) / 1000);
     }
 
     fn layout(&self) -> Value {

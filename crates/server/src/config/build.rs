@@ -55,6 +55,8 @@ pub(super) const FIELDS: &[&str] = &[
     "cluster_secret",
     "cluster_secret_file",
     "tls",
+    "tls_optional",
+    "max_backup_age_s",
     "peer_addr",
     "admin_addr",
     "redis_addr",
@@ -147,6 +149,8 @@ pub(super) fn build(
     let (access, access_warnings) = access(&mut fields, folder, current, problems);
     config.access = access;
     config.tls = tls(&mut fields, &config.nodes, folder, problems);
+    fields.set("tls_optional", &mut config.tls_optional, problems, Ok);
+    fields.set("max_backup_age_s", &mut config.max_backup_age, problems, unless_zero);
     fields.take_checked("admin_auth", problems, |auth: String| {
         let known = auth == "peer";
         known

@@ -59,7 +59,10 @@ impl Overrides {
         if let Some(secrets) = secrets {
             config.access.cluster_secrets = secrets.into_iter().map(|Secret(text)| text).collect();
         }
-        if self.insecure && config.access.cluster_secrets.is_empty() && config.tls.is_none() {
+        if self.insecure
+            && config.access.cluster_secrets.is_empty()
+            && config.required_tls().is_none()
+        {
             config.insecure = true;
             config.warnings.push(INSECURE.to_owned());
         }

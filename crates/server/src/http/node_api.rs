@@ -36,6 +36,8 @@ pub(crate) trait NodeApi: Send + Sync + 'static {
 
     fn overview(&self) -> BoxFuture<'_, Value>;
 
+    fn note_cluster_backup(&self) {}
+
     fn layout(&self) -> Value;
 
     /// The cluster's description for a joining node; `Null` if joining is not supported.

@@ -100,6 +100,13 @@ pub(super) async fn backup(service: &Service, query: &str) -> Result<Answer, Pro
     }
 }
 
+/// `POST /admin/last-backup`: notes that a backup of the whole cluster has just been completed.
+pub(super) fn last_backup(service: &Service, query: &str) -> Result<Answer, Problem> {
+    let [] = params::named(query, [])?;
+    service.node().note_cluster_backup();
+    Ok(answer::json(&serde_json::json!({})))
+}
+
 /// `POST /admin/gone?node=n3`: declares that another node and its data are permanently lost.
 pub(super) async fn gone(service: &Service, query: &str) -> Result<Answer, Problem> {
     let node = named_node(query, |node| {

@@ -54,6 +54,7 @@ enum Route<'a> {
     Ring,
     Snapshot,
     Backup,
+    LastBackup,
     Gone,
     Suspend,
     Clock,
@@ -69,7 +70,7 @@ enum Route<'a> {
 }
 
 /// Every path except `/kv/{key}` and `/ui/{file}`.
-static PATHS: [(&str, Route<'static>); 30] = [
+static PATHS: [(&str, Route<'static>); 31] = [
     ("/", Route::Index),
     ("/ui", Route::Ui),
     ("/cluster", Route::Cluster),
@@ -86,6 +87,7 @@ static PATHS: [(&str, Route<'static>); 30] = [
     ("/admin/convergence", Route::Page(DebugPage::Convergence)),
     ("/admin/snapshot", Route::Snapshot),
     ("/admin/backup", Route::Backup),
+    ("/admin/last-backup", Route::LastBackup),
     ("/admin/gone", Route::Gone),
     ("/admin/suspend", Route::Suspend),
     ("/admin/clock", Route::Clock),
@@ -232,6 +234,7 @@ impl Service {
             Route::Ring => operator::ring(self, query),
             Route::Snapshot => operator::snapshot(self).await,
             Route::Backup => operator::backup(self, query).await,
+            Route::LastBackup => operator::last_backup(self, query),
             Route::Suspend => operator::suspend(self, query).await,
             Route::Gone => operator::gone(self, query).await,
             Route::Clock => operator::clock(self, query).await,
@@ -347,6 +350,7 @@ impl<'a> Route<'a> {
             | Self::Ring
             | Self::Snapshot
             | Self::Backup
+            | Self::LastBackup
             | Self::Gone
             | Self::Suspend
             | Self::Clock
@@ -367,6 +371,7 @@ impl<'a> Route<'a> {
             | Self::Stream
             | Self::Snapshot
             | Self::Backup
+            | Self::LastBackup
             | Self::Gone
             | Self::Suspend
             | Self::Clock

@@ -137,7 +137,7 @@ fn client(
 /// that of any other node its address.
 #[cfg(feature = "tls")]
 fn tls_options(id: NodeId, config: &ClusterConfig) -> Result<ClientOptions, Cause> {
-    let Some(files) = config.tls.as_ref().map(|files| files.of(id)) else {
+    let Some(files) = config.required_tls().map(|files| files.of(id)) else {
         return Ok(ClientOptions::default());
     };
     let read =

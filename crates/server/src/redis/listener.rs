@@ -183,7 +183,11 @@ impl Connections {
         self.last_id += 1;
         let (id, service, mut stopped) = (self.last_id, Arc::clone(service), self.stop.subscribe());
         self.tasks.spawn(async move {
-            let Some(tls) = &service.tls else {
+            let tls = match &service.tls {
+                Some(tls) if !tls.is_plaintext(&socket).await => Some(tls),
+                _ => None,
+            };
+            let Some(tls) = tls else {
                 let is_tls = tokio::select! {
                     is_tls = starts_handshake(&socket) => is_tls,
                     _ = stopped.changed() => false,

@@ -84,6 +84,16 @@ pub(crate) fn inspect_replicas(seed: u64) -> World {
     world
 }
 
+/// One node has a report, one has none, and one is down.
+pub(crate) fn collect_reports(seed: u64) -> World {
+    let mut world = cluster(seed);
+    execute(&mut world, 1, Command::SetReport { kind: 7, report: "fine".into() });
+    world.end(2, Loss::Process);
+    let reply = execute(&mut world, 0, Command::CollectReports { kind: 7 });
+    assert_eq!(reply, Reply::Reports(vec![(name(1), "fine".into())]));
+    world
+}
+
 /// Two of three nodes are lost, and new ones replace them without a vote.
 pub(crate) fn force_a_layout(seed: u64) -> World {
     let mut world = cluster(seed);

@@ -50,6 +50,30 @@ impl Tls {
         match *self {}
     }
 
+    #[doc(hidden)]
+    #[must_use]
+    pub fn expires_s(&self) -> u64 {
+        match *self {}
+    }
+
+    #[doc(hidden)]
+    pub fn allow_plaintext(&self) {
+        match *self {}
+    }
+
+    pub(crate) fn allows_plaintext(&self) -> bool {
+        match *self {}
+    }
+
+    #[doc(hidden)]
+    pub async fn is_plaintext(&self, _socket: &TcpStream) -> bool {
+        match *self {}
+    }
+
+    pub(crate) fn falls_back_after(&self, _error: &io::Error) -> bool {
+        match *self {}
+    }
+
     pub(crate) async fn connect(&self, _socket: TcpStream, _to: NodeId) -> io::Result<TcpStream> {
         match *self {}
     }

@@ -3,7 +3,10 @@ use std::{
     fs::{self, File},
     io::{self, Read as _},
     path::{Path, PathBuf},
-    sync::{Arc, PoisonError, RwLock},
+    sync::{
+        Arc, PoisonError, RwLock,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -62,12 +65,14 @@ struct Inner {
     node: NodeId,
     current: RwLock<Arc<Ends>>,
     handshakes: Pending,
+    allows_plaintext: AtomicBool,
 }
 
 /// The TLS configurations for incoming and outgoing connections.
 struct Ends {
     acceptor: TlsAcceptor,
     connector: TlsConnector,
+    expires_s: u64,
 }
 
 /// The certificate that the other side of a connection presented. It has been verified against the
@@ -85,7 +90,13 @@ impl Tls {
     pub fn load(files: TlsFiles, node: NodeId) -> Result<Self, TlsError> {
         let current = RwLock::new(Arc::new(Ends::load(&files, node)?));
         let handshakes = Pending::new(MAX_HANDSHAKES);
-        Ok(Self(Arc::new(Inner { files, node, current, handshakes })))
+        Ok(Self(Arc::new(Inner {
+            files,
+            node,
+            current,
+            handshakes,
+            allows_plaintext: false.into(),
+        })))
     }
 
     /// Whether the node's id can be used in a certificate, which requires it to be a valid DNS
@@ -104,6 +115,40 @@ impl Tls {
         let ends = Arc::new(Ends::load(&self.0.files, self.0.node)?);
         *self.0.current.write().unwrap_or_else(PoisonError::into_inner) = ends;
         Ok(())
+    }
+
+    /// When the node's certificate or its CA expires, in seconds since the Unix epoch.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn expires_s(&self) -> u64 {
+        self.ends().expires_s
+    }
+
+    /// Lets clients and peers connect without TLS, while a cluster is being moved to it.
+    #[doc(hidden)]
+    pub fn allow_plaintext(&self) {
+        self.0.allows_plaintext.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn allows_plaintext(&self) -> bool {
+        self.0.allows_plaintext.load(Ordering::Relaxed)
+    }
+
+    /// Whether to serve a new connection without TLS. A TLS client would begin its handshake at once.
+    #[doc(hidden)]
+    pub async fn is_plaintext(&self, socket: &TcpStream) -> bool {
+        if !self.allows_plaintext() {
+            return false;
+        }
+        let mut first = [0];
+        let _ = timeout(ACCEPT_TIMEOUT, socket.peek(&mut first)).await; // the next read reports an error
+        first != [HANDSHAKE_RECORD]
+    }
+
+    /// Whether to dial a peer without TLS after this error. A rejected certificate is no reason, so that it is noticed early.
+    pub(crate) fn falls_back_after(&self, error: &io::Error) -> bool {
+        let cause = error.get_ref().and_then(|it| it.downcast_ref::<rustls::Error>());
+        self.allows_plaintext() && matches!(cause, None | Some(rustls::Error::InvalidMessage(_)))
     }
 
     /// Performs the TLS handshake with a client, with a timeout of five seconds. Returns the
@@ -176,7 +221,8 @@ impl Ends {
             move |problem| TlsError { file, path, problem }
         };
         let provider = Arc::new(ring::default_provider());
-        let roots = Arc::new(roots(ca).map_err(at(TlsFile::Ca, ca))?);
+        let authorities = certificates(ca).map_err(at(TlsFile::Ca, ca))?;
+        let roots = Arc::new(roots(&authorities).map_err(at(TlsFile::Ca, ca))?);
         let chain = certificates(cert).map_err(at(TlsFile::Cert, cert))?;
         let key_der = private_key(key).map_err(at(TlsFile::Key, key))?;
 
@@ -194,6 +240,10 @@ impl Ends {
             .map_err(|error| bad_ca(&error))?;
         check_own(&chain, node, &*servers, &*clients).map_err(at(TlsFile::Cert, cert))?;
 
+        // While a CA is being replaced, the file also has the old one.
+        let ca_expires_s = authorities.iter().filter_map(expiry_s).max();
+        let expires_s =
+            chain.iter().filter_map(expiry_s).chain(ca_expires_s).min().unwrap_or(u64::MAX);
         let acceptor = server_config(&provider, clients, chain.clone(), key_der.clone_key());
         let connector = client_config(&provider, servers, chain, key_der);
         let (acceptor, connector) = acceptor
@@ -203,7 +253,11 @@ impl Ends {
                 error => malformed("key of a supported type", &error),
             })
             .map_err(at(TlsFile::Key, key))?;
-        Ok(Self { acceptor: Arc::new(acceptor).into(), connector: Arc::new(connector).into() })
+        Ok(Self {
+            acceptor: Arc::new(acceptor).into(),
+            connector: Arc::new(connector).into(),
+            expires_s,
+        })
     }
 }
 
@@ -291,10 +345,15 @@ fn dns_name(node: NodeId) -> Option<DnsName<'static>> {
     name.filter(|name| !name.as_ref().ends_with('.'))
 }
 
-fn roots(path: &Path) -> Result<RootCertStore, TlsProblem> {
+fn expiry_s(certificate: &CertificateDer<'_>) -> Option<u64> {
+    let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
+    parsed.validity().not_after.timestamp().try_into().ok()
+}
+
+fn roots(authorities: &[CertificateDer<'_>]) -> Result<RootCertStore, TlsProblem> {
     let mut roots = RootCertStore::empty();
-    for cert in certificates(path)? {
-        roots.add(cert).map_err(|error| malformed("certificate of a CA", &error))?;
+    for cert in authorities {
+        roots.add(cert.clone()).map_err(|error| malformed("certificate of a CA", &error))?;
     }
     Ok(roots)
 }

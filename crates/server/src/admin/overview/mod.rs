@@ -2,6 +2,7 @@
 
 mod figures;
 mod history;
+mod setup;
 mod summary;
 mod timing;
 mod warnings;
@@ -29,6 +30,7 @@ use summary::{Condition, NodeState};
 
 pub(crate) use figures::{Figures, Snapshot};
 pub(crate) use history::SAMPLE_EVERY;
+pub(crate) use setup::SetupReport;
 pub(crate) use summary::rounded;
 pub(crate) use timing::{Operation, Outcome, RequestTimes};
 
@@ -44,6 +46,7 @@ struct Past {
     history: history::History,
     /// The state of each node at the last sample.
     states: BTreeMap<NodeId, &'static str>,
+    setups: BTreeMap<NodeId, SetupReport>,
 }
 
 fn membership(node: NodeId, epoch: Option<&Epoch>) -> Membership {
@@ -73,6 +76,10 @@ impl Observed {
     pub(crate) fn add_history(&self, page: &mut Value) {
         let past = self.past();
         (page["latest"], page["history"]) = (past.history.latest(), past.history.page());
+    }
+
+    pub(crate) fn set_setups(&self, setups: BTreeMap<NodeId, SetupReport>) {
+        self.past().setups = setups;
     }
 
     fn past(&self) -> MutexGuard<'_, Past> {

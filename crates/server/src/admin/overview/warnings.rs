@@ -18,7 +18,7 @@ const MAX_PURGE_ROUND: Duration = Duration::from_secs(120);
 /// A forwarded update that meets one conflict takes this many round trips.
 const ROUND_TRIPS_PER_TIMEOUT: u32 = 6;
 
-fn warning(kind: WarningKind, node: NodeId, text: String) -> Warning {
+pub(super) fn warning(kind: WarningKind, node: NodeId, text: String) -> Warning {
     Warning { kind, node: node.to_string(), text }
 }
 
@@ -29,6 +29,7 @@ impl View<'_> {
             self.reachable().flat_map(|node| self.space_warnings(node)).flatten().collect();
         warnings.extend(self.purge_warning());
         warnings.extend(self.timeout_warning());
+        warnings.extend(self.setup_warnings());
         warnings.extend(self.node.suspended().iter().map(|&node| {
             let text = format!("{node} is suspended, so its keys have one copy less. Start it, and it is rebuilt from the other replicas.");
             warning(WarningKind::Suspended, node, text)
@@ -61,7 +62,7 @@ impl View<'_> {
         if !stalled_for.is_zero() && has_backlog() { stalled_for } else { Duration::ZERO }
     }
 
-    fn reachable(&self) -> impl Iterator<Item = NodeId> {
+    pub(super) fn reachable(&self) -> impl Iterator<Item = NodeId> {
         let peers = self.node.peers().filter(|peer| peer.state != PeerState::Down);
         peers.map(|peer| peer.id).chain([self.node.writer().node])
     }
@@ -101,11 +102,12 @@ impl View<'_> {
     fn timeout_warning(&self) -> Option<Warning> {
         let (distance, peer) = self.reachable().map(|it| (self.node.distance(it), it)).max()?;
         let (own, needed) = (self.node.writer().node, distance * ROUND_TRIPS_PER_TIMEOUT);
-        (self.config.timeout < needed).then(|| {
-let (distance_ms, needed_ms) = (distance.as_millis(), needed.as_millis().next_multiple_of(500));
-let text = format!("A round trip from {own} to {peer} takes {distance_ms} ms, so updates may time out. Raise timeout_ms to {needed_ms}.");
-warning(WarningKind::ShortTimeout, own, text)
-})
+        let (distance_ms, needed_ms) =
+            (distance.as_millis(), needed.as_millis().next_multiple_of(500));
+        let text = format!(
+            "A round trip from {own} to {peer} takes {distance_ms} ms, so updates may time out. Raise timeout_ms to {needed_ms}."
+        );
+        (self.config.timeout < needed).then(|| warning(WarningKind::ShortTimeout, own, text))
     }
 
     fn purge_warning(&self) -> Option<Warning> {

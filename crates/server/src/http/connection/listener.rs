@@ -221,6 +221,9 @@ async fn encrypted(
     mut served: Served,
 ) {
     let linger = served.service.settings().limits.linger;
+    if tls.is_plaintext(&socket).await {
+        return serve_connection(socket, opened, registered, None, served).await;
+    }
     let accepted = tokio::select! {
         biased;
         accepted = tls.accept(socket) => accepted,

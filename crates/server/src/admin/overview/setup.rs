@@ -1,0 +1,150 @@
+//! The warnings about how the nodes are set up: certificates, settings, clocks and backups.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use quorate_client::internal::{Warning, WarningKind};
+use quorate_membership::PeerState;
+use quorate_record::NodeId;
+use serde::{Deserialize, Serialize};
+
+use super::warnings::warning;
+use crate::admin::{layouts::listed, pages::View, reports::Report};
+
+const HOUR_S: u64 = 3600;
+const DAY_S: u64 = 24 * HOUR_S;
+/// Automatic renewal commonly begins 30 days before the expiry.
+const RENEW_WITHIN_S: u64 = 21 * DAY_S;
+const MAX_CLOCK_OFFSET: Duration = Duration::from_secs(1);
+
+/// The facts about a node's setup that its peers cannot observe.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct SetupReport {
+    warnings: Vec<Warning>,
+    settings: BTreeMap<String, String>,
+    pub(crate) last_backup_s: u64,
+}
+
+impl Report for SetupReport {
+    const KIND: u8 = 0;
+}
+
+impl View<'_> {
+    pub(crate) fn setup_report(&self) -> SetupReport {
+        let (own, reload) = (self.node.writer().node, self.environment.access.last_reload());
+        let ignored = reload.ignored.join(", ");
+        let failed = || {
+            format!(
+                "The last reload of {own} has failed. Correct the error in its log, and reload it again."
+            )
+        };
+        let restart = || format!("{own} has not applied the change of {ignored}. Restart it.");
+        let plaintext = || {
+            format!(
+                "{own} accepts connections without TLS. Remove tls_optional once all clients use TLS."
+            )
+        };
+        let texts = [
+            (WarningKind::CertificateExpiring, self.certificate_expiry(own)),
+            (WarningKind::ClockOffset, self.clock_offset(own)),
+            (WarningKind::ReloadFailed, reload.has_failed.then(failed)),
+            (WarningKind::RestartNeeded, (!ignored.is_empty()).then(restart)),
+            (WarningKind::TlsOptional, self.config.tls_optional.then(plaintext)),
+        ];
+        let mut settings = self.config.shared_settings();
+        let has_tokens = self.environment.access.current().clients.is_some();
+        settings.insert("client_auth".into(), if has_tokens { "token" } else { "none" }.into());
+        SetupReport {
+            warnings: texts
+                .into_iter()
+                .filter_map(|(kind, text)| Some(warning(kind, own, text?)))
+                .collect(),
+            settings,
+            last_backup_s: self.environment.last_backup.unix_s(),
+        }
+    }
+
+    pub(super) fn setup_warnings(&self) -> Vec<Warning> {
+        let (own, own_report, past) =
+            (self.node.writer().node, self.setup_report(), self.observed.past());
+        let mut reports: BTreeMap<_, _> =
+            self.reachable().filter_map(|it| Some((it, past.setups.get(&it)?))).collect();
+        reports.insert(own, &own_report);
+        let mut warnings: Vec<_> = reports.values().flat_map(|it| it.warnings.clone()).collect();
+        warnings.extend(own_report.settings.keys().filter_map(|name| difference(name, &reports)));
+        // These have no node as their cause.
+        for (kind, text) in [
+            (WarningKind::FewCopies, self.few_copies()),
+            (WarningKind::BackupOld, self.old_backup()),
+        ] {
+            warnings.extend(text.map(|text| Warning { kind, node: String::new(), text }));
+        }
+        warnings
+    }
+
+    fn certificate_expiry(&self, own: NodeId) -> Option<String> {
+        let when = match self
+            .environment
+            .tls
+            .as_ref()?
+            .expires_s()
+            .saturating_sub(self.now.wall_ms / 1000)
+        {
+            0 => "has expired".to_owned(),
+            1..DAY_S => "expires within a day".to_owned(),
+            left_s @ DAY_S..RENEW_WITHIN_S => format!("expires within {} days", left_s / DAY_S + 1),
+            _ => return None,
+        };
+        Some(format!(
+            "The certificate of {own} or its CA {when}. Renew it, for example with `quorate init renew`."
+        ))
+    }
+
+    /// Warns if this node's wall clock is far from those of most of its peers.
+    fn clock_offset(&self, own: NodeId) -> Option<String> {
+        let clock = self.node.clock(self.now);
+        let up = self.node.peers().filter(|peer| peer.state == PeerState::Up);
+        let times_ms =
+            up.filter_map(|peer| clock.time_ms.checked_add_signed(peer.clock_offset_ms?));
+        let (far, near): (Vec<_>, Vec<_>) = times_ms
+            .partition(|ms| Duration::from_millis(ms.abs_diff(clock.wall_ms)) > MAX_CLOCK_OFFSET);
+        (far.len() > near.len()).then(|| format!("The clock of {own} differs from the others by more than a second. Check its NTP service."))
+    }
+
+    fn few_copies(&self) -> Option<String> {
+        let (copies, wanted) = (self.sizes().n, self.node.ring().nodes().len().min(3));
+        (copies < wanted && !self.node.is_changing_layout()).then(|| {
+            format!("With N={copies}, keys have too few copies to tolerate a failed node. Run `quorate layout change --n {wanted}`.")
+        })
+    }
+
+    fn old_backup(&self) -> Option<String> {
+        let age = match self.environment.last_backup.unix_s() {
+            0 => self.now.instant.saturating_duration_since(self.environment.started),
+            unix_s => Duration::from_millis(self.node.unix_ms(self.now))
+                .saturating_sub(Duration::from_secs(unix_s)),
+        };
+        (age > self.config.max_backup_age?).then(|| {
+            "No backup was completed within max_backup_age_s. Check the job that runs `quorate backup --all`.".to_owned()
+        })
+    }
+}
+
+/// Warns if the nodes have different values for a setting. The cause is a node with the rarest one.
+fn difference(name: &str, reports: &BTreeMap<NodeId, &SetupReport>) -> Option<Warning> {
+    let mut by_value = BTreeMap::<_, Vec<_>>::new();
+    for (node, value) in
+        reports.iter().filter_map(|(node, it)| Some((*node, it.settings.get(name)?)))
+    {
+        by_value.entry(value.to_lowercase()).or_default().push(node);
+    }
+    let rarest =
+        by_value.values().min_by_key(|nodes| nodes.len()).filter(|_| by_value.len() > 1)?;
+    let groups: Vec<_> = by_value
+        .iter()
+        .map(|(value, nodes)| format!("{value} on {}", listed(nodes.iter().copied())))
+        .collect();
+    let text =
+        format!("{name} differs: {}. Set it to the same value on all nodes.", groups.join("; "));
+    Some(warning(WarningKind::SettingsDiffer, rarest[0], text))
+}
