@@ -10,6 +10,7 @@ mod limits;
 mod migration;
 mod pubsub;
 mod scripts;
+mod top;
 
 use quorate_tests::{Builder, Cluster, Node};
 

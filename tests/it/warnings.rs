@@ -46,7 +46,7 @@ fn other_nodes_warn_of_a_change_until_it_is_applied_everywhere() {
         (json!(1000), "restart_needed", "n2 has not applied the change of max_value_bytes."),
     ] {
         set_field(&cluster, "max_value_bytes", value);
-        signal(cluster.node("n2").pid(), Signal::HUP);
+        assert!(signal(cluster.node("n2").pid(), Signal::HUP));
         await_warning(cluster.node("n1"), kind, text);
     }
     await_no_warning(cluster.node("n1"), "reload_failed");

@@ -69,6 +69,10 @@ pub(crate) enum Command {
     Watch(WatchArgs),
     /// Show the state of all nodes.
     Status(StatusArgs),
+    /// Show the hottest and largest keys, the slowest requests, and the busiest clients and tokens of the cluster.
+    ///
+    /// On a terminal, the view is updated until you press Ctrl-C.
+    Top(TopArgs),
     /// Check whether one node is ready, and exit with 1 if it is not. Intended for container health checks.
     Probe(ProbeArgs),
     /// Check whether all replicas are equal, or wait until they are.
@@ -158,6 +162,7 @@ pub(crate) mod tests {
         ("list", "versions null NODE token"),
         ("watch", "versions null NODE token"),
         ("status", "json check OPERATOR"),
+        ("top", "OPERATOR"),
         ("probe", "NODE"),
         ("converge", "wait timeout OPERATOR"),
         ("backup", "all OPERATOR token"),

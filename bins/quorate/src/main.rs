@@ -28,6 +28,7 @@ mod spelling;
 mod status;
 mod terminal;
 mod tls;
+mod top;
 mod transfer;
 mod update;
 mod upgrade;
@@ -90,6 +91,7 @@ fn run(cli: Cli, line: &[OsString]) -> Result<ExitCode> {
         Command::List(args) => keys::list(&args),
         Command::Watch(args) => watch::run(args),
         Command::Status(args) => status::run(&args),
+        Command::Top(args) => top::run(&args),
         Command::Probe(args) => probe::run(args),
         Command::Bench(args) => bench::run(&args),
         Command::Doctor(args) => Ok(doctor::run(&args)),

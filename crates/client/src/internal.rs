@@ -8,11 +8,12 @@ mod layout;
 mod older_nodes;
 mod repair;
 mod status;
+mod top;
 
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::Value;
 
-pub use self::{cluster::*, layout::*, repair::*, status::*};
+pub use self::{cluster::*, layout::*, repair::*, status::*, top::*};
 use crate::{Client, ClientError};
 pub use crate::{answer::needs_upgrade, lock::LockQueues};
 
@@ -39,6 +40,16 @@ pub async fn report_backup(client: &Client, addr: &str) -> Result<(), ClientErro
 /// Parses a response that a method of [`Client`] has returned as JSON.
 pub fn from_json<'a, T: Deserialize<'a>>(response: &'a Value) -> Result<T, ClientError> {
     T::deserialize(response).map_err(invalid)
+}
+
+/// The Redis database of a stored key, and the name that its clients use. `None` for a key of the store's own tables.
+#[must_use]
+pub fn split_database(key: &[u8]) -> Option<(u8, &[u8])> {
+    let Some(rest) = key.strip_prefix(quorate_record::RESERVED_PREFIX) else {
+        return Some((0, key));
+    };
+    let mut parts = rest.strip_prefix(b"db")?.splitn(2, |byte| *byte == b'/');
+    Some((str::from_utf8(parts.next()?).ok()?.parse().ok()?, parts.next()?))
 }
 
 fn invalid(error: serde_json::Error) -> ClientError {

@@ -77,6 +77,7 @@ pub mod internal {
         pubsub::{Deferred, MAX_CHANNEL_BYTES, Message, PubSubCommand, TopicKind},
         rename::{Rename, RenameAction, RenameEvent, RenameTime, VersionedValue},
         script_clock::ScriptClock,
+        session::admin::{AdminCommand, ClientFilter, SessionState},
         workload::{TokenId, Workload},
     };
 }

@@ -1,5 +1,6 @@
 //! The state of one connection: authentication, the database, and the open transaction.
 
+pub(crate) mod admin;
 pub(crate) mod connection;
 mod keyspace;
 mod pubsub;
@@ -48,6 +49,12 @@ pub trait Host {
     #[doc(hidden)]
     fn has_pubsub(&self) -> bool {
         false
+    }
+
+    /// Executes a command about the server's connections or its slow commands.
+    #[doc(hidden)]
+    fn administer(&mut self, _command: admin::AdminCommand) -> Reply {
+        error::fixed("ERR unknown subcommand: this server does not keep track of its clients")
     }
 
     /// Whether any transaction with several keys runs key by key.
@@ -145,7 +152,7 @@ impl Session {
             _ if self.transaction.is_some() => false,
             "select" | "watch" | "wait" | "script" | "info" => true,
             // A transaction sets the client's name only when it has its reply.
-            "client" | "hello" => true,
+            "client" | "hello" | "slowlog" => true,
             _ => {
                 command.spec().family() == Family::Keyspace
                     || command.spec().changes_subscriptions()

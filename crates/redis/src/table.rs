@@ -132,7 +132,8 @@ impl CommandSpec {
     pub fn supports(name: &str) -> bool {
         const SUBCOMMANDS: &str = "client|id client|getname client|setname client|setinfo command|count command|list command|info \
             config|get function|flush memory|usage script|load script|exists script|flush \
-            pubsub|channels pubsub|numsub pubsub|numpat pubsub|shardchannels pubsub|shardnumsub";
+            pubsub|channels pubsub|numsub pubsub|numpat pubsub|shardchannels pubsub|shardnumsub \
+            client|list client|info client|kill slowlog|get slowlog|len slowlog|reset";
         Self::find(name.as_bytes()).is_some() || SUBCOMMANDS.split(' ').any(|it| it == name)
     }
 
@@ -302,6 +303,7 @@ static TABLE: &[CommandSpec] = &[
     external("role", 1, Family::Connection),
     external("wait", 3, Family::Connection),
     external("function", -2, Family::Connection),
+    external("slowlog", -2, Family::Connection),
     external("dbsize", 1, Family::Keyspace),
     external("scan", -2, Family::Keyspace),
     external("keys", 2, Family::Keyspace),

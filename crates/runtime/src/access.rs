@@ -1,6 +1,6 @@
 //! Bearer tokens, and the rights that each grants.
 
-use std::fmt;
+use std::{fmt, sync::Arc};
 
 use bytes::Bytes;
 use subtle::ConstantTimeEq;
@@ -29,6 +29,7 @@ pub struct ClientToken {
     text: String,
     read_only: bool,
     key_prefix: Bytes,
+    name: Option<Arc<str>>,
 }
 
 /// The roles of one bearer token.
@@ -56,7 +57,7 @@ impl Rights<'_> {
 impl ClientToken {
     /// A token that may read and write all keys.
     pub fn new(text: impl Into<String>) -> Self {
-        Self { text: text.into(), read_only: false, key_prefix: Bytes::new() }
+        Self { text: text.into(), read_only: false, key_prefix: Bytes::new(), name: None }
     }
 
     /// Limits the token to reading.
@@ -69,6 +70,12 @@ impl ClientToken {
     #[must_use]
     pub fn with_key_prefix(self, prefix: impl Into<Vec<u8>>) -> Self {
         Self { key_prefix: prefix.into().into(), ..self }
+    }
+
+    /// Sets the name by which `quorate top` and the log refer to the token.
+    #[must_use]
+    pub fn with_name(self, name: &str) -> Self {
+        Self { name: Some(name.into()), ..self }
     }
 
     /// The secret text of the token.
@@ -85,7 +92,8 @@ impl Access {
     pub fn client(&self, token: Option<&[u8]>) -> Principal {
         let Some(clients) = &self.clients else { return Principal::client() };
         match token.and_then(|token| find(token, clients, |it| &it.text)) {
-            Some(known) => Principal::limited_client(known.read_only, known.key_prefix.clone()),
+            Some(known) => Principal::limited_client(known.read_only, known.key_prefix.clone())
+                .with_token_name(known.name.clone()),
             None => Principal::nobody(),
         }
     }

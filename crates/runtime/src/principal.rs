@@ -1,5 +1,7 @@
 //! Authorization: which commands the sender of a request may execute.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use quorate_node::Scope;
 
@@ -9,6 +11,7 @@ pub struct Principal {
     role: Role,
     /// The sender may access only keys with this prefix.
     key_prefix: Bytes,
+    token_name: Option<Arc<str>>,
 }
 
 /// The role of a sender. Each role includes the rights of those listed before it.
@@ -24,23 +27,37 @@ impl Principal {
     /// A sender without any rights.
     #[must_use]
     pub const fn nobody() -> Self {
-        Self { role: Role::Nobody, key_prefix: Bytes::new() }
+        Self { role: Role::Nobody, key_prefix: Bytes::new(), token_name: None }
     }
 
     /// A client that may read and write all keys.
     #[must_use]
     pub const fn client() -> Self {
-        Self { role: Role::Writer, key_prefix: Bytes::new() }
+        Self { role: Role::Writer, key_prefix: Bytes::new(), token_name: None }
     }
 
     /// A sender that may execute every command.
     #[must_use]
     pub const fn operator() -> Self {
-        Self { role: Role::Operator, key_prefix: Bytes::new() }
+        Self { role: Role::Operator, key_prefix: Bytes::new(), token_name: None }
     }
 
     pub(crate) const fn limited_client(read_only: bool, key_prefix: Bytes) -> Self {
-        Self { role: if read_only { Role::Reader } else { Role::Writer }, key_prefix }
+        Self {
+            role: if read_only { Role::Reader } else { Role::Writer },
+            key_prefix,
+            token_name: None,
+        }
+    }
+
+    pub(crate) fn with_token_name(self, token_name: Option<Arc<str>>) -> Self {
+        Self { token_name, ..self }
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn token_name(&self) -> Option<&Arc<str>> {
+        self.token_name.as_ref()
     }
 
     /// Whether this sender may execute a command with this [scope](quorate_node::Command::scope).

@@ -16,6 +16,12 @@ pub(crate) struct Bound {
     pub(crate) addr: SocketAddr,
 }
 
+/// Formats the address of a client. A dual-stack socket reports IPv4 addresses in their IPv6 form.
+pub(crate) fn describe_peer(addr: Option<SocketAddr>) -> String {
+    addr.map(|it| SocketAddr::new(it.ip().to_canonical(), it.port()).to_string())
+        .unwrap_or_default()
+}
+
 impl Bound {
     /// Fails if another process listens on `addr`.
     pub(crate) fn new(addr: SocketAddr) -> Result<Self, ServeError> {

@@ -9,13 +9,18 @@ mod keyspace;
 mod listener;
 mod output;
 mod pubsub;
+mod registry;
 mod rename;
 mod scripts;
+mod slow_log;
 mod statistics;
 mod stop;
 mod store;
 
-use std::{sync::Arc, time::Instant};
+use std::{
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Instant,
+};
 
 use prometheus_client::metrics::counter::Counter;
 use quorate_record::NodeId;
@@ -24,10 +29,13 @@ use quorate_runtime::{Budget, Handle, now};
 use quorate_transport::Tls;
 
 pub(crate) use self::listener::serve;
-use self::{census::Census, scripts::ScriptCache, statistics::Statistics, store::Store};
+use self::{
+    census::Census, registry::Registry, scripts::ScriptCache, slow_log::SlowLog,
+    statistics::Statistics, store::Store,
+};
 use crate::{
     LiveAccess,
-    admin::{CommandLabels, Environment, RedisStatus},
+    admin::{CommandLabels, Environment, Events, RedisStatus, traffic::Traffic},
     config::ClusterConfig,
     http::{HttpLimits, HttpSettings},
     memory::MemoryLimit,
@@ -49,6 +57,10 @@ pub(crate) struct Service {
     memory_limit: MemoryLimit,
     statistics: Statistics,
     census: Census,
+    registry: Registry,
+    slow_log: Mutex<SlowLog>,
+    traffic: Arc<Traffic>,
+    events: Arc<Events>,
     status: Arc<RedisStatus>,
     /// The counters of each family, in the order of [`OUTCOMES`]. `None` stands for unknown commands.
     counters: Vec<(Option<Family>, [Counter; 4])>,
@@ -89,6 +101,10 @@ impl Service {
             memory_limit: MemoryLimit::of(config),
             statistics: Statistics::new(),
             census: Census::default(),
+            registry: Registry::default(),
+            slow_log: Mutex::default(),
+            traffic: Arc::clone(&environment.traffic),
+            events: Arc::clone(&environment.events),
             counters: counters.collect(),
             status,
             started: now().instant,
@@ -111,4 +127,8 @@ impl Service {
             counters[outcome].inc();
         }
     }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

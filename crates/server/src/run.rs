@@ -211,6 +211,8 @@ async fn serve(
         started: now().instant,
         access,
         times: Arc::default(),
+        traffic: Arc::default(),
+        events: Arc::default(),
         tls: tls.clone(),
         last_backup: LastBackup::load(&data_dir),
         redis: redis_status,

@@ -52,6 +52,18 @@ pub(crate) struct StatusArgs {
 }
 
 #[derive(Debug, Args)]
+pub(crate) struct TopArgs {
+    /// Print the view once, also on a terminal.
+    #[arg(long, env = "QUORATE_TOP_ONCE", value_parser = clap::builder::FalseyValueParser::new())]
+    pub(crate) once: bool,
+    /// Print it once as JSON.
+    #[arg(long, env = "QUORATE_TOP_JSON", value_parser = clap::builder::FalseyValueParser::new())]
+    pub(crate) json: bool,
+    #[command(flatten)]
+    pub(crate) operator: OperatorArgs,
+}
+
+#[derive(Debug, Args)]
 pub(crate) struct ConvergeArgs {
     /// Wait until all nodes respond, all hints are delivered, and a comparison that started after this command finds
     /// no differences.

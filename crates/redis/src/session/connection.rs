@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{Host, Session, pubsub::deferred, server};
+use super::{Host, Session, admin, pubsub::deferred, server};
 use crate::{
     Command, Database, Protocol, Reply, error, family::keyword, integer, pubsub::PubSubCommand,
 };
@@ -29,6 +29,10 @@ impl Session {
         let result = match command.spec().name() {
             "hello" => self.hello(args, host),
             "auth" => auth(args, host),
+            "client" if matches!(&keyword(&args[0])[..], b"list" | b"info" | b"kill") => {
+                admin::client(args, self.id, host).map(|it| host.administer(it))
+            }
+            "slowlog" => admin::slowlog(args, host).map(|it| host.administer(it)),
             "client" => self.client(args),
             "select" => Database::parse(&args[0]).map(|database| {
                 self.database = database;
@@ -110,9 +114,11 @@ impl Session {
                 b"lib-name" | b"lib-ver" => Ok(Reply::OK),
                 _ => Err(error::quoting("ERR Unrecognized option '", field, "'")),
             },
-            _ => {
-                Err(error::subcommand("client", &args[0], &["id", "getname", "setname", "setinfo"]))
-            }
+            _ => Err(error::subcommand(
+                "client",
+                &args[0],
+                &["id", "getname", "setname", "setinfo", "list", "info", "kill"],
+            )),
         }
     }
 }

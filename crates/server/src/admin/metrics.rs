@@ -45,6 +45,7 @@ pub(crate) fn text(view: &View<'_>, host: &Host) -> String {
     registry.register("siblings", help, Siblings(view.node.sibling_counts().clone()));
     disk(host, &mut registry);
     warnings(view, &mut registry);
+    view.environment.events.register(&mut registry);
     if let Some(redis) = &view.environment.redis {
         redis.register(&mut registry);
     }

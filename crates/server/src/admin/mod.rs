@@ -1,6 +1,7 @@
 //! The operator's view of a running node: status pages, the overview, metrics and layout plans.
 
 mod addresses;
+mod events;
 mod host;
 mod last_backup;
 pub(crate) mod layouts;
@@ -11,8 +12,10 @@ mod pages;
 mod redis_status;
 mod reports;
 mod served_node;
+pub(crate) mod traffic;
 mod warnings;
 
+pub(crate) use events::Events;
 #[cfg(feature = "redis")]
 pub(crate) use host::resident_bytes;
 pub(crate) use last_backup::LastBackup;

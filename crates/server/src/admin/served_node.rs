@@ -22,12 +22,13 @@ use serde_json::{Value, json};
 use tokio::sync::{Mutex, Semaphore, oneshot};
 
 use super::{
-    LastBackup, RedisStatus, addresses,
+    Events, LastBackup, RedisStatus, addresses,
     host::Host,
     layouts, metrics,
     overview::{Figures, Observed, RequestTimes, SAMPLE_EVERY, SetupReport},
     pages::{View, millis},
     reports::Report,
+    traffic::{self, Traffic},
     warnings,
 };
 use crate::{
@@ -52,6 +53,8 @@ pub(crate) struct Environment {
     pub(crate) founding: ClusterConfig,
     pub(crate) started: Instant,
     pub(crate) access: LiveAccess,
+    pub(crate) traffic: Arc<Traffic>,
+    pub(crate) events: Arc<Events>,
     pub(crate) tls: Option<Tls>,
     pub(crate) last_backup: LastBackup,
     /// The latencies of client requests, from all listeners.
@@ -131,11 +134,17 @@ impl ServedNode {
 
     /// Samples the history that the web page shows.
     async fn keep_history(&self) {
+        wire::Top::default().publish(&self.handle);
         loop {
             self.view(|view| view.setup_report()).publish(&self.handle);
             self.report_activity();
             tokio::time::sleep(SAMPLE_EVERY).await;
             self.view(|view| view.sample());
+            let store = self.handle.data_dir().store();
+            self.environment
+                .traffic
+                .end_period(|key| store.record_bytes(key))
+                .publish(&self.handle);
         }
     }
 
@@ -244,6 +253,28 @@ impl NodeApi for ServedNode {
             let mut page = figures.page();
             self.observed.add_history(&mut page);
             page
+        })
+    }
+
+    fn environment(&self) -> Option<&Environment> {
+        Some(&self.environment)
+    }
+
+    fn top(&self) -> BoxFuture<'_, wire::Top> {
+        Box::pin(async {
+            let (nodes, reports): (Vec<_>, Vec<_>) =
+                wire::Top::collect(&self.handle).await.into_iter().unzip();
+            let missing_nodes = self.handle.inspect(|node| {
+                node.peers()
+                    .filter(|it| !nodes.contains(&it.id))
+                    .map(|it| it.id.to_string())
+                    .collect()
+            });
+            wire::Top {
+                nodes: nodes.iter().map(NodeId::to_string).collect(),
+                missing_nodes,
+                ..traffic::merge(&reports)
+            }
         })
     }
 

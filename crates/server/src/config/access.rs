@@ -13,7 +13,7 @@ use super::{
 };
 use crate::http::{Access, ClientToken};
 
-const TOKEN_FIELDS: &[&str] = &["token", "file", "read_only", "key_prefix"];
+const TOKEN_FIELDS: &[&str] = &["token", "file", "read_only", "key_prefix", "name"];
 
 /// Reads the authentication settings. Also returns warnings about them. `current` has the node's credentials if it
 /// is already running.
@@ -69,18 +69,20 @@ struct Token {
     text: String,
     is_read_only: bool,
     key_prefix: String,
+    name: Option<String>,
 }
 
 impl Token {
     fn into_client(self) -> ClientToken {
         let token = ClientToken::new(self.text).with_key_prefix(self.key_prefix);
+        let token = self.name.iter().fold(token, |token, name| token.with_name(name));
         if self.is_read_only { token.read_only() } else { token }
     }
 }
 
 impl Reader<'_> {
     /// Reads a list of tokens. Each element is a token, or an object with a `token` or a `file`. With `has_limits`,
-    /// an object may also set `read_only` and `key_prefix`.
+    /// an object may also set `name`, `read_only` and `key_prefix`.
     fn list(
         &mut self,
         fields: &mut Fields,
@@ -132,7 +134,8 @@ impl Reader<'_> {
         has_limits: bool,
         check: fn(String) -> Result<String, String>,
     ) -> Option<Vec<Token>> {
-        let plain = |text| Token { text, is_read_only: false, key_prefix: String::new() };
+        let plain =
+            |text| Token { text, is_read_only: false, key_prefix: String::new(), name: None };
         if !value.is_object() {
             let token = String::read(value).and_then(check);
             let token = token.inspect_err(|what| self.problems.add(path, what));
@@ -150,8 +153,9 @@ impl Reader<'_> {
             self.problems
                 .add(path, "needs either a \"token\", or a \"file\" with one token per line");
         }
-        let (mut is_read_only, mut key_prefix) = (false, String::new());
+        let (mut is_read_only, mut key_prefix, mut name) = (false, String::new(), None);
         if has_limits {
+            name = fields.take_checked("name", self.problems, check_name);
             fields.set("read_only", &mut is_read_only, self.problems, Ok);
             fields.set("key_prefix", &mut key_prefix, self.problems, Ok);
         }
@@ -160,9 +164,24 @@ impl Reader<'_> {
         let texts = read.or(written.map(|text| vec![text]))?.into_iter();
         Some(
             texts
-                .map(|text| Token { text, is_read_only, key_prefix: key_prefix.clone() })
+                .map(|text| Token {
+                    text,
+                    is_read_only,
+                    key_prefix: key_prefix.clone(),
+                    name: name.clone(),
+                })
                 .collect(),
         )
+    }
+}
+
+fn check_name(name: String) -> Result<String, String> {
+    let is_valid =
+        (1..=64).contains(&name.len()) && name.bytes().all(|byte| byte.is_ascii_graphic());
+    if is_valid {
+        Ok(name)
+    } else {
+        Err("must be 1 to 64 visible ASCII characters, without spaces".to_owned())
     }
 }
 

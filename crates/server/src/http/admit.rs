@@ -100,7 +100,7 @@ pub(super) fn admit(
 }
 
 /// Whether [`admit`] rejects requests without a token or certificate for routes of this class.
-fn needs_credentials(class: Class, access: &Access, has_tls: bool) -> bool {
+pub(super) fn needs_credentials(class: Class, access: &Access, has_tls: bool) -> bool {
     let authenticates_peers = has_tls || !access.cluster_secrets.is_empty();
     match class {
         Class::Open | Class::Stream | Class::Discovery => false,

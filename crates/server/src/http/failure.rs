@@ -10,7 +10,7 @@ use quorate_quorum::{GetError, Outcome, PutError};
 use quorate_record::Version;
 use quorate_runtime::{PendingReply, Principal, Stopped};
 
-use super::{problem::Problem, receipt, service::Service, update};
+use super::{problem::Problem, receipt, sender::Observed, service::Service, update};
 
 pub(super) const NO_MATCH: &str =
     "the value's version is not among those in If-Match, or the key has siblings";
@@ -41,6 +41,7 @@ impl Success {
 pub(super) struct Submitted {
     reply: PendingReply,
     request: Summary,
+    observed: Option<Observed>,
 }
 
 /// The details of a command that are needed to build its error response.
@@ -59,11 +60,19 @@ impl Submitted {
         command: impl Into<Box<Command>>,
     ) -> Self {
         let command = command.into();
-        Self { request: Summary::of(&command), reply: service.node().execute(principal, command) }
+        Self {
+            request: Summary::of(&command),
+            observed: Observed::start(&command, principal),
+            reply: service.node().execute(principal, command),
+        }
     }
 
     pub(super) async fn reply(&mut self, service: &Service) -> Result<Success, Problem> {
-        match self.reply.boxed().await {
+        let reply = self.reply.boxed().await;
+        if let (Some(observed), Ok(reply)) = (&self.observed, &reply) {
+            observed.end(reply, service);
+        }
+        match reply {
             Ok(reply) => match (&*reply, self.request.is_write) {
                 (Reply::Read(_), false) | (Reply::Written(_) | Reply::Updated(_), true) => {
                     Ok(Success(reply))

@@ -43,6 +43,7 @@ mod problem;
 mod receipt;
 mod revocation;
 mod routes;
+mod sender;
 mod service;
 mod settings;
 mod siblings;
@@ -65,6 +66,7 @@ pub(crate) use node_api::NodeApi;
 pub use node_api::{DebugPage, Elsewhere, KeysPage, NoBackup, NodeChanges};
 pub use quorate_runtime::{Access, ClientToken};
 pub use settings::{HttpLimits, HttpSettings};
+pub(crate) use throttle::Throttle;
 
 #[expect(deprecated, reason = "released items stay exported")]
 pub use crate::compat::backend::{Backend, serve};

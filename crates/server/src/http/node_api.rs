@@ -36,6 +36,15 @@ pub(crate) trait NodeApi: Send + Sync + 'static {
 
     fn overview(&self) -> BoxFuture<'_, Value>;
 
+    /// `None` for a backend of an earlier release, which has no monitoring.
+    fn environment(&self) -> Option<&crate::admin::Environment> {
+        None
+    }
+
+    fn top(&self) -> BoxFuture<'_, quorate_client::internal::Top> {
+        Box::pin(async { Default::default() })
+    }
+
     fn note_cluster_backup(&self) {}
 
     fn layout(&self) -> Value;

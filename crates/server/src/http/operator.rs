@@ -1,11 +1,14 @@
 use bytes::Bytes;
-use hyper::{Method, StatusCode};
+use hyper::{Method, StatusCode, http::request::Parts};
 use quorate_node::{Command, Reply, internal::ReadyFor};
 use quorate_record::{Key, NodeId};
 use quorate_runtime::Principal;
 
 use super::{
-    Answer, DebugPage, NoBackup, NodeChanges, answer, failure, params, problem::Problem,
+    Answer, DebugPage, NoBackup, NodeChanges,
+    admit::{Class, admit, needs_credentials},
+    answer, failure, params,
+    problem::Problem,
     service::Service,
 };
 
@@ -60,6 +63,24 @@ pub(super) async fn compare(service: &Service, query: &str) -> Result<Answer, Pr
 pub(super) async fn overview(service: &Service, query: &str) -> Result<Answer, Problem> {
     let [] = params::named(query, [])?;
     Ok(answer::json(&service.node().overview().await))
+}
+
+/// `GET /admin/top`. Monitors get the figures without the keys.
+pub(super) async fn top(service: &Service, parts: &Parts, query: &str) -> Result<Answer, Problem> {
+    let [] = params::named(query, [])?;
+    let (mut top, has_tls) = (service.node().top().await, service.settings().tls.is_some());
+    let access = service.node().access();
+    // Without a secret, operators need no credentials, but keys may still need a client token.
+    let is_operator = needs_credentials(Class::Operator, &access, has_tls)
+        && admit(Class::Operator, None, parts, &access, has_tls).is_ok();
+    if !is_operator && !service.client(parts).allows_key(b"", false) {
+        for entry in
+            [&mut top.hot_keys, &mut top.large_keys, &mut top.slow_requests].into_iter().flatten()
+        {
+            entry.key = None;
+        }
+    }
+    Ok(answer::json(&serde_json::json!(top)))
 }
 
 /// `GET /debug/ring`, with `?key=` for the preference list of one key.

@@ -43,6 +43,8 @@ enum Route<'a> {
     UiFile { name: &'a str },
     Cluster,
     Overview,
+    AdminCluster,
+    Top,
     Kv { raw_key: &'a str },
     Batch,
     KeyList,
@@ -70,7 +72,7 @@ enum Route<'a> {
 }
 
 /// Every path except `/kv/{key}` and `/ui/{file}`.
-static PATHS: [(&str, Route<'static>); 31] = [
+static PATHS: [(&str, Route<'static>); 33] = [
     ("/", Route::Index),
     ("/ui", Route::Ui),
     ("/cluster", Route::Cluster),
@@ -83,6 +85,8 @@ static PATHS: [(&str, Route<'static>); 31] = [
     ("/debug/peers", Route::Page(DebugPage::Peers)),
     ("/debug/ring", Route::Ring),
     ("/admin/overview", Route::Overview),
+    ("/admin/cluster", Route::AdminCluster),
+    ("/admin/top", Route::Top),
     ("/admin/status", Route::Page(DebugPage::Status)),
     ("/admin/convergence", Route::Page(DebugPage::Convergence)),
     ("/admin/snapshot", Route::Snapshot),
@@ -217,7 +221,10 @@ impl Service {
                 self.check_member()?;
                 watch::call(self, parts).await
             }
-            Route::Cluster => cluster::call(self, &self.client(parts), query).await,
+            Route::Top => operator::top(self, parts, query).await,
+            Route::Cluster | Route::AdminCluster => {
+                cluster::call(self, &self.client(parts), query).await
+            }
             Route::Overview => operator::overview(self, query).await,
             Route::Health => Ok(operator::health()),
             Route::Ready => operator::ready(self, query),
@@ -345,7 +352,11 @@ impl<'a> Route<'a> {
             Self::Put | Self::Get | Self::Keys | Self::Join => Class::Peer,
             Self::Node => Class::Discovery,
             Self::Stream => Class::Stream,
-            Self::Metrics | Self::Overview | Self::Page(DebugPage::Status) => Class::Monitor,
+            Self::Metrics
+            | Self::Overview
+            | Self::AdminCluster
+            | Self::Top
+            | Self::Page(DebugPage::Status) => Class::Monitor,
             Self::Page(_)
             | Self::Ring
             | Self::Snapshot

@@ -207,6 +207,9 @@ impl Service {
     /// logged.
     fn log(&self, problem: &Problem, parts: &Parts) {
         let (status, path) = (problem.status(), parts.uri.path());
+        if status == StatusCode::UNAUTHORIZED && admit::bearer_token(&parts.headers).is_some() {
+            super::sender::note_failed_login(self);
+        }
         if status.is_server_error()
             && status != StatusCode::NOT_IMPLEMENTED
             && !matches!(path, "/ready" | "/")

@@ -1,21 +1,21 @@
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// The maximum number of log lines per second.
+/// The maximum number of log lines per period.
 const MOST: u64 = 10;
 
 /// Rate-limits the log lines about failed requests. An overloaded node rejects thousands per
 /// second.
 #[derive(Debug, Default)]
-pub(super) struct Throttle {
-    second: AtomicU64,
+pub(crate) struct Throttle {
+    period: AtomicU64,
     lines: AtomicU64,
 }
 
 impl Throttle {
-    /// Returns `None` if the limit for this second is reached. Otherwise returns the number of
+    /// Returns `None` if the limit for this period is reached. Otherwise returns the number of
     /// suppressed lines that have not been reported yet.
-    pub(super) fn pass(&self, second: u64) -> Option<u64> {
-        if self.second.swap(second, Relaxed) != second {
+    pub(crate) fn pass(&self, period: u64) -> Option<u64> {
+        if self.period.swap(period, Relaxed) != period {
             return Some(self.lines.swap(1, Relaxed).saturating_sub(MOST));
         }
         (self.lines.fetch_add(1, Relaxed) < MOST).then_some(0)

@@ -4,15 +4,19 @@ use std::sync::{Arc, atomic::Ordering};
 
 use bytes::Bytes;
 use quorate_quorum::Quorum;
-use quorate_redis::{Host, ServerInfo};
+use quorate_redis::{
+    Host, Reply, ServerInfo,
+    internal::{AdminCommand, ClientFilter},
+};
 use quorate_runtime::{Access, Principal, now};
 
-use super::{Service, scripts::Caller};
+use super::{Service, lock, registry::Entry, scripts::Caller, slow_log::SLOW};
+use crate::admin::traffic::Request;
 
 /// An open connection, which the metrics count.
 pub(super) struct Client<'a> {
     service: &'a Service,
-    port: u16,
+    pub(super) entry: Arc<Entry>,
     /// The tokens from which `principal` was derived.
     access: Arc<Access>,
     password: Option<Bytes>,
@@ -20,15 +24,24 @@ pub(super) struct Client<'a> {
 }
 
 impl<'a> Client<'a> {
-    pub(super) fn new(service: &'a Service, port: u16) -> Self {
+    pub(super) fn new(service: &'a Service, entry: Arc<Entry>) -> Self {
+        service.registry.add(&entry);
         service.status.connections.inc();
         service.statistics.connections.fetch_add(1, Ordering::Relaxed);
         let access = service.access.current();
-        Self { service, port, principal: access.client(None), access, password: None }
+        Self { service, entry, principal: access.client(None), access, password: None }
     }
 
     pub(super) const fn principal(&self) -> &Principal {
         &self.principal
+    }
+
+    /// Notes a request for `quorate top` and `SLOWLOG`.
+    pub(super) fn record(&self, request: &Request<'_>) {
+        self.service.traffic.record(request, || self.entry.describe());
+        if request.took >= SLOW {
+            lock(&self.service.slow_log).add(request, &self.entry);
+        }
     }
 
     /// This client as a user of the script cache.
@@ -48,6 +61,7 @@ impl<'a> Client<'a> {
 impl Drop for Client<'_> {
     fn drop(&mut self) {
         self.service.status.connections.dec();
+        self.service.registry.remove(self.entry.id);
     }
 }
 
@@ -66,6 +80,11 @@ impl Host for Client<'_> {
         if is_accepted {
             let password = password.filter(|_| self.requires_password());
             (self.principal, self.password) = (principal, password.cloned());
+        } else {
+            self.service
+                .events
+                .failed_logins
+                .note("a Redis client has sent an unknown token", &self.entry.describe());
         }
         is_accepted
     }
@@ -80,6 +99,26 @@ impl Host for Client<'_> {
 
     fn allows_scripts(&self) -> bool {
         self.service.allows_scripts
+    }
+
+    fn administer(&mut self, command: AdminCommand) -> Reply {
+        let Service { registry, slow_log, .. } = self.service;
+        match command {
+            AdminCommand::List(filters) => Reply::Verbatim(registry.list(&filters).into()),
+            AdminCommand::Kill(filters) => Reply::count(registry.kill(&filters)),
+            AdminCommand::KillAddr(addr) => match registry.kill(&[ClientFilter::Addr(addr)]) {
+                0 => Reply::error("ERR", "No such client"),
+                _ => Reply::OK,
+            },
+            AdminCommand::GetSlow(count) => {
+                Reply::Array(lock(slow_log).entries.iter().take(count).cloned().collect())
+            }
+            AdminCommand::CountSlow => Reply::count(lock(slow_log).entries.len()),
+            AdminCommand::ResetSlow => {
+                lock(slow_log).entries.clear();
+                Reply::OK
+            }
+        }
     }
 
     fn has_pubsub(&self) -> bool {
@@ -99,7 +138,7 @@ impl Host for Client<'_> {
         let rules = service.store.handle.inspect(|node| node.rules());
         let mut info = ServerInfo::default();
         (info.version, info.node, info.port) =
-            (env!("CARGO_PKG_VERSION"), service.node.to_string(), self.port);
+            (env!("CARGO_PKG_VERSION"), service.node.to_string(), self.entry.port);
         info.uptime_s = (now.instant - service.started).as_secs();
         info.now_us = service.store.handle.redis_time_us();
         info.connections = usize::try_from(service.status.connections.get()).unwrap_or(0);

@@ -3,6 +3,7 @@
 //! Many clients send a whole pipeline before they read any reply, so reading continues while replies wait to be written.
 //! However the connection ends, the commands that have started run to their end, so that no transaction is left half done.
 
+mod monitoring;
 mod replies;
 
 use std::{
@@ -10,6 +11,7 @@ use std::{
     future::poll_fn,
     io,
     pin::{Pin, pin},
+    sync::Arc,
     task::{Context, Poll, ready},
     time::Duration,
 };
@@ -20,8 +22,7 @@ use futures_util::{
     stream::{FuturesUnordered, StreamExt},
 };
 use quorate_redis::{
-    Action, Batch, Command, Completion, Host, KeyspaceCommand, Pipeline, Reply, RequestLimits,
-    Session, Watch,
+    Action, Command, Host, KeyspaceCommand, Pipeline, Reply, RequestLimits, Session, Watch,
 };
 use quorate_runtime::Held;
 use tokio::{
@@ -38,9 +39,11 @@ use super::{
     keyspace,
     output::{self, Linger, Output},
     pubsub::PubSub,
+    registry::Entry,
     scripts::Resolved,
     statistics::Call,
     stop::StopSignal,
+    store::Executed,
 };
 
 /// The memory that a connection may use without taking it from the shared budget.
@@ -58,9 +61,9 @@ const DEADLOCK_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a draining connection continues a pipeline. Clients resend all of a pipeline if some of its replies are missing.
 const LAST_PIPELINE: Duration = Duration::from_secs(1);
 
-/// The limit for which a connection is closed.
+/// The reason for which a connection is closed.
 #[derive(Debug, thiserror::Error)]
-enum Exceeded {
+enum Cause {
     #[error("the node has no memory left for large requests and replies")]
     NoMemory,
     #[error("the client did not authenticate, finish its request or read its replies in time")]
@@ -69,6 +72,8 @@ enum Exceeded {
     Backlog,
     #[error("the subscriber may have missed a message, or has lost its rights")]
     Interrupted,
+    #[error("CLIENT KILL has selected the client")]
+    Killed,
 }
 
 struct Connection<'a> {
@@ -109,7 +114,7 @@ enum Finished {
 }
 
 enum Event {
-    Completed(Batch, Completion),
+    Completed(Executed),
     Finished(Finished),
     /// The node has sent a message or a reply of pub/sub.
     PubSub,
@@ -120,22 +125,23 @@ enum Event {
     Written(io::Result<()>),
     /// The client has stopped reading, and no further command can start.
     Blocked,
-    Exceeded(Exceeded),
+    Disconnect(Cause),
     Draining,
     DrainTimedOut,
 }
 
-/// `id` is the number of the connection. The sender of `stopped` is dropped when the connection has to drain.
+/// The sender of `stopped` is dropped when the connection has to drain.
 pub(super) async fn serve(
     mut socket: impl AsyncRead + AsyncWrite + Unpin + Send,
-    (id, port): (i64, u16),
+    entry: Arc<Entry>,
     service: &Service,
     stopped: watch::Receiver<()>,
 ) {
+    entry.task.register(&poll_fn(|cx| Poll::Ready(cx.waker().clone())).await);
     let mut connection = Connection {
         service,
-        client: Client::new(service, port),
-        session: Session::new(id),
+        session: Session::new(entry.id),
+        client: Client::new(service, entry),
         input: Input::new(),
         held: None,
         exclusive: None,
@@ -196,14 +202,17 @@ impl<'a> Connection<'a> {
                     completed = others.poll_next_unpin(cx);
                 }
                 match completed {
-                    Poll::Ready(Some((batch, it))) => Poll::Ready(Event::Completed(batch, it)),
+                    Poll::Ready(Some(it)) => Poll::Ready(Event::Completed(it)),
                     _ => self.poll_event(socket, &mut stop, cx),
                 }
             });
             match event.await {
-                Event::Completed(batch, completion) => {
+                Event::Completed(executed) => {
+                    if let Some(request) = executed.request() {
+                        self.client.record(&request);
+                    }
                     self.stalled_since = None;
-                    self.pipeline.complete(batch, completion);
+                    self.pipeline.complete(executed.batch, executed.completion);
                 }
                 Event::Finished(finished) => self.finish(finished),
                 Event::Read if self.is_replying => {
@@ -222,7 +231,7 @@ impl<'a> Connection<'a> {
                 }
                 Event::PubSub => {}
                 Event::Blocked => self.is_reading_ahead = true,
-                Event::Exceeded(limit) => self.disconnect(&limit),
+                Event::Disconnect(cause) => self.disconnect(&cause),
                 Event::Draining => self.drain(),
                 Event::DrainTimedOut => self.stop_reading(),
             }
@@ -245,6 +254,9 @@ impl<'a> Connection<'a> {
         let has_news = self.pubsub.as_mut().is_some_and(|it| it.poll(cx).is_ready());
         if let Poll::Ready(result) = self.output.poll_write(socket, cx) {
             return Poll::Ready(Event::Written(result));
+        }
+        if self.client.entry.take_kill() {
+            return Poll::Ready(Event::Disconnect(Cause::Killed));
         }
         if stop.poll(cx).is_ready() {
             return Poll::Ready(Event::Draining);
@@ -278,7 +290,7 @@ impl<'a> Connection<'a> {
 
     /// If the connection waits for its client, returns until when, and what happens then.
     fn deadline(&mut self) -> Option<(Instant, Event)> {
-        let (limits, too_slow) = (&self.service.limits, Event::Exceeded(Exceeded::TooSlow));
+        let (limits, too_slow) = (&self.service.limits, Event::Disconnect(Cause::TooSlow));
         if !self.is_replying && self.has_commands() {
             return None;
         }
@@ -287,7 +299,7 @@ impl<'a> Connection<'a> {
         }
         let is_blocked = !self.may_start() && self.input.is_open() && !self.may_read();
         let (timeout, event) = if is_blocked && self.is_reading_ahead {
-            (DEADLOCK_TIMEOUT, Event::Exceeded(Exceeded::NoMemory))
+            (DEADLOCK_TIMEOUT, Event::Disconnect(Cause::NoMemory))
         } else if is_blocked {
             (READ_AHEAD_AFTER, Event::Blocked)
         } else if !self.output.is_empty() || (self.memory.amount() > 0 && self.is_idle()) {
@@ -322,7 +334,11 @@ impl<'a> Connection<'a> {
             else {
                 return;
             };
-            let call = Call { spec: command.as_ref().ok().map(Command::spec), began: *now };
+            let call = Call {
+                spec: command.as_ref().ok().map(Command::spec),
+                began: *now,
+                has_operations: false,
+            };
             let command = match command {
                 Ok(info) if info.spec().name() == "info" && self.client.allows(b"", false) => {
                     self.count_keys(info, call);
@@ -382,7 +398,11 @@ impl<'a> Connection<'a> {
         }
     }
 
-    fn act(&mut self, action: Action, call: Call) {
+    fn act(&mut self, action: Action, mut call: Call) {
+        call.has_operations = matches!(action, Action::Run(..)) || self.session.queued_bytes() > 0;
+        if let Action::Keyspace(KeyspaceCommand::Flush(databases)) = &action {
+            self.note_flush(databases);
+        }
         let (Service { store, scripts, .. }, protocol) = (self.service, self.session.protocol());
         let future = match action {
             Action::Reply(reply) => return self.pipeline.push_reply(reply, protocol, call),
@@ -446,13 +466,13 @@ impl<'a> Connection<'a> {
     }
 
     /// Closes the connection as soon as the writes that have started have ended.
-    fn disconnect(&mut self, limit: &Exceeded) {
+    fn disconnect(&mut self, cause: &Cause) {
         if self.is_replying {
-            tracing::debug!(%limit, "closing a Redis connection");
+            tracing::debug!(%cause, "closing a Redis connection");
             self.service.status.disconnects.inc();
             // Otherwise the error would be taken for the reply to an earlier command, or land inside of one.
-            if self.is_idle() && matches!(limit, Exceeded::NoMemory) {
-                self.last_error = Some(Reply::error("TRYAGAIN", limit));
+            if self.is_idle() && matches!(cause, Cause::NoMemory) {
+                self.last_error = Some(Reply::error("TRYAGAIN", cause));
             }
             self.stop_replying();
         }
@@ -510,7 +530,7 @@ impl<'a> Connection<'a> {
     /// Takes the memory that the connection uses from the shared budget, or disconnects the client.
     fn account(&mut self) {
         if !self.memory.resize(self.shared_bytes()) {
-            self.disconnect(&Exceeded::NoMemory);
+            self.disconnect(&Cause::NoMemory);
             self.memory.resize(self.shared_bytes());
         }
     }

@@ -26,6 +26,7 @@ use tokio::{
 use super::{
     Service, connection,
     output::{self, Linger},
+    registry::Entry,
 };
 use crate::{listen::Bound, outage::Outage};
 
@@ -181,7 +182,8 @@ impl Connections {
             return self.reject(socket, service);
         }
         self.last_id += 1;
-        let (id, service, mut stopped) = (self.last_id, Arc::clone(service), self.stop.subscribe());
+        let entry = Arc::new(Entry::new(self.last_id, port, &socket));
+        let (service, mut stopped) = (Arc::clone(service), self.stop.subscribe());
         self.tasks.spawn(async move {
             let tls = match &service.tls {
                 Some(tls) if !tls.is_plaintext(&socket).await => Some(tls),
@@ -205,7 +207,7 @@ impl Connections {
                     )
                     .await;
                 }
-                return connection::serve(socket, (id, port), &service, stopped).await;
+                return connection::serve(socket, entry, &service, stopped).await;
             };
             // Boxed, so that plaintext connections do not pay for the size of the TLS future.
             Box::pin(async {
@@ -214,9 +216,7 @@ impl Connections {
                     _ = stopped.changed() => return,
                 };
                 match accepted {
-                    Ok((stream, _)) => {
-                        connection::serve(stream, (id, port), &service, stopped).await
-                    }
+                    Ok((stream, _)) => connection::serve(stream, entry, &service, stopped).await,
                     Err(error) => crate::handshakes::log_failure(&error),
                 }
             })

@@ -9,7 +9,7 @@ mod quota;
 use std::{
     collections::BTreeMap,
     hash::{BuildHasher, RandomState},
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::Mutex,
     time::Duration,
 };
 
@@ -24,7 +24,7 @@ use self::{
     quota::Quota,
 };
 use super::{
-    keyspace,
+    keyspace, lock,
     store::{Store, retryable, table_key, table_prefix},
 };
 
@@ -247,10 +247,6 @@ fn expiring_write(digest: &str, body: &Bytes, condition: Condition<Version>) -> 
 
 fn unix_ms(store: &Store) -> u64 {
     store.handle.inspect(|node| node.unix_ms(now()))
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn parse_digest(text: &[u8]) -> Option<String> {

@@ -14,6 +14,8 @@ pub(super) struct Call {
     /// `None` if the command is unknown or malformed.
     pub(super) spec: Option<&'static CommandSpec>,
     pub(super) began: Instant,
+    /// Whether it runs as operations on keys, now or with its transaction.
+    pub(super) has_operations: bool,
 }
 
 impl Call {

@@ -1,6 +1,6 @@
 //! The node's commands, with their failures as Redis errors.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use quorate_node::{
@@ -8,17 +8,47 @@ use quorate_node::{
     Reply as NodeReply, RequestOptions, WriteCommand,
 };
 use quorate_record::{Key, RESERVED_PREFIX};
-use quorate_redis::{Batch, Completion, Reply, Watch};
+use quorate_redis::{Batch, Completion, Family, Reply, Watch};
 use quorate_runtime::{Handle, Principal, Stopped, now};
 use tokio::time::Instant;
 
-use crate::admin::{Operation, Outcome, RequestTimes};
+use crate::admin::{
+    Operation, Outcome, RequestTimes,
+    traffic::{Request, value_bytes},
+};
 
 /// Executes commands with full rights, after the session has checked the client's.
 pub(super) struct Store {
     pub(super) handle: Handle,
     times: Arc<RequestTimes>,
     max_value_bytes: usize,
+}
+
+pub(super) struct Executed {
+    pub(super) batch: Batch,
+    pub(super) completion: Completion,
+    took: Duration,
+    value_bytes: usize,
+}
+
+impl Executed {
+    /// Describes the operation by its script, or else by its first command.
+    pub(super) fn request(&self) -> Option<Request<'_>> {
+        let commands = self.batch.operation.commands();
+        let spec = commands
+            .iter()
+            .find(|it| it.spec().family() == Family::Script)
+            .or(commands.first())?
+            .spec();
+        Some(Request {
+            command_number: spec.index(),
+            command: spec.name(),
+            key: Some(&self.batch.key),
+            count: commands.len(),
+            bytes: self.value_bytes,
+            took: self.took,
+        })
+    }
 }
 
 impl Store {
@@ -28,7 +58,7 @@ impl Store {
     }
 
     /// Starts an operation at once, and returns a future for its completion.
-    pub(super) fn execute(&self, batch: Batch) -> impl Future<Output = (Batch, Completion)> {
+    pub(super) fn execute(&self, batch: Batch) -> impl Future<Output = Executed> {
         let call = RedisCall::new(batch.key.clone(), batch.operation.clone());
         let command = Box::new(call.command(options(Consistency::Atomic), self.max_value_bytes));
         let kind = match *command {
@@ -39,12 +69,17 @@ impl Store {
         let began = Instant::now();
         let mut pending = self.handle.execute(&Principal::client(), command);
         async move {
-            let completion = match pending.boxed().await {
+            let reply = pending.boxed().await;
+            let args = batch.operation.commands().iter().flat_map(|it| it.args().iter().skip(2));
+            let value_bytes =
+                reply.as_ref().map_or(0, |it| value_bytes(it, args.map(Bytes::len).sum()));
+            let completion = match reply {
                 Ok(reply) => self.handle.complete_redis(call, reply).await,
                 Err(Stopped) => Completion::Unknown(Stopped.to_string()),
             };
-            self.times.of(kind, outcome_of(&completion)).add(began.elapsed());
-            (batch, completion)
+            let took = began.elapsed();
+            self.times.of(kind, outcome_of(&completion)).add(took);
+            Executed { batch, completion, took, value_bytes }
         }
     }
 

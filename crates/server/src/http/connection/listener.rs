@@ -26,8 +26,8 @@ use super::{
     write_timeout::WriteTimeout,
 };
 use crate::http::{
-    HttpLimits, Listeners, NodeApi, listeners::Scope, routes::Arrival, service::Service,
-    usual::Usual, watch::take_events,
+    HttpLimits, Listeners, NodeApi, listeners::Scope, routes::Arrival, sender::ADDR,
+    service::Service, usual::Usual, watch::take_events,
 };
 
 /// The maximum size of a request line and its headers.
@@ -205,11 +205,13 @@ async fn connection(socket: TcpStream, registered: Registered, served: Served) {
     if let Err(error) = tune(&socket, served.service.settings().limits.write_timeout) {
         tracing::debug!(%error, "cannot set socket options");
     }
-    let opened = Instant::now();
+    let (opened, addr) = (Instant::now(), socket.peer_addr().ok());
     match served.service.settings().tls.clone() {
-        None => serve_connection(socket, opened, registered, None, served).await,
+        None => ADDR.scope(addr, serve_connection(socket, opened, registered, None, served)).await,
         // Boxed, so that plaintext connections do not pay for the size of the TLS future.
-        Some(tls) => Box::pin(encrypted(tls, socket, opened, registered, served)).await,
+        Some(tls) => {
+            ADDR.scope(addr, Box::pin(encrypted(tls, socket, opened, registered, served))).await
+        }
     }
 }
 

@@ -1,9 +1,9 @@
 //! Passes replies and messages to the output.
 
-use quorate_redis::{CommandSpec, Protocol, Reply};
+use quorate_redis::{Protocol, Reply};
 use tokio::time::Instant;
 
-use super::{Connection, Exceeded, HEADROOM_PARTS, MAX_OUTPUT_BYTES, OWN_BYTES};
+use super::{Cause, Connection, HEADROOM_PARTS, MAX_OUTPUT_BYTES, OWN_BYTES};
 use crate::redis::{
     pubsub::{PubSub, is_deferred},
     statistics::Call,
@@ -32,7 +32,7 @@ impl Connection<'_> {
                 .write_messages(&mut self.client, self.session.protocol(), &mut self.output)
                 .is_err()
             {
-                return self.disconnect(&Exceeded::Interrupted);
+                return self.disconnect(&Cause::Interrupted);
             }
             // Slow subscribers leave memory for the other clients.
             let memory = &self.service.memory;
@@ -40,7 +40,7 @@ impl Connection<'_> {
             if pubsub.backlog_bytes() > MAX_OUTPUT_BYTES
                 || (pubsub.backlog_bytes() > 16 * OWN_BYTES && lacks_room())
             {
-                return self.disconnect(&Exceeded::Backlog);
+                return self.disconnect(&Cause::Backlog);
             }
             let Some((reply, protocol, call)) = pubsub.pop_reply(&mut self.session) else { return };
             self.encode(&reply, protocol, call, Instant::now());
@@ -48,8 +48,7 @@ impl Connection<'_> {
     }
 
     fn encode(&mut self, reply: &Reply, protocol: Protocol, call: Call, now: Instant) {
-        self.service.count(call.spec.map(CommandSpec::family), reply);
-        self.service.statistics.count(call, reply, now);
+        self.note_reply(reply, call, now);
         self.output.push(reply, protocol);
     }
 }

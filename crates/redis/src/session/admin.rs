@@ -1,0 +1,118 @@
+//! Parses `SLOWLOG`, `CLIENT LIST`, `CLIENT INFO` and `CLIENT KILL`.
+
+use bytes::Bytes;
+
+use super::{Host, Session};
+use crate::{Database, Protocol, Reply, error, family::keyword, integer};
+
+#[doc(hidden)]
+#[derive(Debug)]
+pub enum AdminCommand {
+    /// Lists the connections that pass all filters.
+    List(Vec<ClientFilter>),
+    /// Closes them, and replies with their number.
+    Kill(Vec<ClientFilter>),
+    /// The old form of `CLIENT KILL`, which replies with `OK` or an error.
+    KillAddr(Bytes),
+    /// Returns at most this many slow commands.
+    GetSlow(usize),
+    CountSlow,
+    ResetSlow,
+}
+
+#[doc(hidden)]
+#[derive(Debug)]
+pub enum ClientFilter {
+    Ids(Vec<i64>),
+    OtherThan(i64),
+    Addr(Bytes),
+    LocalAddr(Bytes),
+    /// The name of a token.
+    User(Bytes),
+    IsSubscribed(bool),
+}
+
+/// The part of a session that `CLIENT LIST` shows.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+pub struct SessionState {
+    pub name: Option<Bytes>,
+    pub database: Database,
+    pub protocol: Protocol,
+    pub is_subscribed: bool,
+}
+
+impl Session {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn state(&self) -> SessionState {
+        SessionState {
+            name: self.name.clone(),
+            database: self.database,
+            protocol: self.protocol,
+            is_subscribed: self.is_subscribed,
+        }
+    }
+}
+
+pub(super) fn client(args: &[Bytes], own_id: i64, host: &impl Host) -> Result<AdminCommand, Reply> {
+    Ok(match (&keyword(&args[0])[..], &args[1..]) {
+        (b"info", []) => AdminCommand::List(vec![ClientFilter::Ids(vec![own_id])]),
+        (b"list", _) if !host.allows(b"", false) => {
+            return Err(error::no_permission("client|list"));
+        }
+        (b"kill", _) if !host.allows(b"", true) => return Err(error::no_permission("client|kill")),
+        (b"list", []) => AdminCommand::List(Vec::new()),
+        (b"list", [option, ids @ ..])
+            if keyword(option) == b"id" && (1..=1024).contains(&ids.len()) =>
+        {
+            AdminCommand::List(vec![ClientFilter::Ids(
+                ids.iter().map(|it| integer::argument(it)).collect::<Result<_, _>>()?,
+            )])
+        }
+        (b"list", [option, value]) => AdminCommand::List(vec![filter(option, value)?]),
+        (b"kill", [addr]) => AdminCommand::KillAddr(addr.clone()),
+        (b"kill", options)
+            if (2..=12).contains(&options.len()) && options.len().is_multiple_of(2) =>
+        {
+            let (mut filters, mut skips_own) = (Vec::new(), true);
+            for [option, value] in options.as_chunks().0 {
+                match (&keyword(option)[..], &keyword(value)[..]) {
+                    (b"skipme", answer @ (b"yes" | b"no")) => skips_own = answer == b"yes",
+                    _ => filters.push(filter(option, value)?),
+                }
+            }
+            filters.extend(skips_own.then_some(ClientFilter::OtherThan(own_id)));
+            AdminCommand::Kill(filters)
+        }
+        _ => return Err(error::SYNTAX),
+    })
+}
+
+fn filter(option: &Bytes, value: &Bytes) -> Result<ClientFilter, Reply> {
+    Ok(match (&keyword(option)[..], &keyword(value)[..]) {
+        (b"id", _) => ClientFilter::Ids(vec![integer::argument(value)?]),
+        (b"addr", _) => ClientFilter::Addr(value.clone()),
+        (b"laddr", _) => ClientFilter::LocalAddr(value.clone()),
+        (b"user", _) => ClientFilter::User(value.clone()),
+        (b"type", kind @ (b"normal" | b"pubsub")) => ClientFilter::IsSubscribed(kind == b"pubsub"),
+        (b"type", b"master" | b"replica" | b"slave") => ClientFilter::Ids(Vec::new()),
+        (b"type", _) => return Err(error::quoting("ERR Unknown client type '", value, "'")),
+        _ => return Err(error::SYNTAX),
+    })
+}
+
+pub(super) fn slowlog(args: &[Bytes], host: &impl Host) -> Result<AdminCommand, Reply> {
+    let command = match (&keyword(&args[0])[..], &args[1..]) {
+        (b"get", []) => AdminCommand::GetSlow(10),
+        (b"get", [count]) => match integer::parse(count) {
+            Some(count @ -1..) => AdminCommand::GetSlow(count.try_into().unwrap_or(usize::MAX)),
+            _ => return Err(error::fixed("ERR count should be greater than or equal to -1")),
+        },
+        (b"len", []) => AdminCommand::CountSlow,
+        (b"reset", []) => AdminCommand::ResetSlow,
+        _ => return Err(error::subcommand("slowlog", &args[0], &["get", "len", "reset"])),
+    };
+    let is_allowed = host.allows(b"", matches!(command, AdminCommand::ResetSlow));
+    if is_allowed { Ok(command) } else { Err(error::no_permission("slowlog")) }
+}

@@ -1,0 +1,79 @@
+//! Attributes requests to their senders, for `quorate top` and the log.
+
+use std::{net::SocketAddr, sync::Arc};
+
+use quorate_client::internal::TopClient;
+use quorate_node::{Command, Reply, WriteCommand};
+use quorate_record::Key;
+use quorate_runtime::Principal;
+use tokio::time::Instant;
+
+use super::service::Service;
+use crate::admin::traffic::{LAST_COMMAND, Request};
+
+const COMMANDS: [&str; 4] = ["HTTP GET", "HTTP PUT", "HTTP DELETE", "HTTP UPDATE"];
+
+tokio::task_local! {
+    /// The other end of the connection that the task serves.
+    pub(super) static ADDR: Option<SocketAddr>;
+}
+
+/// A running request for one key.
+pub(super) struct Observed {
+    kind: usize,
+    key: Key,
+    bytes: usize,
+    token: Option<Arc<str>>,
+    began: Instant,
+}
+
+impl Observed {
+    /// `None` for a long poll.
+    pub(super) fn start(command: &Command, principal: &Principal) -> Option<Self> {
+        let (kind, key, bytes) = match command {
+            Command::Read(read) => (0, &read.key, 0),
+            Command::Write(WriteCommand { key, value: Some(value), .. }) => (1, key, value.len()),
+            Command::Write(delete) => (2, &delete.key, 0),
+            Command::Update(update) => (3, &update.key, 0),
+            _ => return None,
+        };
+        Some(Self {
+            kind,
+            key: key.clone(),
+            bytes,
+            token: principal.token_name().cloned(),
+            began: Instant::now(),
+        })
+    }
+
+    pub(super) fn end(&self, reply: &Reply, service: &Service) {
+        let Some(environment) = service.node().environment() else { return };
+        let request = Request {
+            command_number: LAST_COMMAND - self.kind,
+            command: COMMANDS[self.kind],
+            key: Some(&self.key),
+            count: 1,
+            bytes: crate::admin::traffic::value_bytes(reply, self.bytes),
+            took: self.began.elapsed(),
+        };
+        environment.traffic.record(&request, || client(self.token.as_deref()));
+    }
+}
+
+pub(super) fn note_failed_login(service: &Service) {
+    if let Some(environment) = service.node().environment() {
+        environment
+            .events
+            .failed_logins
+            .note("an HTTP request has an unknown token", &client(None));
+    }
+}
+
+fn client(token: Option<&str>) -> TopClient {
+    let addr = ADDR.try_with(|addr| *addr).ok().flatten();
+    TopClient {
+        addr: crate::listen::describe_peer(addr),
+        name: None,
+        token: token.map(str::to_owned),
+    }
+}

@@ -1,0 +1,85 @@
+//! Finding the keys and the clients that cause load.
+
+use quorate_tests::{PATIENCE, eventually_some, resp::words, run};
+use serde_json::{Value, json};
+
+use super::{cluster_of, metric};
+
+#[test]
+fn top_names_the_hot_key_the_large_hash_and_the_slow_script_of_other_nodes() {
+    let (operator, monitor) = ("o".repeat(32), "m".repeat(32));
+    let cluster = cluster_of(3)
+        .field("client_auth", "token")
+        .field("client_tokens", json!([{"token": "password", "name": "shop"}]))
+        .field("operator_tokens", json!([operator]))
+        .field("monitoring_tokens", json!([monitor]))
+        .field("timeout_ms", 10_000)
+        .start();
+    let [mut ordinary, mut hot, mut large, mut slow] =
+        ["ordinary", "hot", "large", "slow"].map(|name| {
+            let mut redis = cluster.node(if name == "hot" { "n2" } else { "n3" }).redis();
+            redis.expect(&format!("AUTH password; CLIENT SETNAME {name}; SELECT 1"), "+OK");
+            redis
+        });
+    large.expect(&format!("HSET hash field {}", "private".repeat(20_000)), ":1");
+    assert_eq!(slow.call(&["EVAL", "while true do end", "1", "script"]).code(), "ERR");
+    let addr = cluster.node("n1").addr().to_string();
+    let top =
+        |token: &str, form| run(&["top", form, "--node", &addr, "--operator-token", token]).stdout;
+    eventually_some("all three are listed", PATIENCE, || {
+        ordinary
+            .pipeline(&(0..200).map(|i| words(&format!("SET key{i} private"))).collect::<Vec<_>>());
+        (0..40).for_each(|_| hot.expect("GET celebrity", "nil"));
+        let page: Value = serde_json::from_str(&top(&operator, "--json")).unwrap_or_default();
+        let is = |row: &Value, key: &str, client: &str| {
+            row["key"] == key && row["db"] == 1 && row["client"]["name"] == client
+        };
+        let is_complete = is(&page["hot_keys"][0], "celebrity", "hot")
+            && is(&page["large_keys"][0], "hash", "large")
+            && page["slow_requests"].as_array().unwrap().iter().any(|it| is(it, "script", "slow"))
+            && page["tokens"][0]["client"]["token"] == "shop";
+        if is_complete { Ok(()) } else { Err(page) }
+    });
+    let (full, restricted) = (top(&operator, "--once"), top(&monitor, "--once"));
+    assert!(
+        full.contains("hash (db 1)") && !full.contains("private") && !full.contains("password"),
+        "{full}"
+    );
+    assert!(restricted.contains("token shop") && !restricted.contains("(db 1)"), "{restricted}");
+}
+
+#[test]
+fn clients_are_listed_logged_and_killed() {
+    let tokens = json!([{"token": "all", "name": "admin"}, {"token": "app", "key_prefix": "app/", "name": "shop"}]);
+    let cluster = cluster_of(1)
+        .field("client_auth", "token")
+        .field("client_tokens", tokens)
+        .field("timeout_ms", 10_000)
+        .start();
+    let node = cluster.node("n1");
+    let (mut admin, mut app) = (node.redis(), node.redis());
+    app.expect("AUTH guessed; AUTH app; CLIENT SETNAME web; SELECT 2", "+OK");
+    for line in ["CLIENT LIST", "CLIENT KILL TYPE normal", "SLOWLOG GET"] {
+        app.expect(line, "-NOPERM");
+    }
+    app.call(&["EVAL", "while true do end", "1", "app/key", "private"]);
+    admin.expect("AUTH all", "+OK");
+    let entry = admin.run("SLOWLOG GET 1").items.remove(0).items;
+    assert_eq!([3, 5].map(|at| entry[at].to_string()), ["*2 $EVAL $app/key", "$web"]);
+    admin.expect("SLOWLOG RESET; SLOWLOG LEN", ":0");
+    let list = admin.run("CLIENT LIST").to_string();
+    assert!(list.contains("name=web") && list.contains("db=2 cmd=eval user=shop"), "{list}");
+    admin.expect("CLIENT KILL USER admin", ":0");
+    admin.expect("CLIENT KILL USER shop", ":1");
+    app.expect_closed();
+    admin.expect("SELECT 3; FLUSHDB", "+OK");
+    for (name, line) in [
+        ("failed_logins", "unknown token"),
+        ("script_timeouts", "token shop"),
+        ("flushes", "flushing Redis database 3"),
+    ] {
+        assert_eq!(metric(node, &format!("quorate_{name}_total")), 1);
+        node.wait_for_log(line);
+    }
+    assert!(!node.log().contains("guessed"));
+}
