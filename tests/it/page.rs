@@ -5,6 +5,7 @@
 mod access;
 mod keys;
 mod overview;
+mod redis;
 
 use quorate_tests::{Browser, PATIENCE, eventually_some, skip};
 use serde_json::{Value, json};

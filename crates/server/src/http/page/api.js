@@ -3,6 +3,8 @@
 import { percentEncode, toArray } from './bytes.js';
 
 const TIMEOUT_MS = 30e3;
+/** The URL of the node, which has a path behind some proxies. */
+export const BASE_URL = new URL('..', import.meta.url).href.slice(0, -1);
 export const UNTYPED = 'application/octet-stream';
 
 /** The bearer token of each role. Tokens are sent only in the `Authorization` header, and are never stored. */
@@ -22,7 +24,7 @@ export class RequestError extends Error {
 /** Sends a request and returns the `Response`, whatever its status. */
 export function send(path, { role = 'client', headers = {}, signal, ...options } = {}) {
   const authorization = tokens[role] ? { Authorization: `Bearer ${tokens[role]}` } : {};
-  return fetch(path, { ...options, headers: { ...headers, ...authorization }, signal, cache: 'no-store', credentials: 'omit' });
+  return fetch(BASE_URL + path, { ...options, headers: { ...headers, ...authorization }, signal, cache: 'no-store', credentials: 'omit' });
 }
 
 /**

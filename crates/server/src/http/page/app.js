@@ -9,9 +9,10 @@ import { overviewView } from './overview.js';
 import { currentRoute } from './router.js';
 import { startPolling } from './state.js';
 import { mountTokens } from './tokens.js';
+import { topView } from './top.js';
 
 /** A view takes the route and a signal that is aborted when the user leaves it, and returns its elements. */
-const VIEWS = { overview: overviewView, keys: keyList, key: keyView, new: newKeyView };
+const VIEWS = { overview: overviewView, keys: keyList, key: keyView, new: newKeyView, top: topView };
 
 let shown = null;
 
@@ -20,8 +21,8 @@ function show() {
   const isFirst = shown === null;
   shown?.controller.abort();
   shown = { hash: location.hash, controller: new AbortController() };
-  byId('nav-overview').setAttribute('aria-current', route.name === 'overview' && 'page');
-  byId('nav-keys').setAttribute('aria-current', route.name !== 'overview' && 'page');
+  const section = ['key', 'new'].includes(route.name) ? 'keys' : route.name;
+  for (const name of ['overview', 'keys', 'top']) byId(`nav-${name}`).setAttribute('aria-current', name === section && 'page');
   const main = byId('view');
   fill(main, VIEWS[route.name](route, shown.controller.signal));
   if (isFirst || !byId('tokens').hidden) return;

@@ -2,6 +2,7 @@
 
 import { UNTYPED } from './api.js';
 import { encodeText, parseKey, readableText, showKey } from './bytes.js';
+import { splitDatabase } from './database.js';
 import { button, byId, h } from './dom.js';
 import { dateTime, size } from './format.js';
 
@@ -33,7 +34,7 @@ const field = (label, control, note) => h('label', {}, label, control, note && h
 export function editor({ title, value, keyPrefix, allowsExpiry = true, onSave, onCancel }) {
   const text = value ? editableText(value.data) : '';
   const plain = { autocomplete: 'off', spellcheck: 'false' };
-  const key = !value && h('input', { id: 'key', required: true, autofocus: true, value: showKey(keyPrefix), ...plain });
+  const key = !value && h('input', { id: 'key', required: true, autofocus: true, value: showKey(splitDatabase(keyPrefix).name), ...plain });
   const area = h('textarea', { id: 'text', rows: 10, ...plain }, text);
   const file = h('input', { id: 'file', type: 'file', onchange: chooseFile });
   const type = h('input', { id: 'type', value: value?.type === UNTYPED ? '' : value?.type, placeholder: 'None', maxlength: 255, pattern: '[ -~]*', ...plain });
@@ -66,7 +67,7 @@ export function editor({ title, value, keyPrefix, allowsExpiry = true, onSave, o
     isSaving = true;
     try {
       await onSave({
-        key: key && parseKey(key.value),
+        key: key && splitDatabase(keyPrefix).root + parseKey(key.value),
         data: await data(),
         type: type.value.trim(),
         expiresMs: expiry.value === 'keep' ? value.expiresMs : null,

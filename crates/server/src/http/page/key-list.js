@@ -3,6 +3,7 @@
 import { UNTYPED, describeKey, explainRead } from './api.js';
 import { parseKey, showKey } from './bytes.js';
 import { collectionName } from './collection.js';
+import { databasePrefix, databaseSelector, splitDatabase, usedDatabases } from './database.js';
 import { badge, h, notice, patch, svg, table } from './dom.js';
 import { expiry, plural, size, written } from './format.js';
 import { folderBelow, listPage } from './listing.js';
@@ -22,12 +23,14 @@ const previousPages = new Map();
 
 /** Links to the folders that contain `path`, followed by its last segment. */
 export function breadcrumbs(path) {
-  const segments = path.match(/[^/]*\/|[^/]+/g) ?? [];
+  const { number, root, name } = splitDatabase(path);
+  const title = number ? `Database ${number}` : 'Keys';
+  const segments = name.match(/[^/:]*[/:]|[^/:]+/g) ?? [];
   const crumb = (segment, index) => {
     const text = showKey(segment);
-    return index === segments.length - 1 ? h('span', {}, text) : h('a', { href: listUrl(segments.slice(0, index + 1).join('')) }, text);
+    return index === segments.length - 1 ? h('span', {}, text) : h('a', { href: listUrl(root + segments.slice(0, index + 1).join('')) }, text);
   };
-  return h('h1', { class: 'crumbs' }, path ? h('a', { class: 'root', href: listUrl('') }, 'Keys') : 'Keys', segments.map(crumb));
+  return h('h1', { class: 'crumbs' }, name ? h('a', { class: 'root', href: listUrl(root) }, title) : title, segments.map(crumb));
 }
 
 function row({ name, isFolder, version }, prefix, details) {
@@ -62,15 +65,21 @@ function pager(prefix, after, { entries, hasMore }) {
 }
 
 function searchForm(prefix) {
+  const { number, root, name } = splitDatabase(prefix);
   const input = h('input', {
-    id: 'prefix', type: 'search', value: showKey(prefix), placeholder: 'Search by prefix', 'aria-label': 'Search by prefix',
+    id: 'prefix', type: 'search', value: showKey(name), placeholder: 'Search by prefix', 'aria-label': 'Search by prefix',
     autocomplete: 'off', spellcheck: 'false',
   });
   const onsubmit = (event) => {
     event.preventDefault();
-    location.hash = listUrl(parseKey(input.value));
+    location.hash = listUrl(root + parseKey(input.value));
   };
-  return h('form', { class: 'search', role: 'search', onsubmit }, input, h('button', {}, 'Search'));
+  return h('form', { class: 'search', role: 'search', onsubmit }, databaseSelector(number), input, h('button', {}, 'Search'));
+}
+
+function emptyDatabase(others) {
+  const link = (number, index) => [index ? ', ' : ' There are keys in ', h('a', { href: listUrl(databasePrefix(number)) }, `database ${number}`)];
+  return ['This database has no keys yet.', others.length ? [others.map(link), '.'] : ' Create one with New key.'];
 }
 
 export function keyList({ key: prefix, after }, signal) {
@@ -82,10 +91,12 @@ export function keyList({ key: prefix, after }, signal) {
   const described = new Map();
   let page = null;
   let error = null;
+  const isRoot = !splitDatabase(prefix).name && !after;
+  let otherDatabases = null;
 
   function render() {
     const rows = page?.entries.map((entry) => row(entry, prefix, described.get(entry.name)?.details));
-    const empty = prefix || after ? 'No keys match this prefix.' : 'The cluster has no keys yet. Create one with New key.';
+    const empty = isRoot ? emptyDatabase(otherDatabases ?? []) : 'No keys match this prefix.';
     patch(list,
       error && notice('failing', explainRead(error)),
       page && !page.isComplete && notice('degraded', `Keys may be missing, because too few replicas responded. Unreachable: ${page.unreached.join(', ') || 'none'}.`),
@@ -118,6 +129,7 @@ export function keyList({ key: prefix, after }, signal) {
       [page, error] = [await listPage(prefix, after, signal), null];
       render();
       await describeNewKeys();
+      if (isRoot && page.entries.length === 0) otherDatabases ??= await usedDatabases(signal);
     } catch (failure) {
       error = failure;
     }

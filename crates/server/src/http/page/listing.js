@@ -9,8 +9,8 @@ const MAX_KEY_BYTES = 1024;
 
 /** The folder directly below `prefix` that contains `key`, or `null` if there is none. */
 export function folderBelow(prefix, key) {
-  const slash = key.indexOf('/', prefix.length);
-  return slash < 0 ? null : key.slice(0, slash + 1);
+  const separator = key.slice(prefix.length).search(/[/:]/);
+  return separator < 0 ? null : key.slice(0, prefix.length + separator + 1);
 }
 
 /** The greatest key that a folder can contain. */

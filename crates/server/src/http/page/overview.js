@@ -10,7 +10,7 @@ import { trafficCharts } from './traffic.js';
 function headline() {
   const { cluster, clusterError } = state;
   if (isOffline()) return ['failing', `The state of the cluster is unknown, because ${cluster?.node ?? 'this node'} is not responding.`];
-  if (needsToken(clusterError)) return ['unknown', 'Enter a client token to see this cluster.'];
+  if (needsToken(clusterError)) return ['unknown', 'Enter a client token or an operator token to see this cluster.'];
   if (clusterError) return ['failing', `${clusterError.message}.`];
   if (!cluster) return ['unknown', 'Loading…'];
   // The figures in the full text would contradict those below it, which are newer and cover all nodes.

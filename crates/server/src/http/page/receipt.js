@@ -1,6 +1,6 @@
 // Explains a request: which replicas took part, and how to send it with curl.
 
-import { tokens } from './api.js';
+import { BASE_URL, tokens } from './api.js';
 import { readableText } from './bytes.js';
 import { h } from './dom.js';
 
@@ -36,7 +36,7 @@ function curl({ method, path, headers, body }) {
     ...Object.entries(headers).map(([name, value]) => `-H ${quote(`${name}: ${value}`)}`),
     tokens.client && '-H "Authorization: Bearer $TOKEN"',
     body && bodyOption(body),
-    quote(location.origin + path),
+    quote(BASE_URL + path),
   ].filter(Boolean).join(' ');
 }
 

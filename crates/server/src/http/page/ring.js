@@ -6,7 +6,7 @@ import { card, h, patch, svg } from './dom.js';
 import { percent, plural } from './format.js';
 import { colorOf, swatch } from './nodes.js';
 import { keyUrl } from './router.js';
-import { state, subscribe } from './state.js';
+import { clusterSource, state, subscribe } from './state.js';
 
 const [INNER, OUTER] = [68, 92];
 const MAX_LEGEND_NODES = 24;
@@ -60,7 +60,8 @@ export function ringCard(signal) {
 
   async function locate() {
     const key = parseKey(input.value);
-    const found = key && await getJson(`/cluster?key=${percentEncode(key)}`).catch(() => null);
+    const [path, role] = clusterSource();
+    const found = key && await getJson(`${path}?key=${percentEncode(key)}`, { role }).catch(() => null);
     if (key !== parseKey(input.value)) return;
     place = found ? { key, at: found.place.at, owners: found.place.owners.map((index) => found.nodes[index].id) } : null;
     draw();

@@ -8,11 +8,11 @@ export const keyUrl = (key) => `#/key/${encode(key)}`;
 export const newKeyUrl = (prefix) => `#/new/${encode(prefix)}`;
 export const listUrl = (prefix, after = '') => `#/keys/${encode(prefix)}${after && `?after=${encode(after)}`}`;
 
-/** The current route. `name` is `overview`, `keys`, `key` or `new`, and `key` is a key or a prefix. */
+/** The current route. `name` is `overview`, `keys`, `key`, `new` or `top`, and `key` is a key or a prefix. */
 export function currentRoute() {
-  const [, name = 'overview', key = '', after = ''] = /^#\/(keys|key|new)\/([^?]*)(?:\?after=(.*))?$/.exec(location.hash) ?? [];
+  const [, name = 'overview', key = '', after = ''] = /^#\/(keys|key|new|top)\/([^?]*)(?:\?after=(.*))?$/.exec(location.hash) ?? [];
   return { name: name === 'key' && !key ? 'keys' : name, key: percentDecode(key), after: percentDecode(after) };
 }
 
-/** The part of a key up to and including its last slash. */
-export const folderOf = (key) => key.slice(0, key.lastIndexOf('/') + 1);
+/** The part of a key up to and including its last slash or colon. */
+export const folderOf = (key) => key.slice(0, Math.max(key.lastIndexOf('/'), key.lastIndexOf(':')) + 1);

@@ -1,18 +1,20 @@
 // Polls the state of the cluster once per second while the tab is visible.
 
-import { getJson } from './api.js';
+import { getJson, tokens } from './api.js';
 import { currentRoute } from './router.js';
 
 const INTERVAL_MS = 1000;
 const TIMEOUT_MS = 5000;
 
 export const state = {
-  /** The last responses of `/cluster` and `/admin/overview`. They are kept while the node is not responding. */
+  /** The last responses of `/cluster`, `/admin/overview` and `/admin/top`. They are kept while the node is not responding. */
   cluster: null,
   overview: null,
+  top: null,
   /** The `RequestError` of the last request for each of them, or `null`. */
   clusterError: null,
   overviewError: null,
+  topError: null,
   /** When `cluster` was received, in Unix milliseconds. */
   updatedMs: null,
 };
@@ -44,10 +46,16 @@ async function load(name, path, role) {
   }
 }
 
+/** The path and the role for the state of the cluster, which either token may see. */
+export const clusterSource = () => (tokens.monitor && !tokens.client && state.overview ? ['/admin/cluster', 'monitor'] : ['/cluster', 'client']);
+
 async function poll() {
+  if (tokens.monitor && !state.overview) await load('overview', '/admin/overview', 'monitor');
+  const [path, role] = clusterSource();
   const isOverview = currentRoute().name === 'overview';
   await Promise.all([
-    load('cluster', isOverview ? '/cluster?ring=true' : '/cluster', 'client'),
+    load('cluster', isOverview ? `${path}?ring=true` : path, role),
+    currentRoute().name === 'top' && load('top', '/admin/top', tokens.monitor ? 'monitor' : 'client'),
     // This request makes the node query its peers, so other views send it only once, for the addresses.
     (isOverview || !state.overview) && load('overview', '/admin/overview', 'monitor'),
   ]);
@@ -67,6 +75,7 @@ function enqueue(task) {
 export const refresh = () => enqueue(() => {
   if (!isOffline()) state.clusterError = null;
   state.overviewError = null;
+  state.topError = null;
   return poll();
 });
 

@@ -9,7 +9,7 @@ function prompt() {
   if (needsToken(state.clusterError)) {
     return tokens.client ? 'The client token was rejected.' : 'This cluster requires a client token.';
   }
-  if (needsToken(state.overviewError) && currentRoute().name === 'overview') {
+  if (needsToken(state.overviewError) && ['overview', 'top'].includes(currentRoute().name)) {
     return tokens.monitor ? 'The monitoring token was rejected.' : 'Node statistics require a monitoring or an operator token.';
   }
   return '';

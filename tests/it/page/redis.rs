@@ -1,0 +1,43 @@
+//! Redis databases, and the view Top.
+
+use quorate_tests::Cluster;
+use serde_json::json;
+
+use super::Console;
+
+#[test]
+fn an_operator_finds_the_load_and_a_client_the_keys_of_another_database() {
+    let operator = "o".repeat(32);
+    let cluster = Cluster::of(1)
+        .redis()
+        .field("client_auth", "token")
+        .field("client_tokens", json!(["app"]))
+        .field("operator_tokens", json!([operator]))
+        .start();
+    let Some(mut console) = Console::start(format!("http://{}", cluster.node("n1").addr())) else {
+        return;
+    };
+    console.open("/ui");
+    console.fill("#monitor-token", &operator);
+    console.click("#tokens .primary");
+    console.wait_for("#nodes", "n1");
+    console.click("#nav-top");
+    cluster
+        .node("n1")
+        .redis()
+        .expect("AUTH app; CLIENT SETNAME shop; SELECT 1; HSET user:<b> name Ada", ":1");
+    console.wait_for("#large_keys", "user:<b> database 1");
+    console.wait_for("#slow_requests", "HSET shop");
+
+    console.click("#show-tokens");
+    console.fill("#client-token", "app");
+    console.click("#tokens .primary");
+    console.click("#nav-keys");
+    console.wait_for("#keys", "There are keys in database 1.");
+    console.click("#keys a");
+    console.wait_for("#keys", "1 folder and 0 keys");
+    assert_eq!(console.get("#database", "value"), "1");
+    console.click("#keys .entry");
+    console.wait_for("#keys", "<b>");
+    console.assert_clean();
+}
