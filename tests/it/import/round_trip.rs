@@ -122,7 +122,7 @@ impl Item {
                 assert_eq!(redis.call(&request).code(), "");
                 if let Some(ms) = expires_ms {
                     assert_eq!(
-                        redis.call(&[b"PEXPIREAT", name, ms.to_string().as_bytes()]).text,
+                        redis.call(&["PEXPIREAT".as_bytes(), name, ms.to_string().as_bytes()]).text,
                         "1"
                     );
                 }
