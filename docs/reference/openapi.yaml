@@ -498,6 +498,61 @@ paths:
         "421": {$ref: "#/components/responses/OtherHost"}
         "431": {$ref: "#/components/responses/HeadTooLong"}
 
+  /admin/cluster:
+    get:
+      operationId: getClusterAsMonitor
+      tags: [monitoring]
+      summary: Get the nodes without a client token
+      responses:
+        "200":
+          description: The same as `/cluster`.
+          content:
+            application/json: {schema: {$ref: "#/components/schemas/Page"}}
+        "400": {$ref: "#/components/responses/BadRequest"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "413": {$ref: "#/components/responses/TooLarge"}
+        "414": {$ref: "#/components/responses/TooLong"}
+        "421": {$ref: "#/components/responses/OtherHost"}
+        "431": {$ref: "#/components/responses/HeadTooLong"}
+
+  /admin/top:
+    get:
+      operationId: getTop
+      tags: [monitoring]
+      summary: Get the keys and clients that cause load
+      responses:
+        "200":
+          description: The lists of `quorate top`. Keys are null for a monitoring token.
+          content:
+            application/json: {schema: {$ref: "#/components/schemas/Page"}}
+        "400": {$ref: "#/components/responses/BadRequest"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "413": {$ref: "#/components/responses/TooLarge"}
+        "414": {$ref: "#/components/responses/TooLong"}
+        "421": {$ref: "#/components/responses/OtherHost"}
+        "431": {$ref: "#/components/responses/HeadTooLong"}
+
+  /admin/last-backup:
+    post:
+      operationId: noteClusterBackup
+      tags: [operators]
+      summary: Note that a cluster backup has just been completed
+      responses:
+        "200":
+          description: An empty object.
+          content:
+            application/json: {schema: {$ref: "#/components/schemas/Page"}}
+        "400": {$ref: "#/components/responses/BadRequest"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "413": {$ref: "#/components/responses/TooLarge"}
+        "414": {$ref: "#/components/responses/TooLong"}
+        "415": {$ref: "#/components/responses/Encoded"}
+        "421": {$ref: "#/components/responses/OtherHost"}
+        "431": {$ref: "#/components/responses/HeadTooLong"}
+
   /admin/convergence:
     get:
       operationId: getConvergence

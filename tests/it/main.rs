@@ -26,6 +26,7 @@ mod healing;
 mod hints;
 mod import;
 mod incarnations;
+mod init;
 mod interrupted_backup;
 mod join_auth;
 mod keys_and_values;

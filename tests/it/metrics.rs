@@ -33,6 +33,8 @@ fn the_reference_has_every_metric_and_no_other() {
         .filter(|name| !name.ends_with("_bucket") && !name.ends_with("_count"))
         // Only a node with a Redis listener has these. The tests of the listener check them.
         .filter(|name| !name.starts_with("quorate_redis_"))
+        // A healthy cluster has none.
+        .filter(|name| name != "quorate_warning")
         .collect();
     assert_eq!(scraped, listed);
 }

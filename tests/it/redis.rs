@@ -5,6 +5,7 @@ mod availability;
 mod backup;
 mod commands;
 mod connections;
+mod databases;
 mod differential;
 mod limits;
 mod migration;

@@ -57,3 +57,20 @@ fn other_nodes_warn_of_a_change_until_it_is_applied_everywhere() {
     cluster.start("n1");
     await_no_warning(cluster.node("n2"), "settings_differ");
 }
+
+#[test]
+fn all_nodes_remember_the_last_backup() {
+    let mut cluster = Cluster::of(2).field("max_backup_age_s", 3600).start();
+    cluster.stop("n2");
+    let file = cluster.node("n2").data_dir().join("last-backup");
+    fs::write(&file, "1000\n").unwrap();
+    cluster.start("n2");
+    await_warning(cluster.node("n1"), "backup_old", "quorate backup --all");
+    assert!(
+        !quorate_tests::run_in(cluster.folder(), &["backup", "--all", "--keep", "1", "daily"], &[])
+            .stdout
+            .is_empty()
+    );
+    cluster.running().for_each(|node| await_no_warning(node, "backup_old"));
+    eventually("the time is saved", PATIENCE, || fs::read(&file).unwrap().len() > 10);
+}

@@ -5,6 +5,8 @@ mod cluster;
 mod connection;
 mod data;
 mod health;
+#[cfg(feature = "tls")]
+pub(crate) mod init;
 mod key_syntax;
 mod membership;
 mod restore;
@@ -43,6 +45,9 @@ pub(crate) struct Cli {
 pub(crate) enum Command {
     /// Run a cluster on this machine until you press Ctrl-C.
     Cluster(ClusterArgs),
+    /// Write the files for a production cluster with TLS and tokens, in one directory per host.
+    #[cfg(feature = "tls")]
+    Init(init::InitArgs),
     /// Run one node until it receives SIGTERM or SIGINT.
     Serve(Box<ServeArgs>),
     /// Store a value.

@@ -12,6 +12,7 @@ use crate::{
     terminal::{can_rewrite_lines, note, print},
 };
 
+mod retention;
 mod whole_cluster;
 
 const OLD_BACKUP: &str = "\

@@ -16,6 +16,7 @@ use quorate_transfer::LEDGER_PREFIX;
 use crate::{
     args::{DeleteArgs, ListArgs},
     data::connect,
+    database::Database,
     escape,
     nodes::{Nodes, block_on},
     terminal::{note, reads_yes, write},
@@ -92,6 +93,7 @@ async fn print_values(nodes: &Nodes, keys: &[ListedKey], format: Format) -> Resu
 /// The output format of `list`.
 #[derive(Clone, Copy)]
 struct Format {
+    db: Database,
     has_versions: bool,
     is_escaped: bool,
     terminator: u8,
@@ -100,6 +102,7 @@ struct Format {
 impl Format {
     fn new(args: &ListArgs, is_terminal: bool) -> Self {
         Self {
+            db: args.db.unwrap_or_default(),
             has_versions: args.versions,
             // A terminal interprets control characters, and values often contain tabs and newlines.
             is_escaped: is_terminal || (args.values && !args.null),
@@ -112,7 +115,7 @@ impl Format {
             true => escape::bytes(bytes).into_bytes(),
             false => bytes.to_vec(),
         };
-        let mut line = field(key.as_bytes());
+        let mut line = field(self.db.name_of(key.as_bytes()));
         let version = self.has_versions.then(|| version.to_string().into_bytes());
         for column in version.into_iter().chain(value.map(field)) {
             line.push(b'\t');
@@ -133,7 +136,8 @@ pub(crate) fn delete(prefix: &OsStr, args: &DeleteArgs) -> Result<ExitCode> {
             keys.push(nodes.explain(key).await?.key);
         }
         ensure_complete(&listed).context("nothing was deleted")?;
-        let shown = prefix.display();
+        let shown =
+            OsStr::from_bytes(args.db.unwrap_or_default().name_of(prefix.as_bytes())).display();
         if keys.is_empty() {
             note(&format!("no key begins with {shown:?}\n"));
             if prefix.is_empty() && args.yes {

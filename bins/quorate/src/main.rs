@@ -10,11 +10,14 @@ mod bench;
 mod cluster;
 mod converge;
 mod data;
+mod database;
 mod doctor;
 mod environment;
 mod escape;
 mod files;
 mod gone;
+#[cfg(feature = "tls")]
+mod init;
 mod keys;
 mod layout;
 mod log;
@@ -79,6 +82,8 @@ fn main() -> ExitCode {
 fn run(cli: Cli, line: &[OsString]) -> Result<ExitCode> {
     match cli.command.with_decoded_key()? {
         Command::Cluster(args) => cluster::run(&args, cli.log),
+        #[cfg(feature = "tls")]
+        Command::Init(args) => init::run(&args),
         Command::Serve(args) => serve::run(&args),
         Command::Put(args) => data::put(args.with_value_like_an_option(line)),
         Command::Get(args) => data::get(&args),

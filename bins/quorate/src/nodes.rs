@@ -48,7 +48,9 @@ impl Nodes {
         let file = if tls::is_wanted(node) { ConfigFile::find(&args.node)? } else { None };
         let speaking = Speaking { node, ca: args.node.authority.ca.as_deref(), own: None };
         let options = speaking.options(file.as_ref().map(|file| &file.config))?;
-        let options = ClientOptions { token: token(&args.token)?, ..options };
+        let is_its_cluster = |file: &&ConfigFile| file.has_any(&args.node);
+        let shared = || credentials::shared_token(&file.as_ref().filter(is_its_cluster)?.config);
+        let options = ClientOptions { token: token(&args.token)?.or_else(shared), ..options };
         Self::new(named(&args.node).unwrap_or_else(|| client_addrs(file.as_ref())), options)
     }
 
@@ -81,7 +83,10 @@ impl Nodes {
         let config = file.as_ref().map(|file| &file.config);
         let credential = credentials::for_peers(args, config);
         let options = credentials::operator_options(args, config, credential)?;
-        let options = ClientOptions { token: token(client_token)?, ..options };
+        let options = ClientOptions {
+            token: token(client_token)?.or_else(|| credentials::for_export(args, config)),
+            ..options
+        };
         let addrs = named(&args.node).unwrap_or_else(|| client_addrs(file.as_ref()));
         let config = file.filter(|_| args.node.node.is_none()).map(|file| file.config);
         Ok((Self::new(addrs, options)?, config))

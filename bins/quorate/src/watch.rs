@@ -11,7 +11,7 @@ use std::{
 use anyhow::{Context, Result, bail};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use quorate_client::{Position, WatchError, WatchEvent};
-use quorate_record::{Key, Version};
+use quorate_record::Version;
 use serde_json::Value;
 use tokio::{
     io::Interest,
@@ -91,7 +91,8 @@ async fn print_changes(
             }
             event => event?,
         };
-        if let Some(change) = Change::of(&event) {
+        if let Some(mut change) = Change::of(&event) {
+            change.key = args.db.unwrap_or_default().name_of(change.key);
             let line = match args.json {
                 true => change.json(events.position()),
                 false => change.text(args, is_terminal),
@@ -130,20 +131,23 @@ async fn stdout_closed() {
 
 /// An event that is printed.
 struct Change<'a> {
-    key: &'a Key,
+    key: &'a [u8],
     version: Option<Version>,
     is_deleted: bool,
     expires_ms: Option<u64>,
 }
 
 impl<'a> Change<'a> {
-    const fn of(event: &'a WatchEvent) -> Option<Self> {
+    fn of(event: &'a WatchEvent) -> Option<Self> {
         match *event {
-            WatchEvent::Put { ref key, version, expires_ms, .. } => {
-                Some(Self { key, version: Some(version), is_deleted: false, expires_ms })
-            }
+            WatchEvent::Put { ref key, version, expires_ms, .. } => Some(Self {
+                key: key.as_bytes(),
+                version: Some(version),
+                is_deleted: false,
+                expires_ms,
+            }),
             WatchEvent::Deleted { ref key, version, .. } => {
-                Some(Self { key, version, is_deleted: true, expires_ms: None })
+                Some(Self { key: key.as_bytes(), version, is_deleted: true, expires_ms: None })
             }
             _ => None,
         }
@@ -152,8 +156,8 @@ impl<'a> Change<'a> {
     fn text(&self, args: &WatchArgs, is_terminal: bool) -> Vec<u8> {
         let mut line = Vec::from(if self.is_deleted { "delete\t" } else { "put\t" });
         match is_terminal {
-            true => line.extend(escape::bytes(self.key.as_bytes()).bytes()),
-            false => line.extend(self.key.as_bytes()),
+            true => line.extend(escape::bytes(self.key).bytes()),
+            false => line.extend(self.key),
         }
         if args.versions {
             line.push(b'\t');
@@ -164,9 +168,9 @@ impl<'a> Change<'a> {
     }
 
     fn json(&self, position: Option<&Position>) -> Vec<u8> {
-        let key = match str::from_utf8(self.key.as_bytes()) {
+        let key = match str::from_utf8(self.key) {
             Ok(text) => format!("\"key\":{}", Value::from(text)),
-            Err(_) => format!("\"key_base64\":\"{}\"", STANDARD.encode(self.key.as_bytes())),
+            Err(_) => format!("\"key_base64\":\"{}\"", STANDARD.encode(self.key)),
         };
         let fields = [
             Some(key),
@@ -184,6 +188,8 @@ impl<'a> Change<'a> {
 mod tests {
     use clap::Parser;
 
+    use quorate_record::Key;
+
     use super::*;
     use crate::args::{Cli, Command};
 
@@ -196,7 +202,12 @@ mod tests {
     }
 
     fn put(key: &Key) -> Change<'_> {
-        Change { key, version: VERSION.parse().ok(), is_deleted: false, expires_ms: Some(7) }
+        Change {
+            key: key.as_bytes(),
+            version: VERSION.parse().ok(),
+            is_deleted: false,
+            expires_ms: Some(7),
+        }
     }
 
     #[test]
@@ -209,7 +220,8 @@ mod tests {
     #[test]
     fn a_vanished_key_has_no_version() {
         let key = Key::new("k").unwrap();
-        let vanished = Change { key: &key, version: None, is_deleted: true, expires_ms: None };
+        let vanished =
+            Change { key: key.as_bytes(), version: None, is_deleted: true, expires_ms: None };
         assert_eq!(vanished.text(&args(&["--versions"]), false), b"delete\tk\t-\n");
         assert_eq!(vanished.json(None), b"{\"key\":\"k\",\"deleted\":true}\n");
     }

@@ -20,7 +20,7 @@ pub(crate) struct NodeArgs {
     #[arg(long, env = "QUORATE_NODE", value_delimiter = ',', value_name = "ADDRS")]
     pub(crate) node: Option<Vec<String>>,
     /// The nodes.json with the cluster's addresses, secret and certificates. Default: ./nodes.json, then
-    /// data/nodes.json.
+    /// data/nodes.json, then /etc/quorate/nodes.json.
     #[arg(long, env = "QUORATE_CONFIG", value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
     #[command(flatten)]

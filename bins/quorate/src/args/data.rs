@@ -8,6 +8,7 @@ use quorate_record::Version;
 use quorate_server::config::parse_duration;
 
 use super::ClientArgs;
+use crate::database::Database;
 
 #[derive(Debug, Args)]
 pub(crate) struct PutArgs {
@@ -54,6 +55,9 @@ pub(crate) struct PutArgs {
     /// Decode escapes such as \xff in the key, as `quorate list` prints them.
     #[arg(long, env = "QUORATE_PUT_ESCAPED", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) escaped: bool,
+    /// Use this Redis database, from 0 to 15.
+    #[arg(long, env = "QUORATE_PUT_DB", value_name = "N")]
+    pub(crate) db: Option<Database>,
     #[command(flatten)]
     pub(crate) client: ClientArgs,
 }
@@ -84,6 +88,9 @@ pub(crate) struct DeleteArgs {
     /// Decode escapes such as \xff in the key or prefix, as `quorate list` prints them.
     #[arg(long, env = "QUORATE_DELETE_ESCAPED", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) escaped: bool,
+    /// Use this Redis database, from 0 to 15.
+    #[arg(long, env = "QUORATE_DELETE_DB", value_name = "N")]
+    pub(crate) db: Option<Database>,
     #[command(flatten)]
     pub(crate) client: ClientArgs,
     /// Delete only if the current value has this version or ETag, with or without quotes. Otherwise exit with 1.
@@ -111,6 +118,9 @@ pub(crate) struct ListArgs {
     /// Decode escapes such as \xff in the prefix, as `quorate list` prints them.
     #[arg(long, env = "QUORATE_LIST_ESCAPED", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) escaped: bool,
+    /// Use this Redis database, from 0 to 15.
+    #[arg(long, env = "QUORATE_LIST_DB", value_name = "N")]
+    pub(crate) db: Option<Database>,
     #[command(flatten)]
     pub(crate) client: ClientArgs,
 }
@@ -137,6 +147,9 @@ pub(crate) struct WatchArgs {
     /// Decode escapes such as \xff in the prefix, as `quorate list` prints them.
     #[arg(long, env = "QUORATE_WATCH_ESCAPED", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) escaped: bool,
+    /// Use this Redis database, from 0 to 15.
+    #[arg(long, env = "QUORATE_WATCH_DB", value_name = "N")]
+    pub(crate) db: Option<Database>,
     #[command(flatten)]
     pub(crate) client: ClientArgs,
 }
@@ -174,6 +187,9 @@ pub(crate) struct KeyArgs {
     /// Decode escapes such as \xff in the key, as `quorate list` prints them.
     #[arg(long, env = "QUORATE_GET_ESCAPED", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) escaped: bool,
+    /// Use this Redis database, from 0 to 15.
+    #[arg(long, env = "QUORATE_GET_DB", value_name = "N")]
+    pub(crate) db: Option<Database>,
     #[command(flatten)]
     pub(crate) client: ClientArgs,
 }

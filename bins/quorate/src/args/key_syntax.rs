@@ -1,4 +1,4 @@
-//! `--escaped`, for keys that a command line cannot hold, such as those with a zero byte.
+//! `--escaped`, for keys that a command line cannot hold, such as those with a zero byte, and `--db`.
 
 use std::{
     ffi::OsString,
@@ -9,24 +9,30 @@ use super::Command;
 use crate::{Usage, escape};
 
 impl Command {
-    /// Decodes the command's key or prefix if `--escaped` is given.
+    /// Converts the command's key or prefix to its stored form.
     pub(crate) fn with_decoded_key(mut self) -> Result<Self, Usage> {
-        let (is_escaped, key) = match &mut self {
-            Self::Put(args) => (args.escaped, Some(&mut args.key)),
-            Self::Get(args) => (args.escaped, Some(&mut args.key)),
-            Self::Delete(args) => (args.escaped, args.prefix.as_mut().or(args.key.as_mut())),
-            Self::Add(args) => (args.escaped, Some(&mut args.key)),
-            Self::Expire(args) => (args.escaped, Some(&mut args.key)),
-            Self::List(args) => (args.escaped, args.prefix.as_mut()),
-            Self::Watch(args) => (args.escaped, args.prefix.as_mut()),
-            Self::Export(args) => (args.escaped, Some(&mut args.prefix)),
-            Self::Import(args) => (args.escaped, Some(&mut args.prefix)),
+        let (is_escaped, db, key) = match &mut self {
+            Self::Put(args) => (args.escaped, args.db, Some(&mut args.key)),
+            Self::Get(args) => (args.escaped, args.db, Some(&mut args.key)),
+            Self::Delete(args) => {
+                (args.escaped, args.db, args.prefix.as_mut().or(args.key.as_mut()))
+            }
+            Self::Add(args) => (args.escaped, args.db, Some(&mut args.key)),
+            Self::Expire(args) => (args.escaped, args.db, Some(&mut args.key)),
+            Self::List(args) => (args.escaped, args.db, Some(args.prefix.get_or_insert_default())),
+            Self::Watch(args) => (args.escaped, args.db, Some(args.prefix.get_or_insert_default())),
+            Self::Export(args) => (args.escaped, args.db, Some(&mut args.prefix)),
+            Self::Import(args) => (args.escaped, args.db, Some(&mut args.prefix)),
             _ => return Ok(self),
         };
-        if let Some(key) = key.filter(|_| is_escaped) {
+        let Some(key) = key else { return Ok(self) };
+        if is_escaped {
             let invalid =
                 || Usage(r"--escaped: a backslash must start \xNN, \t, \n, \r or \\".into());
             *key = OsString::from_vec(escape::decode(key.as_bytes()).ok_or_else(invalid)?);
+        }
+        if let Some(db) = db {
+            *key = OsString::from_vec([&db.prefix(), key.as_bytes()].concat());
         }
         Ok(self)
     }

@@ -5,6 +5,7 @@ use std::{ffi::OsString, path::PathBuf};
 use clap::Args;
 
 use super::{ClientArgs, OperatorArgs, TokenArgs};
+use crate::database::Database;
 
 #[derive(Debug, Args)]
 pub(crate) struct BackupArgs {
@@ -14,6 +15,9 @@ pub(crate) struct BackupArgs {
     /// Back up the whole cluster to a local file or a pipe, which `quorate import` can load into a cluster of any size.
     #[arg(long, env = "QUORATE_ALL", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) all: bool,
+    /// Treat NAME as a directory: add a backup that is named by the time, and then delete all but the newest N.
+    #[arg(long, env = "QUORATE_BACKUP_KEEP", requires = "all", value_name = "N")]
+    pub(crate) keep: Option<std::num::NonZeroUsize>,
     #[command(flatten)]
     pub(crate) operator: OperatorArgs,
     #[command(flatten)]
@@ -43,6 +47,9 @@ pub(crate) struct ExportArgs {
     /// Decode escapes such as \xff in the prefix, as `quorate list` prints them.
     #[arg(long, env = "QUORATE_EXPORT_ESCAPED", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) escaped: bool,
+    /// Copy only this Redis database, from 0 to 15.
+    #[arg(long, env = "QUORATE_EXPORT_DB", value_name = "N")]
+    pub(crate) db: Option<Database>,
     #[command(flatten)]
     pub(crate) operator: OperatorArgs,
     #[command(flatten)]
@@ -76,6 +83,9 @@ pub(crate) struct ImportArgs {
     /// Decode escapes such as \xff in the prefix, as `quorate list` prints them.
     #[arg(long, env = "QUORATE_IMPORT_ESCAPED", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) escaped: bool,
+    /// Copy only this Redis database, from 0 to 15.
+    #[arg(long, env = "QUORATE_IMPORT_DB", value_name = "N")]
+    pub(crate) db: Option<Database>,
     #[command(flatten)]
     pub(crate) client: ClientArgs,
 }

@@ -8,6 +8,7 @@ use quorate_record::Version;
 use quorate_server::config::parse_duration;
 
 use super::{ClientArgs, data::strong_etag};
+use crate::database::Database;
 
 #[derive(Debug, Args)]
 pub(crate) struct AddArgs {
@@ -28,6 +29,9 @@ pub(crate) struct AddArgs {
     /// Decode escapes such as \xff in the key, as `quorate list` prints them.
     #[arg(long, env = "QUORATE_ADD_ESCAPED", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) escaped: bool,
+    /// Use this Redis database, from 0 to 15.
+    #[arg(long, env = "QUORATE_ADD_DB", value_name = "N")]
+    pub(crate) db: Option<Database>,
     #[command(flatten)]
     pub(crate) client: ClientArgs,
 }
@@ -51,6 +55,9 @@ pub(crate) struct ExpireArgs {
     /// Decode escapes such as \xff in the key, as `quorate list` prints them.
     #[arg(long, env = "QUORATE_EXPIRE_ESCAPED", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) escaped: bool,
+    /// Use this Redis database, from 0 to 15.
+    #[arg(long, env = "QUORATE_EXPIRE_DB", value_name = "N")]
+    pub(crate) db: Option<Database>,
     #[command(flatten)]
     pub(crate) client: ClientArgs,
 }

@@ -9,6 +9,8 @@ use crate::{args::NodeArgs, cluster};
 
 /// The default configuration files, in search order. `quorate cluster` uses the same paths.
 const USUAL_CONFIGS: [&str; 2] = ["nodes.json", "data/nodes.json"];
+/// The configuration of the node on this host.
+const INSTALLED_CONFIG: &str = "/etc/quorate/nodes.json";
 /// The default node addresses when there is no configuration.
 const USUAL_NODES: [&str; 3] = ["127.0.0.1:9001", "127.0.0.1:9002", "127.0.0.1:9003"];
 
@@ -25,7 +27,13 @@ impl ConfigFile {
         if let Some(path) = &args.config {
             return Ok(Some(Self::load(path, args.node.is_some())?));
         }
-        let found = usual_config().map(|path| Self::load(&path, args.node.is_some())).transpose();
+        let found = match (usual_config(), Path::new(INSTALLED_CONFIG)) {
+            (Some(path), _) => Self::load(&path, args.node.is_some()).map(Some),
+            (None, path) if !path.exists() => Ok(None),
+            (None, path) if args.node.is_none() => Self::load(path, false).map(Some),
+            // Its credentials must not go to another cluster.
+            (None, path) => Ok(Self::load(path, true).ok().filter(|file| file.has_any(args))),
+        };
         Ok(found.unwrap_or_else(|error| {
             tracing::warn!(
                 "ignoring the configuration, including its addresses, secret and certificates: {error}"
@@ -43,6 +51,16 @@ impl ConfigFile {
         };
         let config = ClusterConfig::load_for_client(path).or_else(of_joined)?;
         Ok(Self { path: path.to_owned(), config })
+    }
+
+    /// Whether `--node` is absent, or names a node of this file.
+    pub(super) fn has_any(&self, args: &NodeArgs) -> bool {
+        let mut listed = self
+            .config
+            .nodes
+            .iter()
+            .flat_map(|node| [&node.addr, node.operated_at(), node.served_at()]);
+        super::named(args).is_none_or(|named| listed.any(|addr| named.contains(&addr.to_string())))
     }
 
     /// Returns the configured nodes, or the current members if this is the file of a resized `quorate cluster`.

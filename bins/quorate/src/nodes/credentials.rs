@@ -63,6 +63,20 @@ pub(super) fn for_peers(args: &OperatorArgs, config: Option<&ClusterConfig>) -> 
     named.or_else(|| config?.access.cluster_secrets.first().cloned())
 }
 
+/// An operator token of the configuration that is also a client token, as `quorate init` writes it.
+pub(super) fn shared_token(config: &ClusterConfig) -> Option<Token> {
+    let is_client = |token: &&String| config.access.rights_of(token.as_bytes()).client.is_some();
+    Token::new(config.access.operators.iter().find(is_client)?)
+}
+
+/// The client token for an export that has none. The operator token may be one too.
+pub(super) fn for_export(args: &OperatorArgs, config: Option<&ClusterConfig>) -> Option<Token> {
+    args.operator_token
+        .as_ref()
+        .and_then(|it| Token::new(&first_of(it)))
+        .or_else(|| shared_token(config?))
+}
+
 fn first_of(secrets: &Secret) -> String {
     secrets.credentials().first().copied().unwrap_or_default().to_owned()
 }

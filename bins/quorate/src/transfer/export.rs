@@ -17,6 +17,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::{Output, members::Cluster, progress::Progress};
 use crate::{
     args::{ExportArgs, OperatorArgs, TokenArgs},
+    database::Database,
     nodes::block_on,
     terminal::note,
 };
@@ -36,8 +37,9 @@ pub(crate) fn export(args: &ExportArgs) -> Result<ExitCode> {
     }
     let mut output = Output::replacing(&args.output)?;
     let (prefix, is_file) = (args.prefix.as_bytes(), output.is_file());
-    let write =
-        |output: &mut dyn Write| write_values(&args.operator, &args.token, prefix, output, is_file);
+    let write = |output: &mut dyn Write| {
+        write_values(&args.operator, &args.token, args.db, prefix, output, is_file)
+    };
     let done = if args.compact { compressed(&mut output, write) } else { write(&mut output) };
     match done {
         // The reader closed the pipe, as `head` does.
@@ -94,18 +96,24 @@ impl Write for Detachable<'_> {
 pub(crate) fn write_values(
     operator: &OperatorArgs,
     token: &TokenArgs,
+    db: Option<Database>,
     prefix: &[u8],
     output: &mut dyn Write,
     has_temporary_file: bool,
 ) -> Result<Exported> {
     let mut progress = Progress::new();
+    let mut skipped = Exported::default();
     let sink = |lines: &[u8], done: Exported| {
-        output.write_all(lines)?;
+        // No prefix selects database 0.
+        match db.filter(|_| prefix.is_empty()) {
+            Some(db) => output.write_all(&lines_of(db, lines, &mut skipped)?)?,
+            None => output.write_all(lines)?,
+        }
         progress.show(|| format!("{} values, {} MB", done.values, done.bytes / 1_000_000));
         Ok(())
     };
     let export = async { Cluster::find(operator, token).await?.export(prefix, sink).await };
-    block_on(async {
+    let mut done = block_on(async {
         tokio::select! {
             biased;
             Ok(()) = async { if has_temporary_file { interrupted().await } else { pending().await } } => {
@@ -113,7 +121,24 @@ pub(crate) fn write_values(
             }
             done = export => done,
         }
-    })
+    })?;
+    done.values -= skipped.values;
+    done.bytes -= skipped.bytes;
+    Ok(done)
+}
+
+/// Selects the lines of one database, and adds the others to `skipped`.
+fn lines_of(db: Database, lines: &[u8], skipped: &mut Exported) -> io::Result<Vec<u8>> {
+    let mut kept = Vec::new();
+    for line in lines.split_inclusive(|byte| *byte == b'\n') {
+        if db.contains(&quorate_transfer::Entry::from_line(line).map_err(io::Error::other)?.key) {
+            kept.extend(line);
+        } else {
+            skipped.values += 1;
+            skipped.bytes += line.len() as u64;
+        }
+    }
+    Ok(kept)
 }
 
 /// Completes on SIGINT, SIGTERM or SIGHUP. A signal that the process ignores, as under `nohup`, stays ignored.

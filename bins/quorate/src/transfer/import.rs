@@ -11,13 +11,12 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
-use quorate_record::RESERVED_PREFIX;
+use quorate_client::internal::split_database;
 use quorate_transfer::{Entry, Import, ImportOptions, Imported, Reference, TransferError};
 
 use super::{decode::directory_advice, input::Entries, progress::Progress};
 use crate::{
     args::ImportArgs,
-    escape,
     nodes::{Nodes, block_on},
     terminal::{note, print},
 };
@@ -64,8 +63,7 @@ pub(crate) fn import(args: &ImportArgs) -> Result<ExitCode> {
     if in_databases > 0 {
         note(&format!(
             "warning: --prefix has excluded {in_databases} keys that have this prefix in other Redis databases; select \
-             those of database N with --escaped --prefix '\\xffquorate/dbN/{}'\n",
-            escape::bytes(args.prefix.as_bytes())
+             those of database N with --db N\n"
         ));
     }
     if done.written + done.left == 0 && args.prefix.as_bytes().contains(&b'\\') {
@@ -183,8 +181,11 @@ impl Run<'_> {
 
     async fn add(&mut self, entry: Entry) -> Result<()> {
         let (key, prefix) = (entry.key.as_bytes(), self.args.prefix.as_bytes());
+        if self.args.db.is_some_and(|db| !db.contains(&entry.key)) {
+            return Ok(());
+        }
         if !key.starts_with(prefix)
-            && name_in_database(key).is_some_and(|it| it.starts_with(prefix))
+            && split_database(key).is_some_and(|(_, it)| it.starts_with(prefix))
         {
             self.in_databases += 1;
         }
@@ -202,11 +203,6 @@ impl Run<'_> {
 /// Whether `error` may have interrupted a batch, whose writes are not counted yet.
 fn may_have_written(error: &anyhow::Error) -> bool {
     matches!(error.downcast_ref(), Some(TransferError::Client { .. } | TransferError::Ledger(_)))
-}
-
-/// The name by which Redis clients know a key that is stored under `\xffquorate/dbN/`.
-fn name_in_database(key: &[u8]) -> Option<&[u8]> {
-    key.strip_prefix(RESERVED_PREFIX)?.strip_prefix(b"db")?.splitn(2, |byte| *byte == b'/').nth(1)
 }
 
 fn is_stdin(path: &Path) -> bool {

@@ -30,7 +30,7 @@ pub(in crate::transfer) fn export(url: &str, args: &ExportArgs) -> Result<ExitCo
         copied: 0,
         left_out: LeftOut::default(),
     };
-    write_values(&args.operator, &args.token, args.prefix.as_bytes(), &mut target, false)
+    write_values(&args.operator, &args.token, args.db, args.prefix.as_bytes(), &mut target, false)
         .context("the export is incomplete; run it again")?;
     note(&format!("exported {} values\n", target.copied));
     target.left_out.exit_code()

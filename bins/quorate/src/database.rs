@@ -1,0 +1,40 @@
+//! `--db`: the keys of one Redis database.
+
+use std::str::FromStr;
+
+use quorate_client::internal::split_database;
+use quorate_record::{Key, RESERVED_PREFIX};
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Database(u8);
+
+impl Database {
+    /// The beginning of its stored keys, which Redis clients do not see.
+    pub(crate) fn prefix(self) -> Vec<u8> {
+        match self.0 {
+            0 => Vec::new(),
+            number => [RESERVED_PREFIX, format!("db{number}/").as_bytes()].concat(),
+        }
+    }
+
+    pub(crate) fn contains(self, key: &Key) -> bool {
+        split_database(key.as_bytes()).is_some_and(|(number, _)| number == self.0)
+    }
+
+    /// A stored key without the [prefix](Self::prefix).
+    pub(crate) fn name_of(self, key: &[u8]) -> &[u8] {
+        key.strip_prefix(&self.prefix()[..]).unwrap_or(key)
+    }
+}
+
+impl FromStr for Database {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        text.parse()
+            .ok()
+            .filter(|number| *number < 16)
+            .map(Self)
+            .ok_or("must be a number from 0 to 15")
+    }
+}
