@@ -1,0 +1,73 @@
+#!/usr/bin/env python3
+"""Print the license notices of everything that the static binary contains.
+
+Usage: scripts/lib/notices.py TARGET
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import subprocess
+import sys
+from collections import defaultdict
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]
+LICENSE_FILE = re.compile(r"(.*[-_])?(licen[cs]e|copying|copyright|notice)", re.IGNORECASE)
+INTRODUCTION = """\
+Third-party notices for Quorate
+
+The binary is statically linked with the Rust standard library (MIT or Apache-2.0, copyright The Rust Project
+Developers), with the crates below and the C and C++ code that they bundle, with GCC's runtime libraries (GPL-3.0 with
+the GCC Runtime Library Exception), and with the C library: the GNU C Library (LGPL-2.1 or later), or musl (MIT) if the
+target's name says so. The source code of those is in the source packages of the Debian or Ubuntu versions named below.
+You may modify the C library and link Quorate with it again: run scripts/build-static in Quorate's source code.
+"""
+
+
+def output(*command: str) -> str:
+    """Run a command in the repository."""
+    return subprocess.run(command, cwd=ROOT, check=True, stdout=subprocess.PIPE, text=True).stdout
+
+
+def crate_notices(target: str) -> dict[str, list[str]]:
+    """Return each license text with the crates that have it. Subdirectories hold those of bundled code."""
+    options = ["--locked", "--package", "quorate", "--target", target, "--edges", "normal,build", "--prefix", "none"]
+    used = {tuple(line.split()[:2]) for line in output("cargo", "tree", *options).splitlines()}
+    metadata = json.loads(output("cargo", "metadata", "--locked", "--format-version=1", "--filter-platform", target))
+    notices = defaultdict(list)
+    for crate in metadata["packages"]:
+        if crate["source"] and (crate["name"], "v" + crate["version"]) in used:
+            files = sorted(Path(crate["manifest_path"]).parent.rglob("*"))
+            texts = [it.read_text(errors="replace") for it in files if it.is_file() and LICENSE_FILE.match(it.name)]
+            authors = ", ".join(crate["authors"]) or "its authors"
+            fallback = f"Copyright {authors}. The crate has no license file; see {crate['repository']}."
+            for text in dict.fromkeys(texts or [fallback]):
+                notices[text.strip()].append(f"{crate['name']} {crate['version']} ({crate['license']})")
+    return notices
+
+
+def system_notices(target: str) -> dict[str, list[str]]:
+    """Return the terms of the C and C++ libraries, as Debian and Ubuntu install them."""
+    if not Path("/usr/share/common-licenses").is_dir():
+        sys.exit("notices.py: the terms of the C library are known only on Debian and Ubuntu; build the archive there")
+    notices = {}
+    for package in ("musl" if "musl" in target else "libc6", "libstdc++6"):
+        version = output("dpkg-query", "--show", "--showformat=${Version}\n", package).split()[0]
+        notices[Path("/usr/share/doc", package, "copyright").read_text()] = [f"{package} {version}"]
+    for name in ("LGPL-2.1", "GPL-3"):
+        notices[Path("/usr/share/common-licenses", name).read_text()] = [name]
+    return notices
+
+
+def main() -> None:
+    """Print each text once."""
+    _, target = sys.argv
+    sys.stdout.write(INTRODUCTION)
+    for text, names in (crate_notices(target) | system_notices(target)).items():
+        sys.stdout.write("\n".join(["", "=" * 80, *names, "=" * 80, text, ""]))
+
+
+if __name__ == "__main__":
+    main()
