@@ -144,3 +144,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has stopped purging deleted and expired keys"
           description: "`quorate status` names the cause. Start a node that is down, or suspend it with `quorate layout suspend` or suspend_after_s."
+
+      # The other kinds have alerts of their own.
+      - alert: QuorateWarning
+        expr: max by (job, kind, about) (quorate_warning{kind!~"disk_.*|memory_.*|purge_stalled"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.kind }} {{ $labels.about }}"
+          description: "`quorate status` shows the warning and its remedy."
