@@ -106,7 +106,7 @@ pub(super) fn may_join_round(body: &KeyRequest, cx: &Context<'_>) -> bool {
         && !body.wait_for_owners
         && body.quorum.w() == Quorum::majority(body.quorum.n())
         && cx.can_forward()
-        && !buggify!(CoordinateLocally)
+        && (cx.stores_results || !buggify!(CoordinateLocally))
 }
 
 /// Forwarding.
