@@ -9,7 +9,7 @@
 use std::{io, sync::atomic::Ordering};
 
 use quorate_planted::{buggify, planted};
-use quorate_record::{Key, Record, RecordView, Timestamp, decode_record_view, encode_record};
+use quorate_record::{Key, Record, RecordView, decode_record_view, encode_record};
 
 use super::{
     Core, KIND_RECORD, StoreOptions, read::len, reclaim::DiskPressure, shards::encode_promise,
@@ -166,10 +166,9 @@ impl Compaction {
         }
         if core.shards.account().purged_in.contains(&segment) {
             core.snapshot().map_err(io::Error::other)?;
-        } else if core.shards.horizon() > Timestamp::ZERO && core.lock_snapshots().newest.is_none()
-        {
-            // Without a snapshot, recovery would mistake the removed segment for a lost one. Accept that if the
-            // snapshot fails on a full disk: removing this segment may be what frees space.
+        } else if core.lock_snapshots().newest.is_none() {
+            // Without a snapshot, recovery would mistake the removed segment for a lost one as soon as there is a purge
+            // horizon. Accept that if the snapshot fails on a full disk: removing this segment may be what frees space.
             let _ = core.snapshot();
         }
         // Unless the policy is `Always`, the copies may not be durable yet.

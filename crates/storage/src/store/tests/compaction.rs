@@ -101,7 +101,9 @@ fn what_compaction_cannot_read_is_damaged_and_the_rest_is_kept() {
         assert!(matches!(store.get(&key(number)), Err(ReadError::Damaged)));
     }
     // Their segments are kept, so that a full replay reports the loss.
-    assert!(open(&fs.crash(Crash::Nothing)).1.corrupt_frames() >= 2);
+    let crashed = fs.crash(Crash::Nothing);
+    crashed.remove(&snapshots(&crashed)[0]).unwrap();
+    assert!(open(&crashed).1.corrupt_frames() >= 2);
     store.snapshot().unwrap();
     let (store, _) = open(&fs.crash(Crash::Nothing));
     assert!(matches!(store.get(&key(8)), Err(ReadError::Damaged)));
@@ -112,7 +114,7 @@ fn what_compaction_cannot_read_is_damaged_and_the_rest_is_kept() {
     assert_eq!((store.stats().damaged, contents(&store).len()), (0, 40));
     let (_, recovered) = open(&fs.crash(Crash::Nothing));
     assert_eq!(recovered.corrupt_frames(), 0);
-    fs.remove(&snapshots(&fs)[0]).unwrap();
+    snapshots(&fs).iter().for_each(|path| fs.remove(path).unwrap());
     assert_eq!(open(&fs.crash(Crash::Nothing)).1.corrupt_frames(), 0);
 }
 
@@ -143,6 +145,7 @@ fn what_is_kept_in_memory_is_what_is_on_disk() {
     assert_eq!(store.scrub(None, u64::MAX).unwrap().damaged, 1);
     assert!(matches!(store.get(&key(8)), Err(ReadError::Damaged)));
     drop(store);
+    fs.remove(&snapshots(&fs)[0]).unwrap();
     assert_eq!(reads(&open().unwrap().0), 39, "all but the damaged one");
 }
 
