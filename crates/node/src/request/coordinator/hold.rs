@@ -72,7 +72,9 @@ impl Holds {
         self.remove(key);
         let record = Some(record).filter(|record| self.has_room(record));
         self.record_bytes += record.as_ref().map_or(0, value_bytes);
-        self.held.insert(key.detached(), Hold { promise, record, until: issued + HOLD });
+        // A write under an older version might arrive below the write floors.
+        let until = issued + HOLD.min(cx.options.write_grace / 2);
+        self.held.insert(key.detached(), Hold { promise, record, until });
         self.set_timer(cx);
     }
 
