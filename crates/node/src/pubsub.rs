@@ -55,7 +55,7 @@ enum Pending {
         receivers: usize,
         uncounted: Vec<NodeId>,
     },
-    Channels(TopicKind, Bytes),
+    Channels(TopicKind, Option<Bytes>),
     CountSubscribers(TopicKind, Vec<Bytes>),
     CountPatterns,
 }
@@ -132,7 +132,7 @@ impl PubSub {
 
     pub(crate) fn connected(&mut self, peer: NodeId, now: Instant) {
         if let Some(link) = self.links.get_mut(&peer) {
-            link.probe(now);
+            link.connected(&self.subscribers, now);
         }
     }
 
@@ -147,9 +147,9 @@ impl PubSub {
             self.subscribers.disconnect(|_| true, cx);
         }
         self.announce(cx.now.instant);
-        self.links.retain(|peer, link| {
+        self.links.retain(|_, link| {
             self.first_position = self.first_position.max(link.outbound.end());
-            cx.peers.state(*peer).is_some()
+            link.joins_members(cx)
         });
         self.links.values_mut().for_each(|link| link.send(self.process, &self.subscribers, cx));
         self.next_wake = self.links.values().filter_map(|link| link.next_wake(cx)).min();
@@ -157,7 +157,7 @@ impl PubSub {
 
     fn add_links(&mut self, cx: &Context<'_>) {
         self.is_in_use = true;
-        for (peer, _) in cx.peers.iter() {
+        for (peer, _) in cx.peers.iter().filter(|_| cx.epoch.is_member) {
             let new = || {
                 Link::new(
                     peer,
@@ -264,14 +264,19 @@ impl PubSub {
                 let links = uncounted.iter().filter_map(|peer| self.links.get(peer));
                 RedisReply::count(receivers + links.map(|it| it.receivers(&message)).sum::<usize>())
             }
-            Pending::Channels(kind, pattern) => match Glob::new(&pattern) {
-                Ok(glob) => {
-                    let names: BTreeSet<_> =
-                        self.names(kind, cx).filter(|it| glob.matches(it)).collect();
-                    RedisReply::bulk_array(names.into_iter().cloned())
+            Pending::Channels(kind, pattern) => {
+                match pattern.map(|it| Glob::new(&it)).transpose() {
+                    Ok(glob) => {
+                        // In Redis, no pattern matches the empty name.
+                        let matches = |name: &&Bytes| {
+                            glob.as_ref().is_none_or(|it| !name.is_empty() && it.matches(name))
+                        };
+                        let names: BTreeSet<_> = self.names(kind, cx).filter(matches).collect();
+                        RedisReply::bulk_array(names.into_iter().cloned())
+                    }
+                    Err(error) => error,
                 }
-                Err(error) => error,
-            },
+            }
             Pending::CountSubscribers(kind, names) => {
                 let entry = |name: Bytes| {
                     let own = self.subscribers.topics.of(kind).get(&name).map_or(0, BTreeSet::len);

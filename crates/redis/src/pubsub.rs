@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::{Command, Glob, Host, Reply, error, family::keyword};
+use crate::{Command, Glob, Host, Protocol, Reply, error, family::keyword, reply::write_header};
 
 /// The maximum length of a channel or a pattern.
 pub const MAX_CHANNEL_BYTES: usize = 1024;
@@ -44,7 +44,7 @@ pub enum PubSubCommand {
     /// Ends all subscriptions.
     Reset,
     /// Lists the channels that have subscribers and match a pattern.
-    Channels(TopicKind, Bytes),
+    Channels(TopicKind, Option<Bytes>),
     CountSubscribers(TopicKind, Vec<Bytes>),
     CountPatterns,
 }
@@ -94,15 +94,19 @@ impl Message {
         size_of::<Self>() + self.channel.len() + self.payload.len()
     }
 
-    /// The push for a subscriber of the channel, or of `pattern`.
-    #[must_use]
-    pub fn to_push(&self, pattern: Option<Bytes>) -> Reply {
-        let mut items = match pattern {
-            Some(pattern) => vec![Reply::text("pmessage"), Reply::Bulk(pattern)],
-            None => vec![Reply::text(if self.is_sharded { "smessage" } else { "message" })],
+    /// Appends the push for a subscriber of the channel or of `pattern`, except for the payload and the CRLF after it.
+    pub fn encode_head(&self, pattern: Option<Bytes>, protocol: Protocol, out: &mut Vec<u8>) {
+        let (kind, items) = match &pattern {
+            Some(_) => ("pmessage", 4),
+            None => (if self.is_sharded { "smessage" } else { "message" }, 3),
         };
-        items.extend([self.channel.clone(), self.payload.clone()].map(Reply::Bulk));
-        Reply::Pushes(vec![items])
+        write_header(if protocol == Protocol::Resp3 { b'>' } else { b'*' }, items, &mut |it| {
+            out.extend(it)
+        });
+        for item in [Some(kind.into()), pattern, Some(self.channel.clone())].into_iter().flatten() {
+            Reply::Bulk(item).encode(protocol, out);
+        }
+        write_header(b'$', self.payload.len(), &mut |it| out.extend(it));
     }
 }
 
@@ -120,10 +124,12 @@ impl PubSubCommand {
             "punsubscribe" => Self::Unsubscribe(Pattern, names(args)?),
             "sunsubscribe" => Self::Unsubscribe(ShardChannel, names(args)?),
             _ => match (&keyword(&args[0])[..], &args[1..]) {
-                (b"channels", []) => Self::Channels(Channel, "*".into()),
-                (b"channels", [pattern]) => Self::Channels(Channel, checked(pattern)?),
-                (b"shardchannels", []) => Self::Channels(ShardChannel, "*".into()),
-                (b"shardchannels", [pattern]) => Self::Channels(ShardChannel, checked(pattern)?),
+                (b"channels", []) => Self::Channels(Channel, None),
+                (b"channels", [pattern]) => Self::Channels(Channel, Some(checked(pattern)?)),
+                (b"shardchannels", []) => Self::Channels(ShardChannel, None),
+                (b"shardchannels", [pattern]) => {
+                    Self::Channels(ShardChannel, Some(checked(pattern)?))
+                }
                 (b"numsub", rest) => Self::CountSubscribers(Channel, names(rest)?),
                 (b"shardnumsub", rest) => Self::CountSubscribers(ShardChannel, names(rest)?),
                 (b"numpat", []) => Self::CountPatterns,

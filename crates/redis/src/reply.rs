@@ -284,7 +284,7 @@ impl PartialEq for Reply {
 
 impl Eq for Reply {}
 
-fn write_header(kind: u8, number: impl itoa::Integer, out: &mut impl FnMut(&[u8])) {
+pub(crate) fn write_header(kind: u8, number: impl itoa::Integer, out: &mut impl FnMut(&[u8])) {
     out(&[kind]);
     out(itoa::Buffer::new().format(number).as_bytes());
     out(b"\r\n");

@@ -150,9 +150,9 @@ impl Session {
         match command.spec().name() {
             "exec" | "reset" | "quit" => true,
             _ if self.transaction.is_some() => false,
-            "select" | "watch" | "wait" | "script" | "info" => true,
+            "select" | "watch" | "wait" | "script" | "info" | "slowlog" | "pubsub" => true,
             // A transaction sets the client's name only when it has its reply.
-            "client" | "hello" | "slowlog" => true,
+            "client" | "hello" => true,
             _ => {
                 command.spec().family() == Family::Keyspace
                     || command.spec().changes_subscriptions()

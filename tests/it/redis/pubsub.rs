@@ -134,3 +134,22 @@ fn tokens_and_limits_apply_to_channels() {
     }
     expect_message(&mut other, "first");
 }
+
+#[test]
+fn a_large_message_reaches_many_subscribers_before_their_next_reply() {
+    let cluster = cluster_of(1).start();
+    let (node, payload) = (cluster.node("n1"), "x".repeat(4 << 20));
+    let subscribers: Vec<_> = (0..80).map(|_| subscribe(node, "c")).collect();
+    let mut by_pattern = node.redis();
+    by_pattern.expect("HELLO 3; PSUBSCRIBE n?w*", ">3 $psubscribe $n?w* :1");
+    for message in [&payload, &payload, "last"] {
+        assert_eq!(node.redis().call(&["PUBLISH", "c", message]).text, "80");
+    }
+    for mut redis in subscribers {
+        redis.send(b"QUIT\r\n");
+        assert_eq!([(); 3].map(|()| redis.reply().items[2].text.len()), [4 << 20, 4 << 20, 4]);
+        assert_eq!(redis.reply().text, "OK");
+    }
+    node.redis().expect("SPUBLISH news no; PUBLISH news yes", ":1");
+    assert_eq!(by_pattern.reply().to_string(), ">4 $pmessage $n?w* $news $yes");
+}

@@ -19,6 +19,8 @@ use crate::{
 
 /// How long commands wait for a peer that makes no progress, in addition to two round trips.
 const PATIENCE: Duration = Duration::from_millis(300);
+/// The additional time for the batch in flight, at 16 Mbit/s.
+const TIME_PER_BYTE: Duration = Duration::from_nanos(500);
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 
@@ -48,6 +50,7 @@ enum Sending {
     NotBefore(Instant),
     InFlight {
         start: u64,
+        bytes: usize,
     },
     /// The peer runs a release without pub/sub.
     Unsupported,
@@ -78,6 +81,9 @@ impl Link {
     ) -> Self {
         let mut outbound = Outbound::starting_at(position);
         outbound.restart(own.listing(), now);
+        // A peer that returns to the cluster may filter by the subscriptions from before it left.
+        let unannounced =
+            own.first_confirmed().map(|since| Unannounced { since, end: outbound.end() });
         Self {
             peer,
             process: None,
@@ -85,7 +91,7 @@ impl Link {
             outbound,
             sending: Sending::NotBefore(now),
             waiting: VecDeque::new(),
-            unannounced: None,
+            unannounced,
             inbound: None,
             topics: Topics::default(),
             incomplete_since: Some(now),
@@ -93,12 +99,24 @@ impl Link {
         }
     }
 
+    /// A new listing replaces the changes that have piled up, so that the peer does not filter by outdated subscriptions.
+    pub(super) fn connected(&mut self, own: &Subscribers, now: Instant) {
+        if self.outbound.has_only_changes() {
+            self.restart(own, now);
+        }
+        self.probe(now);
+    }
+
     /// Sends at least one event, whose acknowledgement shows whether the peer still has the stream.
-    pub(super) fn probe(&mut self, now: Instant) {
+    fn probe(&mut self, now: Instant) {
         if self.sending == Sending::Unsupported {
             self.sending = Sending::NotBefore(now);
         }
         self.outbound.push(RelayEvent::Listed, now);
+    }
+
+    pub(super) fn joins_members(&self, cx: &Context<'_>) -> bool {
+        cx.epoch.is_member && cx.peers.state(self.peer).is_some()
     }
 
     pub(super) const fn knows_topics(&self) -> bool {
@@ -148,12 +166,15 @@ impl Link {
     pub(super) fn send(&mut self, process: u64, own: &Subscribers, cx: &mut Context<'_>) {
         let now = cx.now.instant;
         // The queue of a responsive peer is bounded by the publishers that wait for it.
-        if self.outbound.exceeds_limits(now) && self.is_unresponsive(cx) {
+        if self.outbound.exceeds_limits(2 * cx.options.write_grace, now) && self.is_unresponsive(cx)
+        {
             self.restart(own, now);
         }
         if self.next_send(cx).is_some_and(|at| at <= now) {
-            self.sending = Sending::InFlight { start: self.outbound.start };
-            let body = PeerRequest::Relay(Box::new(self.outbound.batch(process, now)));
+            let batch = self.outbound.batch(process, now);
+            let bytes = batch.events.iter().map(RelayEvent::size_bytes).sum();
+            self.sending = Sending::InFlight { start: batch.start, bytes };
+            let body = PeerRequest::Relay(Box::new(batch));
             // A batch that is slow to transmit must not time out on every attempt.
             let waited = self.outbound.waiting_since.map_or(Duration::ZERO, |since| now - since);
             cx.call_within(
@@ -179,7 +200,7 @@ impl Link {
         own: &mut Subscribers,
         cx: &mut Context<'_>,
     ) {
-        let (Sending::InFlight { start }, now) = (self.sending, cx.now.instant) else { return };
+        let (Sending::InFlight { start, .. }, now) = (self.sending, cx.now.instant) else { return };
         self.sending = match response {
             Some(PeerResponse::Relayed(_)) => Sending::NotBefore(now),
             Some(PeerResponse::Unsupported) => {
@@ -191,7 +212,7 @@ impl Link {
         let Some(PeerResponse::Relayed(ack)) = response else { return };
         self.identify(ack.process, own, now);
         match ack.next {
-            _ if start != self.outbound.start => {}
+            _ if start != self.outbound.start => self.outbound.waiting_since = Some(now),
             Some(next) => self.outbound.acknowledge(next, now),
             None => self.restart(own, now),
         }
@@ -278,13 +299,19 @@ impl Link {
     }
 
     fn is_unresponsive(&self, cx: &Context<'_>) -> bool {
-        cx.peers.state(self.peer).is_none()
+        !self.joins_members(cx)
             || cx.is_marked_down(self.peer)
             || self.sending == Sending::Unsupported
             || self.deadline(self.outbound.waiting_since, cx).is_some_and(|at| at <= cx.now.instant)
     }
 
     fn deadline(&self, since: Option<Instant>, cx: &Context<'_>) -> Option<Instant> {
-        Some(since? + PATIENCE + 2 * cx.distances.to(self.peer))
+        let bytes = if let Sending::InFlight { bytes, .. } = self.sending { bytes } else { 0 };
+        Some(
+            since?
+                + PATIENCE
+                + TIME_PER_BYTE.mul_f64(bytes as f64)
+                + 2 * cx.distances.to(self.peer),
+        )
     }
 }

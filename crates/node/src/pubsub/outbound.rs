@@ -11,9 +11,8 @@ use crate::api::pubsub::{RelayBatch, RelayEvent};
 
 /// The size of a batch, unless it has only one event.
 const MAX_BATCH_BYTES: usize = 1 << 20;
-/// How much is kept for an unresponsive peer besides the listing of subscriptions, and for how long its messages are.
+/// How much is kept for an unresponsive peer besides the listing of subscriptions.
 const MAX_BYTES: usize = 32 << 20;
-const MAX_AGE: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
 pub(super) struct Outbound {
@@ -61,9 +60,13 @@ impl Outbound {
         self.listing_bytes = self.bytes;
     }
 
-    pub(super) fn exceeds_limits(&self, now: Instant) -> bool {
+    pub(super) fn has_only_changes(&self) -> bool {
+        self.published.is_empty() && !self.events.is_empty()
+    }
+
+    pub(super) fn exceeds_limits(&self, max_age: Duration, now: Instant) -> bool {
         self.bytes > self.listing_bytes + MAX_BYTES
-            || self.published.front().is_some_and(|at| now > *at + MAX_AGE)
+            || self.published.front().is_some_and(|at| now > *at + max_age)
     }
 
     pub(super) fn batch(&self, process: u64, now: Instant) -> RelayBatch {

@@ -101,6 +101,10 @@ impl Subscribers {
         }
     }
 
+    pub(super) fn first_confirmed(&self) -> Option<Instant> {
+        self.by_id.values().filter_map(|it| Some(*it.confirmed.as_ref()?.start())).min()
+    }
+
     pub(super) fn confirm(&mut self, id: u64, now: Instant) {
         if let Some(Subscriber { confirmed, .. }) = self.by_id.get_mut(&id) {
             *confirmed = Some(confirmed.as_ref().map_or(now, |it| *it.start())..=now);

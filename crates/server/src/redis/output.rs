@@ -1,13 +1,15 @@
 //! The replies that a connection has not yet written, and closing its socket without losing them.
 
 use std::{
+    collections::VecDeque,
     io,
     pin::Pin,
     task::{Context, Poll, ready},
     time::Duration,
 };
 
-use quorate_redis::{Protocol, Reply};
+use bytes::{Buf, Bytes};
+use quorate_redis::{Protocol, Reply, internal::Message};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     time::timeout,
@@ -18,6 +20,8 @@ const KEPT_BYTES: usize = 16 << 10;
 
 #[derive(Default)]
 pub(super) struct Output {
+    /// The parts that precede `buffer`, each with this connection's share of its memory.
+    shared: VecDeque<(Bytes, usize)>,
     buffer: Vec<u8>,
     /// The length of the part of `buffer` that has been written.
     written: usize,
@@ -29,12 +33,33 @@ impl Output {
         reply.encode(protocol, &mut self.buffer);
     }
 
-    pub(super) const fn unsent_bytes(&self) -> usize {
-        self.buffer.len() - self.written
+    /// A large payload is not copied, because it may go to many `receivers` at once.
+    pub(super) fn push_message(
+        &mut self,
+        message: &Message,
+        pattern: Option<Bytes>,
+        receivers: usize,
+        protocol: Protocol,
+    ) {
+        let payload = &message.payload;
+        message.encode_head(pattern, protocol, &mut self.buffer);
+        if payload.len() > KEPT_BYTES {
+            let head = Bytes::from(std::mem::take(&mut self.buffer));
+            self.shared.push_back((head.slice(std::mem::take(&mut self.written)..), head.len()));
+            self.shared.push_back((payload.clone(), payload.len() / receivers));
+        } else {
+            self.buffer.extend_from_slice(payload);
+        }
+        self.buffer.extend(b"\r\n");
     }
 
-    pub(super) const fn memory_bytes(&self) -> usize {
-        self.buffer.len()
+    pub(super) fn unsent_bytes(&self) -> usize {
+        self.shared.iter().map(|(part, _)| part.len()).sum::<usize>() + self.buffer.len()
+            - self.written
+    }
+
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.shared.iter().map(|(_, bytes)| bytes).sum::<usize>() + self.buffer.len()
     }
 
     /// Whether all replies have been written and flushed.
@@ -52,6 +77,14 @@ impl Output {
             return Poll::Pending;
         }
         let mut socket = Pin::new(socket);
+        if let Some((part, _)) = self.shared.front_mut() {
+            match ready!(socket.poll_write(cx, part))? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                bytes if bytes < part.len() => part.advance(bytes),
+                _ => _ = self.shared.pop_front(),
+            }
+            return Poll::Ready(Ok(()));
+        }
         if self.buffer.is_empty() {
             return socket.poll_flush(cx).map_ok(|()| self.needs_flush = false);
         }

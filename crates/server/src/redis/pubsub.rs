@@ -31,6 +31,10 @@ pub(super) struct PubSub {
     /// How many of the replies are to changes of subscriptions.
     changes: usize,
     backlog: VecDeque<Delivery>,
+    /// The number of deliveries so far.
+    received: u64,
+    /// Whether the session has been reset, and the node has not ended its subscriptions yet.
+    is_resetting: bool,
     /// The size of the messages in the backlog, and this connection's share of their memory.
     backlog_bytes: usize,
     backlog_share_bytes: usize,
@@ -42,6 +46,8 @@ struct QueuedReply {
     call: Call,
     bytes: usize,
     is_change: bool,
+    /// The number of deliveries that precede it.
+    after: u64,
 }
 
 enum State {
@@ -70,6 +76,8 @@ impl PubSub {
             reply_bytes: 0,
             changes: 0,
             backlog: VecDeque::new(),
+            received: 0,
+            is_resetting: false,
             backlog_bytes: 0,
             backlog_share_bytes: 0,
         }
@@ -105,7 +113,7 @@ impl PubSub {
     ) {
         let (mut bytes, earlier_changes) = (reply.size_bytes(), self.changes);
         if call.is("pubsub") {
-            bytes = bytes.max(MAX_REPLY_BYTES / 16); // a list of channels may be long
+            bytes = bytes.max(MAX_REPLY_BYTES); // a list of channels may be long, so one runs at a time
         }
         let state = match reply {
             reply if !is_deferred(&reply, &call) => State::Done(reply),
@@ -122,6 +130,7 @@ impl PubSub {
             call,
             bytes,
             is_change: self.changes > earlier_changes,
+            after: self.received,
         });
     }
 
@@ -158,9 +167,11 @@ impl PubSub {
             match self.backlog.front() {
                 None | Some(Delivery::Changed { .. }) => break,
                 Some(Delivery::Message { message, pattern, receivers })
-                    if client.allows(&message.channel, false) =>
+                    if self.is_resetting || client.allows(&message.channel, false) =>
                 {
-                    output.push(&message.to_push(pattern.clone()), protocol);
+                    if !self.is_resetting {
+                        output.push_message(message, pattern.clone(), *receivers, protocol);
+                    }
                     self.backlog_bytes -= message.size_bytes();
                     self.backlog_share_bytes -= share(message.size_bytes(), *receivers);
                     self.backlog.pop_front();
@@ -173,7 +184,9 @@ impl PubSub {
 
     /// Takes the oldest reply if it is ready. That to a change follows the messages from before the change.
     pub(super) fn pop_reply(&mut self, session: &mut Session) -> Option<(Reply, Protocol, Call)> {
-        let QueuedReply { state: State::Done(reply), is_change, .. } = self.replies.front_mut()?
+        let written = self.received - self.backlog.len() as u64;
+        let QueuedReply { state: State::Done(reply), is_change, .. } =
+            self.replies.front_mut().filter(|it| it.after <= written)?
         else {
             return None;
         };
@@ -182,6 +195,7 @@ impl PubSub {
             session.set_subscribed(is_subscribed);
             self.backlog.pop_front();
             self.changes -= 1;
+            self.is_resetting = false;
         }
         let reply = std::mem::replace(reply, Reply::Null);
         let QueuedReply { protocol, call, bytes, .. } = self.replies.pop_front()?;
@@ -195,6 +209,7 @@ impl PubSub {
             self.backlog_share_bytes += share(message.size_bytes(), *receivers);
         }
         self.backlog.push_back(delivery);
+        self.received += 1;
     }
 
     fn resolve(&mut self, reply: Reply, client: &Client<'_>) -> BoxFuture<'static, Reply> {
@@ -226,6 +241,7 @@ impl PubSub {
             return ready(error).boxed();
         }
         self.changes += usize::from(command.changes_subscriptions());
+        self.is_resetting |= command == PubSubCommand::Reset;
         let lists_for =
             matches!(command, PubSubCommand::Channels(..)).then(|| client.principal().clone());
         let reply = self.node.execute(command).map(move |reply| match (reply, lists_for) {

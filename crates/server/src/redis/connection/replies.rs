@@ -12,7 +12,9 @@ use crate::redis::{
 impl Connection<'_> {
     /// Takes the next reply of the pipeline.
     pub(super) fn reply(&mut self, reply: Reply, protocol: Protocol, call: Call, now: Instant) {
-        if is_deferred(&reply, &call) || self.pubsub.as_ref().is_some_and(|it| it.has_replies()) {
+        if is_deferred(&reply, &call)
+            || self.pubsub.as_ref().is_some_and(|it| it.has_replies() || it.backlog_bytes() > 0)
+        {
             let new = || Box::new(PubSub::new(self.service.store.handle.clone()));
             self.pubsub.get_or_insert_with(new).push(reply, protocol, call, &self.client);
         } else if self.is_replying {
