@@ -103,6 +103,10 @@ impl PubSubClients {
         Self { random, next_us, calls: Vec::new(), open: BTreeMap::new() }
     }
 
+    pub(crate) fn has_acted(&self) -> bool {
+        !self.calls.is_empty()
+    }
+
     /// Checks all subscribers, once the faults have ended.
     pub(crate) fn check(&self, world: &mut World) {
         let until = world.now() + CATCH_UP;
@@ -166,7 +170,9 @@ impl PubSubClients {
 
     fn submit(&mut self, index: usize, command: PubSubCommand, world: &mut World) {
         let command = Command::PubSub { subscriber: index as u64, command };
-        let deadline = Some(crate::Deadline::after(Duration::from_secs(3)));
+        // The wait for a peer starts again after a pause of the node.
+        let deadline =
+            Some(crate::Deadline::after(Duration::from_secs(2)).with_wait(Duration::from_secs(1)));
         self.open.insert(
             world.submit_after(Duration::ZERO, self.calls[index].node, command, deadline),
             index,

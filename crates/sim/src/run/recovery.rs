@@ -40,6 +40,7 @@ impl Run {
         }
         self.world.remark(|| "all faults end".to_owned());
         self.disarm();
+        self.check_subscribers();
         self.actors.nemesis.heal(&mut self.world);
         if self.scenario.rots() {
             self.actors.nemesis.rot_late(&mut self.world);
@@ -47,6 +48,7 @@ impl Run {
         (0..self.world.nodes()).for_each(|node| self.world.scrub(node));
         (0..self.world.nodes()).for_each(|node| self.world.check_sketches(node));
         self.deliver_results();
+
         let round = self.round();
         let mut healed = self.world.now();
         // Two rounds would be enough if one exchange could transfer all keys.
@@ -93,6 +95,15 @@ impl Run {
         self.settled_us = Some(micros(self.world.now()));
         self.world.count_healed();
         self.check_quiet(round);
+    }
+
+    /// Checks the subscribers before the final restart of all nodes, which would excuse any missing message.
+    fn check_subscribers(&mut self) {
+        if self.actors.pubsub.has_acted() {
+            self.actors.nemesis.heal_core(&mut self.world, &[]);
+            self.deliver_results();
+            self.actors.pubsub.check(&mut self.world);
+        }
     }
 
     /// Checks that anti-entropy moves no records between equal replicas, in any of several rounds.

@@ -154,6 +154,13 @@ impl World {
             return false;
         };
         let is_fixed = self.latest_epoch() == 0;
+        // A node may still be running when an operator declares it lost.
+        let is_usable = |owner: &usize| {
+            self.are_connected(request.node, *owner, since_us)
+                && !self
+                    .epochs_from(request.epoch)
+                    .any(|it| self.epoch(it).lost.contains(&name(*owner)))
+        };
         let mut layouts =
             self.epochs_from(request.epoch).flat_map(|it| self.owners_in(it, &request.key));
         layouts.all(|(layout, owners)| {
@@ -162,7 +169,7 @@ impl World {
                 let own = self.zone_since(request.node, request.epoch);
                 let (up, down): (Vec<_>, Vec<_>) = owners
                     .filter(|it| layout.node(name(*it)).is_some_and(|it| it.place.zone == own))
-                    .partition(|it| self.are_connected(request.node, *it, since_us));
+                    .partition(is_usable);
                 return up.len() > down.len();
             }
             // A request that spans a change of N, R or W can need the default quorum of another layout.
@@ -172,8 +179,7 @@ impl World {
             } else {
                 needed.max(default).max(Quorum::majority(layout.n()))
             };
-            owners.filter(|owner| self.are_connected(request.node, *owner, since_us)).count()
-                >= needed
+            owners.filter(is_usable).count() >= needed
         })
     }
 

@@ -426,9 +426,11 @@ impl World {
         let Some(nodes) = promised.and_then(Option::take) else { return };
         let has_majorities = self.owners_in(epoch, key).all(|(_, owners)| {
             let (have, have_not): (Vec<_>, Vec<_>) = owners.partition(|it| nodes.contains(it));
-            // After the loss of a majority, all owners that are left settle the key.
-            have.len() > have_not.len()
-                || have_not.iter().all(|it| self.epoch(epoch).lost.contains(&name(*it)))
+            // After the loss of a majority, all owners that are left settle the key. A sealed node's copy never counts again.
+            let epoch = self.epoch(epoch);
+            let is_lost =
+                |id| epoch.lost.contains(&id) || epoch.suspension(id) == Some(Suspension::Sealed);
+            have.len() > have_not.len() || have_not.into_iter().map(name).all(is_lost)
         });
         if !has_majorities {
             self.breaks(format!("[promise] {key} {version} is written on too few promises"));
