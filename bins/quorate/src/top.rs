@@ -67,7 +67,7 @@ fn render(top: &Top, rows: usize) -> String {
         (
             "BUSIEST CLIENTS",
             &top.clients,
-            |it| it.client.name.clone().unwrap_or(it.client.addr.clone()),
+            |it| it.client.name.clone().unwrap_or_else(|| "(unnamed)".to_owned()),
             "REQUESTS/S",
             1.0,
         ),

@@ -23,7 +23,7 @@ const LISTS = [
   ['hot_keys', 'Hottest keys', 'Key', keyCell, 'Requests/s', rate],
   ['large_keys', 'Largest keys in use', 'Key', keyCell, 'Size', size],
   ['slow_requests', 'Slowest request of each command', 'Key', keyCell, 'Time', latency],
-  ['clients', 'Busiest clients', 'Name', ({ client }) => client.name ?? client.addr, 'Requests/s', rate],
+  ['clients', 'Busiest clients', 'Name', ({ client }) => client.name ?? '(unnamed)', 'Requests/s', rate],
   ['tokens', 'Busiest tokens', 'Name', ({ client }) => client.token, 'Requests/s', rate],
 ];
 
