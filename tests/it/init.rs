@@ -32,6 +32,7 @@ fn mistakes_write_nothing_and_an_existing_directory_is_kept() {
     let read = |name| fs::read_to_string(directory.path().join("cluster").join(name)).unwrap();
     let secret = read("secret");
     assert!(init("db1").stderr.contains("is not overwritten"));
+    assert!(init("revoke client").stderr.contains("has only one token"));
     assert_eq!(read("n1/secret"), secret);
 }
 

@@ -40,7 +40,7 @@ pub(crate) fn await_no_warning(node: &Node, kind: &str) {
 #[test]
 fn other_nodes_warn_of_a_change_until_it_is_applied_everywhere() {
     let mut cluster = Cluster::of(2).field("n", 1).field("r", 1).field("w", 1).start();
-    await_warning(cluster.node("n1"), "few_copies", "--n 2");
+    await_warning(cluster.node("n1"), "few_copies", "Add a third node");
     for (value, kind, text) in [
         (json!("many"), "reload_failed", "reload of n2"),
         (json!(1000), "restart_needed", "n2 has not applied the change of max_value_bytes."),

@@ -20,6 +20,8 @@ use crate::{
     terminal::print,
 };
 
+const UPDATE_MEMBERS: &str = "Once it has joined, replace nodes.json with the output of `quorate layout --print-config`,\nand run `quorate init update`.";
+
 pub(crate) fn run(args: &InitArgs) -> Result<ExitCode> {
     print(match &args.command {
         None => create(args)?,
@@ -93,7 +95,7 @@ fn change(command: &InitCommand, args: &InitArgs) -> Result<String> {
             ensure!(!args.dir.join(&id).exists(), "{shown}/{id} exists, and is not overwritten");
             Authority::load(&directory)?.issue(&hosts.nodes[first_changed..], &hosts, args.days)?;
             format!(
-                "Add it to the layout:\n  quorate layout change --add {id} --config {shown}/nodes.json\n\n{}",
+                "Add it to the layout:\n  quorate layout change --add {id} --config {shown}/nodes.json\n\n{UPDATE_MEMBERS}\n\n{}",
                 proxy_steps(&args.dir, &hosts)
             )
         }
@@ -113,7 +115,13 @@ fn change(command: &InitCommand, args: &InitArgs) -> Result<String> {
             )
         }
         InitCommand::Revoke { role } => {
-            directory.write(role.file(), directory.newest_token(*role)? + "\n")?;
+            let newest = directory.newest_token(*role)?;
+            ensure!(
+                directory.read(role.file())?.trim() != newest,
+                "{} has only one token, which stays valid; run `quorate init rotate` first",
+                role.file()
+            );
+            directory.write(role.file(), newest + "\n")?;
             String::new()
         }
         InitCommand::Update => {

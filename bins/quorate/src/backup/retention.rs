@@ -4,6 +4,7 @@ use std::{
     fs,
     num::NonZeroUsize,
     path::{Path, PathBuf},
+    time::{Duration, UNIX_EPOCH},
 };
 
 use anyhow::{Context, Result};
@@ -12,10 +13,25 @@ use time::UtcDateTime;
 /// The name of a backup, with a 0 for each digit.
 const PATTERN: &str = "quorate-00000000T000000.000Z.jsonl";
 
-/// Creates the directory if necessary.
+/// A backup that has written nothing for this long was killed.
+const ABANDONED_AFTER: Duration = Duration::from_secs(3600);
+
+/// Creates the directory if necessary, and removes what killed backups have left there.
 pub(super) fn next_path(directory: &Path, unix_ms: u64) -> Result<PathBuf> {
     fs::create_dir_all(directory)
         .with_context(|| format!("cannot create the directory {}", directory.display()))?;
+    for entry in fs::read_dir(directory)?.flatten() {
+        let is_unfinished = entry
+            .file_name()
+            .to_str()
+            .is_some_and(|it| it.starts_with(".quorate-") && it.ends_with(".unfinished"));
+        if is_unfinished
+            && entry.metadata()?.modified()? + ABANDONED_AFTER
+                < UNIX_EPOCH + Duration::from_millis(unix_ms)
+        {
+            fs::remove_file(entry.path())?;
+        }
+    }
     let time = UtcDateTime::from_unix_timestamp_nanos(i128::from(unix_ms) * 1_000_000)?;
     let ((year, month, day), (hour, minute, second, ms)) =
         (time.to_calendar_date(), time.as_hms_milli());

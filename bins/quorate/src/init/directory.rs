@@ -84,15 +84,22 @@ impl Directory {
                 entry?.file_name().into_string().ok().filter(|name| name.ends_with(".token")),
             );
         }
+        let binary = fs::read(env::current_exe()?)?;
         for node in &hosts.nodes {
             let own = |name: &str| format!("{}/{name}", node.id);
             shared.iter().try_for_each(|name| self.write(&own(name), self.read(name)?))?;
             FIXED_FILES.iter().try_for_each(|(name, text)| self.write(&own(name), text))?;
             let options = own(&format!("{}.env", node.id));
             if !self.0.join(&options).exists() {
-                self.write(&own("quorate"), fs::read(env::current_exe()?)?)?;
                 self.write(&options, hosts.node_options(node))?;
             }
+            self.write(&own("origin"), format!("{} {}\n", hosts.origin, node.id))?;
+            if !fs::read(self.0.join(own("quorate"))).is_ok_and(|old| old == binary) {
+                self.write(&own("quorate"), &binary)?;
+            }
+            Self(self.0.join(&node.id))
+                .check()
+                .context("nodes get only the file secret, and files that are named NAME.token")?;
         }
         let (authority, token) = (self.read("tls/ca.crt")?, self.newest_token(Role::Client)?);
         self.write("client/ca.crt", &authority)?;

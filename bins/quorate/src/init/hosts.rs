@@ -20,6 +20,8 @@ pub(super) struct Hosts {
     pub(super) redis_port: u16,
     /// The number of nodes that have ever been listed, so that the id of a removed one is not used again.
     issued: usize,
+    /// Random, so that `install` never replaces the files of another cluster.
+    pub(super) origin: String,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -38,6 +40,7 @@ impl Hosts {
             port: args.port,
             redis_port: args.redis_port,
             issued: 0,
+            origin: super::random_token()?.trim().to_owned(),
         };
         for host in &args.hosts {
             hosts.add(host, false)?;
@@ -82,6 +85,11 @@ impl Hosts {
             (self.nodes.len().min(3), format!("  \"redis_addr\": \":{}\",\n", self.redis_port));
         include_str!("files/nodes.json.in")
             .replace("{nodes}", &self.nodes.iter().map(node).collect::<Vec<_>>().join(",\n"))
+            .replace(
+                "{allowed_hosts}",
+                &serde_json::json!(self.proxy.iter().map(|it| bracketed(it)).collect::<Vec<_>>())
+                    .to_string(),
+            )
             .replace("{copies}", &copies.to_string())
             .replace("{majority}", &(copies / 2 + 1).to_string())
             .replace("{redis}\n", if cfg!(feature = "redis") { &redis } else { "" })

@@ -96,7 +96,7 @@ impl View<'_> {
             _ => return None,
         };
         Some(format!(
-            "The certificate of {own} or its CA {when}. Renew it, for example with `quorate init renew`."
+            "The certificate of {own} or its CA {when}. Renew the certificate, for example with `quorate init renew`, and replace the CA if this warning remains."
         ))
     }
 
@@ -114,7 +114,8 @@ impl View<'_> {
     fn few_copies(&self) -> Option<String> {
         let (copies, wanted) = (self.sizes().n, self.node.ring().nodes().len().min(3));
         (copies < wanted && !self.node.is_changing_layout()).then(|| {
-            format!("With N={copies}, keys have too few copies to tolerate a failed node. Run `quorate layout change --n {wanted}`.")
+            let first = if wanted < 3 { "Add a third node, and run" } else { "Run" };
+format!("With N={copies}, keys have too few copies to tolerate a failed node. {first} `quorate layout change --n 3`.")
         })
     }
 
