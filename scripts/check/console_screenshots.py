@@ -25,6 +25,7 @@ CHART_SECONDS = 60
 PUBLISHED = {
     ("healthy", "light"): "console-overview.png",
     ("dead-node", "dark"): "console-node-down.png",
+    ("top", "light"): "console-top.png",
     ("siblings", "light"): "console-siblings.png",
 }
 JSON = {"Content-Type": "application/json"}
@@ -111,6 +112,10 @@ def tour(binary: str, cluster: LocalCluster, tab: Tab, camera: Camera, *, takes_
         time.sleep(CHART_SECONDS)
         tab.wait_for("all replicas were equal")
         camera.take("healthy")
+        tab.call("Page.navigate", url=f"http://{member}/ui#/top/")
+        tab.wait_for("Hottest keys")
+        camera.take("top")
+        tab.call("Page.navigate", url=f"http://{member}/ui#/")
         cluster.kill("n2")
         tab.wait_for("n2 has been down for [12]\\d s")
         camera.take("dead-node")

@@ -1,0 +1,179 @@
+#!/usr/bin/env python3
+"""Run the commands of docs/deploy.md, while HTTP and Redis clients use the cluster through HAProxy without retries.
+
+Usage: QUORATE_BIN=path/to/quorate scripts/check/guide.py
+
+It needs root, and runs in namespaces of its own. scripts/lib/fake-hosts provides the hosts.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import socket
+import ssl
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
+from http import HTTPStatus
+from http.client import HTTPException, HTTPSConnection
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+ROOT = Path(__file__).resolve().parents[2]
+NAMESPACES = ["unshare", "--mount", "--net", "--pid", "--kill-child", "--mount-proc"]
+NODES = [f"10.0.0.{number}" for number in range(1, 5)]
+PROXY = "10.0.0.10"
+TIMEOUT_SECONDS = 120
+
+
+class Client:
+    """An application with the files of `cluster/client`. Each request opens a connection."""
+
+    def __init__(self) -> None:
+        """Read the current files."""
+        self.token = Path("cluster/client/token").read_text().strip()
+        self.tls = ssl.create_default_context(cafile="cluster/client/ca.crt")
+        self.tls.verify_flags |= ssl.VERIFY_X509_STRICT
+
+    def put(self, host: str = PROXY) -> int:
+        """Write a key over HTTP, and return the status."""
+        with closing(HTTPSConnection(host, 9001, context=self.tls, timeout=10)) as connection:
+            connection.request("PUT", "/kv/load", "value", {"Authorization": f"Bearer {self.token}"})
+            return connection.getresponse().status
+
+    def redis(self, command: str, database: int = 0, host: str = PROXY) -> str:
+        """Return the first line of the reply to a command."""
+        with self.tls.wrap_socket(socket.create_connection((host, 6379), 10), server_hostname=host) as stream:
+            stream.sendall(f"AUTH {self.token}\r\nSELECT {database}\r\n{command}\r\n".encode())
+            with stream.makefile() as replies:
+                return [replies.readline() for _ in range(3)][-1].strip()
+
+
+class Load:
+    """Requests that must all succeed."""
+
+    def __init__(self) -> None:
+        """Prepare the load without starting it."""
+        self.client = Client()
+        self.rounds = 0
+        self.stop = threading.Event()
+
+    def run(self) -> None:
+        """Write and count until stopped."""
+        while not self.stop.wait(0.01):
+            expect(self.client.put(), HTTPStatus.NO_CONTENT)
+            expect(self.client.redis("INCR count"), f":{self.rounds + 1}")
+            self.rounds += 1
+
+
+def expect(actual: object, expected: object) -> None:
+    """Exit unless the two are equal."""
+    if actual != expected:
+        sys.exit(f"FAILED: expected {expected!r}, got {actual!r}")
+
+
+def eventually(what: str, holds: Callable[[], bool]) -> None:
+    """Wait for a condition."""
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    while time.monotonic() < deadline:
+        with suppress(OSError, HTTPException):
+            if holds():
+                return
+        time.sleep(0.1)
+    sys.exit(f"FAILED: not in time: {what}")
+
+
+def certificates() -> set[str]:
+    """Return the certificates that the nodes present."""
+    return {ssl.get_server_certificate((host, 9001), timeout=10) for host in NODES}
+
+
+def follow_guide() -> None:
+    """Run each shell block, and check its effect."""
+    guide = (ROOT / "docs/deploy.md").read_text().split("\n## Containers")[0]
+    blocks = re.findall(r"```sh\n(.*?)```", guide, re.DOTALL)
+
+    def run(part: str) -> None:
+        block = blocks.pop(0)
+        expect(part if part in block else block, part)
+        subprocess.run(["bash", "-euxo", "pipefail", "-c", block], check=True, timeout=TIMEOUT_SECONDS)
+
+    for part in ("quorate init", "/install", "quorate status"):
+        run(part)
+    load = Load()
+    eventually("the nodes serve", lambda: all(load.client.redis("SET a 1", 1, it) == "+OK" for it in NODES[:3]))
+    run("haproxy")
+    eventually("the proxy serves", lambda: load.client.redis("PING") == "+PONG")
+    with ThreadPoolExecutor() as threads:
+        running = threads.submit(load.run)
+        try:
+            operate(run, load)
+        finally:
+            load.stop.set()
+            running.result()
+    expect(blocks, [])
+    status = ["ssh", f"root@{NODES[3]}", "quorate", "status"]
+    eventually("there is no warning", lambda: b"warning" not in subprocess.check_output(status))
+    sys.stdout.write(f"guide: {2 * load.rounds} requests through the proxy, and none failed\n")
+
+
+def operate(run: Callable[[str], None], load: Load) -> None:
+    """Follow the sections after the setup."""
+    run("client/profile")
+    run("init add")
+    run("--print-config")
+
+    before = certificates()
+    run("init renew")
+    eventually("all certificates are new", lambda: not certificates() & before)
+
+    run("init rotate")
+    old, new = load.client, Client()
+    eventually("the new token works", lambda: all(new.put(it) == HTTPStatus.NO_CONTENT for it in NODES))
+    load.client, rounds = new, load.rounds
+    eventually("the load uses it", lambda: load.rounds > rounds)
+    run("init revoke")
+    eventually("the old token fails", lambda: all(old.put(it) == HTTPStatus.UNAUTHORIZED for it in NODES))
+
+    run("quorate-backup")
+    expect((new.redis("FLUSHDB", 1), new.redis("EXISTS a", 1)), ("+OK", ":0"))
+    run("--db 1")
+    expect(new.redis("INCR a", 1), ":2")
+    rounds = load.rounds
+    eventually("the counter in database 0 continues", lambda: load.rounds > rounds + 1)
+
+
+def main() -> None:
+    """Enter the namespaces, and prepare the addresses and the commands."""
+    if sys.argv[1:] != ["--inside"]:
+        if os.geteuid() != 0 or subprocess.run([*NAMESPACES, "true"], check=False).returncode != 0:
+            sys.stdout.write("skipped: the deployment guide, which needs root and namespaces\n")
+            return
+        os.environ["QUORATE_BIN"] = str(Path(os.environ["QUORATE_BIN"]).resolve())
+        with tempfile.TemporaryDirectory() as work:
+            command = [*NAMESPACES, sys.executable, str(Path(__file__).resolve()), "--inside"]
+            code = subprocess.run(command, cwd=work, check=False).returncode
+            for log in Path(work).glob("hosts/*/home/*.log") if code else []:
+                sys.stderr.write(f"--- {log.name}\n{log.read_text()[-2000:]}")
+        sys.exit(code)
+    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+    subprocess.run(["ip", "address", "add", f"{PROXY}/24", "dev", "lo"], check=True)
+    commands = Path.cwd() / "commands"
+    commands.mkdir()
+    (commands / "quorate").symlink_to(os.environ["QUORATE_BIN"])
+    for name in ("ssh", "scp", "systemctl"):
+        (commands / name).symlink_to(ROOT / "scripts/lib/fake-hosts")
+    os.environ.update(PATH=f"{commands}:{os.environ['PATH']}:/usr/sbin", HOSTS=str(Path.cwd() / "hosts"))
+    follow_guide()
+
+
+if __name__ == "__main__":
+    main()
