@@ -12,7 +12,10 @@ use quorate_planted::{buggify, planted};
 use quorate_record::{Key, Record, RecordView, decode_record_view, encode_record};
 
 use super::{
-    Core, KIND_RECORD, StoreOptions, read::len, reclaim::DiskPressure, shards::encode_promise,
+    Core, KIND_RECORD, StoreOptions,
+    read::len,
+    reclaim::{DiskPressure, Reclaim},
+    shards::encode_promise,
     usage::Named,
 };
 use crate::{
@@ -268,14 +271,15 @@ fn move_frames(
 ) -> Result<(Option<u64>, u64), CompactError> {
     // Buffer the records so that their index lookups can be prefetched together, which is worth the copy.
     let (mut found, mut payloads) = (Vec::new(), Vec::new());
-    let expired_ms = core.reclaim().expired_ms;
+    let Reclaim { expired_ms, expired_seq, .. } = *core.reclaim();
     let walked = core.log.walk(segment, offset, max_bytes, &mut |frame| {
         // Only records are copied here. The latest ceiling and notes are copied separately, and older ones are dead.
         if frame.kind == KIND_RECORD
             && let Ok(record) = decode_record_view(frame.payload)
         {
             let start = payloads.len();
-            let is_stripped = encode_stripped(&record, expired_ms, &mut payloads).is_some();
+            let is_stripped = frame.seq <= expired_seq
+                && encode_stripped(&record, expired_ms, &mut payloads).is_some();
             if !is_stripped {
                 payloads.extend_from_slice(frame.payload);
             }

@@ -29,6 +29,8 @@ pub(super) struct Reclaim {
     pub(super) pressure: DiskPressure,
     /// Compaction strips the values that have expired by this time.
     pub(super) expired_ms: u64,
+    /// The last frame that `expired_ms` applies to. Later ones may have been written after fast clocks were corrected.
+    pub(super) expired_seq: u64,
     /// The bytes that stripping would free in each segment, as of `counted_ms`.
     pub(super) strippable: BTreeMap<u64, u64>,
     counted_ms: u64,
@@ -42,14 +44,15 @@ impl Store {
         self.core.log.space.set_recycling(pressure == DiskPressure::None);
     }
 
-    /// Lets compaction remove the contents of the values that have expired by `at_ms`; 0 stops that.
+    /// Lets compaction remove the contents of the values stored so far that have expired by `at_ms`; 0 stops that.
     #[doc(hidden)]
     pub fn strip_expired(&self, at_ms: u64) {
+        let seq = self.last_seq();
         let mut reclaim = self.core.reclaim();
         if at_ms < reclaim.counted_ms {
             (reclaim.strippable, reclaim.counted_ms) = (BTreeMap::new(), 0);
         }
-        reclaim.expired_ms = at_ms;
+        (reclaim.expired_ms, reclaim.expired_seq) = (at_ms, seq);
     }
 
     /// The time that was last passed to [`strip_expired`](Self::strip_expired).

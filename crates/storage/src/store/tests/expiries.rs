@@ -168,3 +168,16 @@ fn compaction_strips_expired_values_and_keeps_their_digest() {
     assert_eq!(store.digest(0..=u64::MAX), digest);
     assert_eq!(store.expired(20, usize::MAX).count, 200);
 }
+
+#[test]
+fn a_value_written_after_fast_clocks_were_corrected_is_not_stripped() {
+    let (_, store) = store();
+    store.strip_expired(1_000);
+    let record = Record { value: Some(vec![7; 900].into()), ..expiring(10, 20) };
+    for number in 0..200 {
+        write(&store, number, record.clone());
+    }
+    compact(&store);
+    assert!(store.stats().compacted_segments > 0);
+    assert!((0..200).all(|number| get(&store, number).as_ref() == Some(&record)));
+}
