@@ -54,7 +54,15 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
         self.goal == Goal::Round
             && !self.may_be_stored
             && !self.waiting.is_empty()
-            && self.has_responsive_majority()
+            && (self.has_responsive_majority() || self.needs_silent_owners())
+    }
+
+    /// Whether every majority includes an owner that has yet to respond, so that another attempt would wait for it too.
+    fn needs_silent_owners(&self) -> bool {
+        let owners = self.owners.iter().map(|(owner, _)| owner);
+        !self.is_majority(
+            owners.filter(|it| !self.waiting.contains(it) && !self.skipped.contains(it)),
+        )
     }
 
     /// Sets a timer if the owners that have responded suffice for another attempt.

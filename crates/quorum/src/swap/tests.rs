@@ -438,3 +438,15 @@ fn an_update_of_a_key_that_has_lost_its_majority_requests_no_promise() {
     let error = PutError::TooFewReplicas { needed: 2, acked: 0, outcome: Outcome::Rejected };
     assert_eq!(actions(&mut swap), [SwapAction::Reply(Err(SwapError { error, name: None }))]);
 }
+
+#[test]
+fn a_rejected_round_waits_for_an_owner_that_its_retry_would_need() {
+    let now = origin();
+    let mut swap = Machine::start(&[1, 2, 3], Goal::Round, None, 7, TIMEOUT, now);
+    swap.set_down(|owner| *owner == 3, now);
+    swap.handle(SwapEvent::Issued { version: 10 }, now);
+    handle(&mut swap, [promised(1, 1, None), promised(2, 1, None)], now);
+    swap.handle(SwapEvent::Evaluated { round: 1, is_changed: true }, now);
+    handle(&mut swap, [1, 2].map(|from| SwapEvent::Below { from, round: 2, by: 20 }), now);
+    assert!(swap.was_rejected(&10));
+}
