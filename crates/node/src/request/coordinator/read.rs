@@ -194,6 +194,10 @@ impl Coordinator {
         outcome: Result<PeerResponse, Failure>,
         cx: &mut Context<'_>,
     ) {
+        // A read from the fast path may prefer another replica by now, and ignores this response. It must be able to ask again.
+        if let Some(read) = self.reads.get_mut(&id) {
+            read.already_sent.retain(|node| *node != from);
+        }
         if from == cx.id {
             let own = match &outcome {
                 Ok(PeerResponse::Found(Some(record))) if !record.version.is_buried() => {

@@ -332,3 +332,35 @@ fn an_atomic_write_that_meets_promises_reports_contention() {
     };
     assert!(failure.is_contended(), "{failure:?}");
 }
+
+#[test]
+fn a_read_from_the_fast_path_goes_on_whichever_replica_it_has_contacted() {
+    for [contacted, other] in [["n2", "n3"].map(id), ["n3", "n2"].map(id)] {
+        let (mut surroundings, mut coordinator) = (Surroundings::new(3), Coordinator::default());
+        let now = surroundings.now.instant;
+        let own = record(0);
+        let read = HandedOverRead {
+            request: 1,
+            key: key("k"),
+            quorum: (Quorum::new(3, 2, 2, false).unwrap(), false),
+            timeout: TIMEOUT,
+            began: now,
+            own: own.clone(),
+            to: contacted,
+            asked: now,
+            call: 100,
+            hedge_after: 10 * MS,
+        };
+        coordinator.take_over_read(101, read, &mut surroundings.context());
+        let mut pending = vec![contacted];
+        while let Some(from) = pending.pop() {
+            let found = PeerResponse::Found(Some(own.clone()));
+            let outcome = if from == other { Err(Failure::Refused) } else { Ok(found) };
+            coordinator.read_responded(101, from, now, outcome, &mut surroundings.context());
+            if coordinator.reads.contains_key(&101) {
+                pending.extend(surroundings.requests().into_iter().map(|(to, _)| to));
+            }
+        }
+        assert!(matches!(surroundings.replies()[..], [(1, Reply::Read(_))]));
+    }
+}
