@@ -343,7 +343,7 @@ fn a_prefix_that_misses_a_redis_database_shows_how_to_select_it() {
     let backup = quorate(&cluster, &["export"]);
     quorate(&cluster, &["delete", "--escaped", key]);
     let missed = try_import(&cluster, &["--prefix", "user:"], &backup);
-    assert!(missed.stderr.contains(r"--escaped --prefix '\xffquorate/dbN/user:'"), "{missed:?}");
+    assert!(missed.stderr.contains("with --db N"), "{missed:?}");
     import(&cluster, &["--escaped", "--prefix", r"\xffquorate/db1/user:"], &backup);
     assert_eq!(cluster.node("n1").get(b"\xffquorate/db1/user:\0").text(), "meow");
 }
