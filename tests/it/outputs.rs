@@ -54,6 +54,8 @@ fn no_command_panics_if_its_output_is_closed_or_on_a_full_disk() {
         &["list"],
         &["status"],
         &["status", "--json"],
+        &["top"],
+        &["init", "127.0.0.1"],
         &["converge"],
         &["backup", "monday"],
         &["restore", "nowhere", "new"],
