@@ -50,7 +50,8 @@ pub(crate) fn judge(
     found.extend(check::regular(&history, |_| true));
     found.extend(check::order(&history, |_| true));
     found.extend(check::read_order(&history, atomic));
-    found.extend(check::atomic(&history, false, atomic));
+    let not_atomic = check::atomic(&history, false, atomic).into_iter();
+    found.extend(not_atomic.filter(|it| !check::is_rewritten_tombstone(&history, it)));
     if let Some(last) = &last {
         found.extend(check::durable(&history, last, |_| true));
         found.extend(check::resurrection(&history, last, Some(ended.settled_us), |_| true));

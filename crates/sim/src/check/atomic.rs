@@ -51,6 +51,24 @@ pub fn atomic(
     violations
 }
 
+/// Whether a violation is only a tombstone that a round may have stored again under a new version, as it does if the write-back of an
+/// atomic read is blocked. That requires an earlier delete after which no value was read.
+///
+/// The simulator knows the versions of rounds. This is for histories that were recorded from outside.
+#[doc(hidden)]
+#[must_use]
+pub fn is_rewritten_tombstone(history: &History, violation: &Violation) -> bool {
+    let ViolationKind::UnexplainedTombstone { version } = *violation.fault else { return false };
+    let ops = || history.of_key(&violation.key).iter().map(|&id| history.op(id));
+    let reads = || ops().filter_map(Op::seen);
+    let first_read_us = reads().filter(|it| it.version == Some(version)).map(|it| it.at_us).min();
+    let values = reads().filter_map(|it| it.value.and(it.version));
+    let last_value = values.filter(|it| *it < version).max();
+    ops()
+        .filter(|op| op.is_delete() && op.may_exist() && Some(op.invoke_us) <= first_read_us)
+        .any(|op| op.version().is_none_or(|it| last_value < Some(it) && it < version))
+}
+
 /// The origin of the value that a read returned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Source {

@@ -65,7 +65,7 @@ mod resurrection;
 mod table;
 mod violation;
 
-pub use atomic::atomic;
+pub use atomic::{atomic, is_rewritten_tombstone};
 pub use converged::converged;
 pub use durable::{Last, durable};
 pub use ghosts::ghosts;

@@ -1,5 +1,5 @@
 use crate::notation::{Bad, Example, Good, check_all, fault_name};
-use quorate_simulator::check::atomic;
+use quorate_simulator::check::{atomic, is_rewritten_tombstone};
 
 const GOOD: &[Good] = &[
     ("one after another", "put 1 0..10 v1; get 20..30 = 1 v1; put 2 40..50 v2; get 60..70 = 2 v2"),
@@ -140,4 +140,19 @@ fn without_a_record_a_read_may_stand_for_any_delete_if_tombstones_are_purged() {
 
     let example = Example::parse("put 1 0..10 v1; get 20..30 = none; delete 2 40..50 v2");
     assert_eq!(atomic(&example.history, false, |_| true).len(), 1);
+}
+
+#[test]
+fn only_the_tombstone_of_the_latest_delete_can_get_a_new_version() {
+    for (text, is_rewritten) in [
+        ("delete 1 0..10 v1; get 20..30 = none v1; get 40..50 = none v7", true),
+        ("put 1 0..10 v1; get 40..50 = none v7", false),
+        ("get 0..10 = none v7; delete 1 20..?", false),
+        ("delete 1 0..10 v1; put 2 5..20 v2; get 25..30 = 2 v2; get 40..50 = none v7", false),
+    ] {
+        let history = Example::parse(text).history;
+        let violations = atomic(&history, false, |_| true);
+        assert_eq!(violations.len(), 1, "{text}");
+        assert_eq!(is_rewritten_tombstone(&history, &violations[0]), is_rewritten, "{text}");
+    }
 }
