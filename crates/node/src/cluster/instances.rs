@@ -67,8 +67,10 @@ pub(crate) struct Instances {
     /// For each peer that has rejected this process: the process that it prefers, and when that expires.
     rivals: BTreeMap<NodeId, (Process, Instant)>,
     facts_sent: u64,
-    /// The claims that were sent last. They are sent in full until `send_claims_until`.
+    /// The claims that were sent last. They are sent in full until `send_claims_until`, and until every connected peer has
+    /// responded to a status request from after `claims_changed`.
     own_claims: Vec<(NodeId, Instance, bool)>,
+    claims_changed: Option<Instant>,
     send_claims_until: Option<Instant>,
     /// When the claims were last checked for changes; `None` if a connection has opened or closed since.
     looked: Option<Instant>,
@@ -177,15 +179,18 @@ impl Instances {
 
     /// Whether peers need the full list of accepted processes.
     fn is_unsettled(&self, now: Instant) -> bool {
+        // A peer that has missed a change would take a restarted node for a duplicate.
+        let needs_claims = |it: &PeerFacts| it.has_pending || it.as_of < self.claims_changed;
         !self.arrivals.is_empty()
             || self.send_claims_until.is_some_and(|until| now < until)
-            || self.peers.values().filter_map(|known| known.facts.as_ref()).any(|it| it.has_pending)
+            || self.peers.values().filter_map(|known| known.facts.as_ref()).any(needs_claims)
     }
 
-    fn note_own_claims(&mut self, claims: &[Claim], until: Instant) {
+    fn note_own_claims(&mut self, claims: &[Claim], now: Instant, until: Instant) {
         let claims = claims.iter().map(Claim::summary);
         if !claims.clone().eq(self.own_claims.iter().copied()) {
             (self.own_claims, self.send_claims_until) = (claims.collect(), Some(until));
+            self.claims_changed = Some(now);
         }
     }
 
@@ -493,7 +498,7 @@ impl Instances {
             .values()
             .map(|arrival| Claim { is_pending: true, ..Claim::new(arrival.peer, arrival.process) });
         let claims: Vec<Claim> = accepted.chain(pending).collect();
-        self.note_own_claims(&claims, now + SEND_CLAIMS_FOR + peers.longest_rest());
+        self.note_own_claims(&claims, now, now + SEND_CLAIMS_FOR + peers.longest_rest());
         let (number, cluster) = (self.facts_sent, self.cluster_id());
         Facts { number, cluster, claims: Some(claims), ..Facts::default() }
     }

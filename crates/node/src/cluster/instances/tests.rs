@@ -47,6 +47,20 @@ fn a_change_of_the_accepted_processes_is_told_until_every_resting_peer_was_pinge
 }
 
 #[test]
+fn a_change_of_the_accepted_processes_is_repeated_until_a_partitioned_peer_responds() {
+    let mut surroundings = Surroundings::new(3);
+    let mut instances = instances(&mut surroundings);
+    let facts = Facts { number: 1, claims: Some(Vec::new()), ..Facts::default() };
+    instances.told(id("n3"), facts, &surroundings.context());
+    let changed = surroundings.now.instant;
+    instances.facts(surroundings.context().peers, changed);
+    let later = changed + 10 * SEND_CLAIMS_FOR;
+    assert!(instances.is_unsettled(later));
+    instances.answered(id("n3"), later);
+    assert!(!instances.is_unsettled(later));
+}
+
+#[test]
 fn a_node_of_which_a_peer_has_accepted_another_process_is_disputed() {
     let mut surroundings = Surroundings::new(3);
     let mut instances = instances(&mut surroundings);
