@@ -149,7 +149,7 @@ impl PubSub {
         self.announce(cx.now.instant);
         self.links.retain(|_, link| {
             self.first_position = self.first_position.max(link.outbound.end());
-            link.joins_members(cx)
+            link.is_between_members(cx)
         });
         self.links.values_mut().for_each(|link| link.send(self.process, &self.subscribers, cx));
         self.next_wake = self.links.values().filter_map(|link| link.next_wake(cx)).min();

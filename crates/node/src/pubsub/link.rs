@@ -115,7 +115,7 @@ impl Link {
         self.outbound.push(RelayEvent::Listed, now);
     }
 
-    pub(super) fn joins_members(&self, cx: &Context<'_>) -> bool {
+    pub(super) fn is_between_members(&self, cx: &Context<'_>) -> bool {
         cx.epoch.is_member && cx.peers.state(self.peer).is_some()
     }
 
@@ -299,7 +299,7 @@ impl Link {
     }
 
     fn is_unresponsive(&self, cx: &Context<'_>) -> bool {
-        !self.joins_members(cx)
+        !self.is_between_members(cx)
             || cx.is_marked_down(self.peer)
             || self.sending == Sending::Unsupported
             || self.deadline(self.outbound.waiting_since, cx).is_some_and(|at| at <= cx.now.instant)
