@@ -21,6 +21,7 @@ pub(super) struct RetryState {
     pub(super) attempts: Vec<EarlierAttempt>,
     /// The id of each forwarded copy whose response is overdue.
     pub(super) overdue_copies: Vec<u64>,
+    pub(super) was_taken_back: bool,
 }
 
 /// Where a client's operation runs next.

@@ -133,7 +133,7 @@ impl Coordinator {
                 self.forwarding.avoid(to, waited.min(AVOID_AFTER_TIMEOUT), now);
             }
             if is_stuck || is_hasty || self.overdue.is_unresponsive(to) {
-                self.take_back(id, is_stuck, cx);
+                self.take_back(id, cx);
             }
         }
         if self.forwarding.len() > 0 {
@@ -145,14 +145,15 @@ impl Coordinator {
         self.overdue.probes.remove(&peer);
     }
 
-    fn take_back(&mut self, id: u64, is_stuck: bool, cx: &mut Context<'_>) {
+    fn take_back(&mut self, id: u64, cx: &mut Context<'_>) {
         let Some(mut sent) = self.forwarding.sent.remove(&id) else { return };
+        let is_second_time = std::mem::replace(&mut sent.pending.retry.was_taken_back, true);
         if sent.ticket.is_some() {
             sent.pending.retry.overdue_copies.push(id);
             self.overdue.copies.insert(id, None);
         }
         // The owners may be cut off from each other, but not from this node.
-        if is_stuck && sent.pending.retry.overdue_copies.len() > 1 {
+        if is_second_time {
             return self.retry_locally(sent.into_lost(), false, cx);
         }
         self.retry_elsewhere(sent.into_lost(), cx);
