@@ -216,3 +216,22 @@ fn p13_a_counter_survives_the_loss_of_its_preferred_coordinator() {
         eventually_some("the counter is read", PATIENCE, || get(node, "hot").text().parse::<u64>());
     assert_eq!((sum, failed.into_inner()), (done.into_inner(), 0));
 }
+
+#[test]
+fn atomic_writes_to_all_owners_race_with_updates_without_errors() {
+    let cluster = cluster(3);
+    thread::scope(|scope| {
+        for node in cluster.nodes() {
+            scope.spawn(move || {
+                for _ in 0..30 {
+                    send(node, "POST", "count?add=1", &[]).expect_status(200);
+                    let path = format!("/kv/count?consistency=atomic&w=3&{LONG}");
+                    let reply = node.request("PUT", &path, b"0").expect_status(204);
+                    let receipt = reply.header("quorate-receipt");
+                    assert!(receipt.starts_with("w=3/3"), "{receipt}");
+                    assert!(["n1", "n2", "n3"].iter().all(|id| receipt.contains(id)), "{receipt}");
+                }
+            });
+        }
+    });
+}

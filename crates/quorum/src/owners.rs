@@ -73,6 +73,23 @@ impl<I: Clone + Ord> Owners<I> {
         self
     }
 
+    /// The `w` and `n` that a receipt reports: those of the old layout during a change.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn write_quorum(&self) -> (usize, usize) {
+        (self.quorums.first().w(), self.quorums.first().n())
+    }
+
+    /// Whether the owners that `counts` selects are a write quorum in every layout.
+    #[doc(hidden)]
+    pub fn has_write_quorum(&self, counts: impl Fn(&I) -> bool) -> bool {
+        self.quorums.iter().all(|(layout, quorum)| {
+            let owners =
+                self.owners.iter().filter(|(it, layouts)| layouts.has(layout) && counts(it));
+            owners.count() >= quorum.w()
+        })
+    }
+
     pub(crate) fn are_distinct(&self) -> bool {
         are_distinct(&self.iter().chain(&self.fallbacks).collect::<Vec<_>>())
     }

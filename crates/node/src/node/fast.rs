@@ -19,7 +19,7 @@ use crate::{
     replica,
     request::{
         KeyRequest,
-        coordinator::{announces_version, max_wait_for_node, resolve_ttl},
+        coordinator::{max_wait_for_node, resolve_ttl},
         fast::{
             Compared, FastRead, FastRequest, FastWrite, MAX_DISTANCE, MAX_OWNERS, call_id, place_of,
         },
@@ -356,7 +356,7 @@ impl Node {
             &mut self.environment;
         let mut announced = None;
         let body = match read.write {
-            Some(_) if announces_version(read.quorum, *stores_results) => {
+            Some(_) if *stores_results => {
                 let Some(Version { timestamp, .. }) = clock.issue_accepted(now, routing) else {
                     return self.hand_over(id, now);
                 };

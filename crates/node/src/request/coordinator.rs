@@ -42,14 +42,14 @@ use self::{
     swap::RunningSwap,
     take_back::Overdue,
     version_wait::VersionWait,
-    wait_for_owners::OwnersWait,
+    wait_for_owners::{ExtraOwners, OwnersWait},
     write::{Entry, Write},
 };
 pub(crate) use self::{
     expiry::{first_expiry_ms, without_expired},
     hedge::is_hanging,
     read::HandedOverRead,
-    write::{HandedOverWrite, announces_version, is_too_far_ahead},
+    write::{HandedOverWrite, is_too_far_ahead},
 };
 use crate::{
     Expiry, Limits, Operation, Refusal, Reply, RoundCounters,
@@ -157,7 +157,11 @@ impl Coordinator {
         let extras = body.extras.as_ref();
         let needs_round = extras.is_some_and(|it| it.condition.is_some() || it.update.is_some());
         let may_join = !needs_round && forward::may_join_round(&body, cx);
-        if needs_round || (may_join && self.is_contended(&body.key, cx)) {
+        // A write that cannot get its quorum must not take effect in a round first.
+        let has_owners = || {
+            ExtraOwners::new(body.quorum, false).is_none_or(|it| it.are_reachable(&body.key, cx))
+        };
+        if needs_round || (may_join && self.is_contended(&body.key, cx) && has_owners()) {
             cx.counters.writes += 1;
             return self.route(PendingOperation::of(request, body, cx.now.instant), cx);
         }
@@ -218,7 +222,7 @@ impl Coordinator {
             self.relocate_read(id, resize, cx);
         }
         for id in sorted(self.owners_waits.keys()) {
-            self.relocate_owners_wait(id, cx);
+            self.relocate_owners_wait(id, resize, cx);
         }
         for id in sorted(self.swaps.keys()) {
             self.relocate_swap(id, cx);
@@ -228,6 +232,7 @@ impl Coordinator {
     /// Discards the responses that open requests have received from `node`.
     pub(crate) fn void_responses(&mut self, node: NodeId, cx: &mut Context<'_>) {
         self.holds.forget_records();
+        self.owners_waits.values_mut().for_each(|wait| wait.void(node));
         for id in sorted(self.writes.keys()) {
             self.write_event(id, PutEvent::Void { from: node }, cx);
         }

@@ -14,7 +14,7 @@ use crate::{
     context::{Environment, routing::Waiter},
     request::{
         KeyRequest,
-        coordinator::{announces_version, is_hanging, max_wait_for_node},
+        coordinator::{is_hanging, max_wait_for_node},
         fast::{FastRequest, MAX_DISTANCE, RemoteRead, call_id, place_of},
     },
 };
@@ -44,7 +44,7 @@ impl Node {
                     PeerRequest::Version { key: key() },
                 ],
             )
-        } else if announces_version(body.quorum, *stores_results)
+        } else if *stores_results
             && let Some(Version { timestamp, .. }) = clock.issue_accepted(now, routing)
         {
             (Some(timestamp), owners.map(|_| PeerRequest::Announce { key: key(), timestamp }))

@@ -20,6 +20,7 @@ use super::{
     pending::{PendingOperation, Sender},
     retry::{RetryState, Route},
     swap::{Purpose, majorities},
+    wait_for_owners::ExtraOwners,
     write::{Entry, is_too_far_ahead},
 };
 use crate::{
@@ -100,13 +101,11 @@ impl Forwarding {
     }
 }
 
-/// Whether an unconditional write can run as part of a round, which waits for a majority and no more.
+/// Whether an unconditional write can run as part of a round. Below level 5, it must need no more than a majority.
 pub(super) fn may_join_round(body: &KeyRequest, cx: &Context<'_>) -> bool {
     body.atomic
-        && !body.wait_for_owners
-        && body.quorum.w() == Quorum::majority(body.quorum.n())
         && cx.can_forward()
-        && (cx.stores_results || !buggify!(CoordinateLocally))
+        && (cx.stores_results || (ExtraOwners::of(body).is_none() && !buggify!(CoordinateLocally)))
 }
 
 /// Forwarding.
@@ -366,7 +365,7 @@ impl Coordinator {
             || self.forwarding.is_stopping
             || !cx.epoch.is_member
             || !cx.can_forward()
-            || !self.queues.is_busy(&key) && !sees_majority(&key, cx);
+            || !sees_majority(&key, cx);
         let response = if timeout.is_zero() {
             PeerResponse::Refused(Refusal::TooLate)
         } else if is_unavailable {
@@ -380,7 +379,15 @@ impl Coordinator {
             let (sender, began) = (Sender::Peer(origin), cx.now.instant);
             let deadline = began + timeout;
             let retry = RetryState { ticket, ..RetryState::default() };
-            let pending = PendingOperation { sender, key, operation, began, deadline, retry };
+            let pending = PendingOperation {
+                sender,
+                key,
+                operation,
+                began,
+                deadline,
+                retry,
+                extra_owners: None,
+            };
             return self.enqueue(pending, cx);
         };
         self.forwarding.respond(origin, response, cx);

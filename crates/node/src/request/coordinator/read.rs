@@ -518,6 +518,7 @@ impl Read {
             began: self.deadline - self.timeout,
             deadline: self.deadline,
             retry: RetryState::default(),
+            extra_owners: None,
         }
     }
 

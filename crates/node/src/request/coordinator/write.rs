@@ -13,7 +13,6 @@ use quorate_quorum::{
 };
 use quorate_record::{Hint, HintKind, Key, NodeId, Record, Timestamp, Version};
 
-pub(crate) use self::atomic::announces_version;
 use super::{
     Coordinator, Report, participants, patience, pending::PendingOperation, preference,
     replace_timer, version_wait::VersionWait, was_sent,
@@ -212,11 +211,7 @@ impl Coordinator {
             wait_for_owners: false,
             already_sent: owners.into_iter().map(|(owner, _)| owner).collect(),
             has_replied,
-            entry: if atomic && announces_version(quorum, cx.stores_results) {
-                Entry::Announced
-            } else {
-                Entry::New
-            },
+            entry: if atomic && cx.stores_results { Entry::Announced } else { Entry::New },
             is_querying: false,
         };
         self.run_write(id, Box::new(write), cx);
@@ -329,8 +324,11 @@ impl Coordinator {
         self.write_event(id, PutEvent::TimerFired, cx);
     }
 
+    /// Notes the reason for a possible failure. Clock skew stays the reason, because it is why fallbacks were needed at all.
     pub(super) fn note_refusal(&mut self, id: u64, why: Refusal) {
-        if let Some(write) = self.writes.get_mut(&id) {
+        if let Some(write) = self.writes.get_mut(&id)
+            && write.reason != Some(Refusal::TooFarAhead)
+        {
             write.reason = Some(why);
         }
     }
@@ -352,6 +350,7 @@ impl Coordinator {
     pub(super) fn issue_next_version(&mut self, id: u64, cx: &mut Context<'_>) {
         let Some(exceed) = self.writes.get(&id).map(|write| write.exceed) else { return };
         if cx.observe_version(exceed).is_err() {
+            self.note_refusal(id, Refusal::TooFarAhead);
             return self.write_event(id, PutEvent::RestampFailed, cx);
         }
         if self.writes.get(&id).is_some_and(|write| write.atomic && write.entry.is_announced()) {

@@ -3,7 +3,7 @@
 //! That would erase the results by which the round's operations learn their outcomes. A write that meets a round joins it instead.
 
 use quorate_planted::planted;
-use quorate_quorum::{PutEvent, Quorum, Round};
+use quorate_quorum::{Failure, PutEvent, Round};
 use quorate_record::NodeId;
 
 use super::{Coordinator, Entry, Write};
@@ -13,13 +13,9 @@ use crate::{
     request::coordinator::{
         pending::{PendingOperation, Sender},
         retry::RetryState,
+        wait_for_owners::ExtraOwners,
     },
 };
-
-/// Whether an atomic write with this quorum announces its version. A round could not wait for more than a majority.
-pub(crate) fn announces_version(quorum: Quorum, stores_results: bool) -> bool {
-    stores_results && quorum.w() == Quorum::majority(quorum.n())
-}
 
 impl Coordinator {
     /// Handles an owner that has not reported its version. If the key is contended, the write joins its queue. Otherwise the owner
@@ -35,6 +31,11 @@ impl Coordinator {
             return;
         };
         if *response == PeerResponse::Contended {
+            let extra = ExtraOwners::new(write.quorum, false);
+            if extra.is_some_and(|it| !it.are_reachable(&write.key, cx)) {
+                let (round, failure) = (Round::Asking, Failure::Refused);
+                return self.write_event(id, PutEvent::Failed { from, round, failure }, cx);
+            }
             return self.continue_in_round(id, cx);
         }
         let (body, round) = (PeerRequest::Version { key: write.key.clone() }, Round::Asking);
@@ -106,6 +107,7 @@ impl Write {
             began: self.end - 2 * self.timeout,
             deadline: self.end - self.timeout,
             retry: RetryState::default(),
+            extra_owners: ExtraOwners::new(self.quorum, self.wait_for_owners),
         }
     }
 }
