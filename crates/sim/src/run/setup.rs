@@ -26,7 +26,7 @@ pub(super) fn world(scenario: &Scenario, settings: Settings, with_log: bool) -> 
         world.set_zones(&zone_delays(scenario));
     }
     if !rejects_requests(scenario, settings) {
-        world.check_availability();
+        world.check_availability(scenario.sites.contains(&Site::ForgetRounds));
     }
     world.set_defaults(options::default_quorum(scenario), scenario.timeout);
     world.set_level(settings.level);

@@ -21,6 +21,8 @@ const LEAD_US: u64 = 2_000_000;
 #[derive(Debug, Default)]
 pub(super) struct Availability {
     is_checked: bool,
+    /// Whether the run makes owners forget their recent rounds, as a restart does.
+    forgets_rounds: bool,
     open: BTreeMap<u64, Request>,
     keys: BTreeMap<Key, KeyActivity>,
     /// The times for which the simulator has delayed the scripts of each node.
@@ -33,6 +35,8 @@ struct Request {
     key: Key,
     epoch: u64,
     start_us: u64,
+    /// The start of the key's oldest request that was open then, whose round this one may have joined.
+    round_start_us: u64,
     /// The number of owners that it needs; `None` if it may fail in any case.
     needed: Option<usize>,
     is_write: bool,
@@ -40,8 +44,6 @@ struct Request {
     is_local: bool,
     is_atomic: bool,
     has_context: bool,
-    /// Whether it is a write that cannot join a round.
-    is_outside_rounds: bool,
     is_below_level_5: bool,
 }
 
@@ -49,7 +51,6 @@ struct Request {
 struct KeyActivity {
     last_reply_us: u64,
     last_promise_us: Option<u64>,
-    last_reply_outside_rounds_us: u64,
     /// When an owner last received a record whose version was not promised.
     last_write_us: u64,
     /// When an owner last had no room in its promise table.
@@ -83,7 +84,8 @@ impl Availability {
 }
 
 impl World {
-    pub(crate) fn check_availability(&mut self) {
+    pub(crate) fn check_availability(&mut self, forgets_rounds: bool) {
+        self.availability.forgets_rounds = forgets_rounds;
         self.availability.is_checked = true;
     }
 
@@ -103,22 +105,18 @@ impl World {
         let has_time = options.timeout.is_none_or(|it| it >= self.config.requests.timeout);
         let quorum = node.rules().quorum(options, is_round).ok().filter(|_| has_time);
         let is_atomic = is_round || options.consistency == Some(Consistency::Atomic);
-        let is_majority = node
-            .rules()
-            .quorum(options, is_round)
-            .is_ok_and(|it| it.w() == Quorum::majority(it.n()));
-        let waits = matches!(command, Command::Write(write) if write.wait_for_owners);
         let mut nodes = (0..self.machines.len()).filter_map(|it| self.node(it));
+        let earlier = self.availability.open.values().filter(|it| it.key == *key);
         let request = Request {
             node: number,
             key: key.clone(),
             epoch: node.epoch(),
             start_us: self.now_us,
+            round_start_us: earlier.map(|it| it.start_us).fold(self.now_us, u64::min),
             needed: quorum.map(|it| if is_write { it.w() } else { it.r() }),
             is_write,
             is_atomic,
             is_local: quorum.is_some_and(|it| it.is_local()),
-            is_outside_rounds: is_write && !is_round && (!is_atomic || !is_majority || waits),
             is_below_level_5: nodes.any(|it| it.level() < Level::STORED_RESULTS),
             has_context,
         };
@@ -142,9 +140,6 @@ impl World {
         }
         let activity = self.availability.keys.entry(request.key).or_default();
         activity.last_reply_us = self.now_us;
-        if request.is_outside_rounds {
-            activity.last_reply_outside_rounds_us = self.now_us;
-        }
     }
 
     /// Whether a request has had a healthy quorum in every layout since it began.
@@ -244,12 +239,9 @@ impl World {
             has_rounds: activity.is_some_and(|it| it.last_promise_us.is_some()),
             has_raced: activity.is_some_and(|it| it.last_reply_us >= *start_us)
                 || self.availability.open.values().any(|other| other.key == *key),
-            has_raced_outside_rounds: request.is_outside_rounds
-                || activity.is_some_and(|it| it.last_reply_outside_rounds_us >= *start_us)
-                || self.availability.open.values().any(|it| it.key == *key && it.is_outside_rounds),
-            is_beside_write: activity.is_some_and(|it| it.last_write_us >= *start_us),
+            is_beside_write: activity.is_some_and(|it| it.last_write_us >= request.round_start_us),
             is_below_level_5: request.is_below_level_5,
-            has_dispute: nodes.iter().any(|it| self.was_disputed(*it, *start_us)),
+            has_forgetful_owner: self.availability.forgets_rounds,
             has_faulty_owner: nodes.iter().any(is_cut_off),
         })
     }

@@ -12,8 +12,6 @@ const STEPS_PER_TIMEOUT: u32 = 16;
 #[derive(Debug, Default)]
 pub(super) struct Health {
     nodes_us: BTreeMap<usize, u64>,
-    /// When another node last believed that two processes run as this one.
-    disputes_us: BTreeMap<usize, u64>,
     /// By the pair of nodes, lower number first.
     links_us: BTreeMap<(usize, usize), u64>,
 }
@@ -47,11 +45,6 @@ impl World {
     /// Notes the faults of a node that are states rather than events. Call it before each input.
     pub(super) fn observe_health(&mut self, node: usize) {
         let machine = &self.machines[node];
-        for (number, other) in self.machines.iter().enumerate() {
-            if machine.process.as_ref().is_some_and(|it| it.node.is_disputed(other.id)) {
-                self.health.disputes_us.insert(number, self.now_us);
-            }
-        }
         if machine.slowness > 1
             || machine.damaged
             || machine.is_stopping
@@ -61,10 +54,6 @@ impl World {
         {
             self.note_node_fault(node, self.now_us);
         }
-    }
-
-    pub(super) fn was_disputed(&self, node: usize, since_us: u64) -> bool {
-        self.health.disputes_us.get(&node).is_some_and(|at_us| *at_us >= since_us)
     }
 
     /// Whether a node has been a working member since `since_us`.
