@@ -4,6 +4,7 @@
 mod contention;
 mod erasure;
 mod expiry;
+mod extra_owners;
 mod forward;
 mod hedge;
 mod hold;
@@ -32,6 +33,7 @@ use quorate_ring::Ring;
 
 use self::{
     erasure::Erasures,
+    extra_owners::{ExtraOwners, exceeds_majority},
     forward::Forwarding,
     hedge::HedgePolicy,
     hold::Holds,
@@ -42,7 +44,7 @@ use self::{
     swap::RunningSwap,
     take_back::Overdue,
     version_wait::VersionWait,
-    wait_for_owners::{ExtraOwners, OwnersWait},
+    wait_for_owners::OwnersWait,
     write::{Entry, Write},
 };
 pub(crate) use self::{
@@ -71,6 +73,8 @@ pub(crate) struct Coordinator {
     issues: IdMap<Box<Issue>>,
     /// Writes that have met their quorum and whose clients wait for all owners.
     owners_waits: IdMap<OwnersWait>,
+    /// By client request, while its write is in a queue or forwarded.
+    extra_owners: IdMap<ExtraOwners>,
     version_waits: VecDeque<VersionWait>,
     /// The runs of CASPaxos, by id.
     swaps: IdMap<Box<RunningSwap>>,
@@ -156,14 +160,15 @@ impl Coordinator {
         }
         let extras = body.extras.as_ref();
         let needs_round = extras.is_some_and(|it| it.condition.is_some() || it.update.is_some());
-        let may_join = !needs_round && forward::may_join_round(&body, cx);
-        // A write that cannot get its quorum must not take effect in a round first.
-        let has_owners = || {
-            ExtraOwners::new(body.quorum, false).is_none_or(|it| it.are_reachable(&body.key, cx))
-        };
-        if needs_round || (may_join && self.is_contended(&body.key, cx) && has_owners()) {
+
+        if needs_round {
             cx.counters.writes += 1;
             return self.route(PendingOperation::of(request, body, cx.now.instant), cx);
+        }
+        let may_join = forward::may_join_round(&body, cx);
+        if may_join && !exceeds_majority(body.quorum) && self.is_contended(&body.key, cx) {
+            cx.counters.writes += 1;
+            return self.start_in_round(request, body, cx);
         }
         let entry = match may_join {
             true if cx.stores_results => Entry::Announced,
@@ -212,6 +217,7 @@ impl Coordinator {
                 body.quorum = resize.quorum(body.quorum);
             }
         }
+        self.extra_owners.values_mut().for_each(|it| it.resize(resize));
         for id in sorted(self.issues.keys()) {
             self.relocate_issue(id, resize, cx);
         }
@@ -232,7 +238,7 @@ impl Coordinator {
     /// Discards the responses that open requests have received from `node`.
     pub(crate) fn void_responses(&mut self, node: NodeId, cx: &mut Context<'_>) {
         self.holds.forget_records();
-        self.owners_waits.values_mut().for_each(|wait| wait.void(node));
+        self.owners_waits.values_mut().for_each(|wait| wait.recount(cx));
         for id in sorted(self.writes.keys()) {
             self.write_event(id, PutEvent::Void { from: node }, cx);
         }

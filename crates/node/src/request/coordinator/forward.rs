@@ -17,10 +17,10 @@ use quorate_redis::Completion;
 use super::{
     Coordinator,
     contention::Contention,
+    extra_owners::exceeds_majority,
     pending::{PendingOperation, Sender},
     retry::{RetryState, Route},
     swap::{Purpose, majorities},
-    wait_for_owners::ExtraOwners,
     write::{Entry, is_too_far_ahead},
 };
 use crate::{
@@ -105,7 +105,10 @@ impl Forwarding {
 pub(super) fn may_join_round(body: &KeyRequest, cx: &Context<'_>) -> bool {
     body.atomic
         && cx.can_forward()
-        && (cx.stores_results || (ExtraOwners::of(body).is_none() && !buggify!(CoordinateLocally)))
+        && (cx.stores_results
+            || (!body.wait_for_owners
+                && !exceeds_majority(body.quorum)
+                && !buggify!(CoordinateLocally)))
 }
 
 /// Forwarding.
@@ -379,15 +382,7 @@ impl Coordinator {
             let (sender, began) = (Sender::Peer(origin), cx.now.instant);
             let deadline = began + timeout;
             let retry = RetryState { ticket, ..RetryState::default() };
-            let pending = PendingOperation {
-                sender,
-                key,
-                operation,
-                began,
-                deadline,
-                retry,
-                extra_owners: None,
-            };
+            let pending = PendingOperation { sender, key, operation, began, deadline, retry };
             return self.enqueue(pending, cx);
         };
         self.forwarding.respond(origin, response, cx);

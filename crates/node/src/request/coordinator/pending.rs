@@ -7,7 +7,6 @@ use quorate_record::Key;
 
 use super::{
     Coordinator, Report, retry::RetryState, swap::majorities, take_back::SLOW_ROUND_TRIPS,
-    wait_for_owners::ExtraOwners,
 };
 use crate::{
     Expiry, KeyAction, KeyOperation, Operation, OperationOutcome, OperationResult, PeerResponse,
@@ -28,8 +27,6 @@ pub(super) struct PendingOperation {
     pub(super) began: Instant,
     pub(super) deadline: Instant,
     pub(super) retry: RetryState,
-    /// Set if a client's atomic write needs more owners than the majority of its round.
-    pub(super) extra_owners: Option<ExtraOwners>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,7 +40,6 @@ pub(super) enum Sender {
 impl PendingOperation {
     /// The operation of a client's request whose TTL has been resolved.
     pub(super) fn of(request: u64, body: KeyRequest, now: Instant) -> Self {
-        let extra_owners = ExtraOwners::of(&body);
         let extras = body.extras.map(|extras| *extras).unwrap_or_default();
         let expires_ms = extras.expires_ms();
         let action = match (extras.update, body.operation) {
@@ -54,12 +50,10 @@ impl PendingOperation {
             (None, Operation::Delete) => KeyAction::Delete,
             (None, Operation::Get) => KeyAction::Read,
         };
-        let operation = KeyOperation { action, condition: extras.condition, expires_ms };
         Self {
             sender: Sender::Client { request },
             key: body.key,
-            extra_owners: extra_owners.filter(|_| operation.is_blind_write()),
-            operation,
+            operation: KeyOperation { action, condition: extras.condition, expires_ms },
             began: now,
             deadline: now + body.timeout,
             retry: RetryState::default(),
@@ -79,9 +73,9 @@ impl PendingOperation {
         KeyRequest {
             key: self.key,
             operation,
-            quorum: self.extra_owners.map_or_else(|| majorities(cx), |it| it.quorum),
+            quorum: majorities(cx),
             atomic: true,
-            wait_for_owners: self.extra_owners.is_some_and(|it| it.waits_for_all),
+            wait_for_owners: false,
             timeout: self.deadline.saturating_duration_since(cx.now.instant),
             extras: Some(Box::new(WriteExtras { expiry, media_type, ..WriteExtras::default() })),
         }
@@ -188,7 +182,7 @@ impl Coordinator {
             _ => {}
         }
         let reply = outcome.map_or_else(Reply::from, |outcome| pending.reply(outcome, cx));
-        match (reply, pending.extra_owners) {
+        match (reply, self.extra_owners.remove(&request)) {
             (Reply::Written(written), Some(extra)) => {
                 self.wait_after_round(request, pending.key, written, extra, pending.deadline, cx);
             }

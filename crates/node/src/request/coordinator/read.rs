@@ -518,7 +518,6 @@ impl Read {
             began: self.deadline - self.timeout,
             deadline: self.deadline,
             retry: RetryState::default(),
-            extra_owners: None,
         }
     }
 

@@ -5,18 +5,17 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorate_quorum::{Failure, Outcome, PutError, Quorum, Round};
+use quorate_quorum::{Failure, Round};
 use quorate_record::{Key, NodeId};
 
-use super::{Coordinator, Report, participants};
+use super::{Coordinator, Report, extra_owners::ExtraOwners};
 use crate::{
-    PeerRequest, PeerResponse, PutOutcome, Reply, RequestFailure, WriteReply,
+    PeerRequest, PeerResponse, PutOutcome, Reply, WriteReply,
     context::{
         Context,
         quorums::Resize,
         routing::{Timer, Waiter},
     },
-    request::KeyRequest,
 };
 
 /// How often missing owners are polled. They may receive the record from a hint or an exchange.
@@ -25,31 +24,6 @@ const POLL_EVERY: Duration = Duration::from_millis(100);
 const FIRST_POLL_AFTER_ROUND: Duration = Duration::from_millis(1);
 /// The timeout of such a poll.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// The owners that an atomic write needs beyond a majority.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct ExtraOwners {
-    /// The write fails without this quorum.
-    pub(super) quorum: Quorum,
-    /// Whether the client waits for the remaining owners too, until its deadline.
-    pub(super) waits_for_all: bool,
-}
-
-impl ExtraOwners {
-    /// Returns `None` if a majority is enough.
-    pub(super) fn new(quorum: Quorum, waits_for_all: bool) -> Option<Self> {
-        (waits_for_all || quorum.w() > Quorum::majority(quorum.n()))
-            .then_some(Self { quorum, waits_for_all })
-    }
-
-    pub(super) fn of(body: &KeyRequest) -> Option<Self> {
-        Self::new(body.quorum, body.wait_for_owners)
-    }
-
-    pub(super) fn are_reachable(self, key: &Key, cx: &Context<'_>) -> bool {
-        participants(key, self.quorum, true, cx).has_write_quorum(|it| !cx.is_marked_down(*it))
-    }
-}
 
 /// A write whose client waits for further owners.
 #[derive(Debug)]
@@ -60,58 +34,28 @@ pub(super) struct OwnersWait {
     deadline: Instant,
     asked: BTreeSet<NodeId>,
     poll_after: Duration,
-    /// The quorum that the acks in the receipt have not reached yet.
-    unmet: Option<Quorum>,
-    waits_for_all: bool,
+    /// Set if a round has applied the write.
+    extra: Option<ExtraOwners>,
 }
 
 impl OwnersWait {
     fn new(request: u64, key: Key, written: WriteReply, deadline: Instant) -> Self {
-        let (asked, poll_after) = (BTreeSet::new(), POLL_EVERY);
         Self {
             request,
             key,
             written,
             deadline,
-            asked,
-            poll_after,
-            unmet: None,
-            waits_for_all: true,
+            asked: BTreeSet::new(),
+            poll_after: POLL_EVERY,
+            extra: None,
         }
     }
 
-    /// Discards the ack of an owner that may have lost its data.
-    pub(super) fn void(&mut self, owner: NodeId) {
-        let receipt = &mut self.written.receipt;
-        if self.unmet.is_some() && receipt.acks.contains(&owner) {
-            receipt.acks.retain(|it| *it != owner);
-            receipt.lacking.push(owner);
+    /// Discards the acks for a quorum that is not met yet, because an owner has changed.
+    pub(super) fn recount(&mut self, cx: &Context<'_>) {
+        if let Some(extra) = &self.extra {
+            extra.recount(&self.key, &mut self.written.receipt, cx);
         }
-    }
-
-    /// Makes the write need `quorum` among the current owners.
-    fn require(&mut self, quorum: Quorum, cx: &Context<'_>) {
-        let (owners, receipt) =
-            (participants(&self.key, quorum, true, cx), &mut self.written.receipt);
-        receipt.acks.retain(|ack| owners.iter().any(|it| it == ack));
-        receipt.lacking = owners.iter().copied().filter(|it| !receipt.acks.contains(it)).collect();
-        (receipt.w, receipt.n) = owners.write_quorum();
-        self.written.changing_owners = cx.changing_owners(&self.key);
-        self.unmet = Some(quorum);
-    }
-
-    fn into_reply(self) -> Reply {
-        if self.unmet.is_none() {
-            return Reply::Written(self.written);
-        }
-        let receipt = self.written.receipt;
-        let (needed, acked, outcome) = (receipt.w, receipt.acks.len(), Outcome::Indeterminate);
-        let error = match receipt.lacking.is_empty() {
-            true => PutError::TooFewReplicas { needed, acked, outcome },
-            false => PutError::TimedOut { needed, acked, outcome },
-        };
-        let failure = RequestFailure::new(error, None, false);
-        Reply::WriteFailed { failure, version: None, is_conditional: false }
     }
 }
 
@@ -134,17 +78,24 @@ impl Coordinator {
         &mut self,
         request: u64,
         key: Key,
-        written: WriteReply,
-        extra: ExtraOwners,
+        mut written: WriteReply,
+        mut extra: ExtraOwners,
         deadline: Instant,
         cx: &mut Context<'_>,
     ) {
-        let mut wait = OwnersWait {
+        let receipt = &mut written.receipt;
+        extra.majority.clone_from(&receipt.acks);
+        receipt.lacking.extend(
+            cx.owners(quorate_ring::token(key.as_bytes()))
+                .into_iter()
+                .filter(|it| !receipt.acks.contains(it)),
+        );
+        extra.recount(&key, receipt, cx);
+        let wait = OwnersWait {
             poll_after: FIRST_POLL_AFTER_ROUND,
-            waits_for_all: extra.waits_for_all,
+            extra: Some(extra),
             ..OwnersWait::new(request, key, written, deadline)
         };
-        wait.require(extra.quorum, cx);
         self.begin_wait(cx.fresh_id(), wait, cx);
     }
 
@@ -188,15 +139,16 @@ impl Coordinator {
     ) {
         let Some(wait) = self.owners_waits.get_mut(&id) else { return };
         wait.asked.remove(&from);
-        // A recovering owner holds what it reports, too, but does not count toward a quorum.
+        // A recovering owner holds what it reports, too.
+        let Ok(&PeerResponse::Version(Some(held))) = outcome.as_ref().map(PeerResponse::counted)
+        else {
+            return;
+        };
         let is_voting = matches!(outcome, Ok(PeerResponse::Version(_)));
-        let outcome = outcome.as_ref().map(PeerResponse::counted);
-        if matches!(outcome, Ok(PeerResponse::Version(held)) if *held >= Some(wait.written.receipt.version))
+        let receipt = &mut wait.written.receipt;
+        if held >= receipt.version
+            && wait.extra.as_mut().is_none_or(|it| it.note_version(from, held, is_voting, receipt))
         {
-            let receipt = &mut wait.written.receipt;
-            if wait.unmet.is_some() && is_voting && receipt.lacking.contains(&from) {
-                receipt.acks.push(from);
-            }
             self.owner_holds_it(id, from, cx);
         }
     }
@@ -207,13 +159,11 @@ impl Coordinator {
         if now >= wait.deadline {
             return self.end_wait(id, cx);
         }
-        let unasked =
-            wait.written.receipt.lacking.iter().filter(|owner| !wait.asked.contains(owner));
-        for owner in unasked.copied().collect::<Vec<_>>() {
-            if cx.is_down(owner) {
+        let majority = wait.extra.iter().flat_map(|it| &it.majority);
+        for &owner in majority.chain(&wait.written.receipt.lacking) {
+            if cx.is_down(owner) || !wait.asked.insert(owner) {
                 continue;
             }
-            wait.asked.insert(owner);
             let body = PeerRequest::Version { key: wait.key.clone() };
             cx.call_within(RESPONSE_TIMEOUT, owner, body, Waiter::WaitForOwners { id });
         }
@@ -225,10 +175,9 @@ impl Coordinator {
     pub(super) fn relocate_owners_wait(&mut self, id: u64, resize: Resize, cx: &mut Context<'_>) {
         let Some(wait) = self.owners_waits.get_mut(&id) else { return };
         wait.asked.clear();
-        match wait.unmet {
-            Some(quorum) => wait.require(resize.quorum(quorum), cx),
-            None => wait.written.receipt.lacking.retain(|owner| cx.owns(*owner, &wait.key)),
-        }
+        wait.written.receipt.lacking.retain(|owner| cx.owns(*owner, &wait.key));
+        wait.extra.iter_mut().for_each(|it| it.resize(resize));
+        wait.recount(cx);
         self.end_wait_if_complete(id, cx);
     }
 
@@ -241,19 +190,18 @@ impl Coordinator {
     fn end_wait_if_complete(&mut self, id: u64, cx: &mut Context<'_>) {
         let Some(wait) = self.owners_waits.get_mut(&id) else { return };
         let receipt = &wait.written.receipt;
-        wait.unmet.take_if(|quorum| {
-            participants(&wait.key, *quorum, true, cx)
-                .has_write_quorum(|it| receipt.acks.contains(it))
-        });
-        if receipt.lacking.is_empty() || (wait.unmet.is_none() && !wait.waits_for_all) {
+        if wait.extra.as_mut().is_some_and(|it| it.check(&wait.key, receipt, cx))
+            || receipt.lacking.is_empty()
+        {
             self.end_wait(id, cx);
         }
     }
 
     /// Replies to the client. The timer may stay set: it does nothing when it fires.
     fn end_wait(&mut self, id: u64, cx: &mut Context<'_>) {
-        if let Some(wait) = self.owners_waits.remove(&id) {
-            cx.reply(wait.request, wait.into_reply());
+        if let Some(OwnersWait { request, written, extra, .. }) = self.owners_waits.remove(&id) {
+            let failure = extra.and_then(|it| it.failure(&written.receipt));
+            cx.reply(request, failure.unwrap_or(Reply::Written(written)));
         }
     }
 }

@@ -14,7 +14,7 @@ use quorate_quorum::{
 use quorate_record::{Hint, HintKind, Key, NodeId, Record, Timestamp, Version};
 
 use super::{
-    Coordinator, Report, participants, patience, pending::PendingOperation, preference,
+    Coordinator, Report, extra_owners::exceeds_majority, participants, patience, preference,
     replace_timer, version_wait::VersionWait, was_sent,
 };
 use crate::{
@@ -52,6 +52,8 @@ pub(super) struct Write {
     entry: Entry,
     /// Whether it is an atomic write in its first phase.
     is_querying: bool,
+    /// Whether it joins a round after that phase, which then only checks that its large quorum can be met.
+    is_bound_for_round: bool,
 }
 
 /// How a write has come to the coordinator.
@@ -114,7 +116,7 @@ impl Coordinator {
         }
         cx.counters.writes += u64::from(!matches!(entry, Entry::Declined | Entry::AnnouncedAgain));
         let Some(version) = version else {
-            return self.route(PendingOperation::of(request, body, cx.now.instant), cx);
+            return self.start_in_round(request, body, cx);
         };
         let operation = mem::replace(&mut body.operation, Operation::Delete);
         let record = record_of(operation, version, body.extras.as_deref());
@@ -139,6 +141,10 @@ impl Coordinator {
             false => record.version,
         };
         let (now, timeout) = (cx.now.instant, deadline.saturating_duration_since(cx.now.instant));
+        let is_bound_for_round = atomic
+            && entry.is_announced()
+            && exceeds_majority(quorum)
+            && self.is_contended(&key, cx);
         let owners = participants(&key, quorum, true, cx);
         let is_down = |node: &NodeId| cx.is_down(*node);
         let put = Put::start_in(owners, atomic, is_down, version, patience(timeout), timeout, now);
@@ -160,6 +166,7 @@ impl Coordinator {
             has_replied: false,
             entry,
             is_querying: atomic,
+            is_bound_for_round,
         };
         let id = cx.fresh_id();
         self.run_write(id, Box::new(write), cx);
@@ -213,6 +220,7 @@ impl Coordinator {
             has_replied,
             entry: if atomic && cx.stores_results { Entry::Announced } else { Entry::New },
             is_querying: false,
+            is_bound_for_round: false,
         };
         self.run_write(id, Box::new(write), cx);
     }

@@ -343,7 +343,6 @@ fn an_operation_above_the_level_of_the_cluster_is_not_forwarded() {
     let mut case = Case::forwarding();
     let began = case.surroundings.now.instant;
     let pending = PendingOperation {
-        extra_owners: None,
         sender: Sender::Client { request: 1 },
         key: case.key.clone(),
         operation: KeyOperation::new(KeyAction::Unknown),

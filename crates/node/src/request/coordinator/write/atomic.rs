@@ -3,21 +3,37 @@
 //! That would erase the results by which the round's operations learn their outcomes. A write that meets a round joins it instead.
 
 use quorate_planted::planted;
-use quorate_quorum::{Failure, PutEvent, Round};
+use quorate_quorum::{PutEvent, Round};
 use quorate_record::NodeId;
 
 use super::{Coordinator, Entry, Write};
 use crate::{
     KeyAction, KeyOperation, OperationResult, PeerRequest, PeerResponse,
     context::{Context, routing::Waiter},
-    request::coordinator::{
-        pending::{PendingOperation, Sender},
-        retry::RetryState,
-        wait_for_owners::ExtraOwners,
+    request::{
+        KeyRequest,
+        coordinator::{
+            extra_owners::{ExtraOwners, exceeds_majority},
+            pending::{PendingOperation, Sender},
+            retry::RetryState,
+        },
     },
 };
 
 impl Coordinator {
+    /// Passes a write that has not begun to the queue of its key.
+    pub(in crate::request::coordinator) fn start_in_round(
+        &mut self,
+        request: u64,
+        body: KeyRequest,
+        cx: &mut Context<'_>,
+    ) {
+        if let Some(extra) = ExtraOwners::new(body.quorum, body.wait_for_owners) {
+            self.extra_owners.insert(request, extra);
+        }
+        self.route(PendingOperation::of(request, body, cx.now.instant), cx);
+    }
+
     /// Handles an owner that has not reported its version. If the key is contended, the write joins its queue. Otherwise the owner
     /// gets an ordinary request.
     pub(super) fn version_withheld(
@@ -31,12 +47,10 @@ impl Coordinator {
             return;
         };
         if *response == PeerResponse::Contended {
-            let extra = ExtraOwners::new(write.quorum, false);
-            if extra.is_some_and(|it| !it.are_reachable(&write.key, cx)) {
-                let (round, failure) = (Round::Asking, Failure::Refused);
-                return self.write_event(id, PutEvent::Failed { from, round, failure }, cx);
+            if !exceeds_majority(write.quorum) {
+                return self.continue_in_round(id, cx);
             }
-            return self.continue_in_round(id, cx);
+            write.is_bound_for_round = true;
         }
         let (body, round) = (PeerRequest::Version { key: write.key.clone() }, Round::Asking);
         let time_left = write.end.saturating_duration_since(cx.now.instant);
@@ -45,6 +59,9 @@ impl Coordinator {
 
     /// Sends the record once a majority has noted its version, or announces a greater one if an owner has a newer record.
     pub(super) fn end_announcement(&mut self, id: u64, cx: &mut Context<'_>) {
+        if self.writes.get(&id).is_some_and(|it| it.is_bound_for_round) {
+            return self.continue_in_round(id, cx);
+        }
         let Some(mut write) = self.writes.remove(&id) else { return };
         let version = write.record.version;
         if write.exceed < version.timestamp {
@@ -54,22 +71,21 @@ impl Coordinator {
         write.release(id, cx);
         let pending = write.as_operation();
         let deadline = pending.deadline;
-        self.start_write(
-            write.request,
-            pending.into_atomic_write(cx),
-            deadline,
-            Entry::AnnouncedAgain,
-            cx,
-        );
+        let (quorum, wait_for_owners) = (write.quorum, write.wait_for_owners);
+        let body = KeyRequest { quorum, wait_for_owners, ..pending.into_atomic_write(cx) };
+        self.start_write(write.request, body, deadline, Entry::AnnouncedAgain, cx);
     }
 
     /// Passes a write to the queue of its key. If its record was sent, the round first checks whether that has taken effect.
     pub(super) fn continue_in_round(&mut self, id: u64, cx: &mut Context<'_>) {
         let Some(write) = self.writes.remove(&id) else { return };
         write.release(id, cx);
+        if let Some(extra) = ExtraOwners::new(write.quorum, write.wait_for_owners) {
+            self.extra_owners.insert(write.request, extra);
+        }
         let mut pending = write.as_operation();
         planted!(AtomicWriteRepeated, return self.route(pending, cx));
-        if !write.is_querying {
+        if !write.is_querying && !write.is_bound_for_round {
             let (version, expires_ms) = (write.record.version, write.record.expiry_ms());
             let ticket = pending
                 .retry
@@ -88,6 +104,7 @@ impl Write {
     pub(super) fn version_request(&self) -> PeerRequest {
         let key = self.key.clone();
         match self.entry {
+            _ if self.is_bound_for_round => PeerRequest::Version { key },
             Entry::Announced | Entry::AnnouncedAgain => {
                 PeerRequest::Announce { key, timestamp: self.record.version.timestamp }
             }
@@ -107,7 +124,6 @@ impl Write {
             began: self.end - 2 * self.timeout,
             deadline: self.end - self.timeout,
             retry: RetryState::default(),
-            extra_owners: ExtraOwners::new(self.quorum, self.wait_for_owners),
         }
     }
 }

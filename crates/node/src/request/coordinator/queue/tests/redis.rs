@@ -142,7 +142,6 @@ fn a_forwarded_script_that_stops_at_an_unknown_command_is_declined_unless_it_has
         let (sender, began) = (Sender::Peer(origin), case.surroundings.now.instant);
         let operation = KeyOperation::new(KeyAction::Update(update("EVAL script 1 k")));
         let pending = PendingOperation {
-            extra_owners: None,
             sender,
             key: case.key,
             operation,

@@ -1,0 +1,136 @@
+//! Atomic writes that have joined a round, and need more owners than its majority.
+//!
+//! The version in the reply cannot show which owners have such a write. It may be that of an earlier attempt, and a greater record
+//! may stem from a competing round that did not see it. Only records from the deciding round on are proof.
+
+use quorate_quorum::{Outcome, PutError, PutReceipt, Quorum};
+use quorate_record::{Key, NodeId, Version};
+
+use super::participants;
+use crate::{
+    Reply, RequestFailure,
+    context::{Context, quorums::Resize},
+};
+
+type Receipt = PutReceipt<NodeId, Version>;
+
+/// The owners that a write needs after its round.
+#[derive(Debug)]
+pub(super) struct ExtraOwners {
+    /// The quorum that is still missing; `None` once it is met, or if a majority is enough.
+    unmet: Option<Quorum>,
+    /// Whether the client waits for the remaining owners too, until its deadline.
+    waits_for_all: bool,
+    /// The owners that have stored the record of the deciding round.
+    pub(super) majority: Vec<NodeId>,
+    /// The lowest version that one of them has reported since.
+    decided: Option<Version>,
+}
+
+pub(super) fn exceeds_majority(quorum: Quorum) -> bool {
+    quorum.w() > Quorum::majority(quorum.n())
+}
+
+impl ExtraOwners {
+    /// Returns `None` if a majority is enough.
+    pub(super) fn new(quorum: Quorum, waits_for_all: bool) -> Option<Self> {
+        let unmet = exceeds_majority(quorum).then_some(quorum);
+        let extra = Self { unmet, waits_for_all, majority: Vec::new(), decided: None };
+        (waits_for_all || unmet.is_some()).then_some(extra)
+    }
+
+    pub(super) fn resize(&mut self, resize: Resize) {
+        self.unmet = self.unmet.map(|it| resize.quorum(it));
+    }
+
+    /// Starts to count the acks for the missing quorum from zero, among the current owners.
+    pub(super) fn recount(&self, key: &Key, receipt: &mut Receipt, cx: &Context<'_>) {
+        let Some(quorum) = self.unmet else { return };
+        let owners = participants(key, quorum, true, cx);
+        (receipt.acks, receipt.lacking) = (Vec::new(), owners.iter().copied().collect());
+        (receipt.w, receipt.n) = owners.write_quorum();
+    }
+
+    /// Notes the version of an owner, which is at least that of the write. Returns whether the wait for this owner is over.
+    pub(super) fn note_version(
+        &mut self,
+        owner: NodeId,
+        held: Version,
+        is_voting: bool,
+        receipt: &mut Receipt,
+    ) -> bool {
+        if is_voting && self.majority.contains(&owner) {
+            self.decided = Some(self.decided.map_or(held, |it| it.min(held)));
+        }
+        let has_write = self.decided.is_some_and(|it| it <= held);
+        if self.unmet.is_none() {
+            return has_write;
+        }
+        let is_ack = has_write && is_voting && receipt.lacking.contains(&owner);
+        receipt.acks.extend(is_ack.then_some(owner));
+        is_ack
+    }
+
+    /// Checks the quorum. Returns whether the client needs no further owner.
+    pub(super) fn check(&mut self, key: &Key, receipt: &Receipt, cx: &Context<'_>) -> bool {
+        self.unmet.take_if(|quorum| {
+            participants(key, *quorum, true, cx).has_write_quorum(|it| receipt.acks.contains(it))
+        });
+        self.unmet.is_none() && !self.waits_for_all
+    }
+
+    /// The reply at the end of the wait, if the quorum is still missing.
+    pub(super) fn failure(&self, receipt: &Receipt) -> Option<Reply> {
+        self.unmet?;
+        let (needed, acked, outcome) = (receipt.w, receipt.acks.len(), Outcome::Indeterminate);
+        let error = match receipt.lacking.is_empty() {
+            true => PutError::TooFewReplicas { needed, acked, outcome },
+            false => PutError::TimedOut { needed, acked, outcome },
+        };
+        let failure = RequestFailure::new(error, None, false);
+        Some(Reply::WriteFailed { failure, version: None, is_conditional: false })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_quorum::Round;
+
+    use super::*;
+    use crate::testing::{Surroundings, id, key, version};
+
+    #[test]
+    fn only_voting_owners_with_the_deciding_round_count() {
+        let mut surroundings = Surroundings::new(3);
+        let (cx, key) = (&surroundings.context(), &key("cat"));
+        let mut extra = ExtraOwners::new(Quorum::new(3, 2, 3, false).unwrap(), false).unwrap();
+        extra.majority = vec![id("n1"), id("n2")];
+        let mut receipt = Receipt {
+            version: version(10),
+            w: 2,
+            n: 3,
+            acks: extra.majority.clone(),
+            hinted: Vec::new(),
+            sloppy: false,
+            lacking: Vec::new(),
+            round: Round::First,
+        };
+        extra.recount(key, &mut receipt, cx);
+        for (owner, held, is_voting, counts) in [
+            ("n3", 20, true, false),
+            ("n1", 40, true, true),
+            ("n2", 30, true, true),
+            ("n3", 20, true, false),
+            ("n3", 30, false, false),
+            ("n3", 30, true, true),
+        ] {
+            assert!(!extra.check(key, &receipt, cx) && extra.failure(&receipt).is_some());
+            assert_eq!(
+                extra.note_version(id(owner), version(held), is_voting, &mut receipt),
+                counts
+            );
+        }
+        assert!(extra.check(key, &receipt, cx) && extra.failure(&receipt).is_none());
+        assert_eq!((receipt.w, receipt.acks.len()), (3, 3));
+    }
+}
