@@ -1,4 +1,4 @@
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_record::{Key, Version};
 
@@ -52,7 +52,7 @@ pub fn atomic(
 }
 
 /// Whether a violation is only a tombstone that a round may have stored again under a new version, as it does if the write-back of an
-/// atomic read is blocked. That requires an earlier delete after which no value was read.
+/// atomic read is blocked. That requires an earlier delete after which no value was read or acknowledged.
 ///
 /// The simulator knows the versions of rounds. This is for histories that were recorded from outside.
 #[doc(hidden)]
@@ -61,12 +61,34 @@ pub fn is_rewritten_tombstone(history: &History, violation: &Violation) -> bool 
     let ViolationKind::UnexplainedTombstone { version } = *violation.fault else { return false };
     let ops = || history.of_key(&violation.key).iter().map(|&id| history.op(id));
     let reads = || ops().filter_map(Op::seen);
-    let first_read_us = reads().filter(|it| it.version == Some(version)).map(|it| it.at_us).min();
-    let values = reads().filter_map(|it| it.value.and(it.version));
-    let last_value = values.filter(|it| *it < version).max();
-    ops()
-        .filter(|op| op.is_delete() && op.may_exist() && Some(op.invoke_us) <= first_read_us)
-        .any(|op| op.version().is_none_or(|it| last_value < Some(it) && it < version))
+    let first_read = |version| {
+        let reads = ops().filter_map(|op| Some((op.seen()?, op.invoke_us)));
+        reads
+            .filter(|(it, _)| it.version == Some(version))
+            .map(|(it, start_us)| (it.at_us, start_us))
+            .min()
+            .unwrap_or_default()
+    };
+    let deletes = || ops().filter(|op| op.is_delete() && op.may_exist());
+    // The newest value that certainly preceded a tombstone, unless a delete with a known version follows it.
+    let undeleted_value = |tombstone: Version| {
+        let (end_us, start_us) = first_read(tombstone);
+        let acked = ops()
+            .filter(|op| !op.is_delete())
+            .filter_map(Op::acked)
+            .filter(|it| it.at_us < start_us);
+        let values =
+            reads().filter_map(|it| it.value.and(it.version)).chain(acked.map(|it| it.version));
+        let value = values.filter(|it| *it < tombstone).max();
+        let is_between = |op: &Op| value < op.version() && op.version() <= Some(tombstone);
+        (!deletes().any(|op| op.invoke_us <= end_us && is_between(op))).then_some(value)
+    };
+    // Each such value needs a delete of its own.
+    let tombstones = reads().filter(|it| it.value.is_none()).filter_map(|it| it.version);
+    let values: BTreeSet<_> =
+        tombstones.filter(|it| *it <= version).filter_map(undeleted_value).collect();
+    let (end_us, _) = first_read(version);
+    values.len() <= deletes().filter(|op| op.version().is_none() && op.invoke_us <= end_us).count()
 }
 
 /// The origin of the value that a read returned.

@@ -146,7 +146,10 @@ fn without_a_record_a_read_may_stand_for_any_delete_if_tombstones_are_purged() {
 fn only_the_tombstone_of_the_latest_delete_can_get_a_new_version() {
     for (text, is_rewritten) in [
         ("delete 1 0..10 v1; get 20..30 = none v1; get 40..50 = none v7", true),
+        ("delete 1 0..?; get 20..30 = none v1; get 40..50 = none v7", true),
         ("put 1 0..10 v1; get 40..50 = none v7", false),
+        ("delete 1 0..10 v1; put 2 20..30 v2; get 40..50 = none v7", false),
+        ("delete 1 0..?; get 5..10 = none v1; put 2 20..30 v2; get 40..50 = none v7", false),
         ("get 0..10 = none v7; delete 1 20..?", false),
         ("delete 1 0..10 v1; put 2 5..20 v2; get 25..30 = 2 v2; get 40..50 = none v7", false),
     ] {
