@@ -205,7 +205,9 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
         let longest = match self.perhaps.is_empty() || !self.is_outbid() {
             // Most competitors give way after one attempt.
             _ if self.goal == Goal::Round && self.is_contended => {
-                FIRST_WAIT.max(took) * self.tries.saturating_sub(1).min(4)
+                // An attempt with a slow script must still leave time for further ones.
+                let limit = FIRST_WAIT.max(self.deadline.saturating_duration_since(now) / 4);
+                limit.min(FIRST_WAIT.max(took) * self.tries.saturating_sub(1).min(4))
             }
             true => FIRST_WAIT.max(took) * (1 << self.tries.min(3)),
             // Retry sooner if our write may be stored: a record lists only the last few versions

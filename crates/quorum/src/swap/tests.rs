@@ -450,3 +450,22 @@ fn a_rejected_round_waits_for_an_owner_that_its_retry_would_need() {
     handle(&mut swap, [1, 2].map(|from| SwapEvent::Below { from, round: 2, by: 20 }), now);
     assert!(swap.was_rejected(&10));
 }
+
+#[test]
+fn a_round_with_slow_attempts_retries_before_its_deadline() {
+    for jitter in 0..50 {
+        let mut now = origin();
+        let deadline = now + TIMEOUT;
+        let mut swap = Machine::start(&[1, 2, 3], Goal::Round, None, jitter, TIMEOUT, now);
+        for round in 1..=5 {
+            swap.handle(SwapEvent::Issued { version: 10 * u64::from(round) }, now);
+            now += if round == 5 { TIMEOUT / 2 } else { Duration::ZERO };
+            let by = 10 * u64::from(round) + 5;
+            handle(&mut swap, [1, 2].map(|from| SwapEvent::Below { from, round, by }), now);
+            actions(&mut swap);
+            now += if round == 5 { (deadline - now) / 4 } else { 4 * FIRST_WAIT };
+            swap.handle(SwapEvent::TimerFired, now);
+            assert_eq!(actions(&mut swap), [SwapAction::Issue { above: Some(by) }]);
+        }
+    }
+}
