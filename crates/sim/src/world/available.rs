@@ -25,6 +25,8 @@ pub(super) struct Availability {
     forgets_rounds: bool,
     open: BTreeMap<u64, Request>,
     keys: BTreeMap<Key, KeyActivity>,
+    /// When each node last found half of its promise table taken by open promises.
+    crowded_tables_us: BTreeMap<usize, u64>,
     /// The times for which the simulator has delayed the scripts of each node.
     slow_scripts_us: BTreeMap<usize, Vec<Range<u64>>>,
 }
@@ -39,6 +41,8 @@ struct Request {
     round_start_us: u64,
     /// The number of owners that it needs; `None` if it may fail in any case.
     needed: Option<usize>,
+    /// Whether those are all owners. It then needs all in a later layout too.
+    needs_all: bool,
     is_write: bool,
     /// Whether it needs the owners in the zone of its node.
     is_local: bool,
@@ -78,6 +82,10 @@ impl Availability {
         self.keys.entry(key).or_default().last_full_table_us = Some(now_us);
     }
 
+    pub(super) fn note_crowded_table(&mut self, node: usize, now_us: u64) {
+        self.crowded_tables_us.insert(node, now_us);
+    }
+
     pub(super) fn note_promise(&mut self, key: &Key, now_us: u64) {
         self.keys.entry(key.clone()).or_default().last_promise_us = Some(now_us);
     }
@@ -106,6 +114,7 @@ impl World {
         let quorum = node.rules().quorum(options, is_round).ok().filter(|_| has_time);
         let is_atomic = is_round || options.consistency == Some(Consistency::Atomic);
         let mut nodes = (0..self.machines.len()).filter_map(|it| self.node(it));
+        let needed = quorum.map(|it| if is_write { it.w() } else { it.r() });
         let earlier = self.availability.open.values().filter(|it| it.key == *key);
         let request = Request {
             node: number,
@@ -113,7 +122,9 @@ impl World {
             epoch: node.epoch(),
             start_us: self.now_us,
             round_start_us: earlier.map(|it| it.start_us).fold(self.now_us, u64::min),
-            needed: quorum.map(|it| if is_write { it.w() } else { it.r() }),
+            needed,
+            needs_all: needed == quorum.map(|it| it.n())
+                && needed > quorum.map(|it| Quorum::majority(it.n())),
             is_write,
             is_atomic,
             is_local: quorum.is_some_and(|it| it.is_local()),
@@ -171,6 +182,8 @@ impl World {
             let default = if request.is_write { layout.w() } else { layout.r() };
             let needed = if is_fixed {
                 needed
+            } else if request.needs_all {
+                layout.n()
             } else {
                 needed.max(default).max(Quorum::majority(layout.n()))
             };
@@ -232,6 +245,22 @@ impl World {
         let nodes: Vec<usize> = layouts.flat_map(|(_, owners)| owners).chain([*node]).collect();
         let is_cut_off =
             |one: &usize| nodes.iter().any(|other| !self.are_connected(*one, *other, since_us));
+        // An owner that is cut off from the others stops at half of that limit (decision 39).
+        let is_crowded =
+            |it: &usize| self.availability.crowded_tables_us.get(it) >= Some(&since_us);
+        if refusal == Some(Refusal::Overloaded)
+            && request.is_atomic
+            && nodes.iter().any(|it| is_crowded(it) && is_cut_off(it))
+        {
+            return None;
+        }
+        // A node on its own cannot judge an expiry while it waits for the clock of a peer (decision 40).
+        let mut peers = (0..self.machines.len()).filter(|it| it != node);
+        if refusal == Some(Refusal::ClockAhead)
+            && !peers.any(|it| self.are_connected(*node, it, since_us))
+        {
+            return None;
+        }
         Some(FailedRequest {
             refusal,
             is_atomic: request.is_atomic,

@@ -67,7 +67,7 @@ impl World {
             StoreResult::Written(PutOutcome::Refused(Refusal::DiskFull)) => {
                 self.coverage.count("state: write refused by a full disk");
             }
-            StoreResult::PromiseTable(table) => self.count_promises(table),
+            StoreResult::PromiseTable(table) => self.count_promises(node, table),
             _ => {}
         }
     }

@@ -33,12 +33,13 @@ impl World {
         processes.map(|process| process.store().survey_promises().open.len()).sum()
     }
 
-    pub(super) fn count_promises(&mut self, table: &PromiseTable) {
+    pub(super) fn count_promises(&mut self, node: usize, table: &PromiseTable) {
         if table.fulfilled.len() + table.open.len() >= self.config.max_promises {
             self.coverage.count("state: promise table full");
         }
         if 2 * table.open.len() >= self.config.max_promises {
             self.coverage.count("state: promise table half full of open promises");
+            self.availability.note_crowded_table(node, self.now_us);
         }
     }
 
