@@ -54,6 +54,8 @@ pub(super) struct Write {
     is_querying: bool,
     /// Whether it joins a round after that phase, which then only checks that its large quorum can be met.
     is_bound_for_round: bool,
+    /// Whether a promise or a write floor has rejected its sibling set.
+    is_set_outbid: bool,
 }
 
 /// How a write has come to the coordinator.
@@ -167,6 +169,7 @@ impl Coordinator {
             entry,
             is_querying: atomic,
             is_bound_for_round,
+            is_set_outbid: false,
         };
         let id = cx.fresh_id();
         self.run_write(id, Box::new(write), cx);
@@ -221,6 +224,7 @@ impl Coordinator {
             entry: if atomic && cx.stores_results { Entry::Announced } else { Entry::New },
             is_querying: false,
             is_bound_for_round: false,
+            is_set_outbid: false,
         };
         self.run_write(id, Box::new(write), cx);
     }
@@ -498,6 +502,7 @@ impl Write {
                 PutEvent::Stored { from, round }
             }
             PutEvent::Below { from, round, .. } if self.record.is_sibling_set() => {
+                self.is_set_outbid = true;
                 PutEvent::Failed { from, round, failure: Failure::Refused }
             }
             PutEvent::Superseded { by, .. } if by.is_dot() => {
@@ -513,8 +518,8 @@ impl Write {
             // The issuer has stored it.
             error = error.with_outcome(Outcome::Indeterminate);
         }
-        let is_contended =
-            matches!(error, PutError::TooFewReplicas { .. }) && self.put.is_contended();
+        let is_contended = matches!(error, PutError::TooFewReplicas { .. })
+            && (self.put.is_contended() || self.is_set_outbid);
         let failure = RequestFailure::new(error, self.reason.clone(), is_contended);
         Reply::WriteFailed { failure, version: None, is_conditional: false }
     }
