@@ -466,6 +466,7 @@ impl Nemesis {
                 let (sticky, seed) = (fault == Fault::BrokenDisk, self.random.number());
                 files.set_fault(Some(fault::Fault { at, kind, sticky, seed }));
                 self.failing.insert(node);
+                world.note_disk_fault(node, sticky);
             }
             Fault::DiskFull => {
                 self.full.insert(node);

@@ -76,6 +76,10 @@ pub(crate) struct Machine {
     pub(crate) level: Level,
     /// Whether a fault has corrupted its files, so that it may have lost any data.
     pub(crate) damaged: bool,
+    /// Whether its disk is set to fail every operation until the process ends.
+    pub(crate) has_broken_disk: bool,
+    /// Whether that has ever made a watch skip frames of its log.
+    pub(crate) has_had_unreadable_log: bool,
 }
 
 impl Machine {
@@ -110,6 +114,8 @@ impl Machine {
             scrubbed: None,
             level: Level::OLDEST,
             damaged: false,
+            has_broken_disk: false,
+            has_had_unreadable_log: false,
         }
     }
 
@@ -146,6 +152,7 @@ impl Machine {
             Loss::Power(crash) => self.fs.crash(crash),
         };
         fs.set_fault(None);
+        self.has_broken_disk = false;
         // Drop the process only after copying the files: a dropped log flushes its queue, and those writes must go to
         // the discarded files.
         self.process = None;

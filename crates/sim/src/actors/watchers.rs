@@ -9,7 +9,7 @@ use std::{
 };
 
 use quorate_node::{Command, KeyChange, Rejection, Reply, WatchCommand, WatchPosition};
-use quorate_record::{Key, Version};
+use quorate_record::{Key, Timestamp, Version};
 
 use super::Actor;
 use crate::{CommandResult, Deadline, Random, World};
@@ -150,6 +150,7 @@ impl Watchers {
     }
 
     fn note_losses(&mut self, world: &World) {
+        self.has_lost_data |= world.has_had_unreadable_log();
         for node in 0..world.nodes() {
             let Some(incarnation) = world.node(node).map(|it| it.writer().incarnation) else {
                 continue;
@@ -198,7 +199,8 @@ impl Watcher {
             && world.clock_history().starts_us.last() < Some(&self.began_us)
             && !world.has_had_clock_skew();
         let since = self.command.after.as_ref().map(WatchPosition::since).unwrap_or_default();
-        !is_protected && world.highest_horizon() > since
+        // A watch that began before the first write floor of a new cluster has no bound on the versions that it may miss.
+        (!is_protected || since == Timestamp::ZERO) && world.highest_horizon() > since
     }
 
     fn submit(&mut self, world: &mut World) {
