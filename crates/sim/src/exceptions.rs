@@ -41,8 +41,8 @@ pub(crate) struct FailedRequest {
     pub(crate) is_below_level_5: bool,
     /// Whether one of the key's owners, or a link between them, had a fault.
     pub(crate) has_faulty_owner: bool,
-    /// Whether an owner may have been made to forget the key's rounds, as in a restart.
-    pub(crate) has_forgetful_owner: bool,
+    /// Whether owners that were made to forget a round, as in a restart, have just let a write replace its record.
+    pub(crate) has_overlooked_round: bool,
 }
 
 impl FailedRequest {
@@ -54,9 +54,13 @@ impl FailedRequest {
                 Exception::BelowLevel5
             }
             // This refusal stands for concurrent writes.
-            Self { refusal: Some(Refusal::TooLate), is_beside_write: true, .. }
-                if self.has_faulty_owner || self.has_forgetful_owner =>
-            {
+            Self {
+                refusal: Some(Refusal::TooLate),
+                is_beside_write: true,
+                has_faulty_owner: true,
+                ..
+            }
+            | Self { refusal: Some(Refusal::TooLate), has_overlooked_round: true, .. } => {
                 Exception::FailureBesideWrite
             }
             _ => return None,

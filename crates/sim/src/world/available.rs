@@ -17,6 +17,8 @@ use crate::{describe::describe_reply, exceptions::FailedRequest, network::micros
 
 /// How long before a request the faults must have ended. The failure detector needs a few pings to notice that.
 const LEAD_US: u64 = 2_000_000;
+/// For this long, a node bases the operations that it forwards on the last round that it knows of.
+const HOLD_US: u64 = 1_000_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Availability {
@@ -57,6 +59,8 @@ struct KeyActivity {
     last_promise_us: Option<u64>,
     /// When an owner last received a record whose version was not promised.
     last_write_us: u64,
+    /// When that last happened shortly after a promise.
+    last_write_over_round_us: Option<u64>,
     /// When an owner last had no room in its promise table.
     last_full_table_us: Option<u64>,
 }
@@ -75,7 +79,11 @@ impl Availability {
     }
 
     pub(super) fn note_write(&mut self, key: &Key, now_us: u64) {
-        self.keys.entry(key.clone()).or_default().last_write_us = now_us;
+        let activity = self.keys.entry(key.clone()).or_default();
+        activity.last_write_us = now_us;
+        if activity.last_promise_us.is_some_and(|it| now_us < it + LEAD_US) {
+            activity.last_write_over_round_us = Some(now_us);
+        }
     }
 
     pub(super) fn note_full_table(&mut self, key: Key, now_us: u64) {
@@ -163,6 +171,7 @@ impl World {
         // A node may still be running when an operator declares it lost.
         let is_usable = |owner: &usize| {
             self.are_connected(request.node, *owner, since_us)
+                && self.can_adopt_promises(*owner, request, since_us)
                 && !self
                     .epochs_from(request.epoch)
                     .any(|it| self.epoch(it).lost.contains(&name(*owner)))
@@ -189,6 +198,19 @@ impl World {
             };
             owners.filter(is_usable).count() >= needed
         })
+    }
+
+    /// Whether an owner has had the key before, or reaches a majority of those that have. A new owner delays writes until it has
+    /// their promises (decision 34).
+    fn can_adopt_promises(&self, owner: usize, request: &Request, since_us: u64) -> bool {
+        let Some((layout, earlier)) = self.owners_in(request.epoch, &request.key).next() else {
+            return true;
+        };
+        let earlier: Vec<usize> = earlier.collect();
+        let reached = earlier.iter().filter(|it| self.are_connected(owner, **it, since_us));
+        !(request.is_write || request.is_atomic)
+            || earlier.contains(&owner)
+            || reached.count() >= Quorum::majority(layout.n())
     }
 
     /// The circumstances of a failure; `None` if the request has succeeded or has reached a stated limit.
@@ -270,7 +292,9 @@ impl World {
                 || self.availability.open.values().any(|other| other.key == *key),
             is_beside_write: activity.is_some_and(|it| it.last_write_us >= request.round_start_us),
             is_below_level_5: request.is_below_level_5,
-            has_forgetful_owner: self.availability.forgets_rounds,
+            has_overlooked_round: self.availability.forgets_rounds
+                && activity.and_then(|it| it.last_write_over_round_us)
+                    >= Some(request.round_start_us.saturating_sub(HOLD_US)),
             has_faulty_owner: nodes.iter().any(is_cut_off),
         })
     }
