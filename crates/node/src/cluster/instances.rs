@@ -94,6 +94,8 @@ struct Known {
 #[derive(Debug)]
 struct PeerFacts {
     number: u64,
+    /// When the first facts of this connection arrived.
+    first_received: Instant,
     /// The facts were true at this time or later.
     as_of: Option<Instant>,
     claims: Vec<Claim>,
@@ -141,7 +143,9 @@ impl Instances {
     /// Notes that a peer responds again. Its latest facts may name a process that has been restarted meanwhile.
     pub(crate) fn peer_up(&mut self, peer: NodeId, now: Instant) {
         if let Some(facts) = self.peers.get_mut(&peer).and_then(|known| known.facts.as_mut()) {
-            facts.outdated_at = facts.as_of.map(|_| now);
+            let is_new_connection =
+                facts.as_of.is_none() && now < facts.first_received + RESPOND_WITHIN;
+            facts.outdated_at = (!is_new_connection).then_some(now);
         }
     }
 
@@ -515,12 +519,19 @@ impl Instances {
         if let Some((own, theirs)) = self.cluster.as_mut().zip(cluster) {
             self.must_notify_peers |= own.heard(from, theirs, members);
         }
-        let unproven = claims.map(|claims| self.claims_received(from, number, claims));
+        let unproven =
+            claims.map(|claims| self.claims_received(from, number, claims, cx.now.instant));
         News { is_accepted_again, unproven: unproven.unwrap_or_default() }
     }
 
     /// Stores a peer's claims. Returns the nodes for which the peer must know whether their first process responds.
-    fn claims_received(&mut self, from: NodeId, number: u64, claims: Vec<Claim>) -> Vec<NodeId> {
+    fn claims_received(
+        &mut self,
+        from: NodeId,
+        number: u64,
+        claims: Vec<Claim>,
+        now: Instant,
+    ) -> Vec<NodeId> {
         let facts = &self.peers.entry(from).or_default().facts;
         if facts.as_ref().is_some_and(|facts| facts.number >= number) {
             return Vec::new();
@@ -529,6 +540,7 @@ impl Instances {
         let is_new = facts.is_none() || !before.eq(claims.iter().map(Claim::summary));
         let (as_of, outdated_at) =
             facts.as_ref().map_or((None, None), |it| (it.as_of, it.outdated_at));
+        let first_received = facts.as_ref().map_or(now, |it| it.first_received);
         let has_first = |claim: &&Claim| {
             let first = self.process_of(claim.node);
             first.is_some_and(|first| first.instance != claim.process.instance)
@@ -542,7 +554,7 @@ impl Instances {
             self.has_news |= self.rivals.remove(&from).is_some();
         }
         let has_pending = claims.iter().any(|claim| claim.is_pending);
-        let facts = PeerFacts { number, as_of, claims, has_pending, outdated_at };
+        let facts = PeerFacts { number, first_received, as_of, claims, has_pending, outdated_at };
         self.peers.entry(from).or_default().facts = Some(facts);
         self.has_news |= is_new || !self.arrivals.is_empty();
         unproven

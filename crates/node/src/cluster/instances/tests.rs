@@ -72,6 +72,23 @@ fn a_node_of_which_a_peer_has_accepted_another_process_is_disputed() {
 }
 
 #[test]
+fn claims_from_before_a_partition_cause_a_dispute_only_once_they_are_confirmed() {
+    let mut surroundings = Surroundings::new(3);
+    let mut instances = instances(&mut surroundings);
+    let claims = Some(vec![Claim::new(id("n2"), process(6))]);
+    instances.told(
+        id("n3"),
+        Facts { number: 1, claims, ..Facts::default() },
+        &surroundings.context(),
+    );
+    let later = surroundings.now.instant + 5 * RESPOND_WITHIN;
+    instances.peer_up(id("n3"), later);
+    assert!(instances.run(&surroundings.context()).unwrap().disputed.is_empty());
+    instances.answered(id("n3"), later);
+    assert_eq!(instances.run(&surroundings.context()).unwrap().disputed, [id("n2")].into());
+}
+
+#[test]
 fn a_rejected_process_is_disputed_until_that_peer_accepts_it() {
     let mut surroundings = Surroundings::new(3);
     let mut instances = instances(&mut surroundings);
