@@ -25,6 +25,7 @@ pub(super) struct ExtraOwners {
     pub(super) majority: Vec<NodeId>,
     /// The lowest version that one of them has reported since.
     decided: Option<Version>,
+    may_rewrite: bool,
 }
 
 pub(super) fn exceeds_majority(quorum: Quorum) -> bool {
@@ -35,12 +36,18 @@ impl ExtraOwners {
     /// Returns `None` if a majority is enough.
     pub(super) fn new(quorum: Quorum, waits_for_all: bool) -> Option<Self> {
         let unmet = exceeds_majority(quorum).then_some(quorum);
-        let extra = Self { unmet, waits_for_all, majority: Vec::new(), decided: None };
+        let extra =
+            Self { unmet, waits_for_all, majority: Vec::new(), decided: None, may_rewrite: true };
         (waits_for_all || unmet.is_some()).then_some(extra)
     }
 
     pub(super) fn resize(&mut self, resize: Resize) {
         self.unmet = self.unmet.map(|it| resize.quorum(it));
+    }
+
+    /// Whether to store the record again for an owner that stays behind. This is true once.
+    pub(super) fn take_rewrite(&mut self) -> bool {
+        std::mem::take(&mut self.may_rewrite)
     }
 
     /// Starts to count the acks for the missing quorum from zero, among the current owners.

@@ -140,15 +140,22 @@ impl Coordinator {
         let Some(wait) = self.owners_waits.get_mut(&id) else { return };
         wait.asked.remove(&from);
         // A recovering owner holds what it reports, too.
-        let Ok(&PeerResponse::Version(Some(held))) = outcome.as_ref().map(PeerResponse::counted)
-        else {
+        let Ok(&PeerResponse::Version(held)) = outcome.as_ref().map(PeerResponse::counted) else {
             return;
         };
         let is_voting = matches!(outcome, Ok(PeerResponse::Version(_)));
         let receipt = &mut wait.written.receipt;
-        if held >= receipt.version
-            && wait.extra.as_mut().is_none_or(|it| it.note_version(from, held, is_voting, receipt))
-        {
+        let Some(held) = held.filter(|it| *it >= receipt.version) else {
+            // The coordinator of the round may not reach this owner, so this node stores the key's record again.
+            if wait.poll_after == POLL_EVERY
+                && wait.extra.as_mut().is_some_and(ExtraOwners::take_rewrite)
+            {
+                let (key, version) = (wait.key.clone(), receipt.version);
+                self.settle_key(key, version, Vec::new(), cx);
+            }
+            return;
+        };
+        if wait.extra.as_mut().is_none_or(|it| it.note_version(from, held, is_voting, receipt)) {
             self.owner_holds_it(id, from, cx);
         }
     }

@@ -1,6 +1,6 @@
 use std::ops::Range;
 
-use quorate_node::{Command, Condition, PeerRequest, Reply, WriteCommand};
+use quorate_node::{Command, Condition, Consistency, PeerRequest, Replicas, Reply, WriteCommand};
 use quorate_record::{Key, Version};
 
 use super::*;
@@ -151,4 +151,28 @@ fn a_rebuilt_node_adopts_a_floor_above_the_promises_that_it_missed() {
         world.step();
     }
     assert!(floor(&world, 2) >= raised);
+}
+
+#[test]
+fn a_write_to_all_owners_reaches_one_that_its_coordinator_cannot() {
+    let mut options = WorldOptions::default();
+    options.node.anti_entropy_interval = None;
+    let mut world = World::before_start(options);
+    world.start_all(0..3);
+    world.run_for(2 * SECOND);
+    world.cut(0, 2);
+    world.cut(2, 0);
+    world.run_for(5 * SECOND);
+    for number in 0..10 {
+        send(&mut world, 0, number, Condition::Absent);
+        world.run_until_answered();
+        let mut write = WriteCommand::new(key(number), Some("other".into()));
+        (write.options.consistency, write.options.w) =
+            (Some(Consistency::Atomic), Some(Replicas::All));
+        world.submit(1, Command::Write(write));
+        world.run_until_answered();
+    }
+    let results = world.take_results();
+    assert!(results.iter().all(|it| matches!(it.reply, Ok(Reply::Written(_)))), "{results:?}");
+    assert_eq!(world.broken(), [""; 0]);
 }
