@@ -28,9 +28,11 @@ pub(crate) fn check_encodings(bytes: &Bytes, message: &PeerMessage) {
         assert_eq!(encode(message), bytes, "a second encoding of {message:?}");
         return;
     }
-    let extended = Bytes::from([bytes, &[0][..]].concat());
-    assert_eq!(decode(&extended).as_ref(), Some(message), "with a trailing byte");
     let again = encode(message);
+    // After skipped bytes, one more could complete the optional fields that end a usage.
+    let is_usage = matches!(message, PeerMessage::Response { body: PeerResponse::Usage(_), .. });
+    let extended = Bytes::from([if is_usage { &again } else { bytes }, &[0][..]].concat());
+    assert_eq!(decode(&extended).as_ref(), Some(message), "with a trailing byte");
     assert!(again.len() <= bytes.len(), "a shorter encoding of {message:?}");
     assert_eq!(decode(&again).as_ref(), Some(message), "after re-encoding");
 }
