@@ -78,7 +78,7 @@ pub(crate) struct Machine {
     pub(crate) damaged: bool,
     /// Whether its disk is set to fail every operation until the process ends.
     pub(crate) has_broken_disk: bool,
-    /// Whether that has ever made a watch skip frames of its log.
+    /// Whether a broken disk has ever made a watch skip frames of its log.
     pub(crate) has_had_unreadable_log: bool,
 }
 

@@ -29,7 +29,7 @@ pub(crate) fn check_encodings(bytes: &Bytes, message: &PeerMessage) {
         return;
     }
     let again = encode(message);
-    // After skipped bytes, one more could complete the optional fields that end a usage.
+    // The decoder ignores truncated optional fields at the end of a `Usage`, and an extra byte could complete them.
     let is_usage = matches!(message, PeerMessage::Response { body: PeerResponse::Usage(_), .. });
     let extended = Bytes::from([if is_usage { &again } else { bytes }, &[0][..]].concat());
     assert_eq!(decode(&extended).as_ref(), Some(message), "with a trailing byte");

@@ -73,7 +73,7 @@ pub(crate) struct Coordinator {
     issues: IdMap<Box<Issue>>,
     /// Writes that have met their quorum and whose clients wait for all owners.
     owners_waits: IdMap<OwnersWait>,
-    /// By client request, while its write is in a queue or forwarded.
+    /// The queued or forwarded writes that need more than a majority, by client request id.
     extra_owners: IdMap<ExtraOwners>,
     version_waits: VecDeque<VersionWait>,
     /// The runs of CASPaxos, by id.

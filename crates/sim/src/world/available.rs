@@ -17,7 +17,7 @@ use crate::{describe::describe_reply, exceptions::FailedRequest, network::micros
 
 /// How long before a request the faults must have ended. The failure detector needs a few pings to notice that.
 const LEAD_US: u64 = 2_000_000;
-/// For this long, a node bases the operations that it forwards on the last round that it knows of.
+/// How long a node uses a key's latest promise as the lower bound for the operations that it forwards.
 const HOLD_US: u64 = 1_000_000;
 
 #[derive(Debug, Default)]
@@ -27,7 +27,7 @@ pub(super) struct Availability {
     forgets_rounds: bool,
     open: BTreeMap<u64, Request>,
     keys: BTreeMap<Key, KeyActivity>,
-    /// When each node last found half of its promise table taken by open promises.
+    /// The last time at which open promises filled at least half of each node's promise table.
     crowded_tables_us: BTreeMap<usize, u64>,
     /// The times for which the simulator has delayed the scripts of each node.
     slow_scripts_us: BTreeMap<usize, Vec<Range<u64>>>,
@@ -43,7 +43,7 @@ struct Request {
     round_start_us: u64,
     /// The number of owners that it needs; `None` if it may fail in any case.
     needed: Option<usize>,
-    /// Whether those are all owners. It then needs all in a later layout too.
+    /// Whether the quorum is all N owners and more than a majority. Such a request also needs all owners if N changes.
     needs_all: bool,
     is_write: bool,
     /// Whether it needs the owners in the zone of its node.
@@ -59,7 +59,7 @@ struct KeyActivity {
     last_promise_us: Option<u64>,
     /// When an owner last received a record whose version was not promised.
     last_write_us: u64,
-    /// When that last happened shortly after a promise.
+    /// When an owner last received a record without a promised version within `LEAD_US` of a promise for the key.
     last_write_over_round_us: Option<u64>,
     /// When an owner last had no room in its promise table.
     last_full_table_us: Option<u64>,
@@ -267,7 +267,7 @@ impl World {
         let nodes: Vec<usize> = layouts.flat_map(|(_, owners)| owners).chain([*node]).collect();
         let is_cut_off =
             |one: &usize| nodes.iter().any(|other| !self.are_connected(*one, *other, since_us));
-        // An owner that is cut off from the others stops at half of that limit (decision 39).
+        // An owner that is cut off from the others rejects promises at half of `max_promises` (decision 39).
         let is_crowded =
             |it: &usize| self.availability.crowded_tables_us.get(it) >= Some(&since_us);
         if refusal == Some(Refusal::Overloaded)

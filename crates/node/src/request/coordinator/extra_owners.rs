@@ -1,7 +1,8 @@
-//! Atomic writes that have joined a round, and need more owners than its majority.
+//! Counts the acks of an atomic write that runs in a round but needs more than a majority, such as one with `w=all`.
 //!
 //! The version in the reply cannot show which owners have such a write. It may be that of an earlier attempt, and a greater record
-//! may stem from a competing round that did not see it. Only records from the deciding round on are proof.
+//! may stem from a competing round that did not see it. An owner counts only if its record is at least as new as that of
+//! the round that committed the write.
 
 use quorate_quorum::{Outcome, PutError, PutReceipt, Quorum};
 use quorate_record::{Key, NodeId, Version};
@@ -17,14 +18,15 @@ type Receipt = PutReceipt<NodeId, Version>;
 /// The owners that a write needs after its round.
 #[derive(Debug)]
 pub(super) struct ExtraOwners {
-    /// The quorum that is still missing; `None` once it is met, or if a majority is enough.
+    /// The write quorum to wait for; `None` once it is met, or if a majority is enough.
     unmet: Option<Quorum>,
     /// Whether the client waits for the remaining owners too, until its deadline.
     waits_for_all: bool,
     /// The owners that have stored the record of the deciding round.
     pub(super) majority: Vec<NodeId>,
-    /// The lowest version that one of them has reported since.
+    /// The lowest version that any owner in `majority` has reported. It is an upper bound for the version of the round.
     decided: Option<Version>,
+    /// Whether the record may still be written again for a lagging owner.
     may_rewrite: bool,
 }
 
@@ -45,12 +47,12 @@ impl ExtraOwners {
         self.unmet = self.unmet.map(|it| resize.quorum(it));
     }
 
-    /// Whether to store the record again for an owner that stays behind. This is true once.
+    /// Returns true on the first call only, so that the record is rewritten at most once.
     pub(super) fn take_rewrite(&mut self) -> bool {
         std::mem::take(&mut self.may_rewrite)
     }
 
-    /// Starts to count the acks for the missing quorum from zero, among the current owners.
+    /// Clears the acks in `receipt` and lists all current owners as lacking, unless the quorum is already met.
     pub(super) fn recount(&self, key: &Key, receipt: &mut Receipt, cx: &Context<'_>) {
         let Some(quorum) = self.unmet else { return };
         let owners = participants(key, quorum, true, cx);
@@ -58,7 +60,8 @@ impl ExtraOwners {
         (receipt.w, receipt.n) = owners.write_quorum();
     }
 
-    /// Notes the version of an owner, which is at least that of the write. Returns whether the wait for this owner is over.
+    /// Records that `owner` has the version `held`, which must be at least `receipt.version`. Returns whether to stop waiting
+    /// for that owner.
     pub(super) fn note_version(
         &mut self,
         owner: NodeId,
@@ -78,7 +81,7 @@ impl ExtraOwners {
         is_ack
     }
 
-    /// Checks the quorum. Returns whether the client needs no further owner.
+    /// Checks the quorum. Returns whether the client can get its reply without waiting for the remaining owners.
     pub(super) fn check(&mut self, key: &Key, receipt: &Receipt, cx: &Context<'_>) -> bool {
         self.unmet.take_if(|quorum| {
             participants(key, *quorum, true, cx).has_write_quorum(|it| receipt.acks.contains(it))

@@ -52,7 +52,7 @@ pub(super) struct Write {
     entry: Entry,
     /// Whether it is an atomic write in its first phase.
     is_querying: bool,
-    /// Whether it joins a round after that phase, which then only checks that its large quorum can be met.
+    /// Whether the write continues in a round because its key is contended. Its first phase then only checks that W owners respond.
     is_bound_for_round: bool,
     /// Whether a promise or a write floor has rejected its sibling set.
     is_set_outbid: bool,
