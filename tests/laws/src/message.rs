@@ -7,8 +7,8 @@ use crate::{generate_message, in_proportion};
 /// Decoding never panics, and allocates memory in proportion to the length of the input.
 ///
 /// A message in the base format has exactly one encoding. A tagged message has several, because the decoder skips trailing
-/// bytes and normalizes some fields, such as unknown refusal codes. For these, appending a zero byte does not change the
-/// message, and re-encoding gives bytes that are no longer than the input and decode to the same message.
+/// bytes and normalizes some fields, such as unknown refusal codes. For these, re-encoding gives bytes that are no longer
+/// than the input and decode to the same message, also with a zero byte appended.
 pub fn message(input: &[u8]) {
     let bytes = Bytes::copy_from_slice(input);
     if let Some(message) = decode(&bytes) {
@@ -29,9 +29,8 @@ pub(crate) fn check_encodings(bytes: &Bytes, message: &PeerMessage) {
         return;
     }
     let again = encode(message);
-    // The decoder ignores truncated optional fields at the end of a `Usage`, and an extra byte could complete them.
-    let is_usage = matches!(message, PeerMessage::Response { body: PeerResponse::Usage(_), .. });
-    let extended = Bytes::from([if is_usage { &again } else { bytes }, &[0][..]].concat());
+    // `bytes` may end in truncated optional fields, which the decoder ignores and an extra byte could complete.
+    let extended = Bytes::from([&again, &[0][..]].concat());
     assert_eq!(decode(&extended).as_ref(), Some(message), "with a trailing byte");
     assert!(again.len() <= bytes.len(), "a shorter encoding of {message:?}");
     assert_eq!(decode(&again).as_ref(), Some(message), "after re-encoding");
