@@ -14,6 +14,7 @@ use crate::{
     context::{
         Context, CurrentEpoch, Environment, Load,
         clock::NodeClock,
+        distances::Distances,
         recent_rounds::RecentRounds,
         routing::{Internal, Routing, StoreWaiter},
     },
@@ -81,7 +82,7 @@ impl Surroundings {
             times_full: TimesFull::default(),
             ring,
             epoch: CurrentEpoch::default(),
-            distances: Default::default(),
+            distances: Distances::default(),
             peers,
             clock,
             counters,
@@ -122,6 +123,12 @@ impl Surroundings {
         self.environment.level = Level::FORWARDING;
     }
 
+    /// Enables the level at which records list the results of operations.
+    pub(crate) fn enable_stored_results(&mut self) {
+        self.enable_conditions();
+        (self.environment.level, self.environment.stores_results) = (Level::STORED_RESULTS, true);
+    }
+
     /// A peer reports the same wall clock as this node has.
     pub(crate) fn hear_wall_clock(&mut self, peer: &str) {
         let (Environment { clock, peers, .. }, now) = (&mut self.environment, self.now);
@@ -131,6 +138,10 @@ impl Surroundings {
 
     pub(crate) fn options(&mut self) -> &mut NodeOptions {
         &mut self.environment.options
+    }
+
+    pub(crate) fn distances(&mut self) -> &mut Distances {
+        &mut self.environment.distances
     }
 
     pub(crate) fn limits(&mut self) -> &mut Limits {

@@ -20,7 +20,7 @@ use super::{
     extra_owners::exceeds_majority,
     pending::{PendingOperation, Sender},
     retry::{RetryState, Route},
-    swap::{Purpose, majorities},
+    swap::majorities,
     write::{Entry, is_too_far_ahead},
 };
 use crate::{
@@ -68,8 +68,8 @@ pub(super) struct SentOperation {
 impl SentOperation {
     /// The operation, given that its copy may have taken effect or may still do so.
     pub(super) fn into_lost(mut self) -> PendingOperation {
-        if let Some((ticket, copy)) = self.pending.retry.ticket.as_mut().zip(self.ticket) {
-            ticket.lose(&copy);
+        if let Some(copy) = &self.ticket {
+            self.pending.retry.note_lost_copy(copy);
         }
         self.pending
     }
@@ -147,10 +147,8 @@ impl Coordinator {
         }
         if self.preferred(key, cx) != cx.id
             && let Some(swapping) = self.swaps.get_mut(&id)
-            && let Purpose::Round(round) = &mut swapping.purpose
         {
-            (round.gives_way, round.returns_copies) = (true, true);
-            swapping.swap.give_way();
+            swapping.yield_round();
         }
     }
 
@@ -300,13 +298,12 @@ impl Coordinator {
             return self.finish(pending, Ok(outcome), cx);
         }
         self.forwarding.avoid(from, AVOID_AFTER_REJECTION, now);
-        if failure.reason == Some(Refusal::NotOwner)
-            && let Some(first) = first_choice(&pending.key, cx).filter(|it| *it != from)
+        let has_yielded = failure.reason == Some(Refusal::NotOwner) && pending.is_retryable();
+        if has_yielded && let Some(first) = first_choice(&pending.key, cx).filter(|it| *it != from)
         {
-            // The peer has yielded to it.
             self.forwarding.avoided.remove(&first);
         }
-        if is_rejected {
+        if is_rejected && !has_yielded {
             self.retry_locally(pending, false, cx)
         } else {
             self.retry_elsewhere(pending, cx)
@@ -381,7 +378,7 @@ impl Coordinator {
         } else {
             let (sender, began) = (Sender::Peer(origin), cx.now.instant);
             let deadline = began + timeout;
-            let retry = RetryState { ticket, ..RetryState::default() };
+            let retry = RetryState::new(ticket);
             let pending = PendingOperation { sender, key, operation, began, deadline, retry };
             return self.enqueue(pending, cx);
         };

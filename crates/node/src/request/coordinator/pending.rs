@@ -140,8 +140,8 @@ impl Coordinator {
     ) {
         let outcome = pending.final_outcome(outcome, cx);
         let pending = match &outcome {
-            Ok(failure @ OperationOutcome::Failed { .. }) if cx.now.instant < pending.deadline => {
-                self.overdue.await_copy(pending, failure)
+            Ok(outcome) if cx.now.instant < pending.deadline => {
+                self.retry_or_await_copies(pending, outcome, cx)
             }
             _ => Some(pending),
         };
@@ -190,7 +190,7 @@ impl Coordinator {
         }
     }
 
-    /// Returns a forwarded operation that has had no effect here to its sender.
+    /// Returns an undecided operation to the peer that has forwarded it.
     pub(super) fn hand_back(
         &mut self,
         pending: &PendingOperation,

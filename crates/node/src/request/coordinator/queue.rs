@@ -376,7 +376,9 @@ impl Coordinator {
             };
             if returns_copies && pending.is_retryable() && matches!(pending.sender, Sender::Peer(_))
             {
-                self.dequeue(id, Ok(super::retry::indeterminate(Some(Refusal::NotOwner), cx)), cx);
+                let response = PeerResponse::Forwarded(Box::new(pending.yielded(cx)));
+                let pending = self.queues.remove(id, cx).expect("it is queued");
+                self.hand_back(&pending, response, cx);
             } else if pending.can_give_way()
                 && let Some(pending) = self.queues.remove(id, cx)
             {

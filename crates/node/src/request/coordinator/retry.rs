@@ -19,9 +19,45 @@ pub(super) struct RetryState {
     pub(super) route: Route,
     /// This node's earlier attempts. The record lists the one that has taken effect, but not always with its result.
     pub(super) attempts: Vec<EarlierAttempt>,
+    /// The causes of the ticket's doubt, except for any that the operation had when it reached this node.
+    doubts: Vec<Doubt>,
     /// The id of each forwarded copy whose response is overdue.
     pub(super) overdue_copies: Vec<u64>,
     pub(super) was_taken_back: bool,
+}
+
+impl RetryState {
+    pub(super) fn new(ticket: Option<Ticket<Timestamp, Version>>) -> Self {
+        Self { ticket, ..Self::default() }
+    }
+
+    /// Notes that a forwarded copy may have taken effect, or may still do so.
+    pub(super) fn note_lost_copy(&mut self, copy: &Ticket<Timestamp, Version>) {
+        if let Some(ticket) = &mut self.ticket {
+            ticket.lose(copy);
+            self.doubts.push(Doubt { hop: copy.hop, from: copy.from });
+        }
+    }
+
+    /// Notes that the lost copy with this hop has had no effect after all. Only the client's node may call this.
+    pub(super) fn clear_doubt(&mut self, hop: u16) {
+        self.doubts.retain(|it| it.hop != hop);
+        if let Some(ticket) = &mut self.ticket {
+            ticket.doubt = self.doubts.iter().map(|it| it.from).min();
+        }
+    }
+
+    /// Whether the operation may have taken effect since it reached this node.
+    pub(super) const fn has_own_doubt(&self) -> bool {
+        !self.doubts.is_empty()
+    }
+}
+
+/// An attempt or a forwarded copy that may have been stored under `from` or a later timestamp.
+#[derive(Clone, Copy, Debug)]
+struct Doubt {
+    hop: u16,
+    from: Timestamp,
 }
 
 /// Where a client's operation runs next.
@@ -94,6 +130,7 @@ impl PendingOperation {
             });
             if may_be_stored {
                 ticket.may_be_stored_at(round);
+                self.retry.doubts.push(Doubt { hop: ticket.hop, from: round });
             }
         }
     }
@@ -131,6 +168,13 @@ impl PendingOperation {
         })
     }
 
+    /// The outcome of a forwarded operation that this node returns because the key has another coordinator.
+    pub(super) fn yielded(&self, cx: &Context<'_>) -> OperationOutcome {
+        let outcome =
+            if self.retry.has_own_doubt() { Outcome::Indeterminate } else { Outcome::Rejected };
+        undecided(outcome, Some(Refusal::NotOwner), cx)
+    }
+
     /// Whether an atomic write that counts as stored under its `first` timestamp may instead have taken effect in a round whose results
     /// were overwritten at `since`. Readers would then have seen another version.
     pub(super) fn may_have_later_version(&self, first: Timestamp, since: Timestamp) -> bool {
@@ -146,8 +190,12 @@ impl PendingOperation {
 
 /// The outcome of an operation that may have taken effect. Without a `refusal`, concurrent writes are the cause.
 pub(super) fn indeterminate(refusal: Option<Refusal>, cx: &Context<'_>) -> OperationOutcome {
+    undecided(Outcome::Indeterminate, refusal, cx)
+}
+
+fn undecided(outcome: Outcome, refusal: Option<Refusal>, cx: &Context<'_>) -> OperationOutcome {
     let (needed, is_contended) = (Quorum::majority(cx.ring.owners()), refusal.is_none());
-    let error = PutError::TooFewReplicas { needed, acked: 0, outcome: Outcome::Indeterminate };
+    let error = PutError::TooFewReplicas { needed, acked: 0, outcome };
     OperationOutcome::Failed {
         failure: RequestFailure::new(error, refusal, is_contended),
         version: None,

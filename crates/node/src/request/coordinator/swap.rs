@@ -504,6 +504,14 @@ impl RunningSwap {
         self.end = self.end.max(deadline);
     }
 
+    /// Makes the current attempt the last. If it fails, all operations go to another coordinator, including those of peers.
+    pub(super) const fn yield_round(&mut self) {
+        if let Purpose::Round(round) = &mut self.purpose {
+            (round.gives_way, round.returns_copies) = (true, true);
+            self.swap.give_way();
+        }
+    }
+
     /// The outcome of the operation `id` if the swap fails with `error`.
     pub(super) fn failure_of(&self, id: u64, error: SwapError<Version>) -> OperationOutcome {
         let SwapError { error, name } = self.round().map_or(error, |it| it.error_of(id, error));

@@ -9,16 +9,18 @@ use std::{
 };
 
 use quorate_planted::{buggify, planted};
+use quorate_quorum::{Outcome, internal::Ticket};
 use quorate_record::NodeId;
 
 use super::{
     Coordinator,
     forward::{AVOID_AFTER_TIMEOUT, SentOperation},
     pending::PendingOperation,
+    retry::RetryState,
     sorted,
 };
 use crate::{
-    OperationOutcome, PeerRequest, PeerResponse,
+    OperationOutcome, OperationResult, PeerRequest, PeerResponse,
     context::{
         Context,
         ids::IdMap,
@@ -36,9 +38,17 @@ pub(super) const SLOW_ROUND_TRIPS: u32 = 5;
 pub(super) struct Overdue {
     check_at: Option<Instant>,
     probes: BTreeMap<NodeId, Probe>,
-    /// The copies that were taken back, by the id of their forward. An operation whose retry has not produced a reply waits here.
-    /// It keeps the failure of that retry.
-    copies: IdMap<Option<Box<(PendingOperation, OperationOutcome)>>>,
+    /// The copies that were taken back, by the id of their forward.
+    copies: IdMap<OverdueCopy>,
+}
+
+#[derive(Debug)]
+struct OverdueCopy {
+    hop: u16,
+    /// Whether its late response has shown that it had no effect.
+    is_unapplied: bool,
+    /// The operation and the failure of its retry, while it waits for that response.
+    waiting: Option<Box<(PendingOperation, OperationOutcome)>>,
 }
 
 /// A ping without a response so far.
@@ -54,7 +64,7 @@ impl Overdue {
     }
 
     pub(super) fn waiting_operations(&self) -> usize {
-        self.copies.values().flatten().count()
+        self.copies.values().filter(|it| it.waiting.is_some()).count()
     }
 
     pub(super) fn schedule_check(&mut self, cx: &mut Context<'_>) {
@@ -71,15 +81,27 @@ impl Overdue {
     }
 
     /// Lets an operation wait for a copy that may still bring its reply. Returns it if there is none.
-    pub(super) fn await_copy(
+    fn await_copy(
         &mut self,
         pending: PendingOperation,
         failure: &OperationOutcome,
     ) -> Option<PendingOperation> {
         let open = pending.retry.overdue_copies.iter().find(|id| self.copies.contains_key(id));
-        let Some(&id) = open else { return Some(pending) };
-        self.copies.insert(id, Some(Box::new((pending, failure.clone()))));
+        let Some(copy) = open.and_then(|id| self.copies.get_mut(id)) else { return Some(pending) };
+        copy.waiting = Some(Box::new((pending, failure.clone())));
         None
+    }
+
+    /// Forgets the copies of an operation that have had no effect, and the doubt that they caused. Returns whether there were any.
+    fn clear_unapplied(&mut self, retry: &mut RetryState) -> bool {
+        let count = self.copies.len();
+        for id in retry.overdue_copies.clone() {
+            if let Some(copy) = self.copies.get(&id).filter(|it| it.is_unapplied) {
+                retry.clear_doubt(copy.hop);
+                self.copies.remove(&id);
+            }
+        }
+        self.copies.len() < count
     }
 
     pub(super) fn forget_copies(&mut self, pending: &PendingOperation) {
@@ -148,9 +170,9 @@ impl Coordinator {
     fn take_back(&mut self, id: u64, cx: &mut Context<'_>) {
         let Some(mut sent) = self.forwarding.sent.remove(&id) else { return };
         let is_second_time = std::mem::replace(&mut sent.pending.retry.was_taken_back, true);
-        if sent.ticket.is_some() {
+        if let Some(Ticket { hop, .. }) = sent.ticket {
             sent.pending.retry.overdue_copies.push(id);
-            self.overdue.copies.insert(id, None);
+            self.overdue.copies.insert(id, OverdueCopy { hop, is_unapplied: false, waiting: None });
         }
         // The owners may be cut off from each other, but not from this node.
         if is_second_time {
@@ -159,15 +181,36 @@ impl Coordinator {
         self.retry_elsewhere(sent.into_lost(), cx);
     }
 
-    /// Handles the response to a copy that was taken back. Only a write counts: any other result may have lost to the retry.
+    /// Keeps a failed operation open if a copy that was taken back may still reply, or was the only reason for an unknown outcome.
+    /// Returns the operation if `outcome` is final.
+    pub(super) fn retry_or_await_copies(
+        &mut self,
+        mut pending: PendingOperation,
+        outcome: &OperationOutcome,
+        cx: &mut Context<'_>,
+    ) -> Option<PendingOperation> {
+        let OperationOutcome::Failed { failure, .. } = outcome else { return Some(pending) };
+        let has_less_doubt = self.overdue.clear_unapplied(&mut pending.retry);
+        if has_less_doubt && failure.is_contended() && !failure.lacks_only_version() {
+            self.retry_elsewhere(pending, cx);
+            return None;
+        }
+        self.overdue.await_copy(pending, outcome)
+    }
+
+    /// Handles the response to a copy that was taken back. Only a write is a reply: any other result may have lost to the retry.
     pub(super) fn overdue_copy_responded(
         &mut self,
         id: u64,
         response: Option<PeerResponse>,
         cx: &mut Context<'_>,
     ) {
-        let Some(waiting) = self.overdue.copies.remove(&id) else { return };
-        match (response, waiting.map(|it| *it)) {
+        let Some(mut copy) = self.overdue.copies.remove(&id) else { return };
+        let waiting = copy.waiting.take().map(|it| *it);
+        if response.as_ref().is_some_and(shows_no_effect) {
+            self.overdue.copies.insert(id, OverdueCopy { is_unapplied: true, ..copy });
+        }
+        match (response, waiting) {
             (Some(PeerResponse::Forwarded(outcome)), waiting) if has_written(&outcome) => {
                 if let Some(pending) = waiting.map(|it| it.0).or_else(|| self.cancel_retry(id, cx))
                 {
@@ -185,8 +228,11 @@ impl Coordinator {
         if let Some((&id, _)) = self.forwarding.sent.iter().find(|(_, it)| has_copy(&it.pending)) {
             return self.forwarding.sent.remove(&id).map(SentOperation::into_lost);
         }
-        let waiting =
-            self.overdue.copies.values_mut().find_map(|it| it.take_if(|it| has_copy(&it.0)));
+        let waiting = self
+            .overdue
+            .copies
+            .values_mut()
+            .find_map(|it| it.waiting.take_if(|it| has_copy(&it.0)));
         waiting.map(|it| it.0).or_else(|| self.queues.remove_where(has_copy, cx))
     }
 }
@@ -195,6 +241,21 @@ impl Coordinator {
 fn usual_rtt(peer: NodeId, cx: &Context<'_>) -> Duration {
     let usual = cx.peers.evidence(peer, cx.now.instant).and_then(|it| it.usual_rtt);
     usual.min(cx.peers.rtt(peer)).unwrap_or_default()
+}
+
+/// Whether the coordinator of a copy has neither stored it nor will do so.
+fn shows_no_effect(response: &PeerResponse) -> bool {
+    match response {
+        PeerResponse::Below(_) | PeerResponse::Declined | PeerResponse::Refused(_) => true,
+        PeerResponse::Forwarded(outcome) => match &**outcome {
+            OperationOutcome::Decided { result: OperationResult::AppliedIn { .. }, .. } => false,
+            OperationOutcome::Decided { result, .. } => result.written().is_none(),
+            OperationOutcome::Failed { failure, .. } => {
+                failure.error.outcome() == Outcome::Rejected
+            }
+        },
+        _ => false,
+    }
 }
 
 fn has_written(outcome: &OperationOutcome) -> bool {

@@ -15,6 +15,7 @@ use crate::{
 };
 
 mod redis;
+mod retries;
 
 const TIMEOUT: Duration = Duration::from_millis(800);
 

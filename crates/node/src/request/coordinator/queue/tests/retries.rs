@@ -1,0 +1,103 @@
+//! Tests of forwarded operations that race with an atomic write, which replaces the results in the key's record.
+
+use quorate_quorum::internal::{Ticket, Tickets};
+
+use super::*;
+
+impl Case {
+    /// n1 is too far from a majority to coordinate, unless the other owners fail it.
+    fn distant() -> Self {
+        let mut case = Self::forwarding();
+        case.surroundings.enable_stored_results();
+        case.surroundings.distances().reported(id("n1"), 20 * MS);
+        case
+    }
+
+    /// The id, the receiver and the ticket of the only operation that is being forwarded.
+    fn copy(&self) -> (u64, NodeId, Ticket<Timestamp, Version>) {
+        let [(&forward, sent)] = Vec::from_iter(&self.coordinator.forwarding.sent)[..] else {
+            panic!("{:?}", self.coordinator.forwarding);
+        };
+        (forward, sent.to, sent.ticket.unwrap())
+    }
+
+    /// Forwards an operation to n2, which responds neither to it nor to a ping. Returns the id of that forward.
+    fn add_and_take_back(&mut self) -> u64 {
+        self.add(1);
+        let (first, ..) = self.copy();
+        for _ in 0..10 {
+            self.surroundings.pass(10 * MS);
+            self.coordinator.check_forwards(&mut self.surroundings.context());
+        }
+        assert_eq!(self.copy().1, id("n3"));
+        first
+    }
+
+    fn respond_late(&mut self, forward: u64, response: PeerResponse) {
+        let cx = &mut self.surroundings.context();
+        self.coordinator.forward_responded(forward, id("n2"), Ok(response), cx);
+    }
+
+    fn unknown(&mut self) -> PeerResponse {
+        PeerResponse::Forwarded(Box::new(indeterminate(None, &self.surroundings.context())))
+    }
+}
+
+#[test]
+fn a_late_copy_without_effect_no_longer_leaves_the_outcome_unknown() {
+    for responds_before_retry in [true, false] {
+        let mut case = Case::distant();
+        let first = case.add_and_take_back();
+        let ((.., retry), unknown) = (case.copy(), case.unknown());
+        assert!(retry.doubt.is_some_and(|it| it < retry.from));
+        let returned = PeerResponse::Below(retry.doubt.unwrap());
+        if responds_before_retry {
+            case.respond_late(first, returned);
+            case.respond("n3", Ok(unknown));
+        } else {
+            case.respond("n3", Ok(unknown));
+            case.respond_late(first, returned);
+        }
+        assert!(case.surroundings.replies().is_empty());
+        assert_eq!(case.copy().2.doubt, Some(retry.from), "the retry itself is still in doubt");
+    }
+}
+
+#[test]
+fn a_late_copy_that_may_have_been_stored_keeps_the_outcome_unknown() {
+    let mut case = Case::distant();
+    let (first, unknown) = (case.add_and_take_back(), case.unknown());
+    case.respond("n3", Ok(unknown.clone()));
+    case.respond_late(first, unknown);
+    assert_eq!(outcome(&case.surroundings.replies()[0].1), Outcome::Indeterminate);
+}
+
+#[test]
+fn a_coordinator_that_yields_puts_an_operation_in_doubt_only_if_it_has_sent_its_record() {
+    for has_sent_record in [false, true] {
+        let mut case = Case::distant();
+        let origin = Origin::Peer { node: id("n3"), via: 1, id: 1, format: WireFormat::Tagged };
+        let operation = KeyOperation::new(KeyAction::Update(Update::Add(1)));
+        let forward = Forward::new(case.key.clone(), operation, TIMEOUT, u64::MAX);
+        let ticket = Tickets::new(1).issue(0).forward(past(1).timestamp);
+        let cx = &mut case.surroundings.context();
+        case.coordinator.serve_forward(origin, forward, Some(ticket), false, cx);
+        let swap = case.swap();
+        case.coordinator.own_record_read(swap, None, &mut case.surroundings.context());
+        if has_sent_record {
+            case.promise(None);
+        }
+        case.coordinator.swaps.get_mut(&swap).unwrap().yield_round();
+        for from in ["n1", "n2", "n3"].map(id) {
+            let round = 1 + u32::from(has_sent_record);
+            let failed = SwapEvent::Failed { from, round, is_certain: false };
+            case.coordinator.swap_event(swap, failed, &mut case.surroundings.context());
+        }
+
+        let mut sender = Case::distant();
+        sender.add(1);
+        sender.respond("n2", Ok(case.surroundings.responses().remove(0)));
+        let (_, to, retry) = sender.copy();
+        assert_eq!((to, retry.doubt.is_some()), (id("n3"), has_sent_record));
+    }
+}
