@@ -145,18 +145,18 @@ impl Coordinator {
         };
         let is_voting = matches!(outcome, Ok(PeerResponse::Version(_)));
         let receipt = &mut wait.written.receipt;
-        let Some(held) = held.filter(|it| *it >= receipt.version) else {
-            // The coordinator of the round may not reach this owner, so this node stores the key's record again.
-            if wait.poll_after == POLL_EVERY
-                && wait.extra.as_mut().is_some_and(ExtraOwners::take_rewrite)
-            {
-                let (key, version) = (wait.key.clone(), receipt.version);
-                self.settle_key(key, version, Vec::new(), cx);
-            }
-            return;
-        };
-        if wait.extra.as_mut().is_none_or(|it| it.note_version(from, held, is_voting, receipt)) {
+        let has_write = held.filter(|it| *it >= receipt.version).is_some_and(|held| {
+            wait.extra.as_mut().is_none_or(|it| it.note_version(from, held, is_voting, receipt))
+        });
+        if has_write {
             self.owner_holds_it(id, from, cx);
+        } else if receipt.lacking.contains(&from)
+            && wait.poll_after == POLL_EVERY
+            && wait.extra.as_mut().is_some_and(ExtraOwners::take_rewrite)
+        {
+            // The coordinator of the round may not reach this owner, so this node stores the key's record again.
+            let (key, version) = (wait.key.clone(), receipt.version);
+            self.settle_key(key, version, Vec::new(), cx);
         }
     }
 
