@@ -107,6 +107,12 @@ impl Tickets {
         }
     }
 
+    /// Whether an operation of the current session is open on the key with this token.
+    #[must_use]
+    pub fn has_open(&self, token: u64) -> bool {
+        self.open.range((token, 0)..=(token, u32::MAX)).next().is_some()
+    }
+
     /// Notes that an operation has its reply.
     pub fn end<T, V>(&mut self, token: u64, ticket: &Ticket<T, V>) {
         if ticket.id.session == self.session {

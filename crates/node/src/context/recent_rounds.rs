@@ -51,6 +51,10 @@ impl RecentPromise {
     pub(crate) fn is_for(&self, node: NodeId) -> bool {
         self.coordinator == hash(node)
     }
+
+    pub(crate) fn may_be_for(&self, peer: NodeId) -> bool {
+        self.coordinator == 0 || self.is_for(peer)
+    }
 }
 
 impl RecentRounds {

@@ -398,6 +398,12 @@ impl Coordinator {
     /// Whether an atomic write of this key would probably meet the promise of a round.
     pub(crate) fn is_contended(&self, key: &Key, cx: &Context<'_>) -> bool {
         planted!(AtomicWriteIgnoresRounds, return false);
+        // The owners hear of a forwarded operation only when its coordinator asks for promises.
+        self.has_rounds(key, cx) || self.tickets.has_open(quorate_ring::token(key.as_bytes()))
+    }
+
+    /// Whether a round of this key is running here, or has recently run anywhere.
+    pub(super) fn has_rounds(&self, key: &Key, cx: &Context<'_>) -> bool {
         let has_had_round = match cx.stores_results {
             true => cx.recent_rounds.has_recent_promise(key, cx.now.instant),
             false => self.forwarding.contention.has(key, cx.now.instant),
@@ -423,14 +429,15 @@ impl Coordinator {
 /// A lower bound for the next round of a key at `coordinator`. If it is too high, a held promise is wasted. If it is below the
 /// start of the key's stored results, the operation comes back, and cannot be retried if the coordinator fails first.
 fn next_round_timestamp(key: &Key, coordinator: NodeId, cx: &Context<'_>) -> Timestamp {
-    match cx.recent_rounds.active_promise(key, cx.now.instant) {
-        Some(promise) => promise.timestamp.max(cx.recent_rounds.latest_write(key).next()),
-        None if cx.clock().is_refused_by(coordinator, cx.now) => Timestamp::ZERO,
-        None => {
-            let now = Timestamp::from_wall_ms(cx.clock().now_ms(cx.now));
-            now.max(cx.clock().greatest_version().timestamp.next())
-        }
+    let active = cx.recent_rounds.active_promise(key, cx.now.instant);
+    let known = active
+        .map_or(Timestamp::ZERO, |it| it.timestamp.max(cx.recent_rounds.latest_write(key).next()));
+    let may_hold_promise = active.is_some_and(|it| it.may_be_for(coordinator));
+    if may_hold_promise || cx.clock().is_refused_by(coordinator, cx.now) {
+        return known;
     }
+    let now = Timestamp::from_wall_ms(cx.clock().now_ms(cx.now));
+    known.max(now).max(cx.clock().greatest_version().timestamp.next())
 }
 
 /// Whether a peer has aborted a Redis operation that only deletes or replaces the value. The first release of level 4 does

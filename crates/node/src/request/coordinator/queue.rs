@@ -154,7 +154,7 @@ impl Coordinator {
                 return self.finish(pending, Err(Refusal::Overloaded), cx);
             }
         }
-        let expects_more = self.is_contended(&key, cx);
+        let expects_more = self.has_rounds(&key, cx);
         self.note_operation(&pending, cx);
         let id = cx.fresh_id();
         cx.set_timer(pending.deadline, Timer::Operation(id));

@@ -101,3 +101,23 @@ fn a_coordinator_that_yields_puts_an_operation_in_doubt_only_if_it_has_sent_its_
         assert_eq!((to, retry.doubt.is_some()), (id("n3"), has_sent_record));
     }
 }
+
+#[test]
+fn an_atomic_write_joins_the_queue_while_an_operation_of_its_key_is_forwarded() {
+    let mut case = Case::distant();
+    case.add(1);
+    case.put(2, "meow");
+    let requests = case.surroundings.requests();
+    assert!(matches!(requests[..], [_, (_, PeerRequest::ForwardWithTicket(..))]), "{requests:?}");
+}
+
+#[test]
+fn only_a_promise_of_the_receiver_lowers_the_bound_of_a_forwarded_operation() {
+    for (holder, is_lowered) in [("n1", false), ("n2", true), ("n3", false)] {
+        let mut case = Case::distant();
+        let (promise, cx) = (past(5).timestamp, &mut case.surroundings.context());
+        cx.recent_rounds.note_promise(&case.key, promise, Some(id(holder)), cx.now.instant);
+        case.add(1);
+        assert_eq!(case.copy().2.from == promise, is_lowered, "{holder}");
+    }
+}
