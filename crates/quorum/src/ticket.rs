@@ -75,8 +75,8 @@ impl<T: Copy + Ord, V: Copy> Ticket<T, V> {
 pub struct Tickets {
     session: u64,
     next: u32,
-    /// The key tokens and numbers of the session's open operations.
-    open: BTreeSet<(u64, u32)>,
+    /// The key tokens and ids of the open operations, including those of earlier sessions.
+    open: BTreeSet<(u64, OperationId)>,
 }
 
 impl Tickets {
@@ -91,13 +91,13 @@ impl Tickets {
         if self.next == u32::MAX {
             self.begin_session();
         }
-        let number = self.next;
+        let id = OperationId { session: self.session, number: self.next };
         self.next += 1;
-        let oldest = self.open.range((token, 0)..=(token, number)).next();
-        let ended_below = oldest.map_or(number, |(_, oldest)| *oldest);
-        self.open.insert((token, number));
+        let oldest = self.open.range((token, OperationId { number: 0, ..id })..=(token, id)).next();
+        let ended_below = oldest.map_or(id.number, |(_, oldest)| oldest.number);
+        self.open.insert((token, id));
         Ticket {
-            id: OperationId { session: self.session, number },
+            id,
             ended_below,
             hop: 0,
             from: T::default(),
@@ -107,16 +107,17 @@ impl Tickets {
         }
     }
 
-    /// Whether an operation of the current session is open on the key with this token.
+    /// Whether an operation is open on the key with this token.
     #[must_use]
     pub fn has_open(&self, token: u64) -> bool {
-        self.open.range((token, 0)..=(token, u32::MAX)).next().is_some()
+        let first = (token, OperationId { session: 0, number: 0 });
+        self.open.range(first..).next().is_some_and(|(open, _)| *open == token)
     }
 
     /// Notes that an operation has its reply.
     pub fn end<T, V>(&mut self, token: u64, ticket: &Ticket<T, V>) {
+        self.open.remove(&(token, ticket.id));
         if ticket.id.session == self.session {
-            self.open.remove(&(token, ticket.id.number));
             planted!(LostCopyConfirmed, return);
             // The lost copy needs the result, so no later ticket may declare that this operation has ended.
             if ticket.has_lost_copy {
@@ -126,6 +127,6 @@ impl Tickets {
     }
 
     fn begin_session(&mut self) {
-        *self = Self::new(self.session.wrapping_add(1));
+        (self.session, self.next) = (self.session.wrapping_add(1), 0);
     }
 }

@@ -52,6 +52,7 @@ impl RecentPromise {
         self.coordinator == hash(node)
     }
 
+    /// Whether its coordinator is `peer`, or unknown.
     pub(crate) fn may_be_for(&self, peer: NodeId) -> bool {
         self.coordinator == 0 || self.is_for(peer)
     }

@@ -121,6 +121,16 @@ fn the_list_is_as_long_as_the_number_of_open_operations() {
 }
 
 #[test]
+fn an_operation_stays_open_when_a_lost_copy_of_another_ends_the_session() {
+    let mut tickets = Tickets::new(1);
+    let [lost, other]: [Ticket<u32, Version>; 2] = [KEY, KEY + 1].map(|key| tickets.issue(key));
+    tickets.end(KEY, &Ticket { has_lost_copy: true, ..lost });
+    assert!(!tickets.has_open(KEY) && tickets.has_open(KEY + 1));
+    tickets.end(KEY + 1, &other);
+    assert!(!tickets.has_open(KEY + 1));
+}
+
+#[test]
 fn only_a_write_at_or_after_its_version_completes_an_atomic_write() {
     let mut ticket = Ticket { atomic_write: Some((5, 'b')), ..Tickets::new(1).issue(KEY) };
     ticket.may_be_stored_at(5);

@@ -298,7 +298,7 @@ impl Coordinator {
             return self.finish(pending, Ok(outcome), cx);
         }
         self.forwarding.avoid(from, AVOID_AFTER_REJECTION, now);
-        let has_yielded = failure.reason == Some(Refusal::NotOwner) && pending.is_retryable();
+        let has_yielded = failure.reason == Some(Refusal::NotOwner) && cx.stores_results;
         if has_yielded && let Some(first) = first_choice(&pending.key, cx).filter(|it| *it != from)
         {
             self.forwarding.avoided.remove(&first);

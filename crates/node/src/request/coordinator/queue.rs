@@ -376,14 +376,23 @@ impl Coordinator {
             };
             if returns_copies && pending.is_retryable() && matches!(pending.sender, Sender::Peer(_))
             {
-                let response = PeerResponse::Forwarded(Box::new(pending.yielded(cx)));
-                let pending = self.queues.remove(id, cx).expect("it is queued");
-                self.hand_back(&pending, response, cx);
+                self.give_up(id, Some(Refusal::NotOwner), cx);
             } else if pending.can_give_way()
                 && let Some(pending) = self.queues.remove(id, cx)
             {
                 self.retry_elsewhere(pending, cx);
             }
+        }
+    }
+
+    /// Ends an operation that this node will not decide. Without a `refusal`, concurrent writes are the cause.
+    fn give_up(&mut self, id: u64, refusal: Option<Refusal>, cx: &mut Context<'_>) {
+        let Some(pending) = self.queues.remove(id, cx) else { return };
+        match pending.sender {
+            Sender::Peer(_) => {
+                self.hand_back(&pending, pending.undecided_response(refusal, cx), cx)
+            }
+            Sender::Client { .. } => self.finish(pending, Ok(indeterminate(refusal, cx)), cx),
         }
     }
 

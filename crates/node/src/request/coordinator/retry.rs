@@ -10,7 +10,9 @@ use super::{
     forward::unknown_outcome,
     pending::{PendingOperation, Sender},
 };
-use crate::{OperationOutcome, OperationResult, Refusal, RequestFailure, context::Context};
+use crate::{
+    OperationOutcome, OperationResult, PeerResponse, Refusal, RequestFailure, context::Context,
+};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct RetryState {
@@ -39,17 +41,13 @@ impl RetryState {
         }
     }
 
-    /// Notes that the lost copy with this hop has had no effect after all. Only the client's node may call this.
+    /// Notes that the lost copy with this hop has had no effect after all. Only the client's node may call this,
+    /// because no other knows all causes of the doubt.
     pub(super) fn clear_doubt(&mut self, hop: u16) {
         self.doubts.retain(|it| it.hop != hop);
         if let Some(ticket) = &mut self.ticket {
             ticket.doubt = self.doubts.iter().map(|it| it.from).min();
         }
-    }
-
-    /// Whether the operation may have taken effect since it reached this node.
-    pub(super) const fn has_own_doubt(&self) -> bool {
-        !self.doubts.is_empty()
     }
 }
 
@@ -168,11 +166,15 @@ impl PendingOperation {
         })
     }
 
-    /// The outcome of a forwarded operation that this node returns because the key has another coordinator.
-    pub(super) fn yielded(&self, cx: &Context<'_>) -> OperationOutcome {
+    /// The response for a forwarded operation that this node gives up. It covers only this node's attempts: the sender knows the others.
+    pub(super) fn undecided_response(
+        &self,
+        refusal: Option<Refusal>,
+        cx: &Context<'_>,
+    ) -> PeerResponse {
         let outcome =
-            if self.retry.has_own_doubt() { Outcome::Indeterminate } else { Outcome::Rejected };
-        undecided(outcome, Some(Refusal::NotOwner), cx)
+            if self.retry.doubts.is_empty() { Outcome::Rejected } else { Outcome::Indeterminate };
+        PeerResponse::Forwarded(Box::new(undecided(outcome, refusal, cx)))
     }
 
     /// Whether an atomic write that counts as stored under its `first` timestamp may instead have taken effect in a round whose results

@@ -86,7 +86,8 @@ impl Overdue {
         pending: PendingOperation,
         failure: &OperationOutcome,
     ) -> Option<PendingOperation> {
-        let open = pending.retry.overdue_copies.iter().find(|id| self.copies.contains_key(id));
+        let is_open = |id: &&u64| self.copies.get(id).is_some_and(|it| !it.is_unapplied);
+        let open = pending.retry.overdue_copies.iter().find(is_open);
         let Some(copy) = open.and_then(|id| self.copies.get_mut(id)) else { return Some(pending) };
         copy.waiting = Some(Box::new((pending, failure.clone())));
         None
@@ -181,8 +182,8 @@ impl Coordinator {
         self.retry_elsewhere(sent.into_lost(), cx);
     }
 
-    /// Keeps a failed operation open if a copy that was taken back may still reply, or was the only reason for an unknown outcome.
-    /// Returns the operation if `outcome` is final.
+    /// Retries an operation that has lost a race, if a late response has removed some of its doubt. Otherwise a failed operation waits
+    /// for the copies that were taken back. Returns the operation if `outcome` is final.
     pub(super) fn retry_or_await_copies(
         &mut self,
         mut pending: PendingOperation,
@@ -192,7 +193,7 @@ impl Coordinator {
         let OperationOutcome::Failed { failure, .. } = outcome else { return Some(pending) };
         let has_less_doubt = self.overdue.clear_unapplied(&mut pending.retry);
         if has_less_doubt && failure.is_contended() && !failure.lacks_only_version() {
-            self.retry_elsewhere(pending, cx);
+            self.route(pending, cx);
             return None;
         }
         self.overdue.await_copy(pending, outcome)
@@ -243,7 +244,7 @@ fn usual_rtt(peer: NodeId, cx: &Context<'_>) -> Duration {
     usual.min(cx.peers.rtt(peer)).unwrap_or_default()
 }
 
-/// Whether the coordinator of a copy has neither stored it nor will do so.
+/// Whether a response shows that the copy has not changed the key, and never will.
 fn shows_no_effect(response: &PeerResponse) -> bool {
     match response {
         PeerResponse::Below(_) | PeerResponse::Declined | PeerResponse::Refused(_) => true,

@@ -3,7 +3,7 @@
 use quorate_quorum::internal::{StoredResult, Verdict};
 use quorate_record::{NodeId, Timestamp};
 
-use super::{Coordinator, Purpose, Round, RunningSwap, indeterminate};
+use super::{Coordinator, Purpose, Round, RunningSwap};
 use crate::{
     OperationOutcome, OperationResult, PeerResponse, RequestFailure,
     context::Context,
@@ -106,7 +106,7 @@ impl Coordinator {
                     let failure = RequestFailure::without_version(majority.0.len());
                     self.dequeue(id, Ok(OperationOutcome::Failed { failure, version: None }), cx);
                 }
-                Verdict::Unknown => self.dequeue(id, Ok(indeterminate(None, cx)), cx),
+                Verdict::Unknown => self.give_up(id, None, cx),
             }
         }
         self.reply_with(results, majority, cx);

@@ -33,6 +33,18 @@ impl Case {
         first
     }
 
+    /// Begins the round of an operation that n3 has forwarded, and returns the id of its swap.
+    fn serve_copy(&mut self, ticket: Ticket<Timestamp, Version>) -> u64 {
+        let origin = Origin::Peer { node: id("n3"), via: 1, id: 1, format: WireFormat::Tagged };
+        let operation = KeyOperation::new(KeyAction::Update(Update::Add(1)));
+        let forward = Forward::new(self.key.clone(), operation, TIMEOUT, u64::MAX);
+        let cx = &mut self.surroundings.context();
+        self.coordinator.serve_forward(origin, forward, Some(ticket), false, cx);
+        let swap = self.swap();
+        self.coordinator.own_record_read(swap, None, &mut self.surroundings.context());
+        swap
+    }
+
     fn respond_late(&mut self, forward: u64, response: PeerResponse) {
         let cx = &mut self.surroundings.context();
         self.coordinator.forward_responded(forward, id("n2"), Ok(response), cx);
@@ -73,17 +85,32 @@ fn a_late_copy_that_may_have_been_stored_keeps_the_outcome_unknown() {
 }
 
 #[test]
+fn a_retry_that_finds_the_results_replaced_adds_no_doubt_and_removes_none() {
+    for is_first_copy_returned in [false, true] {
+        let (mut case, mut sender) = (Case::distant(), Case::distant());
+        let first = sender.add_and_take_back();
+        let (.., retry) = sender.copy();
+        case.serve_copy(retry);
+        let version = Version { timestamp: retry.from, ..past(1) };
+        case.promise(counter("1").map(|it| Record { version, ..it }));
+        case.store();
+        sender.respond("n3", Ok(case.surroundings.responses().remove(0)));
+        if is_first_copy_returned {
+            sender.respond_late(first, PeerResponse::Declined);
+            assert_eq!(sender.copy().2.doubt, None);
+        } else {
+            let cx = &mut sender.surroundings.context();
+            sender.coordinator.forward_responded(first, id("n2"), Err(Failure::Unknown), cx);
+            assert_eq!(outcome(&sender.surroundings.replies()[0].1), Outcome::Indeterminate);
+        }
+    }
+}
+
+#[test]
 fn a_coordinator_that_yields_puts_an_operation_in_doubt_only_if_it_has_sent_its_record() {
     for has_sent_record in [false, true] {
         let mut case = Case::distant();
-        let origin = Origin::Peer { node: id("n3"), via: 1, id: 1, format: WireFormat::Tagged };
-        let operation = KeyOperation::new(KeyAction::Update(Update::Add(1)));
-        let forward = Forward::new(case.key.clone(), operation, TIMEOUT, u64::MAX);
-        let ticket = Tickets::new(1).issue(0).forward(past(1).timestamp);
-        let cx = &mut case.surroundings.context();
-        case.coordinator.serve_forward(origin, forward, Some(ticket), false, cx);
-        let swap = case.swap();
-        case.coordinator.own_record_read(swap, None, &mut case.surroundings.context());
+        let swap = case.serve_copy(Tickets::new(1).issue(0).forward(past(1).timestamp));
         if has_sent_record {
             case.promise(None);
         }
