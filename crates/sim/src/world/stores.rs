@@ -233,11 +233,15 @@ impl World {
             _ => return,
         };
         let Some(process) = machine.process.as_ref() else { return };
+        // A recovering node can copy a promise just before its release.
+        let promised = promised.filter(|it| !self.released.contains(it));
+        // Corruption can destroy a record together with the promise that followed it. The rebuild then restores that record.
+        let is_restored =
+            machine.lost.get(&key) == Some(&applied) && process.node.recovery().is_some();
         if let Some(promised) = promised
             && *outcome == PutOutcome::Stored
             && applied < promised
-// A recovering node can copy a promise just before its release.
-&& !self.released.contains(&promised)
+            && !is_restored
             && promised.timestamp >= process.store().horizon()
             && machine.answered_for.get(&key) < Some(&applied)
         {
