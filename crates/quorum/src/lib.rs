@@ -30,6 +30,6 @@ pub use swap::{
 pub mod internal {
     pub use crate::{
         results::{ResultList, StoredResult, Verdict},
-        ticket::{OperationId, Ticket, Tickets},
+        ticket::{AtomicWrite, OperationId, Ticket, Tickets},
     };
 }

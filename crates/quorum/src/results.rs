@@ -69,7 +69,8 @@ impl<T: Copy + Ord, V: Copy + Ord, R: Clone> ResultList<T, V, R> {
         let mut stored = self.results.iter().find(|it| it.id == ticket.id);
         planted!(StoredResultIgnored, stored = None);
         // Versions decide between two writes, which often have the same timestamp.
-        let is_overwritten = ticket.atomic_write.zip(self.write).map(|(own, listed)| own <= listed);
+        let is_overwritten =
+            ticket.atomic_write.zip(self.write).map(|(own, listed)| own.version <= listed);
         let mut doubt = ticket.doubt.filter(|_| is_overwritten.is_none());
         planted!(IncompleteResultsTrusted, doubt = None);
         let is_out_of_reach = |timestamp: T| timestamp <= self.since;
@@ -78,10 +79,9 @@ impl<T: Copy + Ord, V: Copy + Ord, R: Clone> ResultList<T, V, R> {
         } else if let Some(stored) = stored {
             Verdict::Applied(stored.clone())
         } else if is_overwritten == Some(true)
-            && ticket.has_lost_copy
-            && ticket.atomic_write != self.write
+            && ticket.atomic_write.and_then(|it| it.round_doubt).is_some_and(is_out_of_reach)
         {
-            // The lost copy may have been applied, and read, under a version that is no longer known.
+            // A round may have stored it, and a client read it, under a version that is no longer known.
             Verdict::Overwritten
         } else if let Some(round) = ticket.doubt.filter(|_| is_overwritten == Some(true)) {
             // The write was stored, or can be ordered just before a concurrent one.

@@ -26,16 +26,29 @@ pub struct Ticket<T, V> {
     pub from: T,
     /// The lowest timestamp under which the operation may have been stored.
     pub doubt: Option<T>,
-    /// The version under which it was first sent, as an atomic write outside a round. The doubt is then its timestamp.
-    pub atomic_write: Option<V>,
+    /// Set if it was first sent as an atomic write outside a round. The doubt is then the timestamp of that write.
+    pub atomic_write: Option<AtomicWrite<T, V>>,
     /// Whether a coordinator that has not responded may still hold a copy of the operation.
     pub has_lost_copy: bool,
+}
+
+/// An atomic write that a promise has interrupted, and that continues in a round.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AtomicWrite<T, V> {
+    /// The version under which it was first sent.
+    pub version: V,
+    /// The lowest timestamp of a round that may have stored it under another version.
+    pub round_doubt: Option<T>,
 }
 
 impl<T: Copy + Ord, V: Copy> Ticket<T, V> {
     /// Notes that the operation may have been stored under `timestamp` or later.
     pub fn may_be_stored_at(&mut self, timestamp: T) {
-        self.doubt = Some(self.doubt.map_or(timestamp, |doubt| doubt.min(timestamp)));
+        let lowered = |doubt: Option<T>| Some(doubt.map_or(timestamp, |it| it.min(timestamp)));
+        self.doubt = lowered(self.doubt);
+        if let Some(write) = &mut self.atomic_write {
+            write.round_doubt = lowered(write.round_doubt);
+        }
         self.from = self.from.max(timestamp);
     }
 

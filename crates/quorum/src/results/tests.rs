@@ -3,7 +3,7 @@ use std::collections::BTreeSet;
 use proptest::{prelude::*, sample::Index};
 
 use super::*;
-use crate::ticket::Tickets;
+use crate::ticket::{AtomicWrite, Tickets};
 
 /// A timestamp and a writer.
 type Version = (u32, char);
@@ -130,10 +130,28 @@ fn an_operation_stays_open_when_a_lost_copy_of_another_ends_the_session() {
     assert!(!tickets.has_open(KEY + 1));
 }
 
+fn interrupted_write() -> Ticket<u32, Version> {
+    let atomic_write = Some(AtomicWrite { version: (5, 'b'), round_doubt: None });
+    Ticket { atomic_write, from: 6, doubt: Some(5), ..Tickets::new(1).issue(KEY) }
+}
+
+#[test]
+fn an_overwritten_atomic_write_keeps_its_version_while_the_list_covers_its_lost_copies() {
+    let mut ticket = interrupted_write();
+    for from in [7, 8] {
+        let copy = ticket.forward(from);
+        ticket.lose(&copy);
+    }
+    let judge = |since| {
+        ResultList::<u32, Version, ()>::new(since, Some((since, 'a'))).judge(&ticket, &[], 9)
+    };
+    assert!(matches!(judge(6), Verdict::Applied(StoredResult { round: 5, .. })));
+    assert_eq!(judge(7), Verdict::Overwritten);
+}
+
 #[test]
 fn only_a_write_at_or_after_its_version_completes_an_atomic_write() {
-    let mut ticket = Ticket { atomic_write: Some((5, 'b')), ..Tickets::new(1).issue(KEY) };
-    ticket.may_be_stored_at(5);
+    let ticket = interrupted_write();
     let judge = |since, write, round| {
         ResultList::<u32, Version, ()>::new(since, write).judge(&ticket, &[], round)
     };

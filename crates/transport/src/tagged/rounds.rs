@@ -1,7 +1,7 @@
 //! The encoding of promises and tickets.
 
 use quorate_node::internal::Prepare;
-use quorate_quorum::internal::{OperationId, Ticket};
+use quorate_quorum::internal::{AtomicWrite, OperationId, Ticket};
 use quorate_record::{Key, Stamp, Timestamp, Version};
 
 use super::{
@@ -50,7 +50,10 @@ pub(super) fn put_ticket(ticket: &Ticket<Timestamp, Version>, out: &mut Vec<u8>)
     out.extend(ticket.hop.to_le_bytes());
     put_timestamp(&ticket.from, out);
     put_option(ticket.doubt.as_ref(), out, put_timestamp);
-    put_option(ticket.atomic_write.as_ref(), out, put_version);
+    put_option(ticket.atomic_write.as_ref(), out, |write, out| {
+        put_version(&write.version, out);
+        put_option(write.round_doubt.as_ref(), out, put_timestamp);
+    });
     out.push(ticket.has_lost_copy.into());
 }
 
@@ -61,7 +64,12 @@ pub(super) fn read_ticket(input: &mut Cursor<'_>) -> Option<Ticket<Timestamp, Ve
         hop: u16::from_le_bytes(input.array()?),
         from: read_timestamp(input)?,
         doubt: input.option(read_timestamp)?,
-        atomic_write: input.option(read_version)?,
+        atomic_write: input.option(|input| {
+            Some(AtomicWrite {
+                version: read_version(input)?,
+                round_doubt: input.option(read_timestamp)?,
+            })
+        })?,
         has_lost_copy: input.array()? != [0],
     })
 }
@@ -103,7 +111,7 @@ mod tests {
             hop: 3,
             from: at,
             doubt: Some(at),
-            atomic_write: None,
+            atomic_write: Some(AtomicWrite { version, round_doubt: Some(at) }),
             has_lost_copy: true,
         };
         let forward = Forward::new(key(), KeyOperation::new(KeyAction::Delete), Duration::ZERO, 5);
@@ -136,7 +144,7 @@ mod tests {
             (
                 request(PeerRequest::ForwardWithTicket(Box::new(forward), ticket)),
                 format!(
-                    "1300 {t}02000000 01000000 0300 {t} 01{t} 00 01 010063 00000000 {t} 000002"
+                    "1300 {t}02000000 01000000 0300 {t} 01{t} 01{v}01{t} 01 010063 00000000 {t} 000002"
                 ),
             ),
             (response(PeerResponse::Known { has_promised: true }), "1300 01".into()),

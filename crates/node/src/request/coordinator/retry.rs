@@ -2,7 +2,7 @@
 
 use quorate_quorum::{
     Outcome, PutError, Quorum,
-    internal::{Ticket, Tickets},
+    internal::{AtomicWrite, Ticket, Tickets},
 };
 use quorate_record::{Timestamp, Version};
 
@@ -177,10 +177,14 @@ impl PendingOperation {
         PeerResponse::Forwarded(Box::new(undecided(outcome, refusal, cx)))
     }
 
-    /// Whether an atomic write that counts as stored under its `first` timestamp may instead have taken effect in a round whose results
-    /// were overwritten at `since`. Readers would then have seen another version.
-    pub(super) fn may_have_later_version(&self, first: Timestamp, since: Timestamp) -> bool {
-        self.retry.attempts.iter().any(|it| first < it.round && it.round <= since)
+    /// Remembers the atomic write with which the operation has begun, and which some owners may have stored.
+    pub(super) fn note_atomic_write(&mut self, version: Version, expires_ms: Option<u64>) {
+        let result = OperationResult::Written { version, expires_ms, value: None };
+        self.note_attempt(version.timestamp, &result, true);
+        if let Some(ticket) = &mut self.retry.ticket {
+            ticket.atomic_write = Some(AtomicWrite { version, round_doubt: None });
+            ticket.from = version.timestamp.next();
+        }
     }
 
     /// Whether no earlier attempt can have written another version than this.

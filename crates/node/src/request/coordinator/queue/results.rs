@@ -40,11 +40,7 @@ impl Coordinator {
             }
             match results.judge(ticket, &applied, timestamp) {
                 Verdict::Apply => applied.push(ticket.id),
-                Verdict::Applied(StoredResult { round: first, .. })
-                    if pending.may_have_later_version(first, results.since) =>
-                {
-                    round.verdicts.push((*id, Verdict::Overwritten))
-                }
+
                 verdict => round.verdicts.push((*id, verdict)),
             }
         }

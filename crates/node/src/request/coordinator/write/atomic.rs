@@ -8,7 +8,7 @@ use quorate_record::NodeId;
 
 use super::{Coordinator, Entry, Write};
 use crate::{
-    KeyAction, KeyOperation, OperationResult, PeerRequest, PeerResponse,
+    KeyAction, KeyOperation, PeerRequest, PeerResponse,
     context::{Context, routing::Waiter},
     request::{
         KeyRequest,
@@ -86,14 +86,8 @@ impl Coordinator {
         let mut pending = write.as_operation();
         planted!(AtomicWriteRepeated, return self.route(pending, cx));
         if !write.is_querying && !write.is_bound_for_round {
-            let (version, expires_ms) = (write.record.version, write.record.expiry_ms());
-            let ticket = pending
-                .retry
-                .ticket
-                .insert(self.tickets.issue(quorate_ring::token(write.key.as_bytes())));
-            (ticket.atomic_write, ticket.from) = (Some(version), version.timestamp.next());
-            let result = OperationResult::Written { version, expires_ms, value: None };
-            pending.note_attempt(version.timestamp, &result, true);
+            pending.ensure_ticket(&mut self.tickets);
+            pending.note_atomic_write(write.record.version, write.record.expiry_ms());
         }
         self.route(pending, cx);
     }
