@@ -363,6 +363,7 @@ impl Coordinator {
         let timeout = timeout.min(Duration::from_millis(left_ms));
         let is_unavailable = is_starting
             || self.forwarding.is_stopping
+            || self.is_version_overdue(cx.now.instant)
             || !cx.epoch.is_member
             || !cx.can_forward()
             || !sees_majority(&key, cx);

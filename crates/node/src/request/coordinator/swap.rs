@@ -417,7 +417,9 @@ impl Coordinator {
             Some(Ok(Some((first, last)))) => {
                 self.swap_event(id, SwapEvent::Reserved { first, last }, cx)
             }
-            Some(Ok(None)) => self.version_waits.push_back(VersionWait::Swap { swap: id }),
+            Some(Ok(None)) => {
+                self.version_waits.push_back(VersionWait::Swap { swap: id, since: cx.now.instant })
+            }
             Some(Err(_)) | None => {
                 self.note_swap_refusal(id, Refusal::ClockAhead);
                 self.swap_event(id, SwapEvent::NotIssued, cx);

@@ -30,7 +30,7 @@ use crate::{
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// A coordinator is pinged after this plus a round trip, and has this plus two round trips to respond.
-const PATIENCE: Duration = Duration::from_millis(35);
+pub(super) const PATIENCE: Duration = Duration::from_millis(35);
 /// A round whose first attempt fails takes this many round trips, including the forwarding.
 pub(super) const SLOW_ROUND_TRIPS: u32 = 5;
 

@@ -4,7 +4,7 @@ use std::{mem, time::Instant};
 
 use quorate_quorum::{PutEvent, SwapEvent};
 
-use super::{Coordinator, write::Entry};
+use super::{Coordinator, take_back::PATIENCE, write::Entry};
 use crate::{
     Refusal,
     context::{Context, routing::Timer},
@@ -18,7 +18,7 @@ pub(super) enum VersionWait {
     /// A write that needs another version.
     Next { write: u64 },
     /// A swap that needs versions.
-    Swap { swap: u64 },
+    Swap { swap: u64, since: Instant },
 }
 
 impl Coordinator {
@@ -32,6 +32,13 @@ impl Coordinator {
         let id = cx.fresh_id();
         cx.set_timer(deadline, Timer::VersionWait(id));
         self.version_waits.push_back(VersionWait::First { id, request, body, deadline });
+    }
+
+    /// Whether a round has waited for its versions so long that peers should coordinate instead. The disk may have stalled.
+    pub(super) fn is_version_overdue(&self, now: Instant) -> bool {
+        self.version_waits
+            .iter()
+            .any(|it| matches!(it, VersionWait::Swap { since, .. } if *since + PATIENCE <= now))
     }
 
     /// Rejects a write that has no version at its deadline.
@@ -57,7 +64,7 @@ impl Coordinator {
                     self.start_write(request, body, deadline, Entry::New, cx);
                 }
                 VersionWait::Next { write } => self.issue_next_version(write, cx),
-                VersionWait::Swap { swap } => self.issue_swap_version(swap, cx),
+                VersionWait::Swap { swap, .. } => self.issue_swap_version(swap, cx),
             }
         }
     }
@@ -74,7 +81,7 @@ impl Coordinator {
                     self.note_refusal(write, why.clone());
                     self.write_event(write, PutEvent::RestampFailed, cx);
                 }
-                VersionWait::Swap { swap } => {
+                VersionWait::Swap { swap, .. } => {
                     self.note_swap_refusal(swap, why.clone());
                     self.swap_event(swap, SwapEvent::NotIssued, cx);
                 }

@@ -340,6 +340,17 @@ fn a_preferred_coordinator_returns_the_operations_that_it_should_not_run() {
 }
 
 #[test]
+fn a_coordinator_that_cannot_persist_its_clock_ceiling_rejects_further_operations() {
+    let (mut case, add) = (Case::preferred(), KeyAction::Update(Update::Add(1)));
+    case.surroundings.pass(Duration::from_secs(3_600));
+    for _ in 0..2 {
+        assert_eq!(case.serve(add.clone(), u64::MAX), []);
+        case.surroundings.pass(20 * MS);
+    }
+    assert_eq!(case.serve(add, u64::MAX), [PeerResponse::Refused(Refusal::NotOwner)]);
+}
+
+#[test]
 fn an_operation_above_the_level_of_the_cluster_is_not_forwarded() {
     let mut case = Case::forwarding();
     let began = case.surroundings.now.instant;
