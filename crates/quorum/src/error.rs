@@ -23,9 +23,10 @@ pub enum PutError {
         /// Whether the write may still take effect.
         outcome: Outcome,
     },
-    /// The replicas hold a version that is so far in the future that the coordinator's clock cannot
-    /// issue a newer one.
-    #[error("{acked} of {needed} replicas acknowledged; others are too far ahead of this clock")]
+    /// The coordinator cannot issue the version that the write needs. Usually the replicas hold one that is too far in the future.
+    #[error(
+        "the coordinator cannot issue a newer version; {acked} of {needed} replicas acknowledged"
+    )]
     ClockTooFar {
         /// The required number of acks.
         needed: usize,
