@@ -20,8 +20,6 @@ use crate::{
     terminal::print,
 };
 
-const UPDATE_MEMBERS: &str = "Once it has joined, replace nodes.json with the output of `quorate layout --print-config`,\nand run `quorate init update`.";
-
 pub(crate) fn run(args: &InitArgs) -> Result<ExitCode> {
     print(match &args.command {
         None => create(args)?,
@@ -94,10 +92,7 @@ fn change(command: &InitCommand, args: &InitArgs) -> Result<String> {
             let id = hosts.add(host, true)?;
             ensure!(!args.dir.join(&id).exists(), "{shown}/{id} exists, and is not overwritten");
             Authority::load(&directory)?.issue(&hosts.nodes[first_changed..], &hosts, args.days)?;
-            format!(
-                "Add it to the layout:\n  quorate layout change --add {id} --config {shown}/nodes.json\n\n{UPDATE_MEMBERS}\n\n{}",
-                proxy_steps(&args.dir, &hosts)
-            )
+            join_steps(&shown, &id) + &proxy_steps(&args.dir, &hosts)
         }
         InitCommand::Renew => {
             Authority::load(&directory)?.issue(&hosts.nodes, &hosts, args.days)?;
@@ -139,6 +134,22 @@ fn install_steps(directory: &Path, nodes: &[hosts::Node]) -> String {
         format!("  scp -r {path} root@{target}: && ssh root@{} {}/install\n", node.host, node.id)
     };
     format!("Copy and install the files:\n{}\n", nodes.iter().map(line).collect::<String>())
+}
+
+fn join_steps(directory: &str, id: &str) -> String {
+    let (config, new) = (format!("{directory}/nodes.json"), format!("{directory}/new.json"));
+    format!(
+        "Add it to the layout:
+  until quorate layout --config {config} | grep 'ready to join'; do sleep 1; done
+  quorate layout change --add {id} --config {config}
+  quorate layout wait --config {config}
+
+Update the list of members:
+  quorate layout --print-config --config {config} > {new} && mv {new} {config}
+  quorate init update --dir {directory}
+
+"
+    )
 }
 
 fn proxy_steps(directory: &Path, hosts: &Hosts) -> String {
