@@ -34,9 +34,11 @@ pub(super) fn save(args: &BackupArgs) -> Result<ExitCode> {
     } else {
         note(&format!("{values} values; load them into a cluster with `quorate import`\n"));
     }
-    // Earlier releases lack the endpoint. If the report is lost, the cluster warns of an old backup.
+    // This does not fail the backup. Earlier releases lack the endpoint.
     if let Err(error) = report(args) {
-        tracing::debug!("cannot report the backup to the cluster: {error:#}");
+        tracing::warn!(
+            "the backup is complete, but the cluster has not recorded its time: {error:#}"
+        );
     }
     if let Some(keep) = args.keep {
         retention::prune(&path, keep)?;
