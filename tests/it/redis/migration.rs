@@ -27,9 +27,10 @@ fn all_types_and_databases_move_in_and_out_with_their_expiries() {
         assert_eq!(copied.code, Some(0), "{}", copied.stderr);
     }
     let mut copied = target.node("n1").redis();
-    for line in "SELECT 0,DBSIZE,DUMP s,PEXPIRETIME s,DUMP l,SELECT 3,DBSIZE,DUMP h,DUMP t,DUMP z,PEXPIRETIME z,PFCOUNT p".split(',') {
-assert_eq!(copied.run(line), original.run(line), "{line}");
-}
+    let lines = "SELECT 0,DBSIZE,DUMP s,PEXPIRETIME s,DUMP l,SELECT 3,DBSIZE,DUMP h,DUMP t,DUMP z,PEXPIRETIME z,PFCOUNT p";
+    for line in lines.split(',') {
+        assert_eq!(copied.run(line), original.run(line), "{line}");
+    }
     let info = cluster.node("n3").redis().run("INFO keyspace").to_string();
     assert!(
         info.contains("db0:keys=2,expires=1") && info.contains("db3:keys=4,expires=1"),

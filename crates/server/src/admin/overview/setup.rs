@@ -115,7 +115,7 @@ impl View<'_> {
         let (copies, wanted) = (self.sizes().n, self.node.ring().nodes().len().min(3));
         (copies < wanted && !self.node.is_changing_layout()).then(|| {
             let first = if wanted < 3 { "Add a third node, and run" } else { "Run" };
-format!("With N={copies}, keys have too few copies to tolerate a failed node. {first} `quorate layout change --n 3`.")
+            format!("With N={copies}, keys have too few copies to tolerate a failed node. {first} `quorate layout change --n 3`.")
         })
     }
 
