@@ -11,7 +11,7 @@ mod limits;
 mod migration;
 mod pubsub;
 mod scripts;
-mod top;
+pub(crate) mod top;
 
 use quorate_tests::{Builder, Cluster, Node};
 

@@ -1,9 +1,35 @@
 //! Redis databases, and the view Top.
 
-use quorate_tests::Cluster;
+use quorate_tests::{Cluster, PATIENCE, eventually_some};
 use serde_json::json;
 
 use super::Console;
+use crate::redis::top::{OPERATOR_TOKEN, cluster_with_hidden_load};
+
+#[test]
+fn top_names_the_hot_key_the_large_hash_and_the_slow_script_with_their_clients() {
+    let (cluster, mut send_load) = cluster_with_hidden_load();
+    send_load();
+    let Some(mut console) = Console::start(format!("http://{}", cluster.node("n1").addr())) else {
+        return;
+    };
+    console.open("/ui");
+    console.fill("#monitor-token", OPERATOR_TOKEN);
+    console.click("#tokens .primary");
+    console.wait_for("#nodes", "n1");
+    console.click("#nav-top");
+    console.wait_for("#slow_requests", "script database 1");
+    console.wait_for("#slow_requests", "EVAL slow");
+    console.wait_until("#large_keys tbody tr", "names the hash", |row| {
+        row.contains("hash") && row.contains("large")
+    });
+    eventually_some("the hot key is listed first", PATIENCE, || {
+        send_load();
+        let row = console.get("#hot_keys tbody tr", "innerText").to_string();
+        if row.contains("celebrity") && row.contains("hot") { Ok(()) } else { Err(row) }
+    });
+    console.assert_clean();
+}
 
 #[test]
 fn an_operator_finds_the_load_and_a_client_the_keys_of_another_database() {

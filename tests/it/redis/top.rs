@@ -1,18 +1,20 @@
 //! Finding the keys and the clients that cause load.
 
-use quorate_tests::{PATIENCE, eventually_some, resp::words, run};
+use quorate_tests::{Cluster, PATIENCE, eventually_some, resp::words, run};
 use serde_json::{Value, json};
 
 use super::{cluster_of, metric};
 
-#[test]
-fn top_names_the_hot_key_the_large_hash_and_the_slow_script_of_other_nodes() {
-    let (operator, monitor) = ("o".repeat(32), "m".repeat(32));
+pub(crate) const OPERATOR_TOKEN: &str = "operator-token-of-32-characters-";
+const MONITORING_TOKEN: &str = "monitoring-token-of-32-characters";
+
+/// Starts three nodes, and sends a large hash and a slow script to n3. The returned function sends ordinary load, and reads a hot key.
+pub(crate) fn cluster_with_hidden_load() -> (Cluster, impl FnMut()) {
     let cluster = cluster_of(3)
         .field("client_auth", "token")
         .field("client_tokens", json!([{"token": "password", "name": "shop"}]))
-        .field("operator_tokens", json!([operator]))
-        .field("monitoring_tokens", json!([monitor]))
+        .field("operator_tokens", json!([OPERATOR_TOKEN]))
+        .field("monitoring_tokens", json!([MONITORING_TOKEN]))
         .field("timeout_ms", 10_000)
         .start();
     let [mut ordinary, mut hot, mut large, mut slow] =
@@ -23,14 +25,23 @@ fn top_names_the_hot_key_the_large_hash_and_the_slow_script_of_other_nodes() {
         });
     large.expect(&format!("HSET hash field {}", "private".repeat(20_000)), ":1");
     assert_eq!(slow.call(&["EVAL", "while true do end", "1", "script"]).code(), "ERR");
+    let send_load = move || {
+        ordinary
+            .pipeline(&(0..200).map(|i| words(&format!("SET key{i} private"))).collect::<Vec<_>>());
+        (0..40).for_each(|_| hot.expect("GET celebrity", "nil"));
+    };
+    (cluster, send_load)
+}
+
+#[test]
+fn top_names_the_hot_key_the_large_hash_and_the_slow_script_of_other_nodes() {
+    let (cluster, mut send_load) = cluster_with_hidden_load();
     let addr = cluster.node("n1").addr().to_string();
     let top =
         |token: &str, form| run(&["top", form, "--node", &addr, "--operator-token", token]).stdout;
     eventually_some("all three are listed", PATIENCE, || {
-        ordinary
-            .pipeline(&(0..200).map(|i| words(&format!("SET key{i} private"))).collect::<Vec<_>>());
-        (0..40).for_each(|_| hot.expect("GET celebrity", "nil"));
-        let page: Value = serde_json::from_str(&top(&operator, "--json")).unwrap_or_default();
+        send_load();
+        let page: Value = serde_json::from_str(&top(OPERATOR_TOKEN, "--json")).unwrap_or_default();
         let is = |row: &Value, key: &str, client: &str| {
             row["key"] == key && row["db"] == 1 && row["client"]["name"] == client
         };
@@ -40,7 +51,7 @@ fn top_names_the_hot_key_the_large_hash_and_the_slow_script_of_other_nodes() {
             && page["tokens"][0]["client"]["token"] == "shop";
         if is_complete { Ok(()) } else { Err(page) }
     });
-    let (full, restricted) = (top(&operator, "--once"), top(&monitor, "--once"));
+    let (full, restricted) = (top(OPERATOR_TOKEN, "--once"), top(MONITORING_TOKEN, "--once"));
     assert!(
         full.contains("hash (db 1)") && !full.contains("private") && !full.contains("password"),
         "{full}"
