@@ -20,11 +20,18 @@ use crate::{
     },
 };
 
-const PAGE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Writes wait for an adoption, so a lost request must be noticed soon. For slow peers, the timeout doubles each time
+/// that a request gets no response.
+const MIN_PAGE_TIMEOUT: Duration = Duration::from_secs(1);
+const MAX_PAGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The adoptions in progress, by the peer whose promises are adopted.
 #[derive(Debug, Default)]
-pub(crate) struct Adoptions(BTreeMap<NodeId, Step>);
+pub(crate) struct Adoptions {
+    steps: BTreeMap<NodeId, Step>,
+    /// The timeout for the peers whose latest adoption has failed without a response.
+    timeouts: BTreeMap<NodeId, Duration>,
+}
 
 #[derive(Debug)]
 enum Step {
@@ -64,20 +71,24 @@ pub(crate) fn page_read(origin: Origin, promises: Vec<(u64, Key, Version)>, cx: 
 impl Adoptions {
     /// Starts to adopt the promises of a peer, unless that is in progress.
     pub(crate) fn start(&mut self, peer: NodeId, cx: &mut Context<'_>) {
-        if !self.0.contains_key(&peer) {
+        if !self.steps.contains_key(&peer) {
             self.request_page(peer, None, cx);
         }
     }
 
     /// Abandons all adoptions, because this node owns other keys in the new epoch.
     pub(crate) fn begin_epoch(&mut self) {
-        self.0.clear();
+        *self = Self::default();
     }
 
     fn request_page(&mut self, peer: NodeId, after: Option<u64>, cx: &mut Context<'_>) {
-        self.0.insert(peer, Step::Reading);
+        self.steps.insert(peer, Step::Reading);
         let body = PeerRequest::ListPromises { after };
-        cx.call_within(PAGE_TIMEOUT, peer, body, Waiter::Promises);
+        cx.call_within(self.timeout(peer), peer, body, Waiter::Promises);
+    }
+
+    fn timeout(&self, peer: NodeId) -> Duration {
+        self.timeouts.get(&peer).copied().unwrap_or(MIN_PAGE_TIMEOUT)
     }
 
     /// Handles the response to a request for a page.
@@ -87,8 +98,11 @@ impl Adoptions {
         outcome: Result<PeerResponse, Failure>,
         cx: &mut Context<'_>,
     ) -> Progress {
+        if matches!(outcome, Err(Failure::Unknown)) {
+            self.timeouts.insert(from, MAX_PAGE_TIMEOUT.min(2 * self.timeout(from)));
+        }
         let Ok(PeerResponse::Promises { mut promises, next }) = outcome else {
-            self.0.remove(&from);
+            self.steps.remove(&from);
             return Progress::Failed;
         };
         promises.retain(|(key, _)| cx.owns(cx.id, key));
@@ -97,7 +111,7 @@ impl Adoptions {
             return self.page_stored(from, next, cx);
         }
         let page = cx.fresh_id();
-        self.0.insert(from, Step::Storing { page, left: promises.len(), next });
+        self.steps.insert(from, Step::Storing { page, left: promises.len(), next });
         for (key, version) in promises {
             let request = StoreOp::AdoptPromise { key, version };
             cx.store(request, StoreWaiter::PromiseAdopted { from, page });
@@ -113,12 +127,12 @@ impl Adoptions {
         outcome: &PutOutcome,
         cx: &mut Context<'_>,
     ) -> Progress {
-        let (left, next) = match self.0.get_mut(&from) {
+        let (left, next) = match self.steps.get_mut(&from) {
             Some(Step::Storing { page, left, next }) if *page == of_page => (left, *next),
             _ => return Progress::Running,
         };
         if matches!(outcome, PutOutcome::Refused(_)) {
-            self.0.remove(&from);
+            self.steps.remove(&from);
             return Progress::Failed;
         }
         *left -= 1;
@@ -130,16 +144,17 @@ impl Adoptions {
             self.request_page(from, next, cx);
             return Progress::Running;
         }
-        self.0.insert(from, Step::AwaitingFloor { since: cx.now.instant });
+        self.steps.insert(from, Step::AwaitingFloor { since: cx.now.instant });
         Progress::NeedsFloor
     }
 
     /// Notes the response to a status request that was sent at `sent`. Returns whether it completes the adoption.
     pub(crate) fn status_received(&mut self, from: NodeId, sent: Instant) -> bool {
         let is_complete =
-            matches!(self.0.get(&from), Some(Step::AwaitingFloor { since }) if *since <= sent);
+            matches!(self.steps.get(&from), Some(Step::AwaitingFloor { since }) if *since <= sent);
         if is_complete {
-            self.0.remove(&from);
+            self.steps.remove(&from);
+            self.timeouts.remove(&from);
         }
         is_complete
     }
@@ -178,6 +193,18 @@ mod tests {
         assert_eq!(progress, [Progress::Running, Progress::NeedsFloor]);
         assert!(!adoptions.status_received(peer, before));
         assert!(adoptions.status_received(peer, before + MS));
+    }
+
+    #[test]
+    fn the_timeout_of_a_page_grows_only_for_a_peer_that_does_not_respond() {
+        let (mut adoptions, mut surroundings) = (Adoptions::default(), Surroundings::new(3));
+        let cx = &mut surroundings.context();
+        for seconds in [2, 4, 5, 5] {
+            for (peer, failure) in [("n2", Failure::Unknown), ("n3", Failure::Refused)] {
+                assert_eq!(adoptions.page_received(id(peer), Err(failure), cx), Progress::Failed);
+            }
+            assert_eq!(["n2", "n3"].map(|it| adoptions.timeout(id(it)).as_secs()), [seconds, 1]);
+        }
     }
 
     #[test]
