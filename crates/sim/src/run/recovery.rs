@@ -101,6 +101,7 @@ impl Run {
     fn check_subscribers(&mut self) {
         if self.actors.pubsub.has_acted() {
             self.actors.nemesis.heal_core(&mut self.world, &[]);
+            self.world.run_for(self.world.until_delays_end());
             self.deliver_results();
             self.actors.pubsub.check(&mut self.world);
         }
