@@ -141,7 +141,7 @@ fn join_steps(directory: &str, id: &str) -> String {
     format!(
         "Add it to the layout:
   until quorate layout --config {config} | grep 'ready to join'; do sleep 1; done
-  quorate layout change --add {id} --config {config}
+  quorate layout change --add {id} --yes --config {config}
   quorate layout wait --config {config}
 
 Update the list of members:
