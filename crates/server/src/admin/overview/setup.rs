@@ -106,9 +106,7 @@ impl View<'_> {
         let up = self.node.peers().filter(|peer| peer.state == PeerState::Up);
         let times_ms =
             up.filter_map(|peer| clock.time_ms.checked_add_signed(peer.clock_offset_ms?));
-        let (far, near): (Vec<_>, Vec<_>) = times_ms
-            .partition(|ms| Duration::from_millis(ms.abs_diff(clock.wall_ms)) > MAX_CLOCK_OFFSET);
-        (far.len() > near.len()).then(|| format!("The clock of {own} differs from the others by more than a second. Check its NTP service."))
+        differs_from_most(clock.wall_ms, times_ms).then(|| format!("The clock of {own} differs from the others by more than a second. Check its NTP service."))
     }
 
     fn few_copies(&self) -> Option<String> {
@@ -131,6 +129,13 @@ impl View<'_> {
     }
 }
 
+fn differs_from_most(own_ms: u64, peers_ms: impl IntoIterator<Item = u64>) -> bool {
+    let (far, near): (Vec<_>, Vec<_>) = peers_ms
+        .into_iter()
+        .partition(|ms| Duration::from_millis(ms.abs_diff(own_ms)) > MAX_CLOCK_OFFSET);
+    far.len() > near.len()
+}
+
 /// Warns if the nodes have different values for a setting. The cause is a node with the rarest one.
 fn difference(name: &str, reports: &BTreeMap<NodeId, &SetupReport>) -> Option<Warning> {
     let mut by_value = BTreeMap::<_, Vec<_>>::new();
@@ -148,4 +153,18 @@ fn difference(name: &str, reports: &BTreeMap<NodeId, &SetupReport>) -> Option<Wa
     let text =
         format!("{name} differs: {}. Set it to the same value on all nodes.", groups.join("; "));
     Some(warning(WarningKind::SettingsDiffer, rarest[0], text))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_node_whose_clock_differs_from_most_is_named() {
+        assert!(differs_from_most(9_000, [5_000, 5_020]));
+        assert!(differs_from_most(1_000, [5_000, 5_020]));
+        assert!(!differs_from_most(5_000, [9_000, 5_020]));
+        assert!(!differs_from_most(6_000, [5_000, 5_020]));
+        assert!(!differs_from_most(5_000, []));
+    }
 }
