@@ -99,6 +99,7 @@ impl World {
             }
             StoreOp::Merge { key, record, .. } => {
                 self.note_record(node, process, id, (key, record), Timestamp::ZERO);
+                self.excuse_lost_promise(node, process, id, key);
             }
             StoreOp::Promise { key, version, .. } | StoreOp::AdoptPromise { key, version } => {
                 self.machines[node].promising.insert(id, (key.clone(), *version));
@@ -220,6 +221,23 @@ impl World {
         }
     }
 
+    /// Lets a rebuild copy a record below a promise that corruption has destroyed, while it still needs an exchange with another
+    /// owner of the key. That owner must accept the record before the node votes with it (decision 33).
+    fn excuse_lost_promise(&mut self, node: usize, process: &Process, merge: u64, key: &Key) {
+        let Some(recovery) = process.node.recovery().filter(|_| self.machines[node].damaged) else {
+            return;
+        };
+        let is_awaited = |it: &usize| *it != node && !recovery.done.contains(&name(*it));
+        if self.owners_of(key).iter().any(is_awaited)
+            && let Some((.., promised)) = self.machines[node].applying.get_mut(&merge)
+        {
+            promised.take_if(|promised| {
+                let kept = process.store().list_promises(None, process.store().promises());
+                !kept.iter().any(|(_, it, version)| it == key && version >= promised)
+            });
+        }
+    }
+
     /// Checks that a replica that has acknowledged a version still holds that version or a greater one.
     fn check_written(&mut self, node: usize, id: u64, outcome: &PutOutcome) {
         let machine = &mut self.machines[node];
@@ -235,13 +253,9 @@ impl World {
         let Some(process) = machine.process.as_ref() else { return };
         // A recovering node can copy a promise just before its release.
         let promised = promised.filter(|it| !self.released.contains(it));
-        // Corruption can destroy a record together with the promise that followed it. The rebuild then restores that record.
-        let is_restored =
-            machine.lost.get(&key) == Some(&applied) && process.node.recovery().is_some();
         if let Some(promised) = promised
             && *outcome == PutOutcome::Stored
             && applied < promised
-            && !is_restored
             && promised.timestamp >= process.store().horizon()
             && machine.answered_for.get(&key) < Some(&applied)
         {
