@@ -380,6 +380,14 @@ bugs! {
         "A subscriber stays connected although a peer has published without knowing of it.";
     RelayedTwice, "relayed-twice",
         "A node delivers the messages of a batch again when it is sent again.";
+    LateFailureClearsDoubt, "late-failure-clears-doubt",
+        "Any late response to a forwarded operation counts as proof that it has had no effect.";
+    OneCopyClearsAllDoubts, "one-copy-clears-all-doubts",
+        "If one copy of an operation has had no effect, its node assumes that no attempt has taken effect.";
+    OverwrittenKeepsFirstVersion, "overwritten-keeps-first-version",
+        "An overwritten atomic write reports its first version, although a round may have stored it under another.";
+    RebuildIgnoresRejectedPush, "rebuild-ignores-rejected-push",
+        "A rebuilt node votes with a record that the promise of another owner rejects.";
 }
 
 impl Bug {

@@ -1,5 +1,6 @@
 #![doc = include_str!("../README.md")]
 
+mod doubts;
 mod error;
 mod get;
 mod owners;
@@ -29,6 +30,7 @@ pub use swap::{
 #[doc(hidden)]
 pub mod internal {
     pub use crate::{
+        doubts::Doubts,
         results::{ResultList, StoredResult, Verdict},
         ticket::{AtomicWrite, OperationId, Ticket, Tickets},
     };

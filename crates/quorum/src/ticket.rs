@@ -48,6 +48,7 @@ impl<T: Copy + Ord, V: Copy> Ticket<T, V> {
         self.doubt = lowered(self.doubt);
         if let Some(write) = &mut self.atomic_write {
             write.round_doubt = lowered(write.round_doubt);
+            planted!(OverwrittenKeepsFirstVersion, write.round_doubt = None);
         }
         self.from = self.from.max(timestamp);
     }

@@ -201,6 +201,9 @@ fn setting(bug: Bug) -> Setting {
         Bug::SwappedByLaterOwners => Setting::Script(promises::earlier_owners_miss_the_write),
         Bug::SwappedByEarlierOwners => Setting::Script(promises::later_owners_miss_the_write),
         Bug::PromisesNotHandedOver => Setting::Script(promises::promise_is_lost_with_a_disk),
+        Bug::RebuildIgnoresRejectedPush => {
+            Setting::Script(promises::record_is_copied_before_the_promise)
+        }
         Bug::RefusalCompletesExchange => Setting::Profile("layout-conditions"),
         Bug::SettledByVotersOnly => Setting::Script(promises::promise_outlasts_two_owners),
         Bug::ReadGivesUpAtPromise => Setting::Script(promises::read_meets_an_open_promise),
@@ -227,11 +230,14 @@ fn setting(bug: Bug) -> Setting {
         | Bug::StoredResultIgnored
         | Bug::IncompleteResultsTrusted
         | Bug::LostCopyConfirmed
+        | Bug::LateFailureClearsDoubt
         | Bug::AtomicWriteRepeated
         | Bug::HeldPromiseReads => Setting::Profile("updates"),
         Bug::AtomicWriteIgnoresRounds | Bug::TombstoneWithoutResults => {
             Setting::Script(retries::writes_race_on_new_keys)
         }
+        Bug::OneCopyClearsAllDoubts => Setting::Script(retries::one_of_two_copies_has_no_effect),
+        Bug::OverwrittenKeepsFirstVersion => Setting::Script(retries::version_of_a_write_is_erased),
         Bug::SilentCoordinatorAwaited => Setting::Script(retries::coordinator_hangs),
         Bug::LostCopyNotShutOut | Bug::RetryWithoutWrite => {
             Setting::Script(retries::lost_copy_wakes_up)

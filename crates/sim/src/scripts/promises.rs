@@ -1,9 +1,10 @@
 //! Rare schedules of conditional writes. The first three nodes own the key.
 
 use quorate_node::{Level, Operation, PeerRequest};
+use quorate_record::Key;
 
 use super::{Scripted, moves_records, votes};
-use crate::{Loss, actors::swaps::Swaps, layout};
+use crate::{Loss, World, actors::swaps::Swaps, layout};
 
 #[derive(Clone, Copy, PartialEq)]
 enum Atomic {
@@ -32,6 +33,23 @@ pub(crate) fn promise_is_lost_with_a_disk(cluster: &mut Scripted) {
     promise_above_a_half_written_value(cluster);
     cluster.holds_back().base = |from, _, request| from != 1 && moves_records(request);
     cluster.lose_disk(1);
+    cluster.wait_ms(500);
+    cluster.part(&[0], &[1, 2]);
+    submit(cluster, 2, Atomic::Read);
+    cluster.world.join_all();
+    read_in_the_end(cluster);
+}
+
+/// An owner loses a promise with its disk. It copies an older, partially replicated value before it learns of that promise again.
+pub(crate) fn record_is_copied_before_the_promise(cluster: &mut Scripted) {
+    promise_above_a_half_written_value(cluster);
+    cluster.holds_back().base = |from, _, request| from != 1 && moves_records(request);
+    let before = std::mem::replace(&mut cluster.holds_back().tagged, |from, to, _| {
+        matches!((from, to), (3, 2) | (1, 0))
+    });
+    cluster.lose_disk(1);
+    cluster.wait_until("the value is copied", |world| world.record(1, &key(world)).is_some());
+    cluster.holds_back().tagged = before;
     cluster.wait_ms(500);
     cluster.part(&[0], &[1, 2]);
     submit(cluster, 2, Atomic::Read);
@@ -110,13 +128,17 @@ fn read_in_the_end(cluster: &mut Scripted) {
 /// Sends a request, and gives it time to get as far as it can.
 fn submit(cluster: &mut Scripted, node: usize, what: Atomic) {
     let Scripted { world, actors, .. } = cluster;
-    let key = (0..u64::MAX).map(Swaps::key).find(|key| !world.owners_of(key).contains(&3));
-    let key = key.expect("the fourth node does not own all keys");
+    let key = key(world);
     match what {
         Atomic::Read => actors.workload.read_atomically(node, key, world),
         _ => actors.workload.write_atomically(node, key, what == Atomic::WriteIfUnchanged, world),
     }
     cluster.wait_ms(200);
+}
+
+fn key(world: &World) -> Key {
+    let key = (0..u64::MAX).map(Swaps::key).find(|key| !world.owners_of(key).contains(&3));
+    key.expect("the fourth node does not own all keys")
 }
 
 fn is_write(request: &PeerRequest) -> bool {

@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
-use quorate_node::{Command, Condition, ReadCommand, Reply, UpdateCommand, WriteCommand};
-use quorate_record::{Key, parse_integer};
+use quorate_node::{
+    Command, Condition, PeerRequest, ReadCommand, Reply, UpdateCommand, WriteCommand,
+};
+use quorate_record::{Key, Version, parse_integer};
 
 use super::Scripted;
-use crate::{Random, cost::atomic};
+use crate::{Random, World, cost::atomic};
 
 const NODES: usize = 5;
 const MS: Duration = Duration::from_millis(1);
@@ -93,6 +95,64 @@ pub(crate) fn lost_copy_wakes_up(cluster: &mut Scripted) {
     }
 }
 
+/// The first copy of an increment is delayed. The second takes effect without a response, and a plain write erases its result.
+/// Then the first copy is returned.
+pub(crate) fn one_of_two_copies_has_no_effect(cluster: &mut Scripted) {
+    let key = begin_with_known_owners(cluster);
+    execute(cluster, 0, Call::Add.command(&key));
+    cluster.world.run_for(20 * MS);
+    cluster.holds_back().tagged =
+        |_, to, it| to == 0 && matches!(it, PeerRequest::ForwardWithTicket(..));
+    cluster.holds_back().responses = |_, to| to == 2;
+    let request = cluster.world.submit(2, Call::Add.command(&key));
+    overwrite_once_stored(cluster, &key, 2);
+    cluster.world.run_for(200 * MS);
+    cluster.world.holds_back = None;
+    cluster.holds_back().responses = |from, to| (from, to) == (1, 2);
+    cluster.world.run_for(200 * MS);
+    cluster.world.holds_back = None;
+    let (reply, end) = (cluster.reply_to(request), value(cluster, &key));
+    if end != Some(100) || !matches!(reply, Some(Reply::Updated(_))) {
+        cluster
+            .world
+            .breaks(format!("[updates] an overwritten counter is {end:?} after {reply:?}"));
+    }
+}
+
+/// An atomic write meets a promise, and gets another version in a round. The response is lost, and a plain write erases the result.
+pub(crate) fn version_of_a_write_is_erased(cluster: &mut Scripted) {
+    let key = begin_with_known_owners(cluster);
+    // A write that has to wait for the clock ceiling would begin in a round.
+    execute(cluster, 3, Call::Set.command(&Key::new("other").expect("a short key")));
+    cluster.holds_back().base = |from, _, it| from == 3 && matches!(it, PeerRequest::Put { .. });
+    let request = cluster.world.submit(3, Call::Set.command(&key));
+    cluster.world.run_for(20 * MS);
+    execute(cluster, 0, Call::Add.command(&key));
+    cluster.world.holds_back = None;
+    cluster.holds_back().responses = |from, to| (from, to) == (0, 3);
+    let stored = overwrite_once_stored(cluster, &key, 50);
+    if let Some(Reply::Written(reply)) = cluster.reply_to(request)
+        && reply.receipt.version != stored
+    {
+        cluster
+            .world
+            .breaks(format!("[updates] a write that was stored as {stored} ends with {reply:?}"));
+    }
+}
+
+/// Waits until the second node has this value, and replaces it with 100 outside a round. Returns the replaced version.
+fn overwrite_once_stored(cluster: &mut Scripted, key: &Key, value: i64) -> Version {
+    let version = |world: &World| {
+        let (record, _) = world.record(1, key)?.into_written();
+        (parse_integer(&record.value?) == Some(value)).then_some(record.version)
+    };
+    cluster.wait_until("the value is stored", |world| version(world).is_some());
+    let replaced = version(&cluster.world).expect("it is stored");
+    cluster.world.run_for(10 * MS);
+    execute(cluster, 1, Command::Write(WriteCommand::new(key.clone(), Some("100".into()))));
+    replaced
+}
+
 impl Call {
     fn command(self, key: &Key) -> Command {
         match self {
@@ -126,6 +186,15 @@ impl Call {
 fn begin(cluster: &mut Scripted) -> Random {
     cluster.begin(NODES, 0);
     Random::stream(cluster.scenario.seed, "script")
+}
+
+/// Returns a key whose owners are the first three nodes, in order.
+fn begin_with_known_owners(cluster: &mut Scripted) -> Key {
+    begin(cluster);
+    (0..10_000)
+        .map(key)
+        .find(|it| cluster.world.owners_of(it) == [0, 1, 2])
+        .expect("the ring has all orders")
 }
 
 fn key(number: usize) -> Key {
@@ -186,9 +255,7 @@ mod tests {
         old: &Bytes,
         then: fn(&mut Scripted),
     ) -> Key {
-        begin(cluster);
-        let key = (0..).map(key).find(|it| cluster.world.owners_of(it)[0] == 0).unwrap();
-        let other = cluster.world.owners_of(&key)[1];
+        let (key, other) = (begin_with_known_owners(cluster), 1);
         execute(cluster, 0, redis("GETSET", key.clone(), Some(old.clone())));
         cluster.world.run_for(20 * MS);
         cluster.holds_back().responses = |from, _| from == 0;

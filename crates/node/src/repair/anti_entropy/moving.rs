@@ -166,6 +166,14 @@ impl Running {
                         return None;
                     }
                 );
+                planted!(
+                    RebuildIgnoresRejectedPush,
+                    if !cx.is_voting
+                        && matches!(self.step, Step::Move { direction: Direction::Push, .. })
+                    {
+                        return None;
+                    }
+                );
                 Some(why)
             })
         };

@@ -403,7 +403,7 @@ impl Coordinator {
         self.has_rounds(key, cx) || self.tickets.has_open(quorate_ring::token(key.as_bytes()))
     }
 
-    /// Whether a round of this key is running here, or has recently run anywhere.
+    /// Whether this node is running a round of this key, or knows of a recent one.
     pub(super) fn has_rounds(&self, key: &Key, cx: &Context<'_>) -> bool {
         let has_had_round = match cx.stores_results {
             true => cx.recent_rounds.has_recent_promise(key, cx.now.instant),

@@ -385,7 +385,8 @@ impl Coordinator {
         }
     }
 
-    /// Ends an operation that this node will not decide. Without a `refusal`, concurrent writes are the cause.
+    /// Returns a forwarded operation to its sender, or reports an unknown outcome to the client. `refusal` is `None` if concurrent
+    /// writes are the cause.
     fn give_up(&mut self, id: u64, refusal: Option<Refusal>, cx: &mut Context<'_>) {
         let Some(pending) = self.queues.remove(id, cx) else { return };
         match pending.sender {

@@ -2,7 +2,7 @@
 
 use quorate_quorum::{
     Outcome, PutError, Quorum,
-    internal::{AtomicWrite, Ticket, Tickets},
+    internal::{AtomicWrite, Doubts, Ticket, Tickets},
 };
 use quorate_record::{Timestamp, Version};
 
@@ -21,8 +21,7 @@ pub(super) struct RetryState {
     pub(super) route: Route,
     /// This node's earlier attempts. The record lists the one that has taken effect, but not always with its result.
     pub(super) attempts: Vec<EarlierAttempt>,
-    /// The causes of the ticket's doubt, except for any that the operation had when it reached this node.
-    doubts: Vec<Doubt>,
+    doubts: Doubts<Timestamp>,
     /// The id of each forwarded copy whose response is overdue.
     pub(super) overdue_copies: Vec<u64>,
     pub(super) was_taken_back: bool,
@@ -36,26 +35,16 @@ impl RetryState {
     /// Notes that a forwarded copy may have taken effect, or may still do so.
     pub(super) fn note_lost_copy(&mut self, copy: &Ticket<Timestamp, Version>) {
         if let Some(ticket) = &mut self.ticket {
-            ticket.lose(copy);
-            self.doubts.push(Doubt { hop: copy.hop, from: copy.from });
+            self.doubts.add_lost_copy(ticket, copy);
         }
     }
 
-    /// Notes that the lost copy with this hop has had no effect after all. Only the client's node may call this,
-    /// because no other knows all causes of the doubt.
+    /// Notes that the lost copy with this hop has had no effect after all.
     pub(super) fn clear_doubt(&mut self, hop: u16) {
-        self.doubts.retain(|it| it.hop != hop);
         if let Some(ticket) = &mut self.ticket {
-            ticket.doubt = self.doubts.iter().map(|it| it.from).min();
+            self.doubts.remove_copy(ticket, hop);
         }
     }
-}
-
-/// An attempt or a forwarded copy that may have been stored under `from` or a later timestamp.
-#[derive(Clone, Copy, Debug)]
-struct Doubt {
-    hop: u16,
-    from: Timestamp,
 }
 
 /// Where a client's operation runs next.
@@ -127,8 +116,7 @@ impl PendingOperation {
                 result: result.clone(),
             });
             if may_be_stored {
-                ticket.may_be_stored_at(round);
-                self.retry.doubts.push(Doubt { hop: ticket.hop, from: round });
+                self.retry.doubts.add_attempt(ticket, round);
             }
         }
     }

@@ -246,6 +246,7 @@ fn usual_rtt(peer: NodeId, cx: &Context<'_>) -> Duration {
 
 /// Whether a response shows that the copy has not changed the key, and never will.
 fn shows_no_effect(response: &PeerResponse) -> bool {
+    planted!(LateFailureClearsDoubt, return true);
     match response {
         PeerResponse::Below(_) | PeerResponse::Declined | PeerResponse::Refused(_) => true,
         PeerResponse::Forwarded(outcome) => match &**outcome {

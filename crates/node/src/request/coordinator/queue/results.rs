@@ -40,7 +40,6 @@ impl Coordinator {
             }
             match results.judge(ticket, &applied, timestamp) {
                 Verdict::Apply => applied.push(ticket.id),
-
                 verdict => round.verdicts.push((*id, verdict)),
             }
         }

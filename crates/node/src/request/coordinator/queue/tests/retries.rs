@@ -56,7 +56,7 @@ impl Case {
 }
 
 #[test]
-fn a_late_copy_without_effect_no_longer_leaves_the_outcome_unknown() {
+fn a_late_copy_without_effect_allows_another_retry() {
     for responds_before_retry in [true, false] {
         let mut case = Case::distant();
         let first = case.add_and_take_back();
