@@ -149,10 +149,8 @@ impl World {
         self.check_floor(node, process, (key, record), floor);
         self.excuse_purged(node, process, key);
         let machine = &mut self.machines[node];
-        let is_new = |_: &Version| {
-            let held = process.store().get(key).ok().flatten();
-            held.is_none_or(|held| held.version != record.version)
-        };
+        // The repair of an unreadable record stores the same version again.
+        let is_new = |_: &Version| process.store().version(key) != Some(record.version);
         let promised = machine.promised.get(key).copied().filter(is_new);
         machine.applying.insert(id, (key.clone(), record.version, promised));
     }
