@@ -10,6 +10,7 @@ mod differential;
 mod limits;
 mod migration;
 mod pubsub;
+mod random;
 mod scripts;
 pub(crate) mod top;
 

@@ -20,7 +20,7 @@ impl Handle {
     pub async fn complete_redis(&self, call: RedisCall, reply: Box<NodeReply>) -> Completion {
         let now_ms = if call.needs_time(&reply) { self.unix_ms() } else { 0 };
         if call.is_quick(&reply) {
-            return call.completion(reply, &Environment::new(now_ms, 0));
+            return call.completion(reply, &Environment::new(now_ms, random()));
         }
         // Boxed, so that the futures of other operations stay small.
         let completion =

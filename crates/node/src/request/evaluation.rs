@@ -181,7 +181,8 @@ impl Attempt {
             let version = Version { timestamp, ..last };
             let result = match operation.redis() {
                 Some(operation) => redis::check_time(operation, time.agreed_ms()).map(|()| {
-                    environment.seed = timestamp.bits();
+                    // Rounds of different keys can have the same timestamp.
+                    environment.seed = timestamp.bits() ^ quorate_ring::token(operation.key());
                     let (completion, has_written) =
                         redis::apply(operation, &mut record, (version, latest), &environment);
                     OperationResult::Redis { completion, written: has_written.then_some(version) }

@@ -2,6 +2,7 @@
 
 mod generate;
 mod one_key;
+mod random;
 mod server;
 
 use std::{
@@ -48,26 +49,25 @@ fn request(name: &str, key: &[u8], rest: impl IntoIterator<Item = Bytes>) -> Req
     words(name).into_iter().chain([Bytes::copy_from_slice(key)]).chain(rest).collect()
 }
 
-/// Removes what Redis leaves unspecified: the order of a set, and which members `SPOP` picks.
+/// Removes what Redis leaves unspecified: the order of a set, and which of its members a random command picks.
 fn normalize(requests: &[Request], mut replies: Vec<Frame>) -> Vec<Frame> {
-    fn normalize_one(request: &Request, reply: &mut Frame) {
+    fn normalize_one(request: &Request, reply: &mut Frame, previous: &mut Option<Frame>) {
         match (&request[0][..], reply.kind) {
-            (b"SRANDMEMBER" | b"HRANDFIELD" | b"ZRANDMEMBER", b'$') => reply.text.clear(),
-            (b"SRANDMEMBER" | b"HRANDFIELD" | b"ZRANDMEMBER", _) => reply.items.clear(),
             (b"SMEMBERS" | b"SUNION" | b"SINTER" | b"SDIFF", _) => reply.items.sort(),
             (b"SSCAN", b'*') => reply.items[1].items.sort(),
-            (b"SPOP", b'$') => reply.text.clear(),
-            (b"SPOP", _) => reply.items.clear(),
-            _ => {}
+            _ => previous.iter().for_each(|listing| random::normalize(request, reply, listing)),
         }
+        *previous = Some(reply.clone());
     }
-    let mut queued = Vec::new();
+    let (mut queued, mut previous) = (Vec::new(), None);
     for (request, reply) in requests.iter().zip(&mut replies) {
-        normalize_one(request, reply);
+        normalize_one(request, reply, &mut previous);
         if reply.text == "QUEUED" {
             queued.push(request);
         } else if request[0] == "EXEC" {
-            queued.iter().zip(&mut reply.items).for_each(|(it, reply)| normalize_one(it, reply));
+            for (request, reply) in queued.iter().zip(&mut reply.items) {
+                normalize_one(request, reply, &mut previous);
+            }
         }
     }
     replies
@@ -89,7 +89,9 @@ struct Pair<'a> {
 impl Pair<'_> {
     /// Compares the replies to a step, the expiry times after it, and whether `WATCH` sees a change.
     fn step(&mut self, step: &[Request]) -> Result<(), Mismatch> {
-        let mut requests = step.to_vec();
+        let is_transaction = step.len() > 1;
+        let step = random::with_listings(step);
+        let (mut requests, last) = (step.clone(), step.len() - 1);
         requests.extend(KEYS.map(|key| request("PEXPIRETIME", key, [])));
         let before = [request("WATCH LEX", KEYS[0], KEYS.map(Bytes::from)), words("TIME")];
         let after = ["TIME", "MULTI", "EXEC"].map(words);
@@ -112,9 +114,9 @@ impl Pair<'_> {
             let own: Vec<_> = requests.iter().map(execute).collect();
             let (actual, has_written) = (normalize(&requests, own.clone()), store.writes > 0);
             // The `EXEC` or `DISCARD` of a transaction has ended the watch.
-            if actual == expected && (step.len() > 1 || has_written == redis_has_written) {
+            if actual == expected && (is_transaction || has_written == redis_has_written) {
                 self.store = store;
-                self.align_popped(&step[0], &replies[0], &own[0]);
+                self.align_popped(&step[last], &replies[last], &own[last]);
                 self.align_expiry(&replies[step.len()..]);
                 return Ok(());
             }

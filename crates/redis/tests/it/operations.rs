@@ -65,15 +65,22 @@ fn a_string_cannot_outgrow_a_record() {
 #[test]
 fn the_seed_picks_each_member_about_equally_often() {
     let mut full = Store::default();
-    full.run("SADD k a b c d");
-    let mut counts = BTreeMap::new();
-    for seed in 0..1000 {
-        full.seed = seed;
-        let popped = full.clone().run("SPOP k");
-        assert_eq!(popped, full.clone().run("SPOP k"));
-        *counts.entry(popped).or_insert(0) += 1;
+    for line in ["SADD s a b c d", "HSET h a 1 b 2 c 3 d 4", "ZADD z 1 a 2 b 3 c 4 d"] {
+        full.run(line);
     }
-    assert!(counts.len() == 4 && counts.values().all(|count| *count > 200), "{counts:?}");
+    for command in ["SPOP s", "SRANDMEMBER s", "HRANDFIELD h", "ZRANDMEMBER z"] {
+        let counts = if command == "SPOP s" { &["", " 1"][..] } else { &["", " 1", " -1"] };
+        for line in counts.iter().map(|count| format!("{command}{count}")) {
+            let mut counts = BTreeMap::new();
+            for seed in 0..1000 {
+                full.seed = seed;
+                let picked = full.clone().run(&line);
+                assert_eq!(picked, full.clone().run(&line));
+                *counts.entry(picked).or_insert(0) += 1;
+            }
+            assert!(counts.len() == 4 && counts.values().all(|it| *it > 200), "{line}: {counts:?}");
+        }
+    }
 }
 
 #[test]
