@@ -35,8 +35,14 @@ pub(crate) const FEATURES: [Feature; 4] = [
     },
 ];
 
+/// The commands that a standalone Redis rejects too. Clients such as `redis-cli --bigkeys` continue only after its exact error.
+const CLUSTER_COMMANDS: [&str; 4] = ["cluster", "asking", "readonly", "readwrite"];
+
 /// The error for a command that is left out on purpose; `None` for any other name.
 pub(crate) fn reply(name: &[u8]) -> Option<Reply> {
+    if CLUSTER_COMMANDS.iter().any(|it| it.as_bytes().eq_ignore_ascii_case(name)) {
+        return Some(error::fixed("ERR This instance has cluster support disabled"));
+    }
     FEATURES.iter().find_map(|Feature { name: feature, alternative, commands }| {
         let command = commands.split(' ').find(|it| it.as_bytes().eq_ignore_ascii_case(name))?;
         Some(error::formatted(format!(

@@ -78,6 +78,7 @@ const STEPS: &[&str] = &[
     "CLIENT SETNAME a",
     "MULTI; CLIENT SETNAME queued; GET a; EXEC; CLIENT GETNAME",
     "CONFIG GET databases",
+    "READONLY; READWRITE; ASKING; CLUSTER INFO; CLUSTER SLOTS",
     "PUBLISH a b; SPUBLISH a b; PUBSUB NUMSUB a b; PUBSUB NUMPAT; PUBSUB CHANNELS",
     "MULTI; PUBLISH a b; SET a 1; EXEC",
     "EVAL return(redis.call('PUBLISH',ARGV[1],'x')) 1 a b",
