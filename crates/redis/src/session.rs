@@ -66,7 +66,7 @@ pub trait Host {
     /// The fields that only `INFO` reports, separated by spaces, after the name of their section.
     #[doc(hidden)]
     fn statistics(&self) -> Vec<(&'static str, String)> {
-        vec![("Memory", "maxmemory:0".to_owned())]
+        Vec::new()
     }
 }
 

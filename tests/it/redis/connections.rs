@@ -118,3 +118,28 @@ fn a_node_that_stays_cut_off_closes_its_connections() {
     cluster.start_all();
     cluster.node("n1").redis().expect("INCR a", ":1");
 }
+
+#[test]
+fn config_get_agrees_with_info() {
+    let cluster = cluster_of(1).field("max_memory_bytes", 1 << 30).start();
+    let mut redis = cluster.node("n1").redis();
+    redis.expect("CONFIG GET maxmemory", "*2 $maxmemory $1073741824");
+    let info = String::from_utf8(redis.run("INFO").text.to_vec()).unwrap();
+    for (setting, field) in [
+        ("appendonly", "aof_enabled"),
+        ("cluster-enabled", "cluster_enabled"),
+        ("maxclients", "maxclients"),
+        ("maxmemory", "maxmemory"),
+        ("maxmemory-policy", "maxmemory_policy"),
+        ("port", "tcp_port"),
+    ] {
+        let reply = redis.call(&["CONFIG", "GET", setting]);
+        let value = match str::from_utf8(&reply.items[1].text).unwrap() {
+            "yes" => "1",
+            "no" => "0",
+            other => other,
+        };
+        let reported = info.lines().filter_map(|it| it.strip_prefix(field)?.strip_prefix(':'));
+        assert_eq!(reported.collect::<Vec<_>>(), [value], "{setting}");
+    }
+}

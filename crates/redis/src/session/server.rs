@@ -32,6 +32,9 @@ pub struct ServerInfo {
     pub max_connections: usize,
     /// The maximum size of a value.
     pub max_value_bytes: usize,
+    /// The memory limit; 0 if there is none.
+    #[doc(hidden)]
+    pub max_memory_bytes: u64,
     /// The number of nodes that have a write when it is acknowledged.
     pub majority: usize,
     /// Further fields of `INFO`, by the name of their section.
@@ -67,8 +70,8 @@ fn info(args: &[Bytes], server: &ServerInfo) -> Reply {
     let sections = [
         ("Server", &identity[..]),
         ("Clients", &format!("connected_clients:{connections} maxclients:{max_connections}")),
-        ("Memory", "maxmemory_policy:noeviction"),
-        ("Persistence", "loading:0"),
+        ("Memory", &format!("maxmemory:{} maxmemory_policy:noeviction", server.max_memory_bytes)),
+        ("Persistence", "loading:0 aof_enabled:1"),
         ("Stats", ""),
         ("Replication", "role:master connected_slaves:0"),
         ("Commandstats", ""),
@@ -128,11 +131,13 @@ fn describe(spec: &CommandSpec) -> Reply {
 fn config(args: &[Bytes], server: &ServerInfo) -> Result<Reply, Reply> {
     let parameters = [
         ("appendonly", "yes".to_owned()),
+        ("cluster-enabled", "no".to_owned()),
         ("databases", Database::COUNT.to_string()),
         ("maxclients", server.max_connections.to_string()),
-        ("maxmemory", "0".to_owned()),
+        ("maxmemory", server.max_memory_bytes.to_string()),
         ("maxmemory-policy", "noeviction".to_owned()),
         ("notify-keyspace-events", String::new()),
+        ("port", server.port.to_string()),
         ("proto-max-bulk-len", server.max_value_bytes.to_string()),
         ("save", String::new()),
         ("timeout", "0".to_owned()),

@@ -144,6 +144,7 @@ impl Host for Client<'_> {
         info.connections = usize::try_from(service.status.connections.get()).unwrap_or(0);
         info.max_connections = service.max_connections;
         info.max_value_bytes = rules.settings().max_value_bytes;
+        info.max_memory_bytes = service.memory_limit.bytes().unwrap_or(0);
         info.majority = Quorum::majority(rules.settings().quorum.n());
         info
     }

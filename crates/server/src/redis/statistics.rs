@@ -107,14 +107,11 @@ impl Service {
         let mut fields = self.statistics.fields();
         fields.push(("Clients", "blocked_clients:0".to_owned()));
         let (used, limit) = (resident_bytes().unwrap_or(0), self.memory_limit.bytes().unwrap_or(0));
-        for (name, bytes) in
-            [("used_memory", used), ("used_memory_rss", used), ("maxmemory", limit)]
-        {
-            fields.push((
-                "Memory",
-                format!("{name}:{bytes} {name}_human:{:.2}M", bytes as f64 / f64::from(1 << 20)),
-            ));
+        let human = |bytes| format!("{:.2}M", bytes as f64 / f64::from(1 << 20));
+        for name in ["used_memory", "used_memory_rss"] {
+            fields.push(("Memory", format!("{name}:{used} {name}_human:{}", human(used))));
         }
+        fields.push(("Memory", format!("maxmemory_human:{}", human(limit))));
         for (index, it) in
             self.census.latest().iter().enumerate().filter(|(_, it)| with_keys && it.keys > 0)
         {
