@@ -185,6 +185,22 @@ impl Deferred {
 }
 
 impl Reply {
+    /// Converts the reply to a `PUBLISH` that a client can retry only together with commands that may have been applied.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn forbid_retry(self) -> Self {
+        match &self {
+            Self::Error(text) if self.is_retryable() => {
+                let text = String::from_utf8_lossy(text);
+                let cause = text.split_once(' ').map_or("", |(_code, cause)| cause);
+                let effect =
+                    "the message was not published, but the other commands may have taken effect";
+                Self::error("INDETERMINATE", format_args!("{effect}: {cause}"))
+            }
+            _ => self,
+        }
+    }
+
     /// Whether this stands for a `PUBLISH`, or for a script that has called it.
     pub(crate) fn publishes(&self) -> bool {
         let Self::Deferred(work) = self else { return false };

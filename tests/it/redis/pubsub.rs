@@ -5,6 +5,7 @@ use std::thread;
 use quorate_tests::{
     Node, PATIENCE, eventually,
     resp::{Connection, words},
+    run_in,
 };
 use serde_json::json;
 
@@ -104,6 +105,22 @@ fn transactions_and_scripts_publish_once_and_only_if_they_are_applied() {
     drop(redis);
     expect_message(&mut subscriber, "written");
     cluster.node("n3").redis().expect("GET data", "$1");
+}
+
+#[test]
+fn a_failed_publish_is_retryable_only_on_its_own() {
+    let cluster = cluster_of(4).start();
+    let mut redis = cluster.node("n4").redis();
+    let change = ["layout", "change", "--yes", "--remove", "n4"];
+    assert_eq!(run_in(cluster.folder(), &change, &[]).code, Some(0));
+    eventually("n4 has left", PATIENCE, || redis.run("PUBLISH c x").code() == "CLUSTERDOWN");
+    let exec = redis.pipeline(&["MULTI", "PUBLISH c x", "EXEC"].map(words)).remove(2);
+    let script = redis.run("EVAL redis.call('PUBLISH','c','x') 0");
+    let first = redis.pipeline(&["PUBLISH c x", "INCR n"].map(words)).remove(0);
+    for reply in [&exec.items[0], &script, &first] {
+        let text = reply.to_string();
+        assert!(text.starts_with("-INDETERMINATE the message was not published"), "{text}");
+    }
 }
 
 #[test]

@@ -103,12 +103,14 @@ impl PubSub {
         self.reply_bytes + self.backlog_share_bytes
     }
 
-    /// Starts the work of a reply, if it has any, and queues the reply after the earlier ones.
+    /// Starts the work of a reply, if it has any, and queues the reply after the earlier ones. `is_last` is whether the client has
+    /// sent no further command.
     pub(super) fn push(
         &mut self,
         reply: Reply,
         protocol: Protocol,
         call: Call,
+        is_last: bool,
         client: &Client<'_>,
     ) {
         let (mut bytes, earlier_changes) = (reply.size_bytes(), self.changes);
@@ -118,10 +120,10 @@ impl PubSub {
         let state = match reply {
             reply if !is_deferred(&reply, &call) => State::Done(reply),
             Reply::Array(items) => {
-                let items = join_all(items.into_iter().map(|item| self.resolve(item, client)));
-                State::Running(items.map(Reply::Array).boxed())
+                let items = items.into_iter().map(|item| self.resolve(item, false, client));
+                State::Running(join_all(items).map(Reply::Array).boxed())
             }
-            reply => State::Running(self.resolve(reply, client)),
+            reply => State::Running(self.resolve(reply, is_last, client)),
         };
         self.reply_bytes += bytes;
         self.replies.push_back(QueuedReply {
@@ -212,9 +214,18 @@ impl PubSub {
         self.received += 1;
     }
 
-    fn resolve(&mut self, reply: Reply, client: &Client<'_>) -> BoxFuture<'static, Reply> {
+    /// Clients retry a whole transaction, script or pipeline, so a failed `PUBLISH` stays retryable only with `may_retry`.
+    fn resolve(
+        &mut self,
+        reply: Reply,
+        may_retry: bool,
+        client: &Client<'_>,
+    ) -> BoxFuture<'static, Reply> {
         let Reply::Deferred(work) = reply else { return ready(reply).boxed() };
         match *work {
+            Deferred::Command(command @ PubSubCommand::Publish(_)) if !may_retry => {
+                self.execute(command, client).map(Reply::forbid_retry).boxed()
+            }
             Deferred::Command(command) => self.execute(command, client),
             Deferred::Script(messages, result) => {
                 let publish = |message| self.execute(PubSubCommand::Publish(message), client);
@@ -222,12 +233,7 @@ impl PubSub {
                     replies.into_iter().find(|it| matches!(it, Reply::Error(_)))
                 };
                 let failure = join_all(messages.into_iter().map(publish)).map(failure);
-                // The script has been applied, so the client must not retry it.
-                let reply = |failure: Option<Reply>| match failure {
-                    Some(error) if error.is_retryable() => error.after_partial_write(),
-                    failure => failure.unwrap_or(result),
-                };
-                failure.map(reply).boxed()
+                failure.map(|it| it.map_or(result, Reply::forbid_retry)).boxed()
             }
         }
     }

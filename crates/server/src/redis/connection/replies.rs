@@ -16,7 +16,8 @@ impl Connection<'_> {
             || self.pubsub.as_ref().is_some_and(|it| it.has_replies() || it.backlog_bytes() > 0)
         {
             let new = || Box::new(PubSub::new(self.service.store.handle.clone()));
-            self.pubsub.get_or_insert_with(new).push(reply, protocol, call, &self.client);
+            let is_last = self.pipeline.is_empty() && !self.has_unplanned_commands();
+            self.pubsub.get_or_insert_with(new).push(reply, protocol, call, is_last, &self.client);
         } else if self.is_replying {
             self.encode(&reply, protocol, call, now);
         }
