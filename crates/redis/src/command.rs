@@ -22,7 +22,7 @@ const MAX_REPEATED_KEYS: usize = 64;
 pub struct Command {
     spec: &'static CommandSpec,
     args: Vec<Bytes>,
-    /// The sender of a script, on the node to which it is connected.
+    /// The sender of a script.
     pub(crate) token: Option<TokenId>,
 }
 

@@ -10,6 +10,7 @@ use crate::{
     Command, Family, Reply, ScriptEngine, Value, error,
     family::{KeyState, script, string},
     table::LEVEL_4,
+    workload::TokenId,
 };
 
 /// The maximum [size](Reply::size_bytes) of the replies of one operation: the largest value, and a
@@ -244,6 +245,20 @@ impl Operation {
     #[must_use]
     pub fn has_script(&self) -> bool {
         self.commands.iter().any(|command| command.spec().family() == Family::Script)
+    }
+
+    /// The token whose share of the workers the scripts of the operation use.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn token(&self) -> Option<TokenId> {
+        self.commands.iter().find_map(|command| command.token)
+    }
+
+    /// Counts the scripts of the operation toward a token.
+    #[doc(hidden)]
+    pub fn set_token(&mut self, token: Option<TokenId>) {
+        let scripts = self.commands.iter_mut().filter(|it| it.spec().family() == Family::Script);
+        scripts.for_each(|script| script.token = token);
     }
 
     /// The level of a cluster from which every node can execute the operation.

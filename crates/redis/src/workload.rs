@@ -4,13 +4,13 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use crate::{Command, Family};
 
-/// Identifies a client's token within one process.
+/// Identifies a client's token. All nodes use the same number for it.
 pub type TokenId = u32;
 
 /// The client and the script that a job runs for. The default stands for work without a script.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Workload {
-    /// `None` if another node has forwarded the script.
+    /// `None` if a node with an earlier release has forwarded the script.
     pub token: Option<TokenId>,
     /// A hash of the script's text.
     pub script: Option<u64>,

@@ -46,7 +46,7 @@ impl<'a> Client<'a> {
 
     /// This client as a user of the script cache.
     pub(super) fn caller(&self) -> Caller {
-        self.service.scripts.caller(self.password.as_deref(), self.allows(b"", true))
+        Caller::new(self.password.as_deref(), self.allows(b"", true))
     }
 
     /// Applies a change of the tokens, so that a revoked one stops working on open connections too.

@@ -6,18 +6,14 @@
 mod copies;
 mod quota;
 
-use std::{
-    collections::BTreeMap,
-    hash::{BuildHasher, RandomState},
-    sync::Mutex,
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Mutex, time::Duration};
 
 use bytes::Bytes;
 use quorate_node::{Condition, Expiry, WriteCommand};
 use quorate_record::{Record, Version};
 use quorate_redis::{Command, Eval, Reply, Script, ScriptCommand, internal::TokenId};
 use quorate_runtime::now;
+use ring::digest;
 
 use self::{
     copies::{Copies, LocalCopy},
@@ -43,7 +39,6 @@ const TRUSTED_FOR: Duration = Duration::from_secs(1);
 pub(super) struct ScriptCache {
     copies: Mutex<Copies>,
     quotas: Mutex<BTreeMap<(TokenId, Source), Quota>>,
-    token_hasher: RandomState,
 }
 
 /// The sender of a [`ScriptCommand`].
@@ -68,12 +63,16 @@ pub(super) enum Resolved {
     Run(Command),
 }
 
-impl ScriptCache {
-    #[expect(clippy::cast_possible_truncation, reason = "any part of the hash will do")]
-    pub(super) fn caller(&self, password: Option<&[u8]>, may_keep: bool) -> Caller {
-        Caller { token: self.token_hasher.hash_one(password) as TokenId, may_keep }
+impl Caller {
+    /// The id of the token is a part of its hash, which is the same on every node and too short to log in with.
+    pub(super) fn new(password: Option<&[u8]>, may_keep: bool) -> Self {
+        let hash = password.map(|password| digest::digest(&digest::SHA256, password));
+        let start = hash.and_then(|hash| hash.as_ref().first_chunk().copied());
+        Self { token: start.map_or(0, TokenId::from_le_bytes), may_keep }
     }
+}
 
+impl ScriptCache {
     pub(super) async fn execute(
         &self,
         command: ScriptCommand,

@@ -24,6 +24,10 @@ pub(super) fn put_operation(operation: &Operation, out: &mut Vec<u8>) {
             out.extend(since_ms.to_le_bytes());
         }
     }
+    // An operation ends its message, so earlier releases skip this field.
+    if let token @ Some(_) = operation.token() {
+        put_option(token.as_ref(), out, |token, out| out.extend(token.to_le_bytes()));
+    }
 }
 
 /// Returns `Some(None)` for a well-formed operation that this release cannot execute.
@@ -44,6 +48,7 @@ pub(super) fn read_operation(input: &mut Cursor<'_>) -> Option<Option<Operation>
         return Some(None);
     };
     (operation.forbids_writes, operation.watch) = (forbids_writes, watch);
+    operation.set_token(input.option(|input| input.array().map(u32::from_le_bytes)).flatten());
     Some(Some(operation))
 }
 
@@ -73,7 +78,10 @@ fn read_bytes(input: &mut Cursor<'_>) -> Option<Bytes> {
 
 #[cfg(test)]
 mod tests {
-    use quorate_redis::{Reply, internal::encode_completion};
+    use quorate_redis::{
+        Reply,
+        internal::{Workload, encode_completion},
+    };
 
     use super::*;
 
@@ -108,6 +116,22 @@ mod tests {
             (operation.watch, operation.forbids_writes) = (Some(watch), true);
             round_trip(&operation, put_operation, |input| read_operation(input)?);
         }
+    }
+
+    #[test]
+    fn the_token_of_a_script_follows_the_fields_that_earlier_releases_read() {
+        let command = Command::new(["EVAL", "return", "1", "c"].map(Bytes::from).into()).unwrap();
+        let mut operation = Operation::new("c".into(), vec![command]).unwrap();
+        let [without, with] = [None, Some(7)].map(|token| {
+            operation.set_token(token);
+            let mut bytes = Vec::new();
+            put_operation(&operation, &mut bytes);
+            let bytes = Bytes::from(bytes);
+            let decoded = read_operation(&mut Cursor::new(&bytes)).unwrap().unwrap();
+            assert_eq!(Workload::of(decoded.commands()).token, token);
+            bytes
+        });
+        assert_eq!(with, [&without[..], &[1, 7, 0, 0, 0]].concat());
     }
 
     #[test]
