@@ -3,21 +3,32 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_node::{RedisCall, Reply as NodeReply};
+use quorate_node::{RedisCall, Reply as NodeReply, RequestOptions};
 use quorate_redis::{
     Command, Completion, Environment, Eval, Reply,
     internal::{TokenId, Workload},
 };
 
-use crate::{Handle, clock::now, driver::random};
+use crate::{Handle, Principal, clock::now, driver::random};
 
 /// How long a read or a script without a key waits for a worker thread.
 const WORKER_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Handle {
     /// Converts the reply to the [command](RedisCall::command) of a Redis client's operation, on a worker thread if that may take
-    /// long.
-    pub async fn complete_redis(&self, call: RedisCall, reply: Box<NodeReply>) -> Completion {
+    /// long. A script that was rejected for lack of space still succeeds if it writes nothing.
+    pub async fn complete_redis(
+        &self,
+        mut call: RedisCall,
+        mut reply: Box<NodeReply>,
+    ) -> Completion {
+        if let Some(retry) = call.retry_as_read(&reply) {
+            let read = Box::new(retry.command(RequestOptions::default(), 0));
+            let mut pending = self.execute(&Principal::client(), read);
+            if let Ok(found) = pending.boxed().await {
+                (call, reply) = (retry, found);
+            }
+        }
         let now_ms = if call.needs_time(&reply) { self.unix_ms() } else { 0 };
         if call.is_quick(&reply) {
             return call.completion(reply, &Environment::new(now_ms, random()));

@@ -11,7 +11,7 @@ use quorate_redis::{
 };
 
 use crate::{
-    Command, Consistency, Expiry, ReadCommand, ReadReply, Refusal, Rejection, Reply,
+    Command, Consistency, Expiry, NoSpace, ReadCommand, ReadReply, Refusal, Rejection, Reply,
     RequestOptions, Update, UpdateCommand, WriteCommand, api::operation::live,
     context::recent_rounds::HOLD, request::MAX_TTL_MS,
 };
@@ -26,13 +26,25 @@ const MAX_INLINE_BYTES: usize = 128 << 10;
 pub struct RedisCall {
     key: Key,
     operation: Arc<Operation>,
+    /// Why the operation may not write, if it runs [as a read](Self::retry_as_read).
+    no_space: Option<Box<NoSpace>>,
 }
 
 impl RedisCall {
     /// A call of `operation` on the value that is stored under `key`.
     #[must_use]
     pub const fn new(key: Key, operation: Arc<Operation>) -> Self {
-        Self { key, operation }
+        Self { key, operation, no_space: None }
+    }
+
+    /// The call to execute next if a script was rejected for lack of space. A script often leaves its key as it is, such as one
+    /// that releases a lock which has expired. A read is enough for that, and if the script writes after all, the rejection stands.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn retry_as_read(&self, reply: &Reply) -> Option<Self> {
+        let Reply::Rejected(Rejection::NoSpace(cause)) = reply else { return None };
+        (self.operation.has_script() && self.operation.watch.is_none())
+            .then(|| Self { no_space: Some(Box::new(cause.clone())), ..self.clone() })
     }
 
     /// The cheapest command that executes the operation. Its consistency is always atomic. `max_value_bytes` is the node's
@@ -43,7 +55,8 @@ impl RedisCall {
     pub fn command(&self, mut options: RequestOptions, max_value_bytes: usize) -> Command {
         options.consistency = Some(Consistency::Atomic);
         let key = self.key.clone();
-        if self.operation.is_read_only() && self.operation.watch.is_none() {
+        let needs_no_round = self.operation.is_read_only() && self.operation.watch.is_none();
+        if needs_no_round || self.no_space.is_some() {
             return Command::Read(ReadCommand { options, ..ReadCommand::new(key) });
         }
         if let Some((value, ttl_ms @ (None | Some(..=MAX_TTL_MS)))) =
@@ -95,8 +108,14 @@ impl RedisCall {
                 let last_ms = value.as_ref().and_then(|it| it.expires_ms?.checked_sub(1));
                 let mut environment = *environment;
                 environment.now_ms = environment.now_ms.min(last_ms.unwrap_or(u64::MAX));
-                let outcome = self.operation.apply(value, &environment);
-                outcome.map_or_else(Completion::Aborted, |it| Completion::Applied(it.replies))
+                match (self.operation.apply(value, &environment), &self.no_space) {
+                    (Ok(outcome), Some(cause)) if outcome.change != Change::Keep => {
+                        let rejection = Rejection::NoSpace(NoSpace::clone(cause));
+                        Completion::Rejected(Self::error(&rejection.into()))
+                    }
+                    (Ok(outcome), _) => Completion::Applied(outcome.replies),
+                    (Err(error), _) => Completion::Aborted(error),
+                }
             }
             Reply::WriteFailed { failure, .. }
                 if failure.error.outcome() == Outcome::Indeterminate =>

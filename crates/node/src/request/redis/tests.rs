@@ -1,8 +1,9 @@
+use bytes::Bytes;
 use quorate_record::Timestamp;
-use quorate_redis::{Command as RedisCommand, Plan};
+use quorate_redis::{Command as RedisCommand, Plan, Script, ScriptEngine};
 
 use super::*;
-use crate::testing::{key, version};
+use crate::testing::{id, key, version};
 
 fn operation(line: &str) -> Operation {
     let words = line.split(' ').map(|word| word.to_owned().into()).collect();
@@ -110,4 +111,47 @@ fn a_set_succeeds_without_knowing_its_version() {
         complete(crate::RequestFailure::new(error, None, true)),
         Completion::Unknown(_)
     ));
+}
+
+/// Every script runs its arguments as a command.
+#[derive(Debug)]
+struct CallArguments;
+
+impl ScriptEngine for CallArguments {
+    fn check(&self, _: &[u8]) -> Result<(), RedisReply> {
+        Ok(())
+    }
+
+    fn run(
+        &self,
+        script: Script<'_>,
+        call: &mut dyn FnMut(Vec<Bytes>) -> RedisReply,
+    ) -> Result<RedisReply, RedisReply> {
+        Ok(call(script.args.to_vec()))
+    }
+}
+
+#[test]
+fn without_space_a_script_fails_only_if_it_writes() {
+    let cause = NoSpace { node: id("n1"), is_memory: true, purge_waits_for: None };
+    let rejected = Reply::from(Rejection::NoSpace(cause));
+    assert!(call("INCR k").retry_as_read(&rejected).is_none());
+    let complete = |line| {
+        let retry = call(line).retry_as_read(&rejected).unwrap();
+        assert_eq!(retry.command(RequestOptions::default(), 2).variant(), "Command::Read");
+        let (found, from, repaired) = (None, Vec::new(), Vec::new());
+        let receipt =
+            quorate_quorum::GetReceipt { found, r: 2, n: 3, from, repaired, sloppy: false };
+        let mut environment = Environment::new(0, 0);
+        environment.scripts = Some(&CallArguments);
+        retry.completion(Box::new(Reply::Read(ReadReply::new(receipt))), &environment)
+    };
+    assert_eq!(
+        complete("EVAL script 1 k DEL k"),
+        Completion::Applied(vec![RedisReply::Integer(0)])
+    );
+    assert_eq!(
+        complete("EVAL script 1 k INCR k"),
+        Completion::Rejected(RedisCall::error(&rejected))
+    );
 }
