@@ -9,5 +9,6 @@ pub(crate) mod layout;
 pub(crate) mod level;
 pub(crate) mod reachability;
 pub(crate) mod reports;
+pub(crate) mod shared_scripts;
 pub(crate) mod space;
 pub(crate) mod usage;

@@ -71,7 +71,10 @@ pub mod internal {
             peer::Prepare,
             pubsub::{Delivery, RelayAck, RelayBatch, RelayEvent},
         },
-        cluster::founding::FOUNDER_REDIAL,
+        cluster::{
+            founding::FOUNDER_REDIAL,
+            shared_scripts::{ScriptChange, SharedScripts},
+        },
         node::ReadyFor,
     };
 }

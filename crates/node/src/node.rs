@@ -30,7 +30,7 @@ use crate::{
     cluster::{
         absences::Absences, founding::Founding, incarnation::Incarnations, instances::Instances,
         layout::ClusterLayout, level::ClusterLevel, reachability::Reachability, reports::Reports,
-        space::Shortages,
+        shared_scripts::SharedScripts, space::Shortages,
     },
     context::{
         Context, CurrentEpoch, Environment, HintWaiter,
@@ -120,6 +120,7 @@ pub struct Node {
     log_reads: LogReads,
     pubsub: PubSub,
     reports: Reports,
+    scripts: SharedScripts,
     layout: ClusterLayout,
     absences: Absences,
     shortages: Shortages,
@@ -208,6 +209,7 @@ impl Node {
             log_reads: LogReads::default(),
             pubsub: PubSub::new(start_id),
             reports: Reports::default(),
+            scripts: SharedScripts::default(),
             layout: ClusterLayout::default(),
             absences: Absences::new(config.suspend_after, start),
             shortages: Shortages::default(),

@@ -65,6 +65,7 @@ mod request {
     pub(super) const FORWARD_WITH_TICKET: u16 = 19;
     pub(super) const RELAY: u16 = 20;
     pub(super) const REPORT: u16 = 21;
+    pub(super) const CHANGE_SCRIPTS: u16 = 22;
 }
 
 mod response {
@@ -92,6 +93,7 @@ mod response {
     pub(super) const RELEASED: u16 = 21;
     pub(super) const RELAYED: u16 = 22;
     pub(super) const REPORT: u16 = 23;
+    pub(super) const SCRIPTS_CHANGED: u16 = 24;
     pub(super) const REFUSED: u16 = 0xffff;
 }
 
@@ -214,6 +216,10 @@ fn encode_request(body: &PeerRequest, out: &mut Vec<u8>) {
             out.extend(request::REPORT.to_le_bytes());
             out.push(*kind);
         }
+        PeerRequest::ChangeScripts(change) => {
+            out.extend(request::CHANGE_SCRIPTS.to_le_bytes());
+            redis::put_script_change(change, out);
+        }
         PeerRequest::Unknown => out.extend(UNKNOWN.to_le_bytes()),
         other => unreachable!("{other:?} is not in the tagged format"),
     }
@@ -306,6 +312,7 @@ fn encode_response(body: &PeerResponse, out: &mut Vec<u8>) {
             out.extend(response::REPORT.to_le_bytes());
             put_sized(report, out);
         }
+        PeerResponse::ScriptsChanged => out.extend(response::SCRIPTS_CHANGED.to_le_bytes()),
         PeerResponse::Released => out.extend(response::RELEASED.to_le_bytes()),
         PeerResponse::Uncounted(body) => {
             out.extend(response::UNCOUNTED.to_le_bytes());
@@ -499,6 +506,7 @@ fn parse_request(input: &mut Cursor<'_>) -> Option<PeerMessage> {
         }
         request::RELAY => PeerRequest::Relay(Box::new(relay::read_batch(input)?)),
         request::REPORT => PeerRequest::Report { kind: input.array::<1>()?[0] },
+        request::CHANGE_SCRIPTS => PeerRequest::ChangeScripts(redis::read_script_change(input)?),
         request::USAGE => PeerRequest::Usage { own: input.option(read_usage)? },
         request::READ_LOG => PeerRequest::ReadLog(Box::new(read_log_read(input)?)),
         request::ISSUE => PeerRequest::Issue(Box::new(siblings::read_write(input)?)),
@@ -550,6 +558,7 @@ fn parse_response_body(input: &mut Cursor<'_>, may_not_count: bool) -> Option<Pe
         response::STORED => PeerResponse::Changed,
         response::RELAYED => PeerResponse::Relayed(relay::read_ack(input)?),
         response::REPORT => PeerResponse::Report(read_value(input)?),
+        response::SCRIPTS_CHANGED => PeerResponse::ScriptsChanged,
         response::USAGE => PeerResponse::Usage(read_usage(input)?),
         response::KEYS => {
             let horizon = Timestamp::from_bits(input.u64()?);

@@ -77,11 +77,15 @@ pub enum Command {
     /// A command of the connection with the number `subscriber`. The reply is [`Reply::PubSub`](crate::Reply::PubSub).
     #[doc(hidden)]
     PubSub { subscriber: u64, command: quorate_redis::internal::PubSubCommand },
+    /// Changes the scripts in the memory of all nodes. The reply is [`Reply::ScriptsChanged`](crate::Reply::ScriptsChanged).
+    #[doc(hidden)]
+    ChangeScripts(crate::internal::ScriptChange),
 }
 
 name_variants! {
     Command: Read, Write, Update, Poll, List, Watch, Replica, FinishUpgrade, ChangeLayout, ForceLayout, AbortLayoutChange,
     CollectUsage, CompareReplicas, DeclareGone, DeclareTime, InspectReplica, Suspend, PubSub, SetReport, CollectReports,
+    ChangeScripts,
 }
 
 /// A read. The reply is [`Reply::Read`](crate::Reply::Read) or [`Reply::ReadFailed`](crate::Reply::ReadFailed).

@@ -14,7 +14,7 @@ pub use self::standing::Standing;
 pub(crate) use self::standing::incarnations_digest;
 use crate::{
     Forward, KeyListEntry, Level, LogChanges, LogRead, OperationOutcome, PutOutcome, Refusal,
-    SiblingOverflow, SiblingWrite, Usage,
+    SiblingOverflow, SiblingWrite, Usage, internal::ScriptChange,
 };
 
 /// The maximum size of the records in a [`PeerRequest::Merge`] or [`PeerResponse::Fetched`], unless there is only one.
@@ -259,6 +259,9 @@ pub enum PeerRequest {
     /// Requests a monitoring report. The response is [`PeerResponse::Report`].
     #[doc(hidden)]
     Report { kind: u8 },
+    /// Changes the scripts in the node's memory. The response is [`PeerResponse::ScriptsChanged`].
+    #[doc(hidden)]
+    ChangeScripts(ScriptChange),
     /// A request from a later release. The response is [`PeerResponse::Unsupported`].
     Unknown,
 }
@@ -381,6 +384,9 @@ pub enum PeerResponse {
     /// A monitoring report.
     #[doc(hidden)]
     Report(Bytes),
+    /// The node has received a [`PeerRequest::ChangeScripts`].
+    #[doc(hidden)]
+    ScriptsChanged,
     /// The node has received a [`PeerRequest::Relay`].
     #[doc(hidden)]
     Relayed(super::pubsub::RelayAck),
@@ -492,6 +498,7 @@ impl PeerRequest {
             | Self::WriteBack { record, .. } => value_bytes(record),
             Self::Merge { records } => all_value_bytes(records),
             Self::Issue(write) => write.value.as_ref().map_or(0, Bytes::len),
+            Self::ChangeScripts(ScriptChange::Add(body)) => body.len(),
             Self::Forward(forward) | Self::ForwardWithTicket(forward, _) => {
                 forward.operation.value_bytes()
             }

@@ -64,6 +64,9 @@ pub enum Reply {
     /// The reports of the nodes that have responded.
     #[doc(hidden)]
     Reports(Vec<(NodeId, Bytes)>),
+    /// The nodes that have responded have changed their scripts. `is_supported` is `false` if one runs a release that cannot.
+    #[doc(hidden)]
+    ScriptsChanged { is_supported: bool },
 }
 
 /// The result of a read.

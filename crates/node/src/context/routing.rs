@@ -67,6 +67,7 @@ pub(crate) enum Waiter {
     Usage { id: u64 },
     Inspection { request: u64 },
     Report { request: u64 },
+    Scripts { request: u64 },
     Relay,
     Nothing,
 }

@@ -10,6 +10,7 @@ use crate::{
     Command, ListRequest, Now, PeerRequest, PollCommand, Rejection, Reply, RequestOptions,
     RequestRules, Scope, SiblingCounts, WriteCommand,
     cluster::founding::Founding,
+    cluster::shared_scripts::SharedScripts,
     context::{Environment, StepWaiter, routing::Origin},
     request::{KeyRequest, PollStep},
 };
@@ -40,6 +41,13 @@ impl Node {
     #[must_use]
     pub const fn sibling_counts(&self) -> &SiblingCounts {
         self.issuer.counts()
+    }
+
+    /// The scripts of Redis clients that this node or its peers could not store.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn shared_scripts(&self) -> &SharedScripts {
+        &self.scripts
     }
 
     /// How many prefix watches this node coordinates.
@@ -143,6 +151,10 @@ impl Node {
             }
             Command::CollectReports { kind } => {
                 self.reports.collect(request, kind, context!(self, now));
+                None
+            }
+            Command::ChangeScripts(change) => {
+                self.scripts.broadcast(request, &change, context!(self, now));
                 None
             }
             Command::CollectUsage => {

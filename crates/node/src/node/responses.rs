@@ -123,6 +123,9 @@ impl Node {
             Waiter::Report { request } => {
                 self.reports.responded(request, to, outcome.ok(), context!(self, now))
             }
+            Waiter::Scripts { request } => {
+                self.scripts.responded(request, outcome.ok(), context!(self, now));
+            }
             Waiter::Nothing => {}
         }
     }

@@ -93,7 +93,7 @@ impl Node {
             || self.environment.peers.state(from).is_some()
     }
 
-    /// Whether a message is valid in any epoch, as those about layouts, levels, disk usage and pub/sub are. So is the request for a
+    /// Whether a message is valid in any epoch, as those about layouts, levels, disk usage, pub/sub and scripts are. So is the request for a
     /// dot, which cannot be repeated in a new epoch and counts toward no quorum, and a forwarded operation, which the
     /// receiver coordinates in its own epoch.
     fn is_valid_in_any_epoch(&self, message: &PeerMessage) -> bool {
@@ -104,6 +104,7 @@ impl Node {
                     | PeerRequest::RaiseLevel { .. }
                     | PeerRequest::Usage { .. }
                     | PeerRequest::Relay(_)
+                    | PeerRequest::ChangeScripts(_)
                     | PeerRequest::Issue(_)
                     | PeerRequest::Forward(_)
                     | PeerRequest::ForwardWithTicket(..)
@@ -115,6 +116,7 @@ impl Node {
                         | Waiter::RaiseLevel { .. }
                         | Waiter::Usage { .. }
                         | Waiter::Relay
+                        | Waiter::Scripts { .. }
                         | Waiter::Issue { .. }
                         | Waiter::Forward { .. }
                 )
@@ -278,6 +280,10 @@ impl Node {
             }
             PeerRequest::Relay(batch) => self.pubsub.serve(origin, *batch, cx),
             PeerRequest::Report { kind } => cx.respond(origin, self.reports.response(kind)),
+            PeerRequest::ChangeScripts(change) => {
+                self.scripts.apply(change);
+                cx.respond(origin, PeerResponse::ScriptsChanged);
+            }
             PeerRequest::Usage { own } => {
                 if let (Origin::Peer { node, .. }, Some(usage)) = (origin, own) {
                     self.layout.usages.told(node, usage, now.instant);

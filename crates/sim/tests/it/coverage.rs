@@ -42,6 +42,7 @@ fn seeds_reach_every_input_and_command() {
     coverage.merge(disasters::declare_the_time(0).coverage());
     coverage.merge(disasters::inspect_replicas(0).coverage());
     coverage.merge(disasters::collect_reports(0).coverage());
+    coverage.merge(disasters::share_a_script(0).coverage());
     let variants = [Input::VARIANTS, Command::VARIANTS].concat();
     assert!(EXCEPTIONS.iter().all(|name| variants.contains(name)));
     let wanted = variants.into_iter().filter(|it| !EXCEPTIONS.contains(it) && coverage.of(it) == 0);

@@ -5,8 +5,10 @@ use std::time::Duration;
 use quorate_layout::LayoutChange;
 use quorate_node::{
     Command, PeerResponse, ReadCommand, Replicas, Reply, UpdateCommand, WriteCommand,
+    internal::ScriptChange,
 };
 use quorate_record::Key;
+use quorate_redis::Script;
 use quorate_simulator::{Loss, World, WorldOptions, layout, name};
 
 const KEYS: u64 = 20;
@@ -91,6 +93,24 @@ pub(crate) fn collect_reports(seed: u64) -> World {
     world.end(2, Loss::Process);
     let reply = execute(&mut world, 0, Command::CollectReports { kind: 7 });
     assert_eq!(reply, Reply::Reports(vec![(name(1), "fine".into())]));
+    world
+}
+
+/// A script reaches the second node although the third hangs, and a flush on the second reaches the first.
+pub(crate) fn share_a_script(seed: u64) -> World {
+    let mut world = cluster(seed);
+    world.pause(2, SETTLE);
+    for (sender, change, expected) in
+        [(0, ScriptChange::Add("text".into()), (true, 0)), (1, ScriptChange::Flush, (false, 1))]
+    {
+        let reply = execute(&mut world, sender, Command::ChangeScripts(change));
+        assert_eq!(reply, Reply::ScriptsChanged { is_supported: true });
+        for node in 0..2 {
+            let scripts = world.node(node).expect("it is running").shared_scripts();
+            let has_script = scripts.get(&Script::digest(b"text")).is_some();
+            assert_eq!((has_script, scripts.flushes()), expected);
+        }
+    }
     world
 }
 

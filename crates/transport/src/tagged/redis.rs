@@ -1,6 +1,7 @@
-//! The encoding of the operations of Redis clients, and of their replies.
+//! The encoding of the operations and scripts of Redis clients, and of their replies.
 
 use bytes::Bytes;
+use quorate_node::internal::ScriptChange;
 use quorate_redis::{Command, Completion, Operation, Watch, internal::decode_completion};
 
 use super::{put_option, put_sized, put_version, read_version};
@@ -57,6 +58,18 @@ pub(super) fn read_completion(input: &mut Cursor<'_>) -> Option<Completion> {
     let completion = decode_completion(&mut rest)?;
     input.slice(input.rest.len() - rest.len())?;
     Some(completion)
+}
+
+pub(super) fn put_script_change(change: &ScriptChange, out: &mut Vec<u8>) {
+    let body = match change {
+        ScriptChange::Add(body) => Some(&body[..]),
+        ScriptChange::Flush => None,
+    };
+    put_option(body, out, put_sized);
+}
+
+pub(super) fn read_script_change(input: &mut Cursor<'_>) -> Option<ScriptChange> {
+    Some(input.option(read_bytes)?.map_or(ScriptChange::Flush, ScriptChange::Add))
 }
 
 pub(super) fn put_list<T>(items: &[T], out: &mut Vec<u8>, put: impl Fn(&T, &mut Vec<u8>)) {
@@ -132,6 +145,13 @@ mod tests {
             bytes
         });
         assert_eq!(with, [&without[..], &[1, 7, 0, 0, 0]].concat());
+    }
+
+    #[test]
+    fn changes_of_scripts_have_fixed_bytes() {
+        let encoded = |change| round_trip(&change, put_script_change, read_script_change);
+        assert_eq!(encoded(ScriptChange::Add("c".into())), "010100000063");
+        assert_eq!(encoded(ScriptChange::Flush), "00");
     }
 
     #[test]
