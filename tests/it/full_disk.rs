@@ -61,9 +61,14 @@ fn p8_a_full_disk_can_be_emptied() {
     let Ok(disk) = SmallDisk::mount(96).inspect_err(|reason| eprintln!("SKIPPED: {reason}")) else {
         return;
     };
-    let cluster = Cluster::of(1).folder(disk.path()).start();
+    let cluster = Cluster::of(1).redis().folder(disk.path()).start();
     let (node, value) = (cluster.node("n1"), vec![7; 1 << 20]);
+    node.put("lock", "owner").expect_status(204);
     let acked = fill(node, &value);
+    // The cluster has stored neither script.
+    let (mut redis, release) = (node.redis(), "EVAL return(redis.call('DEL',KEYS[1])) 1 lock");
+    [":1", ":0"].into_iter().for_each(|deleted| redis.expect(release, deleted));
+    redis.expect("SCRIPT LOAD return(1)", "$930269f31393d0be681588b6ab08dccee7d6bb67");
     assert_eq!(node.json("/cluster")["summary"]["warnings"][0]["kind"], "disk_full");
     for i in 0..acked {
         node.delete(format!("key-{i}")).expect_status(204);

@@ -49,7 +49,7 @@ const OUTCOMES: [&str; 4] = ["ok", "error", "unavailable", "indeterminate"];
 /// The state that all connections share.
 pub(crate) struct Service {
     store: Store,
-    scripts: ScriptCache,
+    scripts: Arc<ScriptCache>,
     access: LiveAccess,
     tls: Option<Tls>,
     limits: HttpLimits,
@@ -90,10 +90,11 @@ impl Service {
                 |outcome| status.commands.get_or_create_owned(&CommandLabels { family, outcome });
             (of, OUTCOMES.map(counter))
         });
+        let store = Store::new(handle, Arc::clone(&environment.times));
         Self {
-            node: handle.inspect(|node| node.writer().node),
-            store: Store::new(handle, Arc::clone(&environment.times)),
-            scripts: ScriptCache::default(),
+            node: store.handle.inspect(|node| node.writer().node),
+            scripts: ScriptCache::new(store.clone()),
+            store,
             access: environment.access.clone(),
             tls: http.tls.clone(),
             limits: http.limits.clone(),

@@ -45,7 +45,7 @@ fn commands_fail_without_a_majority_and_work_again_with_one(cluster: &mut Cluste
     }
 
     // The script cannot be looked up, so the transaction must not run without it.
-    redis.expect("MULTI; EVAL return(1) 1 count; INCR count", "+QUEUED");
+    redis.expect(&format!("MULTI; EVALSHA {} 1 count; INCR count", "0".repeat(40)), "+QUEUED");
     cluster.start_all();
     redis.expect("EXEC", "-EXECABORT");
     redis.expect("MGET count a b c", "*4 $1 nil nil nil");

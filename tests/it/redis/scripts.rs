@@ -1,7 +1,9 @@
 //! The time of scripts, the script cache, and the setting that disables scripts.
 
 use bytes::Bytes;
-use quorate_tests::{PATIENCE, eventually, resp::words};
+use quorate_redis::Script;
+use quorate_tests::{Node, PATIENCE, eventually, resp::words};
+use serde_json::Value;
 
 use super::cluster_of;
 
@@ -31,26 +33,88 @@ fn using_a_script_extends_its_expiry() {
     let expires_ms =
         || node.request("GET", &path, "").header("quorate-expires").parse::<u64>().unwrap();
     let before_ms = expires_ms();
-    node.redis().expect(&format!("EVALSHA {digest} 0"), ":1");
-    assert!(expires_ms() > before_ms + 23 * 3_600_000);
+    eventually("the expiry is extended", PATIENCE, || {
+        node.redis().expect(&format!("EVALSHA {digest} 0"), ":1");
+        expires_ms() > before_ms + 23 * 3_600_000
+    });
+}
+
+fn stored_scripts(node: &Node) -> usize {
+    node.json("/keys?prefix=%FFquorate/scripts/")["keys"].as_array().unwrap().len()
 }
 
 #[test]
-fn scripts_beyond_the_quota_are_known_only_to_their_node() {
+fn scripts_beyond_the_quota_run_but_are_not_stored() {
     let cluster = cluster_of(2).start();
-    let [mut first, mut second] = ["n1", "n2"].map(|id| cluster.node(id).redis());
+    let mut first = cluster.node("n1").redis();
     let mut load = |number: usize| {
         let script = format!("return {number} --{}", "x".repeat(250_000));
         let digest = first.call(&["SCRIPT", "LOAD", &script]).text;
-        let exists = [words("SCRIPT EXISTS"), vec![digest.clone()]].concat();
-        assert_eq!(first.call(&exists).to_string(), "*1 :1");
+        assert_eq!(first.call(&[&b"SCRIPT"[..], b"EXISTS", &digest]).to_string(), "*1 :1");
         assert_eq!(first.call(&[&b"EVALSHA"[..], &digest, b"0"]).text, number.to_string());
-        second.call(&exists).to_string() == "*1 :1"
     };
+    (0..70).for_each(&mut load);
     // A loaded script that does not fit is stored under the quota of `EVAL` when it is used.
-    assert_eq!((0..70).filter(|number| load(*number)).count(), 2 * ((8 << 20) / 250_000));
+    eventually("both quotas are used up", PATIENCE, || {
+        stored_scripts(cluster.node("n2")) == 2 * ((8 << 20) / 250_000)
+    });
     cluster.node("n2").redis().expect("SCRIPT FLUSH", "+OK");
-    eventually("a flush on another node frees the quota", PATIENCE, || load(70));
+    eventually("a flush on another node frees the quota", PATIENCE, || {
+        load(70);
+        stored_scripts(cluster.node("n2")) > 0
+    });
+}
+
+/// How many of the nodes n4 and n5 own a key.
+fn failing_owners(node: &Node, key: &str) -> usize {
+    let found = node.json(&format!("/cluster?key={key}"));
+    let owners = found["place"]["owners"].as_array().unwrap().iter();
+    let id =
+        |owner: &Value| &found["nodes"][usize::try_from(owner.as_u64().unwrap()).unwrap()]["id"];
+    owners.filter(|owner| id(owner) == "n4" || id(owner) == "n5").count()
+}
+
+#[test]
+fn a_script_needs_only_the_owners_of_its_key() {
+    let mut cluster = cluster_of(5).start();
+    let node = cluster.node("n1");
+    let mut keys = (0..1000).map(|number| format!("k{number}"));
+    let key = keys.find(|key| failing_owners(node, key) == 0).unwrap();
+    // Texts and digests of scripts that will be stored under keys without a majority.
+    let mut scripts = (0..1000).filter_map(|number| {
+        let body = format!("return(redis.call('INCR',KEYS[1]))--{number}");
+        let digest = Script::digest(body.as_bytes());
+        (failing_owners(node, &format!("%FFquorate/scripts/{digest}")) == 2)
+            .then_some((body, digest))
+    });
+    let [stored, evaluated, loaded] = [(); 3].map(|()| scripts.next().unwrap());
+    let [mut first, mut second, mut third] = ["n1", "n2", "n3"].map(|id| cluster.node(id).redis());
+    let path = format!("/kv/%FFquorate/scripts/{}?w=3", stored.1);
+    node.request("PUT", &path, &stored.0).expect_status(204);
+    cluster.kill("n4");
+    cluster.kill("n5");
+
+    second.expect(&format!("EVALSHA {} 1 {key}", stored.1), ":1");
+    first.expect(&format!("EVAL {} 1 {key}", evaluated.0), ":2");
+    first.expect(&format!("MULTI; EVALSHA {} 1 {key}; EXEC", evaluated.1), "*1 :3");
+    // Behind a load balancer, each step of a client's reload may reach another node.
+    first.expect(&format!("EVALSHA {} 1 {key}", loaded.1), "-NOSCRIPT");
+    first.expect(&format!("SCRIPT EXISTS {} {}", loaded.1, evaluated.1), "*2 :0 :1");
+    eventually("the loaded script reaches another node", PATIENCE, || {
+        second.expect(&format!("SCRIPT LOAD {}", loaded.0), &format!("${}", loaded.1));
+        third.run(&format!("EVALSHA {} 1 {key}", loaded.1)).to_string() == ":4"
+    });
+
+    cluster.start_all();
+    eventually("a script in use is stored later", PATIENCE, || {
+        third.run(&format!("EVALSHA {} 1 {key}", loaded.1));
+        let path = format!("/kv/%FFquorate/scripts/{}", loaded.1);
+        cluster.node("n1").request("GET", &path, "").status == 200
+    });
+    eventually("a flush reaches the copies of all nodes", PATIENCE, || {
+        third.run("SCRIPT FLUSH");
+        first.run(&format!("SCRIPT EXISTS {} {}", loaded.1, evaluated.1)).to_string() == "*2 :0 :0"
+    });
 }
 
 #[test]

@@ -422,7 +422,7 @@ impl<'a> Connection<'a> {
                 keyspace::execute(command, store, &self.service.census).map(Finished::Reply).boxed()
             }
             Action::Script(command) => {
-                scripts.execute(command, self.client.caller(), store).map(Finished::Script).boxed()
+                scripts.execute(command, self.client.caller()).map(Finished::Script).boxed()
             }
         };
         self.exclusive = Some((call, future));
@@ -436,6 +436,9 @@ impl<'a> Connection<'a> {
             Finished::Watch(state) => Action::Reply(self.session.watch(state)),
             Finished::Script(Resolved::Reply(reply)) => {
                 Action::Reply(self.session.reply_or_queue(reply))
+            }
+            Finished::Script(Resolved::Reject(error)) => {
+                self.session.handle(Err(error), &mut self.client)
             }
             Finished::Script(Resolved::Run(command)) => {
                 self.session.run_script(command, &self.client)

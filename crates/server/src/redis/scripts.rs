@@ -1,44 +1,42 @@
-//! The script cache. It is stored in the cluster, because behind a load balancer `SCRIPT LOAD` and `EVALSHA` reach different nodes.
+//! The script cache. It belongs to the cluster, because behind a load balancer `SCRIPT LOAD` and `EVALSHA` reach different nodes.
 //!
-//! Some applications generate a new script for each call, so stored scripts expire when unused, and each token has a quota. A
-//! script beyond the quota stays in the memory of its node. Other nodes reply with `NOSCRIPT`, and clients then send its text.
+//! Scripts are [stored](table) as keys, but no command except `SCRIPT FLUSH` depends on those keys. A node runs its own
+//! [copy](copies) of a script, and passes one that it cannot store to the memory of its peers. If it finds a script nowhere, it
+//! replies with `NOSCRIPT`, and clients then send the text.
 
 mod copies;
 mod quota;
+mod table;
 
-use std::{collections::BTreeMap, sync::Mutex, time::Duration};
+use std::{
+    sync::{Arc, Mutex, MutexGuard},
+    time::Duration,
+};
 
 use bytes::Bytes;
-use quorate_node::{Condition, Expiry, WriteCommand};
-use quorate_record::{Record, Version};
+use futures_util::stream::{self, StreamExt};
+use quorate_node::{Command as NodeCommand, Reply as NodeReply, internal::ScriptChange};
 use quorate_redis::{Command, Eval, Reply, Script, ScriptCommand, internal::TokenId};
-use quorate_runtime::now;
+use quorate_runtime::{Principal, now};
 use ring::digest;
+use tokio::{task::JoinHandle, time::timeout};
 
 use self::{
-    copies::{Copies, LocalCopy},
-    quota::Quota,
+    copies::{Copies, Stored},
+    table::Table,
 };
-use super::{
-    keyspace, lock,
-    store::{Store, retryable, table_key, table_prefix},
-};
+use super::{lock, store::Store};
 
-const TABLE: &str = "scripts";
+/// How long a command waits for the stored script before it continues without it.
+const PATIENCE: Duration = Duration::from_millis(200);
 
-/// How long a script stays stored after its last use, unless it is permanent: one day.
-const TTL_MS: u64 = 86_400_000;
+/// The number of scripts that `SCRIPT EXISTS` looks up at a time.
+const AT_ONCE: usize = 64;
 
-/// How often the expiry of a script in use is extended: every hour.
-const RENEW_AFTER_MS: u64 = 3_600_000;
-
-/// How long a node uses its copy of a script without checking that it is still stored.
-const TRUSTED_FOR: Duration = Duration::from_secs(1);
-
-#[derive(Default)]
 pub(super) struct ScriptCache {
+    store: Store,
+    table: Table,
     copies: Mutex<Copies>,
-    quotas: Mutex<BTreeMap<(TokenId, Source), Quota>>,
 }
 
 /// The sender of a [`ScriptCommand`].
@@ -49,19 +47,25 @@ pub(super) struct Caller {
     may_keep: bool,
 }
 
-/// The command that stores a script. Each has its own quota, so that generated `EVAL`s do not crowd out loaded scripts.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+/// How a command has named its script.
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum Source {
     Eval,
     Load,
+    Digest,
 }
 
 /// What is left to do for a [`ScriptCommand`].
 pub(super) enum Resolved {
     Reply(Reply),
+    /// Reject the command, and with it its transaction.
+    Reject(Reply),
     /// Run this `EVAL` on its key.
     Run(Command),
 }
+
+/// Too few owners have responded to tell whether a script is stored.
+struct Unavailable;
 
 impl Caller {
     /// The id of the token is a part of its hash, which is the same on every node and too short to log in with.
@@ -70,182 +74,190 @@ impl Caller {
         let start = hash.and_then(|hash| hash.as_ref().first_chunk().copied());
         Self { token: start.map_or(0, TokenId::from_le_bytes), may_keep }
     }
+
+    /// Whether its command stores a script permanently.
+    fn keeps(self, source: Source) -> bool {
+        self.may_keep && source == Source::Load
+    }
 }
 
 impl ScriptCache {
+    pub(super) fn new(store: Store) -> Arc<Self> {
+        Arc::new(Self { table: Table::new(store.clone()), store, copies: Mutex::default() })
+    }
+
     pub(super) async fn execute(
-        &self,
+        self: &Arc<Self>,
         command: ScriptCommand,
         caller: Caller,
-        store: &Store,
     ) -> Resolved {
-        let reply = match command {
-            ScriptCommand::Eval(eval) => match self.body(&eval, caller, store).await {
-                Ok(body) => {
-                    let command = eval.with_body_and_token(body, caller.token);
-                    if command.keys().next().is_some() {
-                        return Resolved::Run(command);
-                    }
-                    Ok(store.handle.run_script(command).await)
-                }
-                Err(error) => Err(error),
-            },
-            ScriptCommand::Load(body) => self.load(body, caller, store).await,
-            ScriptCommand::Exists(digests) => self.exist(&digests, caller, store).await,
-            ScriptCommand::Flush => {
-                let deleted = keyspace::delete_all(vec![table_prefix(TABLE)], store).await;
-                *lock(&self.copies) = Copies::default();
-                deleted
+        Resolved::Reply(match command {
+            ScriptCommand::Eval(eval) => return self.eval(eval, caller).await,
+            ScriptCommand::Load(body) => {
+                let digest = Script::digest(&body);
+                let added = self.add(&digest, &body, caller, Source::Load).await;
+                added.map_or_else(|error| error, |()| Reply::Bulk(digest.into()))
             }
+            ScriptCommand::Exists(digests) => {
+                let flags = stream::iter(digests).map(|digest| self.exists(digest, caller));
+                let flags = flags.buffered(AT_ONCE).map(|exists| Reply::Integer(exists.into()));
+                Reply::Array(flags.collect().await)
+            }
+            ScriptCommand::Flush => {
+                let reply = self.table.delete_all().await.unwrap_or_else(|error| error);
+                if !reply.is_retryable() {
+                    self.broadcast(ScriptChange::Flush).await;
+                }
+                reply
+            }
+        })
+    }
+
+    async fn eval(self: &Arc<Self>, eval: Eval, caller: Caller) -> Resolved {
+        let body = match eval.has_digest() {
+            true => match self.find(eval.source(), caller).await {
+                Ok(Some(body)) => body,
+                Ok(None) => return Resolved::Reply(Eval::NOT_FOUND),
+                // The client may have loaded the script, and then does not expect a transaction to run without it.
+                Err(Unavailable) => return Resolved::Reject(Eval::NOT_FOUND),
+            },
+            false => match self.remember(eval.source(), caller).await {
+                Ok(body) => body,
+                Err(error) => return Resolved::Reply(error),
+            },
         };
-        Resolved::Reply(reply.unwrap_or_else(|error| error))
+        let command = eval.with_body_and_token(body, caller.token);
+        if command.keys().next().is_some() {
+            return Resolved::Run(command);
+        }
+        Resolved::Reply(self.store.handle.run_script(command).await)
     }
 
-    /// The text of the script. One that comes with the command is stored for later use.
-    async fn body(&self, eval: &Eval, caller: Caller, store: &Store) -> Result<Bytes, Reply> {
-        let source = eval.source();
-        let digest = match eval.has_digest() {
-            true => parse_digest(source).ok_or(Eval::NOT_FOUND)?,
-            false => Script::digest(source),
+    /// Adds the script of an `EVAL` if it is new to this node. Returns its text.
+    async fn remember(self: &Arc<Self>, body: &Bytes, caller: Caller) -> Result<Bytes, Reply> {
+        let digest = Script::digest(body);
+        let Some(copy) = self.copies_with(&digest).start_run(&digest, now().instant) else {
+            return self.add(&digest, body, caller, Source::Eval).await.map(|()| body.clone());
         };
-        let copy = lock(&self.copies).get(&digest);
-        if let Some(copy) = copy.filter(|it| now().instant < it.checked_at + TRUSTED_FOR) {
-            return Ok(copy.body);
+        if copy.needs_check {
+            self.start_check(digest, caller, Source::Eval);
         }
-        if let Some(body) = self.find(&digest, caller, store).await? {
-            return Ok(body);
-        }
-        if eval.has_digest() {
-            return Err(Eval::NOT_FOUND);
-        }
-        store.handle.check_script_for(Some(caller.token), source.clone()).await?;
-        self.save(&digest, source, caller, Source::Eval, store).await.map(|()| source.clone())
+        Ok(copy.body)
     }
 
-    async fn load(&self, body: Bytes, caller: Caller, store: &Store) -> Result<Reply, Reply> {
-        let digest = Script::digest(&body);
-        store.handle.check_script_for(Some(caller.token), body.clone()).await?;
-        let stored = self.fetch(&digest, store).await?;
-        if stored.is_none_or(|it| caller.may_keep && it.expires_ms.is_some()) {
-            self.save(&digest, &body, caller, Source::Load, store).await?;
-        }
-        Ok(Reply::Bulk(digest.into()))
-    }
-
-    async fn exist(
-        &self,
-        digests: &[Bytes],
-        caller: Caller,
-        store: &Store,
-    ) -> Result<Reply, Reply> {
-        let mut flags = Vec::new();
-        for digest in digests {
-            let exists = match parse_digest(digest) {
-                Some(digest) => self.find(&digest, caller, store).await?.is_some(),
-                None => false,
-            };
-            flags.push(Reply::Integer(exists.into()));
-        }
-        Ok(Reply::Array(flags))
-    }
-
-    /// Looks a script up in the cluster. If it has expired there or was never stored, this node's copy takes its place.
+    /// The text of the script that an `EVALSHA` names.
     async fn find(
-        &self,
-        digest: &str,
+        self: &Arc<Self>,
+        digest: &[u8],
         caller: Caller,
-        store: &Store,
-    ) -> Result<Option<Bytes>, Reply> {
-        let copy = lock(&self.copies).get(digest);
-        if let Some(stored) = self.fetch(digest, store).await? {
-            return Ok(Some(stored.body));
+    ) -> Result<Option<Bytes>, Unavailable> {
+        let Some(digest) = parse_digest(digest) else { return Ok(None) };
+        let Some(copy) = self.copies_with(&digest).start_run(&digest, now().instant) else {
+            return self.look_up(&digest).await;
+        };
+        if copy.needs_check {
+            let check = self.start_check(digest.clone(), caller, Source::Digest);
+            // The check may find that this node has missed a flush. If the previous one has failed, waiting is likely in vain.
+            if copy.is_confirmed && timeout(PATIENCE, check).await.is_ok() {
+                return Ok(lock(&self.copies).get(&digest).map(|(body, _)| body));
+            }
         }
-        let Some(copy) = copy else { return Ok(None) };
-        if copy.expires_ms.is_none_or(|ms| ms > unix_ms(store)) {
-            // `SCRIPT FLUSH` has deleted it.
-            lock(&self.copies).remove(digest);
-            return Ok(None);
-        }
-        self.save(digest, &copy.body, caller, Source::Eval, store).await?;
         Ok(Some(copy.body))
     }
 
-    /// Reads a stored script, and extends its expiry if that is due.
-    async fn fetch(&self, digest: &str, store: &Store) -> Result<Option<LocalCopy>, Reply> {
-        let found = store.read(table_key(TABLE, digest)).await?.receipt.found;
-        let Some(Record { version, expires_ms, value: Some(body) }) = found else {
-            return Ok(None);
-        };
-        // An HTTP client can write any value to the key.
-        if Script::digest(&body) != digest {
-            return Ok(None);
+    async fn exists(self: &Arc<Self>, digest: Bytes, caller: Caller) -> bool {
+        let Some(digest) = parse_digest(&digest) else { return false };
+        if self.copies_with(&digest).get(&digest).is_none() {
+            return matches!(self.look_up(&digest).await, Ok(Some(_)));
         }
-        let (copy, renewed_ms) =
-            (self.keep_copy(digest, &body, expires_ms), unix_ms(store) + TTL_MS);
-        if expires_ms.is_some_and(|ms| ms + RENEW_AFTER_MS < renewed_ms) {
-            // A failure does not concern this command, and a later one tries again.
-            let renewal = expiring_write(digest, &body, Condition::AnyOf(vec![version]));
-            if store.write(renewal).await == Ok(true) {
-                return Ok(Some(self.keep_copy(digest, &body, Some(renewed_ms))));
-            }
-        }
-        Ok(Some(copy))
+        self.distribute(&digest, caller, Source::Digest).await;
+        lock(&self.copies).get(&digest).is_some()
     }
 
-    /// Keeps a copy of a script, and stores it if the caller's quota allows.
-    async fn save(
-        &self,
+    async fn add(
+        self: &Arc<Self>,
         digest: &str,
         body: &Bytes,
         caller: Caller,
         source: Source,
-        store: &Store,
     ) -> Result<(), Reply> {
-        let quota = (caller.token, source);
-        while !self.with_quota(quota, |it| it.admit(digest, body.len())) {
-            // Scripts expire and are flushed without this node's knowledge.
-            match self.with_quota(quota, Quota::next_to_check) {
-                Some(old) if store.value(table_key(TABLE, &old)).await == Ok(None) => {
-                    self.with_quota(quota, |it| it.release(&old));
-                }
-                _ => {
-                    self.keep_copy(digest, body, Some(0));
-                    return Ok(());
-                }
-            }
-        }
-        let (write, expires_ms) = match source == Source::Load && caller.may_keep {
-            true => (WriteCommand::new(table_key(TABLE, digest), Some(body.clone())), None),
-            false => {
-                (expiring_write(digest, body, Condition::Absent), Some(unix_ms(store) + TTL_MS))
-            }
-        };
-        store.write(write).await.map_err(retryable)?;
-        self.keep_copy(digest, body, expires_ms);
+        self.store.handle.check_script_for(Some(caller.token), body.clone()).await?;
+        self.copies_with(digest).insert(digest, body, Stored::No, now().instant);
+        self.distribute(digest, caller, source).await;
         Ok(())
     }
 
-    fn with_quota<T>(&self, quota: (TokenId, Source), action: impl FnOnce(&mut Quota) -> T) -> T {
-        action(lock(&self.quotas).entry(quota).or_default())
+    /// Makes a script of which this node has a copy available to the other nodes: stored if possible, and else in their memory.
+    async fn distribute(self: &Arc<Self>, digest: &str, caller: Caller, source: Source) {
+        let mut check = self.start_check(digest.to_owned(), caller, source);
+        let is_running = match timeout(PATIENCE, &mut check).await {
+            Ok(Ok(Ok(()))) => return,
+            failure => failure.is_err(),
+        };
+        let Some((body, _)) = lock(&self.copies).get(digest) else { return };
+        if !self.broadcast(ScriptChange::Add(body)).await && is_running {
+            let _ = check.await; // a node with an earlier release finds only stored scripts
+        }
     }
 
-    fn keep_copy(&self, digest: &str, body: &[u8], expires_ms: Option<u64>) -> LocalCopy {
-        let copy =
-            LocalCopy { body: Bytes::copy_from_slice(body), checked_at: now().instant, expires_ms };
-        lock(&self.copies).insert(digest, copy.clone());
-        copy
+    /// Reads a script of which this node has no copy. The digest proves its text, so one replica is enough to find it.
+    async fn look_up(&self, digest: &str) -> Result<Option<Bytes>, Unavailable> {
+        let found = match timeout(PATIENCE, self.table.read(digest)).await {
+            Ok(Ok(found)) => found,
+            _ => Some(self.table.read_any_replica(digest).await.ok_or(Unavailable)?),
+        };
+        Ok(found.map(|(body, stored)| {
+            lock(&self.copies).insert(digest, &body, stored, now().instant);
+            body
+        }))
     }
-}
 
-/// The condition keeps the write from giving an expiry to a script that another client has just loaded.
-fn expiring_write(digest: &str, body: &Bytes, condition: Condition<Version>) -> WriteCommand {
-    let mut write = WriteCommand::new(table_key(TABLE, digest), Some(body.clone()));
-    (write.expiry, write.condition) = (Some(Expiry::AfterMs(TTL_MS)), Some(condition));
-    write
-}
+    /// Runs [`check`](Self::check) to its end, whether or not the command waits for it.
+    fn start_check(
+        self: &Arc<Self>,
+        digest: String,
+        caller: Caller,
+        source: Source,
+    ) -> JoinHandle<Result<(), Reply>> {
+        let cache = Arc::clone(self);
+        tokio::spawn(async move { cache.check(&digest, caller, source).await })
+    }
 
-fn unix_ms(store: &Store) -> u64 {
-    store.handle.inspect(|node| node.unix_ms(now()))
+    /// Compares a copy with the stored script. Stores the script if it is missing, unless `SCRIPT FLUSH` has deleted it.
+    async fn check(&self, digest: &str, caller: Caller, source: Source) -> Result<(), Reply> {
+        let found = self.table.read(digest).await?.map(|(_, stored)| stored);
+        let Some((body, expected)) = self.copies_with(digest).get(digest) else { return Ok(()) };
+        let stored = match found {
+            Some(stored) if !caller.keeps(source) || stored == Stored::Permanently => stored,
+            None if source == Source::Digest && expected.lasts_beyond(self.table.unix_ms()) => {
+                lock(&self.copies).remove(digest);
+                return Ok(());
+            }
+            _ => self.table.save(digest, &body, caller, source).await?,
+        };
+        lock(&self.copies).confirm(digest, stored);
+        Ok(())
+    }
+
+    /// This node's copies, after the latest flush, and with the script if a peer has passed it on.
+    fn copies_with(&self, digest: &str) -> MutexGuard<'_, Copies> {
+        let (flushes, shared) = self.store.handle.inspect(|node| {
+            (node.shared_scripts().flushes(), node.shared_scripts().get(digest).cloned())
+        });
+        let mut copies = lock(&self.copies);
+        copies.note_flushes(flushes);
+        if let Some(body) = shared.filter(|_| copies.get(digest).is_none()) {
+            copies.insert(digest, &body, Stored::No, now().instant);
+        }
+        copies
+    }
+
+    /// Returns `false` if a node has a release that does not support this.
+    async fn broadcast(&self, change: ScriptChange) -> bool {
+        let reply =
+            self.store.handle.execute(&Principal::operator(), NodeCommand::ChangeScripts(change));
+        matches!(reply.await, Ok(NodeReply::ScriptsChanged { is_supported: true }))
+    }
 }
 
 fn parse_digest(text: &[u8]) -> Option<String> {

@@ -18,6 +18,7 @@ use crate::admin::{
 };
 
 /// Executes commands with full rights, after the session has checked the client's.
+#[derive(Clone)]
 pub(super) struct Store {
     pub(super) handle: Handle,
     times: Arc<RequestTimes>,

@@ -1,6 +1,9 @@
 //! The scripts that this node has used recently.
 
-use std::{collections::BTreeMap, time::Instant};
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
 
@@ -9,13 +12,16 @@ const MAX_BYTES: usize = 16 << 20;
 /// The memory of a copy besides its text.
 const OVERHEAD_BYTES: usize = 256;
 
-#[derive(Clone)]
-pub(super) struct LocalCopy {
-    pub(super) body: Bytes,
-    /// When the script was last looked up in the cluster. That happens every second while it is in use.
-    pub(super) checked_at: Instant,
-    /// When the stored script expires, in milliseconds since the Unix epoch. It is 0 if the script is not stored.
-    pub(super) expires_ms: Option<u64>,
+/// How often a copy in use is compared with the stored script.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+
+/// Whether a script is stored in the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Stored {
+    No,
+    /// It expires at this time, in milliseconds since the Unix epoch.
+    UntilMs(u64),
+    Permanently,
 }
 
 /// The copies by their digests.
@@ -23,14 +29,61 @@ pub(super) struct LocalCopy {
 pub(super) struct Copies {
     scripts: BTreeMap<String, LocalCopy>,
     bytes: usize,
+    flushes: u64,
+}
+
+struct LocalCopy {
+    body: Bytes,
+    stored: Stored,
+    /// When the latest check began.
+    checked_at: Instant,
+    /// Whether that check has found the script stored.
+    is_confirmed: bool,
+}
+
+/// A copy that is about to run.
+pub(super) struct Run {
+    pub(super) body: Bytes,
+    /// Whether the caller must start a check.
+    pub(super) needs_check: bool,
+    /// Whether the previous check has found the script stored.
+    pub(super) is_confirmed: bool,
+}
+
+impl Stored {
+    pub(super) const fn lasts_beyond(self, time_ms: u64) -> bool {
+        match self {
+            Self::No => false,
+            Self::UntilMs(expires_ms) => expires_ms > time_ms,
+            Self::Permanently => true,
+        }
+    }
 }
 
 impl Copies {
-    pub(super) fn get(&self, digest: &str) -> Option<LocalCopy> {
-        self.scripts.get(digest).cloned()
+    pub(super) fn get(&self, digest: &str) -> Option<(Bytes, Stored)> {
+        self.scripts.get(digest).map(|copy| (copy.body.clone(), copy.stored))
     }
 
-    pub(super) fn insert(&mut self, digest: &str, copy: LocalCopy) {
+    /// Of the commands that run a copy, one per second is told to check it.
+    pub(super) fn start_run(&mut self, digest: &str, now: Instant) -> Option<Run> {
+        let copy = self.scripts.get_mut(digest)?;
+        let needs_check = now >= copy.checked_at + CHECK_EVERY;
+        let run = Run { body: copy.body.clone(), needs_check, is_confirmed: copy.is_confirmed };
+        if needs_check {
+            (copy.checked_at, copy.is_confirmed) = (now, false);
+        }
+        Some(run)
+    }
+
+    /// Records the result of a check, if the copy is still there.
+    pub(super) fn confirm(&mut self, digest: &str, stored: Stored) {
+        if let Some(copy) = self.scripts.get_mut(digest) {
+            (copy.stored, copy.is_confirmed) = (stored, stored != Stored::No);
+        }
+    }
+
+    pub(super) fn insert(&mut self, digest: &str, body: &[u8], stored: Stored, now: Instant) {
         self.remove(digest);
         if self.bytes > MAX_BYTES {
             let mut ages: Vec<_> =
@@ -42,31 +95,53 @@ impl Copies {
                 }
             }
         }
-        self.bytes += OVERHEAD_BYTES + copy.body.len();
-        self.scripts.insert(digest.to_owned(), copy);
+        self.bytes += OVERHEAD_BYTES + body.len();
+        let (body, is_confirmed) = (Bytes::copy_from_slice(body), stored != Stored::No);
+        self.scripts
+            .insert(digest.to_owned(), LocalCopy { body, stored, checked_at: now, is_confirmed });
     }
 
     pub(super) fn remove(&mut self, digest: &str) {
         self.bytes -= self.scripts.remove(digest).map_or(0, |it| OVERHEAD_BYTES + it.body.len());
     }
+
+    /// Drops all copies if the node's count of flushes has risen.
+    pub(super) fn note_flushes(&mut self, flushes: u64) {
+        if flushes > self.flushes {
+            *self = Self { flushes, ..Self::default() };
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     #[test]
     fn the_size_is_bounded_and_a_script_in_use_stays() {
-        let (mut copies, body) = (Copies::default(), Bytes::from(vec![0; 1 << 20]));
+        let (mut copies, body) = (Copies::default(), vec![0; 1 << 20]);
         let start = quorate_runtime::now().instant;
+        copies.insert("in use", &body, Stored::No, start);
         for second in 0..100 {
-            let checked_at = start + Duration::from_secs(second);
-            let copy = LocalCopy { body: body.clone(), checked_at, expires_ms: None };
-            copies.insert("in use", copy.clone());
-            copies.insert(&second.to_string(), copy);
-            assert!(copies.get("in use").is_some() && copies.scripts.len() <= 16);
+            let now = start + Duration::from_secs(second);
+            copies.insert(&second.to_string(), &body, Stored::No, now);
+            assert!(copies.start_run("in use", now).is_some() && copies.scripts.len() <= 16);
         }
+    }
+
+    #[test]
+    fn one_run_per_second_checks_a_copy_and_knows_whether_the_last_check_has_succeeded() {
+        let (mut copies, start) = (Copies::default(), quorate_runtime::now().instant);
+        copies.insert("a", b"text", Stored::Permanently, start);
+        let run = |copies: &mut Copies, seconds| {
+            let run = copies.start_run("a", start + Duration::from_secs(seconds)).unwrap();
+            run.needs_check.then_some(run.is_confirmed)
+        };
+        assert_eq!(
+            [0, 1, 1, 2].map(|it| run(&mut copies, it)),
+            [None, Some(true), None, Some(false)]
+        );
+        copies.confirm("a", Stored::Permanently);
+        assert_eq!(run(&mut copies, 3), Some(true));
     }
 }
