@@ -52,3 +52,21 @@ fn a_node_is_suspended_automatically_and_returns_while_another_is_down() {
     cluster.kill("n2");
     assert_n3_is_rebuilt(&mut cluster);
 }
+
+#[test]
+fn a_rebuild_names_the_suspended_node_whose_vote_it_needs() {
+    let mut cluster = Cluster::of(3).field("suspend_after_s", 3).start();
+    delete_without_n3(&mut cluster);
+    await_purge(&cluster);
+    cluster.kill("n2");
+    std::fs::remove_dir_all(cluster.node("n2").data_dir()).unwrap();
+    cluster.spawn("n2");
+    let node = cluster.node("n2");
+    eventually("n2 explains the wait", PATIENCE, || {
+        node.answers() && node.request("GET", "/ready", "").text().contains("`quorate gone n3`")
+    });
+    assert_eq!(node.json("/admin/status")["standing"]["recovery"]["away"][0], "n3");
+    assert_eq!(run(&["gone", "n3", "--node", &node.addr().to_string()]).code, Some(0));
+    eventually("n2 is rebuilt", PATIENCE, || node.is_ready());
+    assert_eq!(node.get("kept").expect_status(200).text(), "value");
+}

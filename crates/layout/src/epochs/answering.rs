@@ -146,6 +146,17 @@ impl Epochs {
         self.take_over_votes(now);
     }
 
+    /// The voters that have yet to report their votes, while this node recovers its own. Suspended members are voters too.
+    #[doc(hidden)]
+    pub fn awaited_voters(&self) -> impl Iterator<Item = NodeId> {
+        let is_waiting = self.state.is_voter(self.own.node) && !self.knows_vote();
+        self.state.epoch.voters().filter(move |voter| is_waiting && !self.has_reported_vote(*voter))
+    }
+
+    fn has_reported_vote(&self, voter: NodeId) -> bool {
+        voter == self.own.node || self.told_votes.contains_key(&voter) || self.gone.contains(&voter)
+    }
+
     /// Resumes voting once enough peers have reported their votes. Every majority that this node
     /// may have been part of must include at least one of those peers.
     pub(super) fn take_over_votes(&mut self, now: Instant) {
@@ -156,12 +167,7 @@ impl Epochs {
         let knowing = self.told_votes.values().filter(|knows| **knows).count();
         let mut enough = voters - majority(voters) + 1;
         planted!(VotesAfterOneAnswer, enough = 1);
-        let is_told = |voter: NodeId| {
-            voter == self.own.node
-                || self.told_votes.contains_key(&voter)
-                || self.gone.contains(&voter)
-        };
-        let has_all = self.state.epoch.voters().all(is_told);
+        let has_all = self.state.epoch.voters().all(|voter| self.has_reported_vote(voter));
         // In a cluster that has never voted, no node has an intact vote to report. Responses from
         // all voters prove that there was no vote.
         let is_first = self.state.epoch.number == 0 && !self.has_any_voted;

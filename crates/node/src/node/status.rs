@@ -221,7 +221,13 @@ impl Node {
     #[must_use]
     pub fn recovery(&self) -> Option<RecoveryStatus> {
         let is_up = |peer| self.environment.peers.is_up(peer);
-        self.incarnations.recovery(self.anti_entropy.co_owners(), is_up)
+        let mut recovery = self.incarnations.recovery(self.anti_entropy.co_owners(), is_up)?;
+        // The rebuild also needs the votes on the layout, even of members that have none of this node's data.
+        let voters = self.layout.epochs().into_iter().flat_map(|epochs| epochs.awaited_voters());
+        recovery.away.extend(voters.filter(|voter| !is_up(*voter)));
+        recovery.away.sort_unstable();
+        recovery.away.dedup();
+        Some(recovery)
     }
 
     /// The statistics of anti-entropy; `None` if it is disabled.

@@ -399,10 +399,11 @@ impl View<'_> {
                 format!("another process runs as node {id} at {process}, according to {seen_by}; stop one of the two")
             }
             NotReady::Recovering(RecoveryStatus { done, away, waiting }) => {
+                let remedy = self.restore_wait().or_else(|| self.suspension_wait(&away));
                 let [done, away, waiting] = [done, away, waiting].map(listed);
                 format!(
                     "waiting for the other replicas before serving reads; compared with: {done}; not yet with: {waiting}; not up: {away}{}",
-                    self.restore_wait().unwrap_or_default()
+                    remedy.unwrap_or_default()
                 )
             }
             NotReady::NotReachedBy(peers) => format!(
@@ -415,6 +416,15 @@ impl View<'_> {
             NotReady::TooFewReplicas { needed } => self.too_few_replicas(needed),
             other => format!("{other:?}"),
         })
+    }
+
+    /// Explains why a rebuild waits for a suspended member among those that are `away`.
+    fn suspension_wait(&self, away: &[NodeId]) -> Option<String> {
+        let node = away.iter().find(|node| self.node.suspended().contains(node))?;
+        Some(format!(
+            ". {node} is suspended, but keeps its vote on the layout, which this node needs to recover its own. Start {node}, or if it \
+             is permanently lost, run `quorate gone {node}` against this node"
+        ))
     }
 
     /// Explains what a node waits for if the whole cluster is being restored.

@@ -30,7 +30,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(200);
 pub struct RecoveryStatus {
     /// The co-owners with which it has completed an exchange.
     pub done: Vec<NodeId>,
-    /// The remaining co-owners that are unreachable.
+    /// The remaining co-owners that are unreachable, and the unreachable members whose vote on the layout it has not received.
     pub away: Vec<NodeId>,
     /// The remaining co-owners that are up.
     pub waiting: Vec<NodeId>,
