@@ -1,10 +1,13 @@
 //! Divides a node's memory between its keys and its buffers (decision 53).
 
-use std::{fs, path::Path};
+mod available;
+
+use std::path::Path;
 
 use quorate_record::MAX_VALUE_BYTES;
 
-use crate::config::ClusterConfig;
+use self::available::{Available, available};
+use crate::{config::ClusterConfig, size};
 
 /// From this limit on, the buffers have their full sizes, and half of it is set aside for them.
 const FULL_BUFFERS_FROM_BYTES: u64 = 2 << 30;
@@ -19,7 +22,7 @@ impl MemoryLimit {
         Self(
             config
                 .max_memory_bytes
-                .or_else(|| available_bytes(Path::new("/")))
+                .or_else(|| available(Path::new("/")).map(|it| it.bytes))
                 .filter(|bytes| *bytes > 0),
         )
     }
@@ -43,56 +46,29 @@ impl MemoryLimit {
     }
 }
 
-/// The lowest of the machine's memory and the limits of the process's cgroup and its ancestors; `None` except on Linux.
-fn available_bytes(root: &Path) -> Option<u64> {
-    let read = |path: &Path| fs::read_to_string(root.join(path)).unwrap_or_default();
-    let machine = read("proc/meminfo".as_ref()).lines().find_map(|line| {
-        line.strip_prefix("MemTotal:")?
-            .trim()
-            .strip_suffix(" kB")?
-            .parse::<u64>()
-            .ok()?
-            .checked_mul(1024)
-    });
-    let cgroups = read("proc/self/cgroup".as_ref());
-    let limits = cgroups.lines().filter_map(|line| {
-        let (controllers, group) = line.split_once(':')?.1.split_once(":/")?;
-        let (mount, file) = match controllers {
-            "" => ("sys/fs/cgroup", "memory.max"),
-            _ if controllers.split(',').any(|it| it == "memory") => {
-                ("sys/fs/cgroup/memory", "memory.limit_in_bytes")
-            }
-            _ => return None,
-        };
-        // A container may have its own group mounted as the root. No limit reads as `max`.
-        let limit = |group| read(&Path::new(mount).join(group).join(file)).trim().parse().ok();
-        Path::new(group).ancestors().filter_map(limit).min()
-    });
-    limits.chain(machine).min()
+/// Logs the node's limit and where it comes from.
+pub(crate) fn log_limit(config: &ClusterConfig) {
+    match (config.max_memory_bytes, available(Path::new("/"))) {
+        (Some(0), _) => tracing::info!("memory limit: none, from max_memory_bytes"),
+        (Some(bytes), Some(available)) if bytes > available.bytes => tracing::warn!(
+            "memory limit: {}, from max_memory_bytes, although {} allows only {}",
+            size(bytes),
+            available.source.display(),
+            size(available.bytes)
+        ),
+        (Some(bytes), _) => tracing::info!("memory limit: {}, from max_memory_bytes", size(bytes)),
+        (None, Some(Available { bytes, source })) => {
+            tracing::info!("memory limit: {}, from {}", size(bytes), source.display());
+        }
+        (None, None) => tracing::warn!(
+            "memory limit: none, because the machine's memory is unknown; set max_memory_bytes"
+        ),
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_lowest_limit_of_the_machine_and_the_cgroups_applies() {
-        let root = tempfile::tempdir().unwrap();
-        let limit_with = |path: &str, text: &str| {
-            let path = root.path().join(path);
-            fs::create_dir_all(path.parent().unwrap()).unwrap();
-            fs::write(path, text).unwrap();
-            available_bytes(root.path())
-        };
-        assert_eq!(
-            limit_with("proc/self/cgroup", "4:memory:/docker/1\n0::/a.slice/b.service\n"),
-            None
-        );
-        assert_eq!(limit_with("proc/meminfo", "MemTotal:       8 kB\n"), Some(8_192));
-        assert_eq!(limit_with("sys/fs/cgroup/a.slice/b.service/memory.max", "max\n"), Some(8_192));
-        assert_eq!(limit_with("sys/fs/cgroup/a.slice/memory.max", "5000\n"), Some(5_000));
-        assert_eq!(limit_with("sys/fs/cgroup/memory/memory.limit_in_bytes", "3000\n"), Some(3_000));
-    }
 
     #[test]
     fn a_small_limit_shrinks_the_buffers() {

@@ -27,7 +27,7 @@ use crate::{
     http::{self, HttpLimits, HttpSettings, Listeners},
     join::Discovery,
     listen::Bound,
-    memory::MemoryLimit,
+    memory::{self, MemoryLimit},
     open_files::FileBudget,
     own_addresses,
 };
@@ -162,6 +162,7 @@ async fn serve(
     }
     let others = [&peers, &operators, &redis].into_iter().flatten().count();
     let files = FileBudget::of_process(&config, 1 + others);
+    memory::log_limit(&config);
 
     let failed = |source| ServeError::Data { dir: data_dir.clone(), source };
     let layout = layouts::founding(&founding).map_err(|error| failed(error.into()))?;
