@@ -2,7 +2,10 @@
 
 use std::fs;
 
-use quorate_tests::{Cluster, PATIENCE, eventually};
+use quorate_tests::{Cluster, PATIENCE, eventually, run_in, signal};
+use rustix::process::Signal;
+
+use crate::warnings::{await_no_warning, await_warning};
 
 /// Three machines with the option for new clusters, of which n1 and n2 run.
 fn two_of_three() -> Cluster {
@@ -32,6 +35,7 @@ fn a_node_with_data_ignores_the_option_for_new_clusters_and_says_so() {
     cluster.stop("n1");
     cluster.start("n1");
     cluster.node("n1").wait_for_log("--new-cluster is ignored");
+    await_warning(cluster.node("n1"), "new_cluster", "n1 still runs with --new-cluster");
 }
 
 #[test]
@@ -71,4 +75,20 @@ fn p1_a_lost_disk_is_filled_although_the_option_for_new_clusters_is_still_there(
     eventually("the value can be read at each node", PATIENCE, || {
         ["n1", "n2", "n3"].iter().all(|id| cluster.node(id).get("cat").body == b"meow")
     });
+}
+
+#[test]
+fn a_first_node_that_knows_no_other_member_causes_a_warning_until_it_does() {
+    let mut cluster = Cluster::of(1).flag("--new-cluster").start();
+    cluster.start_to_join("n2");
+    crate::discovery::wait_until_ready_to_join(&cluster, "n1", "n2");
+    let quorate = |args: &[&str]| run_in(cluster.folder(), args, &[]).stdout;
+    assert!(!quorate(&["status"]).contains("second cluster"));
+    quorate(&["layout", "change", "--yes", "--add", "n2"]);
+    quorate(&["layout", "wait"]);
+    await_warning(cluster.node("n2"), "new_cluster", "of n1 lists no other member");
+
+    fs::write(cluster.folder().join("nodes.json"), quorate(&["layout", "--print-config"])).unwrap();
+    assert!(signal(cluster.node("n1").pid(), Signal::HUP));
+    await_no_warning(cluster.node("n2"), "new_cluster");
 }

@@ -37,9 +37,7 @@ pub(crate) fn run(args: &ServeArgs) -> Result<ExitCode> {
     files::raise_limit();
     #[cfg(feature = "test-clock")]
     quorate_server::set_clock_offset_ms(args.test_clock_offset_ms);
-    if args.new_cluster {
-        declare_new_cluster(&data_dir(args))?;
-    }
+    let ignores_new_cluster = args.new_cluster && !declare_new_cluster(&data_dir(args))?;
     let source = ConfigSource {
         file: args.config.clone().or_else(nodes::usual_config),
         overrides: args.overrides.clone().into(),
@@ -48,7 +46,7 @@ pub(crate) fn run(args: &ServeArgs) -> Result<ExitCode> {
     let mut config = source.load()?;
     loop {
         let access = LiveAccess::new(config.access.clone());
-        let ended = serve(args, &source, config, access.clone(), &signals)?;
+        let ended = serve(args, &source, config, access.clone(), &signals, ignores_new_cluster)?;
         let may_restart = signals.may_restart();
         match ended {
             Ended::ToBeginAnew(why) if may_restart => {
@@ -104,17 +102,18 @@ fn has_data(args: &ServeArgs) -> bool {
     data_dir(args).join("meta").exists()
 }
 
-/// Records in an empty data directory that the cluster is new. Logs a warning if the directory already has data.
-fn declare_new_cluster(data_dir: &Path) -> Result<()> {
+/// Records in an empty data directory that the cluster is new. Returns `false` if the directory already has data.
+fn declare_new_cluster(data_dir: &Path) -> Result<bool> {
     let dir = data_dir.display();
     let declared = Local::declare_new_cluster(&RealFs, data_dir);
-    if !declared.with_context(|| format!("cannot write to the data directory {dir}"))? {
+    let declared = declared.with_context(|| format!("cannot write to the data directory {dir}"))?;
+    if !declared {
         tracing::warn!(
             "--new-cluster is ignored, because {dir} has data. Remove the option (or QUORATE_NEW_CLUSTER): \
              otherwise, if this node loses its disk, it will treat the cluster as new"
         );
     }
-    Ok(())
+    Ok(declared)
 }
 
 /// Runs the node once: opens its files, serves requests, and closes them.
@@ -124,6 +123,7 @@ fn serve(
     config: ClusterConfig,
     access: LiveAccess,
     signals: &Signals,
+    ignores_new_cluster: bool,
 ) -> Result<Ended> {
     let file = source.file();
     source.log_warnings(&config);
@@ -175,6 +175,7 @@ fn serve(
     options.tls = tls;
     options.access = Some(access);
     options.threads = args.threads;
+    options.ignores_new_cluster = ignores_new_cluster;
     let hurried = signals.clone();
     options.hurry = Box::pin(async move { hurried.hurried().await });
     options.on_listening = Box::new(move |addr| {

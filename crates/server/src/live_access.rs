@@ -26,6 +26,8 @@ struct Inner {
 pub(crate) struct ReloadOutcome {
     pub(crate) has_failed: bool,
     pub(crate) ignored: Vec<String>,
+    /// Whether the file lists other nodes, which the next start will know. `None` until it has been read again.
+    pub(crate) lists_peers: Option<bool>,
 }
 
 /// The error from trying to enable or disable the cluster secret on a running node. That requires a
@@ -76,8 +78,15 @@ impl LiveAccess {
     /// Notes for the node's warnings whether a reload has failed, and which changed settings it has ignored.
     #[doc(hidden)]
     pub fn note_reload(&self, has_failed: bool, ignored: Vec<String>) {
-        *self.0.last_reload.write().unwrap_or_else(PoisonError::into_inner) =
-            ReloadOutcome { has_failed, ignored };
+        let mut outcome = self.0.last_reload.write().unwrap_or_else(PoisonError::into_inner);
+        (outcome.has_failed, outcome.ignored) = (has_failed, ignored);
+    }
+
+    /// Notes for the node's warnings whether the reloaded configuration lists other nodes.
+    #[doc(hidden)]
+    pub fn note_listed_peers(&self, has_any: bool) {
+        self.0.last_reload.write().unwrap_or_else(PoisonError::into_inner).lists_peers =
+            Some(has_any);
     }
 
     pub(crate) fn last_reload(&self) -> ReloadOutcome {

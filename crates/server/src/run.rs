@@ -22,7 +22,7 @@ use quorate_transport::{Acceptor, Address, StreamOptions, Tls, Trust};
 
 use crate::{
     LiveAccess, RequiredAuth, ServeConfig,
-    admin::{Environment, LastBackup, ServedNode, layouts},
+    admin::{EmptyStart, Environment, LastBackup, ServedNode, layouts},
     config::{ClusterConfig, ConfigErrors, ReadRepair, SyncPolicy, ValueError},
     http::{self, HttpLimits, HttpSettings, Listeners},
     join::Discovery,
@@ -126,6 +126,7 @@ async fn serve(
     shutdown: impl Future<Output = ()> + Send + 'static,
     on_started: impl FnOnce(SocketAddr, &Handle),
 ) -> Result<Ended, ServeError> {
+    let empty_start = EmptyStart::of(&options);
     let founding = complete_config(&mut options)?;
     let ServeConfig { config, id, data_dir, listen, tls, access, resolver, .. } = options;
     let (hurry, on_listening) = (options.hurry, options.on_listening);
@@ -209,6 +210,7 @@ async fn serve(
     let environment = Environment {
         addr: reached,
         founding,
+        empty_start,
         started: now().instant,
         access,
         times: Arc::default(),

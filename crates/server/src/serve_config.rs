@@ -54,6 +54,9 @@ pub struct ServeConfig {
     pub hurry: Pin<Box<dyn Future<Output = ()> + Send>>,
     /// Called once with the listening address, when the node starts accepting requests.
     pub on_listening: Box<dyn FnOnce(SocketAddr) + Send>,
+    /// Whether the node was told that its cluster is new, although it has data. This causes a warning.
+    #[doc(hidden)]
+    pub ignores_new_cluster: bool,
 }
 
 impl ServeConfig {
@@ -80,6 +83,7 @@ impl ServeConfig {
             threads: 1,
             hurry: Box::pin(pending()),
             on_listening: Box::new(drop),
+            ignores_new_cluster: false,
         }
     }
 }

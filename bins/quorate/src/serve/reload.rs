@@ -58,6 +58,9 @@ impl Reload {
         if !ignored.is_empty() {
             tracing::warn!("these changes need a restart: {}", ignored.join(", "));
         }
+        if let Ok(config) = &config {
+            self.access.note_listed_peers(config.nodes.iter().any(|node| node.id != self.id));
+        }
         let replaced = config.and_then(|config| self.replace_access(config));
         self.access.note_reload(replaced.is_err() || matches!(certificates, Some(Err(_))), ignored);
         match certificates {

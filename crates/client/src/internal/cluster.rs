@@ -142,6 +142,7 @@ pub enum WarningKind {
     SettingsDiffer,
     ClockOffset,
     FewCopies,
+    NewCluster,
     TlsOptional,
     BackupOld,
     #[default]

@@ -1,6 +1,7 @@
 //! The operator's view of a running node: status pages, the overview, metrics and layout plans.
 
 mod addresses;
+mod empty_start;
 mod events;
 mod host;
 mod last_backup;
@@ -15,6 +16,7 @@ mod served_node;
 pub(crate) mod traffic;
 mod warnings;
 
+pub(crate) use empty_start::EmptyStart;
 pub(crate) use events::Events;
 #[cfg(feature = "redis")]
 pub(crate) use host::resident_bytes;

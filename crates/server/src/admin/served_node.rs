@@ -22,7 +22,7 @@ use serde_json::{Value, json};
 use tokio::sync::{Mutex, Semaphore, oneshot};
 
 use super::{
-    Events, LastBackup, RedisStatus, addresses,
+    EmptyStart, Events, LastBackup, RedisStatus, addresses,
     host::Host,
     layouts, metrics,
     overview::{Figures, Observed, RequestTimes, SAMPLE_EVERY, SetupReport},
@@ -51,6 +51,7 @@ pub(crate) struct Environment {
     pub(crate) addr: Address,
     /// The configuration with the cluster's initial nodes.
     pub(crate) founding: ClusterConfig,
+    pub(crate) empty_start: EmptyStart,
     pub(crate) started: Instant,
     pub(crate) access: LiveAccess,
     pub(crate) traffic: Arc<Traffic>,

@@ -44,11 +44,14 @@ impl View<'_> {
                 "{own} accepts connections without TLS. Remove tls_optional once all clients use TLS."
             )
         };
+        let has_peers = self.node.ring().nodes().iter().any(|node| node.id != own);
+        let empty_start = self.environment.empty_start.warning(own, reload.lists_peers);
         let texts = [
             (WarningKind::CertificateExpiring, self.certificate_expiry(own)),
             (WarningKind::ClockOffset, self.clock_offset(own)),
             (WarningKind::ReloadFailed, reload.has_failed.then(failed)),
             (WarningKind::RestartNeeded, (!ignored.is_empty()).then(restart)),
+            (WarningKind::NewCluster, empty_start.filter(|_| has_peers)),
             (WarningKind::TlsOptional, self.config.tls_optional.then(plaintext)),
         ];
         let mut settings = self.config.shared_settings();
