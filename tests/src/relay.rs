@@ -1,4 +1,5 @@
 use std::{
+    collections::VecDeque,
     io,
     net::{Shutdown, SocketAddr, TcpListener, TcpStream},
     sync::{Arc, Mutex, PoisonError, Weak},
@@ -15,7 +16,8 @@ pub struct Relay {
 
 #[derive(Debug, Default)]
 struct State {
-    target: Option<SocketAddr>,
+    /// The first one gets the next connection.
+    targets: VecDeque<SocketAddr>,
     /// The accepted connections that are still being forwarded.
     connections: Vec<Weak<TcpStream>>,
 }
@@ -34,7 +36,9 @@ impl Relay {
         thread::spawn(move || {
             for from in listener.incoming().flatten() {
                 let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
-                if let Some(Ok(to)) = state.target.map(TcpStream::connect) {
+                let target = state.targets.pop_front();
+                state.targets.extend(target);
+                if let Some(Ok(to)) = target.map(TcpStream::connect) {
                     let (from, to) = (Arc::new(from), Arc::new(to));
                     state.connections.push(Arc::downgrade(&from));
                     forward(&from, &to);
@@ -53,13 +57,18 @@ impl Relay {
 
     /// Forwards new connections to `target`. Existing connections are unaffected.
     pub fn forward_to(&self, target: SocketAddr) {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner).target = Some(target);
+        self.rotate_among(vec![target]);
+    }
+
+    /// Forwards new connections to each of `targets` in turn, like a load balancer.
+    pub fn rotate_among(&self, targets: Vec<SocketAddr>) {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner).targets = targets.into();
     }
 
     /// Closes all connections, including new ones until a target is set again.
     pub fn disconnect(&self) {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        state.target = None;
+        state.targets.clear();
         for connection in state.connections.drain(..).filter_map(|it| it.upgrade()) {
             let _ = connection.shutdown(Shutdown::Both);
         }

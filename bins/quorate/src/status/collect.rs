@@ -13,7 +13,7 @@ use tokio::{task::JoinSet, time::sleep};
 use super::entry::{Entries, Entry};
 use crate::{
     auth_probe,
-    nodes::{Finder, Nodes, Target, peers_of},
+    nodes::{Contact, Finder, Nodes, Target, peers_of},
 };
 
 /// How long nodes that disagree get to notice a restart or a new epoch, before they are requested again.
@@ -29,15 +29,24 @@ struct Pages {
     hints: Option<Hints>,
 }
 
+impl Pages {
+    async fn of(contact: Contact) -> Self {
+        let hints = get_json(&contact.client, &contact.addr, "/debug/hints").await.ok();
+        Self { status: contact.status, json: contact.json, hints }
+    }
+}
+
 /// Returns entries for all members, and for the first node contacted even if it is not one. The
 /// entry of a node that does not respond has only its address, its state according to its peers, and the error.
-pub(super) async fn status(nodes: &Nodes) -> Result<Entries> {
+pub(crate) async fn status(nodes: &Nodes) -> Result<Entries> {
     let first = Finder::new(nodes).listed().await?;
     let first_id = first.status.node.clone();
-    let mut targets: BTreeMap<_, _> = peers_of(&first.status).collect();
-    targets.insert(first_id.clone(), Target { id: None, addr: first.addr.clone() });
+    let given = Target { id: None, addr: first.addr.clone() };
+    let peers = peers_of(&first.status).collect();
     let mut responses = Responses::new();
-    request(nodes, targets, &mut responses).await;
+    responses.insert(first_id.clone(), (given.clone(), Ok(Pages::of(first).await)));
+    request(nodes, peers, &mut responses).await;
+    bypass_proxy(nodes, &first_id, &mut responses).await;
     if disagree(&responses) {
         sleep(SETTLE_TIME).await;
         // A node that timed out would only delay the command again.
@@ -48,7 +57,7 @@ pub(super) async fn status(nodes: &Nodes) -> Result<Entries> {
         request(nodes, again, &mut responses).await;
     }
     let merged = merge(&responses, &first_id);
-    let mut merged = merged.with_context(|| format!("{} has stopped responding", first.addr))?;
+    let mut merged = merged.with_context(|| format!("{} has stopped responding", given.addr))?;
     for (id, node) in &mut merged {
         // Older nodes do not report it, and the `admin_addr` of others may be unreachable from here.
         let target = Target { id: Some(id.clone()), addr: node.status.addr.clone() };
@@ -69,16 +78,31 @@ async fn request(nodes: &Nodes, mut targets: BTreeMap<String, Target>, responses
         let mut requests = JoinSet::new();
         for (id, target) in targets {
             let contact = nodes.contact(&target);
-            let pages = async move {
-                let contact = contact.await?;
-                let hints = get_json(&contact.client, &contact.addr, "/debug/hints").await.ok();
-                Ok(Pages { status: contact.status, json: contact.json, hints })
-            };
+            let pages = async move { Ok(Pages::of(contact.await?).await) };
             requests.spawn(async move { (id, (target, pages.await)) });
         }
-        responses.extend(requests.join_all().await);
+        // A load balancer may have chosen another node this time. The earlier response then remains.
+        let received = requests.join_all().await.into_iter();
+        responses.extend(received.filter(|(id, (_, pages))| {
+            !pages.as_ref().is_ok_and(|pages| pages.status.node != *id)
+        }));
         let members = latest(responses).into_iter().flat_map(|(_, pages)| peers_of(&pages.status));
         targets = members.filter(|(id, _)| !responses.contains_key(id)).collect();
+    }
+}
+
+/// Requests the node `id` at its own address, if the command was given another one, such as that of a load balancer. The given
+/// address remains in use if the same process does not respond there.
+async fn bypass_proxy(nodes: &Nodes, id: &str, responses: &mut Responses) {
+    let (given, Ok(first)) = &responses[id] else { return };
+    let own = responding(responses)
+        .flat_map(|(_, pages)| peers_of(&pages.status))
+        .find(|(peer, own)| peer == id && own.addr != given.addr);
+    if let Some((_, own)) = own
+        && let Ok(contact) = nodes.contact(&own).await
+        && contact.status.instance == first.status.instance
+    {
+        responses.insert(id.to_owned(), (own, Ok(Pages::of(contact).await)));
     }
 }
 
@@ -114,7 +138,7 @@ fn merge(responses: &Responses, first_id: &str) -> Option<Entries> {
     let knows_all_hints =
         observers.clone().all(|(_, it)| it.hints.is_some() || it.status.hints == 0);
     let mut nodes = Entries::new();
-    for (id, (_, pages)) in responses {
+    for (id, (target, pages)) in responses {
         let mut node = match pages {
             Ok(Pages { status, json, hints })
                 if is_member(id) || id == first_id || id == latest_id =>
@@ -122,7 +146,8 @@ fn merge(responses: &Responses, first_id: &str) -> Option<Entries> {
                 // Take `hints` and `lag` from the same response, so that they add up.
                 let hints = hints.as_ref().map_or(status.hints, |hints| hints.count);
                 let status = NodeStatus { member: Some(is_member(id)), hints, ..status.clone() };
-                Entry { status, response: Some(json.clone()), ..Entry::default() }
+                let (response, target) = (Some(json.clone()), Some(target.clone()));
+                Entry { status, target, response, ..Entry::default() }
             }
             Err(error) if is_member(id) => {
                 let mut views = observers.clone().filter_map(|(_, it)| it.status.peers.get(id));

@@ -5,19 +5,23 @@ use std::collections::BTreeMap;
 use quorate_client::internal::{NodeStatus, TargetHints};
 use serde_json::{Map, Value, json};
 
+use crate::nodes::Target;
+
 /// The entries by node id.
-pub(super) type Entries = BTreeMap<String, Entry>;
+pub(crate) type Entries = BTreeMap<String, Entry>;
 
 #[derive(Default)]
-pub(super) struct Entry {
+pub(crate) struct Entry {
     /// If the node did not respond, only its address is set.
-    pub(super) status: NodeStatus,
+    pub(crate) status: NodeStatus,
+    /// The address at which the node has responded.
+    pub(crate) target: Option<Target>,
     /// The status as the node sent it.
     pub(super) response: Option<Value>,
     /// Why there is no response.
     pub(super) error: String,
     /// Whether neither this command nor any peer can reach the node.
-    pub(super) is_down: bool,
+    pub(crate) is_down: bool,
     /// The number of hints that other nodes hold for it, if all have reported theirs.
     pub(super) lag: Option<u64>,
     /// Those hints, by the node that holds them.
@@ -25,7 +29,7 @@ pub(super) struct Entry {
 }
 
 impl Entry {
-    pub(super) const fn responds(&self) -> bool {
+    pub(crate) const fn responds(&self) -> bool {
         self.response.is_some()
     }
 

@@ -284,7 +284,7 @@ fn counted(count: u64, noun: &str) -> String {
 }
 
 /// Formats `n1`, `n1 and n2` or `n1, n2 and n3`.
-fn listed(ids: &[&str], conjunction: &str) -> String {
+pub(crate) fn listed(ids: &[&str], conjunction: &str) -> String {
     match ids {
         [others @ .., last] if !others.is_empty() => {
             format!("{} {conjunction} {last}", others.join(", "))

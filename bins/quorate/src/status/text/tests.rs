@@ -7,6 +7,7 @@ use crate::status::entry::{Entries, Entry};
 /// Reads the output of `--json`.
 fn entries(status: &Value) -> Entries {
     let entry = |node: &Value| Entry {
+        target: None,
         status: from_json(node).unwrap(),
         response: node.get("peers").map(|_| node.clone()),
         error: String::new(),
