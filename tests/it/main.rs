@@ -43,6 +43,7 @@ mod metrics;
 mod moves;
 mod names;
 mod new_cluster;
+mod ok_to_stop;
 mod outages;
 mod outputs;
 mod overload;

@@ -56,6 +56,7 @@ fn no_command_panics_if_its_output_is_closed_or_on_a_full_disk() {
         &["status", "--json"],
         &["top"],
         &["init", "127.0.0.1"],
+        &["ok-to-stop", "n1"],
         &["converge"],
         &["backup", "monday"],
         &["restore", "nowhere", "new"],

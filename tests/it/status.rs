@@ -1,6 +1,6 @@
 //! What `quorate status` and `quorate layout` report while the members change.
 
-use quorate_tests::{Cluster, PATIENCE, eventually_some, run, run_in};
+use quorate_tests::{Cluster, Node, PATIENCE, Relay, eventually_some, run, run_in};
 
 /// Waits until the status requested at node `id` contains all of `texts`, and returns it.
 #[track_caller]
@@ -65,4 +65,20 @@ fn a_removed_node_names_the_nodes_that_it_waits_for() {
     assert!(!layout.contains("may be stopped"), "{layout}");
     cluster.spawn("n2");
     says("may be stopped");
+}
+
+#[test]
+fn a_load_balancer_does_not_mix_up_the_nodes() {
+    let cluster = Cluster::of(3).field("allowed_hosts", ["127.0.0.1"].as_slice()).start();
+    let balancer = Relay::start();
+    balancer.rotate_among(cluster.nodes().iter().map(Node::addr).collect());
+    let addr = balancer.addr().to_string();
+    for _ in cluster.nodes() {
+        let done = run(&["status", "--json", "--node", &addr]);
+        let status: serde_json::Value = serde_json::from_str(&done.stdout).unwrap();
+        for node in cluster.nodes() {
+            assert_eq!(status["nodes"][node.id()]["node"], node.id(), "{done:?}");
+        }
+    }
+    assert_eq!(run(&["ok-to-stop", "n1", "--wait", "--node", &addr]).code, Some(0));
 }

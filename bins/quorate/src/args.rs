@@ -80,6 +80,11 @@ pub(crate) enum Command {
     Top(TopArgs),
     /// Check whether one node is ready, and exit with 1 if it is not. Intended for container health checks.
     Probe(ProbeArgs),
+    /// Check whether every key keeps its quorums without some nodes, or wait until it does.
+    ///
+    /// Exits with 0 if the nodes can be stopped. Otherwise lists the requests that would fail and the causes, and exits
+    /// with 1. Run it right before each stop or restart.
+    OkToStop(OkToStopArgs),
     /// Check whether all replicas are equal, or wait until they are.
     ///
     /// Exits with 0 if they are equal. Otherwise lists what differs or is unknown, and exits with 1.
@@ -169,6 +174,7 @@ pub(crate) mod tests {
         ("status", "json check OPERATOR"),
         ("top", "OPERATOR"),
         ("probe", "NODE"),
+        ("ok-to-stop", "OPERATOR"),
         ("converge", "wait timeout OPERATOR"),
         ("backup", "all OPERATOR token"),
         ("restore", "id"),

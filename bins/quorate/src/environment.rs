@@ -55,7 +55,7 @@ pub(crate) fn general_variable(arg: &Arg) -> Option<String> {
 
 /// Returns the command-specific form of a general variable.
 pub(crate) fn specific_variable(command: &str, general: &str) -> String {
-    general.replacen('_', &format!("_{}_", command.to_uppercase()), 1)
+    general.replacen('_', &format!("_{}_", command.replace('-', "_").to_uppercase()), 1)
 }
 
 /// Returns the variable that supplies an option of `command`: the command-specific form of `general` if it is set, or

@@ -23,6 +23,7 @@ mod layout;
 mod log;
 mod manual;
 mod nodes;
+mod ok_to_stop;
 mod probe;
 mod serve;
 mod siblings;
@@ -97,6 +98,7 @@ fn run(cli: Cli, line: &[OsString]) -> Result<ExitCode> {
         Command::Watch(args) => watch::run(args),
         Command::Status(args) => status::run(&args),
         Command::Top(args) => top::run(&args),
+        Command::OkToStop(args) => ok_to_stop::run(&args),
         Command::Probe(args) => probe::run(args),
         Command::Bench(args) => bench::run(&args),
         Command::Doctor(args) => Ok(doctor::run(&args)),

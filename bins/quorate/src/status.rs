@@ -10,6 +10,7 @@ use std::process::ExitCode;
 use anyhow::Result;
 
 use self::report::Report;
+pub(crate) use self::{collect::status as collect, entry::Entry, text::listed};
 use crate::{
     args::StatusArgs,
     log,

@@ -3,6 +3,7 @@
 use std::{path::PathBuf, time::Duration};
 
 use clap::{Args, ValueEnum};
+use quorate_record::NodeId;
 use quorate_server::config::parse_duration;
 
 use super::{AuthorityArgs, OperatorArgs};
@@ -12,7 +13,7 @@ pub(crate) struct ProbeArgs {
     /// The check to run.
     #[arg(value_enum, default_value_t = Probe::Ready)]
     pub(crate) probe: Probe,
-    /// Require a quorum for every key, and not only for half of them. Use this during rolling restarts and restores.
+    /// Require a quorum for every key, and not only for half of them. Use this after a restore.
     #[arg(long, env = "QUORATE_PROBE_STRICT", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) strict: bool,
     /// The node to check. With several addresses, separated by commas, the check passes if one node passes it.
@@ -45,8 +46,24 @@ pub(crate) struct StatusArgs {
     #[arg(long, env = "QUORATE_JSON", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) json: bool,
     /// Exit with 1 if some keys cannot be read or written, or if a node has been down for more than a minute.
+    /// Between restarts, use `quorate ok-to-stop` instead.
     #[arg(long, env = "QUORATE_CHECK", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) check: bool,
+    #[command(flatten)]
+    pub(crate) operator: OperatorArgs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct OkToStopArgs {
+    /// The nodes that will be stopped at the same time, separated by spaces or commas.
+    #[arg(required = true, value_delimiter = ',', value_name = "ID")]
+    pub(crate) ids: Vec<NodeId>,
+    /// Repeat the check until it passes.
+    #[arg(long, env = "QUORATE_OK_TO_STOP_WAIT", value_parser = clap::builder::FalseyValueParser::new())]
+    pub(crate) wait: bool,
+    /// How long to wait, such as 2h.
+    #[arg(long, env = "QUORATE_OK_TO_STOP_TIMEOUT", default_value = "5m", value_parser = parse_duration, value_name = "TIME")]
+    pub(crate) timeout: Duration,
     #[command(flatten)]
     pub(crate) operator: OperatorArgs,
 }

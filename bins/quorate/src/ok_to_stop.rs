@@ -1,0 +1,74 @@
+//! `quorate ok-to-stop`: checks whether every key keeps its quorums without some nodes.
+//!
+//! The command judges this itself, from pages that earlier releases also serve, because it must guard the upgrade from them.
+
+mod quorums;
+mod survey;
+mod verdict;
+
+use std::{process::ExitCode, time::Duration};
+
+use anyhow::{Error, Result};
+use quorate_client::ClientError;
+use tokio::time::{Instant, sleep};
+
+use self::{survey::Survey, verdict::Verdict};
+use crate::{
+    Usage,
+    args::OkToStopArgs,
+    nodes::{Nodes, block_on},
+    status::listed,
+    terminal::{note, print},
+};
+
+/// The pause between two checks with `--wait`.
+const CHECK_EVERY: Duration = Duration::from_millis(250);
+/// The minimum time between two reports of what `--wait` is waiting for.
+const REPORT_EVERY: Duration = Duration::from_secs(2);
+
+/// Runs `quorate ok-to-stop`.
+pub(crate) fn run(args: &OkToStopArgs) -> Result<ExitCode> {
+    let nodes = Nodes::for_operators(&args.operator)?;
+    let mut ids: Vec<&str> = args.ids.iter().map(|id| id.as_str()).collect();
+    ids.sort_unstable();
+    ids.dedup();
+    let names = listed(&ids, "and");
+    let patience = if args.wait { args.timeout } else { Duration::ZERO };
+    let verdict = block_on(wait_for_verdict(&nodes, &ids, patience))?;
+    if verdict.is_ok() {
+        print(format!("ok to stop {names}\n{}", indented(&verdict.notes)))?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    let after = if args.wait { format!(" after {patience:?}") } else { String::new() };
+    print(format!("not ok to stop {names}{after}:\n{}", indented(&verdict.objections)))?;
+    Ok(ExitCode::FAILURE)
+}
+
+/// Repeats the check until it passes, or until `patience` has run out.
+async fn wait_for_verdict(nodes: &Nodes, ids: &[&str], patience: Duration) -> Result<Verdict> {
+    let started = Instant::now();
+    let (mut reported, mut reported_at) = (Vec::new(), started);
+    loop {
+        let outcome = Survey::take(nodes, ids).await.and_then(|it| verdict::judge(&it, ids));
+        let objections = match &outcome {
+            _ if started.elapsed() >= patience => return outcome,
+            Ok(verdict) if !verdict.is_ok() => verdict.objections.clone(),
+            Err(error) if !is_permanent(error) => vec![format!("{error:#}")],
+            Ok(_) | Err(_) => return outcome,
+        };
+        if objections != reported && reported_at.elapsed() >= REPORT_EVERY {
+            note(&format!("waiting:\n{}", indented(&objections)));
+            (reported, reported_at) = (objections, Instant::now());
+        }
+        sleep(CHECK_EVERY).await;
+    }
+}
+
+/// Whether waiting cannot help, as with an unknown id or a wrong token.
+fn is_permanent(error: &Error) -> bool {
+    error.is::<Usage>() || matches!(error.downcast_ref(), Some(ClientError::BadRequest { .. }))
+}
+
+fn indented(lines: &[String]) -> String {
+    lines.iter().map(|line| format!("  {}\n", line.replace(char::is_control, "\u{fffd}"))).collect()
+}

@@ -1,0 +1,74 @@
+//! Requests the layout, and the state of every member.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context, Result};
+use futures_util::future::join_all;
+use quorate_client::{
+    ClientError,
+    internal::{LayoutView, NodeStatus, get_json},
+};
+
+use crate::{
+    nodes::{Nodes, Target},
+    status::{self, Entry},
+};
+
+/// The state of a cluster.
+pub(super) struct Survey {
+    /// The latest layout that a member knows.
+    pub(super) layout: LayoutView,
+    pub(super) members: BTreeMap<String, Member>,
+    /// The layout according to each node that is to be stopped, responds, and is not a member.
+    pub(super) outsiders: BTreeMap<String, LayoutView>,
+}
+
+pub(super) struct Member {
+    /// `None` if the node has not sent it, for example because its `admin_addr` is a loopback address.
+    pub(super) status: Option<NodeStatus>,
+    /// The result of `/ready`, or else a clause such as `is down`. Only that page shows that a node is stopping.
+    pub(super) readiness: Result<(), String>,
+}
+
+impl Survey {
+    /// Requests the pages. `stopping` has the ids of the nodes that are to be stopped.
+    pub(super) async fn take(nodes: &Nodes, stopping: &[&str]) -> Result<Self> {
+        let entries = status::collect(nodes).await?;
+        let responding = entries.values().filter(|entry| entry.responds());
+        let latest = responding.max_by_key(|it| (it.status.epoch, it.status.is_member()));
+        let layout = layout_of(nodes, latest.context("no node responds")?).await?;
+
+        let (members, others): (Vec<_>, Vec<_>) =
+            entries.iter().partition(|(_, entry)| entry.status.is_member());
+        let mut outsiders = BTreeMap::new();
+        for (id, entry) in others.into_iter().filter(|(id, _)| stopping.contains(&id.as_str())) {
+            outsiders.insert(id.clone(), layout_of(nodes, entry).await?);
+        }
+        let members = members.into_iter().map(|(id, entry)| async move {
+            let status = entry.responds().then(|| entry.status.clone());
+            (id.clone(), Member { status, readiness: readiness(nodes, id, entry).await })
+        });
+        Ok(Self { layout, members: join_all(members).await.into_iter().collect(), outsiders })
+    }
+}
+
+async fn layout_of(nodes: &Nodes, entry: &Entry) -> Result<LayoutView> {
+    let target = entry.target.as_ref().context("the node does not respond")?;
+    let layout = get_json(&nodes.client_for(target)?, &target.addr, "/admin/layout").await;
+    layout.with_context(|| format!("cannot get the layout from {}", target.addr))
+}
+
+async fn readiness(nodes: &Nodes, id: &str, entry: &Entry) -> Result<(), String> {
+    if entry.is_down {
+        return Err("is down".to_owned());
+    }
+    let main = || Target { id: Some(id.to_owned()), addr: entry.status.addr.clone() };
+    let target = entry.target.clone().unwrap_or_else(main);
+    let ready = async { nodes.client_for(&target)?.get_text(&target.addr, "/ready").await };
+    ready.await.map(drop).map_err(|error| match error {
+        ClientError::Unavailable { detail, .. } if entry.responds() => {
+            format!("is not ready: {detail}")
+        }
+        error => format!("fails the check of {}/ready: {error}", target.addr),
+    })
+}

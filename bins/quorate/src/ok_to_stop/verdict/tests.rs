@@ -1,0 +1,180 @@
+use quorate_client::internal::{LayoutEntry, LayoutView, PeerView, Quorum, Warning};
+use quorate_ring::{Ring, RingNode};
+
+use super::*;
+use crate::ok_to_stop::survey::Member;
+
+/// Parses `id` and `id=zone` words.
+fn entries(nodes: &str) -> Vec<LayoutEntry> {
+    let entry = |word: &str| {
+        let (id, zone) = word.split_once('=').map_or((word, None), |(id, zone)| (id, Some(zone)));
+        LayoutEntry { id: id.into(), zone: zone.map(Into::into), weight: 1.0, addr: None }
+    };
+    nodes.split(' ').map(entry).collect()
+}
+
+/// A cluster whose nodes are all ready and reach each other.
+fn healthy(nodes: &str, [n, r, w]: [usize; 3]) -> Survey {
+    let nodes = entries(nodes);
+    let member = |node: &LayoutEntry| {
+        let up = PeerView { state: Liveness::Up, ..PeerView::default() };
+        let peers = nodes.iter().filter(|it| it.id != node.id);
+        let peers = peers.map(|it| (it.id.clone(), up.clone())).collect();
+        let status = NodeStatus { sloppy: true, peers, ..NodeStatus::default() };
+        (node.id.clone(), Member { status: Some(status), readiness: Ok(()) })
+    };
+    let (members, quorum) = (nodes.iter().map(member).collect(), Quorum { n, r, w });
+    let layout =
+        LayoutView { nodes, quorum, vnodes: 16, spread_zones: true, ..LayoutView::default() };
+    Survey { layout, members, outsiders: [].into() }
+}
+
+fn three() -> Survey {
+    healthy("n1 n2 n3", [3, 2, 2])
+}
+
+fn status<'a>(survey: &'a mut Survey, id: &str) -> &'a mut NodeStatus {
+    survey.members.get_mut(id).unwrap().status.as_mut().unwrap()
+}
+
+fn view<'a>(survey: &'a mut Survey, id: &str, peer: &str) -> &'a mut PeerView {
+    status(survey, id).peers.get_mut(peer).unwrap()
+}
+
+fn kill(survey: &mut Survey, id: &str) {
+    survey.members.insert(id.into(), Member { status: None, readiness: Err("is down".into()) });
+}
+
+fn verdict(survey: &Survey, ids: &str) -> Verdict {
+    judge(survey, &ids.split(' ').collect::<Vec<_>>()).unwrap()
+}
+
+#[track_caller]
+fn assert_ok(survey: &Survey, ids: &str) {
+    assert_eq!(verdict(survey, ids).objections, [""; 0]);
+}
+
+#[track_caller]
+fn assert_objects(survey: &Survey, ids: &str, text: &str) {
+    let objections = verdict(survey, ids).objections;
+    assert!(objections.iter().any(|it| it.contains(text)), "{objections:#?}");
+}
+
+#[test]
+fn only_the_node_that_is_down_can_be_spared() {
+    let mut survey = three();
+    assert_ok(&survey, "n2");
+    assert_objects(&survey, "n1 n2", "stop fewer at a time");
+    kill(&mut survey, "n1");
+    assert_ok(&survey, "n1");
+    let expected = [
+        "reads would fail for all keys: they need 2 of 3 replicas",
+        "writes would fail for all keys: they need 2 of 3 replicas",
+        "atomic requests and Redis commands would fail for all keys: they need 2 of 3 replicas",
+        "n1 is down",
+    ];
+    assert_eq!(verdict(&survey, "n2").objections, expected);
+}
+
+#[test]
+fn a_running_node_may_not_count() {
+    type Change = fn(&mut Survey);
+    let changes: [(&str, Change); 7] = [
+        ("n1 is suspended", |it| it.layout.suspended.push("n1".into())),
+        ("n1 is declared lost", |it| it.layout.lost.push("n1".into())),
+        ("n1 is run by two processes", |it| view(it, "n2", "n1").disputed = true),
+        ("n3 has not learned yet that n1", |it| view(it, "n3", "n1").recovering = true),
+        ("n1 rejects the writes of n3", |it| status(it, "n3").peers_behind.push("n1".into())),
+        ("n1 has not learned of epoch 2", |it| {
+            (it.layout.epoch, status(it, "n2").epoch, status(it, "n3").epoch) = (2, 2, 2);
+        }),
+        ("the disk of n1 is full", |it| {
+            let full = Warning { kind: WarningKind::DiskFull, node: "n1".into(), text: "".into() };
+            status(it, "n1").summary.warnings.push(full);
+        }),
+    ];
+    for (cause, change) in changes {
+        let mut survey = three();
+        change(&mut survey);
+        assert_objects(&survey, "n2", cause);
+        assert_ok(&survey, "n1");
+    }
+}
+
+#[test]
+fn with_a_cut_link_only_its_ends_can_be_spared() {
+    let mut survey = three();
+    view(&mut survey, "n1", "n2").state = Liveness::Down;
+    assert_objects(&survey, "n3", "at n1, reads would fail for all keys");
+    assert_objects(&survey, "n3", "n1 cannot reach n2");
+    assert_ok(&survey, "n1");
+    assert_ok(&survey, "n2");
+}
+
+#[test]
+fn reads_writes_and_majorities_each_need_their_quorum() {
+    assert_objects(&healthy("n1", [1, 1, 1]), "n1", "If no node can be spared");
+    assert_objects(&healthy("n1 n2 n3", [1, 1, 1]), "n1", "% of the keys");
+    assert_objects(&healthy("n1 n2 n3", [2, 1, 1]), "n1", "atomic requests");
+    assert_objects(&healthy("n1 n2 n3", [3, 3, 1]), "n1", "reads would fail");
+    assert_objects(&healthy("n1 n2 n3", [3, 1, 3]), "n1", "writes would fail");
+    assert_ok(&healthy("n1 n2 n3 n4 n5", [5, 3, 3]), "n1 n2");
+}
+
+#[test]
+fn fallbacks_count_only_toward_sloppy_writes() {
+    let mut survey = healthy("n1 n2 n3 n4", [3, 1, 3]);
+    assert_ok(&survey, "n1");
+    status(&mut survey, "n2").sloppy = false;
+    assert_objects(&survey, "n1", "writes would fail");
+}
+
+#[test]
+fn two_nodes_can_be_spared_if_they_share_no_key() {
+    let ids: Vec<String> = (1..=12).map(|number| format!("n{number}")).collect();
+    let mut survey = healthy(&ids.join(" "), [3, 2, 2]);
+    survey.layout.vnodes = 1;
+    kill(&mut survey, "n1");
+    let ring = Ring::new(ids.iter().cloned().map(RingNode::new).collect(), 1, 3).unwrap();
+    let spared: Vec<_> = ids[1..].iter().filter(|id| verdict(&survey, id).is_ok()).collect();
+    let unrelated = ids[1..].iter().filter(|id| ring.co_owned(&ids[0], id).is_empty());
+    assert_eq!((spared.len(), spared), (7, unrelated.collect()));
+}
+
+#[test]
+fn a_change_needs_the_quorums_of_both_layouts() {
+    let mut survey = healthy("n1 n2 n3 n4", [3, 2, 2]);
+    (survey.layout.nodes, survey.layout.after) = (entries("n1 n2 n3"), Some(entries("n2 n3 n4")));
+    assert_ok(&survey, "n1 n4");
+    assert_objects(&survey, "n1 n2", "in the old layout");
+    assert_objects(&survey, "n2 n4", "in the new layout");
+    survey.layout.after_sizes = Some(Quorum { n: 3, r: 1, w: 3 });
+    assert_objects(&survey, "n4", "they need 3 of 3 replicas in the new layout");
+}
+
+#[test]
+fn a_zone_keeps_its_local_quorums_if_it_has_replicas_to_spare() {
+    let mut survey = healthy("a1=a a2=a a3=a b1=b b2=b b3=b c1=c c2=c c3=c", [9, 5, 5]);
+    assert_ok(&survey, "a1 a2 a3");
+    kill(&mut survey, "a1");
+    assert_ok(&survey, "b1");
+    assert_objects(&survey, "a2", "local requests in zone a would fail for all keys");
+
+    let verdict = verdict(&healthy("a1=a a2=a b1=b b2=b c1=c c2=c", [3, 2, 2]), "a1");
+    assert!(
+        verdict.is_ok() && verdict.notes[0].contains("local requests in zone a"),
+        "{verdict:?}"
+    );
+}
+
+#[test]
+fn a_node_that_is_not_a_member_must_be_known_and_unneeded() {
+    let mut survey = three();
+    assert!(judge(&survey, &["n1", "n4"]).unwrap_err().is::<Usage>());
+    survey.layout.joining.push("n4".into());
+    assert_ok(&survey, "n4");
+    for may_stop in [false, true] {
+        survey.outsiders.insert("n5".into(), LayoutView { may_stop, ..LayoutView::default() });
+        assert_eq!(verdict(&survey, "n5").is_ok(), may_stop);
+    }
+}

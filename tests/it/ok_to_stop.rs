@@ -1,0 +1,92 @@
+//! `quorate ok-to-stop`. `scripts/check/guide.py` runs it with TLS and tokens.
+
+use std::{env, fs, thread};
+
+use quorate_tests::{Cluster, Finished, PATIENCE, eventually, run_in, signal, skip};
+use rustix::process::Signal;
+
+use crate::upgrade::{newest_level, set_program};
+
+fn check(cluster: &Cluster, args: &str) -> Finished {
+    let args: Vec<_> = ["ok-to-stop"].into_iter().chain(args.split(' ')).collect();
+    run_in(cluster.folder(), &args, &[])
+}
+
+#[track_caller]
+fn await_ok(cluster: &Cluster, id: &str) {
+    let done = check(cluster, &format!("{id} --wait --timeout {}", PATIENCE.as_secs()));
+    assert!(done.code == Some(0) && done.stdout.starts_with("ok to stop "), "{done:?}");
+}
+
+#[track_caller]
+fn assert_objects(cluster: &Cluster, args: &str, text: &str) {
+    let done = check(cluster, args);
+    assert!(done.code == Some(1) && done.stdout.contains(text), "{done:?}");
+}
+
+/// Takes n1 through a shutdown, and checks that n2 cannot be spared from the signal until n1 is back.
+fn n2_waits_for_a_restart_of_n1(mut cluster: Cluster) {
+    await_ok(&cluster, "n2");
+    assert!(signal(cluster.node("n1").pid(), Signal::TERM));
+    eventually("n1 is draining", PATIENCE, || !cluster.node("n1").is_ready());
+    assert_objects(&cluster, "n2", "n1 is not ready: the node is stopping");
+    cluster.kill("n1");
+    assert_objects(&cluster, "n2 --wait --timeout 1s", "n1 is down");
+    await_ok(&cluster, "n1");
+
+    let directory = cluster.folder().to_owned();
+    let waiting = thread::spawn(move || run_in(&directory, &["ok-to-stop", "n2", "--wait"], &[]));
+    cluster.spawn("n1");
+    assert_eq!(waiting.join().unwrap().code, Some(0));
+    cluster.kill("n2");
+    for id in ["n1", "n3"] {
+        cluster.node(id).request("PUT", "/kv/cat?consistency=quorum", id).expect_status(204);
+    }
+}
+
+#[test]
+fn a_node_is_needed_from_the_shutdown_of_another_until_its_return() {
+    n2_waits_for_a_restart_of_n1(Cluster::of(3).field("shutdown_delay_s", 60).start());
+}
+
+#[test]
+fn nodes_of_an_earlier_release_are_checked_too() {
+    let Ok(earlier) = env::var("QUORATE_EARLIER_BIN") else {
+        return skip("QUORATE_EARLIER_BIN is not set; see scripts/upgrade");
+    };
+    if newest_level(crate::upgrade::start_release(&earlier).node("n1")) < 3 {
+        return; // this release does not report its layout
+    }
+    let mut cluster = Cluster::of(3).field("shutdown_delay_s", 60).lay_out();
+    ["n1", "n2", "n3"].iter().for_each(|id| set_program(&mut cluster, id, Some(&earlier)));
+    cluster.start_all();
+    n2_waits_for_a_restart_of_n1(cluster);
+}
+
+#[test]
+fn a_node_that_hangs_or_is_being_rebuilt_does_not_count() {
+    let mut cluster = Cluster::of(3).start();
+    cluster.pause("n3");
+    assert_objects(&cluster, "n1", "\n  n3 ");
+    cluster.kill("n2");
+    fs::remove_dir_all(cluster.node("n2").data_dir()).unwrap();
+    cluster.spawn("n2");
+    eventually("n2 responds", PATIENCE, || cluster.node("n2").answers());
+    assert_objects(&cluster, "n3", "n2 is not ready: waiting for the other replicas");
+    cluster.resume("n3");
+    await_ok(&cluster, "n1");
+}
+
+#[test]
+fn mistakes_end_the_wait_at_once() {
+    let cluster = Cluster::of(1).secret("0123456789abcdef0123456789abcdef").start();
+    let secret = "--cluster-secret 0123456789abcdef0123456789abcdef";
+    let unknown = check(&cluster, &format!("n1,n9 --wait {secret}"));
+    assert!(
+        unknown.code == Some(2) && unknown.stderr.contains("n9 is not a member"),
+        "{unknown:?}"
+    );
+    let rejected = check(&cluster, "n1 --wait --operator-token wrong");
+    assert!(rejected.code == Some(1) && rejected.stderr.contains("401"), "{rejected:?}");
+    assert_objects(&cluster, &format!("n1 {secret}"), "If no node can be spared");
+}
