@@ -166,10 +166,13 @@ def check_redis_port() -> None:
 
 
 def check_unit() -> None:
-    """Check that the systemd unit keeps restarting a node, and takes the options for joining a cluster."""
+    """Check that the systemd unit reports a failed start, retries it, and takes the options for joining a cluster."""
     unit = ConfigParser(strict=False, interpolation=None)
     unit.read(FOLDER / "quorate@.service")
     assert unit["Service"]["Restart"] == "on-failure"
+    assert unit["Service"]["Type"] == "notify", "`systemctl restart` must fail if the node cannot start"
+    assert unit["Service"]["TimeoutStartSec"] == "infinity", "a long recovery must not be interrupted"
+    assert "ProcSubset" not in unit["Service"], "it hides the machine's memory"
     assert unit["Unit"]["StartLimitIntervalSec"] == "0", "systemd gives up after five quick failures"
     assert unit["Service"]["EnvironmentFile"] == "-/etc/quorate/%i.env", "docs/deploy.md puts QUORATE_JOIN there"
 

@@ -60,6 +60,7 @@ mod restores;
 mod scripts;
 mod secrets;
 mod separate_addrs;
+mod service_manager;
 mod siblings;
 mod signals;
 mod status;

@@ -1,3 +1,4 @@
+mod notify;
 mod reload;
 
 use std::{
@@ -180,6 +181,7 @@ fn serve(
     options.hurry = Box::pin(async move { hurried.hurried().await });
     options.on_listening = Box::new(move |addr| {
         serving.serving();
+        notify::started();
         announce(format!("{id} listening on {scheme}://{addr}\n"));
     });
     let (fail, mut failure) = oneshot::channel();
