@@ -7,6 +7,7 @@
 #   redis-cli -p 6381 get cat
 #
 # `docker compose kill n3` simulates a crash, and `docker compose up --wait` restarts the node.
+# Before you stop or recreate a node, check that it can be spared: `docker compose exec n1 /quorate ok-to-stop n3`.
 # To add a node, define a service with `--join-as n4:9001` and run `quorate layout change --add n4`. See
 # docs/operations/membership.md.
 #

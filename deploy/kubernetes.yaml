@@ -28,7 +28,7 @@
 # To remove a node, remove the last pod, and never one of the first three. It can rejoin only with an empty volume:
 #
 #   kubectl -n quorate exec quorate-0 -- /quorate layout change --remove quorate-3 --yes
-#   kubectl -n quorate exec quorate-3 -- /quorate layout --node 127.0.0.1:9001   # until it says "may be stopped"
+#   kubectl -n quorate exec quorate-3 -- /quorate ok-to-stop quorate-3 --wait --node 127.0.0.1:9001
 #   kubectl -n quorate scale statefulset/quorate --replicas 3
 #   kubectl -n quorate delete pvc data-quorate-3
 #

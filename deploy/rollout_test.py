@@ -28,6 +28,8 @@ class Model:
     rejections: int = 0
     # The number of reads before the controller notices the new revision.
     lag: int = 2
+    # The exit code of `quorate ok-to-stop`.
+    ok_to_stop: int = 0
     evicted: list[int] = field(default_factory=list)
     lost_quorum: bool = False
 
@@ -64,6 +66,8 @@ def kubectl(args: list[str]) -> int:
     """Run one command on the model in the file $MODEL."""
     path = Path(os.environ["MODEL"])
     model, succeeded = Model(**json.loads(path.read_text())), True
+    if "ok-to-stop" in args:
+        return model.ok_to_stop
     if "--raw" in args:
         succeeded = model.evict(int(json.load(sys.stdin)["metadata"]["name"].removeprefix("quorate-")))
     else:
@@ -100,6 +104,14 @@ class Rollout(unittest.TestCase):
     def test_no_pod_stops_while_another_is_down(self) -> None:
         """A RollingUpdate would stop quorate-2 here."""
         assert roll_out(Model(broken=["0 old", "0 new"], lag=0), succeeds=False) in ([], [0])
+
+    def test_no_pod_stops_if_keys_would_lose_their_quorum(self) -> None:
+        """All pods are ready, as they are with one cut link."""
+        assert roll_out(Model(ok_to_stop=1, lag=0), succeeds=False) == []
+
+    def test_pods_of_a_release_without_ok_to_stop_are_replaced(self) -> None:
+        """An unknown command exits with 2."""
+        assert roll_out(Model(ok_to_stop=2), succeeds=True) == [2, 1, 0]
 
     def test_a_bad_revision_stops_at_most_one_pod(self) -> None:
         """The other two keep serving."""

@@ -8,6 +8,7 @@ It needs root, and runs in namespaces of its own. scripts/lib/fake-hosts provide
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import socket
@@ -96,15 +97,29 @@ def certificates() -> set[str]:
     return {ssl.get_server_certificate((host, 9001), timeout=10) for host in NODES}
 
 
+def shell(block: str) -> int:
+    """Run commands, and return their exit code."""
+    return subprocess.run(["bash", "-euxo", "pipefail", "-c", block], check=False, timeout=TIMEOUT_SECONDS).returncode
+
+
+def instances() -> list[str | None]:
+    """Return the id of the process of each of the first three nodes, or `None` if it is down."""
+    status = json.loads(subprocess.check_output(["quorate", "status", "--json", "--config", "cluster/nodes.json"]))
+    return [node.get("instance") for node in status["nodes"].values()]
+
+
 def follow_guide() -> None:
     """Run each shell block, and check its effect."""
     guide = (ROOT / "docs/deploy.md").read_text().split("\n## Containers")[0]
     blocks = re.findall(r"```sh\n(.*?)```", guide, re.DOTALL)
 
-    def run(part: str) -> None:
-        block = blocks.pop(0)
+    def take(part: str) -> str:
+        block: str = blocks.pop(0)
         expect(part if part in block else block, part)
-        subprocess.run(["bash", "-euxo", "pipefail", "-c", block], check=True, timeout=TIMEOUT_SECONDS)
+        return block
+
+    def run(part: str) -> None:
+        expect(shell(take(part)), 0)
 
     for part in ("quorate init", "/install", "quorate status"):
         run(part)
@@ -115,6 +130,8 @@ def follow_guide() -> None:
     with ThreadPoolExecutor() as threads:
         running = threads.submit(load.run)
         try:
+            run("client/profile")
+            change_setting(update=take("init update"), restart=take("systemctl restart"))
             operate(run, load)
         finally:
             load.stop.set()
@@ -125,9 +142,23 @@ def follow_guide() -> None:
     sys.stdout.write(f"guide: {2 * load.rounds} requests through the proxy, and none failed\n")
 
 
+def change_setting(update: str, restart: str) -> None:
+    """Restart the nodes with a setting that keeps them from starting, and then with a valid one."""
+    file, before = Path("cluster/nodes.json"), instances()
+    config = json.loads(file.read_text())
+
+    file.write_text(json.dumps(config | {"redis_addr": ":637"}))  # only root may listen there
+    expect((shell(update), shell(restart)), (0, 1))
+    expect(instances(), [None, *before[1:]])
+    expect(shell(f"ssh root@{NODES[1]} quorate ok-to-stop n2"), 1)
+
+    file.write_text(json.dumps(config | {"timeout_ms": 5000}))
+    expect((shell(update), shell(restart)), (0, 0))
+    expect(set(instances()) & {None, *before}, set())
+
+
 def operate(run: Callable[[str], None], load: Load) -> None:
-    """Follow the sections after the setup."""
-    run("client/profile")
+    """Follow the remaining sections."""
     run("init add")
     run("--print-config")
 
@@ -155,6 +186,8 @@ def main() -> None:
     """Enter the namespaces, and prepare the addresses and the commands."""
     if sys.argv[1:] != ["--inside"]:
         if os.geteuid() != 0 or subprocess.run([*NAMESPACES, "true"], check=False).returncode != 0:
+            if os.environ.get("CI") == "true":
+                sys.exit("FAILED: the deployment guide needs root and namespaces; with CI=false it is skipped")
             sys.stdout.write("skipped: the deployment guide, which needs root and namespaces\n")
             return
         os.environ["QUORATE_BIN"] = str(Path(os.environ["QUORATE_BIN"]).resolve())

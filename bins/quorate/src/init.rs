@@ -120,7 +120,8 @@ fn change(command: &InitCommand, args: &InitArgs) -> Result<String> {
             String::new()
         }
         InitCommand::Update => {
-            "`quorate status` then shows whether the nodes need a restart.\n".to_owned()
+            "`quorate status` then shows whether the nodes need a restart. If so, run this on one host after the other, and stop if it fails:
+  quorate ok-to-stop ID --wait && systemctl restart quorate@ID\n".to_owned()
         }
     };
     directory.distribute(&hosts)?;

@@ -38,7 +38,11 @@ impl View<'_> {
                 "The last reload of {own} has failed. Correct the error in its log, and reload it again."
             )
         };
-        let restart = || format!("{own} has not applied the change of {ignored}. Restart it.");
+        let restart = || {
+            format!(
+                "{own} has not applied the change of {ignored}. Restart it after `quorate ok-to-stop {own}`."
+            )
+        };
         let plaintext = || {
             format!(
                 "{own} accepts connections without TLS. Remove tls_optional once all clients use TLS."
