@@ -78,11 +78,17 @@ impl DataDir {
         let grows = || stored_bytes() < Some(payload_bytes(key, record));
         // The peer protocol has no refusal for memory. A peer retries after `Overloaded`.
         match op {
-            StoreOp::PersistHint { .. } if disk >= Fullness::Full => Err(Refusal::DiskFull),
             StoreOp::PersistHint { hint } => {
-                let limit =
-                    if hint.kind == HintKind::BEST_EFFORT { Fullness::Low } else { Fullness::Full };
-                if memory >= limit { Err(Refusal::NoHintRoom) } else { Ok(()) }
+                let limit = match hint.kind {
+                    HintKind::BEST_EFFORT => Fullness::Low,
+                    _ if record.is_tombstone() => Fullness::Exhausted,
+                    _ => Fullness::Full,
+                };
+                match (disk >= limit, memory >= limit) {
+                    (true, _) => Err(Refusal::DiskFull),
+                    (false, true) => Err(Refusal::NoHintRoom),
+                    (false, false) => Ok(()),
+                }
             }
             // Purging waits until replicas agree on the keys that it is about to remove.
             StoreOp::Merge { .. }

@@ -253,6 +253,7 @@ mod tests {
         siblings::old_copy_meets_a_new_set,
         siblings::slow_write_follows_a_dot,
         space::absent_node_gets_only_stamps,
+        space::hints_give_way_to_keys,
         space::memory_fills_up,
         space::restart_follows_a_purge,
         suspensions::deleted_key_meets_an_empty_owner,

@@ -30,6 +30,8 @@ pub(super) struct Sweep {
     may_find: bool,
     /// Whether the hints restored at startup exceed the size limit.
     pub(super) exceeds_limit: bool,
+    /// Whether the current scan evicts every best-effort hint that it finds.
+    evicts_all: bool,
 }
 
 impl Sweep {
@@ -82,6 +84,14 @@ impl HintBook {
         self.free_space();
     }
 
+    /// Evicts all best-effort hints, because the node needs their space. Those that are being delivered stay, so the caller
+    /// repeats this while the shortage lasts.
+    #[doc(hidden)]
+    pub fn evict_best_effort(&mut self) {
+        self.sweep.evicts_all = self.sweep.may_find;
+        self.free_space();
+    }
+
     /// Schedules the expiry of a best-effort hint that was added at `added_ms`.
     pub(super) fn best_effort_added(&mut self, added_ms: u64) {
         self.sweep.may_find = true;
@@ -120,11 +130,12 @@ impl HintBook {
         self.actions.push_back(HintAction::Sweep { after, added_until_ms, max_hints });
     }
 
-    /// Whether eviction is needed: either the hints restored at startup still exceed the size
-    /// limit, or the first waiting offer does not fit.
+    /// Whether eviction is needed: the node needs the space, the hints restored at startup still
+    /// exceed the size limit, or the first waiting offer does not fit.
     fn lacks_space(&self) -> bool {
         let first = self.awaiting_space.front();
-        self.sweep.exceeds_limit && self.used_bytes() > self.options.max_bytes
+        self.sweep.evicts_all
+            || self.sweep.exceeds_limit && self.used_bytes() > self.options.max_bytes
             || first.is_some_and(|first| !self.has_space(first.bytes))
     }
 
@@ -139,7 +150,7 @@ impl HintBook {
 
     /// Rejects all offers that are waiting for space. Called when nothing more can be evicted.
     fn refuse_all_waiting(&mut self) {
-        self.sweep.exceeds_limit = false;
+        (self.sweep.exceeds_limit, self.sweep.evicts_all) = (false, false);
         for waiting in std::mem::take(&mut self.awaiting_space) {
             self.change(waiting.target, &waiting.key, |pair| pair.awaiting_space -= 1);
             self.refuse(waiting.offer, HintRefusal::Full);

@@ -305,6 +305,20 @@ fn a_required_hint_evicts_the_oldest_best_effort_hints_and_no_required_one() {
 }
 
 #[test]
+fn a_shortage_evicts_all_best_effort_hints_and_no_required_one() {
+    let mut driver = driver(9);
+    driver.book.set_max_sweep(1);
+    driver.keep([best_effort("n2", "a", 1), required("n2", "b", 2), best_effort("n3", "c", 3)]);
+    driver.book.evict_best_effort();
+    driver.serve();
+    assert_eq!(driver.held(), [required("n2", "b", 2)]);
+    assert!(driver.actions().contains(&dropped("n3", "c", DropReason::NoSpace)));
+
+    driver.keep([best_effort("n2", "d", 4)]);
+    assert_eq!(driver.held().len(), 2, "the eviction has ended");
+}
+
+#[test]
 fn waiting_required_hints_are_answered_as_space_becomes_free() {
     let mut driver = driver(2);
     driver.keep([best_effort("n2", "a", 1), best_effort("n2", "b", 1)]);

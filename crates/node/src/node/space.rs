@@ -20,6 +20,9 @@ impl Node {
 
     pub(super) fn usage_measured(&mut self, usage: Usage, now: Now) {
         self.layout.usages.set_own(usage);
+        if usage.shortage != Shortage::default() {
+            self.handoff.evict_best_effort();
+        }
         let cx = context!(self, now);
         if self.shortages.of(cx.id) != usage.shortage {
             self.shortages.set(cx.id, usage.shortage);

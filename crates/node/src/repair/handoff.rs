@@ -200,6 +200,11 @@ impl Handoff {
         self.book.swept(found.ok(), now);
     }
 
+    /// Makes room for the writes of clients. Anti-entropy repairs the targets instead.
+    pub(crate) fn evict_best_effort(&mut self) {
+        self.book.evict_best_effort();
+    }
+
     pub(crate) fn target_up(&mut self, target: NodeId, now: Instant) {
         self.book.target_up(target, now);
     }

@@ -77,7 +77,28 @@ pub(crate) fn memory_fills_up(cluster: &mut Scripted) {
     assert_eq!(write(cluster, stored, Some("value")), Ok(()));
 }
 
+/// A node is down while the others run short of memory. They drop its best-effort hints before they reject a key.
+#[cfg(test)]
+pub(crate) fn hints_give_way_to_keys(cluster: &mut Scripted) {
+    cluster.world.config.max_key_memory_bytes = Some(20_000);
+    cluster.begin(3, 0);
+    cluster.world.end(2, Loss::Process);
+    let stored = cluster.fill_memory();
+    assert!(stored >= 150, "{stored}");
+    assert!((0..2).all(|node| cluster.world.hints(node).is_empty()));
+    cluster.world.start_all([2]);
+    cluster
+        .wait_until("anti-entropy replaces the hints", |world| world.version(2, &key(0)).is_some());
+}
+
 impl Scripted {
+    /// Writes new keys until one is rejected, and returns their number.
+    #[cfg(test)]
+    fn fill_memory(&mut self) -> usize {
+        let write = |number| WriteCommand::new(key(number), Some("value".into()));
+        (0..1_000).take_while(|it| matches!(self.write(write(*it)), Reply::Written(_))).count()
+    }
+
     fn write(&mut self, write: WriteCommand) -> Reply {
         let request = self.world.submit(0, Command::Write(write));
         self.reply_to(request).expect("the node is running")
