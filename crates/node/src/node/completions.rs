@@ -153,7 +153,11 @@ impl Node {
             }
             (StoreWaiter::Log { id }, StoreResult::Log(page)) => {
                 let bounds = Bounds {
-                    write_floor: self.incarnations.durable_floor(),
+                    // A node that is being rebuilt learns its floor from its peers after every start.
+                    write_floor: match self.incarnations.is_voting() {
+                        true => self.incarnations.durable_floor(),
+                        false => self.incarnations.latest_floor(),
+                    },
                     oldest_hint: self.handoff.oldest_hint(),
                     horizon: self.incarnations.purge_horizon(),
                 };

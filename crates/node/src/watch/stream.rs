@@ -258,6 +258,10 @@ impl Stream {
             position.since = floor;
         }
         self.horizon = self.horizon.max(horizon);
+        // A node that has lost its disk may report a floor below the horizon, but it accepts no write there either.
+        if self.is_new {
+            position.since = position.since.max(self.horizon);
+        }
         let mut is_gap = page.has_lost || (page.has_skipped && horizon > position.since);
         planted!(WatchIgnoresGaps, is_gap = false);
         let node = NodeHash::of(from);

@@ -128,6 +128,20 @@ fn a_watch_starts_with_two_of_three_owners_and_later_reads_the_third_by_timestam
 }
 
 #[test]
+fn a_node_without_a_write_floor_does_not_move_a_new_position_below_the_horizon() {
+    let (floor, horizon) = (version(9).timestamp, version(5).timestamp);
+    for rebuilt in NODES {
+        let mut case = Case::new();
+        for node in NODES {
+            let intact = LogChanges { floor, horizon, ..page(&[]) };
+            case.respond(node, if node == rebuilt { page(&[]) } else { intact });
+        }
+        assert_eq!(case.reply(), Some(Ok(vec![])));
+        assert_eq!(case.command.after.unwrap().since(), horizon, "{rebuilt}");
+    }
+}
+
+#[test]
 fn a_watch_is_rejected_if_too_few_nodes_support_it() {
     let mut case = Case::new();
     case.respond("n1", page(&[]));
