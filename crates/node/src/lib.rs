@@ -76,5 +76,6 @@ pub mod internal {
             shared_scripts::{ScriptChange, SharedScripts},
         },
         node::ReadyFor,
+        repair::purge::PurgeDelay,
     };
 }

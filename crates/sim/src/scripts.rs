@@ -255,6 +255,7 @@ mod tests {
         space::absent_node_gets_only_stamps,
         space::hints_give_way_to_keys,
         space::memory_fills_up,
+        space::purging_wins_over_a_watch,
         space::restart_follows_a_purge,
         suspensions::deleted_key_meets_an_empty_owner,
         suspensions::deleted_key_outruns_the_epoch,

@@ -492,7 +492,7 @@ impl World {
         self.agenda.push(Reverse(Planned { at_us, number: self.planned, what }));
     }
 
-    fn now_at(&self, node: usize) -> Now {
+    pub(crate) fn now_at(&self, node: usize) -> Now {
         let instant = self.origin + Duration::from_micros(self.now_us);
         Now { instant, wall_ms: self.machines[node].clock.wall_ms(self.now_us) }
     }

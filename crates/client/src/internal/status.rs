@@ -108,6 +108,8 @@ pub struct Standing {
     pub floor_unix_ms: u64,
     pub rounds: u64,
     pub held_back_by: Vec<String>,
+    /// Why deleted and expired keys are not purged, as a sentence.
+    pub purge_obstacle: Option<String>,
 }
 
 /// Whether a node counts toward quorums.

@@ -99,6 +99,11 @@ impl Shortages {
         self.nodes.is_empty()
     }
 
+    /// The nodes that are short of something.
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.nodes.keys().copied()
+    }
+
     pub(crate) fn of(&self, node: NodeId) -> Shortage {
         self.nodes.get(&node).copied().unwrap_or_default()
     }

@@ -388,7 +388,7 @@ impl Node {
     /// Reports the write floor once it is durable. The report is lowered to the oldest hint that this node may still deliver.
     pub(super) fn report_floor(&mut self, origin: Origin, now: Now) {
         let floor = self.incarnations.durable_floor();
-        let retention = self.environment.requests.watch_retention;
+        let retention = self.watch_retention();
         let least = self.handoff.oldest_hint().map_or(floor, |oldest| oldest.min(floor));
         let cx = context!(self, now);
         let least = self.log_reads.limit_report(least, retention, cx);

@@ -12,7 +12,9 @@ use quorate_ring::Ring;
 use super::Node;
 use crate::{
     Capacity, ClockStatus, Comparison, Counters, HorizonStatus, NodeOptions, Now, OwnedRange,
-    RecoveryStatus, RoundCounters, context::ranges,
+    RecoveryStatus, RoundCounters,
+    context::ranges,
+    repair::purge::{MAX_REPORT_LAG, PurgeDelay},
 };
 
 /// The state of a peer, as one node sees it.
@@ -262,6 +264,19 @@ impl Node {
     #[must_use]
     pub fn purge_stalled_for(&self, now: Now) -> Duration {
         self.purge.overdue(now.instant)
+    }
+
+    /// Why purging lags, apart from the nodes in [`HorizonStatus::held_back_by`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn purge_delay(&self, now: Now) -> Option<PurgeDelay> {
+        let targets = self.hints().targets(now.wall_ms);
+        let oldest = targets.map(|it| (Duration::from_millis(it.oldest_age_ms), it.target)).max();
+        let hints = oldest.filter(|(age, _)| *age > MAX_REPORT_LAG);
+        let is_watched = self.log_reads.is_watched(self.watch_retention(), now.instant);
+        (hints.map(|(age, target)| PurgeDelay::Hints { target, age }))
+            .or(is_watched.then_some(PurgeDelay::Watch))
+            .or_else(|| self.purge.delay())
     }
 
     /// The number of log segments that were found [damaged](crate::NodeConfig::damaged_segments) at startup.

@@ -43,6 +43,25 @@ const MAX_DROP_DELAY: Duration = Duration::from_millis(750);
 /// An expired value is stripped if it is still stored after this many write grace periods. Usually it is purged first.
 const STRIP_AFTER_GRACES: u64 = 4;
 
+/// A report that is this far behind the write floors holds purging back. Hints for a node that is up are delivered much sooner.
+pub(crate) const MAX_REPORT_LAG: Duration = Duration::from_secs(10);
+
+/// Why purging lags, although no node is down or being rebuilt.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PurgeDelay {
+    /// This node has not been able to deliver its hints for `target`.
+    Hints { target: NodeId, age: Duration },
+    /// This node keeps tombstones for a prefix watch.
+    Watch,
+    /// A node has failed to report in the last round.
+    NoReport(NodeId),
+    /// A node has reported an old version in the last round, because of its hints or a watch.
+    OldReport(NodeId),
+    /// The round waits for an exchange with a node.
+    Exchange(NodeId),
+}
+
 /// The write floor and purge horizon of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HorizonStatus {
@@ -67,6 +86,8 @@ pub(crate) struct Purge {
     rounds: u64,
     /// When a round last ended with nothing left that it could purge.
     done_at: Instant,
+    /// What the reports of the last round have shown.
+    delay: Option<PurgeDelay>,
     /// Whether the store accepts a time in [`StoreOp::Purge`].
     has_purge_request: bool,
 }
@@ -112,6 +133,7 @@ impl Purge {
             step: Step::Idle,
             rounds: 0,
             done_at: now,
+            delay: None,
             has_purge_request: true,
         }
     }
@@ -129,6 +151,11 @@ impl Purge {
     /// How long the next successful round is overdue.
     pub(crate) fn overdue(&self, now: Instant) -> Duration {
         now.saturating_duration_since(self.done_at + self.interval)
+    }
+
+    /// The node that the rounds wait for.
+    pub(crate) fn delay(&self) -> Option<PurgeDelay> {
+        self.delay.or_else(|| self.wanted().next().map(PurgeDelay::Exchange))
     }
 
     pub(crate) fn next_wake(&self) -> Option<Instant> {
@@ -219,6 +246,7 @@ impl Purge {
         if !matches!(self.step, Step::Counting) {
             return;
         }
+        self.delay = None;
         // Earlier owners have purged below the floor of the epoch. Without an equally high horizon, this node would accept
         // records that they have deleted from a restored backup.
         if count == 0 && horizon >= cx.epoch.floor {
@@ -255,9 +283,14 @@ impl Purge {
             return None;
         }
         let Ok(PeerResponse::Floor(told)) = outcome else {
+            self.delay = Some(PurgeDelay::NoReport(from));
             self.rest(cx.now.instant);
             return None;
         };
+        let lag_ms = promised_floor(cx).wall_ms().saturating_sub(told.wall_ms());
+        if told < *least && Duration::from_millis(lag_ms) > MAX_REPORT_LAG {
+            self.delay = Some(PurgeDelay::OldReport(from));
+        }
         missing.remove(&from);
         *least = told.min(*least);
         if !missing.is_empty() {
@@ -410,6 +443,7 @@ mod tests {
             assert_eq!(report(&mut purge, round, from, ms, &mut surroundings), None);
         }
         assert_eq!(purge.wanted().collect::<Vec<_>>(), ["n2", "n3"].map(id));
+        assert_eq!(purge.delay(), Some(PurgeDelay::OldReport(id("n2"))));
         assert_eq!(purge.compared(id("n2"), round), None, "it began before the reports");
         let later = surroundings.context().fresh_id();
         assert_eq!(purge.compared(id("n2"), later), None);
@@ -436,6 +470,7 @@ mod tests {
         let (none, zero) = (std::iter::empty(), Timestamp::ZERO);
         let failure = Err(Failure::Unknown);
         purge.reported(round, id("n2"), failure, zero, none, &mut surroundings.context());
+        assert_eq!(purge.delay(), Some(PurgeDelay::NoReport(id("n2"))));
         assert!(matches!(purge.step, Step::Idle));
         let (mut purge, round) = reporting(&mut surroundings);
         purge.give_up(surroundings.now.instant);

@@ -216,6 +216,11 @@ impl LogReads {
         }
     }
 
+    /// Whether a watch has read this node's log within `retention`.
+    pub(crate) fn is_watched(&self, retention: Duration, now: Instant) -> bool {
+        self.last_request.is_some_and(|last| now < last + retention)
+    }
+
     /// Lowers this node's report in a purge round while it is being watched. Purging is the only thing that removes the last
     /// change of a key from the log, so this keeps the positions of disconnected watchers valid.
     pub(crate) fn limit_report(
@@ -224,7 +229,7 @@ impl LogReads {
         retention: Duration,
         cx: &Context<'_>,
     ) -> Timestamp {
-        if self.last_request.is_none_or(|last| last + retention <= cx.now.instant) {
+        if !self.is_watched(retention, cx.now.instant) {
             return report;
         }
         let retention_ms = u64::try_from(retention.as_millis()).unwrap_or(u64::MAX);

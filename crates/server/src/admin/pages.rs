@@ -322,6 +322,7 @@ impl View<'_> {
             floor_unix_ms: horizon.floor.wall_ms(),
             rounds: horizon.rounds,
             held_back_by: names(horizon.held_back_by),
+            purge_obstacle: self.purge_obstacle().map(|it| it.text),
         }
     }
 

@@ -91,6 +91,29 @@ pub(crate) fn hints_give_way_to_keys(cluster: &mut Scripted) {
         .wait_until("anti-entropy replaces the hints", |world| world.version(2, &key(0)).is_some());
 }
 
+/// A watch delays purging while there is room, and not once the memory is full.
+#[cfg(test)]
+pub(crate) fn purging_wins_over_a_watch(cluster: &mut Scripted) {
+    use quorate_node::{WatchCommand, internal::PurgeDelay};
+
+    cluster.world.config.max_key_memory_bytes = Some(20_000);
+    cluster.begin(3, 0);
+    let request = cluster.world.submit(0, Command::Watch(WatchCommand::new("".into())));
+    assert!(matches!(cluster.reply_to(request), Some(Reply::Changes(_))));
+    let deleted = key(1_000);
+    assert!(matches!(cluster.write(WriteCommand::new(deleted.clone(), None)), Reply::Written(_)));
+    cluster.wait_ms(10_000);
+    assert!(cluster.world.version(0, &deleted).is_some());
+    let now = cluster.world.now_at(0);
+    let delay = cluster.world.node(0).and_then(|node| node.purge_delay(now));
+    assert_eq!(delay, Some(PurgeDelay::Watch));
+
+    cluster.fill_memory();
+    cluster.wait_until("the tombstone is purged", |world| {
+        (0..3).all(|node| world.version(node, &deleted).is_none())
+    });
+}
+
 impl Scripted {
     /// Writes new keys until one is rejected, and returns their number.
     #[cfg(test)]

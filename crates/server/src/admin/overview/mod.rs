@@ -2,6 +2,7 @@
 
 mod figures;
 mod history;
+mod purging;
 mod setup;
 mod summary;
 mod timing;

@@ -1,7 +1,5 @@
 //! The conditions that need an operator before they cause an outage.
 
-use std::time::Duration;
-
 use quorate_client::internal::{Warning, WarningKind};
 use quorate_membership::PeerState;
 use quorate_node::Fullness;
@@ -9,11 +7,6 @@ use quorate_record::NodeId;
 
 use super::share_with_fewer;
 use crate::admin::pages::View;
-
-/// Purging stops briefly whenever a node restarts.
-const MAX_PURGE_STALL: Duration = Duration::from_secs(10);
-/// A round can take this long without a fault, if replicas have much to repair.
-const MAX_PURGE_ROUND: Duration = Duration::from_secs(120);
 
 /// A forwarded update that meets one conflict takes this many round trips.
 const ROUND_TRIPS_PER_TIMEOUT: u32 = 6;
@@ -52,14 +45,6 @@ impl View<'_> {
         let is_full = self.reachable().any(|it| self.node.shortage(it).memory >= Fullness::Full);
         is_full
             .then_some("The memory is full: new keys are rejected, while other requests continue.")
-    }
-
-    /// How long purging has stopped; zero if there is nothing to purge.
-    pub(crate) fn purge_stall(&self) -> Duration {
-        let (stalled_for, store) = (self.node.purge_stalled_for(self.now), self.data_dir.store());
-        let has_backlog =
-            || store.tombstones() > 0 || store.has_expired(self.node.unix_ms(self.now));
-        if !stalled_for.is_zero() && has_backlog() { stalled_for } else { Duration::ZERO }
     }
 
     pub(super) fn reachable(&self) -> impl Iterator<Item = NodeId> {
@@ -108,32 +93,5 @@ impl View<'_> {
             "A round trip from {own} to {peer} takes {distance_ms} ms, so updates may time out. Raise timeout_ms to {needed_ms}."
         );
         (self.config.timeout < needed).then(|| warning(WarningKind::ShortTimeout, own, text))
-    }
-
-    fn purge_warning(&self) -> Option<Warning> {
-        let stalled_for = Some(self.purge_stall()).filter(|it| *it > MAX_PURGE_STALL)?;
-        let (own, missing) = (self.node.writer().node, self.node.horizon().held_back_by);
-        let down = missing.iter().copied().find(|node| self.reachable().all(|it| it != *node));
-        let rebuilt = self.node.recovery().map(|_| own).or(missing.first().copied());
-        let (node, cause) = match (down, rebuilt) {
-            _ if self.node.is_changing_layout() => (own, "until the layout change ends".to_owned()),
-            (Some(node), _) => (
-                node,
-                format!(
-                    "because {node} is down. Start it, or suspend it with `quorate layout suspend {node}` or the setting suspend_after_s"
-                ),
-            ),
-            (None, Some(node)) => (node, format!("until {node} is rebuilt")),
-            _ if stalled_for > MAX_PURGE_ROUND => (
-                own,
-                format!("on {own}, because its anti-entropy does not finish. See its /debug/ae"),
-            ),
-            _ => return None,
-        };
-        Some(warning(
-            WarningKind::PurgeStalled,
-            node,
-            format!("Purging of deleted and expired keys has stopped {cause}."),
-        ))
     }
 }
