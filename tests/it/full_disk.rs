@@ -4,7 +4,7 @@ use std::{
     process::Command,
 };
 
-use quorate_tests::{Cluster, Node, PATIENCE, eventually};
+use quorate_tests::{Cluster, Node, PATIENCE, eventually, resp::words};
 
 /// A small file system in memory.
 struct SmallDisk {
@@ -74,6 +74,32 @@ fn p8_a_full_disk_can_be_emptied() {
         node.delete(format!("key-{i}")).expect_status(204);
     }
     eventually("writes resume", PATIENCE, || node.put("after", &value).status == 204);
+}
+
+#[test]
+fn p8_a_full_cluster_scans_on_every_node_and_renames() {
+    let Ok(disk) = SmallDisk::mount(128).inspect_err(|reason| eprintln!("SKIPPED: {reason}"))
+    else {
+        return;
+    };
+    let cluster = Cluster::of(2).redis().field("timeout_ms", 10_000).folder(disk.path()).start();
+    let mut clients = ["n1", "n2"].map(|id| cluster.node(id).redis());
+    let sets: Vec<_> = (0..350).map(|number| words(&format!("SET small{number} v"))).collect();
+    assert!(clients[0].pipeline(&sets).iter().all(|reply| reply.text == "OK"));
+    fill(cluster.node("n1"), &vec![7; 1 << 20]);
+
+    let (mut cursor, mut found) = ("0".to_owned(), 0);
+    for call in 0.. {
+        let reply = clients[call % 2].run(&format!("SCAN {cursor} MATCH small*"));
+        let [next, keys] = &reply.items[..] else { panic!("{reply}") };
+        (cursor, found) = (String::from_utf8_lossy(&next.text).into(), found + keys.items.len());
+        if cursor == "0" {
+            break;
+        }
+    }
+    assert_eq!(found, sets.len());
+    clients[0].expect("SCAN 12345", "-ERR invalid cursor");
+    clients[0].expect("RENAME small0 moved; GET moved", "$v");
 }
 
 #[test]

@@ -30,7 +30,7 @@ use quorate_transport::Tls;
 
 pub(crate) use self::listener::serve;
 use self::{
-    census::Census, registry::Registry, scripts::ScriptCache, slow_log::SlowLog,
+    census::Census, cursors::Cursors, registry::Registry, scripts::ScriptCache, slow_log::SlowLog,
     statistics::Statistics, store::Store,
 };
 use crate::{
@@ -57,6 +57,7 @@ pub(crate) struct Service {
     memory_limit: MemoryLimit,
     statistics: Statistics,
     census: Census,
+    cursors: Cursors,
     registry: Registry,
     slow_log: Mutex<SlowLog>,
     traffic: Arc<Traffic>,
@@ -102,6 +103,7 @@ impl Service {
             memory_limit: MemoryLimit::of(config),
             statistics: Statistics::new(),
             census: Census::default(),
+            cursors: Cursors::default(),
             registry: Registry::default(),
             slow_log: Mutex::default(),
             traffic: Arc::clone(&environment.traffic),

@@ -123,6 +123,9 @@ pub struct WriteCommand {
     /// Whether to keep waiting after the quorum is met, until all owners have the write. If that
     /// times out, the receipt lists the owners that have not confirmed it.
     pub wait_for_owners: bool,
+    /// Whether the write moves a value from another key, which is then deleted. It may use the reserve of a full node.
+    #[doc(hidden)]
+    pub is_move: bool,
     /// The consistency and the timeout.
     pub options: RequestOptions,
 }
@@ -302,6 +305,7 @@ impl WriteCommand {
             expiry: None,
             media_type: None,
             wait_for_owners: false,
+            is_move: false,
             options: RequestOptions::default(),
         }
     }

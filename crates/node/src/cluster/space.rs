@@ -117,11 +117,11 @@ impl Shortages {
 
     /// One full disk does not stop a write, because its node can reject what it has no room for and still serve. One node without
     /// memory does: it frees memory only by purging, and for that it must first receive every key.
-    pub(crate) fn fit(&self, write: &KeyRequest, cx: &Context<'_>) -> Fit {
+    pub(crate) fn fit(&self, write: &KeyRequest, limit: Fullness, cx: &Context<'_>) -> Fit {
         let mut owners = cx.owners(quorate_ring::token(write.key.as_bytes()));
         owners.retain(|owner| !cx.is_marked_down(*owner));
         let error = |node, is_memory| NoSpace { node, is_memory, purge_waits_for: None };
-        let has_disk = |node: &NodeId| self.of(*node).disk < Fullness::Full;
+        let has_disk = |node: &NodeId| self.of(*node).disk < limit;
         let effect = Effect::of(write);
         if let Some(&full) = owners.iter().find(|it| !has_disk(it)) {
             let mut usable = owners.iter().copied().filter(has_disk).count();
@@ -139,7 +139,7 @@ impl Shortages {
             }
         }
         let limit = match effect {
-            Effect::Creates | Effect::Script => Fullness::Full,
+            Effect::Creates | Effect::Script => limit,
             Effect::Deletes => Fullness::Exhausted,
             Effect::Replaces | Effect::Edits => return Fit::Yes,
         };

@@ -7,8 +7,8 @@ use quorate_record::{Key, NodeId, Version};
 
 use super::{Node, readiness::KeyShare};
 use crate::{
-    Command, ListRequest, Now, PeerRequest, PollCommand, Rejection, Reply, RequestOptions,
-    RequestRules, Scope, SiblingCounts, WriteCommand,
+    Command, Fullness, ListRequest, Now, PeerRequest, PollCommand, Rejection, Reply,
+    RequestOptions, RequestRules, Scope, SiblingCounts, WriteCommand,
     cluster::founding::Founding,
     cluster::shared_scripts::SharedScripts,
     context::{Environment, StepWaiter, routing::Origin},
@@ -104,12 +104,13 @@ impl Node {
         let reply = match *command {
             Command::Read(read) => return Ok(self.submit(request, rules.read(read)?, now)),
             Command::Write(write) => {
+                let limit = if write.is_move { Fullness::Exhausted } else { Fullness::Full };
                 let body = rules.write(write, || self.unix_ms(now))?;
-                return self.submit_write(request, body, now);
+                return self.submit_write(request, body, limit, now);
             }
             Command::Update(update) => {
                 let body = rules.update(update, || self.unix_ms(now))?;
-                return self.submit_write(request, body, now);
+                return self.submit_write(request, body, Fullness::Full, now);
             }
             Command::Poll(poll) => {
                 self.start_poll(request, poll, now)?;

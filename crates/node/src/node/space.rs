@@ -7,7 +7,7 @@ use quorate_record::NodeId;
 
 use super::Node;
 use crate::{
-    NoSpace, Now, Operation, Refusal, Rejection, Reply, Shortage, Usage,
+    Fullness, NoSpace, Now, Operation, Refusal, Rejection, Reply, Shortage, Usage,
     cluster::space::{Fit, HeldWrite},
     context::StepWaiter,
     request::KeyRequest,
@@ -51,19 +51,20 @@ impl Node {
         }
     }
 
-    /// Like [`submit`](Self::submit), for a write or an update.
+    /// Like [`submit`](Self::submit), for a write or an update. It may add data to nodes that are less full than `limit`.
     #[inline]
     pub(super) fn submit_write(
         &mut self,
         request: u64,
         body: KeyRequest,
+        limit: Fullness,
         now: Now,
     ) -> Result<bool, Rejection> {
         if self.shortages.is_empty() {
             return Ok(self.submit(request, body, now));
         }
         let cx = context!(self, now);
-        match self.shortages.fit(&body, cx) {
+        match self.shortages.fit(&body, limit, cx) {
             Fit::Yes => Ok(self.submit(request, body, now)),
             Fit::No(error) => Err(self.no_space(error)),
             Fit::IfKeyExists(error) => {

@@ -205,6 +205,7 @@ impl RequestRules {
             media_type,
             wait_for_owners,
             options,
+            is_move: _,
         } = write;
         // With a context, `consistency=atomic` only selects strict majorities.
         let is_atomic = options.consistency == Some(Consistency::Atomic) && context.is_none();

@@ -26,4 +26,6 @@ pub(crate) use overview::{Operation, Outcome, RequestTimes};
 #[cfg(feature = "redis")]
 pub(crate) use redis_status::CommandLabels;
 pub(crate) use redis_status::RedisStatus;
+#[cfg(feature = "redis")]
+pub(crate) use reports::Report;
 pub(crate) use served_node::{Environment, ServedNode};

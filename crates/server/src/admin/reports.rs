@@ -1,4 +1,4 @@
-//! Exchanges monitoring reports with the other nodes, as JSON.
+//! Exchanges reports with the other nodes, as JSON.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use quorate_record::NodeId;
 use quorate_runtime::{Handle, Principal};
 use serde::{Serialize, de::DeserializeOwned};
 
-pub(super) trait Report: Serialize + DeserializeOwned {
+pub(crate) trait Report: Serialize + DeserializeOwned {
     /// The number of this type in the peer protocol.
     const KIND: u8;
 

@@ -419,7 +419,7 @@ impl<'a> Connection<'a> {
                 KeyspaceCommand::Scan(..) | KeyspaceCommand::Keys(..) | KeyspaceCommand::Count(_),
             ) if !self.is_replying => return,
             Action::Keyspace(command) => {
-                keyspace::execute(command, store, &self.service.census).map(Finished::Reply).boxed()
+                keyspace::execute(command, self.service).map(Finished::Reply).boxed()
             }
             Action::Script(command) => {
                 scripts.execute(command, self.client.caller()).map(Finished::Script).boxed()

@@ -6,8 +6,9 @@ use quorate_node::{MAX_LISTED, WriteCommand};
 use quorate_redis::{Database, Glob, KeyspaceCommand, Reply, Scan, ValueType};
 
 use super::{
+    Service,
     census::Census,
-    cursors::{self, Position},
+    cursors::{Cursors, Position},
     rename,
     store::Store,
 };
@@ -22,9 +23,12 @@ const MIN_PAGE: usize = 100;
 /// The number of keys that are read or deleted at a time.
 const AT_ONCE: usize = 64;
 
-pub(super) async fn execute(command: KeyspaceCommand, store: &Store, census: &Census) -> Reply {
+pub(super) async fn execute(command: KeyspaceCommand, service: &Service) -> Reply {
+    let Service { store, census, cursors, .. } = service;
     let result = match command {
-        KeyspaceCommand::Scan(database, arguments) => scan(database, &arguments, store).await,
+        KeyspaceCommand::Scan(database, arguments) => {
+            scan(database, &arguments, store, cursors).await
+        }
         KeyspaceCommand::Keys(database, pattern) => keys(database, &pattern, store).await,
         KeyspaceCommand::Count(database) => count(database, store, census).await.map(Reply::count),
         KeyspaceCommand::Rename { from, to } => Ok(rename::execute(from, to, store).await),
@@ -36,9 +40,14 @@ pub(super) async fn execute(command: KeyspaceCommand, store: &Store, census: &Ce
     result.unwrap_or_else(|error| error)
 }
 
-async fn scan(database: Database, scan: &Scan, store: &Store) -> Result<Reply, Reply> {
+async fn scan(
+    database: Database,
+    scan: &Scan,
+    store: &Store,
+    cursors: &Cursors,
+) -> Result<Reply, Reply> {
     let ranges = database.ranges(scan.pattern.literal_prefix());
-    let Position { range: mut index, mut after } = cursors::load(scan.cursor, store).await?;
+    let Position { range: mut index, mut after } = cursors.load(scan.cursor, store).await?;
     let (mut found, mut left) = (Vec::new(), scan.count.clamp(MIN_PAGE, MAX_LISTED));
     while let Some(range) = ranges.get(usize::from(index)) {
         let page = store.list(range.prefix(), after, left).await?;
@@ -60,7 +69,7 @@ async fn scan(database: Database, scan: &Scan, store: &Store) -> Result<Reply, R
     });
     let keys: Vec<Option<Bytes>> = keys.buffered(AT_ONCE).try_collect().await?;
     let cursor = match usize::from(index) < ranges.len() {
-        true => cursors::save(Position { range: index, after }, store).await?,
+        true => cursors.save(&Position { range: index, after }, store).await,
         false => 0,
     };
     let cursor = Reply::Bulk(cursor.to_string().into());

@@ -48,6 +48,7 @@ pub(super) async fn execute(from: Key, to: Key, store: &Store) -> Reply {
 
 fn write(key: Key, expected: Option<Version>, value: Option<Value>) -> Command {
     let mut write = WriteCommand::new(key, None);
+    write.is_move = true;
     write.condition = Some(expected.map_or(Condition::Absent, |it| Condition::AnyOf(vec![it])));
     if let Some(value) = value {
         write.expiry = value.expires_ms.map(Expiry::CopiedAtMs);

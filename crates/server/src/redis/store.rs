@@ -164,14 +164,6 @@ pub(super) fn table_key(table: &str, name: &str) -> Key {
     Key::new([&table_prefix(table)[..], name.as_bytes()].concat()).expect("the names are short")
 }
 
-/// Converts the failure of a write that only the listener's own tables see, so that the client may retry.
-pub(super) fn retryable(error: Reply) -> Reply {
-    match error.has_code("INDETERMINATE") {
-        true => Reply::error("TRYAGAIN", "too few replicas have responded"),
-        false => error,
-    }
-}
-
 fn options(consistency: Consistency) -> RequestOptions {
     let mut options = RequestOptions::default();
     (options.consistency, options.needs_ready_cluster) = (Some(consistency), true);
