@@ -14,7 +14,9 @@ use quorate_record::Key;
 use smallvec::SmallVec;
 
 use self::{progress::Progress, resend::Delivery};
-use crate::{Command, Completion, Database, Operation, Plan, Protocol, Reply};
+use crate::{
+    Command, Completion, Database, Operation, Plan, Protocol, Reply, plan::MAX_TOTAL_REPLY_BYTES,
+};
 
 /// The number of keys that have an operation running.
 const MAX_RUNNING: usize = 64;
@@ -44,6 +46,8 @@ pub struct Pipeline<T> {
     /// For each transaction by its slot, the stages that wait for the running one.
     stages: BTreeMap<u64, Stages>,
     bytes: usize,
+    /// Whether any slot may [have attached replies](Progress::has_attached_replies).
+    has_attached_replies: bool,
     is_ordered: bool,
     /// In an ordered pipeline, the key of the newest plan, if it has only one.
     last_key: Option<Bytes>,
@@ -110,6 +114,7 @@ impl<T> Pipeline<T> {
             running: 0,
             stages: BTreeMap::new(),
             bytes: 0,
+            has_attached_replies: false,
             is_ordered,
             last_key: None,
             discards_replies: false,
@@ -251,6 +256,7 @@ impl<T> Pipeline<T> {
             }
         }
         self.release(key);
+        self.detach_waiting_replies();
     }
 
     /// Whether the oldest command has completed. [`next_batch`](Self::next_batch) can complete one that has failed, by dropping
@@ -269,11 +275,29 @@ impl<T> Pipeline<T> {
         let Slot { label, protocol, bytes, state } = self.slots.pop_front()?;
         self.first += 1;
         self.bytes -= bytes;
+        self.detach_waiting_replies();
         let reply = match state {
             State::Done(reply) => reply,
             State::Running(progress) => progress.reply(execute),
         };
         Some((delivery.apply(reply), protocol, label))
+    }
+
+    /// Releases the node's memory for reads while the oldest command is incomplete, because that command may be waiting for it.
+    fn detach_waiting_replies(&mut self) {
+        let is_incomplete =
+            |slot: &Slot<T>| matches!(&slot.state, State::Running(it) if it.remaining > 0);
+        if self.has_attached_replies
+            && self.bytes <= MAX_TOTAL_REPLY_BYTES
+            && self.slots.front().is_some_and(is_incomplete)
+        {
+            self.has_attached_replies = false;
+            for slot in &mut self.slots {
+                if let State::Running(progress) = &mut slot.state {
+                    progress.detach_replies();
+                }
+            }
+        }
     }
 
     fn next_slot(&self) -> u64 {
@@ -333,7 +357,9 @@ impl<T> Pipeline<T> {
         };
         progress.finish(part, completion);
         let (remaining, new_bytes) = (progress.remaining, progress.memory_bytes());
-        let old_bytes = mem::replace(bytes, new_bytes);
+        let (old_bytes, is_attached) =
+            (mem::replace(bytes, new_bytes), progress.has_attached_replies());
+        self.has_attached_replies |= is_attached;
         self.bytes = self.bytes - old_bytes + new_bytes;
         if self.stages.get(&part.slot).is_some_and(|later| later.len() == remaining) {
             self.start_next_stage(part.slot);

@@ -120,8 +120,13 @@ impl Reply {
     /// value in memory, while the limits count only the size of the reply.
     pub(crate) fn release_value(&mut self, value_bytes: usize) {
         if self.size_bytes() < value_bytes - value_bytes / 8 {
-            self.copy_strings(&mut BytesMut::with_capacity(self.measure(0)));
+            self.detach();
         }
+    }
+
+    /// Copies the strings, so that the reply no longer keeps a value in memory.
+    pub(crate) fn detach(&mut self) {
+        self.copy_strings(&mut BytesMut::with_capacity(self.measure(0)));
     }
 
     fn copy_strings(&mut self, buffer: &mut BytesMut) {

@@ -10,6 +10,9 @@ use crate::{Reply, error, inline, integer};
 /// The maximum length of a line that holds a length: 20 characters and a carriage return.
 const MAX_LENGTH_LINE_BYTES: usize = 21;
 
+/// More than `DUMP` adds to a value.
+const DUMP_OVERHEAD_BYTES: usize = 64;
+
 /// The size limits of one request. Start from one of the constants to set other limits.
 #[non_exhaustive]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,10 +30,11 @@ pub struct RequestLimits {
 }
 
 impl RequestLimits {
-    /// 1,048,576 arguments of up to 8 MiB each and 16 MiB in total, or an inline request of 64 KiB.
+    /// 1,048,576 arguments and 16 MiB in total, or an inline request of 64 KiB. An argument can hold the `DUMP` of a value of
+    /// 8 MiB.
     pub const AUTHENTICATED: Self = Self {
         max_args: 1 << 20,
-        max_arg_bytes: MAX_VALUE_BYTES,
+        max_arg_bytes: MAX_VALUE_BYTES + DUMP_OVERHEAD_BYTES,
         max_request_bytes: 2 * MAX_VALUE_BYTES,
         max_inline_bytes: 64 << 10,
         is_unauthenticated: false,

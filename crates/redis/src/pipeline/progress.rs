@@ -7,11 +7,16 @@ use crate::{Command, Completion, Operation, Plan, Reply, error, plan::MAX_TOTAL_
 
 const TOO_LARGE: Reply = error::fixed("ERR the reply exceeds 64 MiB; read fewer keys at once");
 
+/// The node counts the memory of values from about this size on, until the last reply that refers to them is dropped.
+const LARGE_REPLY_BYTES: usize = 56 << 10;
+
 #[derive(Debug)]
 pub(super) struct Progress {
     plan: Plan,
     /// The replies of each operation; `None` if they are too large, or cannot be delivered.
     replies: Option<SmallVec<[Vec<Reply>; 1]>>,
+    /// The operations whose large replies may still refer to the node's copy of their value.
+    attached: Vec<usize>,
     command_bytes: usize,
     reply_bytes: usize,
     reply_memory_bytes: usize,
@@ -31,6 +36,7 @@ impl Progress {
         Self {
             replies: Some(smallvec![Vec::new(); operations.len()]),
             command_bytes: plan.keyless_bytes() + operation_bytes,
+            attached: Vec::new(),
             reply_bytes: 0,
             reply_memory_bytes: 0,
             remaining: operations.len(),
@@ -60,6 +66,17 @@ impl Progress {
     pub(super) fn discard_replies(&mut self) {
         if !self.may_publish {
             self.drop_replies();
+        }
+    }
+
+    pub(super) const fn has_attached_replies(&self) -> bool {
+        !self.attached.is_empty()
+    }
+
+    /// Copies the large replies, which releases the node's memory for reads.
+    pub(super) fn detach_replies(&mut self) {
+        for index in self.attached.drain(..) {
+            self.replies.iter_mut().flat_map(|it| &mut it[index]).for_each(Reply::detach);
         }
     }
 
@@ -100,11 +117,13 @@ impl Progress {
 
     fn keep(&mut self, index: usize, replies: Vec<Reply>) {
         let Some(kept) = &mut self.replies else { return };
-        self.reply_bytes += replies.iter().map(Reply::size_bytes).sum::<usize>();
+        let bytes: usize = replies.iter().map(Reply::size_bytes).sum();
+        self.reply_bytes += bytes;
         if self.command_bytes + self.reply_bytes > MAX_TOTAL_REPLY_BYTES {
             return self.drop_replies();
         }
         self.reply_memory_bytes += replies.iter().map(Reply::memory_bytes).sum::<usize>();
         kept[index] = replies;
+        self.attached.extend((bytes > LARGE_REPLY_BYTES).then_some(index));
     }
 }

@@ -38,7 +38,7 @@ fn malformed_input_gets_a_protocol_error() {
         ("*1111111111111111111111", "invalid multibulk length"),
         ("*1\r\nfoo", "expected '$', got 'f'"),
         ("*1\r\n$-1\r\n", "invalid bulk length"),
-        ("*1\r\n$8388609\r\n", "invalid bulk length"),
+        ("*1\r\n$8388673\r\n", "invalid bulk length"),
         ("*1\r\n$1\r\nab", "expected CRLF after bulk data"),
         ("get \"a\r\n", "unbalanced quotes in request"),
         ("get 'a'b\r\n", "unbalanced quotes in request"),
@@ -99,4 +99,11 @@ fn an_argument_that_arrives_byte_by_byte_is_moved_only_a_few_times() {
         capacities.insert(parser.buffered_bytes());
     }
     assert!(capacities.len() < 20, "{capacities:?}");
+}
+
+#[test]
+fn the_dump_of_the_largest_value_fits_in_an_argument() {
+    let value = crate::Value::new(vec![7; MAX_VALUE_BYTES].into(), None, None);
+    let payload = crate::dump::serialize(&value).unwrap();
+    assert_eq!(AUTHENTICATED.check_length(payload.len(), 2_000), Ok(()));
 }

@@ -236,3 +236,16 @@ fn the_commands_of_a_transaction_that_have_no_key_count_toward_its_limits() {
     let Reply::Array(items) = reply else { panic!("EXEC has failed") };
     assert!(items[0] == large && items[999].has_code("ERR") && items[1_000] == Reply::OK);
 }
+
+#[test]
+fn replies_that_wait_for_other_reads_do_not_keep_their_values_in_memory() {
+    for lines in [&["MGET a b"][..], &["GET a", "GET b"]] {
+        let (mut pipeline, value) = (pipeline(lines), bytes::Bytes::from(vec![7; 100_000]));
+        let mut batches = started(&mut pipeline);
+        let found = || Completion::Applied(vec![Reply::Bulk(value.clone())]);
+        pipeline.complete(batches.pop().unwrap(), found());
+        assert!(value.is_unique(), "{lines:?}");
+        pipeline.complete(batches.pop().unwrap(), found());
+        assert!(!value.is_unique(), "a reply that is due is not copied");
+    }
+}

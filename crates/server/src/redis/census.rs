@@ -9,7 +9,8 @@ use std::{
 
 use futures_util::{
     FutureExt,
-    future::{BoxFuture, Shared, join_all},
+    future::{BoxFuture, Shared},
+    stream::{self, StreamExt, TryStreamExt},
 };
 use quorate_node::MAX_LISTED;
 use quorate_redis::{Command, Database, Reply};
@@ -27,6 +28,8 @@ const SAMPLE_BYTES: u64 = 64 << 20;
 const REUSE_FACTOR: u32 = 50;
 /// Clients send `INFO` when they connect, so it reports the previous sample if the disk is slow.
 const MAX_WAIT: Duration = Duration::from_millis(100);
+/// The number of databases that are listed at a time. More would only wait in the node's queue, and use up their timeouts.
+const AT_ONCE: usize = 4;
 /// The ledger of imports, which Redis clients do not see.
 const LEDGER_PREFIX: &[u8] = b"quorate-import/";
 
@@ -40,7 +43,17 @@ pub(super) struct KeyCount {
 type Counts = [KeyCount; Database::COUNT as usize];
 
 #[derive(Clone, Default)]
-pub(super) struct Census(Arc<Mutex<State>>);
+pub(super) struct Census {
+    state: Arc<Mutex<State>>,
+    /// It is locked while the databases are listed, so that the clients who arrive meanwhile share the next listing.
+    listing: Arc<tokio::sync::Mutex<Option<Listing>>>,
+}
+
+/// The result of [`first_page`] for every database.
+struct Listing {
+    began: Instant,
+    pages: Result<Vec<(usize, bool)>, Reply>,
+}
 
 #[derive(Default)]
 struct State {
@@ -60,15 +73,27 @@ impl Census {
             let _ = timeout(MAX_WAIT, self.refresh(&store.handle)).await;
             return Ok(());
         }
-        let pages = join_all(Database::all().map(|database| first_page(database, store))).await;
+        let pages = self.first_pages(store).await?;
         // In this order, no sample is under way that would replace the exact counts.
         self.refresh(&store.handle).await;
-        for (count, page) in self.state().counts.iter_mut().zip(pages) {
-            let (listed, has_more) = page?;
+        for (count, (listed, has_more)) in self.state().counts.iter_mut().zip(pages) {
             count.keys = if has_more { count.keys.max(listed).max(1) } else { listed };
             count.expiring = count.expiring.min(count.keys);
         }
         Ok(())
+    }
+
+    /// The pages of a listing that has begun after this call.
+    async fn first_pages(&self, store: &Store) -> Result<Vec<(usize, bool)>, Reply> {
+        let arrived = Instant::now();
+        let mut latest = self.listing.lock().await;
+        if let Some(listing) = latest.as_ref().filter(|it| it.began > arrived) {
+            return listing.pages.clone();
+        }
+        let began = Instant::now();
+        let pages: Vec<_> = Database::all().map(|database| first_page(database, store)).collect();
+        let pages = stream::iter(pages).buffered(AT_ONCE).try_collect().await;
+        latest.insert(Listing { began, pages }).pages.clone()
     }
 
     /// Takes a new sample, unless the last one is recent.
@@ -93,7 +118,7 @@ impl Census {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
