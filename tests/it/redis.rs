@@ -8,6 +8,7 @@ mod connections;
 mod databases;
 mod differential;
 mod limits;
+mod memory;
 mod migration;
 mod pubsub;
 mod random;

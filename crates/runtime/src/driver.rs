@@ -9,6 +9,7 @@ mod links;
 mod members;
 pub(crate) mod memory;
 pub(crate) mod pubsub;
+mod round_memory;
 mod shares;
 mod timers;
 mod workers;
@@ -133,7 +134,7 @@ impl Driver {
             is_shut_down: false,
         };
         let (lanes, files, scans) = Lanes::new();
-        let (workers, jobs) = Workers::new(scripts);
+        let (workers, jobs) = Workers::new(scripts, max_read_bytes / 2);
         let driver = Arc::new(Self {
             state: Mutex::new(state),
             data_dir,

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use quorate_record::{NodeId, Record, Timestamp, Version};
 use quorate_redis::{
     Environment, ScriptEngine,
@@ -140,6 +141,19 @@ impl EvaluationJob {
     }
 }
 
+impl Evaluated {
+    /// The size of the replies, and the value that the round will store. The round keeps that value until it ends.
+    #[doc(hidden)]
+    pub fn contents_mut(&mut self) -> (usize, Option<&mut Bytes>) {
+        let Evaluation { record, results, .. } = &mut self.evaluation;
+        let results = results.iter().filter_map(|(_, it)| it.as_ref().ok());
+        (
+            results.map(OperationResult::value_bytes).sum(),
+            record.as_mut().and_then(|it| it.value.as_mut()),
+        )
+    }
+}
+
 impl Attempt {
     /// The node that has written the current record, if that is recent and not this node's.
     fn recent_other_writer(&self) -> Option<NodeId> {
@@ -222,7 +236,6 @@ impl Evaluation {
 mod tests {
     use std::sync::Arc;
 
-    use bytes::Bytes;
     use quorate_record::Writer;
     use quorate_redis::{Command, Completion, Operation, Reply, Script};
 

@@ -1,6 +1,6 @@
 //! Reserves memory for a large value before the store reads it (decision 41).
 //!
-//! The index knows the size of each record. A client's read of a large one waits here until the coordinator has memory for it.
+//! The index knows the size of each record. A client's read or update of a large one waits here until the coordinator has memory for it.
 //! A peer's read needs room in the queue of its stream instead, so the clients of this node cannot starve it.
 
 use std::{
@@ -9,7 +9,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorate_node::{Now, PeerResponse, Reader, Refusal, Scope, StoreOp, StoreResult};
+use quorate_node::{
+    Command, Now, PeerResponse, Reader, Refusal, Scope, StoreOp, StoreResult, UpdateCommand,
+};
 use quorate_record::Key;
 
 use super::{
@@ -128,6 +130,10 @@ impl LargeReads {
         Turn::Start(read.arrived)
     }
 
+    fn has_reservation(&self, key: &Key) -> bool {
+        self.admitted.iter().any(|it| it.key == *key)
+    }
+
     fn next_deadline(&self) -> Option<Instant> {
         self.waiting.iter().map(|waiting| waiting.until).min()
     }
@@ -153,16 +159,20 @@ impl LargeReads {
 impl Driver {
     /// Starts a client's request, unless it reads a large value and has to wait for memory.
     pub(super) fn begin_or_defer(&self, state: &mut State, arrived: Arrived, now: Now) {
-        let large = match (arrived.command.scope(), arrived.command.options()) {
-            (Scope::ReadKey(key), Some(options)) => {
-                self.large_record_bytes(state, key).and_then(|bytes| {
-                    let rules = state.node.rules();
-                    rules.quorum(options, false).ok()?; // the node rejects it without a read
-                    Some((key.clone(), bytes, rules.time_left(options).ok()?))
-                })
+        let key = match (&*arrived.command, arrived.command.scope()) {
+            (_, Scope::ReadKey(key)) => Some(key),
+            // The updates of a key share a round, which reads the value once.
+            (Command::Update(UpdateCommand { key, .. }), _) => {
+                Some(key).filter(|key| !state.large_reads.has_reservation(key))
             }
             _ => None,
         };
+        let large = key.zip(arrived.command.options()).and_then(|(key, options)| {
+            let bytes = self.large_record_bytes(state, key)?;
+            let rules = state.node.rules();
+            rules.quorum(options, false).ok()?; // the node rejects it without a read
+            Some((key.clone(), bytes, rules.time_left(options).ok()?))
+        });
         let Some((key, bytes, time_left)) = large else { return self.begin(state, arrived, now) };
         let read = LargeRead { arrived, key, bytes, time_left };
         match state.large_reads.admit(read, &self.value_memory, now.instant) {
@@ -253,8 +263,7 @@ impl Driver {
     fn has_room(&self, state: &State, id: u64, key: &Key, bytes: usize) -> bool {
         match state.node.reader_of(id) {
             Some(Reader::Coordinator) => {
-                let is_reserved = state.large_reads.admitted.iter().any(|it| it.key == *key);
-                is_reserved || self.value_memory.has(bytes)
+                state.large_reads.has_reservation(key) || self.value_memory.has(bytes)
             }
             Some(Reader::Peer { via }) => {
                 state.inbound.get(&via).is_some_and(|inbound| inbound.outbox.has_room(bytes))
@@ -273,7 +282,7 @@ impl Driver {
 
 #[cfg(test)]
 mod tests {
-    use quorate_node::{Command, ReadCommand};
+    use quorate_node::ReadCommand;
 
     use super::*;
     use crate::clock::now;

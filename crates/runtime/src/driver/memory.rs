@@ -38,9 +38,16 @@ pub(super) struct Reservation {
 }
 
 /// A value that releases its memory when it is dropped.
-struct Counted {
+pub(super) struct Counted<R> {
     value: Bytes,
-    _reservation: Reservation,
+    _reservation: R,
+}
+
+impl<R: Send + 'static> Counted<R> {
+    /// Returns `value` in a buffer that owns `reservation`.
+    pub(super) fn bytes(value: Bytes, reservation: R) -> Bytes {
+        Bytes::from_owner(Self { value, _reservation: reservation })
+    }
 }
 
 impl Default for ValueMemory {
@@ -88,7 +95,7 @@ impl ValueMemory {
     fn count_record(&self, record: &mut Record) -> bool {
         let Some(value) = large_value(record) else { return true };
         let Some(reservation) = self.take(value.len()) else { return false };
-        *value = Bytes::from_owner(Counted { value: value.clone(), _reservation: reservation });
+        *value = Counted::bytes(value.clone(), reservation);
         true
     }
 
@@ -110,7 +117,7 @@ impl Drop for Reservation {
     }
 }
 
-impl AsRef<[u8]> for Counted {
+impl<R> AsRef<[u8]> for Counted<R> {
     fn as_ref(&self) -> &[u8] {
         &self.value
     }

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Instant};
 
-use quorate_node::{EvaluationJob, Input};
+use quorate_node::{Evaluated, EvaluationJob, Input};
 use quorate_redis::{
     Environment, ScriptEngine,
     internal::{ScriptClock, Workload},
@@ -13,12 +13,13 @@ use tokio::{
     time::{sleep, timeout_at},
 };
 
-use super::{Driver, blocking::joined, shares::Shares};
+use super::{Driver, blocking::joined, round_memory::RoundMemory, shares::Shares};
 use crate::clock::{now, precise_now};
 
 pub(crate) struct Workers {
     pub(crate) scripts: Option<Arc<dyn ScriptEngine>>,
     shares: Shares,
+    memory: Arc<RoundMemory>,
     clock: Arc<ScriptClock>,
     /// Unbounded, because each job belongs to a running round, and is dropped when that times out.
     jobs: mpsc::UnboundedSender<Box<EvaluationJob>>,
@@ -28,9 +29,10 @@ pub(super) type Jobs = mpsc::UnboundedReceiver<Box<EvaluationJob>>;
 
 impl Workers {
     /// Also returns the receiver for [`Driver::evaluate`].
-    pub(super) fn new(scripts: Option<Arc<dyn ScriptEngine>>) -> (Self, Jobs) {
+    pub(super) fn new(scripts: Option<Arc<dyn ScriptEngine>>, memory_bytes: usize) -> (Self, Jobs) {
+        let memory = Arc::new(RoundMemory::new(memory_bytes));
         let (jobs, queued) = mpsc::unbounded_channel();
-        (Self { scripts, shares: Shares::default(), clock: Arc::default(), jobs }, queued)
+        (Self { scripts, shares: Shares::default(), memory, clock: Arc::default(), jobs }, queued)
     }
 
     pub(super) fn queue(&self, job: Box<EvaluationJob>) {
@@ -79,13 +81,7 @@ impl Driver {
         loop {
             tokio::select! {
                 Some(job) = jobs.recv() => {
-                    let driver = Arc::clone(&self);
-                    running.spawn(async move {
-                        if !job.delay().is_zero() {
-                            sleep(job.delay()).await;
-                        }
-                        driver.on_worker(job.workload(), job.deadline(), |it| job.run_in(&it)).await
-                    });
+                    running.spawn(Arc::clone(&self).run_job(job));
                 }
                 Some(ended) = running.join_next() => {
                     if let Some(evaluated) = joined(ended).await {
@@ -94,6 +90,30 @@ impl Driver {
                 }
                 else => return,
             }
+        }
+    }
+
+    /// Returns `None` at the deadline of the job. A result for which there is no memory is dropped, and built again once there is.
+    async fn run_job(self: Arc<Self>, job: Box<EvaluationJob>) -> Option<Evaluated> {
+        if !job.delay().is_zero() {
+            sleep(job.delay()).await;
+        }
+        let (workload, deadline, mut reserved) = (job.workload(), job.deadline(), None);
+        loop {
+            let (job, memory) = (job.clone(), Arc::clone(&self.workers.memory));
+            let run = move |environment: Environment<'_>| {
+                let mut evaluated = job.run_in(&environment);
+                if let (reply_bytes, Some(value)) = evaluated.contents_mut() {
+                    memory.count(value, reply_bytes, reserved)?;
+                }
+                Ok(evaluated)
+            };
+            reserved = match self.on_worker(workload, deadline, run).await? {
+                Ok(evaluated) => return Some(evaluated),
+                Err(lack) => {
+                    timeout_at(deadline.into(), self.workers.memory.reserve(lack)).await.ok()?
+                }
+            };
         }
     }
 }

@@ -1,0 +1,43 @@
+//! Requests that need much memory, on a node that has little.
+
+use quorate_tests::{
+    Cluster,
+    resp::{multibulk, words},
+};
+
+use super::cluster_of;
+
+const LIMIT_MIB: usize = 320;
+
+fn start() -> Cluster {
+    cluster_of(1).field("max_memory_bytes", LIMIT_MIB << 20).field("timeout_ms", 60_000).start()
+}
+
+#[test]
+fn p8_short_commands_on_large_values_succeed_within_the_memory_limit() {
+    let cluster = start();
+    let mut redis = cluster.node("n1").redis();
+    for (name, args, expected) in [("SETBIT", "24000000 1", ":0"), ("EXPIRE", "1000", ":1")] {
+        let requests: Vec<_> = (0..60).map(|key| words(&format!("{name} k{key} {args}"))).collect();
+        redis.pipeline(&requests).iter().for_each(|it| assert_eq!(it.to_string(), expected));
+    }
+    #[cfg(target_os = "linux")]
+    assert!(crate::memory::peak_mib(cluster.node("n1")) <= LIMIT_MIB);
+
+    // The reply is larger than the memory for reads, and than that of all connections.
+    let keys: String = (0..20).map(|key| format!(" k{key}")).collect();
+    let values = redis.run(&format!("MGET{keys}")).items;
+    assert_eq!(values.iter().map(|it| it.text.len()).collect::<Vec<_>>(), [3_000_001; 20]);
+}
+
+#[test]
+fn a_pool_of_clients_can_count_the_keys_at_once() {
+    let cluster = start();
+    let mut clients: Vec<_> = (0..40).map(|_| cluster.node("n1").redis()).collect();
+    clients[0].expect("SET cat meow", "+OK");
+    clients.iter_mut().for_each(|it| it.send(&multibulk(&["INFO", "keyspace"])));
+    for client in &mut clients {
+        let reply = client.reply().to_string();
+        assert!(reply.contains("db0:keys=1,"), "{reply}");
+    }
+}
