@@ -95,20 +95,19 @@ fn p8_large_values_from_peers_are_bounded_on_both_sides() {
 }
 
 #[test]
-fn p8_slow_readers_of_large_values_starve_neither_small_reads_nor_peers() {
+fn p8_stalled_readers_of_large_values_make_room_for_others() {
     let cluster = with_large_values(Cluster::of(3).field("n", 1), 8);
     let (n1, n2) = (cluster.node("n1"), cluster.node("n2"));
     let key = (0..8).find(|key| n1.held(key.to_string()).is_some()).unwrap();
     n1.put("small", "meow").expect_status(204);
-    let (mut slow, get) = (Vec::new(), || format!("GET /kv/{key}?timeout_ms=2000"));
-    while slow.last().is_none_or(|stream| status(stream) == 200) {
-        assert!(slow.len() * VALUE_BYTES < MAX_PEAK_MIB << 20);
-        slow.extend(send_at_once(&cluster, [get()].into_iter()));
-    }
+    // Together, they ask for more than the memory for reads.
+    let stalled = send_at_once(&cluster, (0..24).map(|_| format!("GET /kv/{key}")));
     n1.get("small").expect_status(200);
     assert_eq!(n2.get(key.to_string()).expect_status(200).body.len(), VALUE_BYTES);
-    drop(slow);
-    eventually("the memory is free again", PATIENCE, || n1.get(key.to_string()).status == 200);
+    n1.wait_for_log("closing an HTTP connection that does not read its response");
+    eventually("there is memory again", PATIENCE, || n1.get(key.to_string()).status == 200);
+    assert_bounded(&cluster);
+    drop(stalled);
 }
 
 #[test]

@@ -68,6 +68,7 @@ pub use watch::{
 pub mod internal {
     pub use crate::{
         api::{
+            fair_share::FairShare,
             peer::Prepare,
             pubsub::{Delivery, RelayAck, RelayBatch, RelayEvent},
         },
@@ -76,6 +77,7 @@ pub mod internal {
             shared_scripts::{ScriptChange, SharedScripts},
         },
         node::ReadyFor,
+        pubsub::TOO_MANY_SUBSCRIPTIONS,
         repair::purge::PurgeDelay,
     };
 }

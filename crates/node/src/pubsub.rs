@@ -28,6 +28,10 @@ use crate::{
     context::{Context, ids::IdMap, routing::Origin},
 };
 
+/// How the error begins if there is no memory for a subscription.
+#[doc(hidden)]
+pub const TOO_MANY_SUBSCRIPTIONS: &str = "the subscriptions of this";
+
 #[derive(Debug, Default)]
 pub(crate) struct PubSub {
     process: u64,
@@ -74,6 +78,7 @@ impl PubSub {
         &mut self,
         request: u64,
         subscriber: u64,
+        token: Option<u64>,
         command: PubSubCommand,
         cx: &mut Context<'_>,
     ) {
@@ -89,7 +94,7 @@ impl PubSub {
                 Pending::Reply(RedisReply::error("CLUSTERDOWN", Rejection::NotAMember))
             }
             PubSubCommand::Publish(message) => return self.publish(request, Arc::new(message), cx),
-            PubSubCommand::Subscribe(kind, names) => self.subscribe(subscriber, kind, names),
+            PubSubCommand::Subscribe(kind, names) => self.subscribe(subscriber, token, kind, names),
             PubSubCommand::Channels(kind, pattern) => Pending::Channels(kind, pattern),
             PubSubCommand::CountSubscribers(kind, names) => Pending::CountSubscribers(kind, names),
             PubSubCommand::CountPatterns => Pending::CountPatterns,
@@ -177,15 +182,20 @@ impl PubSub {
         }
     }
 
-    fn subscribe(&mut self, subscriber: u64, kind: TopicKind, names: Vec<Bytes>) -> Pending {
-        if !self.subscribers.has_room(kind, &names) {
-            return Pending::Reply(RedisReply::error(
-                "ERR",
-                "the subscriptions of this node would exceed 32 MiB",
-            ));
+    fn subscribe(
+        &mut self,
+        subscriber: u64,
+        token: Option<u64>,
+        kind: TopicKind,
+        names: Vec<Bytes>,
+    ) -> Pending {
+        if let Err(holder) = self.subscribers.check_room(subscriber, token, kind, &names) {
+            let text =
+                format!("{TOO_MANY_SUBSCRIPTIONS} {holder} would exceed its memory for them");
+            return Pending::Reply(RedisReply::error("ERR", text));
         }
         let pushes = names.into_iter().map(|name| {
-            self.subscribers.add(subscriber, kind, &name);
+            self.subscribers.add(subscriber, token, kind, &name);
             kind.confirmation(true, Some(name), self.subscribers.count(subscriber, kind))
         });
         Pending::Subscribe { subscriber, reply: RedisReply::Pushes(pushes.collect()) }

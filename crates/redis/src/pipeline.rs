@@ -167,6 +167,15 @@ impl<T> Pipeline<T> {
         self.bytes
     }
 
+    /// Whether a waiting reply keeps a large value in the node's memory for reads.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn holds_values(&self) -> bool {
+        let holds =
+            |slot: &Slot<T>| matches!(&slot.state, State::Running(it) if it.has_attached_replies());
+        self.has_attached_replies && self.slots.iter().any(holds)
+    }
+
     /// Adds a command that has its reply already.
     pub fn push_reply(&mut self, reply: Reply, protocol: Protocol, label: T) {
         self.push(State::Done(reply), protocol, label);

@@ -171,6 +171,10 @@ impl Driver {
         inspect(&self.lock().node)
     }
 
+    pub(crate) fn is_value_memory_short(&self) -> bool {
+        self.value_memory.is_short()
+    }
+
     /// Passes one input to the node, and executes its outputs.
     pub(crate) fn report(&self, input: Input) {
         self.update(|state, now| self.handle(state, input, now));

@@ -66,6 +66,14 @@ impl Handle {
         self.0.inspect(inspect)
     }
 
+    /// Whether reads of large values may have to wait for memory. A front end then closes the connections of clients that hold
+    /// such values and do not read them.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_value_memory_short(&self) -> bool {
+        self.0.is_value_memory_short()
+    }
+
     /// The node's files, for statistics.
     #[must_use]
     pub fn data_dir(&self) -> &DataDir {

@@ -7,6 +7,7 @@ mod cursors;
 mod input;
 mod keyspace;
 mod listener;
+mod memory;
 mod output;
 mod pubsub;
 mod registry;
@@ -25,13 +26,13 @@ use std::{
 use prometheus_client::metrics::counter::Counter;
 use quorate_record::NodeId;
 use quorate_redis::{CommandSpec, Family, Reply};
-use quorate_runtime::{Budget, Handle, now};
+use quorate_runtime::{Handle, now};
 use quorate_transport::Tls;
 
 pub(crate) use self::listener::serve;
 use self::{
-    census::Census, cursors::Cursors, registry::Registry, scripts::ScriptCache, slow_log::SlowLog,
-    statistics::Statistics, store::Store,
+    census::Census, cursors::Cursors, memory::SharedMemory, registry::Registry,
+    scripts::ScriptCache, slow_log::SlowLog, statistics::Statistics, store::Store,
 };
 use crate::{
     LiveAccess,
@@ -39,6 +40,7 @@ use crate::{
     config::ClusterConfig,
     http::{HttpLimits, HttpSettings},
     memory::MemoryLimit,
+    token_slots::TokenSlots,
 };
 
 /// The memory that all connections share for requests and replies, beyond the small amount that each has of its own.
@@ -53,7 +55,9 @@ pub(crate) struct Service {
     access: LiveAccess,
     tls: Option<Tls>,
     limits: HttpLimits,
-    memory: Arc<Budget>,
+    memory: SharedMemory,
+    /// A slot for each connection that has sent a token.
+    connection_slots: Arc<TokenSlots>,
     memory_limit: MemoryLimit,
     statistics: Statistics,
     census: Census,
@@ -99,7 +103,8 @@ impl Service {
             access: environment.access.clone(),
             tls: http.tls.clone(),
             limits: http.limits.clone(),
-            memory: Arc::new(Budget::new(MemoryLimit::of(config).buffer(SHARED_BYTES, 5))),
+            memory: SharedMemory::new(MemoryLimit::of(config).buffer(SHARED_BYTES, 5)),
+            connection_slots: TokenSlots::new(http.max_connections),
             memory_limit: MemoryLimit::of(config),
             statistics: Statistics::new(),
             census: Census::default(),

@@ -93,6 +93,24 @@ fn only_clients_that_stall_are_disconnected() {
     idle.expect("AUTH token", "+OK");
 }
 
+#[test]
+fn one_token_cannot_take_all_connections() {
+    let builder = cluster_of(1)
+        .field("client_auth", "token")
+        .field("client_tokens", json!(["token", "other"]));
+    let cluster = builder.field("max_connections", MAX_CONNECTIONS).start();
+    let node = cluster.node("n1");
+    let _open: Vec<_> = (1..MAX_CONNECTIONS).map(|_| connect(node)).collect();
+    for (token, expected) in
+        [("token", "-ERR max number of clients reached for this token"), ("other", "+OK")]
+    {
+        eventually(expected, PATIENCE, || {
+            node.redis().try_call(&["AUTH", token]).is_ok_and(|it| it.to_string() == expected)
+        });
+    }
+    node.wait_for_log("its token has too many");
+}
+
 fn connections_beyond_the_limit_are_rejected(node: &Node) {
     let _open: Vec<_> = (1..MAX_CONNECTIONS).map(|_| connect(node)).collect();
     let mut rejected = node.redis();

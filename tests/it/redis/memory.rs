@@ -41,3 +41,23 @@ fn a_pool_of_clients_can_count_the_keys_at_once() {
         assert!(reply.contains("db0:keys=1,"), "{reply}");
     }
 }
+
+#[test]
+fn p8_stuck_subscribers_are_disconnected_and_logged_while_other_clients_continue() {
+    let cluster = start();
+    let (node, payload) = (cluster.node("n1"), "x".repeat(500_000));
+    let mut stuck: Vec<_> = (0..8).map(|_| node.redis()).collect();
+    for (number, redis) in stuck.iter_mut().enumerate() {
+        redis.run(&format!("SUBSCRIBE {number}"));
+    }
+    let mut redis = node.redis();
+    redis.call(&["SET", "page", &payload]);
+    // Each subscriber stays below its own limit.
+    let mut receivers = Vec::new();
+    for number in (0..8).cycle().take(8 * 40) {
+        receivers.push(redis.call(&["PUBLISH", &number.to_string(), &payload]).to_string());
+        assert_eq!(redis.run("GET page").text.len(), payload.len());
+    }
+    assert!(receivers.iter().any(|it| it == ":0"));
+    node.wait_for_log("closing a Redis connection: the node is short of memory");
+}

@@ -74,9 +74,10 @@ pub enum Command {
     /// Collects the reports of all nodes. The reply is [`Reply::Reports`](crate::Reply::Reports).
     #[doc(hidden)]
     CollectReports { kind: u8 },
-    /// A command of the connection with the number `subscriber`. The reply is [`Reply::PubSub`](crate::Reply::PubSub).
+    /// A command of the connection with the number `subscriber`. `token` identifies its client token, if there are several. The
+    /// reply is [`Reply::PubSub`](crate::Reply::PubSub).
     #[doc(hidden)]
-    PubSub { subscriber: u64, command: quorate_redis::internal::PubSubCommand },
+    PubSub { subscriber: u64, token: Option<u64>, command: quorate_redis::internal::PubSubCommand },
     /// Changes the scripts in the memory of all nodes. The reply is [`Reply::ScriptsChanged`](crate::Reply::ScriptsChanged).
     #[doc(hidden)]
     ChangeScripts(crate::internal::ScriptChange),

@@ -142,8 +142,8 @@ impl Node {
                 self.level.finish(request, context!(self, now));
                 None
             }
-            Command::PubSub { subscriber, command } => {
-                self.pubsub.command(request, subscriber, command, context!(self, now));
+            Command::PubSub { subscriber, token, command } => {
+                self.pubsub.command(request, subscriber, token, command, context!(self, now));
                 None
             }
             Command::SetReport { kind, report } => {

@@ -13,7 +13,10 @@ use quorate_redis::internal::{Message, TopicKind};
 use super::topics::Topics;
 use crate::{
     Output,
-    api::pubsub::{Delivery, RelayEvent},
+    api::{
+        fair_share::FairShare,
+        pubsub::{Delivery, RelayEvent},
+    },
     context::Context,
 };
 
@@ -21,12 +24,17 @@ use crate::{
 const MAX_BYTES: usize = 32 << 20;
 /// The memory of a subscription without its name.
 const ENTRY_BYTES: usize = 128;
+/// One connection leaves a quarter of the memory to others, and one token an eighth.
+const CONNECTION_PARTS: usize = 4;
+const TOKEN_PARTS: usize = 8;
 
 #[derive(Debug, Default)]
 pub(super) struct Subscribers {
     pub(super) topics: Topics<BTreeSet<u64>>,
     by_id: BTreeMap<u64, Subscriber>,
     bytes: usize,
+    /// The sum of [`Subscriber::bytes`] for each token.
+    token_bytes: BTreeMap<Option<u64>, usize>,
     /// The changes that have not been queued for the peers.
     pub(super) changes: Vec<RelayEvent>,
 }
@@ -34,6 +42,10 @@ pub(super) struct Subscribers {
 #[derive(Debug, Default)]
 struct Subscriber {
     names: [BTreeSet<Bytes>; 3],
+    /// The token with which it has first subscribed.
+    token: Option<u64>,
+    /// The memory of its subscriptions, if it shared no pattern with others.
+    bytes: usize,
     /// When its first and its latest subscription were confirmed.
     confirmed: Option<RangeInclusive<Instant>>,
 }
@@ -60,13 +72,37 @@ impl Subscribers {
         }
     }
 
-    pub(super) fn has_room(&self, kind: TopicKind, names: &[Bytes]) -> bool {
-        self.bytes + names.iter().map(|name| self.added_bytes(kind, name)).sum::<usize>()
-            <= MAX_BYTES
+    /// If the new names among `names` do not fit, returns who holds too much: the `connection`, the `token` or the whole `node`.
+    pub(super) fn check_room(
+        &self,
+        id: u64,
+        token: Option<u64>,
+        kind: TopicKind,
+        names: &[Bytes],
+    ) -> Result<(), &'static str> {
+        let subscriber = self.by_id.get(&id);
+        let is_new =
+            |name: &&Bytes| subscriber.is_none_or(|it| !it.names[kind as usize].contains(*name));
+        let added: usize =
+            names.iter().filter(is_new).map(|name| self.added_bytes(kind, name)).sum();
+        let (token, own) = subscriber.map_or((token, 0), |it| (it.token, it.bytes));
+        let share =
+            |held| FairShare { limit: MAX_BYTES, used: self.bytes + added, held: held + added };
+        match self.token_bytes.get(&token).copied().unwrap_or(0) {
+            _ if added == 0 => Ok(()),
+            _ if self.bytes + added > MAX_BYTES => Err("node"),
+            _ if !share(own).is_allowed(CONNECTION_PARTS) => Err("connection"),
+            held if token.is_some() && !share(held).is_allowed(TOKEN_PARTS) => Err("token"),
+            _ => Ok(()),
+        }
     }
 
-    pub(super) fn add(&mut self, id: u64, kind: TopicKind, name: &Bytes) {
-        if self.by_id.entry(id).or_default().names[kind as usize].insert(name.clone()) {
+    pub(super) fn add(&mut self, id: u64, token: Option<u64>, kind: TopicKind, name: &Bytes) {
+        let subscriber =
+            self.by_id.entry(id).or_insert_with(|| Subscriber { token, ..Subscriber::default() });
+        if subscriber.names[kind as usize].insert(name.clone()) {
+            subscriber.bytes += unshared_bytes(kind, name);
+            *self.token_bytes.entry(subscriber.token).or_default() += unshared_bytes(kind, name);
             self.bytes += self.added_bytes(kind, name);
             let ids = self.topics.get_or_insert(kind, name);
             ids.insert(id);
@@ -82,6 +118,12 @@ impl Subscribers {
         let Some(subscriber) = self.by_id.get_mut(&id) else { return };
         if !subscriber.names[kind as usize].remove(name) {
             return;
+        }
+        subscriber.bytes -= unshared_bytes(kind, name);
+        let token_bytes = self.token_bytes.entry(subscriber.token).or_default();
+        *token_bytes -= unshared_bytes(kind, name);
+        if *token_bytes == 0 {
+            self.token_bytes.remove(&subscriber.token);
         }
         if subscriber.names.iter().all(BTreeSet::is_empty) {
             self.by_id.remove(&id);
@@ -151,9 +193,48 @@ impl Subscribers {
         TopicKind::ALL.into_iter().flat_map(of_kind).chain([RelayEvent::Listed])
     }
 
-    /// The memory for one more subscription. A compiled pattern has 2 KiB for every 64 bytes.
+    /// The memory for one more subscription. The subscribers of a pattern share its compiled form.
     fn added_bytes(&self, kind: TopicKind, name: &Bytes) -> usize {
-        let is_new_pattern = kind == TopicKind::Pattern && !self.topics.of(kind).contains_key(name);
-        ENTRY_BYTES + name.len() + if is_new_pattern { 2048 * (name.len() / 64 + 1) } else { 0 }
+        match self.topics.of(kind).contains_key(name) {
+            true => ENTRY_BYTES + name.len(),
+            false => unshared_bytes(kind, name),
+        }
+    }
+}
+
+/// A compiled pattern has 2 KiB for every 64 bytes.
+fn unshared_bytes(kind: TopicKind, name: &Bytes) -> usize {
+    let compiled = if kind == TopicKind::Pattern { 2048 * (name.len() / 64 + 1) } else { 0 };
+    ENTRY_BYTES + name.len() + compiled
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Subscribes to long channels until that fails, and returns their number and the cause.
+    fn fill(subscribers: &mut Subscribers, id: u64, token: Option<u64>) -> (usize, &'static str) {
+        let subscribe = |count| {
+            let names = [Bytes::from(format!("{count:<1000}"))];
+            let room = subscribers.check_room(id, token, TopicKind::Channel, &names);
+            room.map(|()| subscribers.add(id, token, TopicKind::Channel, &names[0]))
+                .err()
+                .map(|it| (count, it))
+        };
+        (0..).find_map(subscribe).unwrap()
+    }
+
+    #[test]
+    fn the_connection_or_token_that_holds_the_memory_is_rejected_and_others_are_not() {
+        let mut subscribers = Subscribers::default();
+        for id in [1, 2] {
+            assert!(matches!(fill(&mut subscribers, id, Some(7)), (1_000.., "connection")));
+        }
+        assert_eq!(fill(&mut subscribers, 3, Some(7)), (0, "token"));
+        assert!(matches!(fill(&mut subscribers, 3, Some(8)), (1_000.., "connection")));
+        let known = [Bytes::from(format!("{:<1000}", 0))];
+        assert_eq!(subscribers.check_room(1, Some(7), TopicKind::Channel, &known), Ok(()));
+        (1..=3).for_each(|id| subscribers.remove_all(id));
+        assert_eq!((subscribers.bytes, subscribers.token_bytes.len()), (0, 0));
     }
 }

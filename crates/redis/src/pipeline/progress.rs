@@ -82,6 +82,7 @@ impl Progress {
 
     fn drop_replies(&mut self) {
         (self.replies, self.reply_memory_bytes) = (None, 0);
+        self.attached.clear();
     }
 
     /// Records the end of an operation; `None` if it was not started.

@@ -66,6 +66,11 @@ impl ValueMemory {
         self.budget.has(bytes)
     }
 
+    /// Whether a read of the largest value would have to wait.
+    pub(super) fn is_short(&self) -> bool {
+        !self.has(MAX_VALUE_BYTES + self.budget.limit() / HEADROOM_PARTS)
+    }
+
     /// Reserves memory for a read that has not started; `None` if it has to wait.
     pub(super) fn reserve(&self, bytes: usize) -> Option<Reservation> {
         self.has(bytes + self.budget.limit() / HEADROOM_PARTS).then(|| self.take(bytes)).flatten()

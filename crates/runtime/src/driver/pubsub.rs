@@ -16,6 +16,8 @@ pub struct PubSubClient {
     id: u64,
     deliveries: mpsc::UnboundedReceiver<Delivery>,
     has_subscribed: bool,
+    /// Identifies the client's token if there are several, which then share the memory for subscriptions.
+    pub token: Option<u64>,
 }
 
 #[doc(hidden)]
@@ -27,13 +29,17 @@ impl PubSubClient {
         let id = state.fresh_id();
         state.subscribers.insert(id, sender);
         drop(state);
-        Self { handle, id, deliveries, has_subscribed: false }
+        Self { handle, id, deliveries, has_subscribed: false, token: None }
     }
 
     /// Commands take effect in the order of the calls. The caller checks the client's rights.
     pub fn execute(&mut self, command: PubSubCommand) -> PendingReply {
         self.has_subscribed |= command.changes_subscriptions();
-        self.handle.0.submit(Box::new(Command::PubSub { subscriber: self.id, command })).1.into()
+        self.handle
+            .0
+            .submit(Box::new(Command::PubSub { subscriber: self.id, token: self.token, command }))
+            .1
+            .into()
     }
 
     /// The queue has no limit, so the caller must keep polling, and limit its own backlog.

@@ -11,6 +11,8 @@ pub(crate) struct Events {
     pub(crate) failed_logins: Event,
     pub(crate) flushes: Event,
     pub(crate) script_timeouts: Event,
+    pub(crate) limited_clients: Event,
+    pub(crate) interrupted_subscribers: Event,
 }
 
 #[derive(Default)]
@@ -29,6 +31,16 @@ impl Events {
             ),
             ("flushes", "FLUSHDB and FLUSHALL commands that were started", &self.flushes),
             ("script_timeouts", "Scripts that exceeded their time limit", &self.script_timeouts),
+            (
+                "limited_clients",
+                "Clients that were disconnected or rejected for holding too much of a shared limit",
+                &self.limited_clients,
+            ),
+            (
+                "interrupted_subscribers",
+                "Subscribers that were disconnected after a gap in their messages, or for lack of rights",
+                &self.interrupted_subscribers,
+            ),
         ] {
             registry.register(name, help, event.count.clone());
         }

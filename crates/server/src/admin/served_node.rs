@@ -261,6 +261,10 @@ impl NodeApi for ServedNode {
         Some(&self.environment)
     }
 
+    fn is_value_memory_short(&self) -> bool {
+        self.handle.is_value_memory_short()
+    }
+
     fn top(&self) -> BoxFuture<'_, wire::Top> {
         Box::pin(async {
             let (nodes, reports): (Vec<_>, Vec<_>) =

@@ -10,7 +10,7 @@ use hyper::{
 use quorate_runtime::{Budget, Share};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::{HttpLimits, problem::Problem};
+use super::{HttpLimits, problem::Problem, stall::Progress};
 
 /// A request body that may not have been read yet.
 pub(super) struct Upload {
@@ -54,7 +54,7 @@ impl Upload {
         Self { incoming, state }
     }
 
-    /// Reads the body to its end.
+    /// Reads the body to its end. While it is stalled, `evicts` decides whether it must make room for others.
     ///
     /// # Errors
     /// `413` if the body exceeds `most_bytes` (without reading it, if `Content-Length` already
@@ -65,6 +65,7 @@ impl Upload {
         most_bytes: usize,
         limits: &HttpLimits,
         budget: &'a Budget,
+        evicts: impl Fn() -> bool,
     ) -> Result<Received<'a>, Problem> {
         let full = || Problem::overloaded("too many bodies are being received");
         let announced = match self.incoming.size_hint().exact() {
@@ -85,16 +86,16 @@ impl Upload {
             return Ok(Received { bytes: bytes.freeze(), _share: share });
         }
         self.state = State::Coming;
-        let mut start = None;
+        let mut waiting = None;
         loop {
             let frame = match self.frame_already_here().await {
                 Some(frame) => frame,
                 None => {
-                    let start = *start.get_or_insert_with(Instant::now);
-                    let due = start + limits.body_due(bytes.len());
+                    let (start, progress) =
+                        waiting.get_or_insert_with(|| (Instant::now(), Progress::start()));
+                    let due = *start + limits.body_due(bytes.len());
                     // Boxed to keep the timer out of the future, since small bodies never need it.
-                    let frame = Box::pin(timeout_at(due, self.incoming.frame()));
-                    frame.await.map_err(|_| too_slow())?
+                    Box::pin(self.next_frame(due, progress, &evicts)).await?
                 }
             };
             let frame = match frame {
@@ -103,6 +104,9 @@ impl Upload {
                 None => break,
             };
             let Ok(data) = frame.into_data() else { continue };
+            if let Some((_, progress)) = &mut waiting {
+                progress.bytes += data.len();
+            }
             if data.len() > most_bytes - bytes.len() {
                 return Err(Problem::too_large(most_bytes));
             }
@@ -128,6 +132,23 @@ impl Upload {
             return Err(cut_short());
         }
         Ok(Received { bytes: bytes.freeze(), _share: share })
+    }
+
+    async fn next_frame(
+        &mut self,
+        due: Instant,
+        progress: &mut Progress,
+        evicts: impl Fn() -> bool,
+    ) -> Result<Option<Result<Frame<Bytes>, hyper::Error>>, Problem> {
+        loop {
+            let until = due.min(progress.period_end);
+            if let Ok(frame) = timeout_at(until, self.incoming.frame()).await {
+                return Ok(frame);
+            }
+            if until == due || (progress.end_period() && evicts()) {
+                return Err(too_slow());
+            }
+        }
     }
 
     /// Returns the next body frame if it has already arrived.
@@ -156,11 +177,12 @@ impl Upload {
         &mut self,
         limits: &HttpLimits,
         budget: &Budget,
+        evicts: impl Fn() -> bool,
     ) -> Result<(), Problem> {
         if let State::Finished = self.state {
             return Ok(());
         }
-        self.collect(MAX_IGNORED_BYTES, limits, budget).await.map(drop)
+        self.collect(MAX_IGNORED_BYTES, limits, budget, evicts).await.map(drop)
     }
 
     /// Whether the client is still waiting for `100 Continue`. It may send the body anyway, so the

@@ -98,10 +98,11 @@ pub(super) async fn execute(
     upload: &mut Upload,
     elapsed: Duration,
 ) -> Result<Success, Problem> {
-    // A long poll occupies its connection for up to a minute, so it has a limit of its own.
     let _place = match *command {
-        Command::Poll(_) => service.poll_place()?,
-        _ => service.request_place().map_err(|it| failure::not_started(it, &command, service))?,
+        Command::Poll(_) => None, // the caller has taken a slot for long polls
+        _ => Some(
+            service.request_place().map_err(|it| failure::not_started(it, &command, service))?,
+        ),
     };
 
     let mut _memory = None; // the body counts against the memory for uploads until the reply

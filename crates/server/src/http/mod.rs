@@ -47,6 +47,7 @@ mod sender;
 mod service;
 mod settings;
 mod siblings;
+mod stall;
 #[cfg(test)]
 mod tests;
 mod throttle;

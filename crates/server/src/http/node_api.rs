@@ -41,6 +41,11 @@ pub(crate) trait NodeApi: Send + Sync + 'static {
         None
     }
 
+    /// Whether reads of large values may have to wait for memory.
+    fn is_value_memory_short(&self) -> bool {
+        false
+    }
+
     fn top(&self) -> BoxFuture<'_, quorate_client::internal::Top> {
         Box::pin(async { Default::default() })
     }

@@ -278,6 +278,9 @@ impl Service {
             kv::execute(self, || self.current_rights(parts), command.into(), upload, elapsed);
         let success = match &polled_key {
             Some(key) => {
+                // A long poll occupies its connection for up to a minute, so it has a limit of its own.
+                let _place =
+                    self.poll_place(parts).inspect_err(|it| self.set_pace(Err(it), pace))?;
                 let token = admit::bearer_token(&parts.headers);
                 let poll =
                     revocation::while_readable(self.node(), token, key.as_bytes(), execution);

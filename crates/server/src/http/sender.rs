@@ -69,6 +69,15 @@ pub(super) fn note_failed_login(service: &Service) {
     }
 }
 
+/// Logs that the client of this task holds too much of a shared limit.
+pub(super) fn note_limited(service: &Service, token: Option<&[u8]>, message: &str) {
+    if let Some(environment) = service.node().environment() {
+        let principal = service.node().access().client(token);
+        let name = principal.token_name().map(|it| &**it);
+        environment.events.limited_clients.note(message, &client(name));
+    }
+}
+
 fn client(token: Option<&str>) -> TopClient {
     let addr = ADDR.try_with(|addr| *addr).ok().flatten();
     TopClient {

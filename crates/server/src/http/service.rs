@@ -12,7 +12,7 @@ use hyper::{
     http::request::Parts,
 };
 use quorate_node::{Rejection, internal::ReadyFor};
-use quorate_runtime::{Budget, Held, Principal, SMALL_VALUE_BYTES, Share};
+use quorate_runtime::{Budget, Principal, SMALL_VALUE_BYTES, Share};
 use tokio::time::{Instant, sleep_until};
 
 use super::{
@@ -21,19 +21,22 @@ use super::{
     connection::{Pace, Spread},
     hosts::Hosts,
     problem::Problem,
-    revocation,
+    revocation, sender,
     throttle::Throttle,
     trace::{self, ShownPath},
 };
-use crate::outage::Outage;
+use crate::{
+    outage::Outage,
+    token_slots::{NoSlot, TokenSlot, TokenSlots},
+};
 
 /// The state that all connections share.
 pub(super) struct Service {
     node: Arc<dyn NodeApi>,
     hosts: Hosts,
     requests: Budget,
-    polls: Arc<Budget>,
-    watches: Arc<Budget>,
+    polls: Arc<TokenSlots>,
+    watches: Arc<TokenSlots>,
     inspections: Budget,
     body_bytes: Budget,
     answer_bytes: Arc<Budget>,
@@ -68,8 +71,8 @@ impl Service {
         Self {
             hosts: Hosts::new(&settings.allowed_hosts),
             requests: Budget::new(settings.max_in_flight),
-            polls: Arc::new(Budget::new(max_polls(settings.max_connections))),
-            watches: Arc::new(Budget::new(MAX_WATCHES)),
+            polls: TokenSlots::new(max_polls(settings.max_connections)),
+            watches: TokenSlots::new(MAX_WATCHES),
             inspections: Budget::new(MAX_INSPECTIONS),
             body_bytes: Budget::new(settings.limits.max_body_bytes_in_flight),
             answer_bytes: Arc::new(Budget::new(settings.limits.max_answer_bytes_in_flight)),
@@ -102,7 +105,9 @@ impl Service {
         upload: &mut Upload,
         most_bytes: usize,
     ) -> Result<Received<'_>, Problem> {
-        upload.collect(most_bytes, &self.settings().limits, &self.body_bytes).await
+        upload
+            .collect(most_bytes, &self.settings().limits, &self.body_bytes, || self.evicts_upload())
+            .await
     }
 
     /// Takes one of the `max_in_flight` request slots, or fails with `503`.
@@ -111,14 +116,57 @@ impl Service {
     }
 
     /// Takes one of the slots for long polls, or fails with `503`.
-    pub(super) fn poll_place(&self) -> Result<Share<&Budget>, Problem> {
-        self.polls.take(1).ok_or_else(|| Problem::overloaded(Rejection::TooManyPolls.to_string()))
+    pub(super) fn poll_place(&self, parts: &Parts) -> Result<TokenSlot, Problem> {
+        self.slot_of(&self.polls, parts, &Rejection::TooManyPolls)
     }
 
     /// Takes a slot for a watch and one for a long poll, or fails with `503`.
-    pub(super) fn watch_place(&self) -> Result<(Held, Held), Problem> {
-        let slots = self.watches.hold(1).zip(self.polls.hold(1));
-        slots.ok_or_else(|| Problem::overloaded(Rejection::TooManyWatches.to_string()))
+    pub(super) fn watch_place(&self, parts: &Parts) -> Result<[TokenSlot; 2], Problem> {
+        let take = |slots| self.slot_of(slots, parts, &Rejection::TooManyWatches);
+        Ok([take(&self.watches)?, take(&self.polls)?])
+    }
+
+    fn slot_of(
+        &self,
+        slots: &Arc<TokenSlots>,
+        parts: &Parts,
+        full: &Rejection,
+    ) -> Result<TokenSlot, Problem> {
+        let token = admit::bearer_token(&parts.headers);
+        slots.take(token, &self.node.access()).map_err(|cause| match cause {
+            NoSlot::AllTaken => Problem::overloaded(full.to_string()),
+            NoSlot::ShareUsed => {
+                let text = "this token has too many long polls and watches on this node";
+                sender::note_limited(self, token, text);
+                Problem::overloaded(text)
+            }
+        })
+    }
+
+    /// Decides whether a stalled upload must end because others need its memory or its request slot, and logs that.
+    fn evicts_upload(&self) -> bool {
+        let is_needed = is_short(&self.body_bytes) || is_short(&self.requests);
+        if is_needed {
+            sender::note_limited(
+                self,
+                None,
+                "ending a stalled HTTP upload, because others need its memory or its slot",
+            );
+        }
+        is_needed
+    }
+
+    /// Decides whether a stalled large response must end because others need its memory, and logs that.
+    pub(super) fn evicts_response(&self) -> bool {
+        let is_needed = is_short(&self.answer_bytes) || self.node.is_value_memory_short();
+        if is_needed {
+            sender::note_limited(
+                self,
+                None,
+                "closing an HTTP connection that does not read its response, because others need its memory",
+            );
+        }
+        is_needed
     }
 
     /// Takes one of the slots for comparing the replicas of a key, or fails with `503`.
@@ -129,7 +177,7 @@ impl Service {
     }
 
     pub(super) async fn ignore(&self, upload: &mut Upload) -> Result<(), Problem> {
-        upload.ignore(&self.settings().limits, &self.body_bytes).await
+        upload.ignore(&self.settings().limits, &self.body_bytes, || self.evicts_upload()).await
     }
 
     /// Finalizes a response: drains any unread request body, logs failures, and adds the common
@@ -208,7 +256,7 @@ impl Service {
     fn log(&self, problem: &Problem, parts: &Parts) {
         let (status, path) = (problem.status(), parts.uri.path());
         if status == StatusCode::UNAUTHORIZED && admit::bearer_token(&parts.headers).is_some() {
-            super::sender::note_failed_login(self);
+            sender::note_failed_login(self);
         }
         if status.is_server_error()
             && status != StatusCode::NOT_IMPLEMENTED
@@ -281,6 +329,11 @@ pub(super) fn status_of(result: Result<&Answer, &Problem>) -> StatusCode {
 
 pub(super) fn no_room() -> Problem {
     Problem::overloaded("too many large responses are waiting to be read")
+}
+
+/// Whether stalled clients must release their part of a budget. That begins early enough to leave room for the largest value.
+fn is_short(budget: &Budget) -> bool {
+    !budget.has(budget.limit() / 3)
 }
 
 /// How many connections may wait in a long poll.

@@ -17,13 +17,13 @@ use hyper::{
     http::request::Parts,
 };
 use quorate_node::{ChangeBatch, Command, Rejection, Reply, WatchCommand, WatchPosition};
-use quorate_runtime::Held;
 use serde::Serialize;
 
 use super::{
     Answer, NodeApi, admit, answer, failure, json::ShownKey, params, problem::Problem, revocation,
     service::Service,
 };
+use crate::token_slots::TokenSlot;
 
 const GONE: &[u8] = b"event: gone\ndata: {}\n\n";
 
@@ -39,7 +39,7 @@ struct Watch {
     /// The request, whose token is checked again for every batch.
     parts: Parts,
     command: WatchCommand,
-    _place: (Held, Held),
+    _place: [TokenSlot; 2],
 }
 
 #[derive(Serialize)]
@@ -61,7 +61,7 @@ pub(super) async fn call(service: &Service, parts: &Parts) -> Result<Answer, Pro
     let (command, parts) = (parse(parts)?, parts.clone());
     let resumed = command.after.clone();
     let mut watch =
-        Watch { node: service.shared_node(), parts, command, _place: service.watch_place()? };
+        Watch { node: service.shared_node(), _place: service.watch_place(&parts)?, parts, command };
     let batch = watch.next_batch().await?;
 
     // The first event must not have an id that is after changes that the client has not received.

@@ -11,7 +11,10 @@ use quorate_redis::{
 use quorate_runtime::{Access, Principal, now};
 
 use super::{Service, lock, registry::Entry, scripts::Caller, slow_log::SLOW};
-use crate::admin::traffic::Request;
+use crate::{
+    admin::traffic::Request,
+    token_slots::{NoSlot, TokenHash, TokenSlot},
+};
 
 /// An open connection, which the metrics count.
 pub(super) struct Client<'a> {
@@ -21,6 +24,8 @@ pub(super) struct Client<'a> {
     access: Arc<Access>,
     password: Option<Bytes>,
     principal: Principal,
+    /// The connection's place in the share of its token.
+    slot: Option<Result<TokenSlot, NoSlot>>,
 }
 
 impl<'a> Client<'a> {
@@ -29,11 +34,29 @@ impl<'a> Client<'a> {
         service.status.connections.inc();
         service.statistics.connections.fetch_add(1, Ordering::Relaxed);
         let access = service.access.current();
-        Self { service, entry, principal: access.client(None), access, password: None }
+        Self { service, entry, principal: access.client(None), access, password: None, slot: None }
     }
 
     pub(super) const fn principal(&self) -> &Principal {
         &self.principal
+    }
+
+    /// `None` unless the cluster has several client tokens.
+    pub(super) fn token_among_several(&self) -> Option<TokenHash> {
+        let has_several = self.access.clients.as_ref().is_some_and(|tokens| tokens.len() > 1);
+        has_several.then(|| TokenHash::of(self.password.as_deref()))
+    }
+
+    /// Whether the token that the client has sent has too many connections.
+    pub(super) const fn lacks_slot(&self) -> bool {
+        matches!(self.slot, Some(Err(_)))
+    }
+
+    /// Logs that the client holds too much of a shared limit.
+    pub(super) fn note_limited(&self, message: &str) {
+        let mut client = self.entry.describe();
+        client.token = self.principal.token_name().map(|it| it.to_string());
+        self.service.events.limited_clients.note(message, &client);
     }
 
     /// Notes a request for `quorate top` and `SLOWLOG`.
@@ -62,6 +85,7 @@ impl Drop for Client<'_> {
     fn drop(&mut self) {
         self.service.status.connections.dec();
         self.service.registry.remove(self.entry.id);
+        self.service.memory.release(self.entry.id);
     }
 }
 
@@ -80,6 +104,9 @@ impl Host for Client<'_> {
         if is_accepted {
             let password = password.filter(|_| self.requires_password());
             (self.principal, self.password) = (principal, password.cloned());
+            self.slot = None; // it must not count against the new one
+            self.slot =
+                password.map(|it| self.service.connection_slots.take(Some(it), &self.access));
         } else {
             self.service
                 .events

@@ -3,6 +3,7 @@
 //! Many clients send a whole pipeline before they read any reply, so reading continues while replies wait to be written.
 //! However the connection ends, the commands that have started run to their end, so that no transaction is left half done.
 
+mod accounting;
 mod monitoring;
 mod replies;
 
@@ -24,7 +25,6 @@ use futures_util::{
 use quorate_redis::{
     Action, Command, Host, KeyspaceCommand, Pipeline, Reply, RequestLimits, Session, Watch,
 };
-use quorate_runtime::Held;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     sync::watch,
@@ -37,6 +37,7 @@ use super::{
     client::Client,
     input::{Input, READ_BYTES},
     keyspace,
+    memory::{Holding, MAX_STALL},
     output::{self, Linger, Output},
     pubsub::PubSub,
     registry::Entry,
@@ -46,15 +47,11 @@ use super::{
     store::Executed,
 };
 
-/// The memory that a connection may use without taking it from the shared budget.
-const OWN_BYTES: usize = 64 << 10;
-/// The size of unsent replies at which no further command is started.
+/// The size of unsent and waiting replies at which no further command is started.
 const MAX_OUTPUT_BYTES: usize = 32 << 20;
 /// How long the client may read none of those replies before the connection assumes that it is blocked in sending, and reads ahead.
 const READ_AHEAD_AFTER: Duration = Duration::from_millis(100);
-/// Reading ahead leaves one of this many parts of the shared budget free.
-const HEADROOM_PARTS: usize = 4;
-/// This much is read ahead even without that headroom, so that a client that has sent everything is not taken for blocked.
+/// This much is read ahead even if the shared memory is short, so that a client that has sent everything is not taken for blocked.
 const MIN_READ_AHEAD_BYTES: usize = 256 << 10;
 /// How long the client may read nothing once there is no memory to read ahead.
 const DEADLOCK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -64,7 +61,9 @@ const LAST_PIPELINE: Duration = Duration::from_secs(1);
 /// The reason for which a connection is closed.
 #[derive(Debug, thiserror::Error)]
 enum Cause {
-    #[error("the node has no memory left for large requests and replies")]
+    #[error(
+        "the node is short of memory for large requests and replies, and this connection holds too much of it"
+    )]
     NoMemory,
     #[error("the client did not authenticate, finish its request or read its replies in time")]
     TooSlow,
@@ -89,7 +88,10 @@ struct Connection<'a> {
     /// `None` until the client uses pub/sub.
     pubsub: Option<Box<PubSub>>,
     output: Output,
-    memory: Held,
+    /// Its part of the shared memory, as last reported.
+    memory: Holding,
+    /// When a stalled connection last checked whether others need the values that it holds.
+    values_checked: Option<Instant>,
     /// Whether replies can still reach the client.
     is_replying: bool,
     is_reading_ahead: bool,
@@ -125,6 +127,8 @@ enum Event {
     Written(io::Result<()>),
     /// The client has stopped reading, and no further command can start.
     Blocked,
+    /// The client has read nothing for a while, and the waiting replies may hold large values.
+    StalledWithValues,
     Disconnect(Cause),
     Draining,
     DrainTimedOut,
@@ -148,7 +152,8 @@ pub(super) async fn serve(
         pubsub: None,
         pipeline: Pipeline::new(service.orders_pipelines),
         output: Output::default(),
-        memory: service.memory.hold(0).expect("nothing always fits"),
+        memory: Holding::default(),
+        values_checked: None,
         is_replying: true,
         is_reading_ahead: false,
         drain_timer: None,
@@ -231,6 +236,7 @@ impl<'a> Connection<'a> {
                 }
                 Event::PubSub => {}
                 Event::Blocked => self.is_reading_ahead = true,
+                Event::StalledWithValues => self.check_values(),
                 Event::Disconnect(cause) => self.disconnect(&cause),
                 Event::Draining => self.drain(),
                 Event::DrainTimedOut => self.stop_reading(),
@@ -252,6 +258,9 @@ impl<'a> Connection<'a> {
         }
         // A steady flow of messages must not keep the connection from writing and reading.
         let has_news = self.pubsub.as_mut().is_some_and(|it| it.poll(cx).is_ready());
+        if self.client.entry.take_eviction() {
+            return Poll::Ready(Event::Disconnect(Cause::NoMemory));
+        }
         if let Poll::Ready(result) = self.output.poll_write(socket, cx) {
             return Poll::Ready(Event::Written(result));
         }
@@ -302,12 +311,17 @@ impl<'a> Connection<'a> {
             (DEADLOCK_TIMEOUT, Event::Disconnect(Cause::NoMemory))
         } else if is_blocked {
             (READ_AHEAD_AFTER, Event::Blocked)
-        } else if !self.output.is_empty() || (self.memory.amount() > 0 && self.is_idle()) {
+        } else if !self.output.is_empty() || (self.memory.bytes > 0 && self.is_idle()) {
             (limits.write_timeout, too_slow)
         } else {
             return None;
         };
-        Some((*self.stalled_since.get_or_insert_with(Instant::now) + timeout, event))
+        let since = *self.stalled_since.get_or_insert_with(Instant::now);
+        let check = self.values_checked.map_or(since, |at| at.max(since)) + MAX_STALL;
+        Some(match self.pipeline.holds_values() && check < since + timeout {
+            true => (check, Event::StalledWithValues),
+            false => (since + timeout, event),
+        })
     }
 
     /// Encodes the replies that are ready, and handles the requests that may start, until neither is left.
@@ -346,7 +360,15 @@ impl<'a> Connection<'a> {
                 }
                 command => command,
             };
-            let action = self.session.handle(command, &mut self.client);
+            let mut action = self.session.handle(command, &mut self.client);
+            if self.client.lacks_slot() {
+                self.client
+                    .note_limited("rejecting a Redis connection, because its token has too many");
+                action = Action::Close(Reply::error(
+                    "ERR",
+                    "max number of clients reached for this token",
+                ));
+            }
             self.act(action, call);
         }
     }
@@ -471,7 +493,19 @@ impl<'a> Connection<'a> {
     /// Closes the connection as soon as the writes that have started have ended.
     fn disconnect(&mut self, cause: &Cause) {
         if self.is_replying {
-            tracing::debug!(%cause, "closing a Redis connection");
+            let message = format!("closing a Redis connection: {cause}");
+            match cause {
+                Cause::NoMemory | Cause::Backlog => self.client.note_limited(&message),
+                Cause::TooSlow if self.client.is_authenticated() => {
+                    self.client.note_limited(&message)
+                }
+                Cause::Interrupted => self
+                    .service
+                    .events
+                    .interrupted_subscribers
+                    .note(&message, &self.client.entry.describe()),
+                Cause::TooSlow | Cause::Killed => tracing::debug!("{message}"),
+            }
             self.service.status.disconnects.inc();
             // Otherwise the error would be taken for the reply to an earlier command, or land inside of one.
             if self.is_idle() && matches!(cause, Cause::NoMemory) {
@@ -488,14 +522,15 @@ impl<'a> Connection<'a> {
             || (self.is_reading_ahead
                 && self.client.is_authenticated()
                 && (self.input.memory_bytes() < MIN_READ_AHEAD_BYTES
-                    || self.service.memory.has(self.service.memory.limit() / HEADROOM_PARTS)))
+                    || self.service.memory.has_headroom()))
     }
 
     fn may_start(&self) -> bool {
         // A client without a token must not use up the shared memory with replies that it does not read.
-        let limit_bytes =
-            if self.client.is_authenticated() { MAX_OUTPUT_BYTES } else { READ_BYTES };
-        self.output.unsent_bytes() < limit_bytes
+        let unsent_bytes = self.output.unsent_bytes();
+        unsent_bytes < READ_BYTES
+            || (self.client.is_authenticated()
+                && unsent_bytes + self.pipeline.size_bytes() < MAX_OUTPUT_BYTES)
     }
 
     /// Whether a command has been parsed, and has no encoded reply yet.
@@ -519,7 +554,7 @@ impl<'a> Connection<'a> {
         self.pipeline.depends_on_more_input()
             && self.may_start()
             && self.client.is_authenticated()
-            && self.service.memory.has(self.service.memory.limit() / HEADROOM_PARTS)
+            && self.service.memory.has_headroom()
             && self.exclusive.is_none()
             && !self.held.as_ref().is_some_and(|command| command.spec().has_effect())
             && !self.session.has_queued_writes()
@@ -528,24 +563,5 @@ impl<'a> Connection<'a> {
 
     fn is_idle(&self) -> bool {
         !self.has_commands() && self.output.is_empty()
-    }
-
-    /// Takes the memory that the connection uses from the shared budget, or disconnects the client.
-    fn account(&mut self) {
-        if !self.memory.resize(self.shared_bytes()) {
-            self.disconnect(&Cause::NoMemory);
-            self.memory.resize(self.shared_bytes());
-        }
-    }
-
-    fn shared_bytes(&self) -> usize {
-        let requests = self.input.memory_bytes()
-            + self.held.as_ref().map_or(0, Command::size_bytes)
-            + self.session.queued_bytes();
-        let bytes = requests
-            + self.pipeline.size_bytes()
-            + self.output.memory_bytes()
-            + self.pubsub.as_ref().map_or(0, |it| it.memory_bytes());
-        bytes.saturating_sub(OWN_BYTES)
     }
 }

@@ -250,6 +250,7 @@ impl PubSub {
         self.is_resetting |= command == PubSubCommand::Reset;
         let lists_for =
             matches!(command, PubSubCommand::Channels(..)).then(|| client.principal().clone());
+        self.node.token = client.token_among_several().map(|it| it.0);
         let reply = self.node.execute(command).map(move |reply| match (reply, lists_for) {
             (Ok(NodeReply::PubSub(Reply::Array(mut names))), Some(principal)) => {
                 names.retain(

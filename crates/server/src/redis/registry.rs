@@ -35,6 +35,7 @@ pub(super) struct Entry {
     last_command: AtomicUsize,
     last_active_s: AtomicU64,
     is_killed: AtomicBool,
+    is_evicted: AtomicBool,
     pub(super) task: AtomicWaker,
 }
 
@@ -62,6 +63,14 @@ impl Registry {
         entries.len()
     }
 
+    /// Closes a connection whose memory others need.
+    pub(super) fn evict(&self, id: i64) {
+        if let Some(entry) = lock(&self.0).get(&id) {
+            entry.is_evicted.store(true, Relaxed);
+            entry.task.wake();
+        }
+    }
+
     fn select(&self, filters: &[ClientFilter]) -> Vec<Arc<Entry>> {
         lock(&self.0)
             .values()
@@ -83,6 +92,7 @@ impl Entry {
             last_command: usize::MAX.into(),
             last_active_s: 0.into(),
             is_killed: false.into(),
+            is_evicted: false.into(),
             task: AtomicWaker::new(),
         }
     }
@@ -99,6 +109,11 @@ impl Entry {
     /// Returns `true` once.
     pub(super) fn take_kill(&self) -> bool {
         self.is_killed.load(Relaxed) && self.is_killed.swap(false, Relaxed)
+    }
+
+    /// Returns `true` once.
+    pub(super) fn take_eviction(&self) -> bool {
+        self.is_evicted.load(Relaxed) && self.is_evicted.swap(false, Relaxed)
     }
 
     pub(super) fn describe(&self) -> TopClient {

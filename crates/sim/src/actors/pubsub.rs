@@ -169,7 +169,7 @@ impl PubSubClients {
     }
 
     fn submit(&mut self, index: usize, command: PubSubCommand, world: &mut World) {
-        let command = Command::PubSub { subscriber: index as u64, command };
+        let command = Command::PubSub { subscriber: index as u64, token: None, command };
         // The wait for a peer starts again after a pause of the node.
         let deadline =
             Some(crate::Deadline::after(Duration::from_secs(2)).with_wait(Duration::from_secs(1)));

@@ -76,7 +76,7 @@ impl View<'_> {
                 let cause = format!(
                     "because {own} has not delivered its hints to {target}. See /debug/hints on {own}"
                 );
-                stopped(own, &cause, is_short || self.has_failing_handoff(target, age))
+                stopped(own, &cause, is_overdue(age))
             }
             Some(PurgeDelay::Watch) if !is_overdue(stalled_for) => PurgeObstacle {
                 node: own,
@@ -101,12 +101,6 @@ impl View<'_> {
             }
             _ => return None,
         })
-    }
-
-    /// Old hints alone are no fault, because their target may just have returned.
-    fn has_failing_handoff(&self, target: NodeId, age: Duration) -> bool {
-        let mut targets = self.node.hints().targets(self.now.wall_ms);
-        age > MAX_ROUND && targets.any(|it| it.target == target && it.last_error.is_some())
     }
 }
 

@@ -97,6 +97,15 @@ struct Served {
     stopped: watch::Receiver<()>,
 }
 
+/// How the listener ends a connection.
+enum End {
+    /// After its current response.
+    Gracefully {
+        evicted_at: Option<Instant>,
+    },
+    AtOnce,
+}
+
 /// A source of connections. Tests implement it to inject accept errors.
 trait Accept: Send {
     fn accept(&mut self) -> impl Future<Output = io::Result<TcpStream>> + Send;
@@ -323,8 +332,9 @@ async fn serve_connection(
     let is_unused = || !connection_state.has_requests();
     let asked_to_end = async {
         tokio::select! {
-            () = last_call(&mut stopped, opened, is_unused) => None,
-            evicted_at = eviction(activity, opened, linger, is_unused) => Some(evicted_at),
+            () = last_call(&mut stopped, opened, is_unused) => End::Gracefully { evicted_at: None },
+            at = eviction(activity, opened, linger, is_unused) => End::Gracefully { evicted_at: Some(at) },
+            () = connection_state.stalled_with_memory(|| service.evicts_response()) => End::AtOnce,
         }
     };
     // `FuturesUnordered` polls the future only when its own waker fires, not on every request.
@@ -332,7 +342,8 @@ async fn serve_connection(
     let ended = tokio::select! {
         biased;
         ended = connection.as_mut() => ended,
-        Some(evicted_at) = asked_to_end.next() => {
+        Some(end) = asked_to_end.next() => {
+            let End::Gracefully { evicted_at } = end else { return };
             connection_state.close();
             connection.as_mut().graceful_shutdown();
             tokio::select! {

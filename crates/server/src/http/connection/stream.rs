@@ -4,7 +4,7 @@ use std::{
     pin::{Pin, pin},
     sync::{
         Arc, Mutex, OnceLock, PoisonError,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
     task::{Context, Poll, ready},
     time::Duration,
@@ -18,7 +18,8 @@ use hyper::{
 use quorate_runtime::Held;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
-    time::{Instant, Sleep, sleep},
+    sync::Notify,
+    time::{Instant, Sleep, sleep, sleep_until},
 };
 
 use super::{
@@ -26,7 +27,7 @@ use super::{
     idle::Activity,
     scan::{Ambiguity, Awaited, Scan, State},
 };
-use crate::http::hosts::Hosts;
+use crate::http::{hosts::Hosts, stall::Progress};
 
 /// A stream wrapper that inspects incoming bytes. It detects requests with an ambiguous length or
 /// target, malformed trailers, and headers that arrive too slowly.
@@ -71,6 +72,9 @@ pub(in crate::http) struct ConnectionState {
     is_closing: AtomicBool,
     /// The memory reservations of responses that have not been written yet.
     held: Mutex<Vec<Arc<Held>>>,
+    began_holding: Notify,
+    /// The bytes that were written since [`stalled_with_memory`](Self::stalled_with_memory) last looked.
+    written_bytes: AtomicUsize,
     /// The first `Host` that was accepted.
     host: OnceLock<HeaderValue>,
     /// Whether hyper has flushed all its output, so that its next write starts a new response.
@@ -98,6 +102,8 @@ impl<S> CheckedStream<S> {
             is_http_over: AtomicBool::new(false),
             is_closing: AtomicBool::new(false),
             held: Mutex::default(),
+            began_holding: Notify::new(),
+            written_bytes: AtomicUsize::new(0),
             host: OnceLock::new(),
             is_flushed: AtomicBool::new(true),
             has_fields: AtomicBool::new(false),
@@ -231,6 +237,30 @@ impl ConnectionState {
     /// Keeps a response's memory reservation until the response has been written.
     pub(super) fn hold(&self, held: Arc<Held>) {
         self.held.lock().unwrap_or_else(PoisonError::into_inner).push(held);
+        self.began_holding.notify_one();
+    }
+
+    /// Completes when a response with a memory reservation is stalled, and `evicts` decides that it must make room for others.
+    pub(super) async fn stalled_with_memory(&self, evicts: impl Fn() -> bool) {
+        let holds_memory = || {
+            self.held
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .iter()
+                .any(|it| it.amount() > 0)
+        };
+        loop {
+            self.began_holding.notified().await;
+            let mut progress = Progress::start();
+            self.written_bytes.store(0, Ordering::Relaxed);
+            while holds_memory() {
+                Box::pin(sleep_until(progress.period_end)).await;
+                progress.bytes = self.written_bytes.swap(0, Ordering::Relaxed);
+                if progress.end_period() && holds_memory() && evicts() {
+                    return;
+                }
+            }
+        }
     }
 
     /// Whether the `Host` value `named` is allowed by `hosts`. The first allowed value is cached
@@ -328,6 +358,9 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for CheckedStream<S> {
     ) -> Poll<io::Result<usize>> {
         let written = self.poll_answer(cx, bufs);
         self.is_stalled |= written.is_pending();
+        if let Poll::Ready(Ok(bytes)) = written {
+            self.connection_state.written_bytes.fetch_add(bytes, Ordering::Relaxed);
+        }
         written
     }
 

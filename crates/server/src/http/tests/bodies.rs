@@ -162,6 +162,20 @@ async fn bodies_share_a_limit_and_give_it_back() {
 }
 
 #[tokio::test]
+async fn a_stalled_body_ends_when_it_holds_most_of_the_memory() {
+    let server = start_with(|settings| {
+        settings.limits.max_body_bytes_in_flight = 10;
+        let hour = Duration::from_secs(3_600);
+        (settings.limits.body_grace, settings.limits.body_timeout) = (hour, hour);
+    })
+    .await;
+    let mut stalled = server.connect().await;
+    stalled.send(format!("{PUT}Content-Length: 10\r\n\r\n123456789")).await;
+    stalled.reply().await.assert_problem(408, &[]);
+    assert_eq!(server.call("PUT /kv/b", "", "123456789").await.status, 204);
+}
+
+#[tokio::test]
 async fn what_was_only_announced_takes_no_room_from_others() {
     let server = start_with(|settings| settings.limits.max_body_bytes_in_flight = 10).await;
     let mut idle = server.connect().await;

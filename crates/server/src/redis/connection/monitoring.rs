@@ -1,5 +1,6 @@
 //! Reports the commands of a connection to the statistics, `CLIENT LIST`, `quorate top` and the log.
 
+use quorate_node::internal::TOO_MANY_SUBSCRIPTIONS;
 use quorate_redis::{CommandSpec, Database, Family, Reply};
 use tokio::time::Instant;
 
@@ -19,6 +20,13 @@ impl Connection<'_> {
             || spec.changes_subscriptions()
         {
             entry.set_state(self.session.state(), self.client.principal().token_name().cloned());
+        }
+        if let (true, Reply::Error(text)) = (spec.changes_subscriptions(), reply)
+            && let Some(cause) = text.strip_prefix(b"ERR ")
+            && cause.starts_with(TOO_MANY_SUBSCRIPTIONS.as_bytes())
+        {
+            self.client
+                .note_limited(&format!("rejecting a subscription: {}", cause.escape_ascii()));
         }
         if !call.has_operations {
             // These commands wait only for the replies before theirs.

@@ -3,7 +3,7 @@
 use quorate_redis::{Protocol, Reply};
 use tokio::time::Instant;
 
-use super::{Cause, Connection, HEADROOM_PARTS, MAX_OUTPUT_BYTES, OWN_BYTES};
+use super::{Cause, Connection, MAX_OUTPUT_BYTES};
 use crate::redis::{
     pubsub::{PubSub, is_deferred},
     statistics::Call,
@@ -37,12 +37,7 @@ impl Connection<'_> {
             {
                 return self.disconnect(&Cause::Interrupted);
             }
-            // Slow subscribers leave memory for the other clients.
-            let memory = &self.service.memory;
-            let lacks_room = || !memory.has(memory.limit() / HEADROOM_PARTS);
-            if pubsub.backlog_bytes() > MAX_OUTPUT_BYTES
-                || (pubsub.backlog_bytes() > 16 * OWN_BYTES && lacks_room())
-            {
+            if pubsub.backlog_bytes() > MAX_OUTPUT_BYTES {
                 return self.disconnect(&Cause::Backlog);
             }
             let Some((reply, protocol, call)) = pubsub.pop_reply(&mut self.session) else { return };
