@@ -12,6 +12,10 @@ const SCRIPT_TIMEOUT: &[u8] = b"ERR script exceeded the time limit";
 
 impl Connection<'_> {
     pub(super) fn note_reply(&self, reply: &Reply, call: Call, now: Instant) {
+        // This is the health check of a proxy, which has no token and expects `NOAUTH`.
+        if call.is("ping") && reply.has_code("NOAUTH") {
+            return;
+        }
         self.service.count(call.spec.map(CommandSpec::family), reply);
         self.service.statistics.count(call, reply, now);
         let (Some(spec), entry) = (call.spec, &self.client.entry) else { return };
