@@ -24,7 +24,7 @@ mod text;
 mod values;
 mod zones;
 
-use std::{fmt, path::Path, time::Duration};
+use std::{fmt, net::IpAddr, path::Path, time::Duration};
 
 use quorate_record::{MAX_VALUE_BYTES, NodeId};
 use quorate_storage::DEFAULT_MAX_PROMISES;
@@ -40,7 +40,7 @@ pub use values::{
 };
 
 use self::load::Purpose;
-use crate::http::Access;
+use crate::{http::Access, proxy_protocol::TrustedProxies};
 
 /// The maximum size of a configuration file, in bytes.
 pub const MAX_CONFIG_BYTES: usize = 64 * 1024;
@@ -140,6 +140,7 @@ pub struct ClusterConfig {
     pub(crate) default_addrs: [Option<String>; 2],
     /// The top-level `redis_addr`, as written.
     pub(crate) default_redis_addr: Option<String>,
+    pub(crate) trusted_proxies: TrustedProxies,
 }
 
 /// When a read repairs the stale replicas that it finds.
@@ -240,6 +241,7 @@ impl ClusterConfig {
             warnings: Vec::new(),
             default_addrs: [None, None],
             default_redis_addr: None,
+            trusted_proxies: TrustedProxies::default(),
         }
     }
 
@@ -423,6 +425,20 @@ impl ClusterConfig {
     #[must_use]
     pub fn required_tls(&self) -> Option<&TlsFiles> {
         self.tls.as_ref().filter(|_| !self.tls_optional)
+    }
+
+    /// Whether nodes accept the PROXY protocol from any address.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_trusted_proxies(&self) -> bool {
+        !self.trusted_proxies.is_empty()
+    }
+
+    /// Whether nodes accept the PROXY protocol from `ip`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn trusts_proxy(&self, ip: IpAddr) -> bool {
+        self.trusted_proxies.contains(ip)
     }
 
     /// Returns the node with this id.

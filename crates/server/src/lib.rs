@@ -14,6 +14,7 @@ mod memory;
 mod open_files;
 mod outage;
 mod own_addresses;
+mod proxy_protocol;
 #[cfg(feature = "redis")]
 mod redis;
 mod required_auth;

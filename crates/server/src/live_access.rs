@@ -6,7 +6,7 @@ use std::{
 use quorate_transport::Secrets;
 use tokio::sync::{Notify, futures::Notified};
 
-use crate::http::Access;
+use crate::{config::ClusterConfig, http::Access, proxy_protocol::TrustedProxies};
 
 /// The tokens and secrets of a running node, which can be replaced without a restart. Clones share
 /// the same state.
@@ -17,6 +17,7 @@ struct Inner {
     current: RwLock<Arc<Access>>,
     /// The cluster secrets from `current`, in the form that the peer handshake uses.
     peers: Option<Secrets>,
+    proxies: RwLock<TrustedProxies>,
     replaced: Notify,
     last_reload: RwLock<ReloadOutcome>,
 }
@@ -47,6 +48,7 @@ impl LiveAccess {
         Self(Arc::new(Inner {
             current: RwLock::new(Arc::new(access)),
             peers,
+            proxies: RwLock::default(),
             replaced: Notify::new(),
             last_reload: RwLock::default(),
         }))
@@ -73,6 +75,17 @@ impl LiveAccess {
         *self.0.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(access);
         self.0.replaced.notify_waiters();
         Ok(())
+    }
+
+    /// Applies the `trusted_proxies` of `config` to new connections.
+    #[doc(hidden)]
+    pub fn replace_proxies(&self, config: &ClusterConfig) {
+        *self.0.proxies.write().unwrap_or_else(PoisonError::into_inner) =
+            config.trusted_proxies.clone();
+    }
+
+    pub(crate) fn proxies(&self) -> TrustedProxies {
+        self.0.proxies.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Notes for the node's warnings whether a reload has failed, and which changed settings it has ignored.

@@ -133,6 +133,7 @@ async fn serve(
     let place = config.node(id).ok_or(ServeError::UnknownNode(id))?;
     let addr = listen.unwrap_or_else(|| place.listen_addr());
     let access = access.unwrap_or_else(|| LiveAccess::new(config.access.clone()));
+    access.replace_proxies(&config);
     let tls = match tls {
         None => config.load_tls(id, Path::new("nodes.json"))?,
         loaded => loaded,

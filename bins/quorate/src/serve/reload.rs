@@ -35,7 +35,7 @@ pub(super) async fn stop_asked(signals: Signals, reload: Reload) {
     }
 }
 
-/// The settings that SIGHUP reloads: certificates, tokens and secrets. All other settings require a restart.
+/// The settings that SIGHUP reloads: certificates, tokens, secrets and trusted proxies. All other settings require a restart.
 pub(super) struct Reload {
     pub(super) id: NodeId,
     /// The configuration with which the node has started.
@@ -60,6 +60,7 @@ impl Reload {
         }
         if let Ok(config) = &config {
             self.access.note_listed_peers(config.nodes.iter().any(|node| node.id != self.id));
+            self.access.replace_proxies(config);
         }
         let replaced = config.and_then(|config| self.replace_access(config));
         self.access.note_reload(replaced.is_err() || matches!(certificates, Some(Err(_))), ignored);

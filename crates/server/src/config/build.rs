@@ -15,7 +15,7 @@ use super::{
     fields::{Bytes, Fields, Millis, Problems, Read, Seconds},
     zones,
 };
-use crate::http::Access;
+use crate::{http::Access, proxy_protocol::parse_network};
 
 /// Every field of a `nodes.json`; `docs/reference/configuration.md` describes them.
 pub(super) const FIELDS: &[&str] = &[
@@ -47,6 +47,7 @@ pub(super) const FIELDS: &[&str] = &[
     "max_clock_skew_ms",
     "cluster",
     "allowed_hosts",
+    "trusted_proxies",
     "client_auth",
     "client_tokens",
     "monitoring_tokens",
@@ -146,6 +147,11 @@ pub(super) fn build(
             Err(what) => problems.add(&path, what),
         }
     }
+    let proxies = fields.take_list("trusted_proxies", problems).into_iter();
+    let proxies = proxies.filter_map(|(path, value)| {
+        String::read(value).and_then(parse_network).map_err(|what| problems.add(&path, what)).ok()
+    });
+    config.trusted_proxies = proxies.collect();
     let (access, access_warnings) = access(&mut fields, folder, current, problems);
     config.access = access;
     config.tls = tls(&mut fields, &config.nodes, folder, problems);

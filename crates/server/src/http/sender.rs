@@ -14,7 +14,7 @@ use crate::admin::traffic::{LAST_COMMAND, Request};
 const COMMANDS: [&str; 4] = ["HTTP GET", "HTTP PUT", "HTTP DELETE", "HTTP UPDATE"];
 
 tokio::task_local! {
-    /// The other end of the connection that the task serves.
+    /// The client of the connection that the task serves, which may be behind a proxy.
     pub(super) static ADDR: Option<SocketAddr>;
 }
 

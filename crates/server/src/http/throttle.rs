@@ -12,6 +12,10 @@ pub(crate) struct Throttle {
 }
 
 impl Throttle {
+    pub(crate) const fn new() -> Self {
+        Self { period: AtomicU64::new(0), lines: AtomicU64::new(0) }
+    }
+
     /// Returns `None` if the limit for this period is reached. Otherwise returns the number of
     /// suppressed lines that have not been reported yet.
     pub(crate) fn pass(&self, period: u64) -> Option<u64> {

@@ -153,7 +153,7 @@ impl Connections {
         self.rejections.len() < service.limits.max_refusals.max(1)
     }
 
-    fn reject(&mut self, socket: TcpStream, service: &Service) {
+    fn reject(&mut self, mut socket: TcpStream, service: &Service) {
         service.status.disconnects.inc();
         if !self.has_room_to_reject(service) {
             // The send buffer of a new socket is empty, so this does not block.
@@ -161,17 +161,22 @@ impl Connections {
             return;
         }
         let (tls, error) = (service.tls.clone(), Some(Reply::error("ERR", TOO_MANY_CLIENTS)));
+        let proxies = service.access.proxies();
         self.rejections.spawn(async move {
             let Some(tls) = tls else {
                 return output::close(socket, error, Linger::REJECTED).await;
             };
-            if let Ok(Ok((stream, _))) = timeout(REJECTED_HANDSHAKE, tls.accept(socket)).await {
+            let handshake = async {
+                proxies.client_addr(&mut socket).await?;
+                tls.accept(socket).await.ok()
+            };
+            if let Ok(Some((stream, _))) = timeout(REJECTED_HANDSHAKE, handshake).await {
                 output::close(stream, error, Linger::REJECTED).await;
             }
         });
     }
 
-    fn start(&mut self, socket: TcpStream, port: u16, service: &Arc<Service>) {
+    fn start(&mut self, mut socket: TcpStream, port: u16, service: &Arc<Service>) {
         let tuned = socket
             .set_nodelay(true)
             .and_then(|()| SockRef::from(&socket).set_tcp_keepalive(&KEEPALIVE));
@@ -182,9 +187,16 @@ impl Connections {
             return self.reject(socket, service);
         }
         self.last_id += 1;
-        let entry = Arc::new(Entry::new(self.last_id, port, &socket));
-        let (service, mut stopped) = (Arc::clone(service), self.stop.subscribe());
+        let (id, service, mut stopped) = (self.last_id, Arc::clone(service), self.stop.subscribe());
         self.tasks.spawn(async move {
+            let proxies = service.access.proxies();
+            let addr = tokio::select! {
+                biased;
+                addr = proxies.client_addr(&mut socket) => addr,
+                _ = stopped.changed() => None,
+            };
+            let Some(addr) = addr else { return };
+            let entry = Arc::new(Entry::new(id, port, addr, &socket));
             let tls = match &service.tls {
                 Some(tls) if !tls.is_plaintext(&socket).await => Some(tls),
                 _ => None,
@@ -196,10 +208,10 @@ impl Connections {
                 };
                 if is_tls {
                     let cause = "this node has no TLS: use redis:// instead of rediss://";
-                    crate::handshakes::log_failure(&io::Error::new(
-                        io::ErrorKind::InvalidData,
-                        cause,
-                    ));
+                    crate::handshakes::log_failure(
+                        &io::Error::new(io::ErrorKind::InvalidData, cause),
+                        Some(addr),
+                    );
                     return output::close(
                         socket,
                         Some(Reply::error("ERR", cause)),
@@ -217,7 +229,7 @@ impl Connections {
                 };
                 match accepted {
                     Ok((stream, _)) => connection::serve(stream, entry, &service, stopped).await,
-                    Err(error) => crate::handshakes::log_failure(&error),
+                    Err(error) => crate::handshakes::log_failure(&error, Some(addr)),
                 }
             })
             .await;

@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeMap,
+    net::SocketAddr,
     sync::{
         Arc, Mutex,
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed},
@@ -81,11 +82,11 @@ impl Registry {
 }
 
 impl Entry {
-    pub(super) fn new(id: i64, port: u16, socket: &TcpStream) -> Self {
+    pub(super) fn new(id: i64, port: u16, client: SocketAddr, socket: &TcpStream) -> Self {
         Self {
             id,
             port,
-            addr: describe_peer(socket.peer_addr().ok()),
+            addr: describe_peer(Some(client)),
             local_addr: describe_peer(socket.local_addr().ok()),
             opened: Instant::now(),
             state: Mutex::default(),

@@ -210,11 +210,23 @@ fn report(ended: Result<(), JoinError>) {
     }
 }
 
-async fn connection(socket: TcpStream, registered: Registered, served: Served) {
+async fn connection(mut socket: TcpStream, registered: Registered, mut served: Served) {
     if let Err(error) = tune(&socket, served.service.settings().limits.write_timeout) {
         tracing::debug!(%error, "cannot set socket options");
     }
-    let (opened, addr) = (Instant::now(), socket.peer_addr().ok());
+    let (opened, linger) = (Instant::now(), served.service.settings().limits.linger);
+    let addr = match served.service.node().environment().map(|it| it.access.proxies()) {
+        None => socket.peer_addr().ok(),
+        Some(proxies) => tokio::select! {
+            biased;
+            addr = proxies.client_addr(&mut socket) => match addr {
+                Some(addr) => Some(addr),
+                None => return,
+            },
+            () = last_call(&mut served.stopped, opened, || true) => return,
+            _ = eviction(&registered.0, opened, linger, || true) => return,
+        },
+    };
     match served.service.settings().tls.clone() {
         None => ADDR.scope(addr, serve_connection(socket, opened, registered, None, served)).await,
         // Boxed, so that plaintext connections do not pay for the size of the TLS future.
@@ -243,7 +255,7 @@ async fn encrypted(
     };
     match accepted {
         Ok((stream, shown)) => serve_connection(stream, opened, registered, shown, served).await,
-        Err(error) => crate::handshakes::log_failure(&error),
+        Err(error) => crate::handshakes::log_failure(&error, ADDR.get()),
     }
 }
 
