@@ -1,9 +1,11 @@
 //! Finding the keys and the clients that cause load.
 
-use quorate_tests::{Cluster, PATIENCE, eventually_some, resp::words, run};
+use quorate_tests::{Cluster, PATIENCE, eventually_some, exchange, resp::words, run, signal};
+use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::{cluster_of, metric};
+use crate::warnings::set_field;
 
 pub(crate) const OPERATOR_TOKEN: &str = "operator-token-of-32-characters-";
 const MONITORING_TOKEN: &str = "monitoring-token-of-32-characters";
@@ -93,4 +95,32 @@ fn clients_are_listed_logged_and_killed() {
         node.wait_for_log(line);
     }
     assert!(!node.log().contains("guessed"));
+}
+
+#[test]
+fn top_tells_the_tokens_of_a_rotation_apart_and_shows_clients_behind_a_proxy() {
+    let token = |text| json!({"token": text, "name": "shop"});
+    let cluster = cluster_of(1)
+        .field("client_auth", "token")
+        .field("client_tokens", json!([token("old")]))
+        .field("trusted_proxies", json!(["127.0.0.1"]))
+        .start();
+    let node = cluster.node("n1");
+    let (mut old, mut direct) = (node.redis(), node.redis());
+    old.send(b"PROXY TCP4 192.0.2.7 192.0.2.1 4000 6379\r\n");
+    old.expect("AUTH old", "+OK");
+    set_field(&cluster, "client_tokens", json!([token("old"), token("new")]));
+    assert!(signal(node.pid(), Signal::HUP));
+    node.wait_for_log("read the tokens");
+    let request = b"PROXY TCP6 2001:db8::7 2001:db8::1 4000 9001\r\n\
+        GET /kv/a HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer new\r\n\r\n";
+    eventually_some("both tokens are listed", PATIENCE, || {
+        old.expect("GET a", "nil");
+        assert_eq!(exchange(node.addr(), request).unwrap().status, 404);
+        let top = run(&["top", "--once", "--node", &node.addr().to_string()]).stdout;
+        let rows =
+            ["192.0.2.7:4000, token shop (1 of 2)", "[2001:db8::7]:4000, token shop (2 of 2)"];
+        if rows.iter().all(|row| top.contains(row)) { Ok(()) } else { Err(top) }
+    });
+    direct.expect("AUTH new; CLIENT KILL ADDR 192.0.2.7:4000 USER shop", ":1");
 }

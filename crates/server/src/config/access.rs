@@ -1,4 +1,4 @@
-use std::{fs::File, io::ErrorKind, path::Path};
+use std::{collections::BTreeMap, fs::File, io::ErrorKind, path::Path};
 
 use quorate_transport::is_private;
 use rustix::process::geteuid;
@@ -31,7 +31,8 @@ pub(super) fn access(
     let is_asked = is_asked.unwrap_or(false);
     let mut reader =
         Reader { folder, problems, is_reload: current.is_some(), warnings: Vec::new() };
-    let clients = reader.list(fields, "client_tokens", true, check_token);
+    let mut clients = reader.list(fields, "client_tokens", true, check_token);
+    number_equal_names(&mut clients);
     if is_asked && clients.is_empty() && !reader.problems.has("client_tokens[0]") {
         let what = "is \"token\", but client_tokens is empty, so every client would be rejected; add a token";
         reader.report_no_tokens("client_auth", what);
@@ -172,6 +173,20 @@ impl Reader<'_> {
                 })
                 .collect(),
         )
+    }
+}
+
+/// Tells apart the tokens that share a name, as during a rotation: `shop (1 of 2)`, in the order of the configuration.
+fn number_equal_names(tokens: &mut [Token]) {
+    let mut by_name = BTreeMap::<_, Vec<_>>::new();
+    for name in tokens.iter_mut().filter_map(|token| token.name.as_mut()) {
+        by_name.entry(name.clone()).or_default().push(name);
+    }
+    for names in by_name.into_values().filter(|names| names.len() > 1) {
+        let count = names.len();
+        for (name, number) in names.into_iter().zip(1..) {
+            *name += &format!(" ({number} of {count})");
+        }
     }
 }
 

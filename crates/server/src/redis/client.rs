@@ -77,6 +77,7 @@ impl<'a> Client<'a> {
         let access = self.service.access.current();
         if !Arc::ptr_eq(&access, &self.access) {
             (self.principal, self.access) = (access.client(self.password.as_deref()), access);
+            self.entry.set_token(self.principal.token_name().cloned());
         }
     }
 }

@@ -102,6 +102,10 @@ impl Entry {
         *lock(&self.state) = (session, token);
     }
 
+    pub(super) fn set_token(&self, token: Option<Arc<str>>) {
+        lock(&self.state).1 = token;
+    }
+
     pub(super) fn note_command(&self, spec: &'static CommandSpec, now: Instant) {
         self.last_command.store(spec.index(), Relaxed);
         self.last_active_s.store((now - self.opened).as_secs(), Relaxed);
@@ -129,7 +133,7 @@ impl Entry {
             ClientFilter::OtherThan(id) => *id != self.id,
             ClientFilter::Addr(addr) => *addr == self.addr,
             ClientFilter::LocalAddr(addr) => *addr == self.local_addr,
-            ClientFilter::User(user) => user == lock(&self.state).1.as_deref().unwrap_or("default"),
+            ClientFilter::User(user) => user == user_name(lock(&self.state).1.as_deref()),
             ClientFilter::IsSubscribed(wanted) => *wanted == lock(&self.state).0.is_subscribed,
         }
     }
@@ -146,8 +150,13 @@ impl Entry {
             CommandSpec::all()
                 .get(self.last_command.load(Relaxed))
                 .map_or("NULL", CommandSpec::name),
-            token.as_deref().unwrap_or("default"),
+            user_name(token.as_deref()),
             if session.protocol == Protocol::Resp3 { 3 } else { 2 },
         )
     }
+}
+
+/// The tokens that share a name are one user, as a Redis user can have several passwords. Their numbers follow a space.
+fn user_name(token: Option<&str>) -> &str {
+    token.and_then(|token| token.split(' ').next()).unwrap_or("default")
 }
