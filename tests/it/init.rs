@@ -1,9 +1,16 @@
 //! `quorate init`. `scripts/check/guide.py` installs and operates the result.
 
-use std::fs;
+use std::{fs, time::Duration};
 
-use quorate_tests::{Cluster, PATIENCE, eventually, run_in};
+use quorate_tests::{Cluster, Finished, PATIENCE, eventually, run_in};
+use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, date_time_ymd};
+use rustls::{
+    RootCertStore,
+    client::{WebPkiServerVerifier, danger::ServerCertVerifier},
+    pki_types::{CertificateDer, UnixTime, pem::PemObject},
+};
 use serde_json::json;
+use tempfile::TempDir;
 
 #[test]
 fn mistakes_write_nothing_and_an_existing_directory_is_kept() {
@@ -53,4 +60,141 @@ fn a_certificate_that_expires_soon_causes_a_warning_until_it_is_renewed() {
     cluster.node("n1").wait_for_log("reloaded the certificates");
     let status = status();
     assert!(status.contains("n1") && !status.contains("certificate"), "{status}");
+}
+
+/// The directory `cluster` from `quorate init`.
+struct Files(TempDir);
+
+impl Files {
+    fn new(args: &str) -> Self {
+        let files = Self(tempfile::tempdir().unwrap());
+        files.init(args);
+        files
+    }
+
+    fn try_init(&self, args: &str) -> Finished {
+        run_in(self.0.path(), &format!("init {args}").split(' ').collect::<Vec<_>>(), &[])
+    }
+
+    #[track_caller]
+    fn init(&self, args: &str) -> Finished {
+        let finished = self.try_init(args);
+        assert_eq!(finished.code, Some(0), "{finished:?}");
+        finished
+    }
+
+    #[track_caller]
+    fn expect_failure(&self, args: &str, message: &str) {
+        let finished = self.try_init(args);
+        assert!(finished.code != Some(0) && finished.stderr.contains(message), "{finished:?}");
+    }
+
+    fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.0.path().join("cluster").join(name)).unwrap()
+    }
+
+    fn write(&self, name: &str, content: impl AsRef<[u8]>) {
+        fs::write(self.0.path().join("cluster").join(name), content).unwrap();
+    }
+
+    /// Replaces the CA with one that is valid between these days, counted from today.
+    fn replace_ca(&self, days: [i64; 2]) -> String {
+        let today = i64::try_from(UnixTime::now().as_secs() / 86_400).unwrap();
+        let mut params = CertificateParams::default();
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        [params.not_before, params.not_after] = days.map(|day| {
+            date_time_ymd(1970, 1, 1) + Duration::from_secs((today + day).unsigned_abs() * 86_400)
+        });
+        let key = KeyPair::generate().unwrap();
+        self.write("ca/ca.key", key.serialize_pem());
+        self.write("ca/ca.crt", params.self_signed(&key).unwrap().pem());
+        self.read("ca/ca.crt")
+    }
+}
+
+#[test]
+fn no_certificate_is_handed_out_that_would_be_rejected() {
+    let files = Files::new("db1");
+    let [certificate, ca, hosts] =
+        ["n1/tls/n1.crt", "tls/ca.crt", "hosts.json"].map(|it| files.read(it));
+    files.write("hosts.json", hosts.replace("db1", "db9"));
+    files.expect_failure("update", "not valid for db9");
+    files.write("hosts.json", hosts.replace("\"n1\"", "\"../n1\""));
+    files.expect_failure("renew", "cannot be the id");
+    files.write("hosts.json", hosts);
+    files.write("ca/ca.key", KeyPair::generate().unwrap().serialize_pem());
+    files.expect_failure("renew", "is not the key of");
+    for (days, message) in [([-9, -1], "expired"), ([2, 9], "clock"), ([-9, 5], "must include")] {
+        files.replace_ca(days);
+        files.expect_failure("renew", message);
+        files.expect_failure("add db2", message);
+    }
+    files.write("tls/ca.crt", files.read("ca/ca.crt"));
+    files.expect_failure("update", "has not signed it");
+    assert_eq!([files.read("n1/tls/n1.crt"), files.read("n1/tls/ca.crt")], [certificate, ca]);
+
+    let warnings = files.init("renew").stderr;
+    assert!(warnings.contains("the CA expires") && warnings.contains("n1 expires"), "{warnings}");
+}
+
+#[test]
+fn edited_files_are_read_as_nodes_read_them_and_other_programs_get_plain_ones() {
+    let files = Files::new("db1 --proxy lb");
+    let (ca, token) = (files.read("tls/ca.crt"), files.read("client.token"));
+    let hosts = format!("// ours\n{}", files.read("hosts.json").replace("}\n  ]", "},\n  ]"));
+    let hosts = hosts.replace(": 9001,", ": 9001.0,");
+    files.write("hosts.json", &hosts);
+    files.write("client.token", format!("{} #{}", token.trim(), "comment".repeat(5)));
+    files.write("tls/ca.crt", ca.lines().map(|line| format!("  {line}\n")).collect::<String>());
+    files.expect_failure("revoke client", "has only one token");
+    for name in ["nodes.json", "secret", "client.token", "tls/ca.crt", "ca/ca.crt", "ca/ca.key"] {
+        let text = format!("\u{feff}{}", files.read(name).replace('\n', "\r\n"));
+        files.write(name, text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>());
+    }
+    files.init("renew");
+    assert_eq!([files.read("client/token"), files.read("hosts.json")], [token.clone(), hosts]);
+    assert_eq!([files.read("client/ca.crt"), files.read("proxy/quorate-ca.crt")], [&*ca; 2]);
+    files.init("rotate client");
+    assert_eq!(files.read("n1/client.token").lines().count(), 2);
+    files.init("revoke client");
+    assert_eq!(files.read("n1/client.token"), files.read("client/token"));
+    assert_ne!(files.read("client/token"), token);
+}
+
+#[test]
+fn the_certificate_for_browsers_is_valid_only_for_the_hosts() {
+    let files = Files::new("db1.example");
+    let accepts = |name: &str| {
+        let key = KeyPair::from_pem(&files.read("ca/ca.key")).unwrap();
+        let issuer = Issuer::from_ca_cert_pem(&files.read("ca/ca.crt"), key).unwrap();
+        let params = CertificateParams::new([name.to_owned()]).unwrap();
+        let leaf = params.signed_by(&KeyPair::generate().unwrap(), &issuer).unwrap();
+        let mut roots = RootCertStore::empty();
+        let ca = CertificateDer::from_pem_slice(files.read("browser-ca.crt").as_bytes());
+        roots.add(ca.unwrap()).unwrap();
+        let verifier = WebPkiServerVerifier::builder(roots.into()).build().unwrap();
+        verifier
+            .verify_server_cert(leaf.der(), &[], &name.try_into().unwrap(), &[], UnixTime::now())
+            .is_ok()
+    };
+    let names = ["db1.example", "10.0.0.2", "bank.example", "10.0.0.3", "fd00::1"];
+    assert_eq!(names.map(accepts), [true, false, false, false, false]);
+    files.init("add 10.0.0.2");
+    assert_eq!(names.map(accepts), [true, true, false, false, false]);
+}
+
+#[test]
+fn the_proxy_sends_headers_only_while_the_nodes_accept_them() {
+    let files = Files::new("10.0.0.1 --proxy 10.0.0.10");
+    let config = files.read("nodes.json");
+    let field = r#""trusted_proxies": ["10.0.0.10"],"#;
+    for (text, is_trusted) in [(config.replace(field, ""), false), (config, true)] {
+        files.write("nodes.json", text);
+        let steps = files.init("update").stdout;
+        let proxy = files.read("proxy/haproxy.cfg");
+        assert!(proxy.contains("hard-stop-after"));
+        assert_eq!(proxy.contains("send-proxy-v2"), is_trusted);
+        let [nodes_at, proxy_at] = ["/install", "haproxy"].map(|it| steps.find(it).unwrap());
+        assert_eq!(nodes_at < proxy_at, is_trusted, "{steps}");
+    }
 }

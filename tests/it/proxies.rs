@@ -1,5 +1,7 @@
 //! Clusters behind HAProxy and nginx, with the configurations of `docs/proxies.md`.
 
+mod from_init;
+
 use std::{
     fs,
     io::{Read, Write},

@@ -188,6 +188,13 @@ impl Secret {
     }
 }
 
+/// Returns the tokens or secrets in the text of a file, without any comments.
+#[doc(hidden)]
+#[must_use]
+pub fn credentials_in_file(text: &str) -> Vec<&str> {
+    credentials::in_file(text).words
+}
+
 impl fmt::Debug for Secret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("(secret)")

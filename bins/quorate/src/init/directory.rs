@@ -3,17 +3,24 @@
 use std::{
     env,
     fs::{self, DirBuilder, Permissions},
-    io::Write,
+    io::{ErrorKind, Write},
     os::unix::fs::{DirBuilderExt, PermissionsExt},
     path::PathBuf,
 };
 
 use anyhow::{Context, Result, anyhow, ensure};
-use quorate_server::config::{ClusterConfig, Secret};
+use quorate_server::{
+    TlsFiles,
+    config::{ClusterConfig, credentials_in_file},
+};
 use ring::rand::{SystemRandom, generate};
 use tempfile::NamedTempFile;
 
-use super::hosts::Hosts;
+use super::{
+    certificate::Certificate,
+    haproxy,
+    hosts::{Hosts, Node},
+};
 use crate::args::init::Role;
 
 const FIXED_FILES: [(&str, &str); 4] = [
@@ -26,9 +33,15 @@ const FIXED_FILES: [(&str, &str); 4] = [
 pub(super) struct Directory(pub(super) PathBuf);
 
 impl Directory {
+    /// Reads a text file in any encoding that nodes accept.
     pub(super) fn read(&self, name: &str) -> Result<String> {
+        let text = quorate_text::decode(&self.read_bytes(name)?);
+        text.with_context(|| format!("cannot read {}", self.0.join(name).display()))
+    }
+
+    fn read_bytes(&self, name: &str) -> Result<Vec<u8>> {
         let path = self.0.join(name);
-        fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))
+        fs::read(&path).with_context(|| format!("cannot read {}", path.display()))
     }
 
     /// Replaces a file atomically. Only the owner can enter the directories.
@@ -51,34 +64,55 @@ impl Directory {
         write().with_context(|| format!("cannot write {}", path.display()))
     }
 
+    pub(super) fn remove(&self, name: &str) -> Result<()> {
+        let path = self.0.join(name);
+        match fs::remove_file(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            removed => removed.with_context(|| format!("cannot delete {}", path.display())),
+        }
+    }
+
     pub(super) fn hosts(&self) -> Result<Hosts> {
-        let text = self
-            .read("hosts.json")
-            .context("--dir must be a directory that `quorate init HOST...` has written")?;
-        let hosts: Hosts = serde_json::from_str(&text).context("hosts.json is invalid")?;
-        ensure!(!hosts.nodes.is_empty(), "hosts.json has no nodes");
-        Ok(hosts)
+        let path = self.0.join("hosts.json");
+        ensure!(
+            path.exists(),
+            "there is no {}; --dir must be a directory that `quorate init HOST...` has written",
+            path.display()
+        );
+        Hosts::read(&path)
     }
 
     /// Fails if a node would reject `nodes.json` or the credentials.
-    pub(super) fn check(&self) -> Result<()> {
-        ClusterConfig::load(self.0.join("nodes.json"))?;
-        Ok(())
+    pub(super) fn config(&self) -> Result<ClusterConfig> {
+        Ok(ClusterConfig::load(self.0.join("nodes.json"))?)
     }
 
-    pub(super) fn newest_token(&self, role: Role) -> Result<String> {
-        let tokens = Secret::new(&self.read(role.file())?);
-        tokens
-            .credentials()
-            .last()
-            .map(|it| (*it).to_owned())
-            .with_context(|| format!("{} has no token", role.file()))
+    /// The certificates of the authorities that nodes and clients trust.
+    pub(super) fn trusted_path(&self) -> PathBuf {
+        self.0.join("tls/ca.crt")
+    }
+
+    /// The files that `node` gets.
+    pub(super) fn tls_files(&self, node: &Node) -> TlsFiles {
+        let [cert, key] = ["crt", "key"].map(|it| self.0.join(node.tls_file(it)));
+        TlsFiles { cert, key, ca: self.trusted_path() }
+    }
+
+    /// The tokens of a role, oldest first.
+    pub(super) fn tokens(&self, role: Role) -> Result<Vec<String>> {
+        Ok(credentials_in_file(&self.read(role.file())?).into_iter().map(str::to_owned).collect())
     }
 
     /// Writes the directories of the nodes, the clients and the proxy, apart from the nodes' certificates.
     pub(super) fn distribute(&self, hosts: &Hosts) -> Result<()> {
-        self.write("hosts.json", serde_json::to_string_pretty(hosts)? + "\n")?;
-        let mut shared = ["nodes.json", "secret", "tls/ca.crt"].map(str::to_owned).to_vec();
+        // Rewriting the file drops its comments.
+        if !self.hosts().is_ok_and(|listed| listed == *hosts) {
+            self.write("hosts.json", serde_json::to_string_pretty(hosts)? + "\n")?;
+        }
+        // Other programs do not read all the forms that nodes accept.
+        let trusted: String =
+            Certificate::read_all(&self.trusted_path())?.iter().map(Certificate::pem).collect();
+        let mut shared = ["nodes.json", "secret"].map(str::to_owned).to_vec();
         for entry in fs::read_dir(&self.0)? {
             shared.extend(
                 entry?.file_name().into_string().ok().filter(|name| name.ends_with(".token")),
@@ -87,7 +121,8 @@ impl Directory {
         let binary = fs::read(env::current_exe()?)?;
         for node in &hosts.nodes {
             let own = |name: &str| format!("{}/{name}", node.id);
-            shared.iter().try_for_each(|name| self.write(&own(name), self.read(name)?))?;
+            shared.iter().try_for_each(|name| self.write(&own(name), self.read_bytes(name)?))?;
+            self.write(&own("tls/ca.crt"), &trusted)?;
             FIXED_FILES.iter().try_for_each(|(name, text)| self.write(&own(name), text))?;
             let options = own(&format!("{}.env", node.id));
             if !self.0.join(&options).exists() {
@@ -98,22 +133,26 @@ impl Directory {
                 self.write(&own("quorate"), &binary)?;
             }
             Self(self.0.join(&node.id))
-                .check()
+                .config()
                 .context("nodes get only the file secret, and files that are named NAME.token")?;
         }
-        let (authority, token) = (self.read("tls/ca.crt")?, self.newest_token(Role::Client)?);
-        self.write("client/ca.crt", &authority)?;
+        self.write("client/ca.crt", &trusted)?;
+        let token = self.tokens(Role::Client)?.pop();
+        let token = token.context("client.token has no token; run `quorate init rotate client`")?;
         self.write("client/profile", hosts.client_profile(&token))?;
         self.write("client/token", token + "\n")?;
-        let Some(config) = hosts.haproxy_config() else { return Ok(()) };
-        self.write("proxy/quorate-ca.crt", authority)?;
+        let Some(config) = haproxy::config(hosts, &self.config()?) else { return Ok(()) };
+        self.write("proxy/quorate-ca.crt", trusted)?;
         self.write("proxy/haproxy.cfg", config)
     }
 }
 
 /// A line with 256 random bits.
 pub(super) fn random_token() -> Result<String> {
-    let bytes = generate::<[u8; 32]>(&SystemRandom::new())
-        .map_err(|_| anyhow!("the system has no random numbers"))?;
-    Ok(bytes.expose().map(|byte| format!("{byte:02x}")).concat() + "\n")
+    Ok(random_bytes::<32>()?.map(|byte| format!("{byte:02x}")).concat() + "\n")
+}
+
+pub(super) fn random_bytes<const N: usize>() -> Result<[u8; N]> {
+    let bytes = generate(&SystemRandom::new());
+    Ok(bytes.map_err(|_| anyhow!("the system has no random numbers"))?.expose())
 }

@@ -1,10 +1,10 @@
 //! The hosts of a cluster, and the configuration files that name them.
 
-use std::net::IpAddr;
+use std::{net::IpAddr, path::Path};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use quorate_record::NodeId;
-use quorate_server::Tls;
+use quorate_server::{Tls, config::ClusterConfig};
 use serde::{Deserialize, Serialize};
 
 use crate::{Usage, args::init::InitArgs};
@@ -12,7 +12,7 @@ use crate::{Usage, args::init::InitArgs};
 /// The other entries of the directory that has one for each node.
 const RESERVED_IDS: [&str; 5] = ["ca", "client", "proxy", "secret", "tls"];
 
-#[derive(Serialize, Deserialize)]
+#[derive(PartialEq, Serialize, Deserialize)]
 pub(super) struct Hosts {
     pub(super) nodes: Vec<Node>,
     pub(super) proxy: Option<String>,
@@ -24,12 +24,20 @@ pub(super) struct Hosts {
     pub(super) origin: String,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(PartialEq, Serialize, Deserialize)]
 pub(super) struct Node {
     pub(super) id: String,
     pub(super) host: String,
     /// Whether it was added to a running cluster.
+    #[serde(default)]
     joins: bool,
+}
+
+impl Node {
+    /// The path of its certificate (`crt`) or key (`key`), relative to the directory of the cluster.
+    pub(super) fn tls_file(&self, extension: &str) -> String {
+        format!("{0}/tls/{0}.{extension}", self.id)
+    }
 }
 
 impl Hosts {
@@ -49,11 +57,37 @@ impl Hosts {
         Ok(hosts)
     }
 
+    /// Reads `hosts.json`, which has the syntax of `nodes.json`. Its ids and hosts are checked like those of the command line.
+    pub(super) fn read(path: &Path) -> Result<Self> {
+        let mut fields = ClusterConfig::fields_of(path)?;
+        let check = || {
+            // Some tools write whole numbers like 9001.0.
+            for name in ["port", "redis_port", "issued"] {
+                let number = fields.get(name).and_then(|it| it.as_f64()?.to_string().parse().ok());
+                let number: u16 =
+                    number.with_context(|| format!("{name} must be a whole number up to 65535"))?;
+                fields.insert(name.to_owned(), number.into());
+            }
+            let listed: Self = serde_json::from_value(fields.into())?;
+            ensure!(!listed.nodes.is_empty(), "it has no nodes");
+            let mut hosts = Self { nodes: Vec::new(), proxy: None, ..listed };
+            listed.nodes.iter().try_for_each(|it| hosts.push(&it.id, &it.host, it.joins))?;
+            hosts.set_proxy(listed.proxy.as_deref())?;
+            Ok(hosts)
+        };
+        check().with_context(|| format!("{} is invalid", path.display()))
+    }
+
     /// Adds the node `HOST` or `ID=HOST`, and returns its id.
     pub(super) fn add(&mut self, text: &str, joins: bool) -> Result<String> {
         self.issued += 1;
         let default_id = format!("n{}", self.issued);
         let (id, host) = text.split_once('=').unwrap_or((&default_id, text));
+        self.push(id, host, joins)?;
+        Ok(id.to_owned())
+    }
+
+    fn push(&mut self, id: &str, host: &str, joins: bool) -> Result<()> {
         let is_valid = NodeId::new(id).is_ok_and(Tls::can_name) && !RESERVED_IDS.contains(&id);
         ensure!(is_valid, Usage(format!("{id:?} cannot be the id of a node; use one like n1")));
         ensure!(
@@ -66,7 +100,7 @@ impl Hosts {
             Usage(format!("{host} is the host of the proxy"))
         );
         self.nodes.push(Node { id: id.to_owned(), host, joins });
-        Ok(id.to_owned())
+        Ok(())
     }
 
     pub(super) fn set_proxy(&mut self, host: Option<&str>) -> Result<()> {
@@ -83,7 +117,11 @@ impl Hosts {
         };
         let (copies, redis) =
             (self.nodes.len().min(3), format!("  \"redis_addr\": \":{}\",\n", self.redis_port));
+        // The name of a proxy does not show from which address it connects.
+        let proxy_ip = self.proxy.as_ref().filter(|host| host.parse::<IpAddr>().is_ok());
+        let trusted = proxy_ip.map(|ip| format!("  \"trusted_proxies\": [\"{ip}\"],\n"));
         include_str!("files/nodes.json.in")
+            .replace("{trusted_proxies}\n", &trusted.unwrap_or_default())
             .replace("{nodes}", &self.nodes.iter().map(node).collect::<Vec<_>>().join(",\n"))
             .replace(
                 "{allowed_hosts}",
@@ -125,24 +163,6 @@ impl Hosts {
             .replace("{token}", &token.replace('\'', r"'\''"))
     }
 
-    pub(super) fn haproxy_config(&self) -> Option<String> {
-        let bound = self
-            .proxy
-            .as_deref()
-            .map(|host| if host.parse::<IpAddr>().is_ok() { host } else { "" })?;
-        let mut text = include_str!("files/haproxy.cfg").to_owned();
-        for (name, port) in [("http", self.port), ("redis", self.redis_port)] {
-            let server =
-                |node: &Node| format!("    server {} {}\n", node.id, addr(&node.host, port));
-            text = text.replace(&format!("{{{name}_bind}}"), &addr(bound, port));
-            text = text.replace(
-                &format!("{{{name}_servers}}"),
-                &self.nodes.iter().map(server).collect::<String>(),
-            );
-        }
-        Some(text)
-    }
-
     fn unused_host(&self, text: &str) -> Result<String> {
         let is_label = |it: &str| {
             !it.is_empty()
@@ -172,6 +192,6 @@ pub(super) fn bracketed(host: &str) -> String {
     if host.contains(':') { format!("[{host}]") } else { host.to_owned() }
 }
 
-fn addr(host: &str, port: u16) -> String {
+pub(super) fn addr(host: &str, port: u16) -> String {
     format!("{}:{port}", bracketed(host))
 }

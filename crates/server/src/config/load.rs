@@ -54,7 +54,10 @@ pub(super) fn load_replacing(
 pub(super) fn fields(path: &Path) -> Result<Map<String, Value>, ConfigErrors> {
     let source = path.display().to_string();
     match syntax::parse(&text_of(path, &source)?) {
-        Ok((Value::Object(fields), _)) => Ok(fields),
+        Ok((Value::Object(fields), outline)) => match Problems::new(outline).into_found() {
+            repeated if repeated.is_empty() => Ok(fields),
+            problems => Err(ConfigErrors { source, problems }),
+        },
         Ok(_) => Err(whole_file(&source, None, "is not a JSON object".to_owned())),
         Err((place, what)) => Err(whole_file(&source, place, what)),
     }

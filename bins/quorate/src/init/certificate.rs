@@ -1,0 +1,92 @@
+//! Reads certificates, and checks that nodes and clients will accept them.
+
+use std::{fs, path::Path};
+
+use anyhow::{Context, Result, ensure};
+use base64::{Engine, prelude::BASE64_STANDARD};
+use quorate_server::{Tls, TlsFiles};
+use quorate_text::pem;
+use rustls::{
+    client::verify_server_name,
+    pki_types::{CertificateDer, ServerName},
+    server::ParsedCertificate,
+};
+use time::{Duration, OffsetDateTime};
+use x509_parser::{certificate::X509Certificate, parse_x509_certificate};
+
+use super::hosts::{Hosts, Node};
+use crate::doctor::wall_ms;
+
+/// How long before a certificate expires there is a warning, as in `quorate status`.
+const WARN_AHEAD: Duration = Duration::weeks(3);
+
+pub(super) const REPLACE_CA: &str = "see \"Replace the CA\" in docs/operations/security.md";
+
+/// A certificate that can be parsed.
+pub(super) struct Certificate(CertificateDer<'static>);
+
+impl Certificate {
+    pub(super) fn new(der: CertificateDer<'static>) -> Result<Self> {
+        parse_x509_certificate(&der).context("it has a damaged certificate")?;
+        Ok(Self(der))
+    }
+
+    /// Reads a PEM file as a node does. The result is never empty.
+    pub(super) fn read_all(path: &Path) -> Result<Vec<Self>> {
+        let read = || pem::certificates(&fs::read(path)?)?.into_iter().map(Self::new).collect();
+        Result::with_context(read(), || format!("cannot read {}", path.display()))
+    }
+
+    pub(super) const fn der(&self) -> &CertificateDer<'static> {
+        &self.0
+    }
+
+    pub(super) fn fields(&self) -> X509Certificate<'_> {
+        parse_x509_certificate(&self.0).expect("it was parsed before").1
+    }
+
+    pub(super) fn expiry(&self) -> OffsetDateTime {
+        self.fields().validity().not_after.to_datetime()
+    }
+
+    /// The strict form of RFC 7468, which every program reads.
+    pub(super) fn pem(&self) -> String {
+        let lines: String = self.0.chunks(48).map(|it| BASE64_STANDARD.encode(it) + "\n").collect();
+        format!("-----BEGIN CERTIFICATE-----\n{lines}-----END CERTIFICATE-----\n")
+    }
+
+    fn names(&self, host: &str) -> Result<bool> {
+        let name = ServerName::try_from(host)
+            .with_context(|| format!("{host} cannot be a name in a certificate"))?;
+        Ok(verify_server_name(&ParsedCertificate::try_from(&self.0)?, &name).is_ok())
+    }
+}
+
+pub(super) fn now() -> Result<OffsetDateTime> {
+    Ok(OffsetDateTime::from_unix_timestamp((wall_ms() / 1000).try_into()?)?)
+}
+
+/// Fails if the node would not start with these files, or if clients would reject its certificate for the node's host or the
+/// proxy. Returns warnings about certificates that expire soon.
+pub(super) fn verify(files: &TlsFiles, node: &Node, hosts: &Hosts) -> Result<Vec<String>> {
+    Tls::load(files.clone(), node.id.parse()?)?;
+    let (chain, trusted) = (Certificate::read_all(&files.cert)?, Certificate::read_all(&files.ca)?);
+    for host in [&node.host].into_iter().chain(&hosts.proxy) {
+        ensure!(chain[0].names(host)?, "the certificate of {} is not valid for {host}", node.id);
+    }
+
+    let (mut warnings, soon) = (Vec::new(), now()? + WARN_AHEAD);
+    if chain[0].expiry() < soon {
+        let (id, date) = (&node.id, chain[0].expiry().date());
+        warnings.push(format!("the certificate of {id} expires on {date}"));
+    }
+    // Nodes ignore the validity period of a CA, but OpenSSL and browsers do not.
+    let is_issuer = |ca: &&Certificate| {
+        chain.iter().any(|it| it.fields().issuer().as_raw() == ca.fields().subject().as_raw())
+    };
+    let ca_expiry = trusted.iter().filter(is_issuer).map(Certificate::expiry).max();
+    if let Some(date) = ca_expiry.filter(|expiry| *expiry < soon).map(OffsetDateTime::date) {
+        warnings.push(format!("the CA in tls/ca.crt is valid only until {date}; {REPLACE_CA}"));
+    }
+    Ok(warnings)
+}

@@ -1,0 +1,45 @@
+//! The configuration of HAProxy.
+
+use std::net::IpAddr;
+
+use quorate_server::config::ClusterConfig;
+
+use super::hosts::{Hosts, addr};
+
+const SEND_HEADERS: &str = "send-proxy-v2";
+
+const FALLBACK: &str = "    # The same nodes without the PROXY protocol, for when none accepts it: after a rollback, or if
+    # trusted_proxies lacks the address from which this proxy connects.
+    option allbackups
+";
+
+/// The text of `haproxy.cfg`, or `None` if the cluster has no proxy.
+pub(super) fn config(hosts: &Hosts, cluster: &ClusterConfig) -> Option<String> {
+    let proxy = hosts.proxy.as_deref()?;
+    let ip = proxy.parse::<IpAddr>().ok();
+    // A host with several addresses might connect from one that the nodes do not trust.
+    let source = ip
+        .filter(|ip| cluster.trusts_proxy(*ip))
+        .map(|ip| format!(" source {}", addr(&ip.to_string(), 0)));
+    let sending = format!(" {SEND_HEADERS}{}", source.unwrap_or_default());
+    let mut text = include_str!("files/haproxy.cfg").to_owned();
+    for (name, port) in [("http", hosts.port), ("redis", hosts.redis_port)] {
+        let lines = |suffix: &str, options: &str| -> String {
+            let servers = hosts.nodes.iter().map(|node| (&node.id, addr(&node.host, port)));
+            servers.map(|(id, addr)| format!("    server {id}{suffix} {addr}{options}\n")).collect()
+        };
+        let servers = match cluster.has_trusted_proxies() {
+            true => lines("", &sending) + FALLBACK + &lines(":plain", " backup"),
+            false => lines("", ""),
+        };
+        text = text
+            .replace(&format!("{{{name}_bind}}"), &addr(ip.map_or("", |_| proxy), port))
+            .replace(&format!("{{{name}_servers}}"), &servers);
+    }
+    Some(text)
+}
+
+/// Whether a configuration from [`config`] uses the PROXY protocol.
+pub(super) fn sends_headers(config: &str) -> bool {
+    config.contains(SEND_HEADERS)
+}
