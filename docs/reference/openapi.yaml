@@ -1237,6 +1237,7 @@ components:
         w: {type: integer}
         vnodes: {type: integer}
         spread_zones: {type: boolean}
+        cluster_id: {type: [string, "null"], description: The random id that tells this cluster from others.}
         fingerprint: {type: string, description: Rings with the same fingerprint place all keys identically.}
         epoch: {type: integer, description: Increases whenever the layout changes.}
         changing: {type: boolean}

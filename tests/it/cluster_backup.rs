@@ -3,6 +3,7 @@
 use std::{
     fs::{self, File},
     os::unix::fs::{FileTypeExt, PermissionsExt},
+    path::PathBuf,
     process::{Command, Stdio},
     thread,
 };
@@ -139,4 +140,23 @@ fn an_export_needs_the_secret_or_an_operator_token() {
         let outcome = (finished.code == Some(0), finished.stdout.lines().count());
         assert_eq!(outcome, (lines == 1, lines), "{finished:?}");
     }
+}
+
+#[test]
+fn clusters_that_share_a_directory_prune_only_their_own_backups() {
+    let directory = tempfile::tempdir().unwrap();
+    let earlier = directory.path().join("quorate-20200101T000000.000Z.jsonl");
+    fs::write(&earlier, "").unwrap();
+    let back_up = |cluster: &Cluster| {
+        let args = ["backup", "--all", "--keep", "1", directory.path().to_str().unwrap()];
+        let finished = run_in(cluster.folder(), &args, &[]);
+        assert!(finished.code == Some(0) && finished.stderr.contains("unknown"), "{finished:?}");
+        PathBuf::from(finished.stdout.trim())
+    };
+    let (mut one, other) = (cluster_with_a_value(), cluster_with_a_value());
+    let (first, foreign) = (back_up(&one), back_up(&other));
+    one.stop("n1");
+    one.start("n1");
+    let paths = [first, foreign, back_up(&one), earlier];
+    assert_eq!(paths.map(|path| path.exists()), [false, true, true, true]);
 }

@@ -15,7 +15,7 @@ pub(crate) struct BackupArgs {
     /// Back up the whole cluster to a local file or a pipe, which `quorate import` can load into a cluster of any size.
     #[arg(long, env = "QUORATE_ALL", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) all: bool,
-    /// Treat NAME as a directory: add a backup that is named by the time, and then delete all but the newest N.
+    /// Treat NAME as a directory: add a backup that is named by the time, and then delete all but the newest N of this cluster.
     #[arg(long, env = "QUORATE_BACKUP_KEEP", requires = "all", value_name = "N")]
     pub(crate) keep: Option<std::num::NonZeroUsize>,
     #[command(flatten)]

@@ -1,11 +1,12 @@
 //! `quorate backup --all`: writes all values of a cluster to a file or a pipe.
 
-use std::{io::Write, process::ExitCode};
+use std::{io::Write, num::NonZeroUsize, path::Path, process::ExitCode};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, anyhow};
+use quorate_client::internal::{ClusterView, get_json};
 use quorate_transfer::BackupLine;
 
-use super::retention;
+use super::retention::Retention;
 use crate::{
     args::BackupArgs,
     doctor::wall_ms,
@@ -14,14 +15,43 @@ use crate::{
     transfer::{Output, write_values},
 };
 
+pub(super) fn save(args: &BackupArgs) -> Result<ExitCode> {
+    match args.keep {
+        Some(keep) => write_and_prune(args, keep)?,
+        None => write(args, &args.name)?,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn write_and_prune(args: &BackupArgs, keep: NonZeroUsize) -> Result<()> {
+    let retention = Retention::begin(&args.name, wall_ms())?;
+    let id_before = cluster_id(args).ok();
+    write(args, &retention.path)?;
+    let id = match (id_before, cluster_id(args)) {
+        (Some(before), Ok(after)) if before != after => Err(anyhow!("its id has changed")),
+        (Some(id), _) => Ok(id),
+        (None, id) => id,
+    };
+    if retention.unlabeled > 0 {
+        note(&format!(
+            "{} backups in {} are kept because their cluster is unknown; delete them when you no longer need them\n",
+            retention.unlabeled,
+            args.name.display()
+        ));
+    }
+    match id {
+        Ok(id) => retention.finish(&id, keep)?,
+        Err(error) => tracing::warn!(
+            "the backup is complete, but no old one was deleted, because the cluster cannot be identified: {error:#}"
+        ),
+    }
+    Ok(())
+}
+
 /// Writes the backup. Its header comes before the first request, so that the reader of a pipe gets a truncated backup,
 /// which `import` rejects, instead of an empty stream if the cluster is unreachable.
-pub(super) fn save(args: &BackupArgs) -> Result<ExitCode> {
-    let path = match args.keep {
-        Some(_) => retention::next_path(&args.name, wall_ms())?,
-        None => args.name.clone(),
-    };
-    let mut output = Output::new(&path)?;
+fn write(args: &BackupArgs, path: &Path) -> Result<()> {
+    let mut output = Output::new(path)?;
     let is_file = output.is_file();
     write_line(&mut output, BackupLine::BackupBeganMs(wall_ms()))?;
     let values = write_values(&args.operator, &args.token, None, b"", &mut output, is_file)?.values;
@@ -40,10 +70,21 @@ pub(super) fn save(args: &BackupArgs) -> Result<ExitCode> {
             "the backup is complete, but the cluster has not recorded its time: {error:#}"
         );
     }
-    if let Some(keep) = args.keep {
-        retention::prune(&path, keep)?;
-    }
-    Ok(ExitCode::SUCCESS)
+    Ok(())
+}
+
+/// Asks the client address first, because the operator address may be out of reach. Earlier releases report the id only
+/// in their status.
+fn cluster_id(args: &BackupArgs) -> Result<String> {
+    let (nodes, _) = Nodes::for_peers(&args.operator, &args.token)?;
+    block_on(async {
+        let view = get_json(&nodes.client, nodes.first_alive().await?, "/cluster").await;
+        if let Ok(ClusterView { cluster_id: Some(id), .. }) = view {
+            return Ok(id);
+        }
+        let member = Finder::new(&Nodes::for_operators(&args.operator)?).member().await?;
+        member.status.cluster_id.with_context(|| format!("{} reports no id", member.addr))
+    })
 }
 
 fn report(args: &BackupArgs) -> Result<()> {

@@ -8,6 +8,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
+use rustix::fs::{FlockOperation, flock};
 use tempfile::TempPath;
 
 /// The maximum length of a chain of symbolic links, as on Linux.
@@ -65,6 +66,8 @@ impl Output {
                 let file =
                     builder.prefix(".quorate-").suffix(".unfinished").tempfile_in(parent(&to));
                 let (file, from) = file.with_context(cannot_write)?.into_parts();
+                // `backup --keep` removes unfinished files without a lock. It also copes if locks are unsupported.
+                let _ = flock(&file, FlockOperation::NonBlockingLockExclusive);
                 (file, Some(Rename { from, to, may_replace }))
             }
         };

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 #[serde(default)]
 pub struct ClusterView {
     pub node: String,
+    pub cluster_id: Option<String>,
     pub summary: Summary,
     #[serde(flatten)]
     pub quorum: Quorum,

@@ -256,6 +256,7 @@ impl View<'_> {
         });
         let mut page = wire::ClusterView {
             node: self.node.writer().node.to_string(),
+            cluster_id: self.node.cluster_id().map(|id| format!("{:016x}", id.number())),
             summary: self.summary_of(&condition),
             quorum: self.sizes(),
             place: None,
