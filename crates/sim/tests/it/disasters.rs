@@ -169,3 +169,8 @@ fn a_rebuild_ends_once_the_node_that_it_waits_for_is_declared_gone() {
 fn a_forced_change_keeps_the_keys_of_the_last_node() {
     (0..10).for_each(|seed| drop(force_a_layout(seed)));
 }
+
+#[test]
+fn a_hung_node_does_not_keep_a_script_or_a_flush_from_the_others() {
+    (0..3).for_each(|seed| drop(share_a_script(seed)));
+}
