@@ -40,6 +40,12 @@ mod kind {
     pub(super) const ZSET_LISTPACK: u8 = 17;
     pub(super) const LIST_LISTPACKS: u8 = 18;
     pub(super) const SET_LISTPACK: u8 = 20;
+    /// Valkey 9: each value is followed by its expiry time.
+    pub(super) const HASH_WITH_TIMES: u8 = 22;
+    /// Redis 7.4: the earliest expiry time comes first, and each field follows its own.
+    pub(super) const HASH_WITH_TTLS: u8 = 24;
+    /// Redis 7.4: the earliest expiry time, and a listpack of fields, values and expiry times.
+    pub(super) const HASH_LISTPACK_WITH_TTLS: u8 = 25;
 }
 
 /// Serializes a value, without its expiry and a string's media type.
@@ -113,11 +119,10 @@ pub fn deserialize(payload: &Bytes) -> Result<Value, Reply> {
             stored(members.len(), &Set::from_iter(members))?
         }
         kind::HASH | kind::HASH_ZIPLIST | kind::HASH_LISTPACK => {
-            let (strings, mut hash) = (input.elements(*kind)?, Hash::default());
-            for [field, value] in strings.as_chunks().0 {
-                hash.insert(field.clone(), value.clone());
-            }
-            stored(strings.len().div_ceil(2), &hash)?
+            stored_hash(&input.elements(*kind)?)?
+        }
+        kind::HASH_WITH_TIMES | kind::HASH_WITH_TTLS | kind::HASH_LISTPACK_WITH_TTLS => {
+            stored_hash(&input.persistent_fields(*kind)?)?
         }
         kind::ZSET | kind::ZSET_ZIPLIST | kind::ZSET_LISTPACK => {
             let score = |bytes: &[u8]| match *kind {
@@ -140,6 +145,15 @@ pub fn deserialize(payload: &Bytes) -> Result<Value, Reply> {
     input.finish().map(|()| value)
 }
 
+/// Encodes fields that alternate with their values.
+fn stored_hash(strings: &[Bytes]) -> Result<Value, Reply> {
+    let mut hash = Hash::default();
+    for [field, value] in strings.as_chunks().0 {
+        hash.insert(field.clone(), value.clone());
+    }
+    stored(strings.len().div_ceil(2), &hash)
+}
+
 /// Encodes a collection, unless it is empty or some of its `count` elements were duplicates.
 fn stored<C: Collection>(count: usize, collection: &C) -> Result<Value, Reply> {
     if count == 0 || count != collection.len() {
@@ -159,4 +173,24 @@ fn write_length(len: usize, out: &mut Vec<u8>) {
 fn write_string(string: &[u8], out: &mut Vec<u8>) {
     write_length(string.len(), out);
     out.extend(string);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hash_in_an_encoding_for_expiring_fields_is_read_unless_a_field_expires() {
+        let read = |parts: &[&[u8]]| deserialize(&sealed(parts.concat()));
+        let plain = read(&[b"\x04\x01\x01f\x01v"]);
+        assert!(plain.is_ok());
+        for (start, never, later, end) in [
+            (&b"\x16\x01\x01f\x01v"[..], &[0xff; 8][..], &[1; 8][..], &b""[..]),
+            (b"\x18earliest\x01", &[0], &[1], b"\x01f\x01v"),
+            (b"\x19earliest\x0f\x0f\0\0\0\x03\0\x81f\x02\x81v\x02", &[0], &[1], b"\x01\xff"),
+        ] {
+            assert_eq!(read(&[start, never, end]), plain);
+            assert_eq!(read(&[start, later, end]), Err(UNSUPPORTED));
+        }
+    }
 }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_record::MAX_VALUE_BYTES;
 
-use super::{MALFORMED, kind, packed};
+use super::{MALFORMED, UNSUPPORTED, kind, packed};
 use crate::{
     Reply,
     collection::{MAX_COLLECTION_BYTES, TOO_LARGE},
@@ -104,6 +104,34 @@ impl Reader {
                 kind::HASH => push(&mut all, self.string()?)?,
                 kind::ZSET => push(&mut all, self.take(size_of::<f64>())?)?,
                 _ => {}
+            }
+        }
+        Ok(all)
+    }
+
+    /// Reads the fields and values of a hash whose encoding allows fields to expire, provided that none does. A hash can
+    /// keep that encoding after its last expiry time is gone.
+    pub(super) fn persistent_fields(&mut self, kind: u8) -> Result<Vec<Bytes>, Reply> {
+        let mut all = Vec::new();
+        if kind != kind::HASH_WITH_TIMES {
+            self.take(size_of::<u64>())?;
+        }
+        if kind == kind::HASH_LISTPACK_WITH_TTLS {
+            packed::listpack(Self::new(self.string()?), &mut all)?;
+            let (fields, []) = all.as_chunks() else { return Err(MALFORMED) };
+            if fields.iter().any(|[_, _, time]| time != "0") {
+                return Err(UNSUPPORTED);
+            }
+            return Ok(fields.iter().flat_map(|it| &it[..2]).cloned().collect());
+        }
+        for _ in 0..self.length()? {
+            if kind == kind::HASH_WITH_TTLS && self.byte()? != 0 {
+                return Err(UNSUPPORTED);
+            }
+            push(&mut all, self.string()?)?;
+            push(&mut all, self.string()?)?;
+            if kind == kind::HASH_WITH_TIMES && i64::from_le_bytes(self.array()?) != -1 {
+                return Err(UNSUPPORTED);
             }
         }
         Ok(all)
