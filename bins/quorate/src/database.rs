@@ -17,6 +17,11 @@ impl Database {
         }
     }
 
+    #[cfg(feature = "redis")]
+    pub(crate) fn number(self) -> u32 {
+        self.0.into()
+    }
+
     pub(crate) fn contains(self, key: &Key) -> bool {
         split_database(key.as_bytes()).is_some_and(|(number, _)| number == self.0)
     }

@@ -25,6 +25,7 @@ mod manual;
 mod nodes;
 mod ok_to_stop;
 mod probe;
+mod redact;
 mod serve;
 mod siblings;
 mod signals;
@@ -67,14 +68,15 @@ impl std::fmt::Display for Usage {
 
 fn main() -> ExitCode {
     let line = spelling::normalise(env::args_os());
-    let matches = environment::apply(Cli::command()).get_matches_from(&line);
+    let matches = environment::apply(Cli::command()).try_get_matches_from(&line);
+    let matches = matches.unwrap_or_else(|error| redact::exit(&error, &line));
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let Ok(_log) = log::start(cli.log) else {
         terminal::note("quorate: cannot start the logging thread\n");
         return ExitCode::FAILURE;
     };
     run(cli, &line).unwrap_or_else(|error| {
-        log::say(&format!("quorate: {error:#}"));
+        log::say(&redact::passwords(&format!("quorate: {error:#}"), &line));
         let bad_usage = error.is::<Usage>() || error.is::<ConfigErrors>();
         ExitCode::from(if bad_usage { BAD_USAGE } else { 1 })
     })

@@ -13,6 +13,8 @@ use quorate_record::NodeId;
 use quorate_server::config::ClusterConfig;
 use tokio::{runtime, time::timeout};
 
+#[cfg(feature = "redis")]
+pub(crate) use self::credentials::is_credential;
 pub(crate) use self::{
     config_file::{ConfigFile, client_addrs, is_loopback, known_config, usual_config},
     credentials::token,

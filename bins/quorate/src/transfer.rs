@@ -16,13 +16,13 @@ pub(crate) use output::Output;
 
 /// The argument as a URL, if it names a Redis server.
 fn redis_url(argument: &std::path::Path) -> anyhow::Result<Option<&str>> {
-    let is_redis = |text: &&str| {
-        matches!(
-            text.split_once("://"),
-            Some(("redis" | "rediss" | "redis+unix" | "valkey" | "valkeys", _))
-        )
-    };
-    let url = argument.to_str().filter(is_redis);
+    let url = argument.to_str().map(str::trim_start);
+    #[cfg(feature = "redis")]
+    let url = url.filter(|text| quorate_transfer::internal::RedisUrl::has_scheme(text));
+    #[cfg(not(feature = "redis"))]
+    let url = url.filter(|text| {
+        text.contains("://") && (text.starts_with("redis") || text.starts_with("valkey"))
+    });
     anyhow::ensure!(
         url.is_none() || cfg!(feature = "redis"),
         "this binary was built without the Cargo feature `redis`"

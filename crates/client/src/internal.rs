@@ -37,6 +37,15 @@ pub async fn report_backup(client: &Client, addr: &str) -> Result<(), ClientErro
         .map(drop)
 }
 
+/// The time of a node, in whole seconds, from the `Date` header of a response.
+pub async fn response_date(client: &Client) -> Result<std::time::SystemTime, ClientError> {
+    let call = client.client_call(hyper::Method::GET, "/health".into(), bytes::Bytes::new());
+    let response = client.call(&call, crate::answer::CallKind::Read, None).await?;
+    let date = response.headers.get(hyper::header::DATE).and_then(|it| it.to_str().ok());
+    date.and_then(|text| httpdate::parse_http_date(text).ok())
+        .ok_or_else(|| ClientError::BadAnswer { detail: "expected a Date header".into() })
+}
+
 /// Parses a response that a method of [`Client`] has returned as JSON.
 pub fn from_json<'a, T: Deserialize<'a>>(response: &'a Value) -> Result<T, ClientError> {
     T::deserialize(response).map_err(invalid)

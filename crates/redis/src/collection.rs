@@ -11,17 +11,28 @@ use std::{
 use bytes::{Buf, Bytes};
 
 pub(crate) use self::sorted_set::SortedSet;
-use crate::{Reply, ValueType, error};
+use crate::{Reply, Value, ValueType, error};
 
 const VERSION: u8 = 1;
 /// The version and the number of elements.
 const HEADER_BYTES: usize = 1 + 4;
 /// The maximum encoded size. Each change rewrites and replicates the whole value.
-pub(crate) const MAX_COLLECTION_BYTES: usize = 1 << 20;
+pub const MAX_COLLECTION_BYTES: usize = 1 << 20;
 
 pub(crate) const TOO_LARGE: Reply = error::fixed(
     "ERR collection would exceed the maximum size of 1 MiB; split it over several keys",
 );
+
+/// The number of elements of a collection, without decoding them; 0 for a string.
+#[must_use]
+pub fn element_count(value: &Value) -> u32 {
+    match value.bytes.first_chunk::<HEADER_BYTES>() {
+        Some([_, count @ ..]) if value.value_type() != ValueType::String => {
+            u32::from_le_bytes(*count)
+        }
+        _ => 0,
+    }
+}
 
 /// A decoded collection. An absent key is the empty collection.
 pub(crate) trait Collection: Default + Any {

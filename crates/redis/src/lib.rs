@@ -72,6 +72,7 @@ pub use value::{Value, ValueType};
 #[doc(hidden)]
 pub mod internal {
     pub use crate::{
+        collection::{MAX_COLLECTION_BYTES, element_count},
         completion_codec::{decode_completion, encode_completion},
         dump::{deserialize as from_dump, sealed as seal_dump, serialize as to_dump},
         pubsub::{Deferred, MAX_CHANNEL_BYTES, Message, PubSubCommand, TopicKind},

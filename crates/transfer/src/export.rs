@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// The number of keys that are listed before their values are read.
-const LISTED_AT_ONCE: usize = 1_000;
+pub(crate) const LISTED_AT_ONCE: usize = 1_000;
 
 /// The progress of an export.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -147,13 +147,13 @@ pub async fn export_listed(
 }
 
 /// A part of a key listing.
-struct Listed {
-    keys: Vec<Key>,
-    unreached: Vec<String>,
-    is_complete: bool,
+pub(crate) struct Listed {
+    pub(crate) keys: Vec<Key>,
+    pub(crate) unreached: Vec<String>,
+    pub(crate) is_complete: bool,
 }
 
-async fn list_some(
+pub(crate) async fn list_some(
     client: &Client,
     prefix: &[u8],
     after: Option<Key>,

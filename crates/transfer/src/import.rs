@@ -102,7 +102,7 @@ pub struct Imported {
 }
 
 impl Imported {
-    fn count(&mut self, outcome: Outcome, entries: u64) {
+    pub(crate) fn count(&mut self, outcome: Outcome, entries: u64) {
         let (counter, sum) = match outcome {
             Outcome::Created => (&mut self.created, &mut self.written),
             Outcome::Replaced => (&mut self.replaced, &mut self.written),

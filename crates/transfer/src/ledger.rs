@@ -11,6 +11,8 @@ use quorate_record::{Key, MAX_EXPIRY_MS, Timestamp};
 use quorate_ring::token;
 use twox_hash::XxHash3_64;
 
+#[cfg(feature = "redis")]
+pub(crate) use self::keys::{MARKER_MAGIC, MARKER_PREFIX, part_of};
 pub(crate) use self::{
     keys::{Location, is_ledger_data, is_used_by_imports},
     stored::{StoredPart, vacate},
@@ -194,6 +196,11 @@ impl Part {
         let noted = *self.0.get(&id)?;
         let is_same = noted.at == WrittenAt { ns: 0, ..at };
         Some(if is_same { Noted { at, ..noted } } else { noted })
+    }
+
+    #[cfg(feature = "redis")]
+    pub(crate) fn records(&self) -> impl Iterator<Item = (&Id, &Noted)> {
+        self.0.iter()
     }
 
     pub(crate) fn note(&mut self, id: Id, noted: Noted) {

@@ -36,6 +36,8 @@ mod ledger;
 mod limits;
 mod patience;
 mod probe;
+#[cfg(feature = "redis")]
+mod redis;
 mod reference;
 mod spool;
 mod writer;
@@ -47,3 +49,10 @@ pub use export::{Exported, export, export_listed};
 pub use import::{Import, ImportOptions, Imported};
 pub use ledger::PREFIX as LEDGER_PREFIX;
 pub use reference::Reference;
+
+/// Items for the other crates of Quorate. They may change in any release.
+#[cfg(feature = "redis")]
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::redis::*;
+}

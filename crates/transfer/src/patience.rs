@@ -63,6 +63,19 @@ pub(crate) fn write_options(consistency: Consistency) -> PutOptions {
 /// Runs `call` for each item, with bounded concurrency. The results are in no particular order.
 pub(crate) async fn at_once<T, O, F>(
     items: impl IntoIterator<Item = T>,
+    call: impl FnMut(T) -> F,
+) -> Result<Vec<O>, TransferError>
+where
+    O: Send + 'static,
+    F: Future<Output = Result<O, TransferError>> + Send + 'static,
+{
+    at_most(AT_ONCE, items, call).await
+}
+
+/// Like [`at_once`], with `limit` concurrent calls.
+pub(crate) async fn at_most<T, O, F>(
+    limit: usize,
+    items: impl IntoIterator<Item = T>,
     mut call: impl FnMut(T) -> F,
 ) -> Result<Vec<O>, TransferError>
 where
@@ -71,7 +84,7 @@ where
 {
     let (mut running, mut outcomes) = (JoinSet::new(), Vec::new());
     for item in items {
-        if running.len() == AT_ONCE
+        if running.len() == limit
             && let Some(outcome) = running.join_next().await
         {
             outcomes.push(outcome.expect("a call does not panic")?);

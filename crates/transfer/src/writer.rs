@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// Larger values are written individually, so that a batch of the others fits in one request.
-const MAX_GROUPED_BYTES: usize = 64 << 10;
+pub(crate) const MAX_GROUPED_BYTES: usize = 64 << 10;
 
 /// An entry, and the ledger's record of its key.
 pub(crate) struct Job {
@@ -251,7 +251,7 @@ impl Writer {
 
 /// Writes `content`, or deletes the key if it is `None`, provided that the key has the version
 /// `expected`.
-async fn write_if(
+pub(crate) async fn write_if(
     client: &Client,
     key: &[u8],
     expected: Option<Version>,

@@ -1,4 +1,11 @@
-//! Copying from and to a Redis server, for which a second cluster stands in.
+//! Copying from and to a Redis server. In this file, a second cluster stands in for it.
+
+mod access;
+mod export;
+mod follow;
+mod import;
+mod server;
+mod source;
 
 use quorate_tests::{Cluster, Finished, run};
 

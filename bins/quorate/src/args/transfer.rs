@@ -26,7 +26,7 @@ pub(crate) struct BackupArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct ExportArgs {
-    /// A Redis or Valkey server to copy to instead of a file, such as `redis://:PASSWORD@HOST:6379`.
+    /// A Redis or Valkey server to copy to instead of a file, such as `redis://HOST:6379`, whose password is in QUORATE_REDIS_PASSWORD.
     #[arg(value_name = "URL")]
     pub(crate) url: Option<PathBuf>,
     /// Export only keys with this prefix.
@@ -47,7 +47,7 @@ pub(crate) struct ExportArgs {
     /// Decode escapes such as \xff in the prefix, as `quorate list` prints them.
     #[arg(long, env = "QUORATE_EXPORT_ESCAPED", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) escaped: bool,
-    /// Copy only this Redis database, from 0 to 15.
+    /// Copy only this Redis database, from 0 to 15. If a URL names a database too, that is the one on the other server.
     #[arg(long, env = "QUORATE_EXPORT_DB", value_name = "N")]
     pub(crate) db: Option<Database>,
     #[command(flatten)]
@@ -58,7 +58,7 @@ pub(crate) struct ExportArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct ImportArgs {
-    /// The files to import, or a server such as `redis://:PASSWORD@HOST:6379`. If omitted or -, the input is read from stdin.
+    /// The files to import, or a server such as `redis://HOST:6379`, whose password is in QUORATE_REDIS_PASSWORD. If omitted or -, the input is read from stdin.
     #[arg(value_name = "FILE")]
     pub(crate) sources: Vec<PathBuf>,
     /// Read mini-dynamo data directories (kv_ID.wal, kv_ID.snap.json and hints_ID.wal) instead of JSON lines.
@@ -80,10 +80,24 @@ pub(crate) struct ImportArgs {
     /// Validate the input and report what the import would do, without importing anything.
     #[arg(long, env = "QUORATE_IMPORT_DRY_RUN", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) dry_run: bool,
+    /// Copy a Redis server, and then keep applying its changes. On SIGINT or SIGTERM, catch up and exit.
+    #[arg(
+        long,
+        env = "QUORATE_IMPORT_FOLLOW",
+        value_parser = clap::builder::FalseyValueParser::new()
+    )]
+    pub(crate) follow: bool,
+    /// Compare a Redis server with the cluster, and list the differences, without writing anything.
+    #[arg(
+        long,
+        env = "QUORATE_IMPORT_VERIFY",
+        value_parser = clap::builder::FalseyValueParser::new()
+    )]
+    pub(crate) verify: bool,
     /// Decode escapes such as \xff in the prefix, as `quorate list` prints them.
     #[arg(long, env = "QUORATE_IMPORT_ESCAPED", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) escaped: bool,
-    /// Copy only this Redis database, from 0 to 15.
+    /// Copy only this Redis database, from 0 to 15. If a URL names a database too, that is the one on the other server.
     #[arg(long, env = "QUORATE_IMPORT_DB", value_name = "N")]
     pub(crate) db: Option<Database>,
     #[command(flatten)]

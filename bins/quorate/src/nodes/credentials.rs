@@ -77,6 +77,32 @@ pub(super) fn for_export(args: &OperatorArgs, config: Option<&ClusterConfig>) ->
         .or_else(|| shared_token(config?))
 }
 
+/// Whether `text` is a token or secret of the cluster, according to the options `given`, the environment or the
+/// configuration.
+#[cfg(feature = "redis")]
+pub(crate) fn is_credential(
+    text: &[u8],
+    node: &crate::args::NodeArgs,
+    given: &[&Option<Secret>],
+) -> bool {
+    let text = text.trim_ascii();
+    let is_in = |secret: &Secret| {
+        secret.reveal().trim().as_bytes() == text
+            || secret.credentials().iter().any(|it| it.as_bytes() == text)
+    };
+    let variables = ["QUORATE_TOKEN", "QUORATE_OPERATOR_TOKEN", "QUORATE_CLUSTER_SECRET"];
+    let is_configured = |file: super::ConfigFile| {
+        let rights = file.config.access.rights_of(text);
+        rights.client.is_some() || rights.is_monitor || rights.is_operator || rights.is_peer
+    };
+    given.iter().copied().flatten().any(is_in)
+        || variables
+            .iter()
+            .filter_map(|name| std::env::var(name).ok())
+            .any(|value| is_in(&Secret::new(&value)))
+        || super::ConfigFile::find(node).ok().flatten().is_some_and(is_configured)
+}
+
 fn first_of(secrets: &Secret) -> String {
     secrets.credentials().first().copied().unwrap_or_default().to_owned()
 }

@@ -14,8 +14,11 @@ use anyhow::{Context, Result, bail, ensure};
 use quorate_client::internal::split_database;
 use quorate_transfer::{Entry, Import, ImportOptions, Imported, Reference, TransferError};
 
+#[cfg(feature = "redis")]
+use super::redis;
 use super::{decode::directory_advice, input::Entries, progress::Progress};
 use crate::{
+    Usage,
     args::ImportArgs,
     nodes::{Nodes, block_on},
     terminal::{note, print},
@@ -28,22 +31,52 @@ pub(crate) fn import(args: &ImportArgs) -> Result<ExitCode> {
     } else if let Some(path) = args.sources.iter().find(|it| !is_stdin(it) && it.is_dir()) {
         bail!("{} {}", path.display(), directory_advice(path));
     }
+    let (mut files, mut urls) = (Vec::new(), Vec::new());
+    for source in &args.sources {
+        match super::redis_url(source)?.filter(|_| !args.from_reference) {
+            Some(url) => urls.push(url),
+            None => files.push(source.clone()),
+        }
+    }
+    check_modes(args, urls.len())?;
+    #[cfg(feature = "redis")]
+    let mut remotes = {
+        let remote = |url| {
+            redis::Remote::new(
+                url,
+                args.db,
+                &args.prefix,
+                &args.client.node,
+                &[&args.client.token.token],
+            )
+        };
+        urls.into_iter().map(remote).collect::<Result<Vec<_>>>()?
+    };
     let nodes = Nodes::for_clients(&args.client)?;
+    #[cfg(feature = "redis")]
+    if args.follow || args.verify {
+        let command = if args.follow { redis::follow } else { redis::verify };
+        return command(nodes, remotes.remove(0));
+    }
     let mut options = ImportOptions::default();
     (options.overwrite, options.dry_run) = (args.overwrite, args.dry_run);
     options.prefix = args.prefix.as_bytes().to_vec().into();
-    let (outcome, done, in_databases, exit) = block_on(async {
+    let Tally { outcome, done, in_databases, not_copied } = block_on(async {
         nodes.first_alive().await?;
-        let import = Import::with_options(Arc::new(nodes.client), options);
-        let mut run = Run {
-            args,
-            import,
-            progress: Progress::new(),
-            in_databases: 0,
-            exit: Ok(ExitCode::SUCCESS),
+        let client = Arc::new(nodes.client);
+        let import = Import::with_options(Arc::clone(&client), options);
+        let mut run = Run { args, import, progress: Progress::new(), in_databases: 0 };
+        let has_only_servers = files.is_empty() && !args.sources.is_empty();
+        let outcome = if has_only_servers { Ok(()) } else { run.all(&files).await };
+        let tally = Tally {
+            outcome,
+            done: run.import.done(),
+            in_databases: run.in_databases,
+            not_copied: 0,
         };
-        let outcome = run.all().await;
-        Ok((outcome, run.import.done(), run.in_databases, run.exit))
+        #[cfg(feature = "redis")]
+        let tally = tally.with_servers(&client, remotes, args).await;
+        Ok(tally)
     })?;
     let rejection = match outcome {
         Ok(()) => None,
@@ -57,7 +90,7 @@ pub(crate) fn import(args: &ImportArgs) -> Result<ExitCode> {
         Err(error) => return Err(error.context("the import is incomplete; run it again")),
     };
     print(summary(&done, args.dry_run))?;
-    if done.skipped_as_deleted > 0 {
+    if done.skipped_as_deleted > 0 && not_copied == 0 {
         note("keys that clients have deleted stay deleted; --overwrite brings them back\n");
     }
     if in_databases > 0 {
@@ -69,22 +102,70 @@ pub(crate) fn import(args: &ImportArgs) -> Result<ExitCode> {
     if done.written + done.left == 0 && args.prefix.as_bytes().contains(&b'\\') {
         note("warning: no key has this prefix; to decode its backslashes, add --escaped\n");
     }
-    rejection.map_or(exit, Err)
+    rejection.map_or(Ok(()), Err)?;
+    ensure!(not_copied == 0, "{not_copied} keys cannot be copied");
+    Ok(ExitCode::SUCCESS)
 }
 
-/// An import in progress.
+/// Checks `--follow` and `--verify`. Clap would also see a conflict in a variable that is set to `false`.
+fn check_modes(args: &ImportArgs, servers: usize) -> Result<(), Usage> {
+    let modes = [args.follow, args.verify, args.dry_run, args.overwrite];
+    if !args.follow && !args.verify {
+        Ok(())
+    } else if modes.iter().filter(|is_set| **is_set).count() > 1 {
+        Err(Usage("--follow and --verify exclude each other, --dry-run and --overwrite".into()))
+    } else if servers != 1 || args.sources.len() != 1 {
+        Err(Usage("--follow and --verify need exactly one URL, such as redis://HOST:6379".into()))
+    } else {
+        Ok(())
+    }
+}
+
+/// The result of all sources.
+struct Tally {
+    outcome: Result<()>,
+    done: Imported,
+    /// The number of entries that match `--prefix` only within their Redis database.
+    in_databases: u64,
+    /// The number of keys of servers that have not arrived.
+    not_copied: u64,
+}
+
+#[cfg(feature = "redis")]
+impl Tally {
+    /// Copies servers, unless an earlier source has failed. They come after the files, whose entries are older.
+    async fn with_servers(
+        mut self,
+        client: &Arc<quorate_client::Client>,
+        remotes: Vec<redis::Remote>,
+        args: &ImportArgs,
+    ) -> Self {
+        let mode =
+            quorate_transfer::internal::Mode { overwrite: args.overwrite, dry_run: args.dry_run };
+        for remote in remotes {
+            if self.outcome.is_ok() {
+                let totals;
+                (totals, self.outcome) = redis::copy(Arc::clone(client), remote, mode).await;
+                totals.add_to(&mut self.done);
+                self.in_databases += totals.near_misses;
+                self.not_copied += totals.differing;
+            }
+        }
+        self
+    }
+}
+
+/// An import of files in progress.
 struct Run<'a> {
     args: &'a ImportArgs,
     import: Import,
     progress: Progress,
     /// The number of entries that match `--prefix` only within their Redis database.
     in_databases: u64,
-    /// An error if a source has keys that cannot be copied. The others are imported first.
-    exit: Result<ExitCode>,
 }
 
 impl Run<'_> {
-    async fn all(&mut self) -> Result<()> {
+    async fn all(&mut self, files: &[PathBuf]) -> Result<()> {
         self.import.start().await?;
         if let Some(reason) = self.import.unchecked_reason() {
             note(&format!(
@@ -98,16 +179,12 @@ impl Run<'_> {
                  same moment\n",
             );
         }
-        match &self.args.sources[..] {
+        match files {
             directories if self.args.from_reference => self.add_reference(directories).await?,
             [] => self.add_stream(io::stdin().lock(), "stdin").await?,
             paths => {
                 for path in paths {
-                    match super::redis_url(path)? {
-                        #[cfg(feature = "redis")]
-                        Some(url) => self.add_redis(url).await?,
-                        _ => self.add_file(path).await?,
-                    }
+                    self.add_file(path).await?;
                 }
             }
         }
@@ -128,23 +205,6 @@ impl Run<'_> {
         }
         for entry in reference.into_entries() {
             self.add(entry).await?;
-        }
-        Ok(())
-    }
-
-    #[cfg(feature = "redis")]
-    async fn add_redis(&mut self, url: &str) -> Result<()> {
-        let mut source = super::redis::Source::open(url, self.args.prefix.as_bytes())?;
-        if self.args.dry_run {
-            source.print_missing_commands()?;
-        }
-        while let Some(entries) = source.read()? {
-            for entry in entries {
-                self.add(entry).await?;
-            }
-        }
-        if self.exit.is_ok() {
-            self.exit = source.left_out.exit_code();
         }
         Ok(())
     }
@@ -202,6 +262,10 @@ impl Run<'_> {
 
 /// Whether `error` may have interrupted a batch, whose writes are not counted yet.
 fn may_have_written(error: &anyhow::Error) -> bool {
+    #[cfg(feature = "redis")]
+    if let Some(quorate_transfer::internal::MigrationError::Cluster(_)) = error.downcast_ref() {
+        return true;
+    }
     matches!(error.downcast_ref(), Some(TransferError::Client { .. } | TransferError::Ledger(_)))
 }
 

@@ -26,12 +26,29 @@ impl Progress {
             self.next = Instant::now() + Self::EVERY;
         }
     }
+
+    /// Like [`show`](Self::show), but without a terminal it writes a line every few seconds.
+    #[cfg(feature = "redis")]
+    #[expect(clippy::disallowed_methods, reason = "the progress display uses real time")]
+    pub(super) fn show_or_log(&mut self, text: impl FnOnce() -> String) {
+        if self.is_shown {
+            self.show(text);
+        } else if Instant::now() >= self.next {
+            note(&(text() + "\n"));
+            self.next = Instant::now() + 4 * Self::EVERY;
+        }
+    }
+
+    /// Removes the line, to make room for a message.
+    pub(super) fn clear(&self) {
+        if self.is_shown {
+            note("\r\x1b[K");
+        }
+    }
 }
 
 impl Drop for Progress {
     fn drop(&mut self) {
-        if self.is_shown {
-            note("\r\x1b[K");
-        }
+        self.clear();
     }
 }

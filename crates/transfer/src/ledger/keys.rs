@@ -7,6 +7,10 @@ use quorate_record::{Key, MAX_EXPIRY_MS, RESERVED_PREFIX};
 
 use super::{ENTRY_BYTES, NO_EXPIRY, PARTS_BITS, PREFIX, Part, number};
 
+/// The prefix of the keys in which imports from Redis record what they have written.
+pub(crate) const MARKER_PREFIX: &str = "quorate-import/redis/";
+/// The beginning of their values. The last byte is the format version.
+pub(crate) const MARKER_MAGIC: &[u8] = b"\xffQRM\x01";
 const DETAILS_SUFFIX: &str = "-details";
 const PROBE: &str = "probe";
 /// A timestamp in the year 2248. A part has no later version, and any eight bytes of text are greater.
@@ -37,7 +41,7 @@ impl Location {
 }
 
 /// The location and the number of the part that has this key.
-pub(super) fn part_of(key: &Key) -> Option<(Location, u64)> {
+pub(crate) fn part_of(key: &Key) -> Option<(Location, u64)> {
     let name = key.as_bytes().strip_prefix(PREFIX.as_bytes())?;
     let (location, name) = match name.strip_prefix(RESERVED_PREFIX) {
         Some(name) => (Location::Alternate, name),
@@ -56,7 +60,9 @@ pub(crate) fn is_used_by_imports(key: &Key) -> bool {
 /// Whether a value belongs to the ledger, and not to a client.
 pub(crate) fn is_ledger_data(key: &Key, value: &[u8]) -> bool {
     match part_of(key) {
-        None => false,
+        None => {
+            key.as_bytes().starts_with(MARKER_PREFIX.as_bytes()) && value.starts_with(MARKER_MAGIC)
+        }
         Some((Location::Alternate, _)) => true,
         Some(_) if key.as_bytes().ends_with(DETAILS_SUFFIX.as_bytes()) => is_details(value),
         Some((_, part)) => is_records(value, part),

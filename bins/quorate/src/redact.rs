@@ -1,0 +1,63 @@
+//! Keeps the passwords of URLs out of error messages, which quote arguments that are mistyped or in the wrong place.
+
+use std::ffi::OsString;
+
+/// Hides in `message` the passwords that the command `line` may have.
+pub(crate) fn passwords(message: &str, line: &[OsString]) -> String {
+    let arguments: Vec<_> = line.iter().map(|argument| argument.to_string_lossy()).collect();
+    // The keys of other commands may look like logins, and must be quoted as they are.
+    let is_transfer = arguments.iter().any(|argument| argument == "import" || argument == "export");
+    let secrets = arguments
+        .iter()
+        .filter(|argument| is_transfer || argument.contains("://"))
+        .flat_map(|argument| secret_parts(argument));
+    secrets.fold(message.to_owned(), |message, (secret, hidden)| message.replace(secret, hidden))
+}
+
+/// Prints a usage error, or the help, and exits.
+pub(crate) fn exit(error: &clap::Error, line: &[OsString]) -> ! {
+    let message = error.to_string();
+    let redacted = passwords(&message, line);
+    if redacted == message || !error.use_stderr() {
+        error.exit();
+    }
+    crate::terminal::note(&redacted);
+    std::process::exit(error.exit_code())
+}
+
+/// The parts of an argument that may have a password, each with its replacement.
+fn secret_parts(argument: &str) -> impl Iterator<Item = (&str, &'static str)> {
+    let login =
+        argument.rfind('@').and_then(|end| Some(&argument[argument[..end].find(':')?..=end]));
+    let query = argument
+        .find("pass")
+        .filter(|start| argument[..*start].contains('?'))
+        .map(|start| &argument[start..]);
+    // A URL without a host, such as `redis://:PASSWORD`, has no `@`.
+    let rest = argument.find("://:").map(|start| &argument[start..]);
+    [(query, "pass=***"), (login, ":***@"), (rest, "://:***")]
+        .into_iter()
+        .filter_map(|(part, hidden)| Some((part?, hidden)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_quoted_argument_loses_its_password() {
+        for (argument, expected) in [
+            ("reddis://me:s/e@cret@host:1", "reddis:***@host:1"),
+            ("redis:/:secret@host", "redis:***@host"),
+            (":secret@host", ":***@host"),
+            ("rdis://host?password=secret", "rdis://host?pass=***"),
+            ("rdis://:secret", "rdis://:***"),
+            ("passwords.jsonl", "passwords.jsonl"),
+        ] {
+            assert_eq!(
+                passwords(&format!("'{argument}'"), &["import".into(), argument.into()]),
+                format!("'{expected}'")
+            );
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! `quorate export URL`.
+
+use std::{
+    io::{self, Write},
+    os::unix::ffi::OsStrExt,
+    process::ExitCode,
+};
+
+use anyhow::{Context, Result, ensure};
+use quorate_transfer::{
+    Entry,
+    internal::{ClusterClock, MigrationError, Target},
+};
+
+use super::{Remote, screen::screen};
+use crate::{
+    args::ExportArgs,
+    nodes::{Nodes, block_on},
+    terminal::note,
+    transfer::write_values,
+};
+
+const INCOMPLETE: &str = "the export is incomplete; run it again";
+
+/// Passes the lines of an export to a server.
+struct Lines<'a> {
+    target: Target<'a>,
+    /// The start of a line that is not complete yet.
+    pending: Vec<u8>,
+    error: Option<MigrationError>,
+}
+
+pub(in crate::transfer) fn export(url: &str, args: &ExportArgs) -> Result<ExitCode> {
+    let operator = &args.operator;
+    let credentials =
+        [&args.token.token, &operator.operator_token, &operator.secret.cluster_secret];
+    let Remote { url, scope } =
+        Remote::new(url, args.db, &args.prefix, &operator.node, &credentials)?;
+    let (nodes, _) = Nodes::for_peers(operator, &args.token)?;
+    let clock = block_on(async {
+        nodes.first_alive().await?;
+        Ok(ClusterClock::read(&nodes.client).await?)
+    })?;
+    // Without `--db`, the prefix is not that of the stored keys if the URL names a database.
+    let prefix =
+        if args.db.is_none() && url.database().is_some() { &[] } else { args.prefix.as_bytes() };
+    let target = Target::open(&url, scope, clock, screen(false))?;
+    let mut lines = Lines { target, pending: Vec::new(), error: None };
+    let written = write_values(operator, &args.token, args.db, prefix, &mut lines, false);
+    lines.error.map_or(written, |error| Err(error.into())).context(INCOMPLETE)?;
+    let totals = lines.target.finish()?;
+    note(&format!("exported {} values\n", totals.counts.written));
+    ensure!(totals.differing == 0, "{} keys cannot be copied", totals.differing);
+    Ok(ExitCode::SUCCESS)
+}
+
+impl Write for Lines<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.pending.extend_from_slice(bytes);
+        if let Some(end) = self.pending.iter().rposition(|byte| *byte == b'\n') {
+            let entries = self.pending[..end].split(|byte| *byte == b'\n').map(Entry::from_line);
+            let entries = entries.collect::<Result<_, _>>().map_err(io::Error::other)?;
+            self.pending.drain(..=end);
+            self.error = self.target.write(entries).err();
+        }
+        if self.error.is_some() { Err(io::ErrorKind::Other.into()) } else { Ok(bytes.len()) }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,61 @@
+//! Shows the events of a migration.
+
+use std::time::Duration;
+
+use quorate_transfer::internal::{Event, Totals};
+
+use crate::{
+    escape,
+    terminal::{note, print},
+    transfer::progress::Progress,
+};
+
+/// The longest part of a key's name that is shown.
+const MAX_NAME_BYTES: usize = 1024;
+
+/// Returns an observer. With `is_comparison`, the keys that differ are the result, and go to stdout.
+pub(super) fn screen(is_comparison: bool) -> impl FnMut(Event<'_>) {
+    let mut progress = Progress::new();
+    let safe = |text: &str| escape::bytes(text.as_bytes());
+    move |event| {
+        let (line, is_result) = match event {
+            Event::Progress(Totals { counts, .. }) if is_comparison => {
+                return progress.show(|| format!("{} compared", counts.left));
+            }
+            Event::Progress(Totals { counts, .. }) => {
+                return progress
+                    .show(|| format!("{} imported, {} not imported", counts.written, counts.left));
+            }
+            Event::Lag(lag, totals) => return progress.show_or_log(|| status(lag, totals)),
+            Event::Notice(text) => (safe(text), false),
+            Event::Finding(text) => (safe(text), true),
+            Event::Key(key, cause) => {
+                let name = escape::bytes(&key.name[..key.name.len().min(MAX_NAME_BYTES)]);
+                let start = if is_comparison { "" } else { "cannot copy " };
+                (
+                    format!("{start}{name} in database {}: {}", key.database, safe(cause)),
+                    is_comparison,
+                )
+            }
+        };
+        progress.clear();
+        match is_result {
+            // The summary is printed too, and reports the error.
+            true => drop(print(line + "\n")),
+            false => note(&(line + "\n")),
+        }
+    }
+}
+
+fn status(lag: Option<Duration>, totals: Totals) -> String {
+    let state = lag
+        .map_or("not caught up yet".to_owned(), |lag| format!("{:.2} s behind", lag.as_secs_f64()));
+    format!("{state}; {}", changes(totals))
+}
+
+pub(super) fn changes(Totals { counts, differing, .. }: Totals) -> String {
+    format!(
+        "{} created, {} replaced, {} deleted, {differing} not copied",
+        counts.created, counts.replaced, counts.deletions
+    )
+}

@@ -1,0 +1,21 @@
+//! The cluster's side of a migration: reading and writing keys, and knowing which values are imported ones.
+
+mod decision;
+mod earlier;
+mod listing;
+mod marker;
+mod markers;
+mod state;
+mod writer;
+
+pub(super) use self::{
+    decision::{Policy, Verdict, Wanted},
+    listing::Listing,
+    markers::Markers,
+    state::read_currents,
+    writer::{Job, Writer},
+};
+
+/// How many writes of one group are sent individually at a time. Batches fail when the cluster is overloaded, and the
+/// retries of all groups must not add much to that.
+const SINGLES_AT_ONCE: usize = 4;

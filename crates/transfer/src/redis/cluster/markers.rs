@@ -1,0 +1,185 @@
+//! Reads and writes the markers in the cluster.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use quorate_client::{BatchItem, Client, Consistency, Content};
+use quorate_record::{Key, MAX_EXPIRY_MS, Sibling};
+use quorate_redis::Database;
+
+use super::{
+    Listing, SINGLES_AT_ONCE,
+    earlier::Earlier,
+    marker::{self, Claim, Marker},
+    state,
+};
+use crate::{
+    TransferError,
+    entry::content,
+    error::failed,
+    patience::{at_most, at_once, batch, groups, patiently, write_options},
+    redis::scope::Selection,
+};
+
+/// A marker outlives its value by this long, so that no read finds the value without it.
+const GRACE_MS: u64 = 60_000;
+const MAX_DOUBTED: usize = 100_000;
+
+pub(in crate::redis) struct Markers {
+    client: Arc<Client>,
+    pub(super) source: u64,
+    earlier: Earlier,
+    /// The databases that have been emptied since the ledger was written.
+    emptied: Vec<Database>,
+    /// The latest markers of the keys for which a write has failed. A node that was stalled may still carry that write
+    /// out, and replace a newer marker.
+    doubted: Mutex<BTreeMap<Key, Option<Marker>>>,
+}
+
+impl Markers {
+    pub(in crate::redis) async fn open(
+        client: &Arc<Client>,
+        source: u64,
+    ) -> Result<Self, TransferError> {
+        let (emptied, doubted) = Default::default();
+        Ok(Self {
+            client: Arc::clone(client),
+            source,
+            earlier: Earlier::read(client).await?,
+            emptied,
+            doubted,
+        })
+    }
+
+    /// Forgets the imports into `selection` if none of their keys is left, as after `FLUSHALL`. The keys would otherwise
+    /// count as deleted by clients, and never be imported again.
+    pub(in crate::redis) async fn forget_if_emptied(
+        &mut self,
+        selection: &Selection,
+        is_dry_run: bool,
+    ) -> Result<(), TransferError> {
+        let mut markers = Listing::of_prefix(marker::prefix_of(selection.local, &selection.prefix));
+        let mut page = markers.next(&self.client).await?;
+        if page.is_none() && self.earlier.is_empty() || self.has_imported_key(selection).await? {
+            return Ok(());
+        }
+        self.emptied.push(selection.local);
+        while let Some(keys) = page.filter(|_| !is_dry_run) {
+            let deleted = at_once(groups(keys), |keys| {
+                let client = Arc::clone(&self.client);
+                async move { store(&client, keys.into_iter().map(|key| (key, None)).collect()).await }
+            });
+            deleted.await?;
+            page = markers.next(&self.client).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether the imports into the database of `key` have been forgotten, or would be outside a dry run.
+    pub(super) fn is_emptied(&self, key: &Key) -> bool {
+        Database::of_stored(key).is_some_and(|(database, _)| self.emptied.contains(&database))
+    }
+
+    async fn has_imported_key(&self, selection: &Selection) -> Result<bool, TransferError> {
+        let mut listing = Listing::of([selection]);
+        while let Some(keys) = listing.next(&self.client).await? {
+            for keys in groups(keys) {
+                if self.read(&keys).await?.iter().any(Option::is_some) {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    /// Reads the markers of a group of keys.
+    pub(super) async fn read(&self, keys: &[Key]) -> Result<Vec<Option<Marker>>, TransferError> {
+        let marker_keys: Vec<_> = keys.iter().map(marker::key_of).collect();
+        let stored = state::read(&self.client, &marker_keys, Consistency::Quorum, |key, values| {
+            let parse = |it: &Sibling| {
+                Marker::from_bytes(&it.value).ok_or_else(|| TransferError::Ledger(key.to_string()))
+            };
+            values.first().map(parse).transpose()
+        });
+        let stored = stored.await?;
+        let doubted = self.doubted();
+        let markers =
+            keys.iter().zip(&marker_keys).zip(stored).map(|((key, marker_key), stored)| {
+                let earlier = || self.earlier.marker(key).filter(|_| !self.is_emptied(key));
+                doubted.get(marker_key).cloned().unwrap_or(stored).or_else(earlier)
+            });
+        Ok(markers.collect())
+    }
+
+    /// Stores or removes the markers of a group of keys.
+    pub(super) async fn write(
+        &self,
+        changes: Vec<(Key, Option<Marker>)>,
+    ) -> Result<(), TransferError> {
+        let (mut writes, mut markers) = (Vec::new(), Vec::new());
+        for (key, marker) in changes {
+            // The ledger's record is outdated from now on, and must stay hidden.
+            let is_permanent = self.earlier.marker(&key).is_some();
+            let marker = marker
+                .or_else(|| is_permanent.then(|| Marker::new(self.source, Claim::Absent, None)));
+            let content = marker.as_ref().map(|marker| {
+                let expires_ms =
+                    marker.expires_ms.filter(|_| marker.pending.is_empty() && !is_permanent);
+                content(
+                    marker.to_bytes(),
+                    None,
+                    expires_ms.map(|ms| (ms + GRACE_MS).min(MAX_EXPIRY_MS)),
+                )
+            });
+            let key = marker::key_of(&key);
+            markers.push((key.clone(), marker));
+            writes.push((key, content));
+        }
+        let retried = store(&self.client, writes).await;
+        let mut doubted = self.doubted();
+        for (key, marker) in markers {
+            let has_failed = retried.as_ref().map_or(true, |keys| keys.contains(&key));
+            if doubted.contains_key(&key) || has_failed && doubted.len() < MAX_DOUBTED {
+                doubted.insert(key, marker);
+            }
+        }
+        retried.map(drop)
+    }
+
+    fn doubted(&self) -> MutexGuard<'_, BTreeMap<Key, Option<Marker>>> {
+        self.doubted.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Writes or deletes keys in one batch, and individually where that fails. Returns the keys of the latter.
+async fn store(
+    client: &Arc<Client>,
+    writes: Vec<(Key, Option<Content>)>,
+) -> Result<Vec<Key>, TransferError> {
+    let item = |(key, content): &(Key, Option<Content>)| match content {
+        Some(content) => BatchItem::put(key.as_bytes(), content.clone()),
+        None => BatchItem::delete(key.as_bytes()),
+    };
+    let results = batch(client, writes.iter().map(item).collect(), Consistency::Quorum).await;
+    let failures = writes.into_iter().zip(results).filter(|(_, result)| result.is_none());
+    at_most(
+        SINGLES_AT_ONCE,
+        failures.map(|(write, _)| write).collect::<Vec<_>>(),
+        |(key, content)| {
+            let (client, options) = (Arc::clone(client), write_options(Consistency::Quorum));
+            async move {
+                let written = match content {
+                    Some(content) => {
+                        patiently(|| client.put(key.as_bytes(), content.clone(), &options)).await
+                    }
+                    None => patiently(|| client.delete(key.as_bytes(), &options)).await,
+                };
+                written.map_err(|source| failed("write", &key, source))?;
+                Ok(key)
+            }
+        },
+    )
+    .await
+}

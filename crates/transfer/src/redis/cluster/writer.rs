@@ -1,0 +1,234 @@
+//! Carries out the [decisions](super::decision) about keys.
+//!
+//! A change takes three writes: the marker with the intent, the value on the condition that it is still the one that was
+//! read, and the marker with the new version. The process may die between any two of them.
+
+use std::{sync::Arc, time::Duration};
+
+use quorate_client::{BatchItem, Client, ClientError, Conditional, Consistency};
+use quorate_record::{Key, Timestamp, Version};
+use tokio::time::sleep;
+
+use super::{
+    SINGLES_AT_ONCE,
+    decision::{Current, Facts, MarkerChange, Policy, Verdict, Wanted},
+    marker::{Claim, Marker},
+    markers::Markers,
+    state::currents,
+};
+use crate::{
+    TransferError,
+    error::failed,
+    limits::is_rejection,
+    patience::{at_most, at_once, batch, groups, write_options},
+    redis::{ClusterClock, RemoteKey},
+    writer::{MAX_GROUPED_BYTES, write_if},
+};
+
+const ATTEMPTS: u32 = 16;
+const PAUSE: Duration = Duration::from_millis(25);
+const LONGEST_PAUSE: Duration = Duration::from_secs(2);
+
+/// A key, and the value that it should have.
+pub(in crate::redis) struct Job {
+    pub(in crate::redis) remote: RemoteKey,
+    pub(in crate::redis) key: Key,
+    pub(in crate::redis) wanted: Option<Wanted>,
+}
+
+#[derive(Clone)]
+pub(in crate::redis) struct Writer {
+    pub(in crate::redis) client: Arc<Client>,
+    pub(in crate::redis) markers: Arc<Markers>,
+    pub(in crate::redis) clock: ClusterClock,
+    pub(in crate::redis) policy: Policy,
+    pub(in crate::redis) is_dry_run: bool,
+}
+
+/// A job that is not finished.
+struct Attempt {
+    job: Job,
+    /// The verdict of an earlier write that has failed, but may have taken effect.
+    tried: Option<Verdict>,
+}
+
+/// A write whose intent is stored.
+struct Write {
+    job: Job,
+    current: Option<Current>,
+    verdict: Verdict,
+}
+
+/// The version that was written, or `None` if the key has changed since it was read.
+type Written = Result<Option<Version>, ClientError>;
+
+/// The state of a group of jobs.
+#[derive(Default)]
+struct Group {
+    open: Vec<Attempt>,
+    done: Vec<(RemoteKey, Verdict)>,
+    error: Option<ClientError>,
+}
+
+impl Writer {
+    /// Gives each key its wanted value, as far as the policy allows. The keys must be different.
+    pub(in crate::redis) async fn apply(
+        &self,
+        jobs: Vec<Job>,
+    ) -> Result<Vec<(RemoteKey, Verdict)>, TransferError> {
+        let done = at_once(groups(jobs), |group| self.clone().apply_group(group)).await?;
+        Ok(done.into_iter().flatten().collect())
+    }
+
+    async fn apply_group(self, jobs: Vec<Job>) -> Result<Vec<(RemoteKey, Verdict)>, TransferError> {
+        let open = jobs.into_iter().map(|job| Attempt { job, tried: None }).collect();
+        let mut group = Group { open, ..Group::default() };
+        for attempt in 0..ATTEMPTS {
+            // Only an atomic read settles whether a write that has failed took effect.
+            let consistency = if attempt == 0 { Consistency::Quorum } else { Consistency::Atomic };
+            let writes = self.prepare(&mut group, consistency).await?;
+            self.write(&mut group, writes).await?;
+            if group.open.is_empty() {
+                return Ok(group.done);
+            }
+            sleep((PAUSE * ((1 << attempt) - 1)).min(LONGEST_PAUSE)).await;
+        }
+        let contended =
+            || ClientError::Rejected { detail: "the key keeps changing".into(), acks: None };
+        Err(failed("import", &group.open[0].job.key, group.error.unwrap_or_else(contended)))
+    }
+
+    /// Reads the open keys, finishes those that need no write, and stores the intents for the others.
+    async fn prepare(
+        &self,
+        group: &mut Group,
+        consistency: Consistency,
+    ) -> Result<Vec<Write>, TransferError> {
+        let open = std::mem::take(&mut group.open);
+        let keys: Vec<_> = open.iter().map(|it| it.job.key.clone()).collect();
+        let (currents, markers) =
+            tokio::try_join!(currents(&self.client, &keys, consistency), self.markers.read(&keys))?;
+        let (source, now_ms) = (self.markers.source, self.clock.now_ms());
+        let (mut writes, mut changes) = (Vec::new(), Vec::new());
+        for ((Attempt { job, tried }, current), marker) in
+            open.into_iter().zip(currents).zip(markers)
+        {
+            let marker = marker.filter(|_| !(self.is_dry_run && self.markers.is_emptied(&job.key)));
+            let facts = Facts {
+                wanted: job.wanted.as_ref(),
+                current,
+                marker: marker.as_ref(),
+                source,
+                now_ms,
+            };
+            let (verdict, change) = facts.decide(self.policy);
+            let is_in_doubt = marker.as_ref().is_some_and(|it| !it.pending.is_empty())
+                || matches!(verdict, Verdict::WrittenByClient if change != MarkerChange::None);
+            if self.is_dry_run {
+                group.done.push((job.remote, verdict));
+            } else if verdict.is_write() {
+                changes.push((job.key.clone(), Some(facts.intent())));
+                writes.push(Write { job, current, verdict });
+            } else if is_in_doubt && consistency != Consistency::Atomic {
+                group.open.push(Attempt { job, tried });
+            } else {
+                match change {
+                    MarkerChange::None => {}
+                    MarkerChange::Store(marker) => changes.push((job.key, Some(marker))),
+                    MarkerChange::Remove => changes.push((job.key, None)),
+                }
+                let has_arrived = matches!(verdict, Verdict::Equal { .. } | Verdict::Absent);
+                group.done.push((job.remote, tried.filter(|_| has_arrived).unwrap_or(verdict)));
+            }
+        }
+        self.markers.write(changes).await?;
+        Ok(writes)
+    }
+
+    /// Sends the writes in a batch, and individually where that fails. Then records their outcomes.
+    async fn write(&self, group: &mut Group, writes: Vec<Write>) -> Result<(), TransferError> {
+        let (mut single, grouped): (Vec<_>, Vec<_>) =
+            writes.into_iter().partition(Write::is_special);
+        let mut results = Vec::new();
+        let batched =
+            batch(&self.client, grouped.iter().map(Write::item).collect(), Consistency::Atomic)
+                .await;
+        for (write, result) in grouped.into_iter().zip(batched) {
+            match result.filter(|it| it.status == 204).and_then(|it| it.version) {
+                Some(version) => results.push((write, Ok(Some(version)))),
+                None => single.push(write),
+            }
+        }
+        let sent = at_most(SINGLES_AT_ONCE, single, |write| {
+            let client = Arc::clone(&self.client);
+            async move { Ok((write.send(&client).await, write)) }
+        });
+        results.extend(sent.await?.into_iter().map(|(written, write)| (write, written)));
+        let mut changes = Vec::new();
+        for (Write { job, verdict, .. }, written) in results {
+            match written {
+                Ok(Some(version)) => {
+                    let marker = job.wanted.map(|wanted| self.marker(version.timestamp, &wanted));
+                    changes.push((job.key, marker));
+                    group.done.push((job.remote, verdict));
+                }
+                Err(error) if is_rejection(&error) => {
+                    group.done.push((job.remote, Verdict::Rejected(error.to_string())))
+                }
+                Err(error @ ClientError::BadRequest { .. }) => {
+                    return Err(failed("import", &job.key, error));
+                }
+                failure => {
+                    group.error = failure.err().or(group.error.take());
+                    group.open.push(Attempt { job, tried: Some(verdict) });
+                }
+            }
+        }
+        self.markers.write(changes).await
+    }
+
+    fn marker(&self, version: Timestamp, wanted: &Wanted) -> Marker {
+        Marker::new(self.markers.source, Claim::Value(version), wanted.entry.expires_ms)
+    }
+}
+
+impl Write {
+    /// Whether it cannot be part of a batch.
+    fn is_special(&self) -> bool {
+        self.current.is_some_and(|current| current.has_siblings)
+            || self
+                .job
+                .wanted
+                .as_ref()
+                .is_some_and(|wanted| wanted.entry.value_bytes() > MAX_GROUPED_BYTES)
+    }
+
+    fn item(&self) -> BatchItem {
+        let key = self.job.key.as_bytes();
+        let item = match &self.job.wanted {
+            Some(wanted) => BatchItem::put(key, wanted.entry.content()),
+            None => BatchItem::delete(key),
+        };
+        match self.current {
+            Some(current) => item.if_match(&current.version),
+            None => item.if_absent(),
+        }
+    }
+
+    async fn send(&self, client: &Client) -> Written {
+        let (key, options) = (self.job.key.as_bytes(), write_options(Consistency::Atomic));
+        match (self.job.wanted.as_ref().map(|wanted| wanted.entry.content()), self.current) {
+            // No condition matches a key that has siblings.
+            (Some(content), Some(Current { has_siblings: true, .. })) => {
+                client.put(key, content, &options).await.map(|written| Some(written.version))
+            }
+            (content, current) => {
+                match write_if(client, key, current.map(|it| it.version), content, &options).await?
+                {
+                    Conditional::Written(written) => Ok(Some(written.version)),
+                    _ => Ok(None),
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,180 @@
+//! `export`: writes entries to a server with `RESTORE`, and stops before that server would evict a key.
+
+use quorate_redis::{
+    Database, Value,
+    internal::{element_count, to_dump},
+};
+use redis::{Cmd, cmd};
+
+use super::{
+    ClusterClock, Event, RedisUrl, RemoteKey, Scope, Totals,
+    clock::MAX_SKEW_MS,
+    error::{MigrationError, Result},
+    report::Report,
+    server::{Server, error_code, error_text, is_unavailable, message, refused, time_ms},
+};
+use crate::{Entry, decision::Outcome};
+
+/// The memory that the keys of one pipeline may take in the server, unless there is only one.
+const PIPELINE_BYTES: u64 = 256 << 10;
+/// The most memory that Redis takes for a key or an element, besides its bytes.
+const OVERHEAD_BYTES: u64 = 128;
+
+/// A server that is being written.
+pub struct Target<'a> {
+    server: Server,
+    scope: Scope,
+    report: Report<'a>,
+    /// How far the server's clock is ahead of the cluster's, if that is beyond doubt.
+    skew_ms: i64,
+    has_one_database: bool,
+    /// The server's count of evicted keys at the start.
+    evicted_keys: u64,
+    /// The number of keys in databases that are not selected.
+    unselected: u64,
+}
+
+struct Restore {
+    key: RemoteKey,
+    command: Cmd,
+    /// An upper bound for the memory of the request and of the key.
+    bytes: u64,
+}
+
+impl<'a> Target<'a> {
+    /// Connects, and waits while the server loads its data.
+    ///
+    /// # Errors
+    /// [`MigrationError`] if the server cannot be used.
+    pub fn open(
+        url: &RedisUrl,
+        scope: Scope,
+        clock: ClusterClock,
+        observer: impl FnMut(Event<'_>) + 'a,
+    ) -> Result<Self> {
+        let mut report = Report::new(observer);
+        let mut server = Server::open(url, &mut report)?;
+        let (sent_ms, time) = (clock.now_ms(), server.call("TIME", &[])?);
+        let skew = |ms: u64| ms.cast_signed() - ms.clamp(sent_ms, clock.now_ms()).cast_signed();
+        let skew_ms =
+            time_ms(&time).map(skew).filter(|ms| ms.unsigned_abs() > MAX_SKEW_MS).unwrap_or(0);
+        if skew_ms != 0 {
+            report.warn("the clocks of Redis and the cluster differ, so keys keep their remaining time to live");
+        }
+        let stats = server.info(&["stats"])?;
+        if stats.is_none() {
+            report.warn("Redis does not allow INFO, so the export cannot check that it evicts no keys at maxmemory");
+        }
+        let evicted_keys = stats.map_or(0, |info| info.number("evicted_keys"));
+        Ok(Self {
+            has_one_database: server.ignores_select()?,
+            server,
+            scope,
+            report,
+            skew_ms,
+            evicted_keys,
+            unselected: 0,
+        })
+    }
+
+    /// Writes those entries that are in the scope.
+    ///
+    /// # Errors
+    /// [`MigrationError`] if the server fails or is full. Keys that it rejects are only reported.
+    pub fn write(&mut self, entries: Vec<Entry>) -> Result<()> {
+        let mut restores: Vec<_> =
+            entries.into_iter().filter_map(|entry| self.restore(entry)).collect();
+        restores.sort_by_key(|restore| restore.key.database);
+        let mut rest = &restores[..];
+        while let Some(first) = rest.first() {
+            let free = self.check_memory()?.unwrap_or(u64::MAX);
+            if first.bytes > free {
+                return Err(MigrationError::Refused(
+                    "Redis would evict keys to make room; raise its maxmemory".into(),
+                ));
+            }
+            let mut bytes = 0;
+            let fitting = rest.iter().take_while(|it| {
+                bytes += it.bytes;
+                it.key.database == first.key.database && bytes <= PIPELINE_BYTES.min(free)
+            });
+            let pipeline;
+            (pipeline, rest) = rest.split_at(fitting.count().max(1));
+            self.send(first.key.database, pipeline)?;
+        }
+        Ok(())
+    }
+
+    /// Returns the totals, in which the copied keys count as created.
+    ///
+    /// # Errors
+    /// [`MigrationError`] if the server has evicted keys, or if all keys are in databases that are not selected.
+    pub fn finish(mut self) -> Result<Totals> {
+        self.check_memory()?;
+        if self.unselected > 0 {
+            let text = format!(
+                "{} keys are in databases that are not selected, and were not exported",
+                self.unselected
+            );
+            if self.report.totals.counts.written == 0 {
+                return Err(MigrationError::Refused(format!(
+                    "{text}; choose the cluster's database with --db"
+                )));
+            }
+            self.report.warn(&text);
+        }
+        Ok(self.report.totals)
+    }
+
+    /// Fails if the server has evicted a key. Returns how much it can take before it does.
+    fn check_memory(&mut self) -> Result<Option<u64>> {
+        let Some(info) = self.server.info(&["memory", "stats"])? else { return Ok(None) };
+        match info.number("evicted_keys").saturating_sub(self.evicted_keys) {
+            0 => Ok(info.bytes_until_eviction()),
+            count => Err(MigrationError::Refused(format!(
+                "Redis has evicted {count} keys; raise its maxmemory"
+            ))),
+        }
+    }
+
+    fn restore(&mut self, entry: Entry) -> Option<Restore> {
+        let Some(key) = self.scope.remote_key(&entry.key) else {
+            let is_selected = |local| self.scope.selections().any(|(_, it)| it.local == local);
+            self.unselected +=
+                u64::from(Database::of_stored(&entry.key).is_some_and(|(it, _)| !is_selected(it)));
+            return None;
+        };
+        let value = Value::new(entry.value.unwrap_or_default(), entry.media_type, None);
+        let payload = to_dump(&value)
+            .map_err(|error| self.report.differs(&key, Outcome::Rejected, &message(error)))
+            .ok()?;
+        let expires_ms =
+            entry.expires_ms.map_or(0, |ms| ms.saturating_add_signed(self.skew_ms).max(1));
+        let mut command = cmd("RESTORE");
+        command.arg(&key.name[..]).arg(expires_ms).arg(&payload[..]).arg("REPLACE").arg("ABSTTL");
+        let bytes = 3 * (key.name.len() + payload.len()) as u64
+            + OVERHEAD_BYTES * (2 + u64::from(element_count(&value)));
+        Some(Restore { key, command, bytes })
+    }
+
+    fn send(&mut self, database: u32, restores: &[Restore]) -> Result<()> {
+        if database > 0 && self.has_one_database && self.scope.only.is_none() {
+            return Err(MigrationError::Refused(format!(
+                "this server has a single key space, and the cluster has keys in database {database}; select one with --db"
+            )));
+        }
+        let commands: Vec<_> = restores.iter().map(|restore| restore.command.clone()).collect();
+        for (restore, reply) in restores.iter().zip(self.server.request(Some(database), &commands)?)
+        {
+            match error_code(&reply) {
+                None => self.report.count(Outcome::Created),
+                Some("ERR" | "NOPERM") if !is_unavailable(&reply) => {
+                    self.report.differs(&restore.key, Outcome::Rejected, &error_text(&reply));
+                }
+                // Such as `OOM`, `READONLY` and `MISCONF`, which every other key would get too.
+                Some(_) => return Err(refused("RESTORE", &reply)),
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,229 @@
+//! `import --follow`: a pass over all keys, interleaved with the keys that Redis reports as changed.
+//!
+//! Tracking starts before the pass, and each key is read after its report. One loop does all reads and writes in turn, so
+//! an older value never replaces a newer one.
+
+mod seen;
+mod turn;
+
+use std::{
+    sync::OnceLock,
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use tokio::time::sleep;
+
+use self::{seen::Seen, turn::Turn};
+use super::{
+    ClusterClock, Event, Migration, RemoteKey,
+    clock::now,
+    cluster::Listing,
+    error::Result,
+    migration::Destination,
+    server::{
+        source::{Scan, Source},
+        tracker::Tracker,
+    },
+};
+use crate::probe::Probe;
+
+const IDLE_PAUSE: Duration = Duration::from_millis(10);
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// How often the cluster's clock is read again, because that of this machine drifts.
+const CLOCK_INTERVAL: Duration = Duration::from_secs(60);
+/// How many failures to recover from after the request to stop.
+const FINAL_RETRIES: u32 = 2;
+/// How many changed names are handled together.
+const NAMES_AT_ONCE: usize = 2048;
+
+/// The time between two interruptions.
+struct Session<'a, 'b> {
+    migration: &'a mut Migration<'b>,
+    to: &'a mut Destination,
+    source: Source,
+    tracker: Tracker,
+    seen: Seen,
+    /// The cluster's keys that have not been looked up in Redis, which finds deletes that had no report.
+    sweep: Option<Listing>,
+    /// The keys of Redis that have not been copied.
+    scan: Option<Scan>,
+}
+
+impl Migration<'_> {
+    /// Copies all keys, and applies their changes until `stop` is set. Returns once the cluster has all changes up to
+    /// that time.
+    ///
+    /// # Errors
+    /// [`MigrationError`](super::MigrationError) if a store cannot be used at the start, if retrying cannot help, or if
+    /// a store is still unavailable after `stop` is set.
+    pub async fn follow(&mut self, stop: &OnceLock<Instant>) -> Result<()> {
+        let mut connections = Ok(self.connect()?);
+        let mut to = self.open_destination(None).await?;
+        let turn = Turn::take(self, &to).await?;
+        let (mut final_retries, mut last_cause) = (0..FINAL_RETRIES, String::new());
+        loop {
+            let error = match connections {
+                Ok((source, tracker)) => {
+                    last_cause.clear();
+                    let seen = Seen::new();
+                    let session = Session {
+                        migration: self,
+                        to: &mut to,
+                        source,
+                        tracker,
+                        seen,
+                        sweep: None,
+                        scan: None,
+                    };
+                    match session.run(stop, &turn).await {
+                        Ok(()) => return Ok(()),
+                        Err(error) => error,
+                    }
+                }
+                Err(error) => error,
+            };
+            if !error.is_transient() || stop.get().is_some() && final_retries.next().is_none() {
+                return Err(error);
+            }
+            if last_cause != error.describe() {
+                last_cause = error.describe();
+                self.report.emit(Event::Notice(&format!(
+                    "{last_cause}; retrying, and then copying all keys again"
+                )));
+            }
+            self.report.emit(Event::Lag(None, self.report.totals));
+            sleep(RETRY_PAUSE).await;
+            connections = self.connect();
+        }
+    }
+
+    fn connect(&mut self) -> Result<(Source, Tracker)> {
+        let source = self.open_source()?;
+        if !source.server.has_info() {
+            self.report.warn("Redis does not allow INFO, so a SWAPDB would go unnoticed");
+        }
+        Ok((source, Tracker::start(&self.url)?))
+    }
+}
+
+impl Session<'_, '_> {
+    async fn run(mut self, stop: &OnceLock<Instant>, turn: &Turn) -> Result<()> {
+        self.start_pass(true)?;
+        let (mut checked_at, mut clock_read_at) = (now(), now());
+        let (mut applied_until, mut is_in_step) = (None, false);
+        loop {
+            let changes = self.tracker.take()?;
+            if changes.has_flush {
+                self.notice("Redis has flushed a database; comparing all keys again");
+                // A replica flushes before it loads its primary's data, and reports none of those keys.
+                let needs_scan =
+                    self.source.is_replica() || self.migration.report.totals.differing > 0;
+                self.start_pass(needs_scan)?;
+                is_in_step = false;
+            }
+            let is_idle = changes.names.is_empty();
+            let names: Vec<_> = changes.names.into_iter().collect();
+            for names in names.chunks(NAMES_AT_ONCE) {
+                self.apply_changes(names).await?;
+            }
+            applied_until = applied_until.max(changes.complete_until);
+            if !self.continue_pass().await? {
+                if !std::mem::replace(&mut is_in_step, true) {
+                    self.notice("all keys are copied; following changes until SIGINT or SIGTERM");
+                }
+                if stop.get().is_some_and(|stopped| applied_until >= Some(*stopped)) {
+                    return self.source.check();
+                }
+                if is_idle {
+                    sleep(IDLE_PAUSE).await;
+                }
+            }
+            if now() - checked_at >= CHECK_INTERVAL {
+                self.source.check()?;
+                turn.check(&self.migration.client).await?;
+                checked_at = now();
+            }
+            if now() - clock_read_at >= CLOCK_INTERVAL {
+                self.to.writer.clock =
+                    ClusterClock::of_version(Probe::run(&self.migration.client).await?.started);
+                clock_read_at = now();
+            }
+            let lag = applied_until.filter(|_| is_in_step).map(|until| now() - until);
+            self.migration.report.emit(Event::Lag(lag, self.migration.report.totals));
+        }
+    }
+
+    fn notice(&mut self, text: &str) {
+        self.migration.report.emit(Event::Notice(text));
+    }
+
+    fn start_pass(&mut self, with_scan: bool) -> Result<()> {
+        self.sweep =
+            Some(Listing::of(self.migration.scope.selections().map(|(_, selection)| selection)));
+        if with_scan {
+            self.migration.report.start_over();
+            self.scan = Some(self.source.start_scan()?);
+        }
+        Ok(())
+    }
+
+    /// Does one step of the pass over all keys. Returns `false` if none was left.
+    async fn continue_pass(&mut self) -> Result<bool> {
+        if let Some(sweep) = &mut self.sweep {
+            match sweep.next(&self.migration.client).await? {
+                Some(keys) => {
+                    let keys = keys
+                        .iter()
+                        .filter_map(|key| self.migration.scope.remote_key(key))
+                        .collect();
+                    self.delete_missing(keys).await?;
+                }
+                None => self.sweep = None,
+            }
+        } else if let Some(scan) = &mut self.scan {
+            match self.source.scan(scan)? {
+                Some(keys) => {
+                    let keys = self.migration.select(keys);
+                    self.copy(&keys).await?;
+                }
+                None => self.scan = None,
+            }
+        } else {
+            return Ok(false);
+        }
+        Ok(true)
+    }
+
+    async fn delete_missing(&mut self, keys: Vec<RemoteKey>) -> Result<()> {
+        let mut missing = Vec::new();
+        for (exists, key) in self.source.exist(&keys)?.into_iter().zip(keys) {
+            if exists { self.seen.insert(&key) } else { missing.push((key, Ok(None))) }
+        }
+        self.migration.write(self.to, missing).await
+    }
+
+    /// A report does not name the database, so each name is looked up in all that are in use.
+    async fn apply_changes(&mut self, names: &[Bytes]) -> Result<()> {
+        let in_database =
+            |database| names.iter().map(move |name| RemoteKey { database, name: name.clone() });
+        let keys = self.source.databases()?.into_iter().flat_map(in_database);
+        let keys: Vec<_> = keys.filter(|key| self.migration.scope.contains(key)).collect();
+        self.copy(&keys).await
+    }
+
+    async fn copy(&mut self, keys: &[RemoteKey]) -> Result<()> {
+        let mut measured = self.source.measure(keys)?;
+        while let Some(mut readings) = self.source.fetch(&mut measured, self.to.writer.clock)? {
+            readings.retain(|(key, reading)| {
+                if !matches!(reading, Ok(None)) {
+                    self.seen.insert(key);
+                }
+                self.seen.may_contain(key)
+            });
+            self.migration.write(self.to, readings).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,121 @@
+//! Finds out which keys can fit, with commands whose cost does not grow with the size of a key.
+
+use quorate_record::MAX_VALUE_BYTES;
+use quorate_redis::internal::MAX_COLLECTION_BYTES;
+use redis::{Cmd, Value};
+
+use super::{Server, command, number};
+use crate::redis::{RemoteKey, error::Result};
+
+/// How many elements `MEMORY USAGE` looks at first. Its default of 5 misses a single large one.
+const FIRST_SAMPLES: u64 = 1024;
+/// The size of an element if the server does not allow `MEMORY USAGE`.
+const ASSUMED_ELEMENT_BYTES: u64 = 4096;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Size {
+    Absent,
+    /// An estimate of the reply to `DUMP`.
+    Bytes(u64),
+    /// The server does not allow the commands that would show it.
+    Unknown,
+    /// The key cannot be copied, for this reason.
+    Unfit(String),
+}
+
+/// A type that Quorate has.
+#[derive(Clone, Copy)]
+struct Kind {
+    length_command: &'static str,
+    /// The least that an element takes on average in a long collection; `None` for a string. The members of a set, for
+    /// example, have a length field, and too few of them can be shorter than two bytes.
+    element_bytes: Option<u64>,
+}
+
+impl Kind {
+    fn of(reply: &Value) -> std::result::Result<Self, Size> {
+        let Value::SimpleString(name) = reply else { return Err(Size::Unknown) };
+        let (length_command, element_bytes) = match &name[..] {
+            "string" => ("STRLEN", None),
+            "list" => ("LLEN", Some(4)),
+            "set" => ("SCARD", Some(6)),
+            "hash" => ("HLEN", Some(10)),
+            "zset" => ("ZCARD", Some(14)),
+            "none" => return Err(Size::Absent),
+            other => return Err(Size::Unfit(format!("Quorate cannot store the type {other}"))),
+        };
+        Ok(Self { length_command, element_bytes })
+    }
+}
+
+/// Measures keys of one database.
+pub(super) fn measure(server: &mut Server, database: u32, keys: &[RemoteKey]) -> Result<Vec<Size>> {
+    let commands: Vec<_> = keys.iter().map(|key| command("TYPE", &[&key.name])).collect();
+    let kinds: Vec<_> = server.request(Some(database), &commands)?.iter().map(Kind::of).collect();
+    let mut commands = Vec::new();
+    for (key, kind) in keys.iter().zip(&kinds) {
+        let Ok(kind) = kind else { continue };
+        commands.push(command(kind.length_command, &[&key.name]));
+        commands.extend(kind.element_bytes.map(|_| memory_usage(key, FIRST_SAMPLES)));
+    }
+    let mut numbers =
+        server.request(Some(database), &commands)?.into_iter().map(|reply| number(&reply));
+    let mut next = || numbers.next().flatten();
+    let sizes =
+        keys.iter().zip(kinds).map(|(key, kind)| match kind.map(|kind| kind.element_bytes) {
+            Err(size) => Ok(size),
+            Ok(None) => Ok(next().map_or(Size::Unknown, of_string)),
+            Ok(Some(element_bytes)) => match (next(), next()) {
+                (None, _) => Ok(Size::Unknown),
+                (Some(length), _)
+                    if length.saturating_mul(element_bytes) > MAX_COLLECTION_BYTES as u64 =>
+                {
+                    Ok(Size::Unfit(format!(
+                        "its {length} elements exceed the 1 MiB that a collection may have"
+                    )))
+                }
+                (Some(length), None) => Ok(Size::Bytes(
+                    (length * ASSUMED_ELEMENT_BYTES).min(MAX_COLLECTION_BYTES as u64),
+                )),
+                (Some(length), Some(usage)) => of_collection(server, key, length, usage),
+            },
+        });
+    sizes.collect()
+}
+
+fn of_string(length: u64) -> Size {
+    match length > MAX_VALUE_BYTES as u64 {
+        true => Size::Unfit(format!("its {length} bytes exceed the 8 MiB that a value may have")),
+        false => Size::Bytes(length),
+    }
+}
+
+/// `usage` is extrapolated from a sample, and may be far too high. The sample grows until it is too large by itself, or
+/// the estimate is plausible.
+fn of_collection(
+    server: &mut Server,
+    key: &RemoteKey,
+    length: u64,
+    mut usage: u64,
+) -> Result<Size> {
+    // The most memory that Redis uses for elements that fit, with its pointers, tables and spare capacity.
+    let limit = |elements: u64| 4 * MAX_COLLECTION_BYTES as u64 + 256 * elements;
+    let mut samples = FIRST_SAMPLES;
+    while usage > limit(length) {
+        let sampled = samples.min(length);
+        if sampled == length || usage / length * sampled > limit(sampled) {
+            let mib = usage >> 20;
+            return Ok(Size::Unfit(format!(
+                "it takes about {mib} MiB in Redis, and a collection may have 1 MiB"
+            )));
+        }
+        samples *= 4;
+        let replies = server.request(Some(key.database), &[memory_usage(key, samples)])?;
+        usage = number(&replies[0]).unwrap_or(0);
+    }
+    Ok(Size::Bytes(usage))
+}
+
+fn memory_usage(key: &RemoteKey, samples: u64) -> Cmd {
+    command("MEMORY", &[b"USAGE", &key.name, b"SAMPLES", samples.to_string().as_bytes()])
+}

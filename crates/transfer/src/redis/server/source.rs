@@ -1,0 +1,263 @@
+//! Reads keys from a server that is in production.
+//!
+//! Replies count toward `maxmemory` until they are sent, so pipelines are small. There is no `MULTI`, which a full
+//! server rejects.
+
+mod databases;
+mod health;
+
+use std::collections::VecDeque;
+
+use quorate_redis::internal::from_dump;
+use redis::{Cmd, Value, cmd};
+
+use self::{databases::Databases, health::Health};
+use super::{
+    RedisUrl, Server, command, error_text, is_unavailable, message, number, refused,
+    size::{Size, measure},
+    time_ms,
+};
+use crate::redis::{
+    RemoteKey, Scope,
+    clock::{ClusterClock, Expiry, RemoteExpiry},
+    error::Result,
+    report::Report,
+};
+
+/// How many keys [`Source::scan`] looks at.
+const SCANNED_KEYS: u64 = 2048;
+/// The size of the values after which [`Source::fetch`] returns.
+const FETCHED_BYTES: usize = 8 << 20;
+/// The memory that the commands and replies for a key take in the server, without its name and value.
+const KEY_OVERHEAD_BYTES: u64 = 128;
+
+/// A value that Quorate can store.
+#[derive(Clone, Debug)]
+pub(in crate::redis) struct RemoteValue {
+    pub(in crate::redis) value: quorate_redis::Value,
+    pub(in crate::redis) expiry: Option<Expiry>,
+}
+
+/// A key's value, `None` if it has none, or why it cannot be copied.
+pub(in crate::redis) type Reading = std::result::Result<Option<RemoteValue>, String>;
+
+/// Keys whose sizes are known, and whose values have not been read.
+pub(in crate::redis) struct Measured(VecDeque<(RemoteKey, Size)>);
+
+/// The position in a scan of several databases.
+pub(in crate::redis) struct Scan {
+    databases: VecDeque<u32>,
+    cursor: u64,
+}
+
+pub(in crate::redis) struct Source {
+    pub(in crate::redis) server: Server,
+    databases: Databases,
+    health: Health,
+    has_absolute_expiry: bool,
+}
+
+impl Source {
+    /// Connects, and waits until the server has its data.
+    pub(in crate::redis) fn open(
+        url: &RedisUrl,
+        scope: &Scope,
+        report: &mut Report<'_>,
+    ) -> Result<Self> {
+        let mut server = Server::open(url, report)?;
+        let health = Health::wait(&mut server, report)?;
+        let databases = Databases::find(&mut server, scope, report)?;
+        let has_absolute_expiry =
+            !is_unavailable(&server.call("PEXPIRETIME", &[b"quorate-migration"])?);
+        Ok(Self { server, databases, health, has_absolute_expiry })
+    }
+
+    /// Fails if the data that was read so far may no longer be the server's, or its primary's.
+    pub(in crate::redis) fn check(&mut self) -> Result<()> {
+        self.health.check(&mut self.server)
+    }
+
+    pub(in crate::redis) const fn is_replica(&self) -> bool {
+        self.health.is_replica
+    }
+
+    /// The databases of the scope that have had keys since the connection was opened.
+    pub(in crate::redis) fn databases(&mut self) -> Result<Vec<u32>> {
+        self.databases.occupied(&mut self.server)
+    }
+
+    pub(in crate::redis) fn start_scan(&mut self) -> Result<Scan> {
+        Ok(Scan { databases: self.databases()?.into(), cursor: 0 })
+    }
+
+    /// Returns the next keys, or `None` after the last. A key may be returned twice.
+    pub(in crate::redis) fn scan(&mut self, scan: &mut Scan) -> Result<Option<Vec<RemoteKey>>> {
+        let Some(&database) = scan.databases.front() else { return Ok(None) };
+        self.health.check_if_due(&mut self.server)?;
+        let (count, mut keys) =
+            (self.health.pipeline_bytes() / (4 * KEY_OVERHEAD_BYTES), Vec::new());
+        for _ in 0..SCANNED_KEYS.div_ceil(count) {
+            let mut request = cmd("SCAN");
+            request.arg(scan.cursor).arg("COUNT").arg(count);
+            let reply = self.server.request(Some(database), &[request])?.remove(0);
+            let page = redis::from_redis_value_ref::<(u64, Vec<Vec<u8>>)>(&reply);
+            let (cursor, names) = page.map_err(|_| refused("SCAN", &reply))?;
+            keys.extend(names.into_iter().map(|name| RemoteKey { database, name: name.into() }));
+            scan.cursor = cursor;
+            if cursor == 0 {
+                scan.databases.pop_front();
+                break;
+            }
+        }
+        keys.sort_unstable();
+        keys.dedup();
+        Ok(Some(keys))
+    }
+
+    /// Whether each key exists. One that the user may not read counts as existing.
+    pub(in crate::redis) fn exist(&mut self, keys: &[RemoteKey]) -> Result<Vec<bool>> {
+        let mut exist = Vec::new();
+        for (database, keys) in pipelines(keys, self.health.pipeline_bytes()) {
+            if !self.databases.note_if_present(database) {
+                exist.extend(keys.iter().map(|_| false));
+                continue;
+            }
+            let commands: Vec<_> = keys.iter().map(|key| command("PTTL", &[&key.name])).collect();
+            for reply in self.server.request(Some(database), &commands)? {
+                if is_unavailable(&reply) {
+                    return Err(refused("PTTL", &reply));
+                }
+                exist.push(reply != ABSENT);
+            }
+        }
+        Ok(exist)
+    }
+
+    /// Measures keys, which should be grouped by database.
+    pub(in crate::redis) fn measure(&mut self, keys: &[RemoteKey]) -> Result<Measured> {
+        let mut measured = VecDeque::new();
+        for (database, keys) in pipelines(keys, self.health.pipeline_bytes()) {
+            measured.extend(keys.iter().cloned().zip(measure(&mut self.server, database, keys)?));
+        }
+        Ok(Measured(measured))
+    }
+
+    /// Reads some of the keys, or returns `None` if none are left.
+    pub(in crate::redis) fn fetch(
+        &mut self,
+        Measured(keys): &mut Measured,
+        clock: ClusterClock,
+    ) -> Result<Option<Vec<(RemoteKey, Reading)>>> {
+        let (mut readings, mut bytes) = (Vec::new(), 0);
+        while !keys.is_empty() && bytes < FETCHED_BYTES {
+            self.health.check_if_due(&mut self.server)?;
+            let pipeline = self.take_pipeline(keys, &mut readings);
+            let Some(database) = pipeline.first().map(|(key, _)| key.database) else { continue };
+            let commands: Vec<_> =
+                pipeline.iter().flat_map(|(key, _)| self.commands(key)).collect();
+            let sent_ms = clock.now_ms();
+            let mut replies = self.server.request(Some(database), &commands)?.into_iter();
+            let period = [sent_ms, clock.now_ms()];
+            for (key, size) in pipeline {
+                let replies = [(); 3].map(|()| replies.next().expect("each command has a reply"));
+                if let [_, ABSENT, Value::BulkString(_)] | [ABSENT, _, Value::BulkString(_)] =
+                    replies
+                {
+                    // The key was created between the commands.
+                    keys.push_front((key, size));
+                    continue;
+                }
+                let reading = reading(replies, period)?;
+                bytes += reading.iter().flatten().map(|it| it.value.bytes.len()).sum::<usize>();
+                readings.push((key, reading));
+            }
+        }
+        Ok(Some(readings).filter(|it| !it.is_empty()))
+    }
+
+    /// Removes the keys for the next pipeline, and adds those that need no request to `readings`.
+    fn take_pipeline(
+        &self,
+        keys: &mut VecDeque<(RemoteKey, Size)>,
+        readings: &mut Vec<(RemoteKey, Reading)>,
+    ) -> Vec<(RemoteKey, Size)> {
+        let (mut pipeline, mut room) = (Vec::<(RemoteKey, _)>::new(), self.health.pipeline_bytes());
+        while let Some((key, size)) = keys.pop_front() {
+            let value_bytes = match size {
+                Size::Absent => Err(Ok(None)),
+                Size::Unfit(ref cause) => Err(Err(cause.clone())),
+                Size::Bytes(bytes) if self.health.would_evict(bytes) => {
+                    Err(Err("reading it would make Redis evict keys; raise maxmemory".to_owned()))
+                }
+                Size::Bytes(bytes) => Ok(bytes),
+                Size::Unknown => Ok(self.health.pipeline_bytes()),
+            };
+            match value_bytes.map(|bytes| bytes + cost(&key)) {
+                Err(reading) => readings.push((key, reading)),
+                Ok(bytes)
+                    if pipeline
+                        .first()
+                        .is_some_and(|(it, _)| bytes > room || it.database != key.database) =>
+                {
+                    keys.push_front((key, size));
+                    break;
+                }
+                Ok(bytes) => {
+                    room = room.saturating_sub(bytes);
+                    pipeline.push((key, size));
+                }
+            }
+        }
+        pipeline
+    }
+
+    /// `DUMP` is last, because Redis evicts before a command, and a large reply is usually sent before the next one.
+    fn commands(&self, key: &RemoteKey) -> [Cmd; 3] {
+        let time = if self.has_absolute_expiry {
+            command("PEXPIRETIME", &[&key.name])
+        } else {
+            cmd("TIME")
+        };
+        [time, command("PTTL", &[&key.name]), command("DUMP", &[&key.name])]
+    }
+}
+
+/// The reply to `PTTL` and `PEXPIRETIME` for a key that does not exist.
+const ABSENT: Value = Value::Int(-2);
+
+/// Interprets the replies to [`Source::commands`], which ran within `period` on the cluster's clock.
+fn reading([time, ttl, dump]: [Value; 3], period: [u64; 2]) -> Result<Reading> {
+    for (name, reply) in [("DUMP", &dump), ("PTTL", &ttl)] {
+        match reply {
+            _ if is_unavailable(reply) => return Err(refused(name, reply)),
+            Value::ServerError(_) => return Ok(Err(error_text(reply))),
+            _ => {}
+        }
+    }
+    let payload = match dump {
+        Value::BulkString(payload) => payload,
+        Value::Nil => return Ok(Ok(None)),
+        other => return Err(refused("DUMP", &other)),
+    };
+    let expiry = number(&ttl).map(|remaining_ms| {
+        RemoteExpiry { remaining_ms, at_ms: number(&time), server_ms: time_ms(&time) }
+            .in_cluster(period)
+    });
+    Ok(from_dump(&payload.into()).map(|value| Some(RemoteValue { value, expiry })).map_err(message))
+}
+
+fn cost(key: &RemoteKey) -> u64 {
+    KEY_OVERHEAD_BYTES + 3 * key.name.len() as u64
+}
+
+/// Splits keys into runs of one database whose commands take at most `max_bytes`.
+fn pipelines(mut keys: &[RemoteKey], max_bytes: u64) -> impl Iterator<Item = (u32, &[RemoteKey])> {
+    std::iter::from_fn(move || {
+        let (database, mut bytes) = (keys.first()?.database, 0);
+        let fitting = keys.iter().take_while(|key| {
+            bytes += cost(key);
+            key.database == database && bytes <= max_bytes
+        });
+        Some((database, keys.split_off(..fitting.count().max(1))?))
+    })
+}

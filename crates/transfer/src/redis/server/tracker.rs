@@ -1,0 +1,149 @@
+//! Collects the names of the keys that change, with `CLIENT TRACKING ON BCAST`.
+//!
+//! A thread of its own keeps reading, so that nothing piles up in the server while the cluster is slow.
+
+use std::{
+    collections::BTreeSet,
+    mem,
+    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    thread,
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use redis::{PushKind, Value, cmd};
+
+use super::{RedisUrl, command, connection::Connection, error_code, error_text};
+use crate::redis::{
+    clock::now,
+    error::{MigrationError, Result},
+};
+
+const PING_INTERVAL: Duration = Duration::from_millis(20);
+/// The maximum memory for names that wait, which is enough for half a million short ones.
+const MAX_WAITING_BYTES: usize = 64 << 20;
+const NAME_OVERHEAD_BYTES: usize = 96;
+
+/// What has changed since the last [`Tracker::take`].
+#[derive(Default)]
+pub(in crate::redis) struct Changes {
+    /// The keys that were written, deleted, expired or evicted, in any database.
+    pub(in crate::redis) names: BTreeSet<Bytes>,
+    /// Whether some database was emptied.
+    pub(in crate::redis) has_flush: bool,
+    /// All changes that Redis had acknowledged by this time have been reported.
+    pub(in crate::redis) complete_until: Option<Instant>,
+    bytes: usize,
+}
+
+/// The thread ends when this is dropped.
+pub(in crate::redis) struct Tracker(Arc<Mutex<Result<Changes>>>);
+
+impl Tracker {
+    /// Changes are reported from the moment at which this returns.
+    pub(in crate::redis) fn start(url: &RedisUrl) -> Result<Self> {
+        let mut connection = Connection::open(url)?;
+        for (name, args) in
+            [("HELLO", &[&b"3"[..]][..]), ("CLIENT", &[b"TRACKING", b"ON", b"BCAST"])]
+        {
+            let reply = connection.call(&command(name, args))?;
+            let text = || format!("Redis has rejected {name}: {}", error_text(&reply));
+            match error_code(&reply) {
+                None => {}
+                Some("BUSY" | "LOADING") => return Err(MigrationError::Interrupted(text())),
+                Some(_) => {
+                    let needs = "--follow needs Redis 6 or later, with HELLO and CLIENT TRACKING";
+                    return Err(MigrationError::Refused(format!("{}; {needs}", text())));
+                }
+            }
+        }
+        // By default, only subscribers have a limit on their output buffer. It protects Redis if this process hangs.
+        connection.send(&[command("SUBSCRIBE", &[b"__redis__:invalidate"])])?;
+        let shared = Arc::new(Mutex::new(Ok(Changes::default())));
+        let listener = Listener { connection, shared: Arc::downgrade(&shared) };
+        let spawned = thread::Builder::new().name("tracker".into()).spawn(|| listener.run());
+        spawned
+            .map_err(|error| MigrationError::Refused(format!("cannot start a thread: {error}")))?;
+        Ok(Self(shared))
+    }
+
+    /// Fails if changes may have been missed. The tracker must be dropped then.
+    pub(in crate::redis) fn take(&self) -> Result<Changes> {
+        mem::replace(&mut *lock(&self.0), Ok(Changes::default()))
+    }
+}
+
+struct Listener {
+    connection: Connection,
+    shared: Weak<Mutex<Result<Changes>>>,
+}
+
+impl Listener {
+    fn run(mut self) {
+        if let Err(error) = self.listen()
+            && let Some(shared) = self.shared.upgrade()
+        {
+            *lock(&shared) = Err(error);
+        }
+    }
+
+    fn listen(&mut self) -> Result<()> {
+        // The reply to `SUBSCRIBE` is an error, or a push message.
+        while !matches!(
+            self.receive()?,
+            Value::ServerError(_) | Value::Push { kind: PushKind::Subscribe, .. }
+        ) {}
+        let mut previous = None;
+        while self.shared.strong_count() > 0 {
+            let sent = now();
+            self.connection.send(&[cmd("PING")])?;
+            // An error will do as well as `PONG`, and is what a server replies after a failed save.
+            while matches!(self.receive()?, Value::Push { .. }) {}
+            // Redis sends names at the end of a turn of its event loop, so they may follow the reply to one `PING`.
+            self.update(|changes| changes.complete_until = previous)?;
+            previous = Some(sent);
+            thread::sleep(PING_INTERVAL);
+        }
+        Ok(())
+    }
+
+    /// Reads a message, and records the changes in it.
+    fn receive(&mut self) -> Result<Value> {
+        let mut message = self.connection.receive()?;
+        if let Value::Push { kind: PushKind::Invalidate, data } = &mut message {
+            self.update(|changes| match data.pop() {
+                Some(Value::Array(names)) => names.into_iter().for_each(|name| changes.add(name)),
+                _ => changes.has_flush = true,
+            })?;
+        }
+        Ok(message)
+    }
+
+    fn update(&self, change: impl FnOnce(&mut Changes)) -> Result<()> {
+        if let Some(shared) = self.shared.upgrade()
+            && let Ok(changes) = &mut *lock(&shared)
+        {
+            change(changes);
+            if changes.bytes > MAX_WAITING_BYTES {
+                return Err(MigrationError::Interrupted(
+                    "keys change faster than the cluster accepts them".into(),
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Changes {
+    fn add(&mut self, name: Value) {
+        let Value::BulkString(name) = name else { return };
+        let bytes = name.len() + NAME_OVERHEAD_BYTES;
+        if self.names.insert(name.into()) {
+            self.bytes += bytes;
+        }
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

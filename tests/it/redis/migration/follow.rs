@@ -1,0 +1,164 @@
+//! `import --follow`.
+
+use std::{
+    fs::{self, File},
+    process::Command,
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    thread,
+};
+
+use quorate_tests::{Cluster, PATIENCE, Relay, eventually, eventually_some, program, signal};
+use rustix::process::Signal;
+use tempfile::NamedTempFile;
+
+use super::{
+    access::documented_rules,
+    server::{Process, Redis, assert_has, pair, quorate},
+};
+use crate::redis::cluster_of;
+
+const COPIED: &str = "all keys are copied";
+
+struct Follower {
+    process: Process,
+    output: NamedTempFile,
+}
+
+impl Follower {
+    /// Starts following, and waits for the end of the first copy.
+    fn start(cluster: &Cluster, url: &str) -> Self {
+        let output = NamedTempFile::new().unwrap();
+        let file = || File::options().append(true).open(&output).unwrap();
+        let mut command = Command::new(program());
+        command.args(["import", "--follow", url, "--node", &cluster.node("n1").addr().to_string()]);
+        let follower = Self {
+            process: Process(command.stdout(file()).stderr(file()).spawn().unwrap()),
+            output,
+        };
+        follower.wait_for(COPIED, 1);
+        follower
+    }
+
+    fn wait_for(&self, text: &str, times: usize) {
+        eventually_some(text, PATIENCE, || {
+            let output = fs::read_to_string(&self.output).unwrap();
+            if output.matches(text).count() >= times { Ok(()) } else { Err(output) }
+        });
+    }
+
+    #[track_caller]
+    fn stop(self, code: i32) -> String {
+        assert!(signal(self.process.0.id(), Signal::INT));
+        self.exit(code)
+    }
+
+    #[track_caller]
+    fn exit(mut self, code: i32) -> String {
+        let status =
+            eventually_some("it exits", PATIENCE, || self.process.0.try_wait().unwrap().ok_or(()));
+        let output = fs::read_to_string(&self.output).unwrap();
+        assert_eq!(status.code(), Some(code), "{output}");
+        output
+    }
+}
+
+/// Waits until the cluster replies `expected` to `line` in a database.
+fn arrives(cluster: &Cluster, database: u8, line: &str, expected: &str) {
+    let mut client = cluster.node("n1").redis();
+    client.run(&format!("SELECT {database}"));
+    eventually(line, PATIENCE, || client.run(line).to_string() == expected);
+}
+
+#[test]
+fn every_kind_of_change_arrives_with_the_documented_permissions() {
+    let Some((redis, cluster)) = pair("") else { return };
+    let (mut app, url) = (redis.connect(), format!("redis://migration:pw@{}", redis.addr));
+    let is_old = app.run("PEXPIRETIME key").code() == "ERR";
+    let rules =
+        if is_old { documented_rules().replace(" +pexpiretime", "") } else { documented_rules() };
+    app.expect(&format!("ACL SETUSER migration on >pw {rules}"), "+OK");
+    app.expect(
+        "MSET deleted 1 moved 1 renamed 1 expired 1; SET renewed 1 EX 999; HSET hash a 1",
+        ":1",
+    );
+    let follower = Follower::start(&cluster, &url);
+    app.expect("DEL deleted; MOVE moved 4; RENAME renamed new; PEXPIRE expired 1; PERSIST renewed; HSET hash b 2", ":1");
+    arrives(&cluster, 0, "KEYS *", "*3 $hash $new $renewed");
+    arrives(&cluster, 4, "GET moved", "$1");
+    app.expect("SET deleted again; SWAPDB 4 5", "+OK");
+    arrives(&cluster, 5, "GET moved", "$1");
+    app.expect("SELECT 5; FLUSHDB; SET last 1", "+OK");
+    let output = follower.stop(0);
+    assert!(!output.contains("warning"), "{output}");
+    assert_has(&quorate(&cluster, &format!("import --verify {url}"), 0), &["5 keys are equal"]);
+}
+
+#[test]
+fn the_keys_of_clients_and_of_other_servers_are_left_alone() {
+    let Some((redis, cluster)) = pair("") else { return };
+    let (other, mut app, mut client) =
+        (Redis::start("").unwrap(), redis.connect(), cluster.node("n1").redis());
+    other.connect().expect("SET foreign 1", "+OK");
+    quorate(&cluster, &format!("import {}", other.url()), 0);
+    client.expect("MSET before mine own mine", "+OK");
+    app.expect("MSET before 1 changed 1 same 1 logout 1 plain 1", "+OK");
+    let follower = Follower::start(&cluster, &redis.url());
+    client.expect("SET changed mine; SET same 1; DEL logout", ":1");
+    app.expect("MSET changed 2 logout 2", "+OK");
+    follower.wait_for("cannot copy logout", 1);
+    app.expect("FLUSHALL", "+OK");
+    assert_has(&follower.stop(1), &["copy before", "copy changed", "copy same", "another address"]);
+    client.expect(
+        "MGET before changed same own foreign logout plain",
+        "*7 $mine $mine $1 $mine $1 nil nil",
+    );
+}
+
+#[test]
+fn a_lost_connection_is_recovered_and_a_stop_without_one_fails() {
+    let Some((redis, cluster)) = pair("") else { return };
+    let (relay, mut app) = (Relay::start(), redis.connect());
+    relay.forward_to(redis.addr);
+    app.expect("MSET deleted 1 changed 1", "+OK");
+    let first = Follower::start(&cluster, &format!("redis://{}", relay.addr()));
+    let follower = Follower::start(&cluster, &format!("redis://{}", relay.addr()));
+    assert_has(&first.exit(1), &["taken over"]);
+    relay.disconnect();
+    follower.wait_for("copying all keys again", 1);
+    app.expect("DEL deleted; SET changed 2", "+OK");
+    relay.forward_to(redis.addr);
+    follower.wait_for(COPIED, 2);
+    cluster.node("n1").redis().expect("MGET deleted changed", "*2 nil $2");
+    relay.disconnect();
+    assert_has(&follower.stop(1), &["not caught up"]);
+}
+
+#[test]
+fn killing_the_command_or_a_node_during_writes_leaves_no_difference() {
+    let Some(redis) = Redis::start("") else { return };
+    let (mut cluster, is_done) = (cluster_of(3).start(), AtomicBool::new(false));
+    redis.repeat(100, "redis.call('SET', i, 0)");
+    let write = || {
+        let (mut app, began) = (redis.connect(), quorate_tests::now());
+        for turn in
+            (0..).take_while(|_| !is_done.load(Relaxed) && quorate_tests::now() - began < PATIENCE)
+        {
+            app.run(&format!("{} {}", if turn % 3 == 0 { "DEL" } else { "INCR" }, turn % 50));
+            thread::sleep(std::time::Duration::from_millis(1));
+        }
+    };
+    let follower = thread::scope(|scope| {
+        scope.spawn(write);
+        for _ in 0..3 {
+            drop(Follower::start(&cluster, &redis.url()));
+        }
+        let follower = Follower::start(&cluster, &redis.url());
+        cluster.kill("n2");
+        redis.connect().expect("SET after 1", "+OK");
+        arrives(&cluster, 0, "GET after", "$1");
+        is_done.store(true, Relaxed);
+        follower
+    });
+    follower.stop(0);
+    quorate(&cluster, &format!("import --verify {}", redis.url()), 0);
+}
