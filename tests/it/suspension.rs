@@ -49,8 +49,14 @@ fn a_node_is_suspended_automatically_and_returns_while_another_is_down() {
     let mut cluster = Cluster::of(3).field("suspend_after_s", 3).start();
     delete_without_n3(&mut cluster);
     await_purge(&cluster);
+    // n2 leaves the promises for its next rounds behind.
+    cluster.node("n2").request("PUT", "/kv/session?ttl_ms=300", "value").expect_status(204);
+    for _ in 0..3 {
+        cluster.node("n2").request("POST", "/kv/visits?add=1", "").expect_status(200);
+    }
     cluster.kill("n2");
     assert_n3_is_rebuilt(&mut cluster);
+    assert_eq!(cluster.node("n3").get("visits").expect_status(200).text(), "3");
 }
 
 #[test]

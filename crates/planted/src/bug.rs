@@ -388,6 +388,8 @@ bugs! {
         "An overwritten atomic write reports its first version, although a round may have stored it under another.";
     RebuildIgnoresRejectedPush, "rebuild-ignores-rejected-push",
         "A rebuilt node votes with a record that the promise of another owner rejects.";
+    ResumedNodeCannotSettle, "resumed-node-cannot-settle",
+        "The promise of a member that has just been resumed does not count when a leftover Paxos promise is cleared.";
 }
 
 impl Bug {

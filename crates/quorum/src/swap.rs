@@ -75,6 +75,8 @@ pub struct Swap<I, V, P> {
     is_promise_held: bool,
     /// Whether the operation fails if the current attempt does.
     is_last_attempt: bool,
+    /// For [`Goal::Settle`], the number of voting owners that is sure to include one with each acknowledged write.
+    enough_voters: Option<usize>,
     /// The round trip to the farthest owner.
     distance: Duration,
     jitter: u64,
@@ -188,6 +190,7 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
             must_write: false,
             is_promise_held: false,
             is_last_attempt: false,
+            enough_voters: None,
             distance: Duration::ZERO,
             jitter,
             tried_at: now,
@@ -328,6 +331,13 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
     /// Otherwise other requests could still see the unaltered one.
     pub fn write_in_any_case(&mut self) {
         self.must_write = true;
+    }
+
+    /// Lets [`Goal::Settle`] count the promises of recovering owners once this many voting owners have promised. Any such set must
+    /// include an owner with each acknowledged write.
+    #[doc(hidden)]
+    pub const fn set_enough_voters(&mut self, enough: Option<usize>) {
+        self.enough_voters = enough;
     }
 
     /// Moves the deadline to `deadline`, unless it is later already.
@@ -500,21 +510,31 @@ impl<I: Clone + Ord, V: Clone + Ord, P: Clone> Swap<I, V, P> {
         (Quorum::majority(n), n)
     }
 
-    /// The responses that count toward a majority: normally only those of voting owners.
-    ///
-    /// For [`Goal::Settle`], if the voting owners are not a majority, responses from all owners
-    /// count instead, provided that every owner responded. Otherwise a promise left by an
-    /// unfinished conditional write could block the rebuild of the recovering owners forever. This
-    /// does not apply if an owner rejected the version, because that owner has not reported its
-    /// record, which may be the only copy.
+    /// The responses that count toward a majority.
     fn counted(&self) -> impl Iterator<Item = &(I, bool, Answer<V, P>)> + Clone {
-        let voting = self.answers.iter().filter(|(_, votes, _)| *votes).map(|(node, ..)| node);
-        let mut has_all = matches!(self.goal, Goal::Settle)
-            && self.answers.len() == self.owners.len()
+        let mut counts_all = self.counts_recovering_owners();
+        planted!(SettledByVotersOnly, counts_all = false);
+        self.answers.iter().filter(move |(_, votes, _)| *votes || counts_all)
+    }
+
+    /// Whether the responses of owners that do not vote count too. Only [`Goal::Settle`] allows that, because a promise that an
+    /// unfinished conditional write has left would otherwise block the rebuild of those owners forever.
+    ///
+    /// In the first phase, the responses must include the newest record that is left. They do if enough voting owners have
+    /// reported theirs, or if all owners have. An owner that rejects the version does not report its record. The second phase
+    /// acknowledges nothing to a client, so any majority ends it.
+    fn counts_recovering_owners(&self) -> bool {
+        if !matches!(self.goal, Goal::Settle) {
+            return false;
+        }
+        let voting = self.answers.iter().filter(|(_, votes, _)| *votes);
+        let promised = voting.clone().filter(|(.., it)| matches!(it, Answer::Promised(_)));
+        let has_all = self.answers.len() == self.owners.len()
             && !self.is_outbid()
-            && !self.is_majority(voting);
-        planted!(SettledByVotersOnly, has_all = false);
-        self.answers.iter().filter(move |(_, votes, _)| *votes || has_all)
+            && !self.is_majority(voting.map(|(node, ..)| node));
+        matches!(self.step, Step::Writing { .. })
+            || self.enough_voters.is_some_and(|enough| promised.count() >= enough)
+            || has_all
     }
 
     /// Whether any owner rejected the version of this round.

@@ -13,7 +13,7 @@ use crate::{
     run_with,
     scripts::{
         self, Script, backups, changes, floors, machines, promises, purges, retries, rounds,
-        siblings, votes,
+        siblings, suspensions, votes,
     },
 };
 
@@ -206,6 +206,9 @@ fn setting(bug: Bug) -> Setting {
         }
         Bug::RefusalCompletesExchange => Setting::Profile("layout-conditions"),
         Bug::SettledByVotersOnly => Setting::Script(promises::promise_outlasts_two_owners),
+        Bug::ResumedNodeCannotSettle => {
+            Setting::Script(suspensions::second_node_fails_while_counting)
+        }
         Bug::ReadGivesUpAtPromise => Setting::Script(promises::read_meets_an_open_promise),
         Bug::SupersededBelowFloor => Setting::Script(promises::write_back_is_late),
         Bug::FastWriteAckedEarly => Setting::FastPath("default"),
@@ -244,18 +247,16 @@ fn setting(bug: Bug) -> Setting {
         }
         Bug::TrimmedResultsLookComplete => Setting::Profile("counters"),
         Bug::SealedWithoutExchanges => {
-            Setting::Script(scripts::suspensions::last_holder_is_lost_after_the_seal)
+            Setting::Script(suspensions::last_holder_is_lost_after_the_seal)
         }
         Bug::RebuiltWithoutFenced => {
-            Setting::Script(scripts::suspensions::last_holder_is_lost_before_the_seal)
+            Setting::Script(suspensions::last_holder_is_lost_before_the_seal)
         }
-        Bug::HintsForSuspendedDropped => {
-            Setting::Script(scripts::suspensions::hints_are_the_only_copies)
-        }
+        Bug::HintsForSuspendedDropped => Setting::Script(suspensions::hints_are_the_only_copies),
         Bug::ResumedWithOldRecords => {
-            Setting::Script(scripts::suspensions::deleted_key_meets_an_empty_owner)
+            Setting::Script(suspensions::deleted_key_meets_an_empty_owner)
         }
-        Bug::ResumedWithoutRebuild => Setting::Script(scripts::suspensions::second_node_fails),
+        Bug::ResumedWithoutRebuild => Setting::Script(suspensions::second_node_fails),
         Bug::PurgeTimeForgotten => Setting::Script(scripts::space::restart_follows_a_purge),
         Bug::LocalQuorumOfOne | Bug::RebuiltFromOtherZones => {
             Setting::Script(scripts::regions::local_writes_outlast_a_disk)

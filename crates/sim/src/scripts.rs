@@ -1,6 +1,7 @@
 //! Scripted schedules that random seeds produce too rarely. Each passes with the real code, and exposes a planted bug.
 
 pub(crate) mod backups;
+pub(crate) mod busy;
 pub(crate) mod changes;
 pub(crate) mod floors;
 pub(crate) mod machines;
@@ -17,7 +18,7 @@ pub(crate) mod votes;
 use std::time::Duration;
 
 use quorate_layout::{Layout, Question};
-use quorate_node::{NodeOptions, Operation, PeerRequest, Reply};
+use quorate_node::{Command, NodeOptions, Operation, PeerRequest, Reply};
 use quorate_record::Key;
 
 use crate::{
@@ -123,6 +124,12 @@ impl Scripted {
         }
     }
 
+    /// Submits a command, and runs until it has ended.
+    fn execute(&mut self, node: usize, command: Command) -> Option<Reply> {
+        let request = self.world.submit(node, command);
+        self.reply_to(request)
+    }
+
     fn wait_ms(&mut self, ms: u64) {
         self.run_for(Duration::from_millis(ms));
     }
@@ -213,6 +220,8 @@ mod tests {
 
     scripts! {
         backups::owners_have_outdated_backups,
+        busy::owner_is_rebuilt_beside_a_down_one,
+        busy::owner_is_rebuilt_beside_a_down_and_a_suspended_one,
         changes::earlier_owners_miss_the_end,
         changes::filled_owner_loses_its_disk,
         changes::leaving_node_has_the_hints,
@@ -264,6 +273,7 @@ mod tests {
         suspensions::last_holder_is_lost_before_the_seal,
         suspensions::return_during_a_change,
         suspensions::second_node_fails,
+        suspensions::second_node_fails_while_counting,
         suspensions::two_nodes_are_absent,
         votes::owner_forgets_an_ack,
         votes::purge_during_a_vote,

@@ -319,7 +319,7 @@ impl Node {
             }
             PeerRequest::PromiseToSettle { key, version } if cx.has_promises => {
                 self.promises.count_request();
-                let status = self.incarnations.replica_status(&key, version.timestamp, cx);
+                let status = self.incarnations.status_for_settling(&key, version.timestamp, cx);
                 promises::promise_to_settle(origin, key, version, status, cx);
             }
             PeerRequest::WriteBack { key, record } if cx.has_promises => {

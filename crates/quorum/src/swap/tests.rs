@@ -215,6 +215,23 @@ fn a_key_is_settled_by_all_owners_where_too_few_vote() {
 }
 
 #[test]
+fn a_recovering_owner_helps_to_settle_a_key_once_enough_voters_have_promised() {
+    let now = origin();
+    for (enough, is_written) in [(None, false), (Some(3), false), (Some(2), true)] {
+        let mut swap: Machine = Swap::start(&[1, 2, 3, 4], Goal::Settle, Some(9), 7, TIMEOUT, now);
+        swap.set_enough_voters(enough);
+        swap.handle(SwapEvent::Issued { version: 10 }, now);
+        actions(&mut swap);
+        handle(&mut swap, [promised(1, 1, held(4, "new")), promised(2, 1, held(3, "old"))], now);
+        assert_eq!(actions(&mut swap), [], "two of four are no majority");
+        swap.handle(SwapEvent::Promised { from: 3, round: 1, votes: false, found: None }, now);
+        let record = SwapRecord::Again { version: 10, found: held(4, "new") };
+        let write = SwapAction::Write { to: 3, round: 2, record };
+        assert_eq!(actions(&mut swap).contains(&write), is_written, "{enough:?}");
+    }
+}
+
+#[test]
 fn an_error_describes_the_layout_without_a_majority() {
     let (now, quorum) = (origin(), Quorum::new(3, 2, 2, false).unwrap());
     let owners = Owners::of_two((&[1, 2, 3], quorum), (&[1, 4, 5], quorum), []);

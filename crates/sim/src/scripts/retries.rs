@@ -26,7 +26,7 @@ pub(crate) fn writes_race_on_new_keys(cluster: &mut Scripted) {
     let mut random = begin(cluster);
     for number in 0..200 {
         let key = key(number);
-        execute(cluster, 0, write(&key, Some("1")));
+        cluster.execute(0, write(&key, Some("1")));
         let requests = [(); 3].map(|()| {
             let call = *random.pick(&[Call::Set, Call::Add, Call::Delete, Call::DeleteIfPresent]);
             cluster.world.run_for(random.between(Duration::ZERO, 4 * MS));
@@ -58,7 +58,7 @@ pub(crate) fn coordinator_hangs(cluster: &mut Scripted) {
             cluster.world.pause(preferred, 2_400 * MS);
             cluster.wait_ms(3_400);
         }
-        execute(cluster, preferred, Call::Add.command(&key));
+        cluster.execute(preferred, Call::Add.command(&key));
         let (began, others) = (cluster.world.now(), (0..NODES).filter(|it| *it != preferred));
         let requests: Vec<_> =
             others.map(|it| cluster.world.submit(it, Call::Add.command(&key))).collect();
@@ -82,13 +82,13 @@ pub(crate) fn lost_copy_wakes_up(cluster: &mut Scripted) {
     begin(cluster);
     let key = key(0);
     let owners = cluster.world.owners_of(&key);
-    execute(cluster, owners[0], Call::Add.command(&key));
+    cluster.execute(owners[0], Call::Add.command(&key));
     cluster.world.run_for(20 * MS);
     cluster.world.pause(owners[0], 400 * MS);
     let mut create = WriteCommand::new(key.clone(), Some("7".into()));
     create.condition = Some(Condition::Absent);
-    let reply = execute(cluster, owners[1], Command::Write(create));
-    execute(cluster, owners[1], Call::DeleteIfPresent.command(&key));
+    let reply = cluster.execute(owners[1], Command::Write(create));
+    cluster.execute(owners[1], Call::DeleteIfPresent.command(&key));
     cluster.wait_ms(1_000);
     if value(cluster, &key).is_some() || !matches!(reply, Some(Reply::ConditionFailed { .. })) {
         cluster.world.breaks(format!("[updates] a create takes effect after {reply:?}"));
@@ -99,7 +99,7 @@ pub(crate) fn lost_copy_wakes_up(cluster: &mut Scripted) {
 /// Then the first copy is returned.
 pub(crate) fn one_of_two_copies_has_no_effect(cluster: &mut Scripted) {
     let key = begin_with_known_owners(cluster);
-    execute(cluster, 0, Call::Add.command(&key));
+    cluster.execute(0, Call::Add.command(&key));
     cluster.world.run_for(20 * MS);
     cluster.holds_back().tagged =
         |_, to, it| to == 0 && matches!(it, PeerRequest::ForwardWithTicket(..));
@@ -123,11 +123,11 @@ pub(crate) fn one_of_two_copies_has_no_effect(cluster: &mut Scripted) {
 pub(crate) fn version_of_a_write_is_erased(cluster: &mut Scripted) {
     let key = begin_with_known_owners(cluster);
     // A write that has to wait for the clock ceiling would begin in a round.
-    execute(cluster, 3, Call::Set.command(&Key::new("other").expect("a short key")));
+    cluster.execute(3, Call::Set.command(&Key::new("other").expect("a short key")));
     cluster.holds_back().base = |from, _, it| from == 3 && matches!(it, PeerRequest::Put { .. });
     let request = cluster.world.submit(3, Call::Set.command(&key));
     cluster.world.run_for(20 * MS);
-    execute(cluster, 0, Call::Add.command(&key));
+    cluster.execute(0, Call::Add.command(&key));
     cluster.world.holds_back = None;
     cluster.holds_back().responses = |from, to| (from, to) == (0, 3);
     let stored = overwrite_once_stored(cluster, &key, 50);
@@ -149,7 +149,7 @@ fn overwrite_once_stored(cluster: &mut Scripted, key: &Key, value: i64) -> Versi
     cluster.wait_until("the value is stored", |world| version(world).is_some());
     let replaced = version(&cluster.world).expect("it is stored");
     cluster.world.run_for(10 * MS);
-    execute(cluster, 1, Command::Write(WriteCommand::new(key.clone(), Some("100".into()))));
+    cluster.execute(1, Command::Write(WriteCommand::new(key.clone(), Some("100".into()))));
     replaced
 }
 
@@ -205,13 +205,8 @@ fn write(key: &Key, value: Option<&'static str>) -> Command {
     atomic(Command::Write(WriteCommand::new(key.clone(), value.map(Into::into))))
 }
 
-fn execute(cluster: &mut Scripted, node: usize, command: Command) -> Option<Reply> {
-    let request = cluster.world.submit(node, command);
-    cluster.reply_to(request)
-}
-
 fn value(cluster: &mut Scripted, key: &Key) -> Option<i64> {
-    match execute(cluster, 0, atomic(Command::Read(ReadCommand::new(key.clone())))) {
+    match cluster.execute(0, atomic(Command::Read(ReadCommand::new(key.clone())))) {
         Some(Reply::Read(read)) => parse_integer(&read.receipt.found?.value?),
         other => panic!("the read fails: {other:?}"),
     }
@@ -256,7 +251,7 @@ mod tests {
         then: fn(&mut Scripted),
     ) -> Key {
         let (key, other) = (begin_with_known_owners(cluster), 1);
-        execute(cluster, 0, redis("GETSET", key.clone(), Some(old.clone())));
+        cluster.execute(0, redis("GETSET", key.clone(), Some(old.clone())));
         cluster.world.run_for(20 * MS);
         cluster.holds_back().responses = |from, _| from == 0;
         let request = cluster.world.submit(other, redis("GETSET", key.clone(), Some("7".into())));
@@ -299,7 +294,7 @@ mod tests {
             begin(cluster);
             let (key, owner) = (key(0), cluster.world.owners_of(&key(0))[0]);
             for _ in 0..3 {
-                execute(cluster, owner, Call::Add.command(&key));
+                cluster.execute(owner, Call::Add.command(&key));
             }
             cluster.wait_ms(100);
             let record = cluster.world.record(owner, &key);

@@ -10,7 +10,7 @@ use super::{Acks, Scripted, moves_records, plain_keys, without_grace};
 use crate::{Loss, name};
 
 /// The node that is suspended.
-const ABSENT: usize = 2;
+pub(super) const ABSENT: usize = 2;
 
 /// Writes are only on the absent node and on the first one, which loses its disk after the seal.
 pub(crate) fn last_holder_is_lost_after_the_seal(cluster: &mut Scripted) {
@@ -117,6 +117,20 @@ pub(crate) fn second_node_fails(cluster: &mut Scripted) {
     cluster.world.start_all([1]);
 }
 
+/// The second node fails while it coordinates updates, and stays down. The absent one restarts during its rebuild.
+pub(crate) fn second_node_fails_while_counting(cluster: &mut Scripted) {
+    cluster.begin(3, 0);
+    cluster.suspend();
+    cluster.fail_while_counting(1);
+    cluster.world.start_all([ABSENT]);
+    cluster.wait_until("it is resumed", |world| !world.is_suspended(ABSENT));
+    cluster.wait_ms(300);
+    cluster.world.end(ABSENT, Loss::Process);
+    cluster.world.start_all([ABSENT]);
+    cluster.expect_counters(ABSENT);
+    cluster.world.start_all([1]);
+}
+
 /// No member is suspended while another is absent too, or if keys would lose their quorum.
 #[cfg(test)]
 pub(crate) fn two_nodes_are_absent(cluster: &mut Scripted) {
@@ -181,7 +195,7 @@ impl Scripted {
     }
 
     /// Stops the absent node, and suspends it.
-    fn suspend(&mut self) {
+    pub(super) fn suspend(&mut self) {
         self.world.end(ABSENT, Loss::Process);
         self.wait_ms(500);
         assert_eq!(self.propose_suspension(ABSENT), Ok(()));

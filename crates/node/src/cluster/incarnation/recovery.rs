@@ -20,6 +20,7 @@ use super::Incarnations;
 use crate::{
     Standing,
     context::{Context, zone_in},
+    replica::ReplicaStatus,
 };
 
 /// The pause after a failed exchange.
@@ -118,6 +119,21 @@ impl Incarnations {
                 let owners = cx.ring.preference_of_key(key.as_bytes());
                 self.is_filled(owners.copied().take(cx.ring.owners()), cx)
             })
+    }
+
+    /// The status with which this node promises a version to an owner that settles a key.
+    ///
+    /// A node that has just been resumed was part of no quorum since the other owners received all its data. Like an owner that
+    /// was merely down, it has forgotten nothing that a majority relies on, so its promise counts before it is rebuilt.
+    pub(crate) fn status_for_settling(
+        &self,
+        key: &Key,
+        version: Timestamp,
+        cx: &Context<'_>,
+    ) -> ReplicaStatus {
+        let status = self.replica_status(key, version, cx);
+        planted!(ResumedNodeCannotSettle, return status);
+        ReplicaStatus { votes: status.votes || (cx.epoch.is_resumed && !self.is_over), ..status }
     }
 
     /// Whether this node has completed exchanges with enough of these owners that it cannot lack an acknowledged write.

@@ -109,6 +109,7 @@ impl Coordinator {
             Swap::start_in(owners(&key, &purpose, cx), goal, above, jitter, timeout, now).merging(
                 |one, other| Record::merge_siblings(&one.payload, &other.payload).map(found),
             );
+        swap.set_enough_voters(enough_voters(&key, cx));
         swap.set_distance(
             cx.distances.farthest(cx.ring.owners_of(quorate_ring::token(key.as_bytes()))),
         );
@@ -142,6 +143,7 @@ impl Coordinator {
     pub(super) fn relocate_swap(&mut self, id: u64, cx: &mut Context<'_>) {
         let Some(mut swapping) = self.swaps.remove(&id) else { return };
         swapping.calls.clear();
+        swapping.swap.set_enough_voters(enough_voters(&swapping.key, cx));
         swapping.swap.relocate(
             owners(&swapping.key, &swapping.purpose, cx),
             Version::buried(cx.epoch.floor),
@@ -556,6 +558,12 @@ fn owners(key: &Key, purpose: &Purpose, cx: &Context<'_>) -> Owners<NodeId> {
         Purpose::Round(_) => owners,
         Purpose::Settle { gone, .. } => owners.without(gone),
     }
+}
+
+/// The number of voting owners from which another owner can be rebuilt; `None` during a layout change, which needs all of them.
+fn enough_voters(key: &Key, cx: &Context<'_>) -> Option<usize> {
+    let sealed = cx.ring.owners_of_key(key.as_bytes()).filter(|it| cx.epoch.is_sealed(**it));
+    cx.epoch.change.is_none().then(|| cx.enough_owners().saturating_sub(sealed.count()).max(1))
 }
 
 /// Issues `count` consecutive versions, and returns the first and the last; `None` if the clock is not ready.
