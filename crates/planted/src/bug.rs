@@ -390,6 +390,8 @@ bugs! {
         "A rebuilt node votes with a record that the promise of another owner rejects.";
     ResumedNodeCannotSettle, "resumed-node-cannot-settle",
         "The promise of a member that has just been resumed does not count when a leftover Paxos promise is cleared.";
+    ReachableMemberSuspended, "reachable-member-suspended",
+        "A node suspends a member that it cannot reach, although another node reaches it.";
 }
 
 impl Bug {

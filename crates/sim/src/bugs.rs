@@ -209,6 +209,7 @@ fn setting(bug: Bug) -> Setting {
         Bug::ResumedNodeCannotSettle => {
             Setting::Script(suspensions::second_node_fails_while_counting)
         }
+        Bug::ReachableMemberSuspended => Setting::Script(suspensions::one_link_is_cut),
         Bug::ReadGivesUpAtPromise => Setting::Script(promises::read_meets_an_open_promise),
         Bug::SupersededBelowFloor => Setting::Script(promises::write_back_is_late),
         Bug::FastWriteAckedEarly => Setting::FastPath("default"),

@@ -271,6 +271,7 @@ mod tests {
         suspensions::hints_are_the_only_copies,
         suspensions::last_holder_is_lost_after_the_seal,
         suspensions::last_holder_is_lost_before_the_seal,
+        suspensions::one_link_is_cut,
         suspensions::return_during_a_change,
         suspensions::second_node_fails,
         suspensions::second_node_fails_while_counting,

@@ -397,6 +397,13 @@ impl Instances {
         self.peers.get(&peer)?.accepted
     }
 
+    /// Whether a peer that is up reports that it hears from `node`.
+    pub(crate) fn is_heard_by_a_peer(&self, node: NodeId, peers: &Membership<NodeId>) -> bool {
+        let others = self.peers.iter().filter(|(peer, _)| **peer != node && peers.is_up(**peer));
+        let mut facts = others.filter_map(|(_, known)| known.facts.as_ref());
+        facts.any(|facts| facts.claims_of(node).any(|claim| !claim.is_pending))
+    }
+
     pub(crate) fn cluster_id(&self) -> Option<ClusterId> {
         self.cluster.as_ref().map(Agreement::id)
     }

@@ -21,7 +21,10 @@ impl Node {
         if self.level() < Level::SUSPENSION {
             return Err(ChangeError::NotUpgraded);
         }
-        if node == self.environment.id || self.environment.peers.is_up(node) {
+        if node == self.environment.id
+            || self.environment.peers.is_up(node)
+            || self.absences.is_only_cut_off(node, now.instant)
+        {
             return Err(ChangeError::NotDown(node));
         }
         let unavailable = self.unavailable_members();
@@ -33,7 +36,9 @@ impl Node {
     }
 
     pub(super) fn run_suspensions(&mut self, now: Now) {
-        if !self.absences.check(&self.environment.peers, now.instant) {
+        let peers = &self.environment.peers;
+        let is_heard = |node| self.instances.is_heard_by_a_peer(node, peers);
+        if !self.absences.check(peers, is_heard, now.instant) {
             return;
         }
         let is_needed = self.environment.epoch.fenced.is_some_and(|it| self.is_back_or_needed(it));

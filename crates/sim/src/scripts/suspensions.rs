@@ -131,6 +131,20 @@ pub(crate) fn second_node_fails_while_counting(cluster: &mut Scripted) {
     cluster.world.start_all([1]);
 }
 
+/// A member that one node still reaches is not suspended. Once that link is cut too, it is.
+pub(crate) fn one_link_is_cut(cluster: &mut Scripted) {
+    cluster.world.config.suspend_after = Some(Duration::from_secs(1));
+    cluster.begin(3, 0);
+    cluster.part(&[0], &[ABSENT]);
+    cluster.wait_ms(20_000);
+    if cluster.world.latest_epoch() > 0 {
+        return cluster.world.breaks("[available] a healthy member is fenced".to_owned());
+    }
+    assert_eq!(cluster.propose_suspension(ABSENT), Err(ChangeError::NotDown(name(ABSENT))));
+    cluster.part(&[1], &[ABSENT]);
+    cluster.wait_for_seal();
+}
+
 /// No member is suspended while another is absent too, or if keys would lose their quorum.
 #[cfg(test)]
 pub(crate) fn two_nodes_are_absent(cluster: &mut Scripted) {
