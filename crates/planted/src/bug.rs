@@ -392,6 +392,8 @@ bugs! {
         "The promise of a member that has just been resumed does not count when a leftover Paxos promise is cleared.";
     ReachableMemberSuspended, "reachable-member-suspended",
         "A node suspends a member that it cannot reach, although another node reaches it.";
+    IssuerNotPinged, "issuer-not-pinged",
+        "A write with a context is sent to an owner that has not responded since the write arrived.";
 }
 
 impl Bug {

@@ -81,6 +81,7 @@ fn setting(bug: Bug) -> Setting {
         Bug::WatchIgnoresGaps => Setting::Profile("positions"),
         Bug::IssuerIgnoresItsSet => Setting::Profile("siblings"),
         Bug::DotsOutliveDisk => Setting::Script(siblings::issuer_forgets_a_dot),
+        Bug::IssuerNotPinged => Setting::Script(siblings::each_owner_hangs),
         Bug::DotBeforeMerge => Setting::Profile("siblings"),
         Bug::PlainVersionsAreDots => Setting::Script(siblings::dots_follow_plain_writes),
         Bug::IssuerForgetsHorizon => Setting::Script(siblings::old_copy_meets_a_new_set),

@@ -11,8 +11,8 @@ pub(crate) enum Exception {
     BelowLevel5,
     /// The coordinator of an operation fails while an atomic write replaces the record with its result.
     FailureBesideWrite,
-    /// A write with a context is sent to one owner, and cannot be sent to another if that one is faulty.
-    FaultyIssuer,
+    /// An owner responds after a write with a context has arrived, gets that write, and then has a fault. No other owner may get it.
+    IssuerFailsAfterResponse,
 }
 
 impl Exception {
@@ -21,7 +21,7 @@ impl Exception {
         match self {
             Self::BelowLevel5 => "exception: atomic request below level 5",
             Self::FailureBesideWrite => "exception: coordinator fails beside an atomic write",
-            Self::FaultyIssuer => "exception: write with a context and a faulty owner",
+            Self::IssuerFailsAfterResponse => "exception: issuer fails after it has responded",
         }
     }
 }
@@ -31,7 +31,8 @@ impl Exception {
 pub(crate) struct FailedRequest {
     pub(crate) refusal: Option<Refusal>,
     pub(crate) is_atomic: bool,
-    pub(crate) has_context: bool,
+    /// Whether it was sent to an issuer that had responded since it began, and that issuer or its link has had a fault since.
+    pub(crate) has_lost_issuer: bool,
     /// Whether an owner has ever made a promise for the key.
     pub(crate) has_rounds: bool,
     /// Whether another request for the key was open at the same time.
@@ -48,7 +49,7 @@ pub(crate) struct FailedRequest {
 impl FailedRequest {
     pub(crate) fn exception(&self) -> Option<Exception> {
         Some(match self {
-            Self { has_context: true, has_faulty_owner: true, .. } => Exception::FaultyIssuer,
+            Self { has_lost_issuer: true, .. } => Exception::IssuerFailsAfterResponse,
             Self { is_below_level_5: true, is_atomic: true, has_faulty_owner: true, .. }
             | Self { is_below_level_5: true, has_rounds: true, has_raced: true, .. } => {
                 Exception::BelowLevel5

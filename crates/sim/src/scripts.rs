@@ -257,6 +257,7 @@ mod tests {
         rounds::add_joins_after_a_write,
         siblings::base_passes_a_lost_dot,
         siblings::dots_follow_plain_writes,
+        siblings::each_owner_hangs,
         siblings::greater_set_lacks_a_value,
         siblings::issuer_forgets_a_dot,
         siblings::old_copy_meets_a_new_set,

@@ -43,6 +43,7 @@ pub(crate) enum Origin {
 pub(crate) enum Waiter {
     Write { id: u64, round: Round },
     Issue { id: u64 },
+    IssuerPing { id: u64 },
     Read { id: u64 },
     ReadRepair { id: u64 },
     WaitForOwners { id: u64 },
@@ -471,6 +472,7 @@ impl Routing {
                     | Waiter::RaiseLevel { .. }
                     | Waiter::Layout
                     | Waiter::Issue { .. }
+                    | Waiter::IssuerPing { .. }
                     | Waiter::Forward { .. }
                     | Waiter::Probe
                     | Waiter::Relay

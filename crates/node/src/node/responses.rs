@@ -51,6 +51,10 @@ impl Node {
             Waiter::Issue { id } => {
                 self.coordinate(now, |it, cx| it.issuer_responded(id, outcome, cx));
             }
+            Waiter::IssuerPing { id } => {
+                let has_responded = matches!(outcome, Ok(PeerResponse::Pong { .. }));
+                self.coordinate(now, |it, cx| it.issuer_pinged(id, to, has_responded, cx));
+            }
             Waiter::Read { id } => {
                 self.coordinate(now, |it, cx| it.read_responded(id, to, sent, outcome, cx));
             }

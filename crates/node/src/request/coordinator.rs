@@ -139,7 +139,9 @@ impl Coordinator {
     pub(crate) fn client_request_of(&self, waiter: Waiter) -> Option<u64> {
         match waiter {
             Waiter::Write { id, .. } => self.writes.get(&id).map(|write| write.request),
-            Waiter::Issue { id } => self.issues.get(&id).map(|issue| issue.request),
+            Waiter::Issue { id } | Waiter::IssuerPing { id } => {
+                self.issues.get(&id).map(|issue| issue.request)
+            }
             Waiter::Read { id } => self.reads.get(&id).map(|read| read.request),
             Waiter::Forward { id } => self.forwarding.request_of(id),
             _ => None,

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use quorate_node::{Command, NodeOptions, Operation, PeerRequest, WriteCommand};
-use quorate_record::Key;
+use quorate_node::{Command, NodeOptions, Operation, PeerRequest, Reply, WriteCommand};
+use quorate_record::{CausalContext, Key, SiblingSet};
 
 use super::{Acks, Scripted, plain_keys, without_grace};
 use crate::actors::carts::{self, Carts};
@@ -88,6 +88,24 @@ pub(crate) fn greater_set_lacks_a_value(cluster: &mut Scripted) {
     cluster.wait_ms(100);
     cluster.wait_until("the first node has purged", |world| world.tombstones(0) == 0);
     cluster.add_item(0, &key);
+}
+
+/// Each owner hangs in turn, just before a node that is no owner gets a write.
+pub(crate) fn each_owner_hangs(cluster: &mut Scripted) {
+    cluster.begin(4, 0);
+    let key = cluster.of_first_three(plain_keys());
+    for owner in 0..3 {
+        cluster.world.pause(owner, Duration::from_secs(2));
+        let mut write = WriteCommand::new(key.clone(), Some("milk".into()));
+        (write.context, write.options.timeout) =
+            (Some(CausalContext::default()), Some(Duration::from_secs(1)));
+        let reply = cluster.execute(OUTSIDER, Command::Write(write));
+        cluster.wait_ms(5_000);
+        let values = cluster.world.record(owner, &key).map(|it| SiblingSet::from(&it).len());
+        if !matches!(reply, Some(Reply::Written(_))) || values != Some(owner + 1) {
+            return cluster.world.breaks(format!("[available] {values:?} values after {reply:?}"));
+        }
+    }
 }
 
 /// Starts a write that only its issuer stores, and lets that node lose its disk. Returns the key and the issuer.

@@ -50,6 +50,10 @@ struct Request {
     is_local: bool,
     is_atomic: bool,
     has_context: bool,
+    /// The peers whose response to a ping has reached its node since it began.
+    pinged: Vec<usize>,
+    /// Those of them that have then been sent a write with a context for its key.
+    issuers: Vec<usize>,
     is_below_level_5: bool,
 }
 
@@ -84,6 +88,19 @@ impl Availability {
         if activity.last_promise_us.is_some_and(|it| now_us < it + LEAD_US) {
             activity.last_write_over_round_us = Some(now_us);
         }
+    }
+
+    /// Notes that a response to a ping has reached a node.
+    pub(super) fn note_pong(&mut self, from: usize, to: usize) {
+        for request in self.open.values_mut().filter(|it| it.has_context && it.node == to) {
+            request.pinged.push(from);
+        }
+    }
+
+    /// Notes that a node sends a write with a context to an issuer.
+    pub(super) fn note_issuer(&mut self, from: usize, to: usize, key: &Key) {
+        let requests = self.open.values_mut().filter(|it| it.node == from && it.key == *key);
+        requests.filter(|it| it.pinged.contains(&to)).for_each(|it| it.issuers.push(to));
     }
 
     pub(super) fn note_full_table(&mut self, key: Key, now_us: u64) {
@@ -138,6 +155,8 @@ impl World {
             is_local: quorum.is_some_and(|it| it.is_local()),
             is_below_level_5: nodes.any(|it| it.level() < Level::STORED_RESULTS),
             has_context,
+            pinged: Vec::new(),
+            issuers: Vec::new(),
         };
         self.availability.open.insert(id, request);
     }
@@ -286,7 +305,10 @@ impl World {
         Some(FailedRequest {
             refusal,
             is_atomic: request.is_atomic,
-            has_context: request.has_context,
+            has_lost_issuer: request
+                .issuers
+                .iter()
+                .any(|it| !self.are_connected(*node, *it, *start_us)),
             has_rounds: activity.is_some_and(|it| it.last_promise_us.is_some()),
             has_raced: activity.is_some_and(|it| it.last_reply_us >= *start_us)
                 || self.availability.open.values().any(|other| other.key == *key),

@@ -1,7 +1,7 @@
 //! Messages between nodes, encoded as on a real connection.
 
 use bytes::{Bytes, BytesMut};
-use quorate_node::{Envelope, Facts, Input, PeerMessage, PeerRequest};
+use quorate_node::{Envelope, Facts, Input, PeerMessage, PeerRequest, PeerResponse};
 use quorate_transport::{
     DecodeError, decode_facts, decode_peer_message, encode_facts_frame, encode_peer_frame,
     next_frame,
@@ -137,6 +137,9 @@ impl World {
         if is_request != (way == Way::ToAcceptor) {
             return;
         }
+        if let PeerMessage::Response { body: PeerResponse::Pong { .. }, .. } = message {
+            self.availability.note_pong(from, to);
+        }
         let (from, life) = (self.machines[from].id, self.machines[to].life);
         if let Some(facts) = facts {
             self.input(to, Input::Facts { from, facts });
@@ -212,6 +215,11 @@ impl World {
         };
         if arrives_once {
             passages[1..].fill(None);
+        }
+        if let PeerMessage::Request { body: PeerRequest::Issue(write), .. } = &envelope.message
+            && let Some(connection) = self.network.connection(number)
+        {
+            self.availability.note_issuer(connection.dialer, connection.acceptor, &write.key);
         }
         self.note_passage(number, passages[0]);
         self.meter_message(&envelope.message);

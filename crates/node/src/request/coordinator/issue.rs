@@ -1,14 +1,19 @@
 //! The first phase of a write with a context: one owner [adds it to the key's sibling set](crate::replica::issuer).
 //!
 //! The set that it returns is then written like any other record. The next owner is tried only after a certain rejection,
-//! because a second dot would store the value twice.
+//! because a second dot would store the value twice. An owner that hangs would therefore fail the write, so a peer gets the
+//! write only after it has responded to a ping.
 
-use std::{collections::VecDeque, time::Instant};
+use std::{
+    collections::VecDeque,
+    time::{Duration, Instant},
+};
 
+use quorate_planted::planted;
 use quorate_quorum::{Failure, Outcome, PutError};
 use quorate_record::{CausalContext, NodeId, Record};
 
-use super::{Coordinator, Report, write::certainty};
+use super::{Coordinator, Report, max_wait_for_node, write::certainty};
 use crate::{
     Capacity, Operation, PeerRequest, PeerResponse, Refusal, Rejection, Reply, RequestFailure,
     SiblingWrite,
@@ -23,9 +28,45 @@ pub(super) struct Issue {
     body: KeyRequest,
     context: CausalContext,
     deadline: Instant,
-    /// The owners that have not been tried, best first.
-    owners: VecDeque<NodeId>,
+    /// The owners that have not been tried, and are not known to respond.
+    unproven: Vec<NodeId>,
+    /// The number of pings without a response so far.
+    pings: usize,
+    /// The owners that have not been tried and have responded, in that order. This node needs no ping.
+    responsive: VecDeque<NodeId>,
+    /// Whether an owner has the write and has not responded.
+    is_sent: bool,
     reason: Option<Refusal>,
+}
+
+impl Issue {
+    /// Starts over with the current owners.
+    fn list_owners(&mut self, cx: &Context<'_>) {
+        let (mut own, mut peers): (Vec<_>, Vec<_>) =
+            issuers(&self.body, cx).into_iter().partition(|it| *it == cx.id);
+        planted!(IssuerNotPinged, own.append(&mut peers));
+        (self.responsive, self.unproven) = (own.into(), peers);
+    }
+
+    fn ping_owners(&mut self, id: u64, timeout: Duration, cx: &mut Context<'_>) {
+        for owner in self.unproven.drain(..) {
+            let ping = PeerRequest::Ping { wall_ms: cx.clock().reported_ms(cx.now) };
+            cx.call_within(timeout, owner, ping, Waiter::IssuerPing { id });
+            self.pings += 1;
+        }
+    }
+
+    fn send(&mut self, id: u64, owner: NodeId, timeout: Duration, cx: &mut Context<'_>) {
+        let KeyRequest { key, operation, extras, .. } = &self.body;
+        let value = match operation {
+            Operation::Put(value) => Some(value.clone()),
+            Operation::Delete | Operation::Get => None,
+        };
+        let mut write = SiblingWrite::new(key.clone(), self.context.clone(), value, timeout);
+        write.media_type = extras.as_ref().and_then(|extras| extras.media_type.clone());
+        cx.call_within(timeout, owner, PeerRequest::Issue(Box::new(write)), Waiter::Issue { id });
+        self.is_sent = true;
+    }
 }
 
 impl Coordinator {
@@ -37,17 +78,42 @@ impl Coordinator {
         cx: &mut Context<'_>,
     ) {
         cx.counters.writes += 1;
-        let (deadline, owners) = (cx.now.instant + body.timeout, issuers(&body, cx));
-        let issue = Issue { request, body, context, deadline, owners, reason: None };
-        self.try_next_owner(Box::new(issue), cx);
+        let mut issue = Box::new(Issue {
+            request,
+            deadline: cx.now.instant + body.timeout,
+            body,
+            context,
+            unproven: Vec::new(),
+            pings: 0,
+            responsive: VecDeque::new(),
+            is_sent: false,
+            reason: None,
+        });
+        issue.list_owners(cx);
+        let id = cx.fresh_id();
+        self.try_next_owner(id, issue, cx);
     }
 
-    /// Adapts a write to a new layout. Its pending request stays valid.
+    /// Adapts a write to a new layout. Its pending requests stay valid.
     pub(super) fn relocate_issue(&mut self, id: u64, resize: Resize, cx: &Context<'_>) {
         if let Some(issue) = self.issues.get_mut(&id) {
             issue.body.quorum = resize.quorum(issue.body.quorum);
-            issue.owners = issuers(&issue.body, cx);
+            issue.list_owners(cx);
         }
+    }
+
+    /// Handles the end of a ping to an owner.
+    pub(crate) fn issuer_pinged(
+        &mut self,
+        id: u64,
+        owner: NodeId,
+        has_responded: bool,
+        cx: &mut Context<'_>,
+    ) {
+        let Some(mut issue) = self.issues.remove(&id) else { return };
+        issue.pings -= 1;
+        issue.responsive.extend(has_responded.then_some(owner));
+        self.try_next_owner(id, issue, cx);
     }
 
     pub(crate) fn issuer_responded(
@@ -57,6 +123,7 @@ impl Coordinator {
         cx: &mut Context<'_>,
     ) {
         let Some(mut issue) = self.issues.remove(&id) else { return };
+        issue.is_sent = false;
         let failure = match outcome {
             Ok(PeerResponse::Issued(record)) if !self.has_room_for(&record, cx) => {
                 issue.reason = Some(Refusal::Overloaded);
@@ -81,7 +148,7 @@ impl Coordinator {
             Err(failure) => failure,
         };
         match failure {
-            Failure::Refused => self.try_next_owner(issue, cx),
+            Failure::Refused => self.try_next_owner(id, issue, cx),
             Failure::Unknown => self.fail_issue(*issue, Outcome::Indeterminate, cx),
         }
     }
@@ -93,21 +160,20 @@ impl Coordinator {
             || !cx.is_full(Capacity::SiblingBytes, used())
     }
 
-    fn try_next_owner(&mut self, mut issue: Box<Issue>, cx: &mut Context<'_>) {
+    /// Sends the write to the first owner that has responded, unless one has it. Pings the owners if none has responded.
+    fn try_next_owner(&mut self, id: u64, mut issue: Box<Issue>, cx: &mut Context<'_>) {
         let timeout = issue.deadline.saturating_duration_since(cx.now.instant);
-        let Some(owner) = issue.owners.pop_front().filter(|_| !timeout.is_zero()) else {
-            return self.fail_issue(*issue, Outcome::Rejected, cx);
-        };
-        let KeyRequest { key, operation, extras, .. } = &issue.body;
-        let value = match operation {
-            Operation::Put(value) => Some(value.clone()),
-            Operation::Delete | Operation::Get => None,
-        };
-        let mut write = SiblingWrite::new(key.clone(), issue.context.clone(), value, timeout);
-        write.media_type = extras.as_ref().and_then(|extras| extras.media_type.clone());
-        let id = cx.fresh_id();
-        cx.call_within(timeout, owner, PeerRequest::Issue(Box::new(write)), Waiter::Issue { id });
-        self.issues.insert(id, issue);
+        if !issue.is_sent && !timeout.is_zero() {
+            match issue.responsive.pop_front() {
+                Some(owner) => issue.send(id, owner, timeout, cx),
+                None => issue.ping_owners(id, max_wait_for_node(timeout), cx),
+            }
+        }
+        if issue.is_sent || (issue.pings > 0 && !timeout.is_zero()) {
+            self.issues.insert(id, issue);
+        } else {
+            self.fail_issue(*issue, Outcome::Rejected, cx);
+        }
     }
 
     fn fail_issue(&mut self, issue: Issue, outcome: Outcome, cx: &mut Context<'_>) {
@@ -124,9 +190,8 @@ impl Coordinator {
     }
 }
 
-/// The owners that may issue the dot of a write: this node first, then prompt and near peers. During a layout change, these are the
-/// earlier owners, which have the data.
-fn issuers(body: &KeyRequest, cx: &Context<'_>) -> VecDeque<NodeId> {
+/// The owners that may issue the dot of a write. During a layout change, these are the earlier owners, which have the data.
+fn issuers(body: &KeyRequest, cx: &Context<'_>) -> Vec<NodeId> {
     let owners = cx.ring.owners_of_key(body.key.as_bytes()).copied();
     let mut owners: Vec<NodeId> =
         owners.filter(|it| !cx.is_down(*it) && cx.owns(*it, &body.key)).collect();
@@ -134,8 +199,5 @@ fn issuers(body: &KeyRequest, cx: &Context<'_>) -> VecDeque<NodeId> {
         let local = local_owners(cx.ring, cx.zone(), quorate_ring::token(body.key.as_bytes()));
         owners.retain(|owner| local.contains(owner));
     }
-    owners.sort_by_key(|&owner| {
-        (owner != cx.id).then(|| (!cx.peers.is_prompt(owner), cx.distances.to(owner)))
-    });
-    owners.into()
+    owners
 }
