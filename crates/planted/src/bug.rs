@@ -394,6 +394,8 @@ bugs! {
         "A node suspends a member that it cannot reach, although another node reaches it.";
     IssuerNotPinged, "issuer-not-pinged",
         "A write with a context is sent to an owner that has not responded since the write arrived.";
+    RoundsLeftAfterUpdate, "rounds-left-after-update",
+        "Atomic writes may overwrite a key although an update may still need its stored result.";
 }
 
 impl Bug {

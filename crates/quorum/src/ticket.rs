@@ -65,6 +65,16 @@ impl<T: Copy + Ord, V: Copy> Ticket<T, V> {
         self.hop % 2 == 1
     }
 
+    /// Whether the operation is at its first coordinator, and cannot have been stored.
+    pub const fn is_first_attempt(&self) -> bool {
+        self.hop <= 1 && self.doubt.is_none()
+    }
+
+    /// Notes that the operation has already come back from a coordinator once, under another ticket.
+    pub const fn note_return(&mut self) {
+        self.hop = self.hop.wrapping_add(2);
+    }
+
     /// Notes that a forwarded copy may have taken effect, or may still do so.
     pub fn lose(&mut self, copy: &Self) {
         self.may_be_stored_at(copy.from);

@@ -12,8 +12,8 @@ use crate::{
     internal::{RECORDED_COSTS, cost_table, run_steady_traffic},
     run_with,
     scripts::{
-        self, Script, backups, changes, floors, machines, promises, purges, retries, rounds,
-        siblings, suspensions, votes,
+        self, Script, backups, changes, floors, machines, plain_writes, promises, purges, retries,
+        rounds, siblings, suspensions, votes,
     },
 };
 
@@ -241,6 +241,7 @@ fn setting(bug: Bug) -> Setting {
         Bug::AtomicWriteIgnoresRounds | Bug::TombstoneWithoutResults => {
             Setting::Script(retries::writes_race_on_new_keys)
         }
+        Bug::RoundsLeftAfterUpdate => Setting::Script(plain_writes::result_outlasts_plain_writes),
         Bug::OneCopyClearsAllDoubts => Setting::Script(retries::one_of_two_copies_has_no_effect),
         Bug::OverwrittenKeepsFirstVersion => Setting::Script(retries::version_of_a_write_is_erased),
         Bug::SilentCoordinatorAwaited => Setting::Script(retries::coordinator_hangs),

@@ -117,6 +117,9 @@ fn describe_body(body: &PeerRequest) -> String {
         PeerRequest::Announce { key, timestamp } => {
             format!("announce {} {:016x}", describe_key(key), timestamp.bits())
         }
+        PeerRequest::LeaveRounds { key, timestamp } => {
+            format!("leave rounds {} {:016x}", describe_key(key), timestamp.bits())
+        }
         PeerRequest::Issue(write) => {
             format!("issue {} {:?}", describe_key(&write.key), write.value)
         }

@@ -5,6 +5,7 @@ pub(crate) mod busy;
 pub(crate) mod changes;
 pub(crate) mod floors;
 pub(crate) mod machines;
+pub(crate) mod plain_writes;
 pub(crate) mod promises;
 pub(crate) mod purges;
 pub(crate) mod regions;
@@ -236,6 +237,9 @@ mod tests {
         floors::slow_write_meets_new_owners,
         machines::error_precedes_a_power_failure,
         machines::second_process_starts,
+        plain_writes::hot_key_leaves_its_rounds,
+        plain_writes::result_outlasts_plain_writes,
+        plain_writes::slow_key_leaves_its_rounds,
         promises::earlier_owners_miss_the_write,
         promises::later_owners_miss_the_write,
         promises::promise_is_lost_with_a_disk,

@@ -66,6 +66,7 @@ mod request {
     pub(super) const RELAY: u16 = 20;
     pub(super) const REPORT: u16 = 21;
     pub(super) const CHANGE_SCRIPTS: u16 = 22;
+    pub(super) const LEAVE_ROUNDS: u16 = 23;
 }
 
 mod response {
@@ -200,6 +201,11 @@ fn encode_request(body: &PeerRequest, out: &mut Vec<u8>) {
         }
         PeerRequest::Announce { key, timestamp } => {
             out.extend(request::ANNOUNCE.to_le_bytes());
+            put_key(key, out);
+            rounds::put_timestamp(timestamp, out);
+        }
+        PeerRequest::LeaveRounds { key, timestamp } => {
+            out.extend(request::LEAVE_ROUNDS.to_le_bytes());
             put_key(key, out);
             rounds::put_timestamp(timestamp, out);
         }
@@ -519,6 +525,10 @@ fn parse_request(input: &mut Cursor<'_>) -> Option<PeerMessage> {
         }
         request::RELEASE => PeerRequest::Release { promises: rounds::read_promises(input)? },
         request::ANNOUNCE => PeerRequest::Announce {
+            key: read_key(input)?,
+            timestamp: rounds::read_timestamp(input)?,
+        },
+        request::LEAVE_ROUNDS => PeerRequest::LeaveRounds {
             key: read_key(input)?,
             timestamp: rounds::read_timestamp(input)?,
         },

@@ -253,6 +253,10 @@ pub enum PeerRequest {
     /// to be sent again, valid after that timestamp.
     #[doc(hidden)]
     ForwardWithTicket(Box<Forward>, Ticket<Timestamp, Version>),
+    /// Reports that the sender's rounds of a key up to `timestamp` have ended, and that no operation needs their results. The
+    /// response is [`PeerResponse::Released`].
+    #[doc(hidden)]
+    LeaveRounds { key: Key, timestamp: Timestamp },
     /// Continues the pub/sub stream to the node. The response is [`PeerResponse::Relayed`].
     #[doc(hidden)]
     Relay(Box<super::pubsub::RelayBatch>),
@@ -378,7 +382,7 @@ pub enum PeerResponse {
     /// The node made no promise, because another coordinator has a recent one with this timestamp.
     #[doc(hidden)]
     Taken(Timestamp),
-    /// The node has received a [`PeerRequest::Release`].
+    /// The node has received a [`PeerRequest::Release`] or a [`PeerRequest::LeaveRounds`].
     #[doc(hidden)]
     Released,
     /// A monitoring report.

@@ -91,8 +91,10 @@ impl Level {
     pub const SUSPENSION: Self = Self(5);
     /// The first level with local quorums, and with layouts that spread replicas evenly over zones.
     pub const REGIONS: Self = Self(5);
+    /// The first level at which a key that gets only unconditional writes leaves its rounds.
+    pub(crate) const LEAVING_ROUNDS: Self = Self(6);
     /// The newest level that this release supports.
-    pub const NEWEST: Self = Self(5);
+    pub const NEWEST: Self = Self(6);
 
     /// The level with this number, at least [`OLDEST`](Self::OLDEST).
     #[must_use]

@@ -7,6 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use quorate_planted::planted;
 use quorate_record::{Key, NodeId, Timestamp};
 
 use super::ids::IdMap;
@@ -45,6 +46,10 @@ pub(crate) struct RecentPromise {
     /// The hash of its coordinator's id; 0 for an unknown node other than this one.
     coordinator: u64,
     noted: Instant,
+    /// Until then, the results of an update or of an earlier coordinator's operation may be needed.
+    needed_until: Instant,
+    /// Whether the key has [left](RecentRounds::leave) its rounds since.
+    has_left: bool,
 }
 
 impl RecentPromise {
@@ -86,21 +91,69 @@ impl RecentRounds {
         if now > self.current_since + self.retention || self.current.len() >= GENERATION_KEYS {
             (self.previous, self.current_since) = (mem::take(&mut self.current), now);
         }
-        let new = RecentPromise { timestamp, coordinator: coordinator.map_or(0, hash), noted: now };
-        let known = self.current.entry(token(key)).or_insert(new);
-        *known =
-            if known.timestamp > timestamp { RecentPromise { noted: now, ..*known } } else { new };
+        let (token, coordinator) = (token(key), coordinator.map_or(0, hash));
+        let needed_until = match self.recent(token, now) {
+            Some(it) if it.coordinator != coordinator && !it.has_left => now + self.retention,
+            Some(it) => it.needed_until,
+            None => now,
+        };
+        let new =
+            RecentPromise { timestamp, coordinator, noted: now, needed_until, has_left: false };
+        let known = self.current.entry(token).or_insert(new);
+        *known = match known.timestamp > timestamp {
+            true => {
+                RecentPromise { timestamp: known.timestamp, coordinator: known.coordinator, ..new }
+            }
+            false => new,
+        };
     }
 
-    /// The newest promise of a key, if it is younger than [`HOLD`].
+    /// Notes an operation whose result must stay in the key's record for the retention.
+    pub(crate) fn note_update(&mut self, key: &Key, now: Instant) {
+        let needed_until = now + self.retention;
+        if let Some(known) = self.promise_mut(token(key)) {
+            (known.needed_until, known.has_left) = (needed_until, false);
+        }
+    }
+
+    /// Lets atomic writes overwrite a key again, because the rounds of `coordinator` up to `timestamp` have ended. This has no
+    /// effect if a later round has begun, or if the key has recently had an update or another coordinator. Returns whether it has.
+    pub(crate) fn leave(
+        &mut self,
+        key: &Key,
+        coordinator: NodeId,
+        timestamp: Timestamp,
+        now: Instant,
+    ) -> bool {
+        let Some(known) = self.promise_mut(token(key)) else { return false };
+        let mut is_needed = now < known.needed_until;
+        planted!(RoundsLeftAfterUpdate, is_needed = false);
+        let may_leave = known.is_for(coordinator) && known.timestamp <= timestamp && !is_needed;
+        known.has_left |= may_leave;
+        may_leave
+    }
+
+    /// Notes that a key has left its rounds, on a node that does not own it and so gets no message about that.
+    pub(crate) fn note_left(&mut self, key: &Key, now: Instant) {
+        self.note_promise(key, Timestamp::ZERO, None, now);
+        if let Some(known) = self.promise_mut(token(key)) {
+            (known.needed_until, known.has_left) = (now, true);
+        }
+    }
+
+    /// Whether a key has left its rounds within the retention, and has had none since.
+    pub(crate) fn has_left(&self, key: &Key, now: Instant) -> bool {
+        self.recent(token(key), now).is_some_and(|it| it.has_left)
+    }
+
+    /// The newest promise of a key, if it is younger than [`HOLD`] and may still be used.
     pub(crate) fn active_promise(&self, key: &Key, now: Instant) -> Option<RecentPromise> {
-        self.promise(key).filter(|it| now < it.noted + HOLD)
+        self.recent(token(key), now).filter(|it| now < it.noted + HOLD && !it.has_left)
     }
 
     /// Whether an atomic write could erase results that an operation still needs.
     pub(crate) fn has_recent_promise(&self, key: &Key, now: Instant) -> bool {
-        now < self.current_since + 2 * self.retention
-            && self.promise(key).is_some_and(|it| now < it.noted + self.retention)
+        self.recent(token(key), now).is_some_and(|it| !it.has_left)
     }
 
     /// Notes the timestamp of an atomic write that is about to be sent.
@@ -123,9 +176,17 @@ impl RecentRounds {
         if slot.token == token { slot.latest } else { slot.others }
     }
 
-    fn promise(&self, key: &Key) -> Option<RecentPromise> {
-        let token = token(key);
-        self.current.get(&token).or_else(|| self.previous.get(&token)).copied()
+    /// The newest promise of the key with this token, if it was noted within the retention.
+    fn recent(&self, token: u64, now: Instant) -> Option<RecentPromise> {
+        if now >= self.current_since + 2 * self.retention {
+            return None;
+        }
+        let known = self.current.get(&token).or_else(|| self.previous.get(&token));
+        known.copied().filter(|it| now < it.noted + self.retention)
+    }
+
+    fn promise_mut(&mut self, token: u64) -> Option<&mut RecentPromise> {
+        self.current.get_mut(&token).or_else(|| self.previous.get_mut(&token))
     }
 }
 
@@ -158,6 +219,25 @@ mod tests {
         assert!(rounds.active_promise(&cat, noted + HOLD).is_none());
         assert!(rounds.has_recent_promise(&cat, noted + 2_599 * MS));
         assert!(!rounds.has_recent_promise(&cat, noted + 2_600 * MS));
+    }
+
+    #[test]
+    fn a_key_leaves_its_rounds_only_after_a_retention_with_one_coordinator_and_no_update() {
+        let (now, cat, at) = (origin(), key("cat"), Timestamp::from_bits);
+        let mut rounds = RecentRounds::new(500 * MS, now);
+        rounds.note_promise(&cat, at(1), Some(id("n2")), now);
+        assert!(!rounds.leave(&cat, id("n3"), at(1), now), "the round is another node's");
+        assert!(!rounds.leave(&cat, id("n2"), at(0), now), "a later round has begun");
+        assert!(rounds.leave(&cat, id("n2"), at(1), now));
+        assert!(rounds.has_left(&cat, now) && !rounds.has_recent_promise(&cat, now));
+
+        rounds.note_promise(&cat, at(2), Some(id("n2")), now);
+        rounds.note_promise(&cat, at(3), Some(id("n3")), now);
+        assert!(!rounds.leave(&cat, id("n3"), at(3), now + 1_999 * MS));
+        rounds.note_update(&cat, now + 1_000 * MS);
+        rounds.note_promise(&cat, at(4), Some(id("n3")), now + 1_500 * MS);
+        assert!(!rounds.leave(&cat, id("n3"), at(4), now + 2_999 * MS));
+        assert!(rounds.leave(&cat, id("n3"), at(4), now + 3_000 * MS));
     }
 
     #[test]

@@ -211,6 +211,12 @@ impl Node {
                 let status = self.incarnations.replica_status(&key, record.version.timestamp, cx);
                 self.promises_ahead.serve(origin, key, record, next, status, cx);
             }
+            PeerRequest::LeaveRounds { key, timestamp } => {
+                if let Origin::Peer { node, .. } = origin {
+                    cx.recent_rounds.leave(&key, node, timestamp, now.instant);
+                }
+                cx.respond(origin, PeerResponse::Released);
+            }
             PeerRequest::Release { promises } => ahead::release(origin, promises, cx),
             PeerRequest::Put { key, record, hint_for: None }
             | PeerRequest::PutAndPromise { key, record, .. } => {

@@ -90,6 +90,7 @@ pub(super) const fn concerns_one_request(body: &PeerRequest) -> bool {
             | PeerRequest::Prepare(_)
             | PeerRequest::PutAndPromise { .. }
             | PeerRequest::Announce { .. }
+            | PeerRequest::LeaveRounds { .. }
             | PeerRequest::Forward(_)
             | PeerRequest::ForwardWithTicket(..)
     )

@@ -9,6 +9,7 @@ mod forward;
 mod hedge;
 mod hold;
 mod issue;
+mod leave_rounds;
 mod pending;
 mod queue;
 mod read;
@@ -170,7 +171,7 @@ impl Coordinator {
         let may_join = forward::may_join_round(&body, cx);
         if may_join && !exceeds_majority(body.quorum) && self.is_contended(&body.key, cx) {
             cx.counters.writes += 1;
-            return self.start_in_round(request, body, cx);
+            return self.start_in_round(request, body, Entry::Announced, cx);
         }
         let entry = match may_join {
             true if cx.stores_results => Entry::Announced,

@@ -142,6 +142,10 @@ mod tests {
                 format!("1200 010063 {t}"),
             ),
             (
+                request(PeerRequest::LeaveRounds { key: key(), timestamp: at }),
+                format!("1700 010063 {t}"),
+            ),
+            (
                 request(PeerRequest::ForwardWithTicket(Box::new(forward), ticket)),
                 format!(
                     "1300 {t}02000000 01000000 0300 {t} 01{t} 01{v}01{t} 01 010063 00000000 {t} 000002"

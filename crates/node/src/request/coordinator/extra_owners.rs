@@ -11,6 +11,7 @@ use super::participants;
 use crate::{
     Reply, RequestFailure,
     context::{Context, quorums::Resize},
+    request::KeyRequest,
 };
 
 type Receipt = PutReceipt<NodeId, Version>;
@@ -41,6 +42,12 @@ impl ExtraOwners {
         let extra =
             Self { unmet, waits_for_all, majority: Vec::new(), decided: None, may_rewrite: true };
         (waits_for_all || unmet.is_some()).then_some(extra)
+    }
+
+    /// Puts the requirements back into a request that has not had its round.
+    pub(super) fn restore(self, body: &mut KeyRequest) {
+        body.quorum = self.unmet.unwrap_or(body.quorum);
+        body.wait_for_owners = self.waits_for_all;
     }
 
     pub(super) fn resize(&mut self, resize: Resize) {

@@ -18,6 +18,7 @@ use super::{
     Coordinator,
     contention::Contention,
     extra_owners::exceeds_majority,
+    leave_rounds::may_leave_rounds,
     pending::{PendingOperation, Sender},
     retry::{RetryState, Route},
     swap::majorities,
@@ -157,10 +158,14 @@ impl Coordinator {
         if cx.stores_results {
             pending.ensure_ticket(&mut self.tickets);
         }
+        if !pending.is_plain() {
+            cx.recent_rounds.note_update(&pending.key, cx.now.instant);
+        }
         // A transaction may be too large for one message.
         let fits = pending.operation.value_bytes() <= MAX_VALUE_BYTES;
         // The first release of level 4 closes the connection if it cannot decode an operation.
-        let is_known_to_peers = cx.level >= Level::NEWEST || pending.operation.level() <= cx.level;
+        let is_known_to_peers =
+            cx.level >= Level::STORED_RESULTS || pending.operation.level() <= cx.level;
         if !cx.can_forward() || !is_known_to_peers || !fits || buggify!(CoordinateLocally) {
             pending.retry.route = Route::Local;
         }
@@ -184,7 +189,11 @@ impl Coordinator {
                 && !self.is_contended(key, cx)
                 && cx.owns(cx.id, key);
         }
-        cx.recent_rounds.active_promise(key, cx.now.instant).is_none_or(|it| it.is_for(cx.id))
+        // A key leaves its rounds only if one node coordinates them, so unconditional writes start no new series of them.
+        let may_be_first = !(may_leave_rounds(cx) && pending.operation.is_blind_write())
+            || self.queues.is_busy(key);
+        let active = cx.recent_rounds.active_promise(key, cx.now.instant);
+        active.map_or(may_be_first, |it| it.is_for(cx.id))
             && sees_majority(key, cx)
             && cx.distances.is_well_placed(
                 cx.id,
@@ -236,7 +245,18 @@ impl Coordinator {
         };
         match response {
             Ok(PeerResponse::Forwarded(outcome)) => self.outcome_received(sent, *outcome, cx),
-            Ok(PeerResponse::Declined) => self.retry_locally(sent.pending, true, cx),
+            Ok(PeerResponse::Declined) => match sent.pending.sender {
+                Sender::Client { request }
+                    if may_leave_rounds(cx)
+                        && sent.pending.operation.is_blind_write()
+                        && sent.ticket.is_some_and(|it| it.is_first_attempt())
+                        && sent.pending.retry.attempts.is_empty()
+                        && now < sent.pending.deadline =>
+                {
+                    self.write_outside_rounds(request, sent.pending, cx);
+                }
+                _ => self.retry_locally(sent.pending, true, cx),
+            },
             Ok(PeerResponse::Below(since)) => {
                 if let Some(ticket) = &mut sent.pending.retry.ticket {
                     ticket.from = ticket.from.max(since.next());
@@ -278,7 +298,8 @@ impl Coordinator {
             }
             OperationOutcome::Decided { result, .. } => {
                 // A node that does not own the key sees none of its promises.
-                if let Some(version) = result.written() {
+                let has_left = cx.recent_rounds.has_left(&sent.pending.key, now);
+                if let Some(version) = result.written().filter(|_| !has_left) {
                     let next = Version { timestamp: version.timestamp.next(), ..version };
                     cx.note_promise(&sent.pending.key, next);
                 }
@@ -367,6 +388,10 @@ impl Coordinator {
             || !cx.epoch.is_member
             || !cx.can_forward()
             || !sees_majority(&key, cx);
+        let is_after_rounds = operation.is_blind_write()
+            && ticket.is_some_and(|it| it.is_first_attempt())
+            && cx.recent_rounds.has_left(&key, cx.now.instant)
+            && !self.queues.is_busy(&key);
         let response = if timeout.is_zero() {
             PeerResponse::Refused(Refusal::TooLate)
         } else if is_unavailable {
@@ -374,7 +399,7 @@ impl Coordinator {
         } else if !cx.stores_results && operation.is_blind_write() && !self.is_contended(&key, cx) {
             // A round would renew the contention on the other owners, and their atomic writes would be forwarded forever.
             PeerResponse::Declined
-        } else if !can_execute(&operation, cx) {
+        } else if !can_execute(&operation, cx) || is_after_rounds {
             PeerResponse::Declined
         } else {
             let (sender, began) = (Sender::Peer(origin), cx.now.instant);
@@ -400,7 +425,10 @@ impl Coordinator {
     pub(crate) fn is_contended(&self, key: &Key, cx: &Context<'_>) -> bool {
         planted!(AtomicWriteIgnoresRounds, return false);
         // The owners hear of a forwarded operation only when its coordinator asks for promises.
-        self.has_rounds(key, cx) || self.tickets.has_open(quorate_ring::token(key.as_bytes()))
+        // After the rounds, open operations are writes on their way back, which must not draw further ones in.
+        self.has_rounds(key, cx)
+            || (self.tickets.has_open(quorate_ring::token(key.as_bytes()))
+                && !cx.recent_rounds.has_left(key, cx.now.instant))
     }
 
     /// Whether this node is running a round of this key, or knows of a recent one.

@@ -108,6 +108,12 @@ impl Holds {
         self.set_timer(cx);
     }
 
+    /// Stops using the promise of a key. It is released as usual.
+    pub(super) fn give_up(&mut self, key: &Key) {
+        let record = self.held.get_mut(key).and_then(|hold| hold.record.take());
+        self.record_bytes -= record.as_ref().map_or(0, value_bytes);
+    }
+
     /// Stops using all promises, because the owners or their disks have changed.
     pub(super) fn forget_records(&mut self) {
         self.held.values_mut().for_each(|hold| hold.record = None);

@@ -202,7 +202,7 @@ impl Coordinator {
         self.forwarding.respond(origin, response, cx);
     }
 
-    fn end_ticket(&mut self, pending: &PendingOperation) {
+    pub(super) fn end_ticket(&mut self, pending: &PendingOperation) {
         if let Some(ticket) = &pending.retry.ticket {
             self.tickets.end(pending.token(), ticket);
             self.overdue.forget_copies(pending);

@@ -109,6 +109,21 @@ impl KeyQueues {
         Some(pending)
     }
 
+    /// The operations that wait for the next round of a key.
+    pub(super) fn waiting_for(&self, key: &Key) -> impl Iterator<Item = &PendingOperation> {
+        self.waiting.get(key).into_iter().flatten().map(|id| &self.operations[id].pending)
+    }
+
+    /// Removes the queue of a key whose round has ended, and returns its operations.
+    pub(super) fn remove_waiting(
+        &mut self,
+        key: &Key,
+        cx: &mut Context<'_>,
+    ) -> Vec<PendingOperation> {
+        let ids = self.waiting.remove(key).unwrap_or_default();
+        ids.into_iter().filter_map(|id| self.remove(id, cx)).collect()
+    }
+
     /// Removes the one operation that matches.
     pub(super) fn remove_where(
         &mut self,
@@ -316,6 +331,8 @@ impl Coordinator {
         }
         let Purpose::Round(round) = &mut swapping.purpose else { return };
         let members = std::mem::take(&mut round.members);
+        let is_plain = result.is_ok() && self.queues.open(&members).all(|(_, it)| it.is_plain());
+        let has_applied_all = round.verdicts.is_empty();
         match result {
             Ok(SwapReceipt { outcome, acks, needed, n }) => {
                 let results = match outcome {
@@ -356,6 +373,11 @@ impl Coordinator {
                     self.dequeue(id, Ok(swapping.failure_of(id, error)), cx);
                 }
             }
+        }
+        if !is_plain {
+            cx.recent_rounds.note_update(&swapping.key, cx.now.instant);
+        } else if has_applied_all && self.try_to_leave_rounds(&swapping.key, cx) {
+            return;
         }
         self.begin_round(&swapping.key, true, cx);
     }

@@ -70,11 +70,13 @@ pub(super) enum Entry {
     Announced,
     /// Its first version was too low. The second is above all writes that had completed when it began.
     AnnouncedAgain,
+    /// It is announced after its key has left the rounds. If it joins a round after all, it stays there.
+    LeftRounds,
 }
 
 impl Entry {
     const fn is_announced(self) -> bool {
-        matches!(self, Self::Announced | Self::AnnouncedAgain)
+        matches!(self, Self::Announced | Self::AnnouncedAgain | Self::LeftRounds)
     }
 }
 
@@ -116,9 +118,12 @@ impl Coordinator {
         if version.is_none() && !entry.is_announced() {
             return self.wait_to_start(request, body, deadline, cx);
         }
-        cx.counters.writes += u64::from(!matches!(entry, Entry::Declined | Entry::AnnouncedAgain));
+        cx.counters.writes += u64::from(!matches!(
+            entry,
+            Entry::Declined | Entry::AnnouncedAgain | Entry::LeftRounds
+        ));
         let Some(version) = version else {
-            return self.start_in_round(request, body, cx);
+            return self.start_in_round(request, body, entry, cx);
         };
         let operation = mem::replace(&mut body.operation, Operation::Delete);
         let record = record_of(operation, version, body.extras.as_deref());

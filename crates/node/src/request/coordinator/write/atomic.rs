@@ -3,7 +3,7 @@
 //! That would erase the results by which the round's operations learn their outcomes. A write that meets a round joins it instead.
 
 use quorate_planted::planted;
-use quorate_quorum::{PutEvent, Round};
+use quorate_quorum::{PutEvent, Round, internal::Ticket};
 use quorate_record::NodeId;
 
 use super::{Coordinator, Entry, Write};
@@ -26,12 +26,22 @@ impl Coordinator {
         &mut self,
         request: u64,
         body: KeyRequest,
+        entry: Entry,
         cx: &mut Context<'_>,
     ) {
         if let Some(extra) = ExtraOwners::new(body.quorum, body.wait_for_owners) {
             self.extra_owners.insert(request, extra);
         }
-        self.route(PendingOperation::of(request, body, cx.now.instant), cx);
+        self.join_rounds(PendingOperation::of(request, body, cx.now.instant), entry, cx);
+    }
+
+    /// Routes a write whose record has not been sent.
+    fn join_rounds(&mut self, mut pending: PendingOperation, entry: Entry, cx: &mut Context<'_>) {
+        if entry == Entry::LeftRounds {
+            pending.ensure_ticket(&mut self.tickets);
+            pending.retry.ticket.iter_mut().for_each(Ticket::note_return);
+        }
+        self.route(pending, cx);
     }
 
     /// Handles an owner that has not reported its version. If the key is contended, the write joins its queue. Otherwise the owner
@@ -85,10 +95,11 @@ impl Coordinator {
         }
         let mut pending = write.as_operation();
         planted!(AtomicWriteRepeated, return self.route(pending, cx));
-        if !write.is_querying && !write.is_bound_for_round {
-            pending.ensure_ticket(&mut self.tickets);
-            pending.note_atomic_write(write.record.version, write.record.expiry_ms());
+        if write.is_querying || write.is_bound_for_round {
+            return self.join_rounds(pending, write.entry, cx);
         }
+        pending.ensure_ticket(&mut self.tickets);
+        pending.note_atomic_write(write.record.version, write.record.expiry_ms());
         self.route(pending, cx);
     }
 }
@@ -99,7 +110,7 @@ impl Write {
         let key = self.key.clone();
         match self.entry {
             _ if self.is_bound_for_round => PeerRequest::Version { key },
-            Entry::Announced | Entry::AnnouncedAgain => {
+            Entry::Announced | Entry::AnnouncedAgain | Entry::LeftRounds => {
                 PeerRequest::Announce { key, timestamp: self.record.version.timestamp }
             }
             Entry::MaybeContended => PeerRequest::VersionOrContended { key },
