@@ -19,7 +19,7 @@ use super::{
     retry::indeterminate,
     round::{Round, shared_condition},
     sorted,
-    swap::{Purpose, RunningSwap},
+    swap::{Purpose, RunningSwap, is_about_clocks},
 };
 use crate::{
     Capacity, Evaluated, EvaluationJob, OperationOutcome, OperationResult, PeerResponse, Refusal,
@@ -365,6 +365,13 @@ impl Coordinator {
                 self.requeue(members, cx);
             }
             Err(error) if round.gives_way && !matches!(error.error, PutError::TimedOut { .. }) => {
+                if let Some(why) = swapping.reason.as_ref().filter(|why| is_about_clocks(why)) {
+                    for id in &members {
+                        if let Some(queued) = self.queues.operations.get_mut(id) {
+                            queued.pending.retry.clock_refusal = Some(why.clone());
+                        }
+                    }
+                }
                 self.requeue(members, cx);
                 self.give_way(&swapping.key, round.returns_copies, cx);
             }

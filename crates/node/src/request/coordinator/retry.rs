@@ -25,6 +25,8 @@ pub(super) struct RetryState {
     /// The id of each forwarded copy whose response is overdue.
     pub(super) overdue_copies: Vec<u64>,
     pub(super) was_taken_back: bool,
+    /// Why this node's own round has failed, if the clocks disagree. A later attempt may time out before it learns that.
+    pub(super) clock_refusal: Option<Refusal>,
 }
 
 impl RetryState {
@@ -124,9 +126,14 @@ impl PendingOperation {
     /// Combines the outcome of the last attempt with the earlier ones.
     pub(super) fn final_outcome(
         &self,
-        outcome: Result<OperationOutcome, Refusal>,
+        mut outcome: Result<OperationOutcome, Refusal>,
         cx: &Context<'_>,
     ) -> Result<OperationOutcome, Refusal> {
+        if let Ok(OperationOutcome::Failed { failure, .. }) = &mut outcome
+            && failure.reason.is_none()
+        {
+            failure.reason.clone_from(&self.retry.clock_refusal);
+        }
         Ok(match outcome {
             Ok(OperationOutcome::Decided { mut result, acks, needed, n }) => {
                 if let OperationResult::AppliedIn { hop, round } = result

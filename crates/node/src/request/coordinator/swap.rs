@@ -70,7 +70,7 @@ pub(super) struct RunningSwap {
     end: Instant,
     timer: Option<Instant>,
     calls: Vec<u64>,
-    reason: Option<Refusal>,
+    pub(super) reason: Option<Refusal>,
 }
 
 impl Coordinator {
@@ -369,6 +369,10 @@ impl Coordinator {
 
     pub(super) fn note_swap_refusal(&mut self, id: u64, why: Refusal) {
         if let Some(swap) = self.swaps.get_mut(&id) {
+            // Further attempts would fail in the same way, and leave no time for a coordinator with another clock.
+            if is_about_clocks(&why) && swap.round().is_some_and(|it| it.gives_way) {
+                swap.swap.give_way();
+            }
             swap.reason = Some(why);
         }
     }
@@ -545,6 +549,10 @@ impl RunningSwap {
         let (known, gives_way) = (self.known.as_ref().map(|(stamp, _)| *stamp), round.gives_way);
         PeerRequest::Prepare(Box::new(Prepare { key, version, condition, known, gives_way }))
     }
+}
+
+pub(super) const fn is_about_clocks(why: &Refusal) -> bool {
+    matches!(why, Refusal::ClockAhead | Refusal::TooFarAhead)
 }
 
 pub(super) fn majorities(cx: &Context<'_>) -> Quorum {

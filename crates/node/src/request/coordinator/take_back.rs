@@ -148,15 +148,12 @@ impl Coordinator {
                 self.overdue.probe(to, PATIENCE + 2 * rtt + stall, cx);
             }
             // It may be cut off from the other owners.
-            let is_stuck = waited
-                >= time_left
-                    .max(SLOW_ROUND_TRIPS * rtt.max(cx.distances.to_majority(to)))
-                    .max(cx.options.target_latency);
+            let is_stuck = waited >= time_left.max(slow_round_at(to, cx));
             if is_stuck {
                 self.forwarding.avoid(to, waited.min(AVOID_AFTER_TIMEOUT), now);
             }
             if is_stuck || is_hasty || self.overdue.is_unresponsive(to) {
-                self.take_back(id, cx);
+                self.take_back(id, is_stuck, cx);
             }
         }
         if self.forwarding.len() > 0 {
@@ -168,15 +165,17 @@ impl Coordinator {
         self.overdue.probes.remove(&peer);
     }
 
-    fn take_back(&mut self, id: u64, cx: &mut Context<'_>) {
+    fn take_back(&mut self, id: u64, is_stuck: bool, cx: &mut Context<'_>) {
         let Some(mut sent) = self.forwarding.sent.remove(&id) else { return };
         let is_second_time = std::mem::replace(&mut sent.pending.retry.was_taken_back, true);
         if let Some(Ticket { hop, .. }) = sent.ticket {
             sent.pending.retry.overdue_copies.push(id);
             self.overdue.copies.insert(id, OverdueCopy { hop, is_unapplied: false, waiting: None });
         }
-        // The owners may be cut off from each other, but not from this node.
-        if is_second_time {
+        // The owners may be cut off from each other, but not from this node, which therefore needs time for the last attempt.
+        let time_left = sent.pending.deadline.saturating_duration_since(cx.now.instant);
+        let next = self.preferred(&sent.pending.key, cx);
+        if is_second_time || (is_stuck && time_left < 2 * slow_round_at(next, cx)) {
             return self.retry_locally(sent.into_lost(), false, cx);
         }
         self.retry_elsewhere(sent.into_lost(), cx);
@@ -236,6 +235,12 @@ impl Coordinator {
             .find_map(|it| it.waiting.take_if(|it| has_copy(&it.0)));
         waiting.map(|it| it.0).or_else(|| self.queues.remove_where(has_copy, cx))
     }
+}
+
+/// How long a healthy coordinator may need for a forwarded operation.
+fn slow_round_at(coordinator: NodeId, cx: &Context<'_>) -> Duration {
+    let rtt = usual_rtt(coordinator, cx).max(cx.distances.to_majority(coordinator));
+    cx.options.target_latency.max(SLOW_ROUND_TRIPS * rtt)
 }
 
 /// The round trip to a peer while it is healthy. The recent average would give a peer that has just hung more time to hang again.

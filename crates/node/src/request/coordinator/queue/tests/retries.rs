@@ -130,6 +130,37 @@ fn a_coordinator_that_yields_puts_an_operation_in_doubt_only_if_it_has_sent_its_
 }
 
 #[test]
+fn a_stuck_operation_goes_to_the_next_owner_only_if_there_is_time_to_take_it_back_again() {
+    for (timeout, is_local) in [(2_000 * MS, false), (600 * MS, true)] {
+        let mut case = Case::distant();
+        case.start(1, "", add(), timeout);
+        case.surroundings.pass(timeout / 2);
+        case.coordinator.check_forwards(&mut case.surroundings.context());
+        assert_eq!(case.coordinator.queues.len(), usize::from(is_local));
+    }
+}
+
+#[test]
+fn a_round_that_is_rejected_for_its_clock_gives_way_at_once_and_its_error_names_the_clock() {
+    let mut case = Case::forwarding();
+    case.surroundings.enable_stored_results();
+    case.add(1);
+    let (swap, cx) = (case.swap(), &mut case.surroundings.context());
+    case.coordinator.own_record_read(swap, None, cx);
+    for from in ["n2", "n3"].map(id) {
+        let response = Ok(PeerResponse::Refused(Refusal::TooFarAhead));
+        case.coordinator.promise_responded(swap, from, 1, response, cx);
+    }
+    assert_eq!(case.copy().1, id("n2"));
+    case.surroundings.pass(TIMEOUT);
+    case.respond("n2", Err(Failure::Unknown));
+    let [(_, Reply::WriteFailed { failure, .. })] = &case.surroundings.replies()[..] else {
+        panic!("it has not failed");
+    };
+    assert_eq!(failure.reason, Some(Refusal::TooFarAhead));
+}
+
+#[test]
 fn an_atomic_write_joins_the_queue_while_an_operation_of_its_key_is_forwarded() {
     let mut case = Case::distant();
     case.add(1);
