@@ -393,6 +393,21 @@ impl Context<'_> {
         self.routing.set_timer(at, timer);
     }
 
+    /// Moves a timer to `at`. `current` is the time for which it is set, if any.
+    pub(crate) fn replace_timer(
+        &mut self,
+        current: &mut Option<Instant>,
+        at: Instant,
+        timer: Timer,
+    ) {
+        match current.replace(at) {
+            Some(earlier) if earlier == at => return,
+            Some(earlier) => self.clear_timer(earlier, timer),
+            None => {}
+        }
+        self.set_timer(at, timer);
+    }
+
     pub(crate) fn clear_timer(&mut self, at: Instant, timer: Timer) {
         self.routing.clear_timer(at, timer);
     }

@@ -47,11 +47,8 @@ use crate::{
         promises::{Upkeep, adoption::Adoptions, ahead::PromisesAhead},
     },
     request::{
-        Polls, Startup,
-        admission::Admission,
-        coordinator::{Coordinator, Report},
-        fast::FastPath,
-        lists::Lists,
+        Polls, Startup, admission::Admission, coordinator::Coordinator, fast::FastPath,
+        lists::Lists, report::Report,
     },
     watch::{LogReads, Streams, waits::Waits},
 };
@@ -256,7 +253,7 @@ impl Node {
             }
             Input::Stored { id, result } => concerns_one_request = self.completed(id, result, now),
             Input::Evaluated(evaluated) => {
-                self.coordinate(now, |it, cx| it.evaluated(*evaluated, cx))
+                self.coordinate(now, |it, cx| it.proposer().evaluated(*evaluated, cx))
             }
             Input::Facts { from, facts } => return self.receive_facts(from, facts, now),
             Input::Unsent { to, id } => {
@@ -288,7 +285,7 @@ impl Node {
             Input::Woken => self.woken(now),
             Input::Lagged { by } => self.admission.lagged(by),
             Input::Stopping => {
-                self.coordinator.stop_accepting_forwards();
+                self.coordinator.forwarder().stop_serving();
                 self.stop_polls(now);
             }
         }
@@ -401,8 +398,10 @@ impl Node {
                 let cx = context!(self, now);
                 cx.respond_as_replica(cx.is_voting, origin, PeerResponse::Put(outcome));
             }
-            Internal::Hint { waiter: HintWaiter::Write { id, replica, round }, outcome } => {
-                self.coordinate(now, |it, cx| it.hint_completed(id, replica, round, &outcome, cx));
+            Internal::Hint { waiter: HintWaiter::Write { id, replica, phase }, outcome } => {
+                self.coordinate(now, |it, cx| {
+                    it.direct().hint_completed(id, replica, phase, &outcome, cx)
+                });
             }
         }
     }
@@ -411,24 +410,16 @@ impl Node {
         self.hand_over_late(now);
         while let Some(timer) = self.environment.routing.poll_timer(now.instant) {
             match timer {
-                Timer::Write(id) => self.coordinate(now, |it, cx| it.write_timer_fired(id, cx)),
-                Timer::Read(id) => self.coordinate(now, |it, cx| it.read_timer_fired(id, cx)),
-                Timer::WaitForOwners(id) => {
-                    self.coordinate(now, |it, cx| it.owners_timer_fired(id, cx));
-                }
-                Timer::VersionWait(id) => {
-                    self.coordinate(now, |it, cx| it.version_too_late(id, cx));
-                }
-                Timer::Swap(id) => self.coordinate(now, |it, cx| it.swap_timer_fired(id, cx)),
-                Timer::Operation(id) => {
-                    self.coordinate(now, |it, cx| it.operation_timed_out(id, cx));
-                }
-                Timer::BlockedRead(id) => {
-                    self.coordinate(now, |it, cx| it.blocked_read_timed_out(id, cx))
-                }
-                Timer::Forwards => self.coordinate(now, Coordinator::check_forwards),
-                Timer::Holds => self.coordinate(now, Coordinator::release_unused_promises),
-                Timer::StoredReplies => self.coordinate(now, Coordinator::erase_stored_replies),
+                Timer::Write(_)
+                | Timer::Read(_)
+                | Timer::WaitForOwners(_)
+                | Timer::VersionWait(_)
+                | Timer::Swap(_)
+                | Timer::Operation(_)
+                | Timer::BlockedRead(_)
+                | Timer::Forwards
+                | Timer::Holds
+                | Timer::StoredReplies => self.coordinate(now, |it, cx| it.timer_fired(timer, cx)),
                 Timer::Watch(id) => self.waits.end(id, context!(self, now)),
                 Timer::QueuedList(id) => self.lists.waited_too_long(id, context!(self, now)),
                 Timer::Clocks => self.coordinate(now, Coordinator::resume_writes),
@@ -451,7 +442,9 @@ impl Node {
 
     /// Calls the coordinator, and passes its reports on to the other parts.
     fn coordinate(&mut self, now: Now, work: impl FnOnce(&mut Coordinator, &mut Context<'_>)) {
-        work(&mut self.coordinator, context!(self, now));
+        let cx = context!(self, now);
+        work(&mut self.coordinator, cx);
+        self.coordinator.pass_events(cx);
         while let Some(report) = self.coordinator.poll_report() {
             self.parts_have_work |= !matches!(report, Report::Left | Report::Succeeded { .. });
             match report {

@@ -2,52 +2,115 @@
 
 pub(crate) mod admission;
 pub(crate) mod coordinator;
+pub(crate) mod direct;
 pub(crate) mod evaluation;
+mod expiry;
 pub(crate) mod fast;
+pub(crate) mod forwarder;
+pub(crate) mod header;
 pub(crate) mod inspection;
 pub(crate) mod lists;
+pub(crate) mod participants;
+mod pending;
 mod polls;
+pub(crate) mod proposer;
 pub(crate) mod redis;
+pub(crate) mod report;
 mod rules;
 mod shared_reads;
 mod startup;
 pub(crate) mod stored_results;
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use quorate_quorum::{Condition, Quorum};
 use quorate_record::{Attributes, CausalContext, Key, MediaType, Record, Version};
 
+use self::header::{ClientOperation, Header};
 pub use self::rules::RequestRules;
 pub(crate) use self::{
     polls::{PollStep, Polls},
     rules::MAX_TTL_MS,
     startup::Startup,
 };
-use crate::{Expiry, Update};
+use crate::{Expiry, KeyAction, KeyOperation, Update};
 
 /// A read or write of one key, validated and with all defaults filled in.
 #[derive(Clone, Debug)]
 pub(crate) struct KeyRequest {
     pub(crate) key: Key,
-    pub(crate) operation: Operation,
+    pub(crate) action: Action,
     pub(crate) quorum: Quorum,
     /// Whether it is linearizable. The quorum is then a strict majority for reads and writes.
     pub(crate) atomic: bool,
     pub(crate) wait_for_owners: bool,
     /// The time that is left.
     pub(crate) timeout: Duration,
-    /// `None` for reads and for plain writes.
+    /// `None` if the request has none of them.
     pub(crate) extras: Option<Box<WriteExtras>>,
 }
 
 impl KeyRequest {
     /// The round trips to a majority of all zones that the request usually needs.
     pub(crate) fn round_trips(&self) -> u32 {
-        match self.operation {
-            Operation::Get => u32::from(self.quorum.r() > 1),
+        match self.action {
+            Action::Read => u32::from(self.quorum.r() > 1),
             _ => u32::from(self.quorum.w() > 1) + u32::from(self.atomic),
+        }
+    }
+
+    /// Whether the request is a read, or a write that does not depend on the current value.
+    pub(crate) fn is_plain(&self) -> bool {
+        !matches!(self.action, Action::Update(_))
+            && self.extras.as_ref().is_none_or(|it| it.condition.is_none() && it.context.is_none())
+    }
+
+    /// The header of the request, if it has begun at `began`.
+    pub(crate) fn header(&self, request: u64, began: Instant) -> Header {
+        let Self { quorum, atomic, timeout, .. } = *self;
+        Header { request, key: self.key.clone(), quorum, atomic, began, deadline: began + timeout }
+    }
+
+    /// Converts a request whose TTL has been [resolved](coordinator::resolve_ttl). Its context is dropped.
+    pub(crate) fn into_operation(self, request: u64, began: Instant) -> ClientOperation {
+        let Self { key, action, quorum, atomic, wait_for_owners, timeout, extras } = self;
+        let WriteExtras { condition, expiry, media_type, .. } =
+            extras.map(|extras| *extras).unwrap_or_default();
+        let action = match action {
+            Action::Read => KeyAction::Read,
+            Action::Put(value) => KeyAction::Put { value, media_type },
+            Action::Delete => KeyAction::Delete,
+            Action::Update(update) => KeyAction::Update(update),
+        };
+        let expires_ms = expiry.map(|expiry| match expiry {
+            Expiry::AtMs(ms) | Expiry::CopiedAtMs(ms) => ms,
+            Expiry::AfterMs(_) => unreachable!("the TTL has been resolved"),
+        });
+        ClientOperation {
+            header: Header { request, key, quorum, atomic, began, deadline: began + timeout },
+            operation: KeyOperation { action, condition, expires_ms },
+            wait_for_owners,
+        }
+    }
+}
+
+/// What a [`KeyRequest`] does with its key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Action {
+    Read,
+    Put(Bytes),
+    Delete,
+    /// Computes the new value from the current one.
+    Update(Update),
+}
+
+impl From<Operation> for Action {
+    fn from(operation: Operation) -> Self {
+        match operation {
+            Operation::Get => Self::Read,
+            Operation::Put(value) => Self::Put(value),
+            Operation::Delete => Self::Delete,
         }
     }
 }
@@ -71,47 +134,27 @@ pub(crate) struct WriteExtras {
     /// The coordinator turns a TTL into a time when it starts the write.
     pub(crate) expiry: Option<Expiry>,
     pub(crate) media_type: Option<MediaType>,
-    /// Computes the new value from the current one. The request's own value is then empty.
-    pub(crate) update: Option<Update>,
 }
 
 impl WriteExtras {
-    pub(crate) fn is_empty(&self) -> bool {
-        matches!(
-            self,
-            Self { condition: None, context: None, expiry: None, media_type: None, update: None }
-        )
-    }
-
-    /// Whether the write does not depend on the current value.
-    pub(crate) const fn is_blind(&self) -> bool {
-        matches!(self, Self { condition: None, context: None, update: None, .. })
-    }
-
-    pub(crate) fn expires_ms(&self) -> Option<u64> {
-        match self.expiry? {
-            Expiry::AtMs(ms) | Expiry::CopiedAtMs(ms) => Some(ms),
-            Expiry::AfterMs(_) => unreachable!("the coordinator has resolved the TTL"),
-        }
-    }
-
-    /// Adds the expiry, the media type and `attributes` to a record.
-    pub(crate) fn describe(&self, record: Record, mut attributes: Attributes) -> Record {
-        attributes.media_type = self.media_type.clone();
-        Record { expires_ms: self.expires_ms(), ..record }.with_attributes(&attributes)
+    /// The form in which a request carries its extras.
+    pub(crate) fn boxed(self) -> Option<Box<Self>> {
+        let is_empty =
+            matches!(self, Self { condition: None, context: None, expiry: None, media_type: None });
+        (!is_empty).then(|| Box::new(self))
     }
 }
 
 /// The record that an unconditional write stores.
-pub(crate) fn record_of(
-    operation: Operation,
-    version: Version,
-    extras: Option<&WriteExtras>,
-) -> Record {
-    let Operation::Put(value) = operation else { return Record::tombstone(version) };
-    let record = Record::live(version, value);
-    match extras {
-        Some(extras) => extras.describe(record, Attributes::default()),
-        None => record,
+pub(crate) fn record_of(write: KeyOperation, version: Version) -> Record {
+    let KeyAction::Put { value, media_type } = write.action else {
+        return Record::tombstone(version);
+    };
+    let record = Record { expires_ms: write.expires_ms, ..Record::live(version, value) };
+    if media_type.is_none() {
+        return record;
     }
+    let mut attributes = Attributes::default();
+    attributes.media_type = media_type;
+    record.with_attributes(&attributes)
 }

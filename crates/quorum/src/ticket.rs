@@ -138,6 +138,11 @@ impl Tickets {
         self.open.range(first..).next().is_some_and(|(open, _)| *open == token)
     }
 
+    /// The key tokens and the ids of the open operations, sorted.
+    pub fn open(&self) -> impl Iterator<Item = (u64, OperationId)> {
+        self.open.iter().copied()
+    }
+
     /// Notes that an operation has its reply.
     pub fn end<T, V>(&mut self, token: u64, ticket: &Ticket<T, V>) {
         self.open.remove(&(token, ticket.id));

@@ -7,9 +7,9 @@ use std::{collections::BTreeMap, fmt, time::Instant};
 use quorate_record::NodeId;
 
 use crate::{
-    Operation, Update,
+    Update,
     context::{Context, ids::IdMap},
-    request::KeyRequest,
+    request::{Action, KeyRequest},
 };
 
 /// How much of a node's disk or memory is in use.
@@ -168,14 +168,14 @@ impl Effect {
         let extras = write.extras.as_deref();
         let needs_value =
             extras.and_then(|it| it.condition.as_ref()).is_some_and(|it| !it.holds(None));
-        match extras.and_then(|it| it.update.as_ref()) {
-            Some(Update::Redis(it)) if it.has_script() => Self::Script,
-            Some(Update::Redis(it)) if it.may_create() => Self::Creates,
-            Some(Update::Redis(it)) if it.may_grow() => Self::Replaces,
-            Some(Update::Redis(_) | Update::Expire) => Self::Edits,
-            None if write.operation == Operation::Delete => Self::Deletes,
-            Some(Update::Add(_)) | None if needs_value => Self::Replaces,
-            Some(Update::Add(_)) | None => Self::Creates,
+        match &write.action {
+            Action::Update(Update::Redis(it)) if it.has_script() => Self::Script,
+            Action::Update(Update::Redis(it)) if it.may_create() => Self::Creates,
+            Action::Update(Update::Redis(it)) if it.may_grow() => Self::Replaces,
+            Action::Update(Update::Redis(_) | Update::Expire) | Action::Read => Self::Edits,
+            Action::Delete => Self::Deletes,
+            Action::Update(Update::Add(_)) | Action::Put(_) if needs_value => Self::Replaces,
+            Action::Update(Update::Add(_)) | Action::Put(_) => Self::Creates,
         }
     }
 }

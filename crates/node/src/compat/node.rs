@@ -435,5 +435,13 @@ fn resolve(
     {
         return Err(Refusal::Malformed);
     }
-    Ok(KeyRequest { key, operation, quorum, atomic, wait_for_owners, timeout, extras })
+    Ok(KeyRequest {
+        key,
+        action: operation.into(),
+        quorum,
+        atomic,
+        wait_for_owners,
+        timeout,
+        extras,
+    })
 }

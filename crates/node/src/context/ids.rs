@@ -26,3 +26,10 @@ impl Hasher for IdHasher {
         self.0 = id.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     }
 }
+
+/// Puts the ids of an [`IdMap`] in the order of their creation, so that the node stays deterministic.
+pub(crate) fn sorted<'a>(ids: impl Iterator<Item = &'a u64>) -> Vec<u64> {
+    let mut ids: Vec<u64> = ids.copied().collect();
+    ids.sort_unstable();
+    ids
+}

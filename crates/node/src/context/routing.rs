@@ -41,7 +41,7 @@ pub(crate) enum Origin {
 /// The part that waits for the response to a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Waiter {
-    Write { id: u64, round: Round },
+    Write { id: u64, phase: Round },
     Issue { id: u64 },
     IssuerPing { id: u64 },
     Read { id: u64 },
@@ -53,8 +53,8 @@ pub(crate) enum Waiter {
     Repair { token: u64 },
     Status,
     RaiseLevel { id: u64 },
-    Promise { id: u64, round: u32 },
-    SwapWrite { id: u64, round: u32 },
+    Promise { id: u64, phase: u32 },
+    SwapWrite { id: u64, phase: u32 },
     OwnRecord { id: u64 },
     Forward { id: u64 },
     Probe,

@@ -20,7 +20,7 @@ pub(crate) enum HintWaiter {
     /// A coordinator that has asked this node, as a fallback, to keep the hint.
     Fallback(Origin),
     /// A write that this node coordinates.
-    Write { id: u64, replica: NodeId, round: Round },
+    Write { id: u64, replica: NodeId, phase: Round },
 }
 
 /// The action that waits for the state to become durable.

@@ -12,17 +12,19 @@ use quorate_record::{NodeId, Record, Timestamp, Version};
 
 use super::Node;
 use crate::{
-    Capacity, Level, Now, Operation, Output, PeerRequest, PeerResponse, PutOutcome, ReadReply,
-    Reply, StoreOp, StoreResult, WriteReply,
+    Capacity, Level, Now, Output, PeerRequest, PeerResponse, PutOutcome, ReadReply, Reply, StoreOp,
+    StoreResult, WriteReply,
     api::peer::value_bytes,
     context::Environment,
     replica,
     request::{
-        KeyRequest,
-        coordinator::{max_wait_for_node, resolve_ttl},
+        Action, KeyRequest,
+        coordinator::resolve_ttl,
+        direct::max_wait_for_node,
         fast::{
             Compared, FastRead, FastRequest, FastWrite, MAX_DISTANCE, MAX_OWNERS, call_id, place_of,
         },
+        header::{ClientOperation, Header},
         record_of,
         stored_results::marked_as_write,
     },
@@ -38,7 +40,7 @@ impl Node {
 
     /// Starts an admitted request.
     pub(super) fn begin(&mut self, request: u64, mut body: KeyRequest, now: Now) {
-        let is_read = body.operation == Operation::Get;
+        let is_read = body.action == Action::Read;
         let qualifies = self.may_be_fast(&body)
             && !self.is_fast_path_full()
             && (body.extras.is_none() || resolve_ttl(&mut body, &*context!(self, now)).is_ok());
@@ -60,7 +62,8 @@ impl Node {
     fn may_be_fast(&self, body: &KeyRequest) -> bool {
         let Environment { epoch, ring, routing, level, peers, .. } = &self.environment;
         self.fast.is_on()
-            && body.extras.as_ref().is_none_or(|it| it.is_blind() && *level >= Level::EXPIRY)
+            && body.is_plain()
+            && (body.extras.is_none() || *level >= Level::EXPIRY)
             && !body.wait_for_owners
             && !body.quorum.is_local()
             && body.quorum.n() == ring.owners()
@@ -82,7 +85,7 @@ impl Node {
 
     /// Starts a read, or the first phase of an atomic write. Returns the request if it does not qualify.
     fn begin_read(&mut self, request: u64, body: KeyRequest, now: Now) -> Option<KeyRequest> {
-        let hedge_after = self.coordinator.hedge_after(body.timeout);
+        let hedge_after = self.coordinator.hedge().hedge_after(body.timeout);
         let due = self.fast.read_due(now.instant + hedge_after);
         let Environment { id, ring, peers, routing, counters, distances, .. } =
             &mut self.environment;
@@ -99,7 +102,7 @@ impl Node {
                 }
             }
         }
-        let is_read = body.operation == Operation::Get;
+        let is_read = body.action == Action::Read;
         let nearest = match if is_read { body.quorum.r() } else { body.quorum.w() } {
             1 => None,
             2 if nearest.is_some_and(|(_, node)| distances.to(node) < MAX_DISTANCE) => {
@@ -116,21 +119,10 @@ impl Node {
             return self.begin_remote_read(request, body, [first, second], due, now);
         }
         counters.reads += u64::from(is_read);
-        let KeyRequest { quorum, atomic, timeout, .. } = body;
+        let header = body.header(request, now.instant);
         let (key, write) =
             if is_read { (body.key, None) } else { (body.key.clone(), Some(Box::new(body))) };
-        let read = FastRead {
-            request,
-            key: key.clone(),
-            quorum,
-            atomic,
-            write,
-            timeout,
-            began: now.instant,
-            hedge_after,
-            nearest,
-            compared: None,
-        };
+        let read = FastRead { header, write, hedge_after, nearest, compared: None };
         let id = self.fast.insert(FastRequest::Read(read));
         self.fast.expect_read(id, due);
         let op = if is_read { StoreOp::Get { key, known: None } } else { StoreOp::Version { key } };
@@ -140,8 +132,8 @@ impl Node {
 
     /// The token of a write's key; `None` unless all owners that are not suspended are up and have room.
     fn writable_token(&self, write: &KeyRequest) -> Option<u64> {
-        let bytes = match &write.operation {
-            Operation::Put(value) => value.len(),
+        let bytes = match &write.action {
+            Action::Put(value) => value.len(),
             _ => 0,
         };
         let Environment { id, ring, peers, routing, epoch, .. } = &self.environment;
@@ -177,19 +169,15 @@ impl Node {
         let status = self.incarnations.replica_status(&body.key, version.timestamp, cx);
         let (floor, horizon) = replica::limits(status);
 
-        let KeyRequest { key, operation, quorum, atomic, timeout, extras, .. } = body;
-        let record = record_of(operation, version, extras.as_deref());
+        let timeout = body.timeout;
+        let ClientOperation { header, operation, .. } = body.into_operation(request, began);
+        let (key, record) = (header.key.clone(), record_of(operation, version));
         let record = if announced.is_some() { marked_as_write(record) } else { record };
         let bytes = value_bytes(&record); // includes the media type, as when the call ends
         let write = FastWrite {
-            request,
-            key: key.clone(),
+            header,
             token,
             record: record.clone(),
-            quorum,
-            atomic,
-            timeout,
-            began,
             held: 0,
             sent: cx.ring.owners_of(token).filter(|it| !cx.is_suspended(**it)).count(),
             has_replied: false,
@@ -236,7 +224,8 @@ impl Node {
         let Some(request) = self.fast.get(id) else { return Some(reply) };
         let is_expected = match (request, &reply) {
             (FastRequest::Read(read), StoreResult::Read(PeerResponse::Found(own))) => {
-                read.write.is_some() || is_final(own.as_ref(), read.quorum, &self.environment, now)
+                read.write.is_some()
+                    || is_final(own.as_ref(), read.header.quorum, &self.environment, now)
             }
             (FastRequest::Read(read), StoreResult::Read(PeerResponse::Version(_))) => {
                 read.write.is_some()
@@ -291,7 +280,7 @@ impl Node {
                     }
                     (PeerResponse::Version(theirs), _) => {
                         *theirs == own.as_ref().map(|own| own.version)
-                            && is_final(own.as_ref(), read.quorum, &self.environment, now)
+                            && is_final(own.as_ref(), read.header.quorum, &self.environment, now)
                     }
                     (PeerResponse::Found(theirs), None) => {
                         theirs.as_ref().is_none_or(|it| it.version.is_buried())
@@ -326,7 +315,7 @@ impl Node {
                     PeerResponse::Put(PutOutcome::Superseded(_)) => write.has_replied,
                     _ => false,
                 };
-                (holds, write.began, value_bytes(&write.record))
+                (holds, write.header.began, value_bytes(&write.record))
             }
         };
         if !is_expected || !self.incarnations.counts(from, fence) {
@@ -342,7 +331,7 @@ impl Node {
                 return None;
             }
         };
-        self.coordinator.compared(now.instant.saturating_duration_since(sent));
+        self.coordinator.hedge().answered(now.instant.saturating_duration_since(sent));
         self.end_read(id, theirs, now);
         None
     }
@@ -350,8 +339,8 @@ impl Node {
     /// Asks the nearest replica whether it holds the same value as this node, or for its version if the request is a write.
     fn own_found(&mut self, id: u64, own: Option<Record>, now: Now) {
         let Some(FastRequest::Read(read)) = self.fast.get(id) else { return };
-        let (deadline, nearest) = (read.began + read.timeout, read.nearest);
-        let key = read.key.clone();
+        let (deadline, nearest) = (read.header.deadline, read.nearest);
+        let key = read.header.key.clone();
         let Environment { clock, routing, recent_rounds, stores_results, .. } =
             &mut self.environment;
         let mut announced = None;
@@ -373,14 +362,14 @@ impl Node {
         };
         let time_left = deadline.saturating_duration_since(now.instant);
         let Some(to) = nearest else {
-            self.coordinator.count_read();
+            self.coordinator.hedge().earn();
             read.compared = Some(Compared { own, asked: now.instant, announced });
             return self.end_read(id, None, now);
         };
         if !routing.try_fast_call(to) {
             return self.hand_over(id, now);
         }
-        self.coordinator.count_read();
+        self.coordinator.hedge().earn();
         read.compared = Some(Compared { own, asked: now.instant, announced });
         routing.send(to, call_id(id, 1), time_left, body);
     }
@@ -389,7 +378,8 @@ impl Node {
     /// that the nearest replica has reported.
     fn end_read(&mut self, id: u64, theirs: Option<Version>, now: Now) {
         let Some(FastRequest::Read(read)) = self.fast.remove(id) else { return };
-        let FastRead { request, quorum, began, nearest, compared, write, .. } = read;
+        let FastRead { header, nearest, compared, write, .. } = read;
+        let Header { request, quorum, began, .. } = header;
         let (own, announced) = compared.map_or((None, None), |it| (it.own, it.announced));
         let is_newest =
             self.observe_newest(own.as_ref().map(|own| own.version).max(theirs), announced, now);
@@ -464,7 +454,8 @@ impl Node {
     fn held(&mut self, id: u64, now: Now) {
         let Some(FastRequest::Write(write)) = self.fast.get(id) else { return };
         write.held |= 1 << place_of(id);
-        let (held, sent, quorum) = (write.held.count_ones() as usize, write.sent, write.quorum);
+        let (held, sent, quorum) =
+            (write.held.count_ones() as usize, write.sent, write.header.quorum);
         let mut needed = quorum.w();
         planted!(FastWriteAckedEarly, needed -= 1);
         if !write.has_replied && held >= needed {
@@ -487,10 +478,13 @@ impl Node {
                     if write.is_held(place) { &mut receipt.acks } else { &mut receipt.lacking };
                 list.push(owner);
             }
-            let took = now.instant.saturating_duration_since(write.began);
-            let took =
-                self.environment.distances.delay(took, 1 + u32::from(write.atomic), &receipt.acks);
-            let request = write.request;
+            let took = now.instant.saturating_duration_since(write.header.began);
+            let took = self.environment.distances.delay(
+                took,
+                1 + u32::from(write.header.atomic),
+                &receipt.acks,
+            );
+            let request = write.header.request;
             let written =
                 WriteReply { expires_ms: write.record.expiry_ms(), ..WriteReply::new(receipt) };
             self.reply_to_client(request, Reply::Written(written), took);

@@ -45,24 +45,19 @@ impl Node {
             self.environment.routing.add_call_time(to, took);
         }
         match waiter {
-            Waiter::Write { id, round } => {
-                self.coordinate(now, |it, cx| it.write_responded(id, to, round, outcome, cx));
-            }
-            Waiter::Issue { id } => {
-                self.coordinate(now, |it, cx| it.issuer_responded(id, outcome, cx));
-            }
-            Waiter::IssuerPing { id } => {
-                let has_responded = matches!(outcome, Ok(PeerResponse::Pong { .. }));
-                self.coordinate(now, |it, cx| it.issuer_pinged(id, to, has_responded, cx));
-            }
-            Waiter::Read { id } => {
-                self.coordinate(now, |it, cx| it.read_responded(id, to, sent, outcome, cx));
-            }
-            Waiter::ReadRepair { id } => {
-                self.coordinate(now, |it, cx| it.read_repair_responded(id, to, &outcome, cx));
-            }
-            Waiter::WaitForOwners { id } => {
-                self.coordinate(now, |it, cx| it.owner_version_received(id, to, &outcome, cx));
+            Waiter::Write { .. }
+            | Waiter::Issue { .. }
+            | Waiter::IssuerPing { .. }
+            | Waiter::Read { .. }
+            | Waiter::ReadRepair { .. }
+            | Waiter::WaitForOwners { .. }
+            | Waiter::Forward { .. }
+            | Waiter::Probe
+            | Waiter::Promise { .. }
+            | Waiter::SwapWrite { .. }
+            | Waiter::OwnRecord { .. }
+            | Waiter::Erasure { .. } => {
+                self.coordinate(now, |it, cx| it.call_ended(waiter, (to, sent), outcome, cx));
             }
             Waiter::Handoff { batch } => {
                 self.handoff.delivered(batch, to, outcome, context!(self, now));
@@ -78,22 +73,6 @@ impl Node {
             }
             Waiter::Repair { token } => self.repair.answered(token, outcome, context!(self, now)),
             Waiter::Status => self.status_responded(to, sent, outcome, now),
-            Waiter::Promise { id, round } => {
-                self.coordinate(now, |it, cx| it.promise_responded(id, to, round, outcome, cx));
-            }
-            Waiter::SwapWrite { id, round } => {
-                self.coordinate(now, |it, cx| it.swap_write_responded(id, to, round, outcome, cx));
-            }
-            Waiter::Forward { id } => {
-                self.coordinate(now, |it, cx| it.forward_responded(id, to, outcome, cx));
-            }
-            Waiter::OwnRecord { id } => {
-                self.coordinate(now, |it, cx| it.own_record_read(id, outcome.ok(), cx))
-            }
-            Waiter::Erasure { id } => {
-                self.coordinate(now, |it, cx| it.erasable_record_read(id, outcome.ok(), cx))
-            }
-            Waiter::Probe => self.coordinator.probe_ended(to),
             Waiter::RaiseLevel { id } => self.level.confirmed(id, to, outcome, context!(self, now)),
             Waiter::Promises => {
                 let progress = self.adoptions.page_received(to, outcome, context!(self, now));

@@ -349,7 +349,7 @@ impl Node {
             return cx.respond(origin, PeerResponse::Unsupported);
         }
         if matches!(origin, Origin::Peer { .. }) {
-            self.coordinator.note_contention(key, cx);
+            self.coordinator.forwarder().note_contention(key, cx);
         }
         self.promises.count_request();
         let status = self.incarnations.replica_status(key, prepare.version.timestamp, cx);
@@ -371,7 +371,7 @@ impl Node {
     /// while it has no room for their outcomes, and then polls the outputs.
     #[doc(hidden)]
     pub fn reject_forwarded(&mut self, via: u64, now: Now) {
-        self.coordinate(now, |it, cx| it.reject_forwarded(via, cx));
+        self.coordinate(now, |it, cx| it.proposer().reject_forwarded(via, cx));
     }
 
     /// Whether a request must be deferred, because it could store something that earlier owners have promised to reject.

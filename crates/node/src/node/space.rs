@@ -7,10 +7,10 @@ use quorate_record::NodeId;
 
 use super::Node;
 use crate::{
-    Fullness, NoSpace, Now, Operation, Refusal, Rejection, Reply, Shortage, Usage,
+    Fullness, NoSpace, Now, Refusal, Rejection, Reply, Shortage, Usage,
     cluster::space::{Fit, HeldWrite},
     context::StepWaiter,
-    request::KeyRequest,
+    request::{Action, KeyRequest},
 };
 
 impl Node {
@@ -71,7 +71,7 @@ impl Node {
                 cx.capture_replies(request, StepWaiter::Existence);
                 let read = KeyRequest {
                     key: body.key.clone(),
-                    operation: Operation::Get,
+                    action: Action::Read,
                     atomic: false,
                     wait_for_owners: false,
                     extras: None,

@@ -40,6 +40,15 @@ pub struct PeerStatus {
 }
 
 impl Node {
+    /// Checks the invariants of the open requests. It takes time in proportion to their number, so only tests should call it.
+    ///
+    /// # Panics
+    /// If an invariant does not hold.
+    #[doc(hidden)]
+    pub fn verify(&self) {
+        self.coordinator.verify();
+    }
+
     /// The id and the incarnation of this node.
     #[must_use]
     pub fn writer(&self) -> Writer {

@@ -30,7 +30,7 @@ use crate::{
         routing::{Origin, StoreWaiter},
     },
     replica::{self, ReplicaStatus},
-    request::coordinator::is_too_far_ahead,
+    request::participants::is_too_far_ahead,
 };
 
 /// A set with more writers per owner than this causes a purge round, after which it forgets the earlier ones.

@@ -233,14 +233,14 @@ mod tests {
 
     use super::*;
     use crate::{
-        Operation,
+        request::Action,
         testing::{MS, Surroundings, key},
     };
 
     fn read() -> KeyRequest {
         KeyRequest {
             key: key("cat"),
-            operation: Operation::Get,
+            action: Action::Read,
             quorum: Quorum::new(3, 2, 2, true).unwrap(),
             atomic: false,
             wait_for_owners: false,
@@ -296,7 +296,7 @@ mod tests {
         let mut surroundings = Surroundings::new(3);
         let mut admission = admission(&mut surroundings, 10);
         surroundings.limits().queued_bytes = 7;
-        let write = || KeyRequest { operation: Operation::Put("meow".into()), ..read() };
+        let write = || KeyRequest { action: Action::Put("meow".into()), ..read() };
         for (request, body) in [(3, write()), (4, write()), (5, read())] {
             admission.admit(request, body, 0, &mut surroundings.context());
         }

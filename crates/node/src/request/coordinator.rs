@@ -1,278 +1,267 @@
-//! Coordinates client requests: sends them to the replicas, feeds the responses to the [`Put`](quorate_quorum::Put) and
-//! [`Get`](quorate_quorum::Get) state machines, and replies.
+//! Coordinates the client requests that the fast path does not handle.
+//!
+//! Three state machines do the work, and only this module knows all of them:
+//!
+//! - [`Direct`] sends reads and unconditional writes to the replicas.
+//! - The [`Forwarder`] gets each other operation of this node's clients decided exactly once, here or at a peer.
+//! - The [`Proposer`] decides the queued operations of each key in rounds of CASPaxos.
+//!
+//! Calls go down, and events come up. [`Coordinator::pass_events`] delivers them once the call that caused them has returned, so
+//! nothing re-enters a request or a round that is running.
 
-mod contention;
-mod erasure;
-mod expiry;
-mod extra_owners;
-mod forward;
-mod hedge;
-mod hold;
-mod issue;
-mod leave_rounds;
-mod pending;
-mod queue;
-mod read;
-mod retry;
-mod round;
-mod round_record;
-mod swap;
-mod take_back;
+mod dispatch;
 mod version_wait;
-mod wait_for_owners;
-mod write;
 
-use std::{
-    collections::VecDeque,
-    time::{Duration, Instant},
-};
+use std::time::Instant;
 
-use quorate_planted::{buggify, planted};
-use quorate_quorum::{GetEvent, Owners, PutEvent, Quorum, SwapEvent, internal::Tickets};
-use quorate_record::{Hint, Key, MAX_EXPIRY_MS, NodeId};
-use quorate_ring::Ring;
+use quorate_quorum::internal::Ticket;
+use quorate_record::{Key, MAX_EXPIRY_MS, NodeId, Timestamp, Version};
 
-use self::{
-    erasure::Erasures,
-    extra_owners::{ExtraOwners, exceeds_majority},
-    forward::Forwarding,
-    hedge::HedgePolicy,
-    hold::Holds,
-    issue::Issue,
-    pending::PendingOperation,
-    queue::KeyQueues,
-    read::Read,
-    swap::RunningSwap,
-    take_back::Overdue,
-    version_wait::VersionWait,
-    wait_for_owners::OwnersWait,
-    write::{Entry, Write},
-};
-pub(crate) use self::{
-    expiry::{first_expiry_ms, without_expired},
-    hedge::is_hanging,
-    read::HandedOverRead,
-    write::{HandedOverWrite, is_too_far_ahead},
+use self::version_wait::{VersionWait, VersionWaits};
+use super::{
+    KeyRequest,
+    direct::{self, Direct, Entry, HedgePolicy},
+    forwarder::{self, Earlier, Forwarder, may_join_round},
+    header::ClientOperation,
+    participants::exceeds_majority,
+    proposer::{self, Proposer},
+    report::Report,
 };
 use crate::{
-    Expiry, Limits, Operation, Refusal, Reply, RoundCounters,
+    Expiry, Forward, Limits, Refusal, RoundCounters,
     context::{
-        Context, HintWaiter,
-        ids::IdMap,
-        quorums::{Resize, adapted},
-        routing::{Timer, Waiter},
+        Context,
+        quorums::Resize,
+        routing::{Origin, Waiter},
     },
-    request::KeyRequest,
 };
 
 /// The client requests that this node coordinates.
 #[derive(Debug, Default)]
 pub(crate) struct Coordinator {
-    writes: IdMap<Box<Write>>,
-    reads: IdMap<Box<Read>>,
-    /// Writes with a context that wait for their dot.
-    issues: IdMap<Box<Issue>>,
-    /// Writes that have met their quorum and whose clients wait for all owners.
-    owners_waits: IdMap<OwnersWait>,
-    /// The queued or forwarded writes that need more than a majority, by client request id.
-    extra_owners: IdMap<ExtraOwners>,
-    version_waits: VecDeque<VersionWait>,
-    /// The runs of CASPaxos, by id.
-    swaps: IdMap<Box<RunningSwap>>,
-    queues: KeyQueues,
-    forwarding: Forwarding,
-    overdue: Overdue,
-    tickets: Tickets,
-    holds: Holds,
-    erasures: Erasures,
-    round_counters: RoundCounters,
-    hedge: HedgePolicy,
-    reports: VecDeque<Report>,
-}
-
-/// An event for other parts. The node polls these after each call of the coordinator.
-#[derive(Debug, PartialEq)]
-pub(crate) enum Report {
-    /// A request no longer counts as running.
-    Left,
-    /// A request has succeeded after this time, not counting the distance to its replicas.
-    Succeeded { took: Duration },
-    /// A request has timed out.
-    TimedOut,
-    /// The response to a request that was sent to a peer at this time is overdue.
-    Overdue { peer: NodeId, sent: Instant },
-    /// An attempt to [settle a key](Coordinator::settle_key) has ended.
-    Settled { key: Key, is_success: bool },
-    /// A hint must be stored for a replica that did not respond.
-    KeepHint { hint: Hint, waiter: HintWaiter },
+    direct: Direct,
+    forwarder: Forwarder,
+    proposer: Proposer,
+    /// One queue for writes and rounds, so that they get their versions in the order of their arrival.
+    version_waits: VersionWaits,
 }
 
 impl Coordinator {
     /// `seed` must differ from that of every other start of any node.
     pub(crate) fn new(limits: &Limits, seed: u64) -> Self {
-        Self {
-            hedge: HedgePolicy::new(limits.hedge_burst),
-            tickets: Tickets::new(seed),
-            ..Self::default()
-        }
-    }
-
-    pub(crate) fn poll_report(&mut self) -> Option<Report> {
-        self.reports.pop_front()
-    }
-
-    /// The number of open requests, including those that are still finishing after their reply.
-    pub(crate) fn open_requests(&self) -> usize {
-        let running = self.writes.len() + self.reads.len() + self.issues.len();
-        let waiting = self.version_waits.len();
-        // A running round is counted by its operations.
-        let swaps = self.swaps.len().saturating_sub(self.queues.rounds());
-        let operations =
-            self.queues.len() + self.forwarding.len() + self.overdue.waiting_operations();
-        running + waiting + self.owners_waits.len() + swaps + operations
-    }
-
-    pub(crate) const fn round_counters(&self) -> RoundCounters {
-        self.round_counters
-    }
-
-    /// The id of the client request that a call belongs to.
-    pub(crate) fn client_request_of(&self, waiter: Waiter) -> Option<u64> {
-        match waiter {
-            Waiter::Write { id, .. } => self.writes.get(&id).map(|write| write.request),
-            Waiter::Issue { id } | Waiter::IssuerPing { id } => {
-                self.issues.get(&id).map(|issue| issue.request)
-            }
-            Waiter::Read { id } => self.reads.get(&id).map(|read| read.request),
-            Waiter::Forward { id } => self.forwarding.request_of(id),
-            _ => None,
-        }
+        Self { direct: Direct::new(limits), forwarder: Forwarder::new(seed), ..Self::default() }
     }
 
     /// Starts a request that was admitted.
     pub(crate) fn start(&mut self, request: u64, mut body: KeyRequest, cx: &mut Context<'_>) {
         if let Err(why) = resolve_ttl(&mut body, cx) {
             cx.counters.refused_clock_ahead += 1;
-            return self.reply(request, why, cx);
+            return self.direct.reject(request, why, cx);
         }
-        if let Some(context) = body.extras.as_mut().and_then(|extras| extras.context.take()) {
-            return self.start_issue(request, body, context, cx);
+        let context = body.extras.as_mut().and_then(|extras| extras.context.take());
+        let new = body.into_operation(request, cx.now.instant);
+        if new.operation.is_read() {
+            cx.counters.reads += 1;
+            self.direct.start_read(new.header, cx);
+            return;
         }
-        if body.operation == Operation::Get {
-            return self.start_read(request, body, cx);
-        }
-        let extras = body.extras.as_ref();
-        let needs_round = extras.is_some_and(|it| it.condition.is_some() || it.update.is_some());
-
-        if needs_round {
+        if let Some(context) = context {
             cx.counters.writes += 1;
-            return self.route(PendingOperation::of(request, body, cx.now.instant), cx);
+            return self.direct.start_issue(new, context, cx);
         }
-        let may_join = forward::may_join_round(&body, cx);
-        if may_join && !exceeds_majority(body.quorum) && self.is_contended(&body.key, cx) {
+        let (key, may_join) = (&new.header.key, may_join_round(&new, cx));
+        if !new.operation.is_blind_write()
+            || (may_join && !exceeds_majority(new.header.quorum) && self.is_contended(key, cx))
+        {
             cx.counters.writes += 1;
-            return self.start_in_round(request, body, Entry::Announced, cx);
+            return self.forwarder.submit(new, Earlier::Nothing, &mut self.proposer, cx);
         }
         let entry = match may_join {
             true if cx.stores_results => Entry::Announced,
-            true if !cx.owns(cx.id, &body.key) => Entry::MaybeContended,
+            true if !cx.owns(cx.id, key) => Entry::MaybeContended,
             _ => Entry::New,
         };
-        let deadline = cx.now.instant + body.timeout;
-        self.start_write(request, body, deadline, entry, cx);
+        self.start_write(new, entry, cx);
     }
 
-    /// Counts a new read, which adds to the hedging budget.
-    pub(crate) fn count_read(&mut self) {
-        self.hedge.earn();
+    fn start_write(&mut self, write: ClientOperation, entry: Entry, cx: &mut Context<'_>) {
+        let is_bound_for_round = entry.is_announced()
+            && exceeds_majority(write.header.quorum)
+            && self.is_contended(&write.header.key, cx);
+        self.direct.start_write(write, entry, is_bound_for_round, cx);
     }
 
-    /// How long a read with this much time left waits for a response before it hedges.
-    pub(crate) fn hedge_after(&self, time_left: Duration) -> Duration {
-        let delay = self.hedge.delay(time_left);
-        if buggify!(HedgeAtOnce) { Duration::ZERO } else { delay }
-    }
-
-    /// Whether a read may hedge now.
-    pub(crate) fn may_hedge(&self) -> bool {
-        self.hedge.may_spend()
-    }
-
-    /// Takes a hedge from the budget, for a request that the fast path starts again with all replicas.
-    pub(crate) fn spend_hedge(&mut self) {
-        self.hedge.spend();
-    }
-
-    /// Records the response time of a fast-path read.
-    pub(crate) fn compared(&mut self, took: Duration) {
-        self.hedge.answered(took);
-    }
-
-    /// Stops using the promises of earlier rounds, because the owners change.
-    pub(crate) fn forget_held_promises(&mut self) {
-        self.holds.forget_records();
-    }
-
-    /// Restarts the current round of each open request with the new owners. Deadlines do not change.
-    pub(crate) fn relocate(&mut self, resize: Resize, cx: &mut Context<'_>) {
-        for wait in &mut self.version_waits {
-            if let VersionWait::First { body, .. } = wait {
-                body.quorum = resize.quorum(body.quorum);
+    /// Passes the events of the parts on, until none has any. Call it after each call that takes a mutable context.
+    ///
+    /// A round starts only when no event is left, so that it includes the retries of the previous one.
+    pub(crate) fn pass_events(&mut self, cx: &mut Context<'_>) {
+        loop {
+            if let Some(event) = self.proposer.poll_event() {
+                self.proposer_event(event, cx);
+            } else if let Some(event) = self.forwarder.poll_event() {
+                self.forwarder_event(event, cx);
+            } else if let Some(event) = self.direct.poll_event() {
+                self.direct_event(event, cx);
+            } else if let Some(key) = self.proposer.poll_ready() {
+                let (preference, tickets) = self.forwarder.for_new_round();
+                self.proposer.start_round(key, preference, tickets, cx);
+            } else {
+                return;
             }
         }
-        self.extra_owners.values_mut().for_each(|it| it.resize(resize));
-        for id in sorted(self.issues.keys()) {
-            self.relocate_issue(id, resize, cx);
+    }
+
+    fn proposer_event(&mut self, event: proposer::Event, cx: &mut Context<'_>) {
+        match event {
+            proposer::Event::Ended(pending, outcome) => {
+                self.forwarder.finish(pending, outcome, &mut self.proposer, cx);
+            }
+            proposer::Event::Returned(pending, why) => {
+                self.forwarder.returned(pending, why, &mut self.proposer, cx);
+            }
+            proposer::Event::Yields { to } => self.forwarder.stop_avoiding(to),
+            proposer::Event::NeedsVersions { swap } => {
+                self.version_waits.push(VersionWait::Swap { swap, since: cx.now.instant });
+            }
         }
-        for id in sorted(self.writes.keys()) {
-            self.relocate_write(id, resize, cx);
+    }
+
+    fn forwarder_event(&mut self, event: forwarder::Event, cx: &mut Context<'_>) {
+        match event {
+            forwarder::Event::Declined(write) => {
+                let entry = if cx.stores_results { Entry::LeftRounds } else { Entry::Declined };
+                self.start_write(*write, entry, cx);
+            }
+            forwarder::Event::NeedsMoreOwners(write) => self.direct.wait_after_round(*write, cx),
         }
-        for id in sorted(self.reads.keys()) {
-            self.relocate_read(id, resize, cx);
+    }
+
+    fn direct_event(&mut self, event: direct::Event, cx: &mut Context<'_>) {
+        match event {
+            direct::Event::NeedsRound(operation, earlier) => {
+                self.forwarder.submit(*operation, earlier, &mut self.proposer, cx);
+            }
+            direct::Event::VersionTooLow(write) => {
+                self.start_write(*write, Entry::AnnouncedAgain, cx);
+            }
+            direct::Event::NeedsFirstVersion(write) => self.version_waits.push_first(write, cx),
+            direct::Event::NeedsNextVersion { write } => {
+                self.version_waits.push(VersionWait::Next { write });
+            }
+            direct::Event::Writes { key, version } => self.note_write(&key, version),
+            direct::Event::OwnerLags { key, version } => {
+                self.proposer.settle_key(key, version, Vec::new(), cx);
+            }
         }
-        for id in sorted(self.owners_waits.keys()) {
-            self.relocate_owners_wait(id, resize, cx);
-        }
-        for id in sorted(self.swaps.keys()) {
-            self.relocate_swap(id, cx);
-        }
+    }
+
+    pub(crate) fn poll_report(&mut self) -> Option<Report> {
+        (self.direct.poll_report())
+            .or_else(|| self.forwarder.poll_report())
+            .or_else(|| self.proposer.poll_report())
+    }
+
+    /// Queues an operation that a peer has forwarded, unless the peer is better placed to coordinate it.
+    pub(crate) fn serve_forward(
+        &mut self,
+        origin: Origin,
+        forward: Forward,
+        ticket: Option<Ticket<Timestamp, Version>>,
+        is_starting: bool,
+        cx: &mut Context<'_>,
+    ) {
+        let is_delayed = is_starting || self.version_waits.is_overdue(cx.now.instant);
+        self.forwarder.serve(origin, (forward, ticket), is_delayed, &mut self.proposer, cx);
+    }
+
+    /// Restarts the current phase of each open request with the new owners. Deadlines do not change.
+    pub(crate) fn relocate(&mut self, resize: Resize, cx: &mut Context<'_>) {
+        self.version_waits.resize(resize);
+        self.forwarder.resize(resize);
+        self.direct.relocate(resize, cx);
+        self.proposer.relocate(cx);
     }
 
     /// Discards the responses that open requests have received from `node`.
     pub(crate) fn void_responses(&mut self, node: NodeId, cx: &mut Context<'_>) {
-        self.holds.forget_records();
-        self.owners_waits.values_mut().for_each(|wait| wait.recount(cx));
-        for id in sorted(self.writes.keys()) {
-            self.write_event(id, PutEvent::Void { from: node }, cx);
-        }
-        for id in sorted(self.reads.keys()) {
-            self.read_event(id, GetEvent::Void { from: node }, cx);
-        }
-        for id in sorted(self.swaps.keys()) {
-            self.swap_event(id, SwapEvent::Void { from: node }, cx);
-        }
+        self.direct.void_responses(node, cx);
+        self.proposer.void_responses(node, cx);
     }
 
     /// A peer was marked down. Contended requests continue without it.
     pub(crate) fn peer_down(&mut self, cx: &mut Context<'_>) {
-        for id in sorted(self.swaps.keys()) {
-            self.skip_down_owners(id, cx);
-        }
-        for id in sorted(self.reads.keys()) {
-            self.resume_read(id, cx);
+        self.proposer.peer_down(cx);
+        self.direct.peer_down(cx);
+    }
+
+    /// Notes a write outside this node's rounds.
+    pub(crate) fn note_write(&mut self, key: &Key, version: Version) {
+        self.proposer.note_write(key, version);
+    }
+
+    /// The part that continues the requests of the fast path.
+    pub(crate) const fn direct(&mut self) -> &mut Direct {
+        &mut self.direct
+    }
+
+    pub(crate) const fn forwarder(&mut self) -> &mut Forwarder {
+        &mut self.forwarder
+    }
+
+    pub(crate) const fn proposer(&mut self) -> &mut Proposer {
+        &mut self.proposer
+    }
+
+    /// The policy for hedged reads, which the fast path shares.
+    pub(crate) const fn hedge(&mut self) -> &mut HedgePolicy {
+        self.direct.hedge()
+    }
+}
+
+/// Queries.
+impl Coordinator {
+    /// The number of open requests, including those that are still finishing after their reply.
+    pub(crate) fn open_requests(&self) -> usize {
+        self.direct.len() + self.forwarder.len() + self.proposer.len() + self.version_waits.len()
+    }
+
+    pub(crate) fn round_counters(&self) -> RoundCounters {
+        RoundCounters { forwarded: self.forwarder.forwarded(), ..self.proposer.counters() }
+    }
+
+    /// The id of the client request that a call belongs to.
+    pub(crate) fn client_request_of(&self, waiter: Waiter) -> Option<u64> {
+        match waiter {
+            Waiter::Forward { id } => self.forwarder.request_of(id),
+            waiter => self.direct.request_of(waiter),
         }
     }
 
-    /// Replies to an admitted request.
-    fn reply(&mut self, request: u64, reply: impl Into<Reply>, cx: &mut Context<'_>) {
-        self.reports.push_back(Report::Left);
-        cx.reply(request, reply);
+    /// Whether an atomic write of this key would probably meet the promise of a round.
+    pub(crate) fn is_contended(&self, key: &Key, cx: &Context<'_>) -> bool {
+        self.forwarder.is_contended(key, &self.proposer, cx)
     }
 
-    /// Reports the peers of these pending calls as overdue. Reads contact them last until they respond again.
-    fn report_overdue(&mut self, calls: &[u64], cx: &Context<'_>) {
-        let unanswered = calls.iter().filter_map(|&call| cx.unanswered(call));
-        self.reports.extend(unanswered.map(|(peer, sent)| Report::Overdue { peer, sent }));
+    /// Whether a peer may be waiting for the outcome of a forwarded operation.
+    pub(crate) fn coordinates_for_peers(&self, now: Instant) -> bool {
+        self.forwarder.has_just_responded(now) || self.proposer.has_forwarded()
+    }
+
+    /// Checks the invariants that hold between two inputs of the node.
+    ///
+    /// # Panics
+    /// If a request is in two places, or if the state of a part is inconsistent.
+    pub(crate) fn verify(&self) {
+        self.direct.verify();
+        self.forwarder.verify(&self.proposer);
+        self.proposer.verify();
+        let queued = self.proposer.operations().chain(self.forwarder.operations());
+        let mut requests: Vec<u64> = (self.direct.requests())
+            .chain(self.version_waits.requests())
+            .chain(queued.filter_map(|it| it.client_request()))
+            .collect();
+        requests.sort_unstable();
+        assert!(requests.is_sorted_by(|a, b| a < b), "a request is in two places: {requests:?}");
     }
 }
 
@@ -287,111 +276,6 @@ pub(crate) fn resolve_ttl(body: &mut KeyRequest, cx: &Context<'_>) -> Result<(),
         extras.expiry = Some(Expiry::AtMs(now_ms.saturating_add(ttl_ms).min(MAX_EXPIRY_MS)));
     }
     Ok(())
-}
-
-/// Whether the fast path has already sent this request to a node. Returns true only once for each node.
-fn was_sent(already_sent: &mut Vec<NodeId>, node: NodeId) -> bool {
-    let place = already_sent.iter().position(|asked| *asked == node);
-    place.map(|place| already_sent.remove(place)).is_some()
-}
-
-/// The owners, fallbacks and quorum for a request. During a layout change, the request needs a quorum in both layouts.
-fn participants(key: &Key, quorum: Quorum, is_write: bool, cx: &Context<'_>) -> Owners<NodeId> {
-    if quorum.is_local() {
-        return cx.local_participants(quorate_ring::token(key.as_bytes()), is_write);
-    }
-    let Some(change) = &cx.epoch.change else {
-        return Owners::of_one(&preference(key, cx), adapted(quorum, cx.ring.owners()))
-            .without(&cx.epoch.suspended);
-    };
-    let token = quorate_ring::token(key.as_bytes());
-    let owners = |ring: &Ring<NodeId>| -> Vec<NodeId> {
-        let owners = ring.owners_of(token).copied();
-        owners.filter(|owner| !change.placement.is_lost(*owner)).collect()
-    };
-    let rings = [cx.ring, change.placement.after().unwrap_or(cx.ring)];
-    let [before, after] = rings.map(owners);
-    let is_fallback = |node: &NodeId| {
-        change.keepers.contains(node) && !before.contains(node) && !after.contains(node)
-    };
-    let mut ring = cx.ring;
-    planted!(JoiningHoldsHints, ring = rings[1]);
-    let fallbacks = ring.preference(token).copied().filter(is_fallback);
-    let fallbacks: Vec<NodeId> = fallbacks.take(2 * cx.ring.owners()).collect();
-    let before = (&before[..], adapted(quorum, cx.ring.owners()));
-    let after = (&after[..], change.resize.quorum(quorum));
-    planted!(
-        ReadsOfEarlierOwners,
-        if !is_write {
-            return Owners::of_one(before.0, before.1);
-        }
-    );
-    planted!(
-        WritesOfEarlierOwners,
-        if is_write {
-            return Owners::of_one(before.0, before.1);
-        }
-    );
-    planted!(
-        WritesOfLaterOwners,
-        if is_write {
-            return Owners::of_one(after.0, after.1);
-        }
-    );
-    planted!(OneQuorumForBoth, {
-        let new = after.0.iter().filter(|owner| !before.0.contains(owner));
-        let all: Vec<NodeId> = before.0.iter().chain(new).copied().collect();
-        let majority = Quorum::majority(all.len());
-        if let Ok(quorum) = Quorum::new(all.len(), majority, majority, before.1.sloppy()) {
-            return Owners::of_one(&all, quorum);
-        }
-    });
-    Owners::of_two(before, after, fallbacks)
-}
-
-/// The owners of a key, then fallbacks in ring order: enough to replace every owner twice. Listing all nodes of a large cluster
-/// would cost more than the request.
-fn preference(key: &Key, cx: &Context<'_>) -> Vec<NodeId> {
-    let owners = cx.ring.owners();
-    let mut nodes = Vec::with_capacity(cx.ring.nodes().len().min(3 * owners));
-    let mut usable = 0;
-    for &node in cx.ring.preference_of_key(key.as_bytes()) {
-        if usable == 3 * owners {
-            break;
-        }
-        if nodes.len() >= owners && cx.is_suspended(node) {
-            continue;
-        }
-        usable += usize::from(nodes.len() < owners || !cx.is_marked_down(node));
-        nodes.push(node);
-    }
-    nodes
-}
-
-/// How long to wait for a node before a fallback is used: long enough that this is rare, and short enough that the fallback can
-/// still respond in time.
-fn patience(timeout: Duration) -> Duration {
-    if buggify!(NoPatience) { Duration::from_millis(1) } else { max_wait_for_node(timeout) }
-}
-
-/// The longest wait for one node that leaves as much time for another.
-pub(crate) fn max_wait_for_node(time_left: Duration) -> Duration {
-    time_left / 2
-}
-
-fn replace_timer(earlier: Option<Instant>, at: Instant, timer: Timer, cx: &mut Context<'_>) {
-    match earlier {
-        Some(earlier) if earlier == at => return,
-        Some(earlier) => cx.clear_timer(earlier, timer),
-        None => {}
-    }
-    cx.set_timer(at, timer);
-}
-
-fn sorted<'a>(ids: impl Iterator<Item = &'a u64>) -> Vec<u64> {
-    let mut ids: Vec<u64> = ids.copied().collect();
-    ids.sort_unstable();
-    ids
 }
 
 #[cfg(test)]

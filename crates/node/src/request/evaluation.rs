@@ -13,7 +13,7 @@ use crate::{
     KeyOperation, OperationResult, Refusal,
     context::clock::{NodeClock, UnixTime},
     request::{
-        coordinator::{first_expiry_ms, without_expired},
+        expiry::{first_expiry_ms, without_expired},
         redis,
     },
 };

@@ -14,10 +14,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorate_quorum::Quorum;
-use quorate_record::{Key, NodeId, Record, Timestamp, Version};
+use quorate_record::{NodeId, Record, Timestamp, Version};
 
-use crate::request::KeyRequest;
+use crate::request::{KeyRequest, header::Header};
 
 /// Set in the ids of calls and store requests of the fast path, and in no others.
 const MARK: u64 = 1 << 61;
@@ -108,14 +107,9 @@ impl RemoteRead {
 
 #[derive(Debug)]
 pub(crate) struct FastRead {
-    pub(crate) request: u64,
-    pub(crate) key: Key,
-    pub(crate) quorum: Quorum,
-    pub(crate) atomic: bool,
+    pub(crate) header: Header,
     /// The atomic write that this read is the first phase of.
     pub(crate) write: Option<Box<KeyRequest>>,
-    pub(crate) timeout: Duration,
-    pub(crate) began: Instant,
     pub(crate) hedge_after: Duration,
     /// The replica to compare with; `None` if R is 1.
     pub(crate) nearest: Option<NodeId>,
@@ -135,14 +129,9 @@ pub(crate) struct Compared {
 
 #[derive(Debug)]
 pub(crate) struct FastWrite {
-    pub(crate) request: u64,
-    pub(crate) key: Key,
+    pub(crate) header: Header,
     pub(crate) token: u64,
     pub(crate) record: Record,
-    pub(crate) quorum: Quorum,
-    pub(crate) atomic: bool,
-    pub(crate) timeout: Duration,
-    pub(crate) began: Instant,
     /// The owners that have stored the record: one bit per index in the preference list.
     pub(crate) held: u16,
     /// The number of owners that are not suspended, and so get the record.
@@ -214,8 +203,8 @@ impl FastPath {
     pub(crate) fn client_request_of(&self, call: u64) -> Option<u64> {
         let slot = self.slots.get(slot_of(call)).filter(|slot| slot.id == call_id(call, 0))?;
         slot.request.as_ref().map(|request| match request {
-            FastRequest::Read(read) => read.request,
-            FastRequest::Write(write) => write.request,
+            FastRequest::Read(read) => read.header.request,
+            FastRequest::Write(write) => write.header.request,
             FastRequest::Remote(read) => read.request,
         })
     }
@@ -305,14 +294,11 @@ mod tests {
     use crate::testing::{MS, key, origin};
 
     fn read(request: u64) -> FastRequest {
+        let (quorum, began) = (quorate_quorum::Quorum::new(3, 2, 2, true).unwrap(), origin());
+        let deadline = began + MS * 800;
         FastRequest::Read(FastRead {
-            request,
-            key: key("cat"),
-            quorum: Quorum::new(3, 2, 2, true).unwrap(),
-            atomic: false,
+            header: Header { request, key: key("cat"), quorum, atomic: false, began, deadline },
             write: None,
-            timeout: MS * 800,
-            began: origin(),
             hedge_after: MS,
             nearest: None,
             compared: None,

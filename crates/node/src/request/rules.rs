@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use quorate_quorum::{Condition, Quorum, QuorumError};
 use quorate_record::{CausalContext, MAX_EXPIRY_MS, Version};
 
-use super::{KeyRequest, Operation, WriteExtras};
+use super::{Action, KeyRequest, WriteExtras};
 use crate::{
     Command, Consistency, Expiry, Feature, Level, ListCommand, ListRequest, MAX_LISTED,
     PeerRequest, PollCommand, ReadCommand, Refusal, Rejection, Replicas, RequestOptions,
@@ -181,7 +180,7 @@ impl RequestRules {
         let ReadCommand { key, options, .. } = read;
         Ok(KeyRequest {
             key,
-            operation: Operation::Get,
+            action: Action::Read,
             quorum: self.quorum(&options, false)?,
             atomic: options.consistency == Some(Consistency::Atomic),
             wait_for_owners: false,
@@ -212,15 +211,15 @@ impl RequestRules {
         let atomic = condition.is_some() || is_atomic;
         // Releases without types ignore them, and so does a cluster that may be downgraded to one.
         let media_type = media_type.filter(|_| value.is_some() && self.level >= Level::EXPIRY);
-        let extras = WriteExtras { condition, context, expiry, media_type, update: None };
+        let extras = WriteExtras { condition, context, expiry, media_type };
         Ok(KeyRequest {
             key,
-            operation: value.map_or(Operation::Delete, Operation::Put),
+            action: value.map_or(Action::Delete, Action::Put),
             quorum,
             atomic,
             wait_for_owners,
             timeout: self.time_left(&options)?,
-            extras: (!extras.is_empty()).then(|| Box::new(extras)),
+            extras: extras.boxed(),
         })
     }
 
@@ -231,15 +230,15 @@ impl RequestRules {
     ) -> Result<KeyRequest, Rejection> {
         let quorum = self.check_update(&command, unix_ms)?;
         let UpdateCommand { key, update, expiry, condition, options } = command;
-        let extras = WriteExtras { condition, expiry, update: Some(update), ..Default::default() };
+        let extras = WriteExtras { condition, expiry, ..Default::default() };
         Ok(KeyRequest {
             key,
-            operation: Operation::Put(Bytes::new()),
+            action: Action::Update(update),
             quorum,
             atomic: true,
             wait_for_owners: false,
             timeout: self.time_left(&options)?,
-            extras: Some(Box::new(extras)),
+            extras: extras.boxed(),
         })
     }
 

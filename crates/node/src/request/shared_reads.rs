@@ -114,7 +114,7 @@ mod tests {
     use quorate_quorum::Quorum;
 
     use super::*;
-    use crate::Operation;
+    use crate::request::Action;
 
     fn quorum(n: usize, r: usize) -> Quorum {
         Quorum::new(n, r, n, false).unwrap()
@@ -123,7 +123,7 @@ mod tests {
     fn read() -> KeyRequest {
         KeyRequest {
             key: Key::new("cat").unwrap(),
-            operation: Operation::Get,
+            action: Action::Read,
             quorum: quorum(3, 2),
             atomic: false,
             wait_for_owners: false,

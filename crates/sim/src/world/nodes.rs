@@ -64,6 +64,7 @@ impl World {
     pub(super) fn handle(&mut self, node: usize, process: &mut Process, input: Input) {
         self.count_variant(input.variant());
         process.node.handle_input(input, self.now_at(node));
+        process.node.verify();
     }
 
     fn execute(&mut self, node: usize, process: &mut Process, output: Output) {

@@ -15,7 +15,7 @@ use crate::{
     },
     request::{
         KeyRequest,
-        coordinator::{HandedOverRead, HandedOverWrite, is_hanging, max_wait_for_node},
+        direct::{HandedOverRead, HandedOverWrite, is_hanging, max_wait_for_node},
         fast::{Compared, FastRead, FastRequest, FastWrite, MAX_OWN_DELAY, call_id},
     },
 };
@@ -42,8 +42,8 @@ impl Node {
             return false;
         };
         let is_restarted = read.write.is_some() || own.is_none();
-        let (until, asked) = (read.began + max_wait_for_node(read.timeout), *asked);
-        let may_hedge = self.coordinator.may_hedge()
+        let (until, asked) = (read.header.began + max_wait_for_node(read.header.timeout()), *asked);
+        let may_hedge = self.coordinator.hedge().may_spend()
             || is_hanging(&self.environment.peers, peer, asked, now.instant);
         let keeps_waiting =
             (is_delayed || !may_hedge) && self.fast.schedule_recheck(id, until, now.instant);
@@ -51,7 +51,7 @@ impl Node {
             self.environment.peers.overdue(peer, asked);
         } else if !keeps_waiting && is_restarted {
             self.environment.peers.overdue(peer, asked);
-            self.coordinator.spend_hedge();
+            self.coordinator.hedge().spend();
         }
         keeps_waiting
     }
@@ -74,10 +74,9 @@ impl Node {
     }
 
     fn hand_over_read(&mut self, slot: u64, read: FastRead, now: Now) {
-        let FastRead { request, key, quorum, atomic, write, timeout, began, hedge_after, .. } =
-            read;
+        let FastRead { header, write, hedge_after, .. } = read;
         let routing = &mut self.environment.routing;
-        let (id, call, quorum) = (routing.fresh_id(), call_id(slot, 1), (quorum, atomic));
+        let (id, call) = (routing.fresh_id(), call_id(slot, 1));
         let pending = read.nearest.zip(read.compared);
         if let Some((to, compared)) = &pending {
             routing.adopt_call(call, *to, Waiter::Read { id }, 0, compared.asked);
@@ -86,25 +85,12 @@ impl Node {
             // Nothing is known yet that is worth keeping, so the request starts again.
             routing.end_call(call);
             return match write {
-                Some(write) => self.restart_write(request, *write, began, now),
-                None => self.coordinate(now, |it, cx| {
-                    it.begin_read(request, key, quorum, timeout, began + timeout, cx);
-                }),
+                Some(write) => self.restart_write(header.request, *write, header.began, now),
+                None => self.coordinate(now, |it, cx| _ = it.direct().start_read(header, cx)),
             };
         };
-        let taken = HandedOverRead {
-            request,
-            key,
-            quorum,
-            timeout,
-            began,
-            own,
-            asked,
-            hedge_after,
-            to,
-            call,
-        };
-        self.coordinate(now, |it, cx| it.take_over_read(id, taken, cx));
+        let taken = HandedOverRead { header, own, asked, hedge_after, to, call };
+        self.coordinate(now, |it, cx| it.direct().take_over_read(id, taken, cx));
     }
 
     /// Passes an atomic write that has no version yet to the coordinator.
@@ -122,8 +108,8 @@ impl Node {
     fn hand_over_write(&mut self, slot: u64, write: FastWrite, now: Now) {
         let Environment { id: own, ring, routing, epoch, .. } = &mut self.environment;
         let id = routing.fresh_id();
-        let waiter = Waiter::Write { id, round: Round::First };
-        let (bytes, began) = (value_bytes(&write.record), write.began);
+        let waiter = Waiter::Write { id, phase: Round::First };
+        let (bytes, began) = (value_bytes(&write.record), write.header.began);
         let mut owners = Vec::with_capacity(ring.owners());
         for (place, &owner) in
             ring.owners_of(write.token).enumerate().filter(|(_, it)| !epoch.suspended.contains(it))
@@ -148,18 +134,8 @@ impl Node {
                 owners.push((owner, Some(call)));
             }
         }
-        let FastWrite { request, key, record, quorum, atomic, timeout, has_replied, .. } = write;
-        let taken = HandedOverWrite {
-            request,
-            key,
-            record,
-            quorum,
-            atomic,
-            timeout,
-            began,
-            owners,
-            has_replied,
-        };
-        self.coordinate(now, |it, cx| it.take_over_write(id, taken, cx));
+        let FastWrite { header, record, has_replied, .. } = write;
+        let taken = HandedOverWrite { header, record, owners, has_replied };
+        self.coordinate(now, |it, cx| it.direct().take_over_write(id, taken, cx));
     }
 }

@@ -10,11 +10,11 @@ use quorate_record::{NodeId, Version};
 
 use super::{Node, is_final};
 use crate::{
-    Now, Operation, PeerRequest, PeerResponse,
+    Now, PeerRequest, PeerResponse,
     context::{Environment, routing::Waiter},
     request::{
-        KeyRequest,
-        coordinator::{is_hanging, max_wait_for_node},
+        Action, KeyRequest,
+        direct::{is_hanging, max_wait_for_node},
         fast::{FastRequest, MAX_DISTANCE, RemoteRead, call_id, place_of},
     },
 };
@@ -35,7 +35,7 @@ impl Node {
             return Some(body);
         }
         let (key, timeout) = (|| body.key.clone(), body.timeout);
-        let (announced, requests) = if body.operation == Operation::Get {
+        let (announced, requests) = if body.action == Action::Read {
             counters.reads += 1;
             (
                 None,
@@ -62,7 +62,7 @@ impl Node {
         };
         let slot = self.fast.insert(FastRequest::Remote(read));
         self.fast.expect_read(slot, due);
-        self.coordinator.count_read();
+        self.coordinator.hedge().earn();
         for (place, (to, body)) in owners.into_iter().zip(requests).enumerate() {
             routing.begin_fast_call(to, 0);
             routing.send(to, call_id(slot, place), timeout, body);
@@ -94,7 +94,7 @@ impl Node {
         });
         self.environment.routing.end_fast_call(from, 0, read.began, now.instant);
         let [Some(first), Some(second)] = read.versions else { return };
-        self.coordinator.compared(now.instant.saturating_duration_since(read.began));
+        self.coordinator.hedge().answered(now.instant.saturating_duration_since(read.began));
 
         let mut agree = first == second.filter(|it| !it.is_buried());
         planted!(FastReadTrustsOneOwner, agree = true);
@@ -118,7 +118,7 @@ impl Node {
     pub(super) fn remote_keeps_waiting(&mut self, id: u64, is_delayed: bool, now: Now) -> bool {
         let Some(FastRequest::Remote(read)) = self.fast.get(id) else { return false };
         let (peers, began, pending) = (&mut self.environment.peers, read.began, read.pending());
-        let may_hedge = self.coordinator.may_hedge()
+        let may_hedge = self.coordinator.hedge().may_spend()
             || read.pending().any(|(_, peer)| is_hanging(peers, peer, began, now.instant));
         let until = began + max_wait_for_node(read.body.timeout);
         let keeps_waiting =
@@ -127,7 +127,7 @@ impl Node {
             pending.for_each(|(_, peer)| peers.overdue(peer, began));
         }
         if !keeps_waiting {
-            self.coordinator.spend_hedge();
+            self.coordinator.hedge().spend();
         }
         keeps_waiting
     }
@@ -139,12 +139,10 @@ impl Node {
             routing.end_call(call_id(slot, place));
         }
         let RemoteRead { request, body, began, .. } = read;
-        if body.operation != Operation::Get {
+        if body.action != Action::Read {
             return self.restart_write(request, body, began, now);
         }
-        let KeyRequest { key, quorum, atomic, timeout, .. } = body;
-        self.coordinate(now, |it, cx| {
-            _ = it.begin_read(request, key, (quorum, atomic), timeout, began + timeout, cx)
-        });
+        let header = body.header(request, began);
+        self.coordinate(now, |it, cx| _ = it.direct().start_read(header, cx));
     }
 }

@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeMap, time::Instant};
 
-use crate::{Operation, context::quorums::Resize, request::KeyRequest};
+use crate::{
+    context::quorums::Resize,
+    request::{Action, KeyRequest},
+};
 
 /// Requests in the order of arrival.
 ///
@@ -24,10 +27,10 @@ pub(super) struct Queued {
 
 impl Queued {
     fn bytes(&self) -> usize {
-        match (self.body.extras.as_ref().and_then(|it| it.update.as_ref()), &self.body.operation) {
-            (Some(update), _) => update.size_bytes(),
-            (None, Operation::Put(value)) => value.len(),
-            (None, Operation::Get | Operation::Delete) => 0,
+        match &self.body.action {
+            Action::Update(update) => update.size_bytes(),
+            Action::Put(value) => value.len(),
+            Action::Read | Action::Delete => 0,
         }
     }
 }

@@ -1,366 +1,75 @@
-use quorate_quorum::{Condition, Failure, Quorum, Round};
-use quorate_record::Record;
+//! Tests of the coordinator's three parts together. They play the replicas and the peers.
 
-use super::*;
+mod direct;
+mod rounds;
+
+use std::time::Instant;
+
+use quorate_quorum::{Failure, Round};
+use quorate_record::NodeId;
+
+use super::Coordinator;
 use crate::{
-    Output, PeerRequest, PeerResponse, PutOutcome, WriteReply,
-    context::routing::Internal,
-    request::WriteExtras,
-    testing::{MS, START_MS, Surroundings, id, key, record},
+    PeerResponse,
+    context::{
+        Context,
+        routing::{Timer, Waiter},
+    },
+    request::KeyRequest,
 };
 
-const TIMEOUT: Duration = Duration::from_millis(800);
+type Response = Result<PeerResponse, Failure>;
 
-fn request(operation: Operation) -> KeyRequest {
-    KeyRequest {
-        key: key("cat"),
-        operation,
-        quorum: Quorum::new(3, 2, 2, true).unwrap(),
-        atomic: false,
-        wait_for_owners: false,
-        timeout: TIMEOUT,
-        extras: None,
+/// Calls as the node makes them: each is followed by the events that it causes. The invariants are then checked.
+impl Coordinator {
+    fn run(&mut self, cx: &mut Context<'_>, call: impl FnOnce(&mut Self, &mut Context<'_>)) {
+        call(self, cx);
+        self.pass_events(cx);
+        self.verify();
     }
-}
 
-/// A coordinator with one request, of which nothing is answered yet.
-fn start(surroundings: &mut Surroundings, body: KeyRequest) -> Coordinator {
-    let mut coordinator = Coordinator::default();
-    coordinator.start(7, body, &mut surroundings.context());
-    assert_eq!(coordinator.open_requests(), 1);
-    coordinator
-}
-
-fn only(ids: Vec<u64>) -> u64 {
-    let [id] = ids[..] else { panic!("{ids:?}") };
-    id
-}
-
-/// The answer to the client, if there was one since the last call.
-fn reply(surroundings: &mut Surroundings) -> Option<Reply> {
-    surroundings.actions().into_iter().find_map(|action| match action {
-        Output::Reply { request: 7, reply } => Some(*reply),
-        _ => None,
-    })
-}
-
-fn reports(coordinator: &mut Coordinator) -> Vec<Report> {
-    std::iter::from_fn(|| coordinator.poll_report()).collect()
-}
-
-fn stored() -> Result<PeerResponse, Failure> {
-    Ok(PeerResponse::Put(PutOutcome::Stored))
-}
-
-#[test]
-fn a_write_goes_to_all_owners_and_is_answered_after_two_acknowledgements() {
-    let mut surroundings = Surroundings::new(3);
-    let mut coordinator = start(&mut surroundings, request(Operation::Put("meow".into())));
-    let requests = surroundings.requests();
-    assert_eq!(requests.len(), 3);
-    assert!(
-        requests.iter().all(|(_, body)| matches!(body, PeerRequest::Put { hint_for: None, .. }))
-    );
-
-    let write = only(coordinator.writes.keys().copied().collect());
-    surroundings.pass(MS * 3);
-    let cx = &mut surroundings.context();
-    coordinator.write_responded(write, id("n1"), Round::First, stored(), cx);
-    assert_eq!(coordinator.poll_report(), None);
-    coordinator.write_responded(write, id("n2"), Round::First, stored(), cx);
-    assert_eq!(reports(&mut coordinator), [Report::Succeeded { took: MS * 3 }, Report::Left]);
-    assert!(matches!(reply(&mut surroundings), Some(Reply::Written(_))));
-}
-
-#[test]
-fn a_client_that_waits_for_owners_is_answered_once_all_hold_the_record() {
-    let mut surroundings = Surroundings::new(3);
-    let body = KeyRequest { wait_for_owners: true, ..request(Operation::Delete) };
-    let mut coordinator = start(&mut surroundings, body);
-    let write = only(coordinator.writes.keys().copied().collect());
-    for from in ["n1", "n2"] {
-        let cx = &mut surroundings.context();
-        coordinator.write_responded(write, id(from), Round::First, stored(), cx);
+    fn begin(&mut self, request: u64, body: KeyRequest, cx: &mut Context<'_>) {
+        self.run(cx, |it, cx| it.start(request, body, cx));
     }
-    assert_eq!(reply(&mut surroundings), None);
-    let cx = &mut surroundings.context();
-    coordinator.write_responded(write, id("n3"), Round::First, stored(), cx);
-    let Some(Reply::Written(WriteReply { receipt, .. })) = reply(&mut surroundings) else {
-        panic!("all owners hold it")
-    };
-    assert_eq!((receipt.lacking, coordinator.open_requests()), (vec![], 0));
-}
 
-#[test]
-fn a_write_that_waits_for_all_owners_reports_its_expiry() {
-    let mut surroundings = Surroundings::new(3);
-    surroundings.hear_wall_clock("n2");
-    let mut coordinator = Coordinator::default();
-    let extras = Some(Box::new(WriteExtras {
-        expiry: Some(Expiry::AfterMs(500)),
-        ..WriteExtras::default()
-    }));
-    let body = KeyRequest { wait_for_owners: true, ..request(Operation::Put("meow".into())) };
-    let cx = &mut surroundings.context();
-    coordinator.start(7, KeyRequest { extras, ..body }, cx);
-    let write = only(coordinator.writes.keys().copied().collect());
-    for from in ["n1", "n2", "n3"] {
-        coordinator.write_responded(write, id(from), Round::First, stored(), cx);
+    fn fire(&mut self, timer: Timer, cx: &mut Context<'_>) {
+        self.run(cx, |it, cx| it.timer_fired(timer, cx));
     }
-    let Some(Reply::Written(written)) = reply(&mut surroundings) else { panic!("no success") };
-    assert_eq!(written.expires_ms, Some(START_MS + 500));
-}
 
-#[test]
-fn a_ttl_counts_from_the_start_of_the_write_and_the_client_gets_the_expiry() {
-    let mut surroundings = Surroundings::new(3);
-    surroundings.hear_wall_clock("n2");
-    let mut coordinator = Coordinator::default();
-    let extras = Some(Box::new(WriteExtras {
-        expiry: Some(Expiry::AfterMs(500)),
-        ..WriteExtras::default()
-    }));
-    let asked = KeyRequest { extras, ..request(Operation::Put("meow".into())) };
-    let cx = &mut surroundings.context();
-    coordinator.start(7, asked, cx);
-    let write = only(coordinator.writes.keys().copied().collect());
-    let expiry = |(_, body)| match body {
-        PeerRequest::Put { record, .. } => record.expiry_ms(),
-        other => panic!("{other:?}"),
-    };
-    let expiries: Vec<_> = surroundings.requests().into_iter().map(expiry).collect();
-    assert_eq!(expiries, [Some(START_MS + 500); 3]);
-
-    surroundings.pass(MS * 3);
-    for from in ["n1", "n2"] {
-        let cx = &mut surroundings.context();
-        coordinator.write_responded(write, id(from), Round::First, stored(), cx);
+    fn respond(&mut self, waiter: Waiter, from: NodeId, response: Response, cx: &mut Context<'_>) {
+        self.run(cx, |it, cx| it.call_ended(waiter, (from, cx.now.instant), response, cx));
     }
-    let Some(Reply::Written(written)) = reply(&mut surroundings) else { panic!("no success") };
-    assert_eq!(written.expires_ms, Some(START_MS + 500));
-}
 
-#[test]
-fn peers_are_asked_once_the_own_record_is_known_and_need_not_send_the_same() {
-    let mut surroundings = Surroundings::new(3);
-    let mut coordinator = start(&mut surroundings, request(Operation::Get));
-    let requests = surroundings.requests();
-    assert!(matches!(requests[..], [(to, PeerRequest::Get { known: None, .. })] if to == id("n1")));
-
-    let read = only(coordinator.reads.keys().copied().collect());
-    let (own, sent) = (record(0), surroundings.now.instant);
-    let found = Ok(PeerResponse::Found(Some(own.clone())));
-    let cx = &mut surroundings.context();
-    coordinator.read_responded(read, id("n1"), sent, found, cx);
-    let requests = surroundings.requests();
-    let [(peer, PeerRequest::Get { known, .. })] = &requests[..] else { panic!("{requests:?}") };
-    assert_eq!(*known, Some(own.stamp()));
-
-    let same = Ok(PeerResponse::Version(Some(own.version)));
-    let cx = &mut surroundings.context();
-    coordinator.read_responded(read, *peer, sent, same, cx);
-    let Some(Reply::Read(crate::ReadReply { receipt, .. })) = reply(&mut surroundings) else {
-        panic!("two replicas have answered")
-    };
-    assert_eq!(receipt.found, Some(own));
-}
-
-#[test]
-fn a_stale_replica_is_sent_the_newer_record() {
-    let mut surroundings = Surroundings::new(3);
-    let mut coordinator = start(&mut surroundings, request(Operation::Get));
-    let read = only(coordinator.reads.keys().copied().collect());
-    let sent = surroundings.now.instant;
-    let found = |found: Option<Record>| Ok(PeerResponse::Found(found));
-    let cx = &mut surroundings.context();
-    coordinator.read_responded(read, id("n1"), sent, found(None), cx);
-    let requests = surroundings.requests();
-    let (peer, _) = requests.last().expect("a peer is asked");
-    let cx = &mut surroundings.context();
-    coordinator.read_responded(read, *peer, sent, found(Some(record(0))), cx);
-    let records = vec![(key("cat"), record(0))];
-    let repairs = surroundings.internal().into_iter().filter_map(|internal| match internal {
-        Internal::Request { body, .. } => Some(body),
-        _ => None,
-    });
-    assert_eq!(repairs.collect::<Vec<_>>(), [PeerRequest::Merge { records }]);
-    assert_eq!(surroundings.counters().read_repairs, 1);
-}
-
-#[test]
-fn answers_that_no_longer_count_are_replaced() {
-    let mut surroundings = Surroundings::new(3);
-    let mut coordinator = start(&mut surroundings, request(Operation::Put("meow".into())));
-    let write = only(coordinator.writes.keys().copied().collect());
-    let cx = &mut surroundings.context();
-    coordinator.write_responded(write, id("n2"), Round::First, stored(), cx);
-    coordinator.void_responses(id("n2"), cx);
-    coordinator.write_responded(write, id("n1"), Round::First, stored(), cx);
-    assert_eq!(reply(&mut surroundings), None, "only n1 counts");
-    let cx = &mut surroundings.context();
-    coordinator.write_responded(write, id("n3"), Round::First, stored(), cx);
-    assert!(matches!(reply(&mut surroundings), Some(Reply::Written(_))));
-}
-
-fn atomic(operation: Operation) -> KeyRequest {
-    let quorum = Quorum::new(3, 2, 2, false).unwrap();
-    KeyRequest { quorum, atomic: true, ..request(operation) }
-}
-
-/// The peers that got requests since the last call, sorted.
-fn targets(surroundings: &mut Surroundings) -> Vec<NodeId> {
-    let target = |action| match action {
-        Output::Send { to, .. } => Some(to),
-        _ => None,
-    };
-    let mut peers: Vec<NodeId> = surroundings.actions().into_iter().filter_map(target).collect();
-    peers.sort_unstable();
-    peers
-}
-
-#[test]
-fn a_conditional_write_that_lost_a_race_retries_once_the_silent_owner_is_marked_down() {
-    let mut surroundings = Surroundings::new(3);
-    surroundings.enable_conditions();
-    let extras = WriteExtras { condition: Some(Condition::Absent), ..WriteExtras::default() };
-    let asked = KeyRequest { extras: Some(extras.into()), ..atomic(Operation::Delete) };
-    let mut coordinator = Coordinator::default();
-    coordinator.start(7, asked, &mut surroundings.context());
-    assert_eq!(targets(&mut surroundings), [id("n2"), id("n3")]);
-
-    let swap = only(coordinator.swaps.keys().copied().collect());
-    let below = PeerResponse::Below(record(5).version.timestamp);
-    for (from, response) in [("n1", PeerResponse::Promised(None)), ("n2", below)] {
-        let outcome = Ok(response);
-        coordinator.promise_responded(swap, id(from), 1, outcome, &mut surroundings.context());
+    fn write_responded(
+        &mut self,
+        id: u64,
+        from: NodeId,
+        phase: Round,
+        response: Response,
+        cx: &mut Context<'_>,
+    ) {
+        self.respond(Waiter::Write { id, phase }, from, response, cx);
     }
-    surroundings.mark_down(id("n3"));
-    coordinator.peer_down(&mut surroundings.context());
-    surroundings.pass(MS * 10);
-    coordinator.swap_timer_fired(swap, &mut surroundings.context());
-    assert_eq!(targets(&mut surroundings), [id("n2")]);
-}
 
-#[test]
-fn an_atomic_read_that_meets_a_promise_does_not_wait_for_a_replica_that_is_down() {
-    for is_down_before in [true, false] {
-        let mut surroundings = Surroundings::new(3);
-        surroundings.enable_conditions();
-        let mut coordinator = start(&mut surroundings, atomic(Operation::Get));
-        let (read, sent) = (only(coordinator.reads.keys().copied().collect()), surroundings.now);
-        let own = Ok(PeerResponse::Found(Some(record(0))));
-        coordinator.read_responded(read, id("n1"), sent.instant, own, &mut surroundings.context());
-        let (stale, _) = surroundings.requests().pop().expect("a peer gets a request");
-        let other = if stale == id("n2") { id("n3") } else { id("n2") };
-        let none = Ok(PeerResponse::Found(None));
-        coordinator.read_responded(read, stale, sent.instant, none, &mut surroundings.context());
-        if is_down_before {
-            surroundings.mark_down(other);
-        }
-        let below = Ok(PeerResponse::Put(PutOutcome::Below(record(5).version.timestamp)));
-        coordinator.read_repair_responded(read, stale, &below, &mut surroundings.context());
-        if !is_down_before {
-            assert!(coordinator.swaps.is_empty(), "the third replica may have the record");
-            surroundings.mark_down(other);
-            coordinator.peer_down(&mut surroundings.context());
-        }
-        assert_eq!(coordinator.swaps.len(), 1, "the read continues as a conditional write");
+    fn read_responded(
+        &mut self,
+        id: u64,
+        from: NodeId,
+        sent: Instant,
+        response: Response,
+        cx: &mut Context<'_>,
+    ) {
+        self.run(cx, |it, cx| it.call_ended(Waiter::Read { id }, (from, sent), response, cx));
     }
-}
 
-/// The reply to a read whose only other reachable replica gives these responses to a blocking repair.
-fn reply_after_repair(responses: Vec<PeerResponse>) -> Option<Reply> {
-    let mut surroundings = Surroundings::new(3);
-    let mut coordinator = start(&mut surroundings, atomic(Operation::Get));
-    let (read, sent) =
-        (only(coordinator.reads.keys().copied().collect()), surroundings.now.instant);
-    let own = Ok(PeerResponse::Found(Some(record(3))));
-    coordinator.read_responded(read, id("n1"), sent, own, &mut surroundings.context());
-    let (stale, _) = surroundings.requests().pop().expect("a peer gets a request");
-    let other = if stale == id("n2") { id("n3") } else { id("n2") };
-    let cx = &mut surroundings.context();
-    coordinator.read_responded(read, stale, sent, Ok(PeerResponse::Found(None)), cx);
-    for response in responses {
-        coordinator.read_repair_responded(read, stale, &Ok(response), cx);
-    }
-    coordinator.read_responded(read, other, sent, Err(Failure::Unknown), cx);
-    reply(&mut surroundings)
-}
-
-#[test]
-fn a_replica_that_has_purged_the_key_needs_no_repair() {
-    let purged = |number| Record::buried(record(number).version.timestamp);
-    for (found, is_repaired) in [(purged(5), true), (purged(1), false), (record(1), false)] {
-        let below = PeerResponse::Merged(vec![PutOutcome::Below(record(5).version.timestamp)]);
-        let reply = reply_after_repair(vec![below, PeerResponse::Found(Some(found))]);
-        assert_eq!(matches!(reply.expect("it has ended"), Reply::Read(_)), is_repaired);
-    }
-}
-
-#[test]
-fn a_read_reports_why_its_repair_was_rejected() {
-    let merged = PeerResponse::Merged(vec![PutOutcome::Refused(crate::Refusal::TooFarAhead)]);
-    for rejected in [merged, PeerResponse::Refused(crate::Refusal::TooFarAhead)] {
-        let Some(Reply::ReadFailed(failure)) = reply_after_repair(vec![rejected]) else {
-            panic!("only one replica has the record")
-        };
-        assert_eq!(failure.reason, Some(crate::Refusal::TooFarAhead));
-    }
-}
-
-#[test]
-fn an_atomic_write_that_meets_promises_reports_contention() {
-    let mut surroundings = Surroundings::new(3);
-    let mut coordinator = start(&mut surroundings, atomic(Operation::Delete));
-    let write = only(coordinator.writes.keys().copied().collect());
-    let cx = &mut surroundings.context();
-    for from in ["n1", "n2"] {
-        coordinator.write_responded(
-            write,
-            id(from),
-            Round::Asking,
-            Ok(PeerResponse::Version(None)),
-            cx,
-        );
-    }
-    let below = || Ok(PeerResponse::Put(PutOutcome::Below(record(5).version.timestamp)));
-    for (from, outcome) in [("n1", stored()), ("n2", below()), ("n3", below())] {
-        coordinator.write_responded(write, id(from), Round::Second, outcome, cx);
-    }
-    let Some(Reply::WriteFailed { failure, .. }) = reply(&mut surroundings) else {
-        panic!("only one replica has the record")
-    };
-    assert!(failure.is_contended(), "{failure:?}");
-}
-
-#[test]
-fn a_read_from_the_fast_path_goes_on_whichever_replica_it_has_contacted() {
-    for [contacted, other] in [["n2", "n3"].map(id), ["n3", "n2"].map(id)] {
-        let (mut surroundings, mut coordinator) = (Surroundings::new(3), Coordinator::default());
-        let now = surroundings.now.instant;
-        let own = record(0);
-        let read = HandedOverRead {
-            request: 1,
-            key: key("k"),
-            quorum: (Quorum::new(3, 2, 2, false).unwrap(), false),
-            timeout: TIMEOUT,
-            began: now,
-            own: own.clone(),
-            to: contacted,
-            asked: now,
-            call: 100,
-            hedge_after: 10 * MS,
-        };
-        coordinator.take_over_read(101, read, &mut surroundings.context());
-        let mut pending = vec![contacted];
-        while let Some(from) = pending.pop() {
-            let found = PeerResponse::Found(Some(own.clone()));
-            let outcome = if from == other { Err(Failure::Refused) } else { Ok(found) };
-            coordinator.read_responded(101, from, now, outcome, &mut surroundings.context());
-            if coordinator.reads.contains_key(&101) {
-                pending.extend(surroundings.requests().into_iter().map(|(to, _)| to));
-            }
-        }
-        assert!(matches!(surroundings.replies()[..], [(1, Reply::Read(_))]));
+    fn promise_responded(
+        &mut self,
+        id: u64,
+        from: NodeId,
+        phase: u32,
+        response: Response,
+        cx: &mut Context<'_>,
+    ) {
+        self.respond(Waiter::Promise { id, phase }, from, response, cx);
     }
 }

@@ -1,0 +1,187 @@
+//! Tests of forwarded operations that race with an atomic write, which replaces the results in the key's record.
+
+use quorate_quorum::internal::{Ticket, Tickets};
+
+use super::*;
+
+impl Case {
+    /// n1 is too far from a majority to coordinate, unless the other owners fail it.
+    fn distant() -> Self {
+        let mut case = Self::forwarding();
+        case.surroundings.enable_stored_results();
+        case.surroundings.distances().reported(id("n1"), 20 * MS);
+        case
+    }
+
+    /// The id, the receiver and the ticket of the only operation that is being forwarded.
+    fn copy(&self) -> (u64, NodeId, Ticket<Timestamp, Version>) {
+        let copies = self.coordinator.forwarder.copies();
+        let [(forward, sent)] = copies[..] else { panic!("{copies:?}") };
+        (forward, sent.to, sent.ticket.unwrap())
+    }
+
+    /// Forwards an operation to n2, which responds neither to it nor to a ping. Returns the id of that forward.
+    fn add_and_take_back(&mut self) -> u64 {
+        self.add(1);
+        let (first, ..) = self.copy();
+        for _ in 0..10 {
+            self.surroundings.pass(10 * MS);
+            self.coordinator.fire(Timer::Forwards, &mut self.surroundings.context());
+        }
+        assert_eq!(self.copy().1, id("n3"));
+        first
+    }
+
+    /// Begins the round of an operation that n3 has forwarded, and returns the id of its swap.
+    fn serve_copy(&mut self, ticket: Ticket<Timestamp, Version>) -> u64 {
+        let origin = Origin::Peer { node: id("n3"), via: 1, id: 1, format: WireFormat::Tagged };
+        let operation = KeyOperation::new(KeyAction::Update(Update::Add(1)));
+        let forward = Forward::new(self.key.clone(), operation, TIMEOUT, u64::MAX);
+        self.call(|it, cx| it.serve_forward(origin, forward, Some(ticket), false, cx));
+        let swap = self.swap();
+        self.call(|it, cx| it.proposer.own_record_read(swap, None, cx));
+        swap
+    }
+
+    fn respond_late(&mut self, forward: u64, response: PeerResponse) {
+        let cx = &mut self.surroundings.context();
+        self.coordinator.respond(Waiter::Forward { id: forward }, id("n2"), Ok(response), cx);
+    }
+
+    fn unknown(&mut self) -> PeerResponse {
+        PeerResponse::Forwarded(Box::new(indeterminate(None, &self.surroundings.context())))
+    }
+}
+
+#[test]
+fn a_late_copy_without_effect_allows_another_retry() {
+    for responds_before_retry in [true, false] {
+        let mut case = Case::distant();
+        let first = case.add_and_take_back();
+        let ((.., retry), unknown) = (case.copy(), case.unknown());
+        assert!(retry.doubt.is_some_and(|it| it < retry.from));
+        let returned = PeerResponse::Below(retry.doubt.unwrap());
+        if responds_before_retry {
+            case.respond_late(first, returned);
+            case.respond("n3", Ok(unknown));
+        } else {
+            case.respond("n3", Ok(unknown));
+            case.respond_late(first, returned);
+        }
+        assert!(case.surroundings.replies().is_empty());
+        assert_eq!(case.copy().2.doubt, Some(retry.from), "the retry itself is still in doubt");
+    }
+}
+
+#[test]
+fn a_late_copy_that_may_have_been_stored_keeps_the_outcome_unknown() {
+    let mut case = Case::distant();
+    let (first, unknown) = (case.add_and_take_back(), case.unknown());
+    case.respond("n3", Ok(unknown.clone()));
+    case.respond_late(first, unknown);
+    assert_eq!(outcome(&case.surroundings.replies()[0].1), Outcome::Indeterminate);
+}
+
+#[test]
+fn a_retry_that_finds_the_results_replaced_adds_no_doubt_and_removes_none() {
+    for is_first_copy_returned in [false, true] {
+        let (mut case, mut sender) = (Case::distant(), Case::distant());
+        let first = sender.add_and_take_back();
+        let (.., retry) = sender.copy();
+        case.serve_copy(retry);
+        let version = Version { timestamp: retry.from, ..past(1) };
+        case.promise(counter("1").map(|it| Record { version, ..it }));
+        case.store();
+        sender.respond("n3", Ok(case.surroundings.responses().remove(0)));
+        if is_first_copy_returned {
+            sender.respond_late(first, PeerResponse::Declined);
+            assert_eq!(sender.copy().2.doubt, None);
+        } else {
+            let cx = &mut sender.surroundings.context();
+            sender.coordinator.respond(
+                Waiter::Forward { id: first },
+                id("n2"),
+                Err(Failure::Unknown),
+                cx,
+            );
+            assert_eq!(outcome(&sender.surroundings.replies()[0].1), Outcome::Indeterminate);
+        }
+    }
+}
+
+#[test]
+fn a_coordinator_that_yields_puts_an_operation_in_doubt_only_if_it_has_sent_its_record() {
+    for has_sent_record in [false, true] {
+        let mut case = Case::distant();
+        let swap = case.serve_copy(Tickets::new(1).issue(0).forward(past(1).timestamp));
+        if has_sent_record {
+            case.promise(None);
+        }
+        case.call(|it, cx| it.proposer.yield_round(swap, cx));
+        let waiter = match has_sent_record {
+            true => Waiter::SwapWrite { id: swap, phase: 2 },
+            false => Waiter::Promise { id: swap, phase: 1 },
+        };
+        for from in ["n1", "n2", "n3"].map(id) {
+            let cx = &mut case.surroundings.context();
+            case.coordinator.respond(waiter, from, Err(Failure::Unknown), cx);
+        }
+
+        let mut sender = Case::distant();
+        sender.add(1);
+        sender.respond("n2", Ok(case.surroundings.responses().remove(0)));
+        let (_, to, retry) = sender.copy();
+        assert_eq!((to, retry.doubt.is_some()), (id("n3"), has_sent_record));
+    }
+}
+
+#[test]
+fn a_stuck_operation_goes_to_the_next_owner_only_if_there_is_time_to_take_it_back_again() {
+    for (timeout, is_local) in [(2_000 * MS, false), (600 * MS, true)] {
+        let mut case = Case::distant();
+        case.start(1, add(), None, timeout);
+        case.surroundings.pass(timeout / 2);
+        case.coordinator.fire(Timer::Forwards, &mut case.surroundings.context());
+        assert_eq!(case.coordinator.proposer.len(), usize::from(is_local));
+    }
+}
+
+#[test]
+fn a_round_that_is_rejected_for_its_clock_gives_way_at_once_and_its_error_names_the_clock() {
+    let mut case = Case::forwarding();
+    case.surroundings.enable_stored_results();
+    case.add(1);
+    let (swap, cx) = (case.swap(), &mut case.surroundings.context());
+    case.coordinator.run(cx, |it, cx| it.proposer.own_record_read(swap, None, cx));
+    for from in ["n2", "n3"].map(id) {
+        let response = Ok(PeerResponse::Refused(Refusal::TooFarAhead));
+        case.coordinator.promise_responded(swap, from, 1, response, cx);
+    }
+    assert_eq!(case.copy().1, id("n2"));
+    case.surroundings.pass(TIMEOUT);
+    case.respond("n2", Err(Failure::Unknown));
+    let [(_, Reply::WriteFailed { failure, .. })] = &case.surroundings.replies()[..] else {
+        panic!("it has not failed");
+    };
+    assert_eq!(failure.reason, Some(Refusal::TooFarAhead));
+}
+
+#[test]
+fn an_atomic_write_joins_the_queue_while_an_operation_of_its_key_is_forwarded() {
+    let mut case = Case::distant();
+    case.add(1);
+    case.put(2, "meow");
+    let requests = case.surroundings.requests();
+    assert!(matches!(requests[..], [_, (_, PeerRequest::ForwardWithTicket(..))]), "{requests:?}");
+}
+
+#[test]
+fn only_a_promise_of_the_receiver_lowers_the_bound_of_a_forwarded_operation() {
+    for (holder, is_lowered) in [("n1", false), ("n2", true), ("n3", false)] {
+        let mut case = Case::distant();
+        let (promise, cx) = (past(5).timestamp, &mut case.surroundings.context());
+        cx.recent_rounds.note_promise(&case.key, promise, Some(id(holder)), cx.now.instant);
+        case.add(1);
+        assert_eq!(case.copy().2.from == promise, is_lowered, "{holder}");
+    }
+}

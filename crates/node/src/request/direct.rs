@@ -1,0 +1,181 @@
+//! Sends reads and unconditional writes to the replicas, feeds the responses to the [`Put`](quorate_quorum::Put) and
+//! [`Get`](quorate_quorum::Get) state machines, and replies.
+
+mod extra_owners;
+mod hedge;
+mod issue;
+mod read;
+mod wait_for_owners;
+mod write;
+
+use std::{collections::VecDeque, time::Duration};
+
+use quorate_planted::buggify;
+use quorate_quorum::{GetEvent, PutEvent};
+use quorate_record::{Key, NodeId, Version};
+
+pub(super) use self::{extra_owners::ExtraOwners, wait_for_owners::WrittenInRound, write::Entry};
+pub(crate) use self::{
+    hedge::{HedgePolicy, is_hanging},
+    read::HandedOverRead,
+    write::HandedOverWrite,
+};
+use self::{issue::Issue, read::Read, wait_for_owners::OwnersWait, write::Write};
+use super::{
+    forwarder::Earlier,
+    header::ClientOperation,
+    report::{Report, Reports},
+};
+use crate::{
+    Limits, Refusal,
+    context::{
+        Context,
+        ids::{IdMap, sorted},
+        quorums::Resize,
+        routing::Waiter,
+    },
+};
+
+/// The requests that this node sends to the replicas itself, without a round.
+#[derive(Debug, Default)]
+pub(crate) struct Direct {
+    writes: IdMap<Box<Write>>,
+    reads: IdMap<Box<Read>>,
+    /// Writes with a context that wait for their dot.
+    issues: IdMap<Box<Issue>>,
+    /// Writes that have met their quorum and whose clients wait for all owners.
+    owners_waits: IdMap<OwnersWait>,
+    hedge: HedgePolicy,
+    events: VecDeque<Event>,
+    reports: Reports,
+}
+
+/// Something that another part of the coordinator must handle.
+#[derive(Debug)]
+pub(super) enum Event {
+    /// An atomic request has met a round, and must continue in the queue of its key.
+    NeedsRound(Box<ClientOperation>, Earlier),
+    /// An owner has a newer record than the version that an atomic write has announced. The write must start again.
+    VersionTooLow(Box<ClientOperation>),
+    /// A write cannot start until the clock issues versions.
+    NeedsFirstVersion(Box<ClientOperation>),
+    /// A running write waits for [`Direct::issue_next_version`].
+    NeedsNextVersion { write: u64 },
+    /// A record is being written outside the key's rounds.
+    Writes { key: Key, version: Version },
+    /// An owner lacks the record of a round that a client waits for. The record should be stored again, above `version`.
+    OwnerLags { key: Key, version: Version },
+}
+
+impl Direct {
+    pub(super) fn new(limits: &Limits) -> Self {
+        Self { hedge: HedgePolicy::new(limits.hedge_burst), ..Self::default() }
+    }
+
+    pub(super) fn poll_event(&mut self) -> Option<Event> {
+        self.events.pop_front()
+    }
+
+    pub(super) fn poll_report(&mut self) -> Option<Report> {
+        self.reports.poll()
+    }
+
+    pub(super) const fn hedge(&mut self) -> &mut HedgePolicy {
+        &mut self.hedge
+    }
+
+    /// The number of open requests, including those that are still finishing after their reply.
+    pub(super) fn len(&self) -> usize {
+        self.writes.len() + self.reads.len() + self.issues.len() + self.owners_waits.len()
+    }
+
+    /// The id of the client request that a call belongs to.
+    pub(super) fn request_of(&self, waiter: Waiter) -> Option<u64> {
+        match waiter {
+            Waiter::Write { id, .. } => self.writes.get(&id).map(|it| it.header.request),
+            Waiter::Issue { id } | Waiter::IssuerPing { id } => {
+                self.issues.get(&id).map(|it| it.write.header.request)
+            }
+            Waiter::Read { id } => self.reads.get(&id).map(|it| it.header.request),
+            _ => None,
+        }
+    }
+
+    /// The requests that will get their reply from this part, in no particular order.
+    pub(super) fn requests(&self) -> impl Iterator<Item = u64> {
+        let writes = self.writes.values().filter(|it| !it.has_replied).map(|it| it.header.request);
+        let reads = self.reads.values().filter(|it| !it.has_replied).map(|it| it.header.request);
+        (writes.chain(reads))
+            .chain(self.issues.values().map(|it| it.write.header.request))
+            .chain(self.owners_waits.values().map(|it| it.request))
+    }
+
+    /// Rejects a request that has not begun.
+    pub(super) fn reject(&mut self, request: u64, why: Refusal, cx: &mut Context<'_>) {
+        self.reports.reply(request, why, cx);
+    }
+
+    /// Restarts the current phase of each request with the new owners.
+    pub(super) fn relocate(&mut self, resize: Resize, cx: &mut Context<'_>) {
+        for id in sorted(self.issues.keys()) {
+            self.relocate_issue(id, resize, cx);
+        }
+        for id in sorted(self.writes.keys()) {
+            self.relocate_write(id, resize, cx);
+        }
+        for id in sorted(self.reads.keys()) {
+            self.relocate_read(id, resize, cx);
+        }
+        for id in sorted(self.owners_waits.keys()) {
+            self.relocate_owners_wait(id, resize, cx);
+        }
+    }
+
+    pub(super) fn void_responses(&mut self, node: NodeId, cx: &mut Context<'_>) {
+        self.owners_waits.values_mut().for_each(|wait| wait.recount(cx));
+        for id in sorted(self.writes.keys()) {
+            self.write_event(id, PutEvent::Void { from: node }, cx);
+        }
+        for id in sorted(self.reads.keys()) {
+            self.read_event(id, GetEvent::Void { from: node }, cx);
+        }
+    }
+
+    pub(super) fn peer_down(&mut self, cx: &mut Context<'_>) {
+        for id in sorted(self.reads.keys()) {
+            self.resume_read(id, cx);
+        }
+    }
+
+    pub(super) fn verify(&self) {
+        assert!(self.events.is_empty(), "an event of a direct request is left");
+    }
+}
+
+/// Whether the fast path has already sent this request to a node. Returns true only once for each node.
+fn was_sent(already_sent: &mut Vec<NodeId>, node: NodeId) -> bool {
+    let place = already_sent.iter().position(|asked| *asked == node);
+    place.map(|place| already_sent.remove(place)).is_some()
+}
+
+/// How long to wait for a node before a fallback is used: long enough that this is rare, and short enough that the fallback can
+/// still respond in time.
+fn patience(timeout: Duration) -> Duration {
+    if buggify!(NoPatience) { Duration::from_millis(1) } else { max_wait_for_node(timeout) }
+}
+
+/// The longest wait for one node that leaves as much time for another.
+pub(crate) fn max_wait_for_node(time_left: Duration) -> Duration {
+    time_left / 2
+}
+
+#[cfg(test)]
+impl Direct {
+    pub(super) fn write_ids(&self) -> Vec<u64> {
+        sorted(self.writes.keys())
+    }
+
+    pub(super) fn read_ids(&self) -> Vec<u64> {
+        sorted(self.reads.keys())
+    }
+}

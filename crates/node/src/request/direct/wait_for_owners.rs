@@ -1,0 +1,217 @@
+//! Writes that have taken effect, and whose clients wait until further owners hold them.
+
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
+
+use quorate_quorum::{Failure, Round};
+use quorate_record::{Key, NodeId};
+
+use super::{Direct, Event, ExtraOwners};
+use crate::{
+    PeerRequest, PeerResponse, PutOutcome, Reply, WriteReply,
+    context::{
+        Context,
+        quorums::Resize,
+        routing::{Timer, Waiter},
+    },
+    request::{header::Header, report::Report},
+};
+
+/// How often missing owners are polled. They may receive the record from a hint or an exchange.
+const POLL_EVERY: Duration = Duration::from_millis(100);
+/// After a round, the record is already on its way. The interval then starts at this, and doubles.
+const FIRST_POLL_AFTER_ROUND: Duration = Duration::from_millis(1);
+/// The timeout of such a poll.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A write whose client waits for further owners.
+#[derive(Debug)]
+pub(super) struct OwnersWait {
+    pub(super) request: u64,
+    key: Key,
+    written: WriteReply,
+    deadline: Instant,
+    asked: BTreeSet<NodeId>,
+    poll_after: Duration,
+    /// Set if a round has applied the write.
+    extra: Option<ExtraOwners>,
+}
+
+/// An atomic write that a round has stored on a majority, and that needs further owners.
+#[derive(Debug)]
+pub(crate) struct WrittenInRound {
+    pub(crate) request: u64,
+    pub(crate) key: Key,
+    pub(crate) written: WriteReply,
+    pub(crate) extra: ExtraOwners,
+    pub(crate) deadline: Instant,
+}
+
+impl OwnersWait {
+    fn new(request: u64, key: Key, written: WriteReply, deadline: Instant) -> Self {
+        Self {
+            request,
+            key,
+            written,
+            deadline,
+            asked: BTreeSet::new(),
+            poll_after: POLL_EVERY,
+            extra: None,
+        }
+    }
+
+    /// Discards the acks for a quorum that is not met yet, because an owner has changed.
+    pub(super) fn recount(&mut self, cx: &Context<'_>) {
+        if let Some(extra) = &self.extra {
+            extra.recount(&self.key, &mut self.written.receipt, cx);
+        }
+    }
+}
+
+impl Direct {
+    /// Delays the reply until all owners hold the record, or until the deadline. The receipt lists the owners that still lack it.
+    pub(super) fn wait_for_owners(
+        &mut self,
+        id: u64,
+        header: &Header,
+        written: WriteReply,
+        cx: &mut Context<'_>,
+    ) {
+        let wait = OwnersWait::new(header.request, header.key.clone(), written, header.deadline);
+        self.begin_wait(id, wait, cx);
+    }
+
+    /// Delays the reply to an atomic write that a round has stored on a majority.
+    pub(crate) fn wait_after_round(&mut self, write: WrittenInRound, cx: &mut Context<'_>) {
+        let WrittenInRound { request, key, mut written, mut extra, deadline } = write;
+        let receipt = &mut written.receipt;
+        extra.majority.clone_from(&receipt.acks);
+        receipt.lacking.extend(
+            cx.owners(quorate_ring::token(key.as_bytes()))
+                .into_iter()
+                .filter(|it| !receipt.acks.contains(it)),
+        );
+        extra.recount(&key, receipt, cx);
+        let wait = OwnersWait {
+            poll_after: FIRST_POLL_AFTER_ROUND,
+            extra: Some(extra),
+            ..OwnersWait::new(request, key, written, deadline)
+        };
+        self.begin_wait(cx.fresh_id(), wait, cx);
+    }
+
+    fn begin_wait(&mut self, id: u64, wait: OwnersWait, cx: &mut Context<'_>) {
+        // The write releases its admission slot, but still counts as open.
+        self.reports.push(Report::Left);
+        cx.set_timer(wait.deadline.min(cx.now.instant + wait.poll_after), Timer::WaitForOwners(id));
+        self.owners_waits.insert(id, wait);
+        self.end_wait_if_complete(id, cx);
+    }
+
+    /// Handles a late response to the write itself.
+    pub(super) fn owner_responded(
+        &mut self,
+        id: u64,
+        from: NodeId,
+        phase: Round,
+        outcome: &Result<PeerResponse, Failure>,
+        cx: &mut Context<'_>,
+    ) {
+        let Some(wait) = self.owners_waits.get(&id) else { return };
+        let holds = match outcome.as_ref().map(PeerResponse::counted) {
+            Ok(PeerResponse::Put(PutOutcome::Stored)) => phase == wait.written.receipt.round,
+            Ok(PeerResponse::Put(PutOutcome::Superseded(by))) => {
+                *by >= wait.written.receipt.version
+            }
+            _ => false,
+        };
+        if holds {
+            self.owner_holds_it(id, from, cx);
+        }
+    }
+
+    /// Handles an owner's response to a poll for its version.
+    pub(crate) fn owner_version_received(
+        &mut self,
+        id: u64,
+        from: NodeId,
+        outcome: &Result<PeerResponse, Failure>,
+        cx: &mut Context<'_>,
+    ) {
+        let Some(wait) = self.owners_waits.get_mut(&id) else { return };
+        wait.asked.remove(&from);
+        // A recovering owner holds what it reports, too.
+        let Ok(&PeerResponse::Version(held)) = outcome.as_ref().map(PeerResponse::counted) else {
+            return;
+        };
+        let is_voting = matches!(outcome, Ok(PeerResponse::Version(_)));
+        let receipt = &mut wait.written.receipt;
+        let has_write = held.filter(|it| *it >= receipt.version).is_some_and(|held| {
+            wait.extra.as_mut().is_none_or(|it| it.note_version(from, held, is_voting, receipt))
+        });
+        if has_write {
+            self.owner_holds_it(id, from, cx);
+        } else if receipt.lacking.contains(&from)
+            && wait.poll_after == POLL_EVERY
+            && wait.extra.as_mut().is_some_and(ExtraOwners::take_rewrite)
+        {
+            // The coordinator of the round may not reach this owner, so this node stores the key's record again.
+            let (key, version) = (wait.key.clone(), receipt.version);
+            self.events.push_back(Event::OwnerLags { key, version });
+        }
+    }
+
+    pub(crate) fn owners_timer_fired(&mut self, id: u64, cx: &mut Context<'_>) {
+        let Some(wait) = self.owners_waits.get_mut(&id) else { return };
+        let now = cx.now.instant;
+        if now >= wait.deadline {
+            return self.end_wait(id, cx);
+        }
+        let majority = wait.extra.iter().flat_map(|it| &it.majority);
+        for &owner in majority.chain(&wait.written.receipt.lacking) {
+            if cx.is_down(owner) || !wait.asked.insert(owner) {
+                continue;
+            }
+            let body = PeerRequest::Version { key: wait.key.clone() };
+            cx.call_within(RESPONSE_TIMEOUT, owner, body, Waiter::WaitForOwners { id });
+        }
+        wait.poll_after = POLL_EVERY.min(2 * wait.poll_after);
+        cx.set_timer(wait.deadline.min(now + wait.poll_after), Timer::WaitForOwners(id));
+    }
+
+    /// Stops waiting for nodes that no longer own the key.
+    pub(super) fn relocate_owners_wait(&mut self, id: u64, resize: Resize, cx: &mut Context<'_>) {
+        let Some(wait) = self.owners_waits.get_mut(&id) else { return };
+        wait.asked.clear();
+        wait.written.receipt.lacking.retain(|owner| cx.owns(*owner, &wait.key));
+        wait.extra.iter_mut().for_each(|it| it.resize(resize));
+        wait.recount(cx);
+        self.end_wait_if_complete(id, cx);
+    }
+
+    fn owner_holds_it(&mut self, id: u64, owner: NodeId, cx: &mut Context<'_>) {
+        let Some(wait) = self.owners_waits.get_mut(&id) else { return };
+        wait.written.receipt.lacking.retain(|lacking| *lacking != owner);
+        self.end_wait_if_complete(id, cx);
+    }
+
+    fn end_wait_if_complete(&mut self, id: u64, cx: &mut Context<'_>) {
+        let Some(wait) = self.owners_waits.get_mut(&id) else { return };
+        let receipt = &wait.written.receipt;
+        if wait.extra.as_mut().is_some_and(|it| it.check(&wait.key, receipt, cx))
+            || receipt.lacking.is_empty()
+        {
+            self.end_wait(id, cx);
+        }
+    }
+
+    /// Replies to the client. The timer may stay set: it does nothing when it fires.
+    fn end_wait(&mut self, id: u64, cx: &mut Context<'_>) {
+        if let Some(OwnersWait { request, written, extra, .. }) = self.owners_waits.remove(&id) {
+            let failure = extra.and_then(|it| it.failure(&written.receipt));
+            cx.reply(request, failure.unwrap_or(Reply::Written(written)));
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! Chooses the preferred coordinator of a key, and remembers which peers are not fit for that.
+
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
+
+use quorate_record::{Key, NodeId};
+
+use crate::{
+    PeerRequest,
+    context::{Context, routing::Waiter},
+};
+
+/// How long a peer is passed over after it has rejected an operation. Trying it again costs only a round trip.
+pub(super) const AVOID_AFTER_REJECTION: Duration = Duration::from_millis(250);
+/// How long a peer is passed over after an operation has timed out there. Trying it again may cost a request.
+pub(super) const AVOID_AFTER_TIMEOUT: Duration = Duration::from_secs(3);
+
+#[derive(Debug, Default)]
+pub(crate) struct Preference {
+    /// The peers that are not preferred until this time.
+    avoided: BTreeMap<NodeId, Instant>,
+    probes: BTreeMap<NodeId, Probe>,
+    is_stopping: bool,
+}
+
+/// A ping without a response so far.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Probe {
+    Sent(Instant),
+    Overdue,
+}
+
+impl Preference {
+    /// The first owner of a key that responds and is close to a majority, or else this node.
+    pub(crate) fn preferred(&self, key: &Key, cx: &Context<'_>) -> NodeId {
+        self.preferred_with(None, key, cx)
+    }
+
+    /// The coordinator that would be preferred if `peer` were not avoided.
+    pub(crate) fn preferred_with(
+        &self,
+        peer: Option<NodeId>,
+        key: &Key,
+        cx: &Context<'_>,
+    ) -> NodeId {
+        let is_avoided = |owner: NodeId| {
+            let until = self.avoided.get(&owner).filter(|_| Some(owner) != peer);
+            until.is_some_and(|until| cx.now.instant < *until) || self.is_unresponsive(owner)
+        };
+        let is_fit = |owner| match owner == cx.id {
+            true => !self.is_stopping,
+            false => cx.peers.is_up(owner) && !is_avoided(owner),
+        };
+        first_well_placed(key, is_fit, cx).unwrap_or(cx.id)
+    }
+
+    /// The coordinator that all nodes prefer unless it has recently failed them.
+    pub(crate) fn first_choice(key: &Key, cx: &Context<'_>) -> Option<NodeId> {
+        first_well_placed(key, |owner| owner == cx.id || cx.peers.is_up(owner), cx)
+    }
+
+    pub(super) fn avoid(&mut self, peer: NodeId, time: Duration, now: Instant) {
+        self.avoided.retain(|_, until| now < *until);
+        let until = self.avoided.entry(peer).or_insert(now);
+        *until = (*until).max(now + time);
+    }
+
+    pub(super) fn stop_avoiding(&mut self, peer: NodeId) {
+        self.avoided.remove(&peer);
+    }
+
+    pub(super) const fn stop(&mut self) {
+        self.is_stopping = true;
+    }
+
+    pub(super) const fn is_stopping(&self) -> bool {
+        self.is_stopping
+    }
+
+    pub(super) fn is_unresponsive(&self, peer: NodeId) -> bool {
+        self.probes.get(&peer) == Some(&Probe::Overdue)
+    }
+
+    /// Pings a peer unless a ping is pending, and notes if that is overdue.
+    pub(super) fn probe(&mut self, peer: NodeId, patience: Duration, cx: &mut Context<'_>) {
+        let now = cx.now.instant;
+        let probe = self.probes.entry(peer).or_insert_with(|| {
+            let ping = PeerRequest::Ping { wall_ms: cx.clock().reported_ms(cx.now) };
+            cx.call_within(AVOID_AFTER_TIMEOUT, peer, ping, Waiter::Probe);
+            Probe::Sent(now)
+        });
+        if matches!(*probe, Probe::Sent(at) if at + patience <= now) {
+            *probe = Probe::Overdue;
+        }
+    }
+
+    /// Notes another response of a peer whose ping may be queued after large messages.
+    pub(super) fn note_response(&mut self, peer: NodeId, now: Instant) {
+        if let Some(probe) = self.probes.get_mut(&peer) {
+            *probe = Probe::Sent(now);
+        }
+    }
+
+    pub(super) fn probe_ended(&mut self, peer: NodeId) {
+        self.probes.remove(&peer);
+    }
+}
+
+/// The first owner of a key that `is_fit`, and is about as close to a majority as the other such owners.
+fn first_well_placed(
+    key: &Key,
+    is_fit: impl Fn(NodeId) -> bool,
+    cx: &Context<'_>,
+) -> Option<NodeId> {
+    let mut owners = cx.owners(quorate_ring::token(key.as_bytes()));
+    owners.retain(|owner| is_fit(*owner));
+    let owners = || owners.iter().copied();
+    owners().find(|it| cx.distances.is_well_placed(*it, owners()))
+}

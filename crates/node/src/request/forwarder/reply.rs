@@ -1,0 +1,156 @@
+//! Sends the outcome of an operation to its sender.
+
+use quorate_quorum::{GetError, GetReceipt, PutError, PutReceipt, Round};
+
+use super::{Event, Forwarder, take_back::SLOW_ROUND_TRIPS};
+use crate::{
+    KeyAction, OperationOutcome, OperationResult, PeerResponse, ReadReply, RedisReply, Refusal,
+    Reply, RequestFailure, UpdateReply, WriteReply,
+    context::Context,
+    request::{
+        direct::WrittenInRound,
+        pending::{PendingOperation, Sender},
+        proposer::Proposer,
+        report::Report,
+    },
+};
+
+/// A larger value is not returned to a peer, because drivers account only for the memory of values that replicas send.
+const MAX_FORWARDED_READ_BYTES: usize = 64 << 10;
+
+impl Forwarder {
+    /// Ends an operation, unless a copy that was taken back may still change its outcome. A refusal means that the last attempt has
+    /// no effect.
+    pub(in crate::request) fn finish(
+        &mut self,
+        pending: PendingOperation,
+        outcome: Result<OperationOutcome, Refusal>,
+        proposer: &mut Proposer,
+        cx: &mut Context<'_>,
+    ) {
+        let outcome = pending.final_outcome(outcome, cx);
+        let pending = match &outcome {
+            Ok(outcome) if cx.now.instant < pending.deadline => {
+                self.retry_or_await_copies(pending, outcome, proposer, cx)
+            }
+            _ => Some(pending),
+        };
+        let Some(pending) = pending else { return };
+        self.end_ticket(&pending);
+        match pending.sender {
+            Sender::Client { request } => self.reply(request, pending, outcome, cx),
+            Sender::Peer(origin) => self.respond(origin, response_to(&pending, outcome), cx),
+        }
+    }
+
+    fn reply(
+        &mut self,
+        request: u64,
+        pending: PendingOperation,
+        outcome: Result<OperationOutcome, Refusal>,
+        cx: &mut Context<'_>,
+    ) {
+        match &outcome {
+            Ok(OperationOutcome::Decided { acks, .. }) => {
+                let took = cx.now.instant.saturating_duration_since(pending.began);
+                let took = cx.distances.delay(took, SLOW_ROUND_TRIPS, acks);
+                self.reports.push(Report::Succeeded { took });
+            }
+            Ok(OperationOutcome::Failed { failure, .. })
+                if matches!(failure.error, PutError::TimedOut { .. }) =>
+            {
+                self.reports.push(Report::TimedOut);
+            }
+            _ => {}
+        }
+        let reply = outcome.map_or_else(Reply::from, |outcome| reply_to(&pending, outcome, cx));
+        match (reply, self.extra_owners.remove(&request)) {
+            (Reply::Written(written), Some(extra)) => {
+                let PendingOperation { key, deadline, .. } = pending;
+                let write = WrittenInRound { request, key, written, extra, deadline };
+                self.events.push_back(Event::NeedsMoreOwners(Box::new(write)));
+            }
+            (reply, _) => self.reports.reply(request, reply, cx),
+        }
+    }
+}
+
+/// The response for the peer that has forwarded an operation.
+fn response_to(
+    pending: &PendingOperation,
+    outcome: Result<OperationOutcome, Refusal>,
+) -> PeerResponse {
+    match outcome {
+        Ok(it) if pending.operation.is_read() && it.value_bytes() > MAX_FORWARDED_READ_BYTES => {
+            PeerResponse::Declined
+        }
+        // The sender may run a later release.
+        Ok(OperationOutcome::Decided {
+            result: OperationResult::Redis { completion, written: None },
+            ..
+        }) if completion.has_unknown_command() => PeerResponse::Declined,
+        Ok(outcome) => PeerResponse::Forwarded(Box::new(outcome)),
+        Err(why) => PeerResponse::Refused(why),
+    }
+}
+
+/// The reply for the client of an operation.
+fn reply_to(pending: &PendingOperation, outcome: OperationOutcome, cx: &Context<'_>) -> Reply {
+    let (result, acks, needed, n) = match outcome {
+        OperationOutcome::Decided { result, acks, needed, n } => (result, acks, needed, n),
+        OperationOutcome::Failed { failure, .. } if pending.operation.is_read() => {
+            return Reply::ReadFailed(read_failure(failure));
+        }
+        OperationOutcome::Failed { failure, version } => {
+            let is_conditional = !pending.operation.is_blind_write();
+            let version = version.filter(|_| is_conditional);
+            return Reply::WriteFailed { failure, version, is_conditional };
+        }
+    };
+    let changing_owners = cx.changing_owners(&pending.key);
+    match result {
+        OperationResult::Read(found) => {
+            let (from, repaired) = (acks, Vec::new());
+            let receipt = GetReceipt { found, r: needed, n, from, repaired, sloppy: false };
+            Reply::Read(ReadReply { changing_owners, ..ReadReply::new(receipt) })
+        }
+        OperationResult::Written { version, expires_ms, value } => {
+            let receipt = PutReceipt {
+                version,
+                w: needed,
+                n,
+                acks,
+                hinted: Vec::new(),
+                sloppy: false,
+                lacking: Vec::new(),
+                round: Round::First,
+            };
+            let written = WriteReply { expires_ms, changing_owners, ..WriteReply::new(receipt) };
+            match pending.operation.action {
+                KeyAction::Update(_) => Reply::Updated(UpdateReply { written, value }),
+                _ => Reply::Written(written),
+            }
+        }
+        OperationResult::ConditionFailed { current } => Reply::ConditionFailed { current },
+        OperationResult::AppliedIn { .. } => {
+            unreachable!("only the sender of a copy gets this")
+        }
+        OperationResult::NotUpdated(error) => Reply::NotUpdated(error),
+        OperationResult::Redis { completion, written } => {
+            Reply::Redis(RedisReply { completion, written })
+        }
+    }
+}
+
+fn read_failure(failure: RequestFailure<PutError>) -> RequestFailure<GetError> {
+    let error = match failure.error {
+        PutError::TimedOut { needed, acked: answered, .. } => {
+            GetError::TimedOut { needed, answered }
+        }
+        PutError::TooFewReplicas { needed, acked: answered, .. }
+        | PutError::ClockTooFar { needed, acked: answered, .. } => {
+            GetError::TooFewReplicas { needed, answered }
+        }
+    };
+    RequestFailure { error, reason: failure.reason }
+}

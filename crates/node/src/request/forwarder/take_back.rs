@@ -1,0 +1,155 @@
+//! Takes forwarded operations back from a coordinator that has stopped responding, long before it is marked down.
+//!
+//! A slow operation alone says little, so the coordinator is pinged first. A mistake costs time but is safe: tickets keep the two
+//! copies from both taking effect.
+
+use std::time::Duration;
+
+use quorate_planted::{buggify, planted};
+use quorate_record::NodeId;
+
+use super::{
+    Forwarder, forward::SentOperation, next_step::ForwardResult, place::Place,
+    preference::AVOID_AFTER_TIMEOUT,
+};
+use crate::{
+    OperationOutcome,
+    context::{Context, ids::sorted, routing::Timer},
+    request::{pending::PendingOperation, proposer::Proposer},
+};
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(10);
+/// A coordinator is pinged after this plus a round trip, and has this plus two round trips to respond.
+pub(crate) const PATIENCE: Duration = Duration::from_millis(35);
+/// A round whose first attempt fails takes this many round trips, including the forwarding.
+pub(super) const SLOW_ROUND_TRIPS: u32 = 5;
+
+impl Forwarder {
+    pub(super) fn schedule_check(&mut self, cx: &mut Context<'_>) {
+        if self.check_at.is_none() {
+            cx.set_timer(*self.check_at.insert(cx.now.instant + CHECK_INTERVAL), Timer::Forwards);
+        }
+    }
+
+    /// Takes back the operations whose coordinator is unresponsive, or has used half of their time.
+    pub(crate) fn check_forwards(&mut self, proposer: &mut Proposer, cx: &mut Context<'_>) {
+        let now = cx.now.instant;
+        // If this node was stalled itself, responses may be waiting in its sockets.
+        let stall = self.check_at.take().map_or(Duration::ZERO, |at| now - at.min(now));
+        planted!(SilentCoordinatorAwaited, return);
+        let is_hasty = buggify!(NoPatience);
+        let slow = self
+            .sent
+            .iter()
+            .filter(|(_, it)| it.pending.is_retryable() && (is_hasty || it.at + PATIENCE <= now));
+        for id in sorted(slow.map(|(id, _)| id)) {
+            let Some(&SentOperation { to, at, ref pending, .. }) = self.sent.get(&id) else {
+                continue;
+            };
+            let (waited, rtt) = (now - at, usual_rtt(to, cx));
+            let time_left = pending.deadline.saturating_duration_since(now);
+            if waited >= PATIENCE + rtt {
+                self.preference.probe(to, PATIENCE + 2 * rtt + stall, cx);
+            }
+            // It may be cut off from the other owners.
+            let is_stuck = waited >= time_left.max(slow_round_at(to, cx));
+            if is_stuck {
+                self.preference.avoid(to, waited.min(AVOID_AFTER_TIMEOUT), now);
+            }
+            if is_stuck || is_hasty || self.preference.is_unresponsive(to) {
+                self.take_back(id, is_stuck, proposer, cx);
+            }
+        }
+        if !self.sent.is_empty() {
+            self.schedule_check(cx);
+        }
+    }
+
+    pub(crate) fn probe_ended(&mut self, peer: NodeId) {
+        self.preference.probe_ended(peer);
+    }
+
+    fn take_back(
+        &mut self,
+        copy: u64,
+        is_stuck: bool,
+        proposer: &mut Proposer,
+        cx: &mut Context<'_>,
+    ) {
+        let Some(sent) = self.sent.remove(&copy) else { return };
+        if let Some(ticket) = sent.ticket {
+            self.taken_back.insert(ticket.id, copy, ticket.hop);
+        }
+        let mut pending = sent.into_lost();
+        let is_second_time = std::mem::replace(&mut pending.retry.was_taken_back, true);
+        // The owners may be cut off from each other, but not from this node, which therefore needs time for the last attempt.
+        let time_left = pending.deadline.saturating_duration_since(cx.now.instant);
+        let next = self.preference.preferred(&pending.key, cx);
+        if is_second_time || (is_stuck && time_left < 2 * slow_round_at(next, cx)) {
+            return self.retry_locally(pending, proposer, cx);
+        }
+        self.retry_elsewhere(pending, proposer, cx);
+    }
+
+    /// Retries an operation that has lost a race, if a late response has removed some of its doubt. Otherwise a failed operation waits
+    /// for the copies that were taken back. Returns the operation if `outcome` is final.
+    pub(super) fn retry_or_await_copies(
+        &mut self,
+        mut pending: PendingOperation,
+        outcome: &OperationOutcome,
+        proposer: &mut Proposer,
+        cx: &mut Context<'_>,
+    ) -> Option<PendingOperation> {
+        let OperationOutcome::Failed { failure, .. } = outcome else { return Some(pending) };
+        let has_less_doubt = self.taken_back.clear_doubts(&mut pending.retry);
+        if has_less_doubt && failure.is_contended() && !failure.lacks_only_version() {
+            self.route(pending, proposer, cx);
+            return None;
+        }
+        self.taken_back.await_copy(pending, outcome)
+    }
+
+    /// Handles the end of a copy that was taken back. Only a write is a reply: any other result may have lost to the retry.
+    pub(super) fn late_copy_ended(
+        &mut self,
+        copy: u64,
+        result: ForwardResult,
+        proposer: &mut Proposer,
+        cx: &mut Context<'_>,
+    ) {
+        let Some(id) = self.taken_back.copy_ended(copy, result.shows_no_effect()) else { return };
+        match result {
+            ForwardResult::Outcome(outcome) if has_written(&outcome) => {
+                let pending = self.taken_back.take_place(id).and_then(|place| match place {
+                    Place::Queued { id } => proposer.remove(id, cx),
+                    Place::Forwarded { copy } => {
+                        self.sent.remove(&copy).map(SentOperation::into_lost)
+                    }
+                    Place::AwaitingCopy(waiting) => Some(waiting.pending),
+                });
+                self.finish(pending.expect("it is in its place"), Ok(outcome), proposer, cx);
+            }
+            _ => {
+                if let Some(waiting) = self.taken_back.take_waiting(id, copy) {
+                    self.finish(waiting.pending, Ok(waiting.failure), proposer, cx);
+                }
+            }
+        }
+    }
+}
+
+/// How long a healthy coordinator may need for a forwarded operation.
+fn slow_round_at(coordinator: NodeId, cx: &Context<'_>) -> Duration {
+    let rtt = usual_rtt(coordinator, cx).max(cx.distances.to_majority(coordinator));
+    cx.options.target_latency.max(SLOW_ROUND_TRIPS * rtt)
+}
+
+/// The round trip to a peer while it is healthy. The recent average would give a peer that has just hung more time to hang again.
+fn usual_rtt(peer: NodeId, cx: &Context<'_>) -> Duration {
+    let usual = cx.peers.evidence(peer, cx.now.instant).and_then(|it| it.usual_rtt);
+    usual.min(cx.peers.rtt(peer)).unwrap_or_default()
+}
+
+fn has_written(outcome: &OperationOutcome) -> bool {
+    matches!(outcome, OperationOutcome::Decided { result, .. } if result.written().is_some())
+}

@@ -1,0 +1,257 @@
+//! Decides the operations of each key in rounds of CASPaxos. A round applies all that are waiting, so throughput grows with the queue.
+//!
+//! The proposer never replies and never calls another part. An operation leaves it as an [`Event`], and a round starts only in
+//! [`Proposer::start_round`].
+
+mod erasure;
+mod held_promises;
+mod leave;
+mod queue;
+mod record;
+mod responses;
+mod results;
+mod round;
+mod steps;
+mod swap;
+
+use std::collections::VecDeque;
+
+use quorate_quorum::SwapEvent;
+use quorate_record::{Key, NodeId, Timestamp};
+
+pub(super) use self::{erasure::ERASURES_PER_TIMER, leave::may_leave_rounds};
+use self::{erasure::Erasures, held_promises::HeldPromises, queue::KeyQueues, swap::RunningSwap};
+use super::{
+    pending::{PendingOperation, Sender},
+    report::{Report, Reports},
+};
+use crate::{
+    OperationOutcome, Refusal, RoundCounters,
+    context::{
+        Context,
+        ids::{IdMap, sorted},
+        routing::Origin,
+    },
+};
+
+/// The queues and the rounds of the keys that this node coordinates.
+#[derive(Debug, Default)]
+pub(crate) struct Proposer {
+    queues: KeyQueues,
+    /// The keys that have a queue but no running round.
+    ready: VecDeque<ReadyKey>,
+    /// The runs of CASPaxos, by id.
+    swaps: IdMap<Box<RunningSwap>>,
+    held_promises: HeldPromises,
+    erasures: Erasures,
+    counters: RoundCounters,
+    events: VecDeque<Event>,
+    reports: Reports,
+}
+
+/// A key whose next round can start.
+#[derive(Debug)]
+pub(super) struct ReadyKey {
+    key: Key,
+    /// Whether to reserve versions for operations that arrive while the owners persist their promises.
+    expects_more: bool,
+    /// Whether its last round has applied all its members, and those were only reads and unconditional writes.
+    may_leave: bool,
+}
+
+/// Something that another part of the coordinator must handle.
+#[derive(Debug)]
+pub(super) enum Event {
+    /// An operation has its outcome on this node. A refusal means that the last attempt has no effect.
+    Ended(PendingOperation, Result<OperationOutcome, Refusal>),
+    /// An operation has left its queue without an outcome.
+    Returned(PendingOperation, Return),
+    /// A round gives way to this peer, so the peer should no longer be passed over.
+    Yields { to: NodeId },
+    /// A swap waits for [`Proposer::issue_versions`].
+    NeedsVersions { swap: u64 },
+}
+
+/// Why an operation has left its queue without an outcome.
+#[derive(Clone, Debug)]
+pub(super) enum Return {
+    /// Another coordinator is using the key.
+    GaveWay,
+    /// The key's stored results do not reach back to the lower bound of this forwarded copy.
+    Outdated { since: Timestamp },
+    /// It was not applied, and its sender should execute it.
+    Declined,
+    /// This node cannot tell its outcome. Without a refusal, concurrent writes are the cause.
+    Undecided(Option<Refusal>),
+}
+
+impl Proposer {
+    /// Adds an operation to the queue of its key, and returns its id there; `None` if it is rejected. With `expects_more`, the key's
+    /// first round has room for further operations.
+    pub(super) fn enqueue(
+        &mut self,
+        pending: PendingOperation,
+        expects_more: bool,
+        cx: &mut Context<'_>,
+    ) -> Option<u64> {
+        // The next version of this node must reach the operation's lower bound.
+        let refusal = if pending.valid_from() > cx.clock().greatest_version().timestamp
+            && cx.observe_version(pending.valid_from()).is_err()
+        {
+            Refusal::ClockAhead
+        } else if !self.queues.has_room_for(&pending, cx) {
+            cx.counters.refused_overloaded += 1;
+            Refusal::Overloaded
+        } else {
+            if !self.is_busy(&pending.key) {
+                let key = pending.key.clone();
+                self.ready.push_back(ReadyKey { key, expects_more, may_leave: false });
+            }
+            return Some(self.queues.insert(pending, cx));
+        };
+        self.events.push_back(Event::Ended(pending, Err(refusal)));
+        None
+    }
+
+    /// Takes an operation out of its queue or its round. An attempt that has applied it may still succeed.
+    pub(super) fn remove(&mut self, id: u64, cx: &mut Context<'_>) -> Option<PendingOperation> {
+        self.queues.remove(id, cx)
+    }
+
+    /// Ends an operation, unless it has ended already.
+    fn end(&mut self, id: u64, outcome: Result<OperationOutcome, Refusal>, cx: &mut Context<'_>) {
+        self.events.extend(self.queues.remove(id, cx).map(|it| Event::Ended(it, outcome)));
+    }
+
+    fn give_back(&mut self, id: u64, why: Return, cx: &mut Context<'_>) {
+        self.events.extend(self.queues.remove(id, cx).map(|it| Event::Returned(it, why)));
+    }
+
+    /// Fails an operation at its deadline. Its round continues for the other members.
+    pub(super) fn operation_timed_out(&mut self, id: u64, cx: &mut Context<'_>) {
+        let outcome = match self.queues.swap_of(id) {
+            Some(swap) => {
+                let swapping = self.swaps.get(&swap).expect("a round ends all its members");
+                Ok(swapping.failure_of(id, swapping.swap.timeout_error()))
+            }
+            None => Err(Refusal::Overloaded),
+        };
+        self.end(id, outcome, cx);
+    }
+
+    /// Declines the operations that were forwarded over a connection, unless their round has begun to apply them.
+    pub(crate) fn reject_forwarded(&mut self, connection: u64, cx: &mut Context<'_>) {
+        let rejected = self.queues.iter().filter(|(id, pending)| {
+            let round = self.queues.swap_of(**id).and_then(|swap| self.swaps[&swap].round());
+            matches!(pending.sender, Sender::Peer(Origin::Peer { via, .. }) if via == connection)
+                && pending.retry.attempts.is_empty()
+                && round.is_none_or(|it| it.attempt.is_none())
+        });
+        for id in sorted(rejected.map(|(id, _)| id)) {
+            self.give_back(id, Return::Declined, cx);
+        }
+    }
+
+    /// Continues each swap with the new owners.
+    pub(super) fn relocate(&mut self, cx: &mut Context<'_>) {
+        for id in sorted(self.swaps.keys()) {
+            self.step(id, cx, |swapping, cx| swapping.relocate(cx));
+        }
+    }
+
+    pub(super) fn void_responses(&mut self, node: NodeId, cx: &mut Context<'_>) {
+        self.forget_held_promises();
+        for id in sorted(self.swaps.keys()) {
+            self.step(id, cx, |swapping, cx| swapping.handle(SwapEvent::Void { from: node }, cx));
+        }
+    }
+
+    /// Stops waiting for owners that are marked down.
+    pub(super) fn peer_down(&mut self, cx: &mut Context<'_>) {
+        for id in sorted(self.swaps.keys()) {
+            self.step(id, cx, |swapping, cx| swapping.skip_down_owners(cx));
+        }
+    }
+
+    pub(super) fn poll_event(&mut self) -> Option<Event> {
+        self.events.pop_front()
+    }
+
+    /// The next key for [`start_round`](Self::start_round).
+    pub(super) fn poll_ready(&mut self) -> Option<ReadyKey> {
+        self.ready.pop_front()
+    }
+
+    pub(super) fn poll_report(&mut self) -> Option<Report> {
+        self.reports.poll()
+    }
+}
+
+/// Queries.
+impl Proposer {
+    /// The number of operations, plus the swaps that run for none.
+    pub(super) fn len(&self) -> usize {
+        self.queues.len() + self.swaps.len().saturating_sub(self.queues.keys())
+    }
+
+    pub(super) const fn counters(&self) -> RoundCounters {
+        self.counters
+    }
+
+    /// Whether a round of this key is running, or about to start.
+    pub(super) fn is_busy(&self, key: &Key) -> bool {
+        self.queues.has_queue(key)
+    }
+
+    pub(super) fn operation(&self, id: u64) -> Option<&PendingOperation> {
+        self.queues.get(id)
+    }
+
+    /// All operations, in no particular order.
+    pub(super) fn operations(&self) -> impl Iterator<Item = &PendingOperation> {
+        self.queues.iter().map(|(_, pending)| pending)
+    }
+
+    /// Whether a peer has sent any of the operations.
+    pub(super) fn has_forwarded(&self) -> bool {
+        self.operations().any(|it| it.client_request().is_none())
+    }
+
+    /// Checks that each queue has one running round, that each operation waits or is a member of it, and that the byte counts match.
+    pub(super) fn verify(&self) {
+        assert!(self.events.is_empty() && self.ready.is_empty(), "an event of a round is left");
+        let running = self.swaps.values().filter(|it| it.round().is_some_and(|it| !it.has_ended));
+        let mut keys: Vec<&Key> = running.map(|it| &it.key).collect();
+        keys.sort_unstable();
+        self.queues.verify(&keys, |swap, id| {
+            self.swaps
+                .get(&swap)
+                .and_then(|it| it.round())
+                .is_some_and(|it| it.members.contains(&id))
+        });
+        self.held_promises.verify();
+    }
+}
+
+#[cfg(test)]
+impl Proposer {
+    pub(super) fn swap_ids(&self) -> Vec<u64> {
+        sorted(self.swaps.keys())
+    }
+
+    pub(super) fn operation_ids(&self) -> Vec<u64> {
+        sorted(self.queues.iter().map(|(id, _)| id))
+    }
+
+    /// The condition of a swap's round.
+    pub(super) fn condition(
+        &self,
+        swap: u64,
+    ) -> Option<&crate::Condition<quorate_record::Version>> {
+        self.swaps[&swap].round()?.condition.as_ref()
+    }
+
+    pub(super) fn yield_round(&mut self, swap: u64, cx: &mut Context<'_>) {
+        self.step(swap, cx, |swapping, _| swapping.yield_round());
+    }
+}

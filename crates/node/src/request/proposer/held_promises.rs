@@ -1,0 +1,179 @@
+//! The promises that this node has received with the write of a round. The next round of the key uses one instead of a first phase.
+//!
+//! This is not a lease: any other coordinator can outbid the promise at once.
+
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
+
+use quorate_planted::planted;
+use quorate_record::{Key, NodeId, Record, Timestamp, Version};
+
+use super::Proposer;
+use crate::{
+    MAX_ITEMS, PeerRequest,
+    api::peer::value_bytes,
+    context::{
+        Context,
+        recent_rounds::HOLD,
+        routing::{Timer, Waiter},
+    },
+    request::participants::sees_majority,
+};
+
+/// Beyond these limits, rounds ask for no further promises. The first keeps the owners from settling held promises for room.
+const MAX_KEYS: usize = 4_096;
+const MAX_BYTES: usize = 16 << 20;
+/// Unused promises are released in batches, at this interval.
+const RELEASE_INTERVAL: Duration = Duration::from_millis(250);
+/// With a round trip of at least this to an owner, even the first round of a key asks for a promise. Below it, keys that are
+/// used once would pay more CPU time than the others save.
+const DISTANT: Duration = Duration::from_millis(5);
+
+#[derive(Debug, Default)]
+pub(super) struct HeldPromises {
+    held: BTreeMap<Key, Hold>,
+    record_bytes: usize,
+    has_timer: bool,
+}
+
+#[derive(Debug)]
+struct Hold {
+    promise: Version,
+    /// The record that a majority held when it promised; `None` if the promise only awaits its release.
+    record: Option<Record>,
+    until: Instant,
+}
+
+impl HeldPromises {
+    /// Whether the write of this record should ask for the next promise.
+    pub(super) fn is_worthwhile(
+        &self,
+        key: &Key,
+        record: &Record,
+        is_reused: bool,
+        cx: &Context<'_>,
+    ) -> bool {
+        let is_distant = |owner: &NodeId| cx.peers.rtt(*owner).is_some_and(|rtt| rtt >= DISTANT);
+        self.has_room(record)
+            && !record.is_sibling_set()
+            && (is_reused || cx.ring.owners_of(quorate_ring::token(key.as_bytes())).any(is_distant))
+    }
+
+    /// Keeps a promise whose version was issued at `issued`.
+    pub(super) fn insert(
+        &mut self,
+        key: &Key,
+        promise: Version,
+        record: Record,
+        issued: Instant,
+        cx: &mut Context<'_>,
+    ) {
+        self.remove(key);
+        let record = Some(record).filter(|record| self.has_room(record));
+        self.record_bytes += record.as_ref().map_or(0, value_bytes);
+        // A write under an older version might arrive below the write floors.
+        let until = issued + HOLD.min(cx.options.write_grace / 2);
+        self.held.insert(key.detached(), Hold { promise, record, until });
+        self.set_timer(cx);
+    }
+
+    /// Takes the promise and the record for a round that needs a timestamp of at least `from`. The promise is then not released,
+    /// because a write may be sent under it.
+    pub(super) fn take(
+        &mut self,
+        key: &Key,
+        from: Timestamp,
+        cx: &Context<'_>,
+    ) -> Option<(Version, Record)> {
+        // Without a majority, a first phase is rejected, while a write would be indeterminate.
+        self.held.get(key)?.record.as_ref().filter(|_| sees_majority(key, cx))?;
+        let (Hold { promise, record, until }, now) = (self.remove(key)?, cx.now.instant);
+        planted!(
+            UsedPromiseReleased,
+            self.held.insert(key.clone(), Hold { promise, record: None, until })
+        );
+        let newest =
+            cx.recent_rounds.active_promise(key, now).map_or(from, |it| it.timestamp.max(from));
+        (now < until && newest <= promise.timestamp).then_some((promise, record?))
+    }
+
+    /// Schedules the release of a promise that was taken, but under which no write was sent or will be.
+    pub(super) fn release(&mut self, key: &Key, promise: Version, cx: &mut Context<'_>) {
+        self.held.entry(key.detached()).or_insert(Hold {
+            promise,
+            record: None,
+            until: cx.now.instant,
+        });
+        self.set_timer(cx);
+    }
+
+    /// Stops using the promise of a key. It is released as usual.
+    pub(super) fn give_up(&mut self, key: &Key) {
+        let record = self.held.get_mut(key).and_then(|hold| hold.record.take());
+        self.record_bytes -= record.as_ref().map_or(0, value_bytes);
+    }
+
+    pub(super) fn verify(&self) {
+        let bytes: usize = self.held.values().flat_map(|it| &it.record).map(value_bytes).sum();
+        assert_eq!(bytes, self.record_bytes, "the size of the held records is miscounted");
+    }
+
+    fn has_room(&self, record: &Record) -> bool {
+        self.held.len() < MAX_KEYS && self.record_bytes + value_bytes(record) <= MAX_BYTES
+    }
+
+    fn remove(&mut self, key: &Key) -> Option<Hold> {
+        let hold = self.held.remove(key)?;
+        self.record_bytes -= hold.record.as_ref().map_or(0, value_bytes);
+        Some(hold)
+    }
+
+    fn set_timer(&mut self, cx: &mut Context<'_>) {
+        if !self.has_timer && !self.held.is_empty() {
+            self.has_timer = true;
+            cx.set_timer(cx.now.instant + RELEASE_INTERVAL, Timer::Holds);
+        }
+    }
+}
+
+impl Proposer {
+    /// Stops using the promises of earlier rounds, because the owners or their disks have changed.
+    pub(crate) fn forget_held_promises(&mut self) {
+        self.held_promises.held.values_mut().for_each(|hold| hold.record = None);
+        self.held_promises.record_bytes = 0;
+    }
+
+    /// Notes a write outside this node's rounds, which would make a round with a lower held promise fail.
+    pub(crate) fn note_write(&mut self, key: &Key, version: Version) {
+        if self.held_promises.held.get(key).is_some_and(|hold| hold.promise < version) {
+            self.held_promises.remove(key);
+        }
+    }
+
+    /// Releases the promises that were not used in time. The owners would otherwise have to settle them with a round.
+    pub(crate) fn release_unused_promises(&mut self, cx: &mut Context<'_>) {
+        let HeldPromises { held, record_bytes, has_timer } = &mut self.held_promises;
+        let mut by_owner: BTreeMap<NodeId, Vec<(Key, Version)>> = BTreeMap::new();
+        held.retain(|key, hold| {
+            if cx.now.instant < hold.until {
+                return true;
+            }
+            *record_bytes -= hold.record.as_ref().map_or(0, value_bytes);
+            for owner in cx.owners(quorate_ring::token(key.as_bytes())) {
+                by_owner.entry(owner).or_default().push((key.clone(), hold.promise));
+            }
+            false
+        });
+        by_owner.retain(|owner, _| !cx.is_marked_down(*owner));
+        for (owner, promises) in by_owner {
+            for batch in promises.chunks(MAX_ITEMS) {
+                let body = PeerRequest::Release { promises: batch.to_vec() };
+                cx.call_within(HOLD, owner, body, Waiter::Nothing);
+            }
+        }
+        *has_timer = false;
+        self.held_promises.set_timer(cx);
+    }
+}

@@ -1,0 +1,163 @@
+//! The operations that this node coordinates, in one queue per key.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Instant,
+};
+
+use quorate_record::Key;
+
+use crate::{
+    Capacity,
+    context::{Context, ids::IdMap, routing::Timer},
+    request::pending::PendingOperation,
+};
+
+/// The operations that this node coordinates, from their arrival to their outcome. Their ids give their order.
+#[derive(Debug, Default)]
+pub(super) struct KeyQueues {
+    operations: IdMap<QueuedOperation>,
+    /// The ids of the operations that wait for a round. A key has an entry while one of its rounds is running.
+    waiting: BTreeMap<Key, BTreeSet<u64>>,
+    /// The size of the values of those operations.
+    waiting_bytes: usize,
+}
+
+#[derive(Debug)]
+struct QueuedOperation {
+    pending: PendingOperation,
+    /// The id of the swap that runs its round; `None` while it waits.
+    swap: Option<u64>,
+}
+
+impl KeyQueues {
+    /// The number of operations that wait for a round, or are part of one.
+    pub(super) fn len(&self) -> usize {
+        self.operations.len()
+    }
+
+    /// The number of keys that have a queue.
+    pub(super) fn keys(&self) -> usize {
+        self.waiting.len()
+    }
+
+    pub(super) fn has_queue(&self, key: &Key) -> bool {
+        self.waiting.contains_key(key)
+    }
+
+    pub(super) fn get(&self, id: u64) -> Option<&PendingOperation> {
+        self.operations.get(&id).map(|it| &it.pending)
+    }
+
+    pub(super) fn get_mut(&mut self, id: u64) -> Option<&mut PendingOperation> {
+        self.operations.get_mut(&id).map(|it| &mut it.pending)
+    }
+
+    /// The swap whose round an operation is a member of.
+    pub(super) fn swap_of(&self, id: u64) -> Option<u64> {
+        self.operations.get(&id)?.swap
+    }
+
+    /// All operations with their ids, in no particular order.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&u64, &PendingOperation)> {
+        self.operations.iter().map(|(id, it)| (id, &it.pending))
+    }
+
+    /// The operations that wait for the next round of a key, oldest first.
+    pub(super) fn waiting_for(&self, key: &Key) -> impl Iterator<Item = (u64, &PendingOperation)> {
+        self.waiting.get(key).into_iter().flatten().map(|id| (*id, &self.operations[id].pending))
+    }
+
+    /// The operations among `ids` that have no outcome yet.
+    pub(super) fn open<'a>(
+        &'a self,
+        ids: &'a [u64],
+    ) -> impl Iterator<Item = (u64, &'a PendingOperation)> + Clone {
+        ids.iter().filter_map(|id| Some((*id, &self.operations.get(id)?.pending)))
+    }
+
+    pub(super) fn latest_deadline(&self, ids: &[u64]) -> Option<Instant> {
+        self.open(ids).map(|(_, pending)| pending.deadline).max()
+    }
+
+    /// Whether an operation may wait. The first one of a key never has to.
+    pub(super) fn has_room_for(&self, pending: &PendingOperation, cx: &mut Context<'_>) -> bool {
+        let Some(waiting) = self.waiting.get(&pending.key) else { return true };
+        let bytes = pending.operation.value_bytes();
+        if bytes > 0 && self.waiting_bytes + bytes > cx.limits.queued_operation_bytes {
+            cx.note_full(Capacity::QueuedOperationBytes);
+            return false;
+        }
+        !cx.is_full(Capacity::QueuedOperations, waiting.len())
+    }
+
+    /// Adds an operation to the end of its queue, and returns its id.
+    pub(super) fn insert(&mut self, pending: PendingOperation, cx: &mut Context<'_>) -> u64 {
+        let id = cx.fresh_id();
+        cx.set_timer(pending.deadline, Timer::Operation(id));
+        self.waiting.entry(pending.key.clone()).or_default().insert(id);
+        self.waiting_bytes += pending.operation.value_bytes();
+        self.operations.insert(id, QueuedOperation { pending, swap: None });
+        id
+    }
+
+    /// Moves the oldest `limit` operations that wait for a key into a round, and returns their ids.
+    pub(super) fn take(&mut self, key: &Key, limit: usize, swap: u64) -> Vec<u64> {
+        let Some(waiting) = self.waiting.get_mut(key) else { return Vec::new() };
+        let ids: Vec<u64> = std::iter::from_fn(|| waiting.pop_first()).take(limit).collect();
+        for id in &ids {
+            let queued = self.operations.get_mut(id).expect("it is waiting");
+            queued.swap = Some(swap);
+            self.waiting_bytes -= queued.pending.operation.value_bytes();
+        }
+        ids
+    }
+
+    /// Returns an operation that its round has not applied to the queue, unless it has timed out. Returns whether it has.
+    pub(super) fn put_back(&mut self, id: u64, now: Instant) -> bool {
+        let Some(queued) = self.operations.get_mut(&id).filter(|it| it.pending.deadline > now)
+        else {
+            return false;
+        };
+        queued.swap = None;
+        self.waiting.entry(queued.pending.key.clone()).or_default().insert(id);
+        self.waiting_bytes += queued.pending.operation.value_bytes();
+        true
+    }
+
+    pub(super) fn remove(&mut self, id: u64, cx: &mut Context<'_>) -> Option<PendingOperation> {
+        let QueuedOperation { pending, swap } = self.operations.remove(&id)?;
+        cx.clear_timer(pending.deadline, Timer::Operation(id));
+        if swap.is_none() {
+            if let Some(waiting) = self.waiting.get_mut(&pending.key) {
+                waiting.remove(&id);
+            }
+            self.waiting_bytes -= pending.operation.value_bytes();
+        }
+        Some(pending)
+    }
+
+    /// Removes the queue of a key whose round has ended, and returns its operations.
+    pub(super) fn close(&mut self, key: &Key, cx: &mut Context<'_>) -> Vec<PendingOperation> {
+        let ids = self.waiting.remove(key).unwrap_or_default();
+        ids.into_iter().filter_map(|id| self.remove(id, cx)).collect()
+    }
+
+    /// Checks that exactly the sorted `keys` have a queue, and that each operation waits in one or `is_member` of its swap.
+    pub(super) fn verify(&self, keys: &[&Key], is_member: impl Fn(u64, u64) -> bool) {
+        assert!(self.waiting.keys().eq(keys.iter().copied()), "a queue does not have one round");
+        let waiting = || self.waiting.values().flatten().map(|id| &self.operations[id]);
+        assert!(waiting().all(|it| it.swap.is_none()), "a member of a round is also waiting");
+        let bytes: usize = waiting().map(|it| it.pending.operation.value_bytes()).sum();
+        assert_eq!(bytes, self.waiting_bytes, "the size of the queues is miscounted");
+        let members = self
+            .operations
+            .iter()
+            .filter(|(id, it)| it.swap.is_some_and(|swap| is_member(swap, **id)));
+        assert_eq!(
+            waiting().count() + members.count(),
+            self.len(),
+            "an operation is in no queue or round"
+        );
+    }
+}

@@ -1,0 +1,141 @@
+//! Builds the record that an attempt of a swap writes, and acts on its success.
+
+use std::time::Instant;
+
+use quorate_planted::planted;
+use quorate_quorum::SwapRecord;
+use quorate_record::{Attributes, MAX_REPLACED, NodeId, Record, SiblingSet, Timestamp, Version};
+
+use super::{
+    Proposer,
+    round::Round,
+    swap::{Purpose, RunningSwap, reserve_versions},
+};
+use crate::{
+    PeerRequest,
+    context::Context,
+    request::stored_results::{self, MAX_RESULTS, Results, results_of},
+};
+
+/// Below level 5, a value lists the version that it replaced, and earlier versions up to this age.
+const REPLACED_WITHIN_MS: u64 = 10_000;
+
+/// The write of one attempt.
+#[derive(Debug)]
+pub(super) struct SentRecord {
+    /// The swap's number for this phase.
+    pub(super) phase: u32,
+    pub(super) record: Record,
+    at: Instant,
+    /// The promise that it requests for the next round.
+    next: Option<Version>,
+    /// The voting owners that have made that promise.
+    pub(super) promised_by: Vec<NodeId>,
+}
+
+impl Proposer {
+    /// The request that carries the record of `phase`. All owners get the same one.
+    pub(super) fn write_request(
+        &self,
+        swapping: &mut RunningSwap,
+        phase: u32,
+        record: SwapRecord<Version, Record>,
+        cx: &mut Context<'_>,
+    ) -> PeerRequest {
+        let key = swapping.key.clone();
+        let sent = swapping.sent.take().filter(|sent| sent.phase == phase).unwrap_or_else(|| {
+            let record = stored_form(swapping, record, cx);
+            let asks_ahead = swapping.stores_results
+                && !swapping.has_older_owner
+                && swapping.round().is_some_and(|it| {
+                    self.held_promises.is_worthwhile(&key, &record, it.is_key_reused, cx)
+                });
+            let reserved =
+                asks_ahead.then(|| reserve_versions(cx.limits.round_operations, cx).ok()?);
+            let next = reserved.flatten().map(|(_, last)| last);
+            SentRecord { phase, record, at: cx.now.instant, next, promised_by: Vec::new() }
+        });
+        let SentRecord { record, next, .. } = swapping.sent.insert(sent);
+        match next {
+            Some(next) => {
+                PeerRequest::PutAndPromise { key, record: record.clone(), next: next.timestamp }
+            }
+            None => PeerRequest::Put { key, record: record.clone(), hint_for: None },
+        }
+    }
+
+    /// Keeps the promise for the next round, after a round has succeeded.
+    pub(super) fn round_succeeded(&mut self, swapping: &RunningSwap, cx: &mut Context<'_>) {
+        let results = swapping.round().and_then(|round| round.results.as_ref());
+        let (Some(sent), Some(results)) = (&swapping.sent, results) else { return };
+        let (key, record) = (&swapping.key, &sent.record);
+        cx.note_promise(key, record.version);
+        if let Some(next) = sent.next.filter(|_| swapping.swap.has_majority(&sent.promised_by)) {
+            self.held_promises.insert(key, next, record.clone(), sent.at, cx);
+        }
+        self.erasures.note_round(key, record, stored_results::has_data(results), cx);
+    }
+}
+
+fn stored_form(
+    swapping: &mut RunningSwap,
+    record: SwapRecord<Version, Record>,
+    cx: &Context<'_>,
+) -> Record {
+    let mut attributes = Attributes::default();
+    let (version, content, mut over) = match record {
+        SwapRecord::New { version, over } => {
+            (version, swapping.round().and_then(Round::record).cloned(), over)
+        }
+        // An ordinary record would replace the concurrent values that this majority lacks.
+        SwapRecord::Again { version, found: Some(found) } if found.payload.is_sibling_set() => {
+            let mut set = SiblingSet::from(&found.payload);
+            set.raise_version(version);
+            return set.to_record();
+        }
+        SwapRecord::Again { version, found: Some(found) } => {
+            attributes.name = found.name;
+            (version, Some(found.payload.clone()), found.replaced().collect())
+        }
+        SwapRecord::Again { version, found: None } => (version, None, Vec::new()),
+    };
+    let mut results = match &mut swapping.purpose {
+        Purpose::Round(round) => round.results.as_mut().map(|it| trim_and_encode(it, cx)),
+        Purpose::Settle { .. } => (swapping.stores_results)
+            .then(|| trim_and_encode(&mut results_of(content.as_ref(), cx.epoch.floor), cx)),
+    };
+    let (written, media_type) = content.unwrap_or(Record::tombstone(version)).into_written();
+    let written = Record { version, ..written };
+    attributes.media_type = media_type;
+    planted!(TombstoneWithoutResults, results.take_if(|_| written.is_tombstone()));
+    if let Some(results) = results {
+        return written.with_results(&attributes, &results);
+    }
+    // The owners have neither a record nor a purge horizon. Earlier owners have purged only below the epoch's floor.
+    if over.is_empty() {
+        over.push(Version::buried(cx.epoch.floor));
+    }
+    attributes.over = replaced(version, over);
+    written.with_attributes(&attributes)
+}
+
+/// The age of a result goes by the majority's clock, so that one clock that is ahead does not empty the list.
+fn trim_and_encode(results: &mut Results, cx: &Context<'_>) -> Vec<u8> {
+    let retention_ms = u64::try_from(cx.recent_rounds.retention().as_millis()).unwrap_or(u64::MAX);
+    let oldest_ms = cx.clock().agreed_ms(cx.now).saturating_sub(retention_ms);
+    results
+        .trim(Timestamp::from_wall_ms(oldest_ms), MAX_RESULTS.min(4 * cx.limits.round_operations));
+    stored_results::encode(results)
+}
+
+/// The recent versions that a record replaces, newest first. Only requests that began before the replacement need them.
+fn replaced(version: Version, by: impl IntoIterator<Item = Version>) -> Vec<Version> {
+    let is_recent = |past: &Version| {
+        let age_ms = version.timestamp.wall_ms().saturating_sub(past.timestamp.wall_ms());
+        age_ms <= REPLACED_WITHIN_MS
+    };
+    let mut by = by.into_iter();
+    let latest = by.next();
+    let others = by.take(MAX_REPLACED - 1).take_while(is_recent);
+    latest.into_iter().chain(others).collect()
+}

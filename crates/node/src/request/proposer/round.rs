@@ -1,0 +1,128 @@
+//! A round: the operations of one key that share a run of CASPaxos.
+
+use bytes::Bytes;
+use quorate_quorum::{Condition, Outcome, SwapError, internal::Verdict};
+use quorate_record::{Record, Timestamp, Version};
+
+use crate::{
+    KeyOperation, OperationResult, Refusal,
+    request::{evaluation::Evaluation, stored_results::Results},
+};
+
+/// The operations of a round, and their results in each attempt.
+#[derive(Debug)]
+pub(super) struct Round {
+    /// The ids of the operations, in the order in which they are applied.
+    pub(super) members: Vec<u64>,
+    /// The number of versions that each attempt reserves, which limits the number of members.
+    pub(super) capacity: usize,
+    /// The [`shared_condition`] of the members that the round began with. A replica on which it fails makes no promise.
+    pub(super) condition: Option<Condition<Version>>,
+    /// The number of the latest attempt whose evaluation has begun.
+    pub(super) attempt: Option<u32>,
+    evaluations: Vec<Evaluation>,
+    /// Whether the round ends if another coordinator is using the key.
+    pub(super) gives_way: bool,
+    /// Whether forwarded operations then go back to their senders.
+    pub(super) returns_copies: bool,
+    /// Whether the key has had another round within the last second.
+    pub(super) is_key_reused: bool,
+    /// Whether all members have left. The swap may still wait for the remaining owners.
+    pub(super) has_ended: bool,
+    /// The results that the record of the latest attempt lists; `None` below level 5.
+    pub(super) results: Option<Results>,
+    /// The members that the latest attempt does not apply, and why.
+    pub(super) verdicts: Vec<(u64, Verdict<Timestamp, Bytes>)>,
+    /// The number of evaluations that [`failed_evaluations`](Self::failed_evaluations) has returned.
+    failed: usize,
+}
+
+impl Round {
+    pub(super) const fn new(
+        members: Vec<u64>,
+        capacity: usize,
+        condition: Option<Condition<Version>>,
+    ) -> Self {
+        Self {
+            members,
+            capacity,
+            condition,
+            attempt: None,
+            evaluations: Vec::new(),
+            gives_way: false,
+            returns_copies: false,
+            is_key_reused: false,
+            has_ended: false,
+            results: None,
+            verdicts: Vec::new(),
+            failed: 0,
+        }
+    }
+
+    /// How many operations may still join. Below level 5, none may after the first evaluation, which can turn out to be the one
+    /// that counts.
+    pub(super) fn room(&self) -> usize {
+        if self.attempt.is_none() || self.results.is_some() {
+            self.capacity - self.members.len()
+        } else {
+            0
+        }
+    }
+
+    pub(super) fn add(&mut self, evaluation: Evaluation) {
+        self.evaluations.push(evaluation);
+    }
+
+    /// The evaluations since the last call. Call it when their attempts have failed.
+    pub(super) fn failed_evaluations(&mut self) -> &[Evaluation] {
+        &self.evaluations[std::mem::replace(&mut self.failed, self.evaluations.len())..]
+    }
+
+    /// The record of the last evaluation.
+    pub(super) fn record(&self) -> Option<&Record> {
+        self.evaluations.last()?.record.as_ref()
+    }
+
+    /// Takes the results of the attempt with this version, or else those of the last one.
+    pub(super) fn take_results(
+        &mut self,
+        version: Option<Version>,
+    ) -> Vec<(u64, Result<OperationResult, Refusal>)> {
+        let mut evaluations = self.evaluations.iter_mut();
+        let evaluation =
+            evaluations.rfind(|it| version.is_none_or(|version| it.version == version));
+        std::mem::take(&mut evaluation.expect("only an evaluated attempt succeeds").results)
+    }
+
+    /// Whether a member has written in any attempt.
+    pub(super) fn has_written(&self, id: u64) -> bool {
+        self.evaluations.iter().any(|evaluation| evaluation.written_by(id).is_some())
+    }
+
+    /// The error of one member, and its version if it has taken effect. A member that has written in no attempt is rejected.
+    pub(super) fn error_of(&self, id: u64, failed: SwapError<Version>) -> SwapError<Version> {
+        let named = self.evaluations.iter().find(|it| Some(it.version) == failed.name);
+        let mut error = failed.error;
+        if !self.has_written(id) {
+            error = error.with_outcome(Outcome::Rejected);
+        }
+        SwapError { error, name: named.and_then(|it| it.written_by(id)) }
+    }
+}
+
+/// A condition without which none of the operations changes the key.
+///
+/// It keeps a command such as `DEL` from leaving a promise for a key that never existed. That promise would later be settled with
+/// a tombstone, which watches report as a delete.
+pub(super) fn shared_condition<'a>(
+    mut operations: impl Iterator<Item = &'a KeyOperation> + Clone,
+) -> Option<Condition<Version>> {
+    let first = &operations.clone().next()?.condition;
+    if first.is_some() && operations.clone().all(|other| other.condition == *first) {
+        return first.clone();
+    }
+    operations.all(KeyOperation::needs_value).then_some(Condition::Present)
+}
+
+#[cfg(test)]
+mod tests;

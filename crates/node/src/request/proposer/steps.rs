@@ -1,0 +1,285 @@
+//! The steps of a round: it takes its members from the queue, applies them to the current record, and ends them.
+
+use quorate_planted::planted;
+use quorate_quorum::{
+    PutError, Quorum, ReplicaRecord, SwapError, SwapEvent, SwapOutcome, SwapReceipt,
+    internal::Tickets,
+};
+use quorate_record::{Key, NodeId, Record, Version};
+
+use super::{
+    Proposer, ReadyKey, Return,
+    round::{Round, shared_condition},
+    swap::{Purpose, RunningSwap, is_about_clocks},
+};
+use crate::{
+    Capacity, Evaluated, EvaluationJob, OperationOutcome, OperationResult, Refusal,
+    context::Context,
+    request::{
+        evaluation::{Attempt, Evaluation},
+        forwarder::Preference,
+        pending::{PendingOperation, indeterminate},
+        redis,
+        stored_results::results_of,
+    },
+};
+
+impl Proposer {
+    /// Starts a round with the operations that wait for a key, or removes its queue if there are none.
+    pub(in crate::request) fn start_round(
+        &mut self,
+        ReadyKey { key, expects_more, may_leave }: ReadyKey,
+        preference: &Preference,
+        tickets: &mut Tickets,
+        cx: &mut Context<'_>,
+    ) {
+        if may_leave && self.try_to_leave_rounds(&key, cx) {
+            return;
+        }
+        let (id, limit) = (cx.fresh_id(), cx.limits.round_operations);
+        let members = self.queues.take(&key, limit, id);
+        let Some(deadline) = self.queues.latest_deadline(&members) else {
+            self.queues.close(&key, cx);
+            return;
+        };
+        for member in members.iter().filter(|_| cx.stores_results) {
+            // It may have arrived below level 5.
+            self.queues.get_mut(*member).expect("it is a member").ensure_ticket(tickets);
+        }
+        cx.note_usage(Capacity::RoundOperations, members.len());
+        self.counters.rounds += 1;
+        self.counters.operations += members.len() as u64;
+        let open = self.queues.open(&members).map(|(_, pending)| pending);
+        // An operation that may have taken effect could fail on its own value.
+        let condition = shared_condition(open.clone().map(|it| &it.operation))
+            .filter(|_| !open.clone().any(PendingOperation::is_in_doubt));
+        let gives_way = cx.stores_results
+            && open.clone().all(PendingOperation::can_give_way)
+            && preference.preferred(&key, cx) != cx.id;
+        let from = open.map(PendingOperation::valid_from).next().unwrap_or_default();
+        let held = self.held_promises.take(&key, from, cx);
+        let capacity = if expects_more || held.is_some() { limit } else { members.len() };
+        let mut round = Round::new(members, capacity, condition);
+        round.gives_way = gives_way;
+        round.is_key_reused =
+            expects_more && cx.recent_rounds.active_promise(&key, cx.now.instant).is_some();
+        self.begin_swap(id, key, Purpose::Round(round), held, deadline, cx);
+    }
+
+    /// Closes a round to further operations, and applies its members to the record that the owners have reported.
+    pub(super) fn begin_evaluation(
+        &mut self,
+        id: (u64, u32),
+        swapping: &mut RunningSwap,
+        last: Version,
+        found: Option<ReplicaRecord<Version, Record>>,
+        cx: &mut Context<'_>,
+    ) {
+        let Purpose::Round(round) = &mut swapping.purpose else { return };
+        // Operations with tickets must not join a round that began below level 5.
+        let room = if swapping.stores_results == cx.stores_results { round.room() } else { 0 };
+        let late = self.queues.take(&swapping.key, room, id.0);
+        self.counters.operations += late.len() as u64;
+        round.members.extend(&late);
+        round.attempt = Some(id.1);
+        let record = found.as_ref().map(|found| &found.payload);
+        let results = swapping.stores_results.then(|| results_of(record, cx.epoch.floor));
+        let attempt = Attempt {
+            id,
+            latest: found.as_ref().map(|found| found.version),
+            found: found.filter(|found| found.is_held).map(|found| found.payload),
+            last,
+            capacity: round.capacity,
+            has_pubsub: cx.stores_results,
+            time: cx.unix_time(Quorum::majority(cx.ring.owners())),
+            max_value_bytes: cx.requests.max_value_bytes,
+        };
+        if let Some(deadline) = self.queues.latest_deadline(&late) {
+            // A later attempt must not fail these operations on the condition of the others.
+            round.condition = None;
+            // The owners reported their records before these operations began. Only a successful write shows that the record
+            // was still current afterward.
+            swapping.swap.write_in_any_case();
+            swapping.extend_deadline(deadline);
+        }
+        if let Some(results) = results {
+            self.judge_members(swapping, results, last.timestamp);
+        }
+        self.evaluate(attempt, swapping, cx);
+    }
+
+    /// Applies the members that have not timed out, or passes them to the driver if that may take long.
+    fn evaluate(&mut self, attempt: Attempt, swapping: &mut RunningSwap, cx: &mut Context<'_>) {
+        let Purpose::Round(round) = &swapping.purpose else { return };
+        let now = cx.now.instant;
+        let open = self.queues.open(&round.members).filter(|(id, pending)| {
+            pending.deadline > now && round.verdicts.iter().all(|(judged, _)| judged != id)
+        });
+        let operations = open.map(|(id, pending)| (id, &pending.operation));
+        if redis::is_quick(
+            operations.clone().filter_map(|(_, it)| it.redis()),
+            attempt.found.as_ref(),
+        ) {
+            let evaluation = attempt.evaluate(operations, None);
+            return self.end_evaluation(attempt.id.1, evaluation, swapping, cx);
+        }
+        let operations = operations.map(|(id, operation)| (id, operation.clone())).collect();
+        let deadline = self.queues.latest_deadline(&round.members).unwrap_or(now);
+        cx.evaluate(EvaluationJob::new(attempt, operations, deadline, cx.clock()));
+    }
+
+    /// Continues a round with the result of its job.
+    pub(crate) fn evaluated(&mut self, evaluated: Evaluated, cx: &mut Context<'_>) {
+        let Evaluated { attempt, evaluation } = evaluated;
+        let (id, number) = attempt.id;
+        let Some(mut swapping) = self.swaps.remove(&id) else { return };
+        if matches!(&swapping.purpose, Purpose::Round(round) if round.attempt == Some(number)) {
+            // A member that has timed out meanwhile was reported to have no effect.
+            let mut is_outdated = evaluation.results.iter().any(|(member, result)| {
+                result.as_ref().is_ok_and(|it| it.written().is_some())
+                    && self.queues.get(*member).is_none()
+            });
+            planted!(TimedOutOperationStored, is_outdated = false);
+            if is_outdated {
+                self.evaluate(attempt, &mut swapping, cx);
+            } else {
+                self.end_evaluation(number, evaluation, &mut swapping, cx);
+            }
+        }
+        self.run_swap(id, swapping, cx);
+    }
+
+    fn end_evaluation(
+        &mut self,
+        attempt: u32,
+        evaluation: Evaluation,
+        swapping: &mut RunningSwap,
+        cx: &mut Context<'_>,
+    ) {
+        let Purpose::Round(round) = &mut swapping.purpose else { return };
+        let is_changed = evaluation.record.is_some();
+        planted!(
+            RepliedBeforeDurable,
+            if is_changed {
+                self.end_decided(evaluation.results.clone(), (&[], 0, 0), cx)
+            }
+        );
+        planted!(
+            ReadOnlyRoundUnsettled,
+            if !is_changed {
+                self.end_decided(evaluation.results.clone(), (&[], 0, 0), cx)
+            }
+        );
+        self.list_results(round, &evaluation);
+        round.add(evaluation);
+        swapping.swap.handle(SwapEvent::Evaluated { round: attempt, is_changed }, cx.now.instant);
+    }
+
+    /// Ends the members of a round or returns them to the queue, and makes the key ready for its next round.
+    pub(super) fn end_round(
+        &mut self,
+        swapping: &mut RunningSwap,
+        result: Result<SwapReceipt<NodeId, Version, Record>, SwapError<Version>>,
+        cx: &mut Context<'_>,
+    ) {
+        if result.is_err() {
+            self.note_failed_attempts(swapping);
+        }
+        let Purpose::Round(round) = &mut swapping.purpose else { return };
+        let members = std::mem::take(&mut round.members);
+        round.has_ended = true;
+        let is_plain = result.is_ok() && self.queues.open(&members).all(|(_, it)| it.is_plain());
+        let has_applied_all = round.verdicts.is_empty();
+        match result {
+            Ok(SwapReceipt { outcome, acks, needed, n }) => {
+                let results = match outcome {
+                    SwapOutcome::Written { name } => round.take_results(Some(name)),
+                    SwapOutcome::Read(found) => {
+                        // Writing a sibling set again does not replace an earlier attempt, so that may still appear.
+                        if found.is_some_and(|found| found.payload.is_sibling_set()) {
+                            let open = self.queues.open(&members);
+                            let lost =
+                                open.filter(|(id, it)| round.has_written(*id) || it.is_in_doubt());
+                            for id in lost.map(|(id, _)| id).collect::<Vec<_>>() {
+                                self.end(id, Ok(indeterminate(None, cx)), cx);
+                            }
+                        }
+                        round.take_results(None)
+                    }
+                    SwapOutcome::Refused(found) => {
+                        let current =
+                            found.and_then(|found| found.name.map(|_| found.payload.name()));
+                        let now_ms = cx.clock().unix_ms(cx.now);
+                        let result = |(id, it): (u64, &PendingOperation)| {
+                            (id, Ok(it.operation.result_without_promise(current, now_ms)))
+                        };
+                        self.queues.open(&members).map(result).collect()
+                    }
+                };
+                self.end_decided(results, (&acks, needed, n), cx);
+                self.end_by_verdicts(round, (&acks, needed, n), cx);
+                // The remaining members need a later version, or they or the evaluation had run out of time.
+                self.requeue(members, cx);
+            }
+            Err(error) if round.gives_way && !matches!(error.error, PutError::TimedOut { .. }) => {
+                if let Some(why) = swapping.reason.as_ref().filter(|why| is_about_clocks(why)) {
+                    for id in &members {
+                        if let Some(pending) = self.queues.get_mut(*id) {
+                            pending.retry.clock_refusal = Some(why.clone());
+                        }
+                    }
+                }
+                self.requeue(members, cx);
+                self.give_way(&swapping.key, round.returns_copies, cx);
+            }
+            Err(error) => {
+                for id in members {
+                    self.end(id, Ok(swapping.failure_of(id, error)), cx);
+                }
+            }
+        }
+        let key = swapping.key.clone();
+        if !is_plain {
+            cx.recent_rounds.note_update(&key, cx.now.instant);
+        }
+        self.ready.push_back(ReadyKey {
+            key,
+            expects_more: true,
+            may_leave: is_plain && has_applied_all,
+        });
+    }
+
+    fn requeue(&mut self, members: Vec<u64>, cx: &mut Context<'_>) {
+        for id in members {
+            if !self.queues.put_back(id, cx.now.instant) {
+                self.end(id, Err(Refusal::Overloaded), cx);
+            }
+        }
+    }
+
+    /// Returns the waiting operations that can go to the preferred coordinator. With `returns_copies`, that includes those of peers.
+    fn give_way(&mut self, key: &Key, returns_copies: bool, cx: &mut Context<'_>) {
+        let why = |(id, it): (u64, &PendingOperation)| match it.client_request() {
+            Some(_) => it.can_give_way().then_some((id, Return::GaveWay)),
+            None => (returns_copies && it.is_retryable())
+                .then_some((id, Return::Undecided(Some(Refusal::NotOwner)))),
+        };
+        for (id, why) in self.queues.waiting_for(key).filter_map(why).collect::<Vec<_>>() {
+            self.give_back(id, why, cx);
+        }
+    }
+
+    /// Ends operations with the results that this majority has decided.
+    pub(super) fn end_decided(
+        &mut self,
+        results: Vec<(u64, Result<OperationResult, Refusal>)>,
+        (acks, needed, n): (&[NodeId], usize, usize),
+        cx: &mut Context<'_>,
+    ) {
+        for (id, result) in results {
+            let decided =
+                |result| OperationOutcome::Decided { result, acks: acks.to_vec(), needed, n };
+            self.end(id, result.map(decided), cx);
+        }
+    }
+}

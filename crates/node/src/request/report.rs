@@ -1,0 +1,56 @@
+//! The events of client requests that concern other parts of the node.
+
+use std::{
+    collections::VecDeque,
+    time::{Duration, Instant},
+};
+
+use quorate_record::{Hint, Key, NodeId};
+
+use crate::{
+    Reply,
+    context::{Context, HintWaiter},
+};
+
+/// An event for other parts. The node polls these after each call of the coordinator.
+#[derive(Debug, PartialEq)]
+pub(crate) enum Report {
+    /// A request no longer counts as running.
+    Left,
+    /// A request has succeeded after this time, not counting the distance to its replicas.
+    Succeeded { took: Duration },
+    /// A request has timed out.
+    TimedOut,
+    /// The response to a request that was sent to a peer at this time is overdue.
+    Overdue { peer: NodeId, sent: Instant },
+    /// An attempt to settle a key has ended.
+    Settled { key: Key, is_success: bool },
+    /// A hint must be stored for a replica that did not respond.
+    KeepHint { hint: Hint, waiter: HintWaiter },
+}
+
+/// The reports of one part of the coordinator that the node has not polled yet.
+#[derive(Debug, Default)]
+pub(super) struct Reports(VecDeque<Report>);
+
+impl Reports {
+    pub(super) fn push(&mut self, report: Report) {
+        self.0.push_back(report);
+    }
+
+    pub(super) fn poll(&mut self) -> Option<Report> {
+        self.0.pop_front()
+    }
+
+    /// Replies to an admitted request.
+    pub(super) fn reply(&mut self, request: u64, reply: impl Into<Reply>, cx: &mut Context<'_>) {
+        self.push(Report::Left);
+        cx.reply(request, reply);
+    }
+
+    /// Reports the peers of these pending calls as overdue. Reads contact them last until they respond again.
+    pub(super) fn overdue(&mut self, calls: &[u64], cx: &Context<'_>) {
+        let unanswered = calls.iter().filter_map(|&call| cx.unanswered(call));
+        self.0.extend(unanswered.map(|(peer, sent)| Report::Overdue { peer, sent }));
+    }
+}
