@@ -105,7 +105,7 @@ pub fn scaling_table() -> String {
 }
 
 /// A cluster with constant delays, and no clients.
-fn quiet_world(nodes: usize, has_anti_entropy: bool) -> World {
+pub(crate) fn quiet_world(nodes: usize, has_anti_entropy: bool) -> World {
     let mut node = NodeOptions::default();
     node.anti_entropy_interval.take_if(|_| !has_anti_entropy);
     let mut world = World::before_start(WorldOptions {

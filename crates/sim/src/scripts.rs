@@ -14,6 +14,8 @@ pub(crate) mod rounds;
 pub(crate) mod siblings;
 pub(crate) mod space;
 pub(crate) mod suspensions;
+#[cfg(test)]
+mod transcripts;
 pub(crate) mod votes;
 
 use std::time::Duration;
