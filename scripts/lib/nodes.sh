@@ -60,6 +60,7 @@ show() {
     addr=$(addr_of "$3")
     response=$(with_receipt=true http "$method" "$addr" "$4" "${5-}")
     status=${response%%$'\n'*}
+    # shellcheck disable=SC2016 # the quotes are part of the printed command
     printf '  $ curl -X %s %s%s    # %s\n    %s\n' "$method" "${5:+--data-binary '$5' }" "'http://$addr$4'" "$3" "$status"
     [[ ${status%% *} == "$expected" ]] || fail "$method $4 returned ${status%% *}, not $expected"
     if [[ $expected == 200 ]]; then say "    ${response#*$'\n'}"; fi
