@@ -9,14 +9,15 @@ mod copy;
 mod error;
 mod export;
 mod follow;
+mod identity;
 mod migration;
 mod report;
 mod scope;
 mod server;
 mod verify;
 
+use self::clock::ClusterClock;
 pub use self::{
-    clock::ClusterClock,
     error::MigrationError,
     export::Target,
     migration::{Migration, Mode},

@@ -59,3 +59,12 @@ fn a_key_that_does_not_fit_is_named_and_the_others_are_copied() {
     );
     target.node("n1").redis().expect("EXISTS small large", ":1");
 }
+
+#[test]
+fn the_clusters_own_address_is_rejected() {
+    let cluster = cluster_of(1).start();
+    for command in [&["import"][..], &["import", "--verify"], &["export"]] {
+        let copied = copy(command, &cluster, &cluster);
+        assert!(copied.code == Some(1) && copied.stderr.contains("itself"), "{}", copied.stderr);
+    }
+}

@@ -12,7 +12,7 @@ pub(super) const MAX_SKEW_MS: u64 = 3_000;
 /// The error of [`ClusterClock::now_ms`] that decisions allow for.
 pub(super) const MARGIN_MS: u64 = 1_000;
 /// The error of adding the replies to `TIME` and `PTTL`, which run one after the other.
-const SUM_ERROR_MS: u64 = 100;
+pub(super) const SUM_ERROR_MS: u64 = 100;
 
 #[expect(clippy::disallowed_methods, reason = "a migration runs in real time")]
 pub(super) fn now() -> Instant {
@@ -21,7 +21,7 @@ pub(super) fn now() -> Instant {
 
 /// A reading of the cluster's clock, which the monotonic clock carries forward.
 #[derive(Clone, Copy, Debug)]
-pub struct ClusterClock {
+pub(super) struct ClusterClock {
     unix_ms: u64,
     read_at: Instant,
 }
@@ -33,10 +33,7 @@ impl ClusterClock {
     }
 
     /// Takes the time from a response, to half a second. This writes nothing.
-    ///
-    /// # Errors
-    /// [`TransferError`] if no node responds.
-    pub async fn read(client: &Client) -> Result<Self, TransferError> {
+    pub(super) async fn read(client: &Client) -> Result<Self, TransferError> {
         let date = patiently(|| response_date(client)).await;
         let date = date.map_err(|source| failed("read", &"the cluster's time", source))?;
         let seconds = date.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();

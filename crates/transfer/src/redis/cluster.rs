@@ -1,11 +1,13 @@
 //! The cluster's side of a migration: reading and writing keys, and knowing which values are imported ones.
 
+mod content;
 mod decision;
 mod earlier;
 mod listing;
 mod marker;
 mod markers;
 mod state;
+mod turn;
 mod writer;
 
 pub(super) use self::{
@@ -13,6 +15,7 @@ pub(super) use self::{
     listing::Listing,
     markers::Markers,
     state::read_currents,
+    turn::{Lease, Turn},
     writer::{Job, Writer},
 };
 

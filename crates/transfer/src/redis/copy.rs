@@ -7,6 +7,7 @@ use tokio::time::sleep;
 use super::{
     Event, Migration, Mode,
     error::{MigrationError, Result},
+    identity::ensure_distinct,
     migration::Destination,
     server::{advice::findings, source::Source},
 };
@@ -23,6 +24,7 @@ impl Migration<'_> {
     /// [`MigrationError`] if either store fails. Keys that cannot be copied are only reported.
     pub async fn copy(&mut self, mode: Mode) -> Result<()> {
         let mut source = self.open_source()?;
+        ensure_distinct(&self.client, &mut source.server).await?;
         let mut to = self.open_destination(Some(mode)).await?;
         if mode.dry_run {
             findings(&mut source.server)?

@@ -1,5 +1,6 @@
 //! `export`: writes entries to a server with `RESTORE`, and stops before that server would evict a key.
 
+use quorate_client::Client;
 use quorate_redis::{
     Database, Value,
     internal::{element_count, to_dump},
@@ -10,6 +11,7 @@ use super::{
     ClusterClock, Event, RedisUrl, RemoteKey, Scope, Totals,
     clock::MAX_SKEW_MS,
     error::{MigrationError, Result},
+    identity::ensure_distinct,
     report::Report,
     server::{Server, error_code, error_text, is_unavailable, message, refused, time_ms},
 };
@@ -45,15 +47,17 @@ impl<'a> Target<'a> {
     /// Connects, and waits while the server loads its data.
     ///
     /// # Errors
-    /// [`MigrationError`] if the server cannot be used.
-    pub fn open(
+    /// [`MigrationError`] if the cluster or the server cannot be used.
+    pub async fn open(
+        client: &Client,
         url: &RedisUrl,
         scope: Scope,
-        clock: ClusterClock,
         observer: impl FnMut(Event<'_>) + 'a,
     ) -> Result<Self> {
         let mut report = Report::new(observer);
         let mut server = Server::open(url, &mut report)?;
+        ensure_distinct(client, &mut server).await?;
+        let clock = ClusterClock::read(client).await?;
         let (sent_ms, time) = (clock.now_ms(), server.call("TIME", &[])?);
         let skew = |ms: u64| ms.cast_signed() - ms.clamp(sent_ms, clock.now_ms()).cast_signed();
         let skew_ms =

@@ -3,22 +3,23 @@
 //! Tracking starts before the pass, and each key is read after its report. One loop does all reads and writes in turn, so
 //! an older value never replaces a newer one.
 
+mod pacer;
+mod sample;
 mod seen;
-mod turn;
 
 use std::{
-    sync::OnceLock,
+    sync::{Arc, OnceLock},
     time::{Duration, Instant},
 };
 
 use bytes::Bytes;
 use tokio::time::sleep;
 
-use self::{seen::Seen, turn::Turn};
+use self::{pacer::Pacer, sample::Sample, seen::Seen};
 use super::{
     ClusterClock, Event, Migration, RemoteKey,
     clock::now,
-    cluster::Listing,
+    cluster::{Listing, Turn},
     error::Result,
     migration::Destination,
     server::{
@@ -45,6 +46,8 @@ struct Session<'a, 'b> {
     source: Source,
     tracker: Tracker,
     seen: Seen,
+    pacer: Pacer,
+    sample: Sample,
     /// The cluster's keys that have not been looked up in Redis, which finds deletes that had no report.
     sweep: Option<Listing>,
     /// The keys of Redis that have not been copied.
@@ -61,25 +64,33 @@ impl Migration<'_> {
     pub async fn follow(&mut self, stop: &OnceLock<Instant>) -> Result<()> {
         let mut connections = Ok(self.connect()?);
         let mut to = self.open_destination(None).await?;
-        let turn = Turn::take(self, &to).await?;
+        let (client, probe) =
+            (Arc::clone(&self.client), to.probe.expect("only a dry run has no probe"));
+        let turn = Turn::take(&client, &self.url, &self.scope, probe.started).await?;
+        to.writer.lease = turn.lease();
         let (mut final_retries, mut last_cause) = (0..FINAL_RETRIES, String::new());
         loop {
             let error = match connections {
                 Ok((source, tracker)) => {
                     last_cause.clear();
-                    let seen = Seen::new();
                     let session = Session {
                         migration: self,
                         to: &mut to,
                         source,
                         tracker,
-                        seen,
+                        seen: Seen::new(),
+                        pacer: Pacer::default(),
+                        sample: Sample::default(),
                         sweep: None,
                         scan: None,
                     };
-                    match session.run(stop, &turn).await {
-                        Ok(()) => return Ok(()),
-                        Err(error) => error,
+                    tokio::select! {
+                        biased;
+                        error = turn.keep(&client) => error,
+                        outcome = session.run(stop, &turn) => match outcome {
+                            Ok(()) => return Ok(()),
+                            Err(error) => error,
+                        },
                     }
                 }
                 Err(error) => error,
@@ -104,7 +115,8 @@ impl Migration<'_> {
         if !source.server.has_info() {
             self.report.warn("Redis does not allow INFO, so a SWAPDB would go unnoticed");
         }
-        Ok((source, Tracker::start(&self.url)?))
+        let tracker = Tracker::start(&source.server)?;
+        Ok((source, tracker))
     }
 }
 
@@ -112,7 +124,7 @@ impl Session<'_, '_> {
     async fn run(mut self, stop: &OnceLock<Instant>, turn: &Turn) -> Result<()> {
         self.start_pass(true)?;
         let (mut checked_at, mut clock_read_at) = (now(), now());
-        let (mut applied_until, mut is_in_step) = (None, false);
+        let mut is_in_step = false;
         loop {
             let changes = self.tracker.take()?;
             if changes.has_flush {
@@ -123,26 +135,30 @@ impl Session<'_, '_> {
                 self.start_pass(needs_scan)?;
                 is_in_step = false;
             }
-            let is_idle = changes.names.is_empty();
-            let names: Vec<_> = changes.names.into_iter().collect();
+            if stop.get().is_some() {
+                self.pacer.end_pauses();
+            }
+            let names = self.pacer.due(changes.names, changes.complete_until, now());
             for names in names.chunks(NAMES_AT_ONCE) {
                 self.apply_changes(names).await?;
             }
-            applied_until = applied_until.max(changes.complete_until);
+            let applied_until = self.pacer.complete_until();
             if !self.continue_pass().await? {
                 if !std::mem::replace(&mut is_in_step, true) {
+                    self.migration.warn_of_near_misses();
                     self.notice("all keys are copied; following changes until SIGINT or SIGTERM");
                 }
                 if stop.get().is_some_and(|stopped| applied_until >= Some(*stopped)) {
+                    self.compare_sample().await?;
+                    turn.check(&self.migration.client).await?;
                     return self.source.check();
                 }
-                if is_idle {
+                if names.is_empty() {
                     sleep(IDLE_PAUSE).await;
                 }
             }
             if now() - checked_at >= CHECK_INTERVAL {
                 self.source.check()?;
-                turn.check(&self.migration.client).await?;
                 checked_at = now();
             }
             if now() - clock_read_at >= CLOCK_INTERVAL {
@@ -153,6 +169,17 @@ impl Session<'_, '_> {
             let lag = applied_until.filter(|_| is_in_step).map(|until| now() - until);
             self.migration.report.emit(Event::Lag(lag, self.migration.report.totals));
         }
+    }
+
+    async fn compare_sample(&mut self) -> Result<()> {
+        let differing = self.migration.report.totals.differing;
+        self.copy(&self.sample.keys()).await?;
+        if self.sample.is_partial && self.migration.report.totals.differing > differing {
+            self.migration
+                .report
+                .warn("clients may have changed more keys in Quorate; --verify lists them");
+        }
+        Ok(())
     }
 
     fn notice(&mut self, text: &str) {
@@ -220,6 +247,9 @@ impl Session<'_, '_> {
                 if !matches!(reading, Ok(None)) {
                     self.seen.insert(key);
                 }
+                let bytes = reading.iter().flatten().next().map(|it| it.value.bytes.len());
+                self.pacer.note_read(&key.name, bytes.unwrap_or(0), now());
+                self.sample.note(key, bytes);
                 self.seen.may_contain(key)
             });
             self.migration.write(self.to, readings).await?;

@@ -7,7 +7,7 @@ use quorate_record::Timestamp;
 
 use super::{
     ClusterClock, Event, RedisUrl, RemoteKey, Scope, Totals,
-    cluster::{Job, Markers, Policy, Verdict, Wanted, Writer},
+    cluster::{Job, Lease, Markers, Policy, Verdict, Wanted, Writer},
     error::{MigrationError, Result},
     report::Report,
     server::source::{Reading, Source},
@@ -98,12 +98,13 @@ impl<'a> Migration<'a> {
                 started: probe.map_or(Timestamp::from_bits(u64::MAX), |probe| probe.started),
             },
         };
-        let mut markers = Markers::open(&client, self.url.source_id()).await?;
+        let mut markers = Markers::open(&client).await?;
         for (_, selection) in self.scope.selections() {
             markers.forget_if_emptied(selection, is_dry_run).await?;
         }
         let limits = Limits::new(Arc::clone(&client));
-        let writer = Writer { client, markers: Arc::new(markers), clock, policy, is_dry_run };
+        let (markers, url, lease) = (Arc::new(markers), self.url.clone(), Lease::default());
+        let writer = Writer { client, markers, url, lease, clock, policy, is_dry_run };
         Ok(Destination { writer, limits, probe, is_following: mode.is_none() })
     }
 
@@ -115,6 +116,16 @@ impl<'a> Migration<'a> {
             totals.near_misses += u64::from(scope.is_near_miss(&key));
         }
         keys
+    }
+
+    /// Warns if a scan has left out keys with the prefix.
+    pub(super) fn warn_of_near_misses(&mut self) {
+        let count = self.report.totals.near_misses;
+        if count > 0 {
+            self.report.warn(&format!(
+                "{count} keys with this prefix are in other databases, and are left out; select a database with --db"
+            ));
+        }
     }
 
     /// Converts what was read into a job. Returns `None` for a key that cannot be copied, and reports it.
@@ -190,7 +201,7 @@ impl<'a> Migration<'a> {
             Verdict::Absent => {}
             Verdict::Foreign => report.warn(
                 "the cluster keeps keys that this server lacks, because they were imported from a file, from another \
-                 address or by an earlier release; --verify lists them",
+                 address or database, or by an earlier release; --verify lists them",
             ),
             Verdict::WrittenByClient => return report.differs(key, Outcome::Kept, "a client has written it in Quorate"),
             Verdict::DeletedByClient => {

@@ -36,6 +36,7 @@ pub(super) struct Server {
     run_id: Option<String>,
     /// Whether `INFO` is allowed.
     has_info: bool,
+    pub(super) is_quorate: bool,
 }
 
 impl Server {
@@ -48,10 +49,18 @@ impl Server {
             }
             sleep(PAUSE);
         }
-        let mut server =
-            Self { url: url.clone(), connection, database: Some(0), run_id: None, has_info: true };
+        let mut server = Self {
+            url: url.clone(),
+            connection,
+            database: Some(0),
+            run_id: None,
+            has_info: true,
+            is_quorate: false,
+        };
         let info = server.info(&["server"])?;
         server.has_info = info.is_some();
+        server.is_quorate =
+            info.as_ref().is_some_and(|info| info.text("server_name") == Some("quorate"));
         server.run_id = info.and_then(|info| info.text("run_id").map(str::to_owned));
         Ok(server)
     }
@@ -140,12 +149,16 @@ impl Server {
         self.connection.pipeline(commands)
     }
 
+    /// Whether the server has closed the connection, but is still running. The session can continue then.
+    fn has_disconnected(&mut self) -> bool {
+        self.connection.call(&cmd("PING")).is_err() && self.resume().is_some()
+    }
+
     /// Connects again, provided that it is the same process. Another one has other data, and other `SCAN` cursors.
     fn resume(&mut self) -> Option<()> {
         let run_id = self.run_id.as_deref()?;
         let mut connection = Connection::open(&self.url).ok()?;
-        let info = Info::from_replies(&[connection.call(&command("INFO", &[b"server"])).ok()?])?;
-        (info.text("run_id")? == run_id)
+        (connection.run_id().ok()?? == run_id)
             .then(|| (self.connection, self.database) = (connection, Some(0)))
     }
 }
@@ -204,6 +217,12 @@ fn number(reply: &Value) -> Option<u64> {
         Value::BulkString(text) => str::from_utf8(text).ok()?.parse().ok(),
         _ => None,
     }
+}
+
+/// Whether a reply to `HELLO 2` is that of a replica.
+fn says_replica(hello: &Value) -> bool {
+    let role = ["role", "replica"].map(|word| Value::BulkString(word.into()));
+    hello.as_sequence().is_some_and(|fields| fields.chunks(2).any(|field| field == role))
 }
 
 /// The reply to `TIME`, in milliseconds.

@@ -5,8 +5,9 @@ use super::{
     clock::{MARGIN_MS, MAX_SKEW_MS},
     cluster::{Job, Listing, read_currents},
     error::Result,
+    identity::ensure_distinct,
 };
-use crate::decision::Outcome;
+use crate::{decision::Outcome, ledger};
 
 impl Migration<'_> {
     /// Reports each key that is missing on one side, or has another value, type or expiry. Equal keys count as kept.
@@ -15,6 +16,7 @@ impl Migration<'_> {
     /// [`MigrationError`](super::MigrationError) if either store fails.
     pub async fn verify(&mut self) -> Result<()> {
         let mut source = self.open_source()?;
+        ensure_distinct(&self.client, &mut source.server).await?;
         let clock = ClusterClock::read(&self.client).await?;
         let mut scan = source.start_scan()?;
         while let Some(keys) = source.scan(&mut scan)? {
@@ -25,10 +27,13 @@ impl Migration<'_> {
                 self.compare(jobs, clock).await?;
             }
         }
+        self.warn_of_near_misses();
         let mut listing = Listing::of(self.scope.selections().map(|(_, selection)| selection));
         while let Some(keys) = listing.next(&self.client).await? {
             let (remotes, keys): (Vec<RemoteKey>, Vec<_>) = keys
                 .into_iter()
+                // Nodes of release 0.1.0 list the keys of imports too.
+                .filter(|key| !key.as_bytes().starts_with(ledger::PREFIX.as_bytes()))
                 .filter_map(|key| Some((self.scope.remote_key(&key)?, key)))
                 .unzip();
             let found = source.exist(&remotes)?.into_iter().zip(remotes).zip(keys);

@@ -1,8 +1,8 @@
 //! Passwords, restricted users and TLS.
 
-use std::fs;
+use std::{fs, process::Command};
 
-use quorate_tests::free_ports;
+use quorate_tests::{free_ports, skip};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
 
 use super::server::{Redis, assert_has, pair, quorate, quorate_with};
@@ -95,5 +95,27 @@ fn a_self_signed_certificate_is_accepted_if_it_is_trusted_and_names_no_other_hos
         let import = format!("import rediss://{host}:{port}");
         let output = quorate_with(&cluster, &import, &[("SSL_CERT_FILE", &path(trusted))], code);
         assert_eq!(output.contains("certificate"), code == 1, "{output}");
+    }
+}
+
+#[test]
+fn a_certificate_without_extensions_is_accepted_only_if_it_is_trusted() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name).display().to_string();
+    fs::write(path("key"), KeyPair::generate().unwrap().serialize_pem()).unwrap();
+    let script = "for name in own other; do \
+                  openssl req -new -key key -subj /CN=$name | openssl x509 -req -signkey key -out $name; done";
+    let output = Command::new("sh").args(["-ec", script]).current_dir(&directory).output();
+    if !output.unwrap().status.success() {
+        return skip("openssl is not installed");
+    }
+    let (port, own, key) = (free_ports(1)[0], path("own"), path("key"));
+    let options = format!(
+        "--tls-port {port} --tls-auth-clients no --tls-cert-file {own} --tls-key-file {key}"
+    );
+    let Some((_redis, cluster)) = pair(&options) else { return };
+    let import = format!("import rediss://127.0.0.1:{port}");
+    for (trusted, code) in [("own", 0), ("other", 1)] {
+        quorate_with(&cluster, &import, &[("SSL_CERT_FILE", &path(trusted))], code);
     }
 }

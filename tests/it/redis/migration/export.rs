@@ -32,3 +32,11 @@ fn an_export_stops_before_the_server_evicts_and_reports_a_full_server_once() {
     redis.connect().expect("CONFIG SET maxmemory-policy noeviction", "+OK");
     assert_eq!(quorate(&cluster, &export, 1).matches("OOM").count(), 1);
 }
+
+#[test]
+fn a_comparison_after_an_export_ignores_the_order_of_fields() {
+    let Some((redis, cluster)) = pair("--hash-max-ziplist-entries 0") else { return };
+    cluster.node("n1").redis().expect("HSET user a 1 b 2 c 3 d 4 e 5 f 6 g 7 h 8", ":8");
+    quorate(&cluster, &format!("export {}", redis.url()), 0);
+    quorate(&cluster, &format!("import --verify {}", redis.url()), 0);
+}

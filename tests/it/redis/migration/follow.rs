@@ -162,3 +162,78 @@ fn killing_the_command_or_a_node_during_writes_leaves_no_difference() {
     follower.stop(0);
     quorate(&cluster, &format!("import --verify {}", redis.url()), 0);
 }
+
+#[test]
+fn a_key_is_deleted_only_by_a_follower_of_the_database_that_it_came_from() {
+    let Some((redis, cluster)) = pair("") else { return };
+    let (mut app, mut client) = (redis.connect(), cluster.node("n1").redis());
+    app.expect("SET zero 1; SELECT 1; SET one 1; SELECT 2; MSET two 1 logout 1", "+OK");
+    quorate(&cluster, &format!("import {}/1 --db 0", redis.url()), 0);
+    assert_has(&Follower::start(&cluster, &format!("{}/0", redis.url())).stop(0), &["or database"]);
+    client.expect("KEYS *", "*2 $one $zero");
+
+    quorate(&cluster, &format!("import {}/2", redis.url()), 0);
+    quorate(&cluster, "delete --prefix  --yes", 0);
+    app.expect("DEL logout", ":1");
+    Follower::start(&cluster, &redis.url()).stop(0);
+    client.expect("SELECT 2; KEYS *", "*1 $two");
+}
+
+#[test]
+fn a_follower_fails_if_the_cluster_has_lost_its_keys_or_their_markers() {
+    let Some((redis, cluster)) = pair("") else { return };
+    let (mut app, mut client) = (redis.connect(), cluster.node("n1").redis());
+    app.expect("MSET a 1 b 1", "+OK");
+    let follower = Follower::start(&cluster, &redis.url());
+    client.expect("FLUSHALL", "+OK");
+    assert_has(&follower.stop(1), &["cannot copy a", "cannot copy b"]);
+
+    let follower = Follower::start(&cluster, &redis.url());
+    quorate(&cluster, "delete --prefix quorate-import/ --yes", 0);
+    assert_has(&follower.exit(1), &["markers"]);
+
+    let follower = Follower::start(&cluster, &redis.url());
+    app.expect("DEL a", ":1");
+    assert_has(&follower.stop(1), &["cannot copy a"]);
+}
+
+#[test]
+fn keys_in_a_database_that_is_not_covered_are_reported() {
+    let Some((redis, cluster)) = pair("") else { return };
+    let mut app = redis.connect();
+    app.expect("ACL SETUSER limited on >pw ~* &* +@all -select", "+OK");
+    let follower = Follower::start(&cluster, &format!("redis://limited:pw@{}", redis.addr));
+    app.expect("SELECT 1; SET job 1", "+OK");
+    assert_has(&follower.exit(1), &["SELECT 1"]);
+    let verify = format!("import --verify --prefix job {}", redis.url());
+    assert_has(&quorate(&cluster, &verify, 0), &["warning: 1 keys with this prefix"]);
+}
+
+#[test]
+fn behind_a_load_balancer_changes_come_from_the_server_that_is_read() {
+    let Some((redis, cluster)) = pair("") else { return };
+    let (other, relay) = (Redis::start("").unwrap(), Relay::start());
+    relay.rotate_among(vec![redis.addr, other.addr]);
+    let follower = Follower::start(&cluster, &format!("redis://{}", relay.addr()));
+    let is_read = |it: &&Redis| it.info("cmdstat_scan").is_some();
+    [&redis, &other].into_iter().find(is_read).unwrap().connect().expect("SET key 1", "+OK");
+    follower.stop(0);
+    cluster.node("n1").redis().expect("GET key", "$1");
+}
+
+#[test]
+fn a_follower_has_not_caught_up_while_a_script_holds_changes_back() {
+    let Some((redis, cluster)) = pair("--lua-time-limit 10") else { return };
+    redis.connect().expect("ACL SETUSER limited on >pw ~* &* +@all -info -ping", "+OK");
+    let follower = Follower::start(&cluster, &format!("redis://limited:pw@{}/0", redis.addr));
+    let script = "redis.call('SET', 'key', 1) local start = redis.call('TIME')[1] \
+                  while redis.call('TIME')[1] - start < 2 do end";
+    thread::scope(|scope| {
+        scope.spawn(|| redis.repeat(1, script));
+        eventually("the script has started", PATIENCE, || {
+            redis.connect().run("GET key").to_string() != "nil"
+        });
+        follower.stop(0);
+    });
+    cluster.node("n1").redis().expect("GET key", "$1");
+}

@@ -78,3 +78,12 @@ fn a_server_that_accepts_every_select_is_copied_once() {
     cluster.node("n1").redis().expect("SELECT 1; SET other 1", "+OK");
     assert_has(&quorate(&cluster, &format!("export {}", redis.url()), 1), &["single key space"]);
 }
+
+#[test]
+fn a_value_above_the_output_limit_is_named_and_the_others_are_copied() {
+    let Some((redis, cluster)) = pair("--rdbcompression no") else { return };
+    redis.repeat(40, "redis.call('SETRANGE', i, i == 7 and 900000 or 10000, 'x')");
+    redis.connect().call(&["CONFIG", "SET", "client-output-buffer-limit", "normal 100kb 0 0"]);
+    let output = quorate(&cluster, &format!("import {}", redis.url()), 1);
+    assert_has(&output, &["39 created", "cannot copy 7", "client-output-buffer-limit"]);
+}

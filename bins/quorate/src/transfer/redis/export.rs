@@ -9,7 +9,7 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use quorate_transfer::{
     Entry,
-    internal::{ClusterClock, MigrationError, Target},
+    internal::{MigrationError, Target},
 };
 
 use super::{Remote, screen::screen};
@@ -37,14 +37,13 @@ pub(in crate::transfer) fn export(url: &str, args: &ExportArgs) -> Result<ExitCo
     let Remote { url, scope } =
         Remote::new(url, args.db, &args.prefix, &operator.node, &credentials)?;
     let (nodes, _) = Nodes::for_peers(operator, &args.token)?;
-    let clock = block_on(async {
+    let target = block_on(async {
         nodes.first_alive().await?;
-        Ok(ClusterClock::read(&nodes.client).await?)
+        Ok(Target::open(&nodes.client, &url, scope, screen(false)).await?)
     })?;
     // Without `--db`, the prefix is not that of the stored keys if the URL names a database.
     let prefix =
         if args.db.is_none() && url.database().is_some() { &[] } else { args.prefix.as_bytes() };
-    let target = Target::open(&url, scope, clock, screen(false))?;
     let mut lines = Lines { target, pending: Vec::new(), error: None };
     let written = write_values(operator, &args.token, args.db, prefix, &mut lines, false);
     lines.error.map_or(written, |error| Err(error.into())).context(INCOMPLETE)?;

@@ -18,7 +18,7 @@ use tokio::{
 
 use super::{
     Remote,
-    screen::{changes, screen},
+    screen::{changes, follower_screen, screen},
 };
 use crate::{
     nodes::{Nodes, block_on},
@@ -39,10 +39,11 @@ pub(in crate::transfer) async fn copy(
 
 pub(in crate::transfer) fn follow(nodes: Nodes, remote: Remote) -> Result<ExitCode> {
     let stop = stop_on_signal().context("cannot handle signals")?;
+    let screen = follower_screen().context("cannot start a thread")?;
     let totals = block_on(async {
         nodes.first_alive().await?;
         let mut migration =
-            Migration::new(Arc::new(nodes.client), remote.url, remote.scope, screen(false));
+            Migration::new(Arc::new(nodes.client), remote.url, remote.scope, screen);
         migration.follow(&stop).await.context("the cluster has not caught up")?;
         Ok(migration.totals())
     })?;

@@ -1,6 +1,11 @@
 //! Shows the events of a migration.
 
-use std::time::Duration;
+use std::{
+    io,
+    sync::mpsc::{RecvTimeoutError, sync_channel},
+    thread,
+    time::Duration,
+};
 
 use quorate_transfer::internal::{Event, Totals};
 
@@ -12,6 +17,8 @@ use crate::{
 
 /// The longest part of a key's name that is shown.
 const MAX_NAME_BYTES: usize = 1024;
+/// After this long without an event, the lag that was shown last is misleading.
+const STALL: Duration = Duration::from_secs(5);
 
 /// Returns an observer. With `is_comparison`, the keys that differ are the result, and go to stdout.
 pub(super) fn screen(is_comparison: bool) -> impl FnMut(Event<'_>) {
@@ -45,6 +52,34 @@ pub(super) fn screen(is_comparison: bool) -> impl FnMut(Event<'_>) {
             false => note(&(line + "\n")),
         }
     }
+}
+
+/// Returns the observer of a follower, which also reports when events stop. That needs a thread, because requests to
+/// Redis block the command's runtime.
+pub(super) fn follower_screen() -> io::Result<impl FnMut(Event<'_>)> {
+    let (alive, signs) = sync_channel(1);
+    thread::Builder::new().name("stalls".into()).spawn(move || {
+        let mut stalled = Duration::ZERO;
+        loop {
+            match signs.recv_timeout(STALL) {
+                Ok(()) => stalled = Duration::ZERO,
+                Err(RecvTimeoutError::Timeout) => {
+                    stalled += STALL;
+                    Progress::new().clear();
+                    note(&format!(
+                        "no progress for {} s; waiting for Redis or the cluster\n",
+                        stalled.as_secs()
+                    ));
+                }
+                Err(RecvTimeoutError::Disconnected) => return,
+            }
+        }
+    })?;
+    let mut show = screen(false);
+    Ok(move |event: Event<'_>| {
+        let _ = alive.try_send(());
+        show(event);
+    })
 }
 
 fn status(lag: Option<Duration>, totals: Totals) -> String {

@@ -2,7 +2,10 @@
 
 use quorate_record::{Sibling, Timestamp, Version};
 
-use super::marker::{Claim, DELETE, Marker};
+use super::{
+    content::content_digest,
+    marker::{Claim, DELETE, Marker},
+};
 use crate::{Entry, entry::digest, redis::clock::MARGIN_MS};
 
 /// How many writes with an unknown outcome a marker remembers.
@@ -86,16 +89,14 @@ enum Owner {
 impl Wanted {
     pub(in crate::redis) fn new(entry: Entry, tolerance_ms: u64) -> Self {
         let content =
-            digest(entry.value.as_deref().unwrap_or_default(), entry.media_type.as_ref(), None);
+            content_digest(entry.value.as_deref().unwrap_or_default(), entry.media_type.as_ref());
         Self { entry, content, tolerance_ms }
     }
 
-    /// How a value differs from this one; `None` if it does not.
+    /// How the newest value of a key differs from this one; `None` if it does not.
     pub(in crate::redis) fn difference(&self, current: Current) -> Option<&'static str> {
         match (self.entry.expires_ms, current.expires_ms) {
-            _ if current.content != self.content || current.has_siblings => {
-                Some("the values differ")
-            }
+            _ if current.content != self.content => Some("the values differ"),
             (None, None) => None,
             (Some(a), Some(b)) if a.abs_diff(b) <= self.tolerance_ms => None,
             _ => Some("the expiry times differ"),
@@ -107,7 +108,7 @@ impl Current {
     /// Describes the values of a key, newest first.
     pub(super) fn of(values: &[Sibling]) -> Option<Self> {
         let Sibling { version, value, media_type, expires_ms, .. } = values.first()?;
-        let content = digest(value, media_type.as_ref(), None);
+        let content = content_digest(value, media_type.as_ref());
         Some(Self {
             version: *version,
             content,
@@ -136,11 +137,15 @@ impl Facts<'_> {
         let is_ours = self.marker.is_some_and(|marker| marker.source == self.source);
         // An expiring marker would let a later import undo the client's change.
         let yielded = match (owner, policy) {
-            (Owner::Unknown, Policy::Imported) => MarkerChange::None,
+            (Owner::Unknown, Policy::Imported) => {
+                self.store(Marker::new(self.source, Claim::Unclaimed, None))
+            }
             _ => self.store(Marker::new(self.source, Claim::Yielded, None)),
         };
         match (self.wanted, self.current) {
-            (Some(wanted), Some(current)) if wanted.difference(current).is_none() => {
+            (Some(wanted), Some(current))
+                if !current.has_siblings && wanted.difference(current).is_none() =>
+            {
                 let imported = (owner == Owner::Import).then_some(current.version.timestamp);
                 (
                     Verdict::Equal { imported },
@@ -198,7 +203,7 @@ impl Facts<'_> {
     }
 
     fn owner(&self) -> Owner {
-        let Some(marker) = self.marker else {
+        let Some(marker) = self.marker.filter(|it| it.claim != Claim::Unclaimed) else {
             return if self.current.is_some() { Owner::Unknown } else { Owner::Import };
         };
         let is_imported = match self.current {
@@ -306,7 +311,12 @@ mod tests {
         let change =
             |marker, policy| facts(Some(&same), current("v", 100), marker).decide(policy).1;
         assert_eq!(change(Some(&ours), Policy::Imported), MarkerChange::None);
-        assert_eq!(change(None, Policy::Imported), MarkerChange::None);
+        let unclaimed = Marker::new(SOURCE, Claim::Unclaimed, None);
+        assert_eq!(change(None, Policy::Imported), MarkerChange::Store(unclaimed.clone()));
+        let after_delete =
+            facts(None, current("v", 100), Some(&unclaimed)).decide(Policy::Imported);
+        assert_eq!(after_delete, (Verdict::WrittenByClient, MarkerChange::None));
+        assert_eq!(change(Some(&unclaimed), OLDER), MarkerChange::Store(ours.clone()));
         assert_eq!(change(None, OLDER), MarkerChange::Store(ours.clone()));
     }
 

@@ -16,10 +16,11 @@ const _: () = assert!(MARKER_PREFIX.len() + "15/".len() + MAX_NAME_BYTES + 32 <=
 /// Sentinel values in place of a version. Real timestamps are far larger.
 const ABSENT: u64 = 0;
 const YIELDED: u64 = 1;
+const UNCLAIMED: u64 = 2;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Marker {
-    /// The [id](crate::redis::RedisUrl::source_id) of the server that the key came from; 0 if it is unknown.
+    /// The [id](crate::redis::RedisUrl::source_id) of the database that the key came from; 0 if it is unknown.
     pub(super) source: u64,
     pub(super) claim: Claim,
     /// The earliest time at which the key may lose its value without a client's doing.
@@ -36,6 +37,8 @@ pub(super) enum Claim {
     Value(Timestamp),
     /// A client has written or deleted the key.
     Yielded,
+    /// Redis has had the key, but the cluster had a value before any import reached it.
+    Unclaimed,
 }
 
 impl Marker {
@@ -47,6 +50,7 @@ impl Marker {
         let claim = match self.claim {
             Claim::Absent => ABSENT,
             Claim::Yielded => YIELDED,
+            Claim::Unclaimed => UNCLAIMED,
             Claim::Value(version) => version.bits(),
         };
         let mut bytes = MARKER_MAGIC.to_vec();
@@ -65,6 +69,7 @@ impl Marker {
         let claim = match claim {
             ABSENT => Claim::Absent,
             YIELDED => Claim::Yielded,
+            UNCLAIMED => Claim::Unclaimed,
             bits => Claim::Value(Timestamp::from_bits(bits)),
         };
         let pending = std::iter::from_fn(next).collect();

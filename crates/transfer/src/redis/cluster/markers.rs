@@ -29,7 +29,6 @@ const MAX_DOUBTED: usize = 100_000;
 
 pub(in crate::redis) struct Markers {
     client: Arc<Client>,
-    pub(super) source: u64,
     earlier: Earlier,
     /// The databases that have been emptied since the ledger was written.
     emptied: Vec<Database>,
@@ -39,14 +38,10 @@ pub(in crate::redis) struct Markers {
 }
 
 impl Markers {
-    pub(in crate::redis) async fn open(
-        client: &Arc<Client>,
-        source: u64,
-    ) -> Result<Self, TransferError> {
+    pub(in crate::redis) async fn open(client: &Arc<Client>) -> Result<Self, TransferError> {
         let (emptied, doubted) = Default::default();
         Ok(Self {
             client: Arc::clone(client),
-            source,
             earlier: Earlier::read(client).await?,
             emptied,
             doubted,
@@ -122,8 +117,8 @@ impl Markers {
         for (key, marker) in changes {
             // The ledger's record is outdated from now on, and must stay hidden.
             let is_permanent = self.earlier.marker(&key).is_some();
-            let marker = marker
-                .or_else(|| is_permanent.then(|| Marker::new(self.source, Claim::Absent, None)));
+            let marker =
+                marker.or_else(|| is_permanent.then(|| Marker::new(0, Claim::Absent, None)));
             let content = marker.as_ref().map(|marker| {
                 let expires_ms =
                     marker.expires_ms.filter(|_| marker.pending.is_empty() && !is_permanent);

@@ -6,11 +6,11 @@
 use std::{sync::Arc, time::Duration};
 
 use quorate_client::{BatchItem, Client, ClientError, Conditional, Consistency};
-use quorate_record::{Key, Timestamp, Version};
+use quorate_record::{Key, Version};
 use tokio::time::sleep;
 
 use super::{
-    SINGLES_AT_ONCE,
+    Lease, SINGLES_AT_ONCE,
     decision::{Current, Facts, MarkerChange, Policy, Verdict, Wanted},
     marker::{Claim, Marker},
     markers::Markers,
@@ -21,7 +21,7 @@ use crate::{
     error::failed,
     limits::is_rejection,
     patience::{at_most, at_once, batch, groups, write_options},
-    redis::{ClusterClock, RemoteKey},
+    redis::{ClusterClock, RedisUrl, RemoteKey},
     writer::{MAX_GROUPED_BYTES, write_if},
 };
 
@@ -40,6 +40,8 @@ pub(in crate::redis) struct Job {
 pub(in crate::redis) struct Writer {
     pub(in crate::redis) client: Arc<Client>,
     pub(in crate::redis) markers: Arc<Markers>,
+    pub(in crate::redis) url: RedisUrl,
+    pub(in crate::redis) lease: Lease,
     pub(in crate::redis) clock: ClusterClock,
     pub(in crate::redis) policy: Policy,
     pub(in crate::redis) is_dry_run: bool,
@@ -108,7 +110,7 @@ impl Writer {
         let keys: Vec<_> = open.iter().map(|it| it.job.key.clone()).collect();
         let (currents, markers) =
             tokio::try_join!(currents(&self.client, &keys, consistency), self.markers.read(&keys))?;
-        let (source, now_ms) = (self.markers.source, self.clock.now_ms());
+        let now_ms = self.clock.now_ms();
         let (mut writes, mut changes) = (Vec::new(), Vec::new());
         for ((Attempt { job, tried }, current), marker) in
             open.into_iter().zip(currents).zip(markers)
@@ -118,7 +120,7 @@ impl Writer {
                 wanted: job.wanted.as_ref(),
                 current,
                 marker: marker.as_ref(),
-                source,
+                source: self.url.source_id(job.remote.database),
                 now_ms,
             };
             let (verdict, change) = facts.decide(self.policy);
@@ -141,7 +143,7 @@ impl Writer {
                 group.done.push((job.remote, tried.filter(|_| has_arrived).unwrap_or(verdict)));
             }
         }
-        self.markers.write(changes).await?;
+        self.store_markers(changes).await?;
         Ok(writes)
     }
 
@@ -150,6 +152,7 @@ impl Writer {
         let (mut single, grouped): (Vec<_>, Vec<_>) =
             writes.into_iter().partition(Write::is_special);
         let mut results = Vec::new();
+        self.lease.wait().await;
         let batched =
             batch(&self.client, grouped.iter().map(Write::item).collect(), Consistency::Atomic)
                 .await;
@@ -160,15 +163,21 @@ impl Writer {
             }
         }
         let sent = at_most(SINGLES_AT_ONCE, single, |write| {
-            let client = Arc::clone(&self.client);
-            async move { Ok((write.send(&client).await, write)) }
+            let (client, lease) = (Arc::clone(&self.client), self.lease.clone());
+            async move {
+                lease.wait().await;
+                Ok((write.send(&client).await, write))
+            }
         });
         results.extend(sent.await?.into_iter().map(|(written, write)| (write, written)));
         let mut changes = Vec::new();
         for (Write { job, verdict, .. }, written) in results {
             match written {
                 Ok(Some(version)) => {
-                    let marker = job.wanted.map(|wanted| self.marker(version.timestamp, &wanted));
+                    let (source, claim) =
+                        (self.url.source_id(job.remote.database), Claim::Value(version.timestamp));
+                    let marker =
+                        job.wanted.map(|it| Marker::new(source, claim, it.entry.expires_ms));
                     changes.push((job.key, marker));
                     group.done.push((job.remote, verdict));
                 }
@@ -184,11 +193,15 @@ impl Writer {
                 }
             }
         }
-        self.markers.write(changes).await
+        self.store_markers(changes).await
     }
 
-    fn marker(&self, version: Timestamp, wanted: &Wanted) -> Marker {
-        Marker::new(self.markers.source, Claim::Value(version), wanted.entry.expires_ms)
+    async fn store_markers(
+        &self,
+        changes: Vec<(Key, Option<Marker>)>,
+    ) -> Result<(), TransferError> {
+        self.lease.wait().await;
+        self.markers.write(changes).await
     }
 }
 

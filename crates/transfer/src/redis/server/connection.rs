@@ -11,7 +11,7 @@ use std::{
 
 use redis::{Cmd, Parser, Value, cmd};
 
-use super::{PASSWORD_VARIABLE, RedisUrl, command, error_code, error_text, url::Address};
+use super::{Info, PASSWORD_VARIABLE, RedisUrl, command, error_code, error_text, url::Address};
 use crate::redis::error::{MigrationError, Result};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -83,6 +83,18 @@ impl Connection {
                 "Redis has rejected the user or the password; in a URL, encode % as %25, or set {PASSWORD_VARIABLE} instead"
             ))),
         }
+    }
+
+    /// Identifies the server's process, if it allows `INFO`.
+    pub(super) fn run_id(&mut self) -> Result<Option<String>> {
+        let reply = self.call(&command("INFO", &[b"server"]))?;
+        if error_code(&reply) == Some("BUSY") {
+            return Err(MigrationError::Interrupted(format!(
+                "Redis is not ready: {}",
+                error_text(&reply)
+            )));
+        }
+        Ok(Info::from_replies(&[reply]).and_then(|info| info.text("run_id").map(str::to_owned)))
     }
 
     pub(super) fn call(&mut self, command: &Cmd) -> Result<Value> {

@@ -11,6 +11,8 @@ use crate::redis::{RemoteKey, error::Result};
 const FIRST_SAMPLES: u64 = 1024;
 /// The size of an element if the server does not allow `MEMORY USAGE`.
 const ASSUMED_ELEMENT_BYTES: u64 = 4096;
+/// The largest hash table that a collection may have kept from the past, which is one for four million elements.
+const MAX_TABLE_BYTES: u64 = 32 << 20;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Size {
@@ -101,7 +103,7 @@ fn of_collection(
     // The most memory that Redis uses for elements that fit, with its pointers, tables and spare capacity.
     let limit = |elements: u64| 4 * MAX_COLLECTION_BYTES as u64 + 256 * elements;
     let mut samples = FIRST_SAMPLES;
-    while usage > limit(length) {
+    while usage > limit(length) && !may_have_shrunk(length, usage) {
         let sampled = samples.min(length);
         if sampled == length || usage / length * sampled > limit(sampled) {
             let mib = usage >> 20;
@@ -116,6 +118,25 @@ fn of_collection(
     Ok(Size::Bytes(usage))
 }
 
+/// Whether the memory may be mostly an empty hash table, whose size is a power of two. Redis keeps that of a collection
+/// that was once large until enough commands have used the key.
+fn may_have_shrunk(length: u64, usage: u64) -> bool {
+    let table = (1 << usage.ilog2()).min(MAX_TABLE_BYTES);
+    usage - table <= MAX_COLLECTION_BYTES as u64 + 256 * length
+}
+
 fn memory_usage(key: &RemoteKey, samples: u64) -> Cmd {
     command("MEMORY", &[b"USAGE", &key.name, b"SAMPLES", samples.to_string().as_bytes()])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_table_of_moderate_size_does_not_count_against_a_collection() {
+        assert!(may_have_shrunk(100, (8 << 20) + 11_000));
+        assert!(!may_have_shrunk(100, 12 << 20));
+        assert!(!may_have_shrunk(100, 256 << 20));
+    }
 }

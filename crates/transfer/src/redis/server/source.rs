@@ -11,7 +11,10 @@ use std::collections::VecDeque;
 use quorate_redis::internal::from_dump;
 use redis::{Cmd, Value, cmd};
 
-use self::{databases::Databases, health::Health};
+use self::{
+    databases::Databases,
+    health::{Health, MIN_PIPELINE_BYTES},
+};
 use super::{
     RedisUrl, Server, command, error_text, is_unavailable, message, number, refused,
     size::{Size, measure},
@@ -19,8 +22,8 @@ use super::{
 };
 use crate::redis::{
     RemoteKey, Scope,
-    clock::{ClusterClock, Expiry, RemoteExpiry},
-    error::Result,
+    clock::{ClusterClock, Expiry, RemoteExpiry, SUM_ERROR_MS},
+    error::{MigrationError, Result},
     report::Report,
 };
 
@@ -30,6 +33,8 @@ const SCANNED_KEYS: u64 = 2048;
 const FETCHED_BYTES: usize = 8 << 20;
 /// The memory that the commands and replies for a key take in the server, without its name and value.
 const KEY_OVERHEAD_BYTES: u64 = 128;
+/// How often [`Source::fetch`] reads a key again to get an exact expiry time.
+const REREADS: u32 = 256;
 
 /// A value that Quorate can store.
 #[derive(Clone, Debug)]
@@ -74,7 +79,8 @@ impl Source {
 
     /// Fails if the data that was read so far may no longer be the server's, or its primary's.
     pub(in crate::redis) fn check(&mut self) -> Result<()> {
-        self.health.check(&mut self.server)
+        self.health.check(&mut self.server)?;
+        self.databases.check(&mut self.server)
     }
 
     pub(in crate::redis) const fn is_replica(&self) -> bool {
@@ -148,7 +154,7 @@ impl Source {
         Measured(keys): &mut Measured,
         clock: ClusterClock,
     ) -> Result<Option<Vec<(RemoteKey, Reading)>>> {
-        let (mut readings, mut bytes) = (Vec::new(), 0);
+        let (mut readings, mut bytes, mut rereads) = (Vec::new(), 0, 0..REREADS);
         while !keys.is_empty() && bytes < FETCHED_BYTES {
             self.health.check_if_due(&mut self.server)?;
             let pipeline = self.take_pipeline(keys, &mut readings);
@@ -156,10 +162,29 @@ impl Source {
             let commands: Vec<_> =
                 pipeline.iter().flat_map(|(key, _)| self.commands(key)).collect();
             let sent_ms = clock.now_ms();
-            let mut replies = self.server.request(Some(database), &commands)?.into_iter();
+            let mut replies = match self.server.request(Some(database), &commands) {
+                Err(MigrationError::Interrupted(_))
+                    if is_large(&pipeline) && self.server.has_disconnected() =>
+                {
+                    let size = match pipeline.len() {
+                        1 => Size::Unfit(TOO_LARGE_FOR_CLIENTS.into()),
+                        _ => Size::Unknown,
+                    };
+                    pipeline.into_iter().for_each(|(key, _)| keys.push_front((key, size.clone())));
+                    continue;
+                }
+                replies => replies?.into_iter(),
+            };
+            let mut next = || replies.next().expect("each command has a reply");
             let period = [sent_ms, clock.now_ms()];
             for (key, size) in pipeline {
-                let replies = [(); 3].map(|()| replies.next().expect("each command has a reply"));
+                let (time, ttl) = (next(), next());
+                let is_delayed = !self.has_absolute_expiry && is_delayed([&time, &next()]);
+                let replies = [time, ttl, next()];
+                if is_delayed && number(&replies[1]).is_some() && rereads.next().is_some() {
+                    keys.push_front((key, size));
+                    continue;
+                }
                 if let [_, ABSENT, Value::BulkString(_)] | [ABSENT, _, Value::BulkString(_)] =
                     replies
                 {
@@ -212,14 +237,29 @@ impl Source {
     }
 
     /// `DUMP` is last, because Redis evicts before a command, and a large reply is usually sent before the next one.
-    fn commands(&self, key: &RemoteKey) -> [Cmd; 3] {
-        let time = if self.has_absolute_expiry {
-            command("PEXPIRETIME", &[&key.name])
-        } else {
-            cmd("TIME")
-        };
-        [time, command("PTTL", &[&key.name]), command("DUMP", &[&key.name])]
+    fn commands(&self, key: &RemoteKey) -> Vec<Cmd> {
+        let [ttl, dump] = ["PTTL", "DUMP"].map(|name| command(name, &[&key.name]));
+        match self.has_absolute_expiry {
+            true => vec![command("PEXPIRETIME", &[&key.name]), ttl, dump],
+            false => vec![cmd("TIME"), ttl, cmd("TIME"), dump],
+        }
     }
+}
+
+const TOO_LARGE_FOR_CLIENTS: &str = "Redis closes the connection instead of sending it; raise its client-output-buffer-limit for normal clients";
+
+/// Whether the replies may count toward `client-output-buffer-limit`.
+fn is_large(pipeline: &[(RemoteKey, Size)]) -> bool {
+    let bytes = pipeline.iter().map(|(key, size)| match size {
+        Size::Bytes(bytes) => cost(key) + bytes,
+        _ => MIN_PIPELINE_BYTES,
+    });
+    bytes.sum::<u64>() >= MIN_PIPELINE_BYTES
+}
+
+/// Whether another client's slow command has run between two `TIME`s. Redis reads a long pipeline in pieces.
+fn is_delayed(times: [&Value; 2]) -> bool {
+    matches!(times.map(time_ms), [Some(before), Some(after)] if before.abs_diff(after) > SUM_ERROR_MS / 2)
 }
 
 /// The reply to `PTTL` and `PEXPIRETIME` for a key that does not exist.
@@ -260,4 +300,17 @@ fn pipelines(mut keys: &[RemoteKey], max_bytes: u64) -> impl Iterator<Item = (u3
         });
         Some((database, keys.split_off(..fitting.count().max(1))?))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_to_live_is_distrusted_if_the_server_has_paused_around_it() {
+        let time = |micros| Value::Array(vec![Value::Int(1_000), Value::Int(micros)]);
+        assert!(!is_delayed([&time(0), &time(900)]));
+        assert!(is_delayed([&time(0), &time(250_000)]));
+        assert!(!is_delayed([&Value::Nil, &Value::Nil]));
+    }
 }

@@ -10,10 +10,11 @@ use rustls::{
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
         verify_server_name,
     },
-    crypto::ring,
+    crypto::{ring, verify_tls13_signature_with_raw_key},
     pki_types::{CertificateDer, ServerName, UnixTime},
     server::ParsedCertificate,
 };
+use x509_parser::{certificate::X509Certificate, parse_x509_certificate, x509::X509Version};
 
 use crate::redis::error::MigrationError;
 
@@ -64,6 +65,16 @@ struct Verifier {
     trusted: Vec<CertificateDer<'static>>,
 }
 
+impl Verifier {
+    /// Parses a trusted certificate of X.509 version 1, which `openssl x509 -req` writes and the usual verifier cannot
+    /// read. It has no extensions, and therefore names no host.
+    fn trusted_v1<'a>(&self, certificate: &'a CertificateDer<'_>) -> Option<X509Certificate<'a>> {
+        let (_, parsed) = parse_x509_certificate(certificate).ok()?;
+        (parsed.version() == X509Version::V1 && self.trusted.contains(certificate))
+            .then_some(parsed)
+    }
+}
+
 impl ServerCertVerifier for Verifier {
     fn verify_server_cert(
         &self,
@@ -74,6 +85,16 @@ impl ServerCertVerifier for Verifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         use CertificateError::{NotValidForNameContext, Other, UnknownIssuer};
+        if let Some(parsed) = self.trusted_v1(certificate) {
+            let (validity, now) = (parsed.validity(), now.as_secs().cast_signed());
+            return match now {
+                _ if now < validity.not_before.timestamp() => {
+                    Err(CertificateError::NotValidYet.into())
+                }
+                _ if now > validity.not_after.timestamp() => Err(CertificateError::Expired.into()),
+                _ => Ok(ServerCertVerified::assertion()),
+            };
+        }
         match self.usual.verify_server_cert(certificate, intermediates, name, ocsp, now) {
             // The validity period is checked first, and has errors of its own.
             Err(Error::InvalidCertificate(
@@ -105,7 +126,16 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.usual.verify_tls13_signature(message, certificate, signature)
+        let Some(parsed) = self.trusted_v1(certificate) else {
+            return self.usual.verify_tls13_signature(message, certificate, signature);
+        };
+        let algorithms = ring::default_provider().signature_verification_algorithms;
+        verify_tls13_signature_with_raw_key(
+            message,
+            &parsed.public_key().raw.into(),
+            signature,
+            &algorithms,
+        )
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

@@ -11,9 +11,9 @@ use std::{
 };
 
 use bytes::Bytes;
-use redis::{PushKind, Value, cmd};
+use redis::{Cmd, PushKind, Value, cmd};
 
-use super::{RedisUrl, command, connection::Connection, error_code, error_text};
+use super::{Server, command, connection::Connection, error_code, error_text, says_replica};
 use crate::redis::{
     clock::now,
     error::{MigrationError, Result},
@@ -23,6 +23,9 @@ const PING_INTERVAL: Duration = Duration::from_millis(20);
 /// The maximum memory for names that wait, which is enough for half a million short ones.
 const MAX_WAITING_BYTES: usize = 64 << 20;
 const NAME_OVERHEAD_BYTES: usize = 96;
+/// How many connections to try, if a load balancer sends them to several servers.
+const CONNECTIONS: usize = 16;
+const TRACKING: &[&[u8]] = &[b"TRACKING", b"ON", b"BCAST"];
 
 /// What has changed since the last [`Tracker::take`].
 #[derive(Default)]
@@ -41,11 +44,9 @@ pub(in crate::redis) struct Tracker(Arc<Mutex<Result<Changes>>>);
 
 impl Tracker {
     /// Changes are reported from the moment at which this returns.
-    pub(in crate::redis) fn start(url: &RedisUrl) -> Result<Self> {
-        let mut connection = Connection::open(url)?;
-        for (name, args) in
-            [("HELLO", &[&b"3"[..]][..]), ("CLIENT", &[b"TRACKING", b"ON", b"BCAST"])]
-        {
+    pub(in crate::redis) fn start(server: &Server) -> Result<Self> {
+        let mut connection = connect_beside(server)?;
+        for (name, args) in [("HELLO", &[&b"3"[..]][..]), ("CLIENT", TRACKING)] {
             let reply = connection.call(&command(name, args))?;
             let text = || format!("Redis has rejected {name}: {}", error_text(&reply));
             match error_code(&reply) {
@@ -73,6 +74,25 @@ impl Tracker {
     }
 }
 
+/// Opens another connection to the same process. Changes that one server reports may not have reached another yet.
+fn connect_beside(server: &Server) -> Result<Connection> {
+    for _ in 0..CONNECTIONS {
+        let mut connection = Connection::open(&server.url)?;
+        let is_same = match server.run_id {
+            Some(_) => connection.run_id()? == server.run_id,
+            // Without `INFO`, only a primary is accepted as the source.
+            None => server.has_info || !says_replica(&connection.call(&command("HELLO", &[b"2"]))?),
+        };
+        if is_same {
+            return Ok(connection);
+        }
+    }
+    Err(MigrationError::Interrupted(
+        "connections to this address reach different servers; use the address of the primary"
+            .into(),
+    ))
+}
+
 struct Listener {
     connection: Connection,
     shared: Weak<Mutex<Result<Changes>>>,
@@ -96,15 +116,38 @@ impl Listener {
         let mut previous = None;
         while self.shared.strong_count() > 0 {
             let sent = now();
-            self.connection.send(&[cmd("PING")])?;
-            // An error will do as well as `PONG`, and is what a server replies after a failed save.
-            while matches!(self.receive()?, Value::Push { .. }) {}
-            // Redis sends names at the end of a turn of its event loop, so they may follow the reply to one `PING`.
-            self.update(|changes| changes.complete_until = previous)?;
-            previous = Some(sent);
+            if self.is_serving()? {
+                // Redis sends names at the end of a turn of its event loop, so they may follow the reply to one `PING`.
+                self.update(|changes| {
+                    changes.complete_until = changes.complete_until.max(previous)
+                })?;
+                previous = Some(sent);
+            } else {
+                previous = None;
+            }
             thread::sleep(PING_INTERVAL);
         }
         Ok(())
+    }
+
+    /// Whether the event loop is turning. During a long script, Redis rejects commands and holds names back.
+    fn is_serving(&mut self) -> Result<bool> {
+        let mut reply = self.call(cmd("PING"))?;
+        // A failed save or a missing permission hides `BUSY`. Neither affects this command, which changes nothing.
+        if error_code(&reply).is_some() {
+            reply = self.call(command("CLIENT", TRACKING))?;
+        }
+        Ok(!matches!(error_code(&reply), Some("BUSY" | "LOADING")))
+    }
+
+    fn call(&mut self, command: Cmd) -> Result<Value> {
+        self.connection.send(&[command])?;
+        loop {
+            match self.receive()? {
+                Value::Push { .. } => {}
+                reply => return Ok(reply),
+            }
+        }
     }
 
     /// Reads a message, and records the changes in it.

@@ -102,14 +102,14 @@ impl RedisUrl {
         self.database
     }
 
-    /// Identifies the server by its address, which outlasts restarts and failovers. It is never 0.
-    pub(in crate::redis) fn source_id(&self) -> u64 {
+    /// Identifies a database of the server. It uses the address, which outlasts restarts and failovers, and is never 0.
+    pub(in crate::redis) fn source_id(&self, database: u32) -> u64 {
         let address = match &self.address {
             Address::Tcp { host, port, .. } if host == "localhost" => format!("127.0.0.1:{port}"),
             Address::Tcp { host, port, .. } => format!("{host}:{port}"),
             Address::Unix(path) => path.display().to_string(),
         };
-        XxHash3_64::oneshot(address.as_bytes()).max(1)
+        XxHash3_64::oneshot_with_seed(database.into(), address.as_bytes()).max(1)
     }
 
     fn set_parameter(&mut self, parameter: &str) -> Result<(), UrlError> {

@@ -19,6 +19,15 @@ pub(super) struct Databases {
     /// The databases of the scope that have not had a key yet.
     empty: BTreeSet<u32>,
     occupied: BTreeSet<u32>,
+    /// `None` if only one database is selected.
+    limit: Option<Limit>,
+}
+
+/// The first database that cannot be selected.
+struct Limit {
+    database: u32,
+    /// The reply to its `SELECT`.
+    rejection: Option<Value>,
 }
 
 impl Databases {
@@ -38,20 +47,24 @@ impl Databases {
                     others.join(", ")
                 ));
             }
-            return Ok(Self { empty: BTreeSet::new(), occupied: [only].into() });
+            return Ok(Self { empty: BTreeSet::new(), occupied: [only].into(), limit: None });
         }
         let (count, rejection) = count(server)?;
         let is_forbidden = rejection.as_ref().and_then(error_code) == Some("NOPERM");
+        let limit = Limit { database: count, rejection };
         if listed.map_or(is_forbidden, |listed| listed.iter().any(|it| *it >= count)) {
-            let cause = rejection.map_or_else(
-                || format!("Redis has keys beyond database {}", count - 1),
-                |reply| refused(&format!("SELECT {count}"), &reply).to_string(),
-            );
-            return Err(MigrationError::Refused(format!(
-                "{cause}; to copy one database, end the URL with it, such as /0"
-            )));
+            return Err(limit.error());
         }
-        Ok(Self { empty: (1..count).collect(), occupied: [0].into() })
+        Ok(Self { empty: (1..count).collect(), occupied: [0].into(), limit: Some(limit) })
+    }
+
+    /// Fails if a database that cannot be selected has got a key.
+    pub(super) fn check(&self, server: &mut Server) -> Result<()> {
+        let Some(limit) = &self.limit else { return Ok(()) };
+        match server.info(&["keyspace"])? {
+            Some(info) if info.databases().any(|it| it >= limit.database) => Err(limit.error()),
+            _ => Ok(()),
+        }
     }
 
     /// The databases that have keys, or have had some.
@@ -77,6 +90,18 @@ impl Databases {
     pub(super) fn note_if_present(&mut self, database: u32) -> bool {
         self.occupied.extend(self.empty.take(&database));
         self.occupied.contains(&database)
+    }
+}
+
+impl Limit {
+    fn error(&self) -> MigrationError {
+        let cause = match &self.rejection {
+            Some(reply) => refused(&format!("SELECT {}", self.database), reply).to_string(),
+            None => format!("Redis has keys beyond database {}", self.database - 1),
+        };
+        MigrationError::Refused(format!(
+            "{cause}; to copy one database, end the URL with it, such as /0"
+        ))
     }
 }
 

@@ -5,19 +5,17 @@ use std::{
     time::{Duration, Instant},
 };
 
-use redis::Value;
-
 use crate::redis::{
     clock::now,
     error::{MigrationError, Result},
     report::{Event, Report},
-    server::{Info, PATIENCE, PAUSE, Server},
+    server::{Info, PATIENCE, PAUSE, Server, says_replica},
 };
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const SECTIONS: [&str; 3] = ["replication", "memory", "commandstats"];
 /// Each connection has a reply buffer of this size anyway.
-const MIN_PIPELINE_BYTES: u64 = 16 << 10;
+pub(super) const MIN_PIPELINE_BYTES: u64 = 16 << 10;
 const MAX_PIPELINE_BYTES: u64 = 256 << 10;
 /// The size of a pipeline if the server does not allow `INFO`.
 const CAUTIOUS_PIPELINE_BYTES: u64 = 64 << 10;
@@ -37,7 +35,7 @@ impl Health {
             if waiting.number("master_sync_in_progress") > 0 {
                 deadline = now() + PATIENCE;
             } else if now() > deadline {
-                return Err(MigrationError::Refused(format!(
+                return Err(MigrationError::Interrupted(format!(
                     "{CUT_OFF}; use the primary, or run REPLICAOF NO ONE"
                 )));
             }
@@ -104,8 +102,3 @@ impl Health {
 }
 
 const CUT_OFF: &str = "this server is a replica that is cut off from its primary, so its keys may be missing or outdated";
-
-fn says_replica(hello: &Value) -> bool {
-    let role = ["role", "replica"].map(|word| Value::BulkString(word.into()));
-    hello.as_sequence().is_some_and(|fields| fields.chunks(2).any(|field| field == role))
-}

@@ -1,0 +1,121 @@
+//! Lets only the latest follower of the same keys write. An earlier one would store values that are outdated.
+//!
+//! A lock would make a follower wait long for one that was killed, so the new one takes over instead. A follower writes
+//! only shortly after it has seen that it is still the latest.
+
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use quorate_client::{Client, Consistency};
+use quorate_record::{Key, Timestamp};
+use tokio::{sync::watch, time::sleep};
+use twox_hash::XxHash3_64;
+
+use crate::{
+    error::failed,
+    ledger::{MARKER_MAGIC, MARKER_PREFIX},
+    patience::{patiently, read_values, write_options},
+    redis::{
+        RedisUrl, Scope,
+        clock::now,
+        error::{MigrationError, Result},
+    },
+};
+
+/// How long a follower may write after a check.
+const LEASE: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+
+pub(in crate::redis) struct Turn {
+    key: Key,
+    /// Has the time at which this follower started.
+    value: Bytes,
+    valid_until: watch::Sender<Instant>,
+}
+
+/// The permission to write. The default never ends.
+#[derive(Clone, Default)]
+pub(in crate::redis) struct Lease(Option<watch::Receiver<Instant>>);
+
+impl Turn {
+    /// Takes over, and waits for the lease of an earlier follower to end.
+    pub(in crate::redis) async fn take(
+        client: &Client,
+        url: &RedisUrl,
+        scope: &Scope,
+        started: Timestamp,
+    ) -> Result<Self> {
+        let id = scope.selections().fold(0, |id: u64, (remote, selection)| {
+            let seed = (id ^ url.source_id(remote)).wrapping_add(selection.local.index() as u64);
+            XxHash3_64::oneshot_with_seed(seed, &selection.prefix)
+        });
+        let key =
+            Key::new(format!("{MARKER_PREFIX}follower/{id:016x}")).expect("the name is short");
+        let has_earlier = !read_values(client, &key, None, Consistency::Quorum).await?.is_empty();
+        let value = Bytes::from([MARKER_MAGIC, &started.bits().to_be_bytes()].concat());
+        let options = write_options(Consistency::Quorum);
+        let written = patiently(|| client.put(key.as_bytes(), value.clone(), &options)).await;
+        written.map_err(|source| failed("write", &key, source))?;
+        if has_earlier {
+            sleep(LEASE).await;
+        }
+        Ok(Self { key, value, valid_until: watch::Sender::new(now()) })
+    }
+
+    pub(in crate::redis) fn lease(&self) -> Lease {
+        Lease(Some(self.valid_until.subscribe()))
+    }
+
+    /// Renews the lease until that fails. The caller must then cancel its writes.
+    pub(in crate::redis) async fn keep(&self, client: &Client) -> MigrationError {
+        loop {
+            if let Err(error) = self.check(client).await {
+                return error;
+            }
+            self.valid_until.send_replace(now() + LEASE);
+            sleep(CHECK_INTERVAL).await;
+        }
+    }
+
+    pub(in crate::redis) async fn check(&self, client: &Client) -> Result<()> {
+        let cause = match read_values(client, &self.key, None, Consistency::Quorum).await?.first() {
+            Some(latest) if latest.value <= self.value => return Ok(()),
+            Some(_) => "another `import --follow` of this server has taken over",
+            None => {
+                "the markers under quorate-import/ have been deleted; run an import without --follow, and then follow again"
+            }
+        };
+        Err(MigrationError::Refused(cause.into()))
+    }
+}
+
+impl Lease {
+    /// Waits until a write may be sent.
+    pub(super) async fn wait(&self) {
+        let Some(mut valid_until) = self.0.clone() else { return };
+        if valid_until.wait_for(|until| now() < *until).await.is_err() {
+            // The follower has ended, and is cancelling this task.
+            std::future::pending::<()>().await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{
+        pin::pin,
+        task::{Context, Waker},
+    };
+
+    use super::*;
+
+    #[test]
+    fn a_write_waits_until_an_expired_lease_is_renewed() {
+        let (valid_until, receiver) = watch::channel(now());
+        let (lease, mut context) = (Lease(Some(receiver)), Context::from_waker(Waker::noop()));
+        let mut write = pin!(lease.wait());
+        assert!(write.as_mut().poll(&mut context).is_pending());
+        valid_until.send_replace(now() + Duration::from_secs(3600));
+        assert!(write.poll(&mut context).is_ready());
+    }
+}

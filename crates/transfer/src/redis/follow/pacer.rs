@@ -1,0 +1,85 @@
+//! Limits how often a large key is read. Each change makes Redis serialize all of it.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+
+/// Smaller values are read after each change.
+const MIN_BYTES: usize = 16 << 10;
+/// The pause for each byte, which gives 2 MB per second and key.
+const PAUSE_PER_BYTE: Duration = Duration::from_nanos(500);
+/// Keeps the follower less than a second behind.
+const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+
+#[derive(Default)]
+pub(super) struct Pacer {
+    /// When each name may be read again.
+    paused_until: BTreeMap<Bytes, Instant>,
+    /// The changed names that wait, each with the time up to which its changes are applied.
+    waiting: BTreeMap<Bytes, Option<Instant>>,
+    /// The time up to which all changes have been passed to [`due`](Self::due).
+    reported_until: Option<Instant>,
+}
+
+impl Pacer {
+    pub(super) fn note_read(&mut self, name: &Bytes, bytes: usize, now: Instant) {
+        if bytes >= MIN_BYTES {
+            let pause = PAUSE_PER_BYTE * bytes.try_into().unwrap_or(u32::MAX);
+            self.paused_until.insert(name.clone(), now + pause.min(LONGEST_PAUSE));
+        }
+    }
+
+    pub(super) fn end_pauses(&mut self) {
+        self.paused_until.clear();
+    }
+
+    /// Takes the names that have changed up to `until`, and returns those that must be read now.
+    pub(super) fn due(
+        &mut self,
+        names: BTreeSet<Bytes>,
+        until: Option<Instant>,
+        now: Instant,
+    ) -> Vec<Bytes> {
+        self.paused_until.retain(|_, until| now < *until);
+        let (paused, mut names): (BTreeSet<_>, _) =
+            names.into_iter().partition(|name| self.paused_until.contains_key(name));
+        for name in paused {
+            self.waiting.entry(name).or_insert(self.reported_until);
+        }
+        let resumed = self.waiting.keys().filter(|name| !self.paused_until.contains_key(*name));
+        names.extend(resumed.cloned());
+        self.waiting.retain(|name, _| self.paused_until.contains_key(name));
+        self.reported_until = self.reported_until.max(until);
+        names.into_iter().collect()
+    }
+
+    /// The time up to which [`due`](Self::due) has returned all changes.
+    pub(super) fn complete_until(&self) -> Option<Instant> {
+        self.waiting.values().copied().fold(self.reported_until, Option::min)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::redis::clock::now;
+
+    #[test]
+    fn a_large_key_waits_and_counts_as_behind_meanwhile() {
+        let (mut pacer, start) = (Pacer::default(), now());
+        let at = |ms| start + Duration::from_millis(ms);
+        let both = || BTreeSet::from(["large".into(), "small".into()]);
+        assert_eq!(pacer.due(both(), Some(at(0)), at(0)), ["large", "small"]);
+        pacer.note_read(&"large".into(), 600_000, at(0));
+        pacer.note_read(&"small".into(), 600, at(0));
+        for ms in [100, 200] {
+            assert_eq!(pacer.due(both(), Some(at(ms)), at(ms)), ["small"]);
+            assert_eq!(pacer.complete_until(), Some(at(0)));
+        }
+        assert_eq!(pacer.due(BTreeSet::new(), Some(at(300)), at(300)), ["large"]);
+        assert_eq!(pacer.complete_until(), Some(at(300)));
+    }
+}

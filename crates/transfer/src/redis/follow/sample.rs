@@ -1,0 +1,41 @@
+//! Some of the copied keys, which are compared again at the end. Redis reports nothing if the cluster is flushed, and
+//! comparing all keys would delay the switch.
+
+use std::collections::BTreeMap;
+
+use crate::redis::{RemoteKey, report::hash};
+
+const MAX_KEYS: usize = 512;
+const MAX_BYTES: usize = 2 << 20;
+
+/// Prefers the keys with the lowest hashes, which are spread over all databases and names.
+#[derive(Default)]
+pub(super) struct Sample {
+    /// Each key with the size of its value, by its hash.
+    keys: BTreeMap<u64, (RemoteKey, usize)>,
+    bytes: usize,
+    /// Whether a key has been left out.
+    pub(super) is_partial: bool,
+}
+
+impl Sample {
+    /// Records the size of a key's value, or that it has none.
+    pub(super) fn note(&mut self, key: &RemoteKey, bytes: Option<usize>) {
+        let replaced = match bytes {
+            Some(bytes) => self.keys.insert(hash(key), (key.clone(), bytes)),
+            None => self.keys.remove(&hash(key)),
+        };
+        self.bytes = self.bytes + bytes.unwrap_or(0) - replaced.map_or(0, |(_, bytes)| bytes);
+        while self.keys.len() > MAX_KEYS || self.bytes > MAX_BYTES && self.keys.len() > 1 {
+            self.bytes -= self.keys.pop_last().map_or(0, |(_, (_, bytes))| bytes);
+            self.is_partial = true;
+        }
+    }
+
+    /// The keys, grouped by database.
+    pub(super) fn keys(&self) -> Vec<RemoteKey> {
+        let mut keys: Vec<_> = self.keys.values().map(|(key, _)| key.clone()).collect();
+        keys.sort_unstable();
+        keys
+    }
+}
