@@ -73,6 +73,8 @@ pub(super) enum MarkerChange {
 pub(super) struct Facts<'a> {
     pub(super) wanted: Option<&'a Wanted>,
     pub(super) current: Option<Current>,
+    /// The version of a delete, until it is purged.
+    pub(super) tombstone: Option<Timestamp>,
     pub(super) marker: Option<&'a Marker>,
     pub(super) source: u64,
     pub(super) now_ms: u64,
@@ -215,10 +217,22 @@ impl Facts<'_> {
             None => {
                 marker.claim == Claim::Absent
                     || marker.pending.contains(&DELETE)
-                    || self.has_lapsed()
+                    || self.has_lapsed() && !self.was_deleted_before_expiry(marker)
             }
         };
         if is_imported { Owner::Import } else { Owner::Client }
+    }
+
+    /// Expiry can leave a tombstone too, but with the value's own version, or one from after that time.
+    fn was_deleted_before_expiry(&self, marker: &Marker) -> bool {
+        let (Claim::Value(version), Some(tombstone), Some(expires_ms)) =
+            (marker.claim, self.tombstone, marker.expires_ms)
+        else {
+            return false;
+        };
+        marker.pending.is_empty()
+            && tombstone > version
+            && tombstone.wall_ms() + MARGIN_MS < expires_ms
     }
 
     fn has_lapsed(&self) -> bool {
@@ -269,7 +283,7 @@ mod tests {
         current: Option<Current>,
         marker: Option<&'a Marker>,
     ) -> Facts<'a> {
-        Facts { wanted, current, marker, source: SOURCE, now_ms: NOW_MS }
+        Facts { wanted, current, tombstone: None, marker, source: SOURCE, now_ms: NOW_MS }
     }
 
     #[test]
@@ -344,6 +358,18 @@ mod tests {
                 expected,
                 "{marker:?}"
             );
+        }
+    }
+
+    #[test]
+    fn a_tombstone_from_before_the_expiry_is_a_clients() {
+        let (renewed, lapsed) = (wanted("v", None), imported(SOURCE, Some(NOW_MS)));
+        for (at_ms, expected) in
+            [(100, Verdict::Created), (300, Verdict::DeletedByClient), (NOW_MS, Verdict::Created)]
+        {
+            let tombstone = Some(Timestamp::from_wall_ms(at_ms));
+            let facts = Facts { tombstone, ..facts(Some(&renewed), None, Some(&lapsed)) };
+            assert_eq!(facts.decide(Policy::Imported).0, expected);
         }
     }
 

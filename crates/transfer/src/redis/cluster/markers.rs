@@ -92,12 +92,14 @@ impl Markers {
     /// Reads the markers of a group of keys.
     pub(super) async fn read(&self, keys: &[Key]) -> Result<Vec<Option<Marker>>, TransferError> {
         let marker_keys: Vec<_> = keys.iter().map(marker::key_of).collect();
-        let stored = state::read(&self.client, &marker_keys, Consistency::Quorum, |key, values| {
-            let parse = |it: &Sibling| {
-                Marker::from_bytes(&it.value).ok_or_else(|| TransferError::Ledger(key.to_string()))
-            };
-            values.first().map(parse).transpose()
-        });
+        let stored =
+            state::read(&self.client, &marker_keys, Consistency::Quorum, |key, values, _| {
+                let parse = |it: &Sibling| {
+                    Marker::from_bytes(&it.value)
+                        .ok_or_else(|| TransferError::Ledger(key.to_string()))
+                };
+                values.first().map(parse).transpose()
+            });
         let stored = stored.await?;
         let doubted = self.doubted();
         let markers =

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use quorate_client::{BatchItem, Client, Consistency};
-use quorate_record::{Key, Sibling};
+use quorate_record::{Key, Sibling, Timestamp};
 
 use super::decision::Current;
 use crate::{
@@ -22,29 +22,34 @@ pub(in crate::redis) async fn read_currents(
     });
     let mut groups = read.await?;
     groups.sort_unstable_by_key(|(index, _)| *index);
-    Ok(groups.into_iter().flat_map(|(_, currents)| currents).collect())
+    Ok(groups.into_iter().flat_map(|(_, currents)| currents).map(|(current, _)| current).collect())
 }
 
-/// Reads the values of a group of keys.
+/// Reads the values of a group of keys, and the versions of their tombstones.
 pub(super) async fn currents(
     client: &Client,
     keys: &[Key],
     consistency: Consistency,
-) -> Result<Vec<Option<Current>>, TransferError> {
-    read(client, keys, consistency, |_, values| Ok(Current::of(values))).await
+) -> Result<Vec<(Option<Current>, Option<Timestamp>)>, TransferError> {
+    read(client, keys, consistency, |_, values, tombstone| Ok((Current::of(values), tombstone)))
+        .await
 }
 
-/// Reads in one batch, and individually where that fails.
+/// Reads in one batch, and individually where that fails. Only a batch shows tombstones.
 pub(super) async fn read<T>(
     client: &Client,
     keys: &[Key],
     consistency: Consistency,
-    convert: impl Fn(&Key, &[Sibling]) -> Result<T, TransferError>,
+    convert: impl Fn(&Key, &[Sibling], Option<Timestamp>) -> Result<T, TransferError>,
 ) -> Result<Vec<T>, TransferError> {
     let items = keys.iter().map(|key| BatchItem::get(key.as_bytes())).collect();
     let mut all = Vec::new();
     for (key, batched) in keys.iter().zip(batch(client, items, consistency).await) {
-        all.push(convert(key, &read_values(client, key, batched, consistency).await?)?);
+        let tombstone = batched
+            .as_ref()
+            .filter(|it| it.status == 404)
+            .and_then(|it| Some(it.version?.timestamp));
+        all.push(convert(key, &read_values(client, key, batched, consistency).await?, tombstone)?);
     }
     Ok(all)
 }

@@ -112,13 +112,14 @@ impl Writer {
             tokio::try_join!(currents(&self.client, &keys, consistency), self.markers.read(&keys))?;
         let now_ms = self.clock.now_ms();
         let (mut writes, mut changes) = (Vec::new(), Vec::new());
-        for ((Attempt { job, tried }, current), marker) in
+        for ((Attempt { job, tried }, (current, tombstone)), marker) in
             open.into_iter().zip(currents).zip(markers)
         {
             let marker = marker.filter(|_| !(self.is_dry_run && self.markers.is_emptied(&job.key)));
             let facts = Facts {
                 wanted: job.wanted.as_ref(),
                 current,
+                tombstone,
                 marker: marker.as_ref(),
                 source: self.url.source_id(job.remote.database),
                 now_ms,
