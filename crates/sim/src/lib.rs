@@ -65,6 +65,7 @@ mod scenario;
 mod scripts;
 mod settings;
 mod shrink;
+mod sites;
 mod trace;
 mod undelivered;
 mod value;

@@ -7,6 +7,7 @@ mod restore;
 mod setup;
 mod verdict;
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use quorate_planted::Armed;
@@ -75,13 +76,13 @@ pub(crate) struct Run {
     /// The history of the clocks while clients were sending requests.
     clocks: ClockHistory,
     /// The injection sites for rare behavior, which stay enabled until the faults end.
-    armed: Option<Armed>,
+    armed: Option<Rc<Armed>>,
 }
 
 impl Run {
     pub(crate) fn new(scenario: &Scenario, settings: Settings, with_log: bool) -> Self {
         let seed = Random::stream(scenario.seed, "visits").number();
-        let armed = Some(quorate_planted::arm(scenario.sites.iter().copied(), seed));
+        let armed = Some(crate::sites::arm(scenario.sites.iter().copied(), seed));
         let world = setup::world(scenario, settings, with_log);
         Self { armed, ..Self::in_world(world, scenario.clone(), settings) }
     }

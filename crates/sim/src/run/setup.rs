@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::restore;
-use crate::{ElasticMix, Fault, Random, Scenario, Settings, Site, World, limits, options};
+use crate::{ElasticMix, Fault, Random, Scenario, Settings, World, limits, options};
 
 /// How long the founders of a cluster whose layout will change may take to meet.
 const FOUNDED_WITHIN: Duration = Duration::from_secs(30);
@@ -26,7 +26,7 @@ pub(super) fn world(scenario: &Scenario, settings: Settings, with_log: bool) -> 
         world.set_zones(&zone_delays(scenario));
     }
     if !rejects_requests(scenario, settings) {
-        world.check_availability(scenario.sites.contains(&Site::ForgetRounds));
+        world.check_availability(&scenario.sites);
     }
     world.set_defaults(options::default_quorum(scenario), scenario.timeout);
     world.set_level(settings.level);
@@ -65,14 +65,9 @@ pub(super) fn world(scenario: &Scenario, settings: Settings, with_log: bool) -> 
     world
 }
 
-/// Whether the run makes healthy nodes reject or delay requests on purpose.
+/// Whether the run makes healthy nodes reject or delay requests on purpose, other than at injection sites.
 fn rejects_requests(scenario: &Scenario, settings: Settings) -> bool {
-    use Site::{CallTimesOut, LooksDown, PeersRest, QueueClient, RefuseClient, RefusePeer};
-    let sites = [RefuseClient, QueueClient, RefusePeer, LooksDown, CallTimesOut, PeersRest];
-    sites.iter().any(|site| scenario.sites.contains(site))
-        || scenario.has_extra_processes()
-        || settings.has_small_limits
-        || settings.has_late_reads
+    scenario.has_extra_processes() || settings.has_small_limits || settings.has_late_reads
 }
 
 /// Draws the one-way delays between zones.

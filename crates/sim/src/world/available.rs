@@ -2,29 +2,47 @@
 //!
 //! A request for a key succeeds if its node and a quorum of the key's owners have been healthy and connected from shortly before
 //! it began, its timeout allows the round trips, and no stated limit is reached. A node for which this holds for half of the keys
-//! reports that it is ready. [`exceptions`](crate::exceptions) lists the known violations.
+//! reports that it is ready. [`exceptions`](crate::exceptions) lists the failures that are accepted.
 
-use std::{collections::BTreeMap, ops::Range};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
 
 use quorate_node::{
-    Command, Consistency, Level, NotReady, Refusal, Rejection, Reply, Scope, internal::ReadyFor,
+    Command, Consistency, Input, Level, NotReady, PeerMessage, PeerRequest, Refusal, Rejection,
+    Reply, Scope, StoreOp, internal::ReadyFor,
 };
 use quorate_quorum::{PutError, Quorum};
 use quorate_record::{Key, NodeId};
 
 use super::{World, name};
-use crate::{describe::describe_reply, exceptions::FailedRequest, network::micros};
+use crate::{
+    Site,
+    coverage::{CHECKED, TOUCHED},
+    describe::describe_reply,
+    exceptions::FailedRequest,
+    network::micros,
+};
 
 /// How long before a request the faults must have ended. The failure detector needs a few pings to notice that.
 const LEAD_US: u64 = 2_000_000;
 /// How long a node uses a key's latest promise as the lower bound for the operations that it forwards.
 const HOLD_US: u64 = 1_000_000;
 
+/// The sites that make a healthy node reject or delay a request.
+const REJECTING_SITES: [Site; 5] =
+    [Site::RefuseClient, Site::QueueClient, Site::RefusePeer, Site::LooksDown, Site::CallTimesOut];
+
 #[derive(Debug, Default)]
 pub(super) struct Availability {
     is_checked: bool,
     /// Whether the run makes owners forget their recent rounds, as a restart does.
     forgets_rounds: bool,
+    /// Whether the run has sites that make healthy nodes reject or delay requests.
+    watches_sites: bool,
+    /// When such a site has last rejected or queued a client's request at each node.
+    overloads_us: BTreeMap<usize, u64>,
     open: BTreeMap<u64, Request>,
     keys: BTreeMap<Key, KeyActivity>,
     /// The last time at which open promises filled at least half of each node's promise table.
@@ -41,6 +59,8 @@ struct Request {
     start_us: u64,
     /// The start of the key's oldest request that was open then, whose round this one may have joined.
     round_start_us: u64,
+    /// The start of its node's oldest request that was open then, behind which this one may have been queued.
+    queue_start_us: u64,
     /// The number of owners that it needs; `None` if it may fail in any case.
     needed: Option<usize>,
     /// Whether the quorum is all N owners and more than a majority. Such a request also needs all owners if N changes.
@@ -55,6 +75,8 @@ struct Request {
     /// Those of them that have then been sent a write with a context for its key.
     issuers: Vec<usize>,
     is_below_level_5: bool,
+    /// Whether an injection site has made one of its replicas look faulty.
+    has_injected_fault: bool,
 }
 
 #[derive(Debug, Default)]
@@ -67,9 +89,86 @@ struct KeyActivity {
     last_write_over_round_us: Option<u64>,
     /// When an owner last had no room in its promise table.
     last_full_table_us: Option<u64>,
+    /// When an owner last received a version below its write floor.
+    last_below_floor_us: Option<u64>,
 }
 
 impl Availability {
+    pub(super) const fn watches_sites(&self) -> bool {
+        self.watches_sites
+    }
+
+    /// The key of a command, or of a peer's request for a client.
+    pub(super) fn key_of(&self, input: &Input) -> Option<Key> {
+        let key = match input {
+            Input::Command { request, .. } => &self.open.get(request)?.key,
+            Input::Received { message: PeerMessage::Request { body, .. }, .. } => match body {
+                PeerRequest::Get { key, .. }
+                | PeerRequest::Version { key }
+                | PeerRequest::VersionOrContended { key }
+                | PeerRequest::Announce { key, .. }
+                | PeerRequest::Put { key, .. }
+                | PeerRequest::PutAndPromise { key, .. }
+                | PeerRequest::Promise { key, .. }
+                | PeerRequest::PromiseToSettle { key, .. }
+                | PeerRequest::WriteBack { key, .. } => key,
+                PeerRequest::Merge { records } if records.len() == 1 => &records[0].0,
+                PeerRequest::Prepare(prepare) => &prepare.key,
+                PeerRequest::Issue(write) => &write.key,
+                PeerRequest::Forward(it) | PeerRequest::ForwardWithTicket(it, _) => &it.key,
+                _ => return None,
+            },
+            _ => return None,
+        };
+        Some(key.clone())
+    }
+
+    /// Notes the sites that have fired while a node handled an input, which concerned `key` if that is known. An input
+    /// that gives the node a new epoch also resumes the peers' requests that have waited for it.
+    pub(super) fn note_sites(
+        &mut self,
+        node: usize,
+        key: Option<&Key>,
+        has_new_epoch: bool,
+        fired: &[Site],
+        now_us: u64,
+    ) {
+        for site in fired {
+            if matches!(site, Site::RefuseClient | Site::QueueClient) {
+                self.overloads_us.insert(node, now_us);
+            }
+            for request in self.open.values_mut() {
+                // A request that a site has queued can start during any input.
+                let may_be_queued = self.overloads_us.get(&node) >= Some(&request.queue_start_us);
+                let is_here = request.node == node
+                    && (may_be_queued || key.is_none_or(|it| *it == request.key));
+                request.has_injected_fault |= match site {
+                    // A write with a context begins with pings, which have no key.
+                    Site::RefusePeer => {
+                        has_new_epoch || key.map_or(request.has_context, |it| *it == request.key)
+                    }
+                    Site::LooksDown => is_here,
+                    // Of the calls that a client waits for, only write-backs and those to an issuer have a timeout of their own.
+                    Site::CallTimesOut => is_here && (!request.is_write || request.has_context),
+                    _ => false,
+                };
+            }
+        }
+    }
+
+    /// Notes a store operation whose version is below the write floor.
+    pub(super) fn note_floor(&mut self, op: &StoreOp, now_us: u64) {
+        let (key, version, floor) = match op {
+            StoreOp::Write { key, record, floor, .. }
+            | StoreOp::WriteBack { key, record, floor, .. } => (key, record.version, floor),
+            StoreOp::Promise { key, version, floor } => (key, *version, floor),
+            _ => return,
+        };
+        if version.timestamp < *floor {
+            self.keys.entry(key.clone()).or_default().last_below_floor_us = Some(now_us);
+        }
+    }
+
     pub(super) fn note_slow_script(&mut self, node: usize, during_us: Range<u64>) {
         self.slow_scripts_us.entry(node).or_default().push(during_us);
     }
@@ -117,8 +216,9 @@ impl Availability {
 }
 
 impl World {
-    pub(crate) fn check_availability(&mut self, forgets_rounds: bool) {
-        self.availability.forgets_rounds = forgets_rounds;
+    pub(crate) fn check_availability(&mut self, sites: &BTreeSet<Site>) {
+        self.availability.forgets_rounds = sites.contains(&Site::ForgetRounds);
+        self.availability.watches_sites = REJECTING_SITES.iter().any(|it| sites.contains(it));
         self.availability.is_checked = true;
     }
 
@@ -141,12 +241,14 @@ impl World {
         let mut nodes = (0..self.machines.len()).filter_map(|it| self.node(it));
         let needed = quorum.map(|it| if is_write { it.w() } else { it.r() });
         let earlier = self.availability.open.values().filter(|it| it.key == *key);
+        let at_node = self.availability.open.values().filter(|it| it.node == number);
         let request = Request {
             node: number,
             key: key.clone(),
             epoch: node.epoch(),
             start_us: self.now_us,
             round_start_us: earlier.map(|it| it.start_us).fold(self.now_us, u64::min),
+            queue_start_us: at_node.map(|it| it.start_us).fold(self.now_us, u64::min),
             needed,
             needs_all: needed == quorum.map(|it| it.n())
                 && needed > quorum.map(|it| Quorum::majority(it.n())),
@@ -157,6 +259,7 @@ impl World {
             has_context,
             pinged: Vec::new(),
             issuers: Vec::new(),
+            has_injected_fault: false,
         };
         self.availability.open.insert(id, request);
     }
@@ -165,8 +268,9 @@ impl World {
     pub(super) fn check_available(&mut self, id: u64, reply: Option<&Reply>) {
         let Some(request) = self.availability.open.remove(&id) else { return };
         if let Some(reply) = reply.filter(|_| self.has_had_quorum(&request)) {
-            self.coverage.count("available: requests checked");
-            if let Some(failure) = self.failure(&request, reply) {
+            let is_checked = !request.has_injected_fault;
+            self.coverage.count(if is_checked { CHECKED } else { TOUCHED });
+            if let Some(failure) = self.failure(&request, reply).filter(|_| is_checked) {
                 match failure.exception() {
                     Some(exception) => self.coverage.count(exception.name()),
                     None => {
@@ -232,7 +336,7 @@ impl World {
             || reached.count() >= Quorum::majority(layout.n())
     }
 
-    /// The circumstances of a failure; `None` if the request has succeeded or has reached a stated limit.
+    /// The circumstances of a failure; `None` if the request has succeeded or was not valid.
     fn failure(&self, request: &Request, reply: &Reply) -> Option<FailedRequest> {
         let refusal = match reply {
             Reply::ReadFailed(failure) => failure.reason.clone(),
@@ -254,56 +358,31 @@ impl World {
             Reply::Rejected(_) => None,
             _ => return None,
         };
-        if matches!(refusal, Some(Refusal::ClockAhead | Refusal::TooFarAhead))
-            && self.has_had_clock_skew()
-        {
-            return None;
-        }
-        // A server derives the grace period from its timeout. Many runs shorten it, so that write floors overtake writes.
-        if refusal == Some(Refusal::TooLate)
-            && self.options.node.write_grace < 2 * self.config.requests.timeout
-        {
-            return None;
-        }
         let Request { node, key, start_us, .. } = request;
         let (since_us, activity) =
             (start_us.saturating_sub(LEAD_US), self.availability.keys.get(key));
-        // A script holds up the queue of its key. Forwarded operations time out after seven eighths of their time.
-        let has_timed_out = self.now_us - start_us >= micros(self.config.requests.timeout) * 3 / 4;
-        if has_timed_out
-            && request.is_atomic
-            && self.availability.has_waited_for_scripts(*start_us..self.now_us)
-        {
-            return None;
-        }
-        // `max_promises` is a stated limit, and many runs lower it to a few keys.
-        if refusal == Some(Refusal::Overloaded)
-            && activity.is_some_and(|it| it.last_full_table_us >= Some(*start_us))
-        {
-            return None;
-        }
+        let timeout = self.config.requests.timeout;
+        // Forwarded operations time out after seven eighths of their time.
+        let has_timed_out = self.now_us - start_us >= micros(timeout) * 3 / 4;
         let layouts = self.epochs_from(request.epoch).flat_map(|it| self.owners_in(it, key));
         let nodes: Vec<usize> = layouts.flat_map(|(_, owners)| owners).chain([*node]).collect();
         let is_cut_off =
             |one: &usize| nodes.iter().any(|other| !self.are_connected(*one, *other, since_us));
-        // An owner that is cut off from the others rejects promises at half of `max_promises` (decision 39).
         let is_crowded =
             |it: &usize| self.availability.crowded_tables_us.get(it) >= Some(&since_us);
-        if refusal == Some(Refusal::Overloaded)
-            && request.is_atomic
-            && nodes.iter().any(|it| is_crowded(it) && is_cut_off(it))
-        {
-            return None;
-        }
-        // A node on its own cannot judge an expiry while it waits for the clock of a peer (decision 40).
         let mut peers = (0..self.machines.len()).filter(|it| it != node);
-        if refusal == Some(Refusal::ClockAhead)
-            && !peers.any(|it| self.are_connected(*node, it, since_us))
-        {
-            return None;
-        }
         Some(FailedRequest {
             refusal,
+            has_clock_skew: self.has_had_clock_skew(),
+            is_alone: !peers.any(|it| self.are_connected(*node, it, since_us)),
+            is_below_floor: self.options.node.write_grace < 2 * timeout
+                && activity.is_some_and(|it| it.last_below_floor_us >= Some(*start_us)),
+            has_waited_for_scripts: has_timed_out
+                && self.availability.has_waited_for_scripts(*start_us..self.now_us),
+            has_full_table: activity.is_some_and(|it| it.last_full_table_us >= Some(*start_us)),
+            has_crowded_table: nodes.iter().any(|it| is_crowded(it) && is_cut_off(it)),
+            has_injected_overload: self.availability.overloads_us.get(node)
+                >= Some(&request.queue_start_us),
             is_atomic: request.is_atomic,
             has_lost_issuer: request
                 .issuers

@@ -9,6 +9,7 @@ use crate::{
     actors::updates::Scripts,
     network::{Way, micros},
     process::Process,
+    sites,
 };
 
 /// The lag of an event loop on a machine of normal speed.
@@ -63,7 +64,15 @@ impl World {
     /// Passes an input to a node whose outputs are being executed.
     pub(super) fn handle(&mut self, node: usize, process: &mut Process, input: Input) {
         self.count_variant(input.variant());
-        process.node.handle_input(input, self.now_at(node));
+        let now = self.now_at(node);
+        if self.availability.watches_sites() {
+            let (key, epoch) = (self.availability.key_of(&input), process.node.epoch());
+            let fired = sites::fired_during(|| process.node.handle_input(input, now));
+            let has_new_epoch = process.node.epoch() != epoch;
+            self.availability.note_sites(node, key.as_ref(), has_new_epoch, &fired, self.now_us);
+        } else {
+            process.node.handle_input(input, now);
+        }
         process.node.verify();
     }
 

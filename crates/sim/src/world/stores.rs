@@ -90,6 +90,7 @@ impl World {
 
     /// Passes a store operation to the invariant checks before it is executed.
     fn note_store_op(&mut self, node: usize, process: &Process, id: u64, op: &StoreOp) {
+        self.availability.note_floor(op, self.now_us);
         match op {
             StoreOp::Write { key, record, floor, .. } => {
                 if !self.promised.contains(&record.version) {
