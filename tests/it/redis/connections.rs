@@ -98,6 +98,19 @@ fn a_stopping_node_accepts_connections_until_it_drains_them() {
 }
 
 #[test]
+fn a_stopping_node_replies_to_the_first_command_of_a_new_connection() {
+    let cluster = cluster_of(1).start();
+    let node = cluster.node("n1");
+    let mut new = node.redis();
+    // Connections are accepted in order.
+    node.redis().expect("PING", "+PONG");
+    assert!(signal(node.pid(), Signal::TERM));
+    eventually("the port closes", PATIENCE, || node.try_redis().is_err());
+    new.expect("INCR a", ":1");
+    new.expect_closed();
+}
+
+#[test]
 fn a_node_that_stays_cut_off_closes_its_connections() {
     let mut cluster = cluster_of(2).start();
     let mut redis = cluster.node("n1").redis();

@@ -20,7 +20,7 @@ use tokio::{
     net::{TcpListener, TcpStream},
     sync::watch,
     task::JoinSet,
-    time::{Instant, MissedTickBehavior, interval, sleep, timeout},
+    time::{Instant, MissedTickBehavior, interval, sleep, sleep_until, timeout},
 };
 
 use super::{
@@ -36,6 +36,10 @@ const CHECK_OPEN_EVERY: Duration = Duration::from_millis(250);
 
 /// The pause after the socket could not be opened, or a connection could not be accepted.
 const ERROR_PAUSE: Duration = Duration::from_millis(250);
+
+/// A connection does not drain before it has this age. Its client needs that for the handshakes and its first command, and does not
+/// retry like one that finds an old connection closed.
+const MIN_AGE_TO_DRAIN: Duration = Duration::from_millis(500);
 
 /// The time for the TLS handshake of a connection above the limit.
 const REJECTED_HANDSHAKE: Duration = Duration::from_secs(1);
@@ -110,6 +114,19 @@ impl Connections {
     /// Makes the open connections reply to their commands and close. Later connections are not affected.
     fn drain(&mut self) {
         self.stop = watch::Sender::default();
+    }
+
+    /// The signal for a new connection to drain.
+    fn stop_signal(&self) -> watch::Receiver<()> {
+        let (mut all, (own, stopped)) = (self.stop.subscribe(), watch::channel(()));
+        let earliest = Instant::now() + MIN_AGE_TO_DRAIN;
+        tokio::spawn(async move {
+            tokio::select! {
+                () = own.closed() => {}
+                _ = all.changed() => if Instant::now() < earliest { sleep_until(earliest).await },
+            }
+        });
+        stopped
     }
 
     /// Returns when the node is no longer ready.
@@ -187,7 +204,7 @@ impl Connections {
             return self.reject(socket, service);
         }
         self.last_id += 1;
-        let (id, service, mut stopped) = (self.last_id, Arc::clone(service), self.stop.subscribe());
+        let (id, service, mut stopped) = (self.last_id, Arc::clone(service), self.stop_signal());
         self.tasks.spawn(async move {
             let proxies = service.access.proxies();
             let addr = tokio::select! {
