@@ -3,6 +3,7 @@
 //! The command judges this itself, from pages that earlier releases also serve, because it must guard the upgrade from them.
 
 mod quorums;
+mod stalls;
 mod survey;
 mod verdict;
 
@@ -12,7 +13,11 @@ use anyhow::{Error, Result};
 use quorate_client::ClientError;
 use tokio::time::{Instant, sleep};
 
-use self::{survey::Survey, verdict::Verdict};
+use self::{
+    stalls::{STALLED_AFTER, Stalls},
+    survey::Survey,
+    verdict::Verdict,
+};
 use crate::{
     Usage,
     args::OkToStopArgs,
@@ -49,7 +54,7 @@ async fn wait_for_verdict(nodes: &Nodes, ids: &[&str], patience: Duration) -> Re
     let started = Instant::now();
     let (mut reported, mut reported_at) = (Vec::new(), started);
     loop {
-        let outcome = Survey::take(nodes, ids).await.and_then(|it| verdict::judge(&it, ids));
+        let outcome = check(nodes, ids).await;
         let objections = match &outcome {
             _ if started.elapsed() >= patience => return outcome,
             Ok(verdict) if !verdict.is_ok() => verdict.objections.clone(),
@@ -62,6 +67,26 @@ async fn wait_for_verdict(nodes: &Nodes, ids: &[&str], patience: Duration) -> Re
         }
         sleep(CHECK_EVERY).await;
     }
+}
+
+/// Judges the cluster. If a member has requests waiting, that takes until it has stored one of them or is known to be stalled.
+async fn check(nodes: &Nodes, ids: &[&str]) -> Result<Verdict> {
+    let (mut survey, until) = (Survey::take(nodes, ids).await?, Instant::now() + STALLED_AFTER);
+    let mut stalls = Stalls::new(&survey);
+    while stalls.has_suspects() {
+        let verdict = verdict::judge(&survey, ids)?;
+        if !verdict.is_ok() {
+            return Ok(verdict);
+        }
+        if Instant::now() >= until {
+            stalls.mark(&mut survey);
+            break;
+        }
+        sleep(CHECK_EVERY).await;
+        survey = Survey::take(nodes, ids).await?;
+        stalls.observe(&survey);
+    }
+    verdict::judge(&survey, ids)
 }
 
 /// Whether waiting cannot help, as with an unknown id or a wrong token.

@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use futures_util::future::join_all;
 use quorate_client::{
     ClientError,
-    internal::{LayoutView, NodeStatus, get_json},
+    internal::{LayoutView, NodeStatus, PeerView, get_json},
 };
 
 use crate::{
@@ -31,6 +31,11 @@ pub(super) struct Member {
 }
 
 impl Survey {
+    /// What the members report about one of their peers.
+    pub(super) fn views_of(&self, id: &str) -> impl Iterator<Item = &PeerView> {
+        self.members.values().filter_map(move |member| member.status.as_ref()?.peers.get(id))
+    }
+
     /// Requests the pages. `stopping` has the ids of the nodes that are to be stopped.
     pub(super) async fn take(nodes: &Nodes, stopping: &[&str]) -> Result<Self> {
         let entries = status::collect(nodes).await?;

@@ -80,14 +80,15 @@ fn fault(survey: &Survey, id: &str) -> Option<String> {
     let member = members.get(id);
     let is_behind =
         member.and_then(|it| it.status.as_ref()).is_some_and(|it| it.epoch < layout.epoch);
-    let mut views = statuses(survey).filter_map(|status| status.peers.get(id));
     match member.map(|it| &it.readiness) {
         _ if layout.suspended.iter().any(|it| it == id) => Some("is suspended".to_owned()),
         _ if layout.lost.iter().any(|it| it == id) => Some("is declared lost".to_owned()),
         None => Some("has not been reached yet".to_owned()),
         Some(Err(clause)) => Some(clause.clone()),
         _ if is_behind => Some(format!("has not learned of epoch {} yet", layout.epoch)),
-        _ if views.any(|view| view.disputed) => Some("is run by two processes".to_owned()),
+        _ if survey.views_of(id).any(|view| view.disputed) => {
+            Some("is run by two processes".to_owned())
+        }
         Some(Ok(())) => None,
     }
 }

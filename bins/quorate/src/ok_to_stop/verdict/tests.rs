@@ -2,7 +2,7 @@ use quorate_client::internal::{LayoutEntry, LayoutView, PeerView, Quorum, Warnin
 use quorate_ring::{Ring, RingNode};
 
 use super::*;
-use crate::ok_to_stop::survey::Member;
+use crate::ok_to_stop::{stalls::Stalls, survey::Member};
 
 /// Parses `id` and `id=zone` words.
 fn entries(nodes: &str) -> Vec<LayoutEntry> {
@@ -58,6 +58,25 @@ fn assert_ok(survey: &Survey, ids: &str) {
 fn assert_objects(survey: &Survey, ids: &str, text: &str) {
     let objections = verdict(survey, ids).objections;
     assert!(objections.iter().any(|it| it.contains(text)), "{objections:#?}");
+}
+
+#[test]
+fn a_node_whose_log_stands_still_under_writes_does_not_count() {
+    for (written, is_stalled) in [("n1 n2", true), ("n1 n2 n3", false), ("", false)] {
+        let mut survey = three();
+        view(&mut survey, "n1", "n3").in_flight = 4;
+        let mut stalls = Stalls::new(&survey);
+        for (id, observer) in [("n1", "n2"), ("n2", "n3"), ("n3", "n2")] {
+            view(&mut survey, observer, id).progress += u64::from(written.contains(id));
+        }
+        stalls.observe(&survey);
+        stalls.mark(&mut survey);
+        match is_stalled {
+            true => assert_objects(&survey, "n1", "n3 has stored nothing"),
+            false => assert_ok(&survey, "n1"),
+        }
+        assert_ok(&survey, "n3");
+    }
 }
 
 #[test]
