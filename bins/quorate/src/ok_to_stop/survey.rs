@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use futures_util::future::join_all;
 use quorate_client::{
     ClientError,
-    internal::{LayoutView, NodeStatus, PeerView, get_json},
+    internal::{ClusterView, LayoutView, NodeStatus, PeerView, get_json},
 };
 
 use crate::{
@@ -26,6 +26,8 @@ pub(super) struct Survey {
 pub(super) struct Member {
     /// `None` if the node has not sent it, for example because its `admin_addr` is a loopback address.
     pub(super) status: Option<NodeStatus>,
+    /// The members according to a ready node that has not sent its status. `None` if the token does not allow `/cluster`.
+    pub(super) cluster: Option<ClusterView>,
     /// The result of `/ready`, or else a clause such as `is down`. Only that page shows that a node is stopping.
     pub(super) readiness: Result<(), String>,
 }
@@ -51,7 +53,14 @@ impl Survey {
         }
         let members = members.into_iter().map(|(id, entry)| async move {
             let status = entry.responds().then(|| entry.status.clone());
-            (id.clone(), Member { status, readiness: readiness(nodes, id, entry).await })
+            let main = || Target { id: Some(id.clone()), addr: entry.status.addr.clone() };
+            let target = entry.target.clone().unwrap_or_else(main);
+            let readiness = readiness(nodes, &target, entry).await;
+            let cluster = match (&status, &readiness) {
+                (None, Ok(())) => cluster_of(nodes, &target).await,
+                _ => None,
+            };
+            (id.clone(), Member { status, cluster, readiness })
         });
         Ok(Self { layout, members: join_all(members).await.into_iter().collect(), outsiders })
     }
@@ -63,13 +72,15 @@ async fn layout_of(nodes: &Nodes, entry: &Entry) -> Result<LayoutView> {
     layout.with_context(|| format!("cannot get the layout from {}", target.addr))
 }
 
-async fn readiness(nodes: &Nodes, id: &str, entry: &Entry) -> Result<(), String> {
+async fn cluster_of(nodes: &Nodes, target: &Target) -> Option<ClusterView> {
+    get_json(&nodes.client_for(target).ok()?, &target.addr, "/cluster").await.ok()
+}
+
+async fn readiness(nodes: &Nodes, target: &Target, entry: &Entry) -> Result<(), String> {
     if entry.is_down {
         return Err("is down".to_owned());
     }
-    let main = || Target { id: Some(id.to_owned()), addr: entry.status.addr.clone() };
-    let target = entry.target.clone().unwrap_or_else(main);
-    let ready = async { nodes.client_for(&target)?.get_text(&target.addr, "/ready").await };
+    let ready = async { nodes.client_for(target)?.get_text(&target.addr, "/ready").await };
     ready.await.map(drop).map_err(|error| match error {
         ClientError::Unavailable { detail, .. } if entry.responds() => {
             format!("is not ready: {detail}")

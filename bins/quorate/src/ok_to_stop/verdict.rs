@@ -6,11 +6,11 @@ mod tests;
 use std::collections::BTreeSet;
 
 use anyhow::Result;
-use quorate_client::internal::{Liveness, NodeStatus, WarningKind};
+use quorate_client::internal::{Liveness, MemberState, NodeStatus, WarningKind};
 
 use super::{
     quorums::{Layouts, Voters},
-    survey::Survey,
+    survey::{Member, Survey},
 };
 use crate::{Usage, status::listed};
 
@@ -103,13 +103,13 @@ fn check_coordinators(
 ) -> Vec<String> {
     let (mut shortfalls, mut causes, mut checked) = (Vec::new(), Vec::new(), BTreeSet::new());
     for &id in &voters.readers {
-        let status = survey.members[id].status.as_ref();
-        if status.is_none() {
+        let member = &survey.members[id];
+        if member.status.is_none() && member.cluster.is_none() {
             notes.push(format!("{id} is ready, but has not reported which peers it reaches"));
         }
         let mut reached = voters.clone();
         reached.readers.retain(|&peer| {
-            let cause = status.filter(|_| peer != id).and_then(|it| link_fault(it, id, peer));
+            let cause = if peer == id { None } else { link_fault(member, id, peer) };
             let is_reached = cause.is_none();
             causes.extend(cause);
             is_reached
@@ -133,8 +133,13 @@ fn check_coordinators(
     shortfalls
 }
 
-/// Explains why node `id`, which has sent `status`, does not count the responses of `peer`.
-fn link_fault(status: &NodeStatus, id: &str, peer: &str) -> Option<String> {
+/// Explains why node `id` does not count the responses of `peer`.
+fn link_fault(member: &Member, id: &str, peer: &str) -> Option<String> {
+    let Some(status) = &member.status else {
+        let views = &member.cluster.as_ref()?.nodes;
+        let is_up = views.iter().any(|it| it.id == peer && it.state == MemberState::Up);
+        return (!is_up).then(|| format!("{id} cannot reach {peer}"));
+    };
     match status.peers.get(peer).filter(|view| view.state == Liveness::Up) {
         None => Some(format!("{id} cannot reach {peer}")),
         Some(view) if view.recovering => {

@@ -1,4 +1,6 @@
-use quorate_client::internal::{LayoutEntry, LayoutView, PeerView, Quorum, Warning};
+use quorate_client::internal::{
+    ClusterView, LayoutEntry, LayoutView, MemberView, PeerView, Quorum, Warning,
+};
 use quorate_ring::{Ring, RingNode};
 
 use super::*;
@@ -21,7 +23,7 @@ fn healthy(nodes: &str, [n, r, w]: [usize; 3]) -> Survey {
         let peers = nodes.iter().filter(|it| it.id != node.id);
         let peers = peers.map(|it| (it.id.clone(), up.clone())).collect();
         let status = NodeStatus { sloppy: true, peers, ..NodeStatus::default() };
-        (node.id.clone(), Member { status: Some(status), readiness: Ok(()) })
+        (node.id.clone(), Member { status: Some(status), cluster: None, readiness: Ok(()) })
     };
     let (members, quorum) = (nodes.iter().map(member).collect(), Quorum { n, r, w });
     let layout =
@@ -42,7 +44,8 @@ fn view<'a>(survey: &'a mut Survey, id: &str, peer: &str) -> &'a mut PeerView {
 }
 
 fn kill(survey: &mut Survey, id: &str) {
-    survey.members.insert(id.into(), Member { status: None, readiness: Err("is down".into()) });
+    let member = Member { status: None, cluster: None, readiness: Err("is down".into()) };
+    survey.members.insert(id.into(), member);
 }
 
 fn verdict(survey: &Survey, ids: &str) -> Verdict {
@@ -77,6 +80,20 @@ fn a_node_whose_log_stands_still_under_writes_does_not_count() {
         }
         assert_ok(&survey, "n3");
     }
+}
+
+#[test]
+fn a_node_whose_status_is_out_of_reach_is_judged_by_its_view_of_the_cluster() {
+    let with_n3 = |state| {
+        let view = |id: &str, state| MemberView { id: id.into(), state, ..MemberView::default() };
+        let nodes = vec![view("n1", MemberState::Up), view("n3", state)];
+        let cluster = Some(ClusterView { nodes, ..ClusterView::default() });
+        let mut survey = three();
+        survey.members.insert("n2".into(), Member { status: None, cluster, readiness: Ok(()) });
+        survey
+    };
+    assert_ok(&with_n3(MemberState::Up), "n1");
+    assert_objects(&with_n3(MemberState::Down), "n1", "n2 cannot reach n3");
 }
 
 #[test]
