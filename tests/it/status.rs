@@ -71,7 +71,7 @@ fn a_removed_node_names_the_nodes_that_it_waits_for() {
 fn a_load_balancer_does_not_mix_up_the_nodes() {
     let cluster = Cluster::of(3).field("allowed_hosts", ["127.0.0.1"].as_slice()).start();
     let balancer = Relay::start();
-    balancer.rotate_among(cluster.nodes().iter().map(Node::addr).collect());
+    balancer.rotate_among(cluster.nodes().iter().map(Node::admin_addr).collect());
     let addr = balancer.addr().to_string();
     for _ in cluster.nodes() {
         let done = run(&["status", "--json", "--node", &addr]);
