@@ -4,7 +4,7 @@
 //! holds at most one page per node, however slow the client is.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     mem,
     time::{Duration, Instant},
 };
@@ -90,6 +90,8 @@ pub(super) struct Stream {
     epoch: u64,
     /// The highest purge horizon that a node has reported.
     horizon: Timestamp,
+    /// The write floors that nodes have reported before the first batch of a new watch.
+    first_floors: BTreeSet<Timestamp>,
     /// The newest reported version of recent keys, which suppresses the reports of their other owners. The second map is the
     /// previous generation.
     recent: [BTreeMap<Key, Version>; 2],
@@ -136,6 +138,7 @@ impl Stream {
             pass: 0,
             epoch,
             horizon: Timestamp::ZERO,
+            first_floors: BTreeSet::new(),
             recent: Default::default(),
         }
     }
@@ -254,13 +257,12 @@ impl Stream {
         }
 
         let position = &mut self.position;
-        if self.is_new && (position.cursors.is_empty() || floor < position.since) {
-            position.since = floor;
-        }
         self.horizon = self.horizon.max(horizon);
-        // A node that has lost its disk may report a floor below the horizon, but it accepts no write there either.
         if self.is_new {
-            position.since = position.since.max(self.horizon);
+            self.first_floors.insert(floor);
+            // Only a node that has lost its disk reports a floor below the horizon. It adopts its peers' floors before it votes.
+            let floor = self.first_floors.range(self.horizon..).next();
+            position.since = floor.copied().unwrap_or(self.horizon);
         }
         let mut is_gap = page.has_lost || (page.has_skipped && horizon > position.since);
         planted!(WatchIgnoresGaps, is_gap = false);

@@ -128,7 +128,7 @@ fn a_watch_starts_with_two_of_three_owners_and_later_reads_the_third_by_timestam
 }
 
 #[test]
-fn a_node_without_a_write_floor_does_not_move_a_new_position_below_the_horizon() {
+fn a_node_without_a_write_floor_does_not_lower_a_new_position() {
     let (floor, horizon) = (version(9).timestamp, version(5).timestamp);
     for rebuilt in NODES {
         let mut case = Case::new();
@@ -137,7 +137,7 @@ fn a_node_without_a_write_floor_does_not_move_a_new_position_below_the_horizon()
             case.respond(node, if node == rebuilt { page(&[]) } else { intact });
         }
         assert_eq!(case.reply(), Some(Ok(vec![])));
-        assert_eq!(case.command.after.unwrap().since(), horizon, "{rebuilt}");
+        assert_eq!(case.command.after.unwrap().since(), floor, "{rebuilt}");
     }
 }
 
