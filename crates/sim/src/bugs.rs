@@ -235,13 +235,13 @@ fn setting(bug: Bug) -> Setting {
         | Bug::StoredResultIgnored
         | Bug::IncompleteResultsTrusted
         | Bug::LostCopyConfirmed
-        | Bug::LateFailureClearsDoubt
         | Bug::AtomicWriteRepeated
         | Bug::HeldPromiseReads => Setting::Profile("updates"),
         Bug::AtomicWriteIgnoresRounds | Bug::TombstoneWithoutResults => {
             Setting::Script(retries::writes_race_on_new_keys)
         }
         Bug::RoundsLeftAfterUpdate => Setting::Script(plain_writes::result_outlasts_plain_writes),
+        Bug::LateFailureClearsDoubt => Setting::Script(retries::stored_copy_fails_late),
         Bug::OneCopyClearsAllDoubts => Setting::Script(retries::one_of_two_copies_has_no_effect),
         Bug::OverwrittenKeepsFirstVersion => Setting::Script(retries::version_of_a_write_is_erased),
         Bug::SilentCoordinatorAwaited => Setting::Script(retries::coordinator_hangs),

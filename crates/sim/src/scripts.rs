@@ -258,6 +258,7 @@ mod tests {
         retries::lost_copy_wakes_up,
         retries::one_of_two_copies_has_no_effect,
         retries::replica_hangs_without_hedge_budget,
+        retries::stored_copy_fails_late,
         retries::version_of_a_write_is_erased,
         retries::writes_race_on_new_keys,
         rounds::add_joins_after_a_write,

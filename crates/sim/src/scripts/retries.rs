@@ -119,6 +119,35 @@ pub(crate) fn one_of_two_copies_has_no_effect(cluster: &mut Scripted) {
     }
 }
 
+/// The first copy of an increment is stored, but its coordinator gets no acknowledgements, and a plain write erases its result.
+/// The copy fails after it was taken back. Only then do the retries arrive.
+pub(crate) fn stored_copy_fails_late(cluster: &mut Scripted) {
+    let key = begin_with_known_owners(cluster);
+    cluster.execute(0, Call::Add.command(&key));
+    cluster.world.run_for(20 * MS);
+    cluster.holds_back().tagged = |from, to, it| match it {
+        PeerRequest::ForwardWithTicket(..) => to != 0,
+        PeerRequest::Prepare(_) | PeerRequest::Promise { .. } => from == 2,
+        _ => false,
+    };
+    let request = cluster.world.submit(2, Call::Add.command(&key));
+    // A forwarded operation has seven eighths of its time.
+    let copy_ends = cluster.world.now() + cluster.world.config.requests.timeout * 7 / 8;
+    cluster.wait_until("the coordinator has the sum", |it| version_of(it, 0, &key, 2).is_some());
+    cluster.holds_back().responses = |from, to| to == 0 || (from, to) == (0, 2);
+    overwrite_once_stored(cluster, &key, 2);
+    cluster.world.run_for(200 * MS);
+    cluster.holds_back().responses = |_, to| to == 0;
+    cluster.world.run_for(copy_ends + 20 * MS - cluster.world.now());
+    cluster.world.holds_back = None;
+    let (reply, end) = (cluster.reply_to(request), value(cluster, &key));
+    if end != Some(100) {
+        cluster
+            .world
+            .breaks(format!("[updates] an overwritten counter is {end:?} after {reply:?}"));
+    }
+}
+
 /// An atomic write meets a promise, and gets another version in a round. The response is lost, and a plain write erases the result.
 pub(crate) fn version_of_a_write_is_erased(cluster: &mut Scripted) {
     let key = begin_with_known_owners(cluster);
@@ -142,15 +171,18 @@ pub(crate) fn version_of_a_write_is_erased(cluster: &mut Scripted) {
 
 /// Waits until the second node has this value, and replaces it with 100 outside a round. Returns the replaced version.
 fn overwrite_once_stored(cluster: &mut Scripted, key: &Key, value: i64) -> Version {
-    let version = |world: &World| {
-        let (record, _) = world.record(1, key)?.into_written();
-        (parse_integer(&record.value?) == Some(value)).then_some(record.version)
-    };
+    let version = |world: &World| version_of(world, 1, key, value);
     cluster.wait_until("the value is stored", |world| version(world).is_some());
     let replaced = version(&cluster.world).expect("it is stored");
     cluster.world.run_for(10 * MS);
     cluster.execute(1, Command::Write(WriteCommand::new(key.clone(), Some("100".into()))));
     replaced
+}
+
+/// The version of a node's record, if it has this value.
+fn version_of(world: &World, node: usize, key: &Key, value: i64) -> Option<Version> {
+    let (record, _) = world.record(node, key)?.into_written();
+    (parse_integer(&record.value?) == Some(value)).then_some(record.version)
 }
 
 impl Call {
