@@ -29,24 +29,60 @@ pub(super) enum Size {
 #[derive(Clone, Copy)]
 struct Kind {
     length_command: &'static str,
-    /// The least that an element takes on average in a long collection; `None` for a string. The members of a set, for
-    /// example, have a length field, and too few of them can be shorter than two bytes.
-    element_bytes: Option<u64>,
+    /// `None` for a string.
+    collection: Option<Collection>,
+}
+
+/// The bounds on the size of a type of collection.
+#[derive(Clone, Copy)]
+struct Collection {
+    /// The least that an element takes on average in a long collection. The members of a set, for example, have a length
+    /// field, and too few of them can be shorter than two bytes.
+    element_bytes: u64,
+    /// The most memory that Redis adds to an element, with its pointers and its share of a hash table.
+    overhead_bytes: u64,
+    has_table: bool,
+}
+
+/// At worst, each element has a quicklist node of its own.
+const LIST: Collection = Collection { element_bytes: 4, overhead_bytes: 64, has_table: false };
+const SET: Collection = Collection { element_bytes: 6, overhead_bytes: 128, has_table: true };
+const HASH: Collection = Collection { element_bytes: 10, overhead_bytes: 192, has_table: true };
+const ZSET: Collection = Collection { element_bytes: 14, overhead_bytes: 256, has_table: true };
+
+impl Collection {
+    /// The most memory that Redis uses for elements that fit, with spare capacity.
+    const fn max_usage(self, elements: u64) -> u64 {
+        4 * MAX_COLLECTION_BYTES as u64 + self.overhead_bytes * elements
+    }
+
+    /// Whether the memory may be mostly an empty hash table, whose size is a power of two. Redis keeps that of a
+    /// collection that was once large until enough commands have used the key.
+    fn may_have_shrunk(self, length: u64, usage: u64) -> bool {
+        let table = (1 << usage.ilog2()).min(MAX_TABLE_BYTES);
+        self.has_table
+            && usage - table <= MAX_COLLECTION_BYTES as u64 + self.overhead_bytes * length
+    }
+
+    /// Whether a collection that takes `usage` bytes in Redis can fit.
+    fn may_fit(self, length: u64, usage: u64) -> bool {
+        usage <= self.max_usage(length) || self.may_have_shrunk(length, usage)
+    }
 }
 
 impl Kind {
     fn of(reply: &Value) -> std::result::Result<Self, Size> {
         let Value::SimpleString(name) = reply else { return Err(Size::Unknown) };
-        let (length_command, element_bytes) = match &name[..] {
+        let (length_command, collection) = match &name[..] {
             "string" => ("STRLEN", None),
-            "list" => ("LLEN", Some(4)),
-            "set" => ("SCARD", Some(6)),
-            "hash" => ("HLEN", Some(10)),
-            "zset" => ("ZCARD", Some(14)),
+            "list" => ("LLEN", Some(LIST)),
+            "set" => ("SCARD", Some(SET)),
+            "hash" => ("HLEN", Some(HASH)),
+            "zset" => ("ZCARD", Some(ZSET)),
             "none" => return Err(Size::Absent),
             other => return Err(Size::Unfit(format!("Quorate cannot store the type {other}"))),
         };
-        Ok(Self { length_command, element_bytes })
+        Ok(Self { length_command, collection })
     }
 }
 
@@ -58,30 +94,30 @@ pub(super) fn measure(server: &mut Server, database: u32, keys: &[RemoteKey]) ->
     for (key, kind) in keys.iter().zip(&kinds) {
         let Ok(kind) = kind else { continue };
         commands.push(command(kind.length_command, &[&key.name]));
-        commands.extend(kind.element_bytes.map(|_| memory_usage(key, FIRST_SAMPLES)));
+        commands.extend(kind.collection.map(|_| memory_usage(key, FIRST_SAMPLES)));
     }
     let mut numbers =
         server.request(Some(database), &commands)?.into_iter().map(|reply| number(&reply));
     let mut next = || numbers.next().flatten();
-    let sizes =
-        keys.iter().zip(kinds).map(|(key, kind)| match kind.map(|kind| kind.element_bytes) {
-            Err(size) => Ok(size),
-            Ok(None) => Ok(next().map_or(Size::Unknown, of_string)),
-            Ok(Some(element_bytes)) => match (next(), next()) {
-                (None, _) => Ok(Size::Unknown),
-                (Some(length), _)
-                    if length.saturating_mul(element_bytes) > MAX_COLLECTION_BYTES as u64 =>
-                {
-                    Ok(Size::Unfit(format!(
-                        "its {length} elements exceed the 1 MiB that a collection may have"
-                    )))
-                }
-                (Some(length), None) => Ok(Size::Bytes(
-                    (length * ASSUMED_ELEMENT_BYTES).min(MAX_COLLECTION_BYTES as u64),
-                )),
-                (Some(length), Some(usage)) => of_collection(server, key, length, usage),
-            },
-        });
+    let sizes = keys.iter().zip(kinds).map(|(key, kind)| match kind.map(|kind| kind.collection) {
+        Err(size) => Ok(size),
+        Ok(None) => Ok(next().map_or(Size::Unknown, of_string)),
+        Ok(Some(collection)) => match (next(), next()) {
+            (None, _) => Ok(Size::Unknown),
+            (Some(length), _)
+                if length.saturating_mul(collection.element_bytes)
+                    > MAX_COLLECTION_BYTES as u64 =>
+            {
+                Ok(Size::Unfit(format!(
+                    "its {length} elements exceed the 1 MiB that a collection may have"
+                )))
+            }
+            (Some(length), None) => {
+                Ok(Size::Bytes((length * ASSUMED_ELEMENT_BYTES).min(MAX_COLLECTION_BYTES as u64)))
+            }
+            (Some(length), Some(usage)) => of_collection(server, key, collection, length, usage),
+        },
+    });
     sizes.collect()
 }
 
@@ -97,15 +133,14 @@ fn of_string(length: u64) -> Size {
 fn of_collection(
     server: &mut Server,
     key: &RemoteKey,
+    collection: Collection,
     length: u64,
     mut usage: u64,
 ) -> Result<Size> {
-    // The most memory that Redis uses for elements that fit, with its pointers, tables and spare capacity.
-    let limit = |elements: u64| 4 * MAX_COLLECTION_BYTES as u64 + 256 * elements;
     let mut samples = FIRST_SAMPLES;
-    while usage > limit(length) && !may_have_shrunk(length, usage) {
+    while !collection.may_fit(length, usage) {
         let sampled = samples.min(length);
-        if sampled == length || usage / length * sampled > limit(sampled) {
+        if sampled == length || usage / length * sampled > collection.max_usage(sampled) {
             let mib = usage >> 20;
             return Ok(Size::Unfit(format!(
                 "it takes about {mib} MiB in Redis, and a collection may have 1 MiB"
@@ -118,13 +153,6 @@ fn of_collection(
     Ok(Size::Bytes(usage))
 }
 
-/// Whether the memory may be mostly an empty hash table, whose size is a power of two. Redis keeps that of a collection
-/// that was once large until enough commands have used the key.
-fn may_have_shrunk(length: u64, usage: u64) -> bool {
-    let table = (1 << usage.ilog2()).min(MAX_TABLE_BYTES);
-    usage - table <= MAX_COLLECTION_BYTES as u64 + 256 * length
-}
-
 fn memory_usage(key: &RemoteKey, samples: u64) -> Cmd {
     command("MEMORY", &[b"USAGE", &key.name, b"SAMPLES", samples.to_string().as_bytes()])
 }
@@ -135,8 +163,15 @@ mod tests {
 
     #[test]
     fn a_table_of_moderate_size_does_not_count_against_a_collection() {
-        assert!(may_have_shrunk(100, (8 << 20) + 11_000));
-        assert!(!may_have_shrunk(100, 12 << 20));
-        assert!(!may_have_shrunk(100, 256 << 20));
+        assert!(SET.may_fit(100, (8 << 20) + 11_000));
+        assert!(!SET.may_fit(100, 12 << 20));
+        assert!(!SET.may_fit(100, 256 << 20));
+    }
+
+    #[test]
+    fn a_list_may_have_a_node_for_each_element_but_no_table() {
+        assert!(LIST.may_fit(262_000, 262_000 * 72));
+        assert!(!LIST.may_fit(200_000, 200_000 * 255));
+        assert!(!LIST.may_fit(100, (8 << 20) + 11_000));
     }
 }
