@@ -248,7 +248,10 @@ impl Session<'_, '_> {
                     self.seen.insert(key);
                 }
                 let bytes = reading.iter().flatten().next().map(|it| it.value.bytes.len());
-                self.pacer.note_read(&key.name, bytes.unwrap_or(0), now());
+                match reading {
+                    Ok(_) => self.pacer.note_read(&key.name, bytes.unwrap_or(0), now()),
+                    Err(_) => self.pacer.note_rejected(&key.name, now()),
+                }
                 self.sample.note(key, bytes);
                 self.seen.may_contain(key)
             });

@@ -32,6 +32,11 @@ impl Pacer {
         }
     }
 
+    /// Pauses a key that cannot be copied. Its size is unknown, and Redis may have serialized all of it.
+    pub(super) fn note_rejected(&mut self, name: &Bytes, now: Instant) {
+        self.paused_until.insert(name.clone(), now + LONGEST_PAUSE);
+    }
+
     pub(super) fn end_pauses(&mut self) {
         self.paused_until.clear();
     }
@@ -81,5 +86,13 @@ mod tests {
         }
         assert_eq!(pacer.due(BTreeSet::new(), Some(at(300)), at(300)), ["large"]);
         assert_eq!(pacer.complete_until(), Some(at(300)));
+    }
+
+    #[test]
+    fn a_rejected_key_gets_the_longest_pause() {
+        let (mut pacer, start) = (Pacer::default(), now());
+        pacer.note_rejected(&"queue".into(), start);
+        assert!(pacer.due(["queue".into()].into(), None, start + LONGEST_PAUSE / 2).is_empty());
+        assert_eq!(pacer.due(BTreeSet::new(), None, start + LONGEST_PAUSE), ["queue"]);
     }
 }
