@@ -114,3 +114,14 @@ fn the_clock_of_the_importing_machine_does_not_matter() {
         &["1 keys are equal"],
     );
 }
+
+#[test]
+fn an_import_of_one_prefix_after_a_flush_does_not_block_the_other_keys() {
+    let Some((redis, cluster)) = pair("") else { return };
+    let import = format!("import {}", redis.url());
+    redis.connect().expect("MSET config 1 user 1", "+OK");
+    quorate(&cluster, &import, 0);
+    cluster.node("n1").redis().expect("FLUSHALL", "+OK");
+    quorate(&cluster, &format!("{import} --prefix config"), 0);
+    assert_has(&quorate(&cluster, &import, 0), &["1 created"]);
+}

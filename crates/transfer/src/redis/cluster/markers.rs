@@ -5,6 +5,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
+use bytes::Bytes;
 use quorate_client::{BatchItem, Client, Consistency, Content};
 use quorate_record::{Key, MAX_EXPIRY_MS, Sibling};
 use quorate_redis::Database;
@@ -19,6 +20,7 @@ use crate::{
     TransferError,
     entry::content,
     error::failed,
+    ledger::PREFIX,
     patience::{at_most, at_once, batch, groups, patiently, write_options},
     redis::scope::Selection,
 };
@@ -49,12 +51,16 @@ impl Markers {
     }
 
     /// Forgets the imports into `selection` if none of their keys is left, as after `FLUSHALL`. The keys would otherwise
-    /// count as deleted by clients, and never be imported again.
+    /// count as deleted by clients, and never be imported again. If the database is empty, this applies to all of it:
+    /// once `selection` is imported, the flush can no longer be detected.
     pub(in crate::redis) async fn forget_if_emptied(
         &mut self,
         selection: &Selection,
         is_dry_run: bool,
     ) -> Result<(), TransferError> {
+        let database = Selection { local: selection.local, prefix: Bytes::new() };
+        let is_widened = !selection.prefix.is_empty() && self.is_empty(&database).await?;
+        let selection = if is_widened { &database } else { selection };
         let mut markers = Listing::of_prefix(marker::prefix_of(selection.local, &selection.prefix));
         let mut page = markers.next(&self.client).await?;
         if page.is_none() && self.earlier.is_empty() || self.has_imported_key(selection).await? {
@@ -75,6 +81,21 @@ impl Markers {
     /// Whether the imports into the database of `key` have been forgotten, or would be outside a dry run.
     pub(super) fn is_emptied(&self, key: &Key) -> bool {
         Database::of_stored(key).is_some_and(|(database, _)| self.emptied.contains(&database))
+    }
+
+    /// Whether the database has only hidden keys.
+    async fn is_empty(&self, database: &Selection) -> Result<bool, TransferError> {
+        let is_visible = |key: &Key| {
+            Database::of_stored(key).is_some_and(|(it, _)| it == database.local)
+                && !key.as_bytes().starts_with(PREFIX.as_bytes())
+        };
+        let mut listing = Listing::of([database]);
+        while let Some(keys) = listing.next(&self.client).await? {
+            if keys.iter().any(is_visible) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     async fn has_imported_key(&self, selection: &Selection) -> Result<bool, TransferError> {
