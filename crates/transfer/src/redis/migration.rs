@@ -102,6 +102,10 @@ impl<'a> Migration<'a> {
         for (_, selection) in self.scope.selections() {
             markers.forget_if_emptied(selection, is_dry_run).await?;
         }
+        if let Some(probe) = probe.filter(|_| !is_dry_run) {
+            let databases = self.scope.selections().map(|(_, selection)| selection.local);
+            markers.record_start(databases, probe.started).await?;
+        }
         let limits = Limits::new(Arc::clone(&client));
         let (markers, url, lease) = (Arc::new(markers), self.url.clone(), Lease::default());
         let writer = Writer { client, markers, url, lease, clock, policy, is_dry_run };

@@ -125,3 +125,21 @@ fn an_import_of_one_prefix_after_a_flush_does_not_block_the_other_keys() {
     quorate(&cluster, &format!("{import} --prefix config"), 0);
     assert_has(&quorate(&cluster, &import, 0), &["1 created"]);
 }
+
+#[test]
+fn a_value_without_a_marker_is_kept_if_it_is_newer_than_the_first_import() {
+    let Some((redis, cluster)) = pair("") else { return };
+    let (import, mut client) = (format!("import {}", redis.url()), cluster.node("n1").redis());
+    redis.connect().expect("MSET other 1 session 1", "+OK");
+    quorate(&cluster, &import, 0);
+    quorate(&cluster, &import, 0);
+    client.expect("SET session mine", "+OK");
+    // This stands in for the expiry of the marker, which takes a minute.
+    quorate(&cluster, "delete --prefix quorate-import/redis/0/session --yes", 0);
+    assert_has(&quorate(&cluster, &import, 1), &["session in database 0: a client has written"]);
+    client.expect("GET session", "$mine");
+
+    client.expect("FLUSHALL; SET session rehearsal", "+OK");
+    quorate(&cluster, "delete --prefix quorate-import/redis/0/session --yes", 0);
+    assert_has(&quorate(&cluster, &import, 0), &["1 created, 1 replaced"]);
+}

@@ -88,6 +88,17 @@ enum Owner {
     Unknown,
 }
 
+impl Policy {
+    /// Protects the values that were written since the first import. Markers expire with the imported values, so a key
+    /// without one may have been imported, and then written by a client.
+    pub(super) fn since(self, first_start: Option<Timestamp>) -> Self {
+        match (self, first_start) {
+            (Self::Older { started }, Some(first)) => Self::Older { started: started.min(first) },
+            _ => self,
+        }
+    }
+}
+
 impl Wanted {
     pub(in crate::redis) fn new(entry: Entry, tolerance_ms: u64) -> Self {
         let content =

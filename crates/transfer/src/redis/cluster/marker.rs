@@ -98,6 +98,20 @@ pub(super) fn prefix_of(database: Database, name: &[u8]) -> Vec<u8> {
     .concat()
 }
 
+/// The key that records when the first import into a database began.
+pub(super) fn start_key(database: Database) -> Key {
+    Key::new(format!("{MARKER_PREFIX}started/{}", database.index())).expect("the name is short")
+}
+
+pub(super) fn start_to_bytes(started: Timestamp) -> Bytes {
+    [MARKER_MAGIC, &started.bits().to_be_bytes()].concat().into()
+}
+
+/// `None` if the bytes are not the value of a [`start_key`].
+pub(super) fn start_from_bytes(bytes: &[u8]) -> Option<Timestamp> {
+    bytes.strip_prefix(MARKER_MAGIC)?.try_get_u64().ok().map(Timestamp::from_bits)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

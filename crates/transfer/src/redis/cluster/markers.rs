@@ -7,7 +7,7 @@ use std::{
 
 use bytes::Bytes;
 use quorate_client::{BatchItem, Client, Consistency, Content};
-use quorate_record::{Key, MAX_EXPIRY_MS, Sibling};
+use quorate_record::{Key, MAX_EXPIRY_MS, Sibling, Timestamp};
 use quorate_redis::Database;
 
 use super::{
@@ -34,6 +34,8 @@ pub(in crate::redis) struct Markers {
     earlier: Earlier,
     /// The databases that have been emptied since the ledger was written.
     emptied: Vec<Database>,
+    /// When the first import into each database began, if that was an earlier one.
+    first_starts: Vec<(Database, Timestamp)>,
     /// The latest markers of the keys for which a write has failed. A node that was stalled may still carry that write
     /// out, and replace a newer marker.
     doubted: Mutex<BTreeMap<Key, Option<Marker>>>,
@@ -46,6 +48,7 @@ impl Markers {
             client: Arc::clone(client),
             earlier: Earlier::read(client).await?,
             emptied,
+            first_starts: read_first_starts(client).await?,
             doubted,
         })
     }
@@ -67,6 +70,10 @@ impl Markers {
             return Ok(());
         }
         self.emptied.push(selection.local);
+        if selection.prefix.is_empty() {
+            // The caller then records the start of this import instead.
+            self.first_starts.retain(|(database, _)| *database != selection.local);
+        }
         while let Some(keys) = page.filter(|_| !is_dry_run) {
             let deleted = at_once(groups(keys), |keys| {
                 let client = Arc::clone(&self.client);
@@ -76,6 +83,25 @@ impl Markers {
             page = markers.next(&self.client).await?;
         }
         Ok(())
+    }
+
+    /// Records `started` for those of the databases that have had no import, or have been emptied since.
+    pub(in crate::redis) async fn record_start(
+        &self,
+        databases: impl Iterator<Item = Database>,
+        started: Timestamp,
+    ) -> Result<(), TransferError> {
+        let value = content(marker::start_to_bytes(started), None, None);
+        let writes = databases
+            .filter(|database| self.first_starts.iter().all(|(it, _)| it != database))
+            .map(|database| (marker::start_key(database), Some(value.clone())));
+        store(&self.client, writes.collect()).await.map(drop)
+    }
+
+    /// When the first import into the database of `key` began; `None` if this is the first.
+    pub(super) fn first_start(&self, key: &Key) -> Option<Timestamp> {
+        let (database, _) = Database::of_stored(key)?;
+        self.first_starts.iter().find(|(it, _)| *it == database).map(|(_, started)| *started)
     }
 
     /// Whether the imports into the database of `key` have been forgotten, or would be outside a dry run.
@@ -169,6 +195,15 @@ impl Markers {
     fn doubted(&self) -> MutexGuard<'_, BTreeMap<Key, Option<Marker>>> {
         self.doubted.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+async fn read_first_starts(client: &Client) -> Result<Vec<(Database, Timestamp)>, TransferError> {
+    let keys: Vec<_> = Database::all().map(marker::start_key).collect();
+    let starts = state::read(client, &keys, Consistency::Quorum, |_, values, _| {
+        Ok(values.first().and_then(|it| marker::start_from_bytes(&it.value)))
+    });
+    let starts = Database::all().zip(starts.await?);
+    Ok(starts.filter_map(|(database, started)| Some((database, started?))).collect())
 }
 
 /// Writes or deletes keys in one batch, and individually where that fails. Returns the keys of the latter.

@@ -124,7 +124,8 @@ impl Writer {
                 source: self.url.source_id(job.remote.database),
                 now_ms,
             };
-            let (verdict, change) = facts.decide(self.policy);
+            let policy = self.policy.since(self.markers.first_start(&job.key));
+            let (verdict, change) = facts.decide(policy);
             let is_in_doubt = marker.as_ref().is_some_and(|it| !it.pending.is_empty())
                 || matches!(verdict, Verdict::WrittenByClient if change != MarkerChange::None);
             if self.is_dry_run {
