@@ -197,12 +197,20 @@ impl<'a> Migration<'a> {
         match verdict {
             Verdict::Created => report.count(Outcome::Created),
             Verdict::Replaced => report.count(Outcome::Replaced),
+            Verdict::ReplacedForeign => {
+                report.count(Outcome::Replaced);
+                report.warn_of_collision(key);
+            }
             Verdict::Deleted => report.count(Outcome::Deletion),
             Verdict::Equal { .. } if to.is_following => {}
             // A key that this run has written was counted then.
             Verdict::Equal { imported: Some(version) } if to.probe.is_some_and(|it| version > it.started) => {}
             Verdict::Equal { .. } => report.count(Outcome::Kept),
             Verdict::Absent => {}
+            Verdict::Unmarked => report.warn(
+                "the cluster keeps keys that this server lacks, because they have no marker of an import; --verify \
+                 lists them",
+            ),
             Verdict::Foreign => report.warn(
                 "the cluster keeps keys that this server lacks, because they were imported from a file, from another \
                  address or database, or by an earlier release; --verify lists them",

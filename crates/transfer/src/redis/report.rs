@@ -9,6 +9,8 @@ use crate::{Imported, decision::Outcome};
 
 /// The maximum number of keys that are remembered as left out.
 const MAX_REMEMBERED: usize = 1_000_000;
+/// The maximum number of keys that are named for replacing the value of another source.
+const MAX_NAMED_COLLISIONS: u64 = 100;
 
 /// Something to show to the operator. Texts may quote the other server.
 #[derive(Clone, Copy, Debug)]
@@ -61,12 +63,13 @@ pub(super) struct Report<'a> {
     /// The hashes of the keys that differ.
     differing: BTreeSet<u64>,
     warnings: BTreeSet<String>,
+    collisions: u64,
 }
 
 impl<'a> Report<'a> {
     pub(super) fn new(observer: impl FnMut(Event<'_>) + 'a) -> Self {
         let (totals, differing, warnings) = Default::default();
-        Self { observer: Box::new(observer), totals, differing, warnings }
+        Self { observer: Box::new(observer), totals, differing, warnings, collisions: 0 }
     }
 
     pub(super) fn emit(&mut self, event: Event<'_>) {
@@ -78,6 +81,20 @@ impl<'a> Report<'a> {
         if self.warnings.insert(text.to_owned()) {
             self.emit(Event::Notice(&format!("warning: {text}")));
         }
+    }
+
+    /// Warns that a key replaces the value of another source. That is no error: the server may have a new address.
+    pub(super) fn warn_of_collision(&mut self, key: &RemoteKey) {
+        self.collisions += 1;
+        let subject = match self.collisions {
+            ..=MAX_NAMED_COLLISIONS => {
+                format!("{} in database {}", key.name.escape_ascii(), key.database)
+            }
+            _ => "more keys, which are not named".to_owned(),
+        };
+        self.warn(&format!(
+            "this import replaces a value from another address or database: {subject}"
+        ));
     }
 
     pub(super) fn count(&mut self, outcome: Outcome) {

@@ -143,3 +143,13 @@ fn a_value_without_a_marker_is_kept_if_it_is_newer_than_the_first_import() {
     quorate(&cluster, "delete --prefix quorate-import/redis/0/session --yes", 0);
     assert_has(&quorate(&cluster, &import, 0), &["1 created, 1 replaced"]);
 }
+
+#[test]
+fn a_key_that_two_servers_have_is_named() {
+    let Some((redis, cluster)) = pair("") else { return };
+    let other = Redis::start("").unwrap();
+    redis.connect().expect("SET counter 100", "+OK");
+    other.connect().expect("SET counter 7", "+OK");
+    let output = quorate(&cluster, &format!("import {} {}", redis.url(), other.url()), 0);
+    assert_has(&output, &["another address or database: counter in database 0"]);
+}

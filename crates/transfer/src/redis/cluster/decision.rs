@@ -46,6 +46,8 @@ pub(in crate::redis) struct Current {
 pub(in crate::redis) enum Verdict {
     Created,
     Replaced,
+    /// The key is replaced, and its value was imported from another address or database.
+    ReplacedForeign,
     Deleted,
     /// The key has the wanted value. `imported` is its version, if an import wrote it.
     Equal {
@@ -53,6 +55,8 @@ pub(in crate::redis) enum Verdict {
     },
     /// Redis lacks the key, and the cluster has no imported value for it.
     Absent,
+    /// Redis lacks the key, which has a value and no marker.
+    Unmarked,
     /// Redis lacks the key, which was imported from somewhere else.
     Foreign,
     WrittenByClient,
@@ -133,7 +137,7 @@ impl Current {
 
 impl Verdict {
     pub(super) const fn is_write(&self) -> bool {
-        matches!(self, Self::Created | Self::Replaced | Self::Deleted)
+        matches!(self, Self::Created | Self::Replaced | Self::ReplacedForeign | Self::Deleted)
     }
 }
 
@@ -148,6 +152,8 @@ impl Facts<'_> {
             _ => false,
         };
         let is_ours = self.marker.is_some_and(|marker| marker.source == self.source);
+        let is_foreign =
+            owner == Owner::Import && !is_ours && self.marker.is_some_and(|it| it.source != 0);
         // An expiring marker would let a later import undo the client's change.
         let yielded = match (owner, policy) {
             (Owner::Unknown, Policy::Imported) => {
@@ -165,6 +171,7 @@ impl Facts<'_> {
                     if may_write { self.store(self.claim()) } else { yielded },
                 )
             }
+            (Some(_), Some(_)) if is_foreign => (Verdict::ReplacedForeign, MarkerChange::None),
             (Some(_), Some(_)) if may_write => (Verdict::Replaced, MarkerChange::None),
             (Some(_), None) if may_write => (Verdict::Created, MarkerChange::None),
             (Some(_), Some(_)) => (Verdict::WrittenByClient, yielded),
@@ -173,6 +180,7 @@ impl Facts<'_> {
                 (Owner::Import, true) => (Verdict::Deleted, MarkerChange::None),
                 (Owner::Import, false) => (Verdict::Foreign, MarkerChange::None),
                 (_, true) => (Verdict::WrittenByClient, yielded),
+                _ if self.marker.is_none() => (Verdict::Unmarked, MarkerChange::None),
                 (_, false) => (Verdict::Absent, MarkerChange::None),
             },
             (None, None) => {
@@ -303,14 +311,16 @@ mod tests {
         for (wanted, current, marker, expected) in [
             (Some(&new), None, None, Verdict::Created),
             (Some(&new), current("old", 100), Some(&ours), Verdict::Replaced),
-            (Some(&new), current("old", 100), Some(&foreign), Verdict::Replaced),
+            (Some(&new), current("old", 100), Some(&foreign), Verdict::ReplacedForeign),
+            (Some(&new), current("old", 100), Some(&imported(0, None)), Verdict::Replaced),
             (Some(&new), current("old", 300), Some(&ours), Verdict::WrittenByClient),
             (Some(&new), current("old", 100), None, Verdict::WrittenByClient),
             (Some(&new), None, Some(&ours), Verdict::DeletedByClient),
             (None, current("old", 100), Some(&ours), Verdict::Deleted),
             (None, current("old", 100), Some(&foreign), Verdict::Foreign),
             (None, current("old", 300), Some(&ours), Verdict::WrittenByClient),
-            (None, current("old", 100), None, Verdict::Absent),
+            (None, current("old", 100), None, Verdict::Unmarked),
+            (None, current("old", 300), Some(&foreign), Verdict::Absent),
         ] {
             assert_eq!(
                 facts(wanted, current, marker).decide(Policy::Imported).0,

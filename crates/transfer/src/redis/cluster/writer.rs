@@ -141,7 +141,8 @@ impl Writer {
                     MarkerChange::Store(marker) => changes.push((job.key, Some(marker))),
                     MarkerChange::Remove => changes.push((job.key, None)),
                 }
-                let has_arrived = matches!(verdict, Verdict::Equal { .. } | Verdict::Absent);
+                let has_arrived =
+                    matches!(verdict, Verdict::Equal { .. } | Verdict::Absent | Verdict::Unmarked);
                 group.done.push((job.remote, tried.filter(|_| has_arrived).unwrap_or(verdict)));
             }
         }
