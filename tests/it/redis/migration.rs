@@ -68,3 +68,14 @@ fn the_clusters_own_address_is_rejected() {
         assert!(copied.code == Some(1) && copied.stderr.contains("itself"), "{}", copied.stderr);
     }
 }
+
+#[test]
+fn an_export_warns_of_the_databases_and_options_that_it_ignores() {
+    let [cluster, target] = [1, 1].map(|nodes| cluster_of(nodes).start());
+    cluster.node("n1").redis().expect("SET app:a 1; SELECT 3; MSET app:b 1 other 1", "+OK");
+    let command = ["export", "--prefix", "app:", "--output", "unused.jsonl", "--compact"];
+    let copied = copy(&command, &cluster, &target);
+    assert_eq!(copied.code, Some(0), "{}", copied.stderr);
+    let warnings = ["warning: 1 keys with this prefix", "warning: --output", "warning: --compact"];
+    server::assert_has(&copied.stderr, &warnings);
+}

@@ -10,12 +10,13 @@ use redis::{Cmd, cmd};
 use super::{
     ClusterClock, Event, RedisUrl, RemoteKey, Scope, Totals,
     clock::MAX_SKEW_MS,
+    cluster::Listing,
     error::{MigrationError, Result},
     identity::ensure_distinct,
     report::Report,
     server::{Server, error_code, error_text, is_unavailable, message, refused, time_ms},
 };
-use crate::{Entry, decision::Outcome};
+use crate::{Entry, TransferError, decision::Outcome};
 
 /// The memory that the keys of one pipeline may take in the server, unless there is only one.
 const PIPELINE_BYTES: u64 = 256 << 10;
@@ -69,6 +70,12 @@ impl<'a> Target<'a> {
         if stats.is_none() {
             report.warn("Redis does not allow INFO, so the export cannot check that it evicts no keys at maxmemory");
         }
+        // The export itself needs no permission to list keys, so it goes on without the count.
+        match count_near_misses(client, &scope).await {
+            Ok(count) => report.totals.near_misses = count,
+            Err(_) => report.warn("keys with this prefix in other databases are left out; select a database with --db"),
+        }
+        report.warn_of_near_misses();
         let evicted_keys = stats.map_or(0, |info| info.number("evicted_keys"));
         Ok(Self {
             has_one_database: server.ignores_select()?,
@@ -181,4 +188,15 @@ impl<'a> Target<'a> {
         }
         Ok(())
     }
+}
+
+async fn count_near_misses(
+    client: &Client,
+    scope: &Scope,
+) -> std::result::Result<u64, TransferError> {
+    let (mut listing, mut count) = (Listing::of(&scope.near_misses()), 0);
+    while let Some(keys) = listing.next(client).await? {
+        count += keys.len() as u64;
+    }
+    Ok(count)
 }

@@ -124,12 +124,7 @@ impl<'a> Migration<'a> {
 
     /// Warns if a scan has left out keys with the prefix.
     pub(super) fn warn_of_near_misses(&mut self) {
-        let count = self.report.totals.near_misses;
-        if count > 0 {
-            self.report.warn(&format!(
-                "{count} keys with this prefix are in other databases, and are left out; select a database with --db"
-            ));
-        }
+        self.report.warn_of_near_misses();
     }
 
     /// Converts what was read into a job. Returns `None` for a key that cannot be copied, and reports it.

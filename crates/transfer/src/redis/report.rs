@@ -83,6 +83,16 @@ impl<'a> Report<'a> {
         }
     }
 
+    /// Warns if keys with the prefix have been left out.
+    pub(super) fn warn_of_near_misses(&mut self) {
+        let count = self.totals.near_misses;
+        if count > 0 {
+            self.warn(&format!(
+                "{count} keys with this prefix are in other databases, and are left out; select a database with --db"
+            ));
+        }
+    }
+
     /// Warns that a key replaces the value of another source. That is no error: the server may have a new address.
     pub(super) fn warn_of_collision(&mut self, key: &RemoteKey) {
         self.collisions += 1;

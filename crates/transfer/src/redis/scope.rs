@@ -79,6 +79,15 @@ impl Scope {
         self.only.is_none() && key.name.starts_with(&self.prefix)
     }
 
+    /// The cluster's keys that have the prefix, but are in databases that it does not apply to.
+    pub(super) fn near_misses(&self) -> Vec<Selection> {
+        let is_left_out = |local: &Database| {
+            self.only.is_none() && self.selections.values().all(|it| it.local != *local)
+        };
+        let selection = |local| Selection { local, prefix: self.prefix.clone() };
+        Database::all().filter(is_left_out).map(selection).collect()
+    }
+
     /// The key in the cluster, or why there is none.
     pub(super) fn stored_key(&self, key: &RemoteKey) -> Result<Key, String> {
         let selection = self.selections.get(&key.database).ok_or(

@@ -36,6 +36,13 @@ pub(in crate::transfer) fn export(url: &str, args: &ExportArgs) -> Result<ExitCo
         [&args.token.token, &operator.operator_token, &operator.secret.cluster_secret];
     let Remote { url, scope } =
         Remote::new(url, args.db, &args.prefix, &operator.node, &credentials)?;
+    // Earlier releases accept these options, and the environment may set them for exports to files.
+    if args.url.is_some() && args.output.as_os_str() != "-" {
+        note("warning: --output has no effect on an export to a server; no file is written\n");
+    }
+    if args.compact {
+        note("warning: --compact has no effect on an export to a server\n");
+    }
     let (nodes, _) = Nodes::for_peers(operator, &args.token)?;
     let target = block_on(async {
         nodes.first_alive().await?;
