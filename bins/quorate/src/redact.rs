@@ -29,10 +29,11 @@ pub(crate) fn exit(error: &clap::Error, line: &[OsString]) -> ! {
 fn secret_parts(argument: &str) -> impl Iterator<Item = (&str, &'static str)> {
     let login =
         argument.rfind('@').and_then(|end| Some(&argument[argument[..end].find(':')?..=end]));
-    let query = argument
-        .find("pass")
-        .filter(|start| argument[..*start].contains('?'))
-        .map(|start| &argument[start..]);
+    // Connection strings, such as `HOST:PORT,password=…`, separate their parameters with `,` or `;`.
+    let query = argument.find(['?', ',', ';']).and_then(|start| {
+        let parameters = &argument[start..];
+        Some(&parameters[parameters.to_ascii_lowercase().find("pass")?..])
+    });
     // A URL without a host, such as `redis://:PASSWORD`, has no `@`.
     let rest = argument.find("://:").map(|start| &argument[start..]);
     [(query, "pass=***"), (login, ":***@"), (rest, "://:***")]
@@ -51,6 +52,8 @@ mod tests {
             ("redis:/:secret@host", "redis:***@host"),
             (":secret@host", ":***@host"),
             ("rdis://host?password=secret", "rdis://host?pass=***"),
+            ("passport:1,password=s@cret,ssl=False", "passport:1,pass=***"),
+            ("Host=h;Password=secret", "Host=h;pass=***"),
             ("rdis://:secret", "rdis://:***"),
             ("passwords.jsonl", "passwords.jsonl"),
         ] {
