@@ -124,7 +124,7 @@ impl Session<'_, '_> {
     async fn run(mut self, stop: &OnceLock<Instant>, turn: &Turn) -> Result<()> {
         self.start_pass(true)?;
         let (mut checked_at, mut clock_read_at) = (now(), now());
-        let mut is_in_step = false;
+        let (mut is_in_step, mut applied_until) = (false, None);
         loop {
             let changes = self.tracker.take()?;
             if changes.has_flush {
@@ -139,10 +139,15 @@ impl Session<'_, '_> {
                 self.pacer.end_pauses();
             }
             let names = self.pacer.due(changes.names, changes.complete_until, now());
-            for names in names.chunks(NAMES_AT_ONCE) {
+            for (index, names) in names.chunks(NAMES_AT_ONCE).enumerate() {
+                // A backlog must neither starve the pass nor look like a stall.
+                if index > 0 {
+                    self.continue_pass().await?;
+                    self.report_lag(applied_until.filter(|_| is_in_step));
+                }
                 self.apply_changes(names).await?;
             }
-            let applied_until = self.pacer.complete_until();
+            applied_until = self.pacer.complete_until();
             if !self.continue_pass().await? {
                 if !std::mem::replace(&mut is_in_step, true) {
                     self.migration.warn_of_near_misses();
@@ -166,9 +171,13 @@ impl Session<'_, '_> {
                     ClusterClock::of_version(Probe::run(&self.migration.client).await?.started);
                 clock_read_at = now();
             }
-            let lag = applied_until.filter(|_| is_in_step).map(|until| now() - until);
-            self.migration.report.emit(Event::Lag(lag, self.migration.report.totals));
+            self.report_lag(applied_until.filter(|_| is_in_step));
         }
+    }
+
+    fn report_lag(&mut self, applied_until: Option<Instant>) {
+        let lag = applied_until.map(|until| now() - until);
+        self.migration.report.emit(Event::Lag(lag, self.migration.report.totals));
     }
 
     async fn compare_sample(&mut self) -> Result<()> {
