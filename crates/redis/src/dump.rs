@@ -42,7 +42,7 @@ mod kind {
     pub(super) const SET_LISTPACK: u8 = 20;
     /// Valkey 9: each value is followed by its expiry time.
     pub(super) const HASH_WITH_TIMES: u8 = 22;
-    /// Redis 7.4: the earliest expiry time comes first, and each field follows its own.
+    /// Redis 7.4: the earliest expiry time, followed by the fields, each preceded by its own expiry time.
     pub(super) const HASH_WITH_TTLS: u8 = 24;
     /// Redis 7.4: the earliest expiry time, and a listpack of fields, values and expiry times.
     pub(super) const HASH_LISTPACK_WITH_TTLS: u8 = 25;

@@ -74,7 +74,7 @@ impl Setup {
         Self { _proxy: proxy, cluster, http, redis }
     }
 
-    /// Returns a connection and its local address. It trusts only the certificate for browsers.
+    /// Opens a TLS connection that trusts only `browser-ca.crt`, and returns it with its local address.
     fn connect(&self, addr: SocketAddr) -> (Stream, SocketAddr) {
         let mut roots = RootCertStore::empty();
         let file = self.cluster.folder().join("cluster/browser-ca.crt");

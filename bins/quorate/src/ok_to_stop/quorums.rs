@@ -43,9 +43,9 @@ struct Layout {
 /// The local requests of one zone that would lack a quorum.
 #[derive(Default)]
 pub(super) struct LocalShortfalls {
-    /// For keys with enough replicas in the zone to tolerate a failure.
+    /// The shortfalls of keys that have enough replicas in the zone to tolerate a failure.
     pub(super) avoidable: Vec<String>,
-    /// For keys whose replicas in the zone are all needed.
+    /// The shortfalls of keys that need all of their replicas in the zone.
     pub(super) inherent: Vec<String>,
 }
 

@@ -240,7 +240,7 @@ impl Forwarder {
         self.enqueue(pending, proposer, cx);
     }
 
-    /// Lets a client's write run outside a round, because its key has none.
+    /// Runs a client's write without a Paxos round, because no rounds are active for its key.
     fn decline(&mut self, request: u64, pending: PendingOperation, cx: &mut Context<'_>) {
         self.end_ticket(&pending);
         let PendingOperation { key, operation, began, deadline, .. } = pending;

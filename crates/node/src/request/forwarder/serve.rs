@@ -58,7 +58,8 @@ impl Forwarder {
         self.respond(origin, response, cx);
     }
 
-    /// Whether this is a write of a key whose rounds have ended. Another round would make the owners send further writes here.
+    /// Whether the operation is a write to a key that no longer has active rounds. Starting a round for it would cause
+    /// later writes to be forwarded to this node again.
     fn needs_no_round(
         &self,
         pending: &PendingOperation,
