@@ -149,7 +149,7 @@ fn run_until_stopped(
         let mut stopped = stopped.clone();
         // `wait_for` fails if the application has dropped the node, which also means shutdown.
         let shutdown = async move { drop(stopped.wait_for(|is_stopped| *is_stopped).await) };
-        let ended = run_with_handle(options(), shutdown, |addr, handle| {
+        let ended = run_with_handle(options(), Box::pin(shutdown), &|addr, handle| {
             let (handle, tokio) = (handle.downgrade(), tokio::runtime::Handle::current());
             started.send_replace(Some(Running { addr, handle, tokio }));
         });

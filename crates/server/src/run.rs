@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use futures_util::FutureExt;
+use futures_util::{FutureExt, future::BoxFuture};
 use quorate_layout::Layout;
 use quorate_local::{LocalOptions, StartConfig};
 use quorate_node::{NodeOptions, RequestSettings};
@@ -100,14 +100,16 @@ pub fn run(
     options: impl Into<ServeConfig>,
     shutdown: impl Future<Output = ()> + Send + 'static,
 ) -> Result<Ended, ServeError> {
-    run_with_handle(options.into(), shutdown, |_, _| ())
+    run_with_handle(options.into(), Box::pin(shutdown), &|_, _| ())
 }
 
 /// Like [`run`], and passes the address and the handle to `on_started` as soon as the node accepts requests.
+///
+/// It is not generic, so that the server is compiled once, in this crate, instead of in every application.
 pub(crate) fn run_with_handle(
     options: ServeConfig,
-    shutdown: impl Future<Output = ()> + Send + 'static,
-    on_started: impl FnOnce(SocketAddr, &Handle),
+    shutdown: BoxFuture<'static, ()>,
+    on_started: &dyn Fn(SocketAddr, &Handle),
 ) -> Result<Ended, ServeError> {
     let mut builder = match options.threads {
         0 | 1 => tokio::runtime::Builder::new_current_thread(),
@@ -123,8 +125,8 @@ pub(crate) fn run_with_handle(
 
 async fn serve(
     mut options: ServeConfig,
-    shutdown: impl Future<Output = ()> + Send + 'static,
-    on_started: impl FnOnce(SocketAddr, &Handle),
+    shutdown: BoxFuture<'static, ()>,
+    on_started: &dyn Fn(SocketAddr, &Handle),
 ) -> Result<Ended, ServeError> {
     let empty_start = EmptyStart::of(&options);
     let founding = complete_config(&mut options)?;
