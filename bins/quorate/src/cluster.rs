@@ -17,10 +17,7 @@ use std::{
 
 use anyhow::{Result, bail};
 use quorate_server::config::ClusterConfig;
-use tokio::{
-    runtime,
-    signal::unix::{Signal, SignalKind, signal},
-};
+use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing_subscriber::filter::LevelFilter;
 
 pub(crate) use self::members::resized;
@@ -34,7 +31,7 @@ use self::{
 };
 use crate::{
     args::{ClusterArgs, ClusterCommand},
-    nodes::usual_config,
+    nodes::{block_on, usual_config},
 };
 
 /// How long nodes may take to stop before they are killed.
@@ -60,8 +57,7 @@ pub(crate) fn run(args: &ClusterArgs, log: LevelFilter) -> Result<ExitCode> {
     layout.redis(args).check(&Members::read(&args.data_dir)?.of(&layout.config))?;
     layout.write()?;
     let screen = Screen::new()?;
-    let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
-    let outcome = runtime.block_on(supervise(&layout, args, log, &screen));
+    let outcome = block_on(supervise(&layout, args, log, &screen));
     screen.flush();
     outcome
 }

@@ -5,7 +5,10 @@ mod credentials;
 mod discovery;
 mod long_poll;
 
-use std::time::Duration;
+use std::{
+    pin::{Pin, pin},
+    time::Duration,
+};
 
 use anyhow::{Context, Error, Result, anyhow};
 use quorate_client::{AddressError, Client, ClientError, ClientOptions};
@@ -186,5 +189,13 @@ pub(crate) fn authority_of(node: &str) -> &str {
 
 /// Runs a command's future to completion on a single-threaded runtime.
 pub(crate) fn block_on<T>(call: impl Future<Output = Result<T>>) -> Result<T> {
-    runtime::Builder::new_current_thread().enable_all().build()?.block_on(call)
+    let (call, mut outcome) = (Box::pin(call), None);
+    run_to_completion(pin!(async { outcome = Some(call.await) }))?;
+    outcome.expect("the future has completed")
+}
+
+/// Takes a trait object, so that tokio's scheduler is compiled once instead of once per command.
+fn run_to_completion(call: Pin<&mut dyn Future<Output = ()>>) -> Result<()> {
+    runtime::Builder::new_current_thread().enable_all().build()?.block_on(call);
+    Ok(())
 }
