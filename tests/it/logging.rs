@@ -8,7 +8,7 @@ use std::{
 };
 
 use quorate_tests::{
-    Cluster, Node, PATIENCE, eventually, eventually_some, make_fifo, request_with,
+    Cluster, Node, PATIENCE, ReservedCore, eventually, eventually_some, make_fifo, request_with,
 };
 
 /// The log lines of so many connections do not fit into the smallest pipe.
@@ -83,6 +83,7 @@ fn a_node_works_with_its_stderr_on_a_full_disk() {
 
 #[test]
 fn a_node_works_if_its_stderr_is_not_read_and_later_logs_how_many_lines_it_dropped() {
+    let _core = ReservedCore::wait();
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("stderr");
     let mut reader = pipe(&path);

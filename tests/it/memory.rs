@@ -10,7 +10,7 @@ use std::{
 };
 
 use quorate_kv::Config;
-use quorate_tests::{Builder, Cluster, Node, PATIENCE, eventually};
+use quorate_tests::{Builder, Cluster, Node, PATIENCE, ReservedCore, eventually};
 use serde_json::json;
 
 const VALUE_BYTES: usize = 8 << 20;
@@ -68,6 +68,7 @@ fn status(mut stream: &TcpStream) -> u16 {
 
 #[test]
 fn p8_concurrent_reads_of_large_values_take_turns() {
+    let _core = ReservedCore::wait();
     let cluster = with_large_values(Cluster::of(3), 2);
     let streams =
         send_at_once(&cluster, (0..130).map(|i| format!("GET /kv/{}?timeout_ms=60000", i % 2)));
@@ -83,6 +84,7 @@ fn p8_concurrent_reads_of_large_values_take_turns() {
 
 #[test]
 fn p8_large_values_from_peers_are_bounded_on_both_sides() {
+    let _core = ReservedCore::wait();
     let cluster = with_large_values(Cluster::of(3).field("n", 2), 8);
     let key = (0..8).find(|key| cluster.node("n1").held(key.to_string()).is_none()).unwrap();
     let streams = send_at_once(&cluster, (0..200).map(|_| format!("GET /kv/{key}")));
@@ -96,6 +98,7 @@ fn p8_large_values_from_peers_are_bounded_on_both_sides() {
 
 #[test]
 fn p8_stalled_readers_of_large_values_make_room_for_others() {
+    let _core = ReservedCore::wait();
     let cluster = with_large_values(Cluster::of(3).field("n", 1), 8);
     let (n1, n2) = (cluster.node("n1"), cluster.node("n2"));
     let key = (0..8).find(|key| n1.held(key.to_string()).is_some()).unwrap();
@@ -112,6 +115,7 @@ fn p8_stalled_readers_of_large_values_make_room_for_others() {
 
 #[test]
 fn p8_batches_do_not_hold_all_values_that_they_read() {
+    let _core = ReservedCore::wait();
     let cluster = with_large_values(Cluster::of(1), 32);
     let items: Vec<_> = (0..32).map(|key| json!({"op": "get", "key": key.to_string()})).collect();
     let body = json!({ "items": items }).to_string();
@@ -131,6 +135,7 @@ fn p8_batches_do_not_hold_all_values_that_they_read() {
 
 #[test]
 fn an_application_may_keep_more_values_than_its_embedded_node_has_memory_for() {
+    let _core = ReservedCore::wait();
     let dir = tempfile::tempdir().unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {

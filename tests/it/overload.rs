@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorate_tests::{Cluster, PATIENCE, now};
+use quorate_tests::{Cluster, PATIENCE, ReservedCore, now};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// The number of idle connections, if the limit of open files allows them.
@@ -58,6 +58,7 @@ fn assert_served(cluster: &Cluster, key: &str) {
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs the open file limits of Linux")]
 fn p8_idle_connections_beyond_the_limit_do_not_keep_new_clients_out() {
+    let _core = ReservedCore::wait();
     let idle = IDLE.min(raise_file_limit() / 3);
     if idle < IDLE {
         eprintln!("only {idle} connections instead of {IDLE}: the limit of open files is too low");
@@ -113,6 +114,7 @@ impl SlowClient {
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs the open file limits of Linux")]
 fn p8_five_hundred_slow_requests_are_closed_in_time_and_do_not_delay_others() {
+    let _core = ReservedCore::wait();
     let slow = SLOW.min(raise_file_limit() / 8);
     let cluster = Cluster::of(3).start();
     let addr = cluster.node("n1").addr();

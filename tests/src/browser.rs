@@ -11,6 +11,8 @@ use rustix::process::geteuid;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use crate::ReservedCore;
+
 /// A tab of a headless Chromium, controlled with the Chrome DevTools Protocol (CDP).
 ///
 /// CDP uses two pipes instead of a port. Chromium expects them as file descriptors 3 and 4.
@@ -25,11 +27,12 @@ pub struct Browser {
     events: Vec<Value>,
     accepts_dialogs: bool,
     _folder: TempDir,
+    _core: ReservedCore,
 }
 
 impl Browser {
     /// Starts the binary named by `QUORATE_CHROMIUM`, or `chromium` by default. Returns `None` if
-    /// it is not installed.
+    /// it is not installed. The browser holds a [`ReservedCore`].
     ///
     /// # Panics
     /// If it does not start.
@@ -39,6 +42,7 @@ impl Browser {
             env::var_os("QUORATE_CHROMIUM").map_or_else(|| "chromium".into(), PathBuf::from);
         let found = Command::new(&program).arg("--version").stdin(Stdio::null()).output();
         found.ok().filter(|output| output.status.success())?;
+        let core = ReservedCore::wait();
         let folder = tempfile::tempdir().expect("a temporary folder can be created");
         let [to, from] = ["to", "from"].map(|name| folder.path().join(name));
         for pipe in [&to, &from] {
@@ -75,6 +79,7 @@ impl Browser {
             events,
             accepts_dialogs: false,
             _folder: folder,
+            _core: core,
         };
         let target = browser.call("Target.createTarget", json!({ "url": "about:blank" }));
         let attach = json!({ "targetId": target["targetId"], "flatten": true });

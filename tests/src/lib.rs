@@ -15,6 +15,7 @@
 
 mod browser;
 mod cluster;
+mod cores;
 mod fifo;
 mod folder;
 mod http;
@@ -30,6 +31,7 @@ mod wait;
 
 pub use browser::Browser;
 pub use cluster::{Builder, Cluster};
+pub use cores::ReservedCore;
 pub use fifo::make_fifo;
 pub use folder::{copy_folder, remove_folder};
 pub use http::{Reply, exchange, request, request_with, talk};

@@ -1,7 +1,7 @@
 //! Clients that exceed a limit, while another client is served.
 
 use quorate_tests::{
-    Cluster, Node, PATIENCE, eventually, eventually_some,
+    Cluster, Node, PATIENCE, ReservedCore, eventually, eventually_some,
     resp::{Connection, multibulk, words},
 };
 use serde_json::json;
@@ -42,6 +42,7 @@ fn stall(node: &Node) -> Connection {
 
 #[test]
 fn a_client_that_exceeds_a_limit_does_not_affect_the_others() {
+    let _core = ReservedCore::wait();
     let cluster = start();
     let node = cluster.node("n1");
     let mut other = connect(node);

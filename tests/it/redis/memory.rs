@@ -1,7 +1,7 @@
 //! Requests that need much memory, on a node that has little.
 
 use quorate_tests::{
-    Cluster,
+    Cluster, ReservedCore,
     resp::{multibulk, words},
 };
 
@@ -15,6 +15,7 @@ fn start() -> Cluster {
 
 #[test]
 fn p8_short_commands_on_large_values_succeed_within_the_memory_limit() {
+    let _core = ReservedCore::wait();
     let cluster = start();
     let mut redis = cluster.node("n1").redis();
     for (name, args, expected) in [("SETBIT", "24000000 1", ":0"), ("EXPIRE", "1000", ":1")] {
@@ -44,6 +45,7 @@ fn a_pool_of_clients_can_count_the_keys_at_once() {
 
 #[test]
 fn p8_stuck_subscribers_are_disconnected_and_logged_while_other_clients_continue() {
+    let _core = ReservedCore::wait();
     let cluster = start();
     let (node, payload) = (cluster.node("n1"), "x".repeat(500_000));
     let mut stuck: Vec<_> = (0..8).map(|_| node.redis()).collect();
