@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::{Context, Result};
 use quorate_planted::Bug;
-use quorate_simulator::bugs::{FoundBug, hunt, known};
+use quorate_simulator::bugs::{FoundBug, hunt, hunt_in_profile, known};
 
 use crate::args::BugHunt;
 
@@ -72,6 +72,7 @@ fn named(name: &str) -> Result<Bug> {
 fn look_for(bug: Bug, options: &BugHunt) -> (String, bool) {
     let profile = options.profile.clone().unwrap_or_else(|| known(bug).0);
     let starts = (0..u64::from(options.starts.get())).map(|start| options.from + start * STRIDE);
+    let hunt = if options.profile.is_some() { hunt_in_profile } else { hunt };
     let hunts = starts.map(|start| hunt(bug, &profile, start..start + options.seeds));
     let hunts: Vec<Option<FoundBug>> = hunts.collect();
     let mut tried: Vec<u64> =

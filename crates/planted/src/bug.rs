@@ -354,6 +354,8 @@ bugs! {
         "A read does not try another replica after one has failed.";
     PurgesOnlyOnce, "purges-only-once",
         "A node starts no further purge round after its first.";
+    PurgeFallsBehind, "purge-falls-behind",
+        "Each purge round leaves the horizon further behind the clock.";
     SealedWithoutExchanges, "sealed-without-exchanges",
         "A suspension is sealed before the remaining owners have exchanged their records.";
     HintsForSuspendedDropped, "hints-for-suspended-dropped",
@@ -378,6 +380,12 @@ bugs! {
         "A node drops the pub/sub messages for a peer without reporting the loss.";
     UnannouncedSubscriberStays, "unannounced-subscriber-stays",
         "A subscriber stays connected although a peer has published without knowing of it.";
+    RestartDisconnectsSubscribers, "restart-disconnects-subscribers",
+        "A node disconnects its subscribers when a peer has restarted.";
+    OneLostLogEndsWatch, "one-lost-log-ends-watch",
+        "A watch fails when one node has lost its log, although the other owners have the changes.";
+    IssuerDropsExpiringValue, "issuer-drops-expiring-value",
+        "A write with a context removes a sibling with a TTL that has not expired yet.";
     RelayedTwice, "relayed-twice",
         "A node delivers the messages of a batch again when it is sent again.";
     LateFailureClearsDoubt, "late-failure-clears-doubt",

@@ -73,7 +73,7 @@ impl Actors {
             plain: PlainClients::new(scenario, settings),
             audit: Audit::new(scenario, settings),
             backups: Backups::new(scenario, settings),
-            pubsub: PubSubClients::new(seed, settings),
+            pubsub: PubSubClients::new(seed, settings, world),
             layout: settings
                 .layout_changes
                 .map(|mix| LayoutOperator::new(scenario, mix, settings.suspends)),

@@ -76,6 +76,9 @@ fn setting(bug: Bug) -> Setting {
         Bug::DroppedMessagesUnreported | Bug::UnannouncedSubscriberStays | Bug::RelayedTwice => {
             Setting::Profile("pubsub")
         }
+        Bug::RestartDisconnectsSubscribers => Setting::Profile("pubsub"),
+        Bug::OneLostLogEndsWatch => Setting::Profile("positions"),
+        Bug::IssuerDropsExpiringValue => Setting::Profile("carts"),
         Bug::WatchResumesAtEnd => Setting::Profile("watches"),
         Bug::WatchReportsKeyOnce => Setting::Profile("positions"),
         Bug::WatchIgnoresGaps => Setting::Profile("positions"),
@@ -265,7 +268,7 @@ fn setting(bug: Bug) -> Setting {
             Setting::Script(scripts::regions::local_writes_outlast_a_disk)
         }
         Bug::FastReadTrustsOneOwner => Setting::FastPath("atomic"),
-        Bug::PurgesOnlyOnce => Setting::SteadyTraffic,
+        Bug::PurgesOnlyOnce | Bug::PurgeFallsBehind => Setting::SteadyTraffic,
         Bug::KnownValueFetched => Setting::Costs,
         Bug::FastReadIgnoresExpiry => Setting::FastPath("updates"),
     }
@@ -275,11 +278,36 @@ fn setting(bug: Bug) -> Setting {
 ///
 /// A panic counts as a failure. Replace the panic hook to hide its message.
 pub fn hunt(bug: Bug, profile: &Profile, seeds: impl IntoIterator<Item = u64>) -> Option<FoundBug> {
+    hunt_in(setting(bug), bug, profile, seeds)
+}
+
+/// Like [`hunt`], but runs the profile even if the bug has a script or a fixed workload.
+#[doc(hidden)]
+pub fn hunt_in_profile(
+    bug: Bug,
+    profile: &Profile,
+    seeds: impl IntoIterator<Item = u64>,
+) -> Option<FoundBug> {
+    let setting = match setting(bug) {
+        Setting::SteadyTraffic | Setting::Costs | Setting::Script(_) => {
+            Setting::Profile(profile.name)
+        }
+        random => random,
+    };
+    hunt_in(setting, bug, profile, seeds)
+}
+
+fn hunt_in(
+    setting: Setting,
+    bug: Bug,
+    profile: &Profile,
+    seeds: impl IntoIterator<Item = u64>,
+) -> Option<FoundBug> {
     let mut tried = 0;
     seeds.into_iter().find_map(|seed| {
         tried += 1;
         let run = |settings| run_with(&Scenario::draw(seed, profile), settings, false).violations;
-        let violations = || match setting(bug) {
+        let violations = || match setting {
             Setting::Profile(..) => run(profile.settings()),
             Setting::FastPath(_) => {
                 run(Settings { fast_path: FastPath::AllNodes, ..profile.settings() })

@@ -3,6 +3,8 @@
 //! A run counts each in its coverage instead of failing. Remove a known fault together with its cause, and do not widen an
 //! exception to silence a seed.
 
+pub(crate) mod streams;
+
 use quorate_node::Refusal;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -39,8 +39,6 @@ pub(crate) struct ClockHistory {
     /// Clock outages: the periods from when a majority of clocks was wrong until nodes could notice the correction.
     /// Expiry times are not checked during an outage.
     pub(crate) outages_us: Vec<Range<u64>>,
-    /// When nodes were started.
-    pub(crate) starts_us: Vec<u64>,
     pub(crate) max_skew_us: u64,
 }
 

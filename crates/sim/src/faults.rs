@@ -195,6 +195,7 @@ impl Nemesis {
         for &node in &all {
             world.end(node, Loss::Process);
         }
+        world.config.max_key_memory_bytes = None;
         self.heal_core(world, &all);
     }
 

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use quorate_node::{Capacity, NodeOptions};
 use quorate_storage::StoreCapacity;
 
-use crate::{Coverage, Random, World, process::Process};
+use crate::{Coverage, Random, Scenario, World, process::Process};
 
 /// The chance that a capacity is shrunk. If all were, the first queue to fill would shield the others from the load.
 const SHRUNK: f64 = 0.5;
@@ -70,6 +70,14 @@ pub(crate) fn shrink_options(seed: u64, options: &mut NodeOptions) {
             *limit = small;
         }
     }
+}
+
+/// Gives each node memory for 30 to 120 % of its keys.
+pub(crate) fn shrink_memory(scenario: &Scenario, world: &mut World) {
+    const BYTES_PER_KEY: u64 = 110;
+    let keys = scenario.keys * scenario.owners as u64 / scenario.nodes as u64;
+    let percent = Random::stream(scenario.seed, "memory").within(30..=120);
+    world.config.max_key_memory_bytes = Some(BYTES_PER_KEY * keys * percent / 100);
 }
 
 /// A limit of up to two items above the minimum, or `None` to keep the default.

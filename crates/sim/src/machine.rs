@@ -9,7 +9,10 @@ use quorate_storage::{
     fault::{Crash, FaultFs},
 };
 
-use crate::{FileOptions, clock::WallClock, process::Process, undelivered::Undelivered};
+use crate::{
+    FileOptions, clock::WallClock, process::Process, undelivered::Undelivered,
+    world::log_reads::LogReads,
+};
 
 /// How a process ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,8 +81,7 @@ pub(crate) struct Machine {
     pub(crate) damaged: bool,
     /// Whether its disk is set to fail every operation until the process ends.
     pub(crate) has_broken_disk: bool,
-    /// Whether a broken disk has ever made a watch skip frames of its log.
-    pub(crate) has_had_unreadable_log: bool,
+    pub(crate) log_reads: LogReads,
 }
 
 impl Machine {
@@ -115,7 +117,7 @@ impl Machine {
             level: Level::OLDEST,
             damaged: false,
             has_broken_disk: false,
-            has_had_unreadable_log: false,
+            log_reads: LogReads::default(),
         }
     }
 

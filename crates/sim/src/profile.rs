@@ -538,6 +538,17 @@ impl Profile {
                 )
             },
             Self {
+                nodes: &[3, 3, 4, 5],
+                keys: 60..=150,
+                operations: 400..=800,
+                forgets: true,
+                ..Self::of(
+                    "memory",
+                    "keys and hints fill the memory of the nodes, with partitions, crashes and small limits",
+                    &[NETWORK, PARTITION, PROCESS],
+                )
+            },
+            Self {
                 keys: 10..=150,
                 operations: 400..=800,
                 sloppy: 0.6,
@@ -651,6 +662,7 @@ impl Profile {
             }
             "polls" | "leases" => Settings { stresses_polls: true, ..default },
             "queues" | "tables" | "counters" => Settings { has_small_limits: true, ..default },
+            "memory" => Settings { has_little_memory: true, has_small_limits: true, ..default },
             "watches" => Settings { has_watchers: true, has_small_limits: true, ..default },
             "pubsub" => Settings { has_pubsub: true, ..default },
             "positions" => Settings { has_watchers: true, ..default },

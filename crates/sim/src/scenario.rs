@@ -11,7 +11,9 @@ use quorate_planted::Site;
 use quorate_quorum::{Quorum, Repair};
 use quorate_storage::SyncPolicy;
 
-use crate::{Family, Fault, FileOptions, NetworkOptions, Profile, Random, WorldOptions};
+use crate::{
+    Family, Fault, FileOptions, NetworkOptions, Profile, Random, WorldOptions, profile::layouts,
+};
 
 /// The full description of one run. A scenario produces the same events on every machine.
 #[derive(Clone, Debug)]
@@ -201,6 +203,9 @@ impl Scenario {
         }
         if let Some(mix) = profile.settings().layout_changes {
             mix.adapt(&mut scenario);
+            if profile.settings().suspends {
+                layouts::adapt_to_absences(&mut scenario);
+            }
         }
         if scenario.rots() {
             let mut random = Random::stream(seed, "rot");

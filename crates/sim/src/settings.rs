@@ -38,6 +38,8 @@ pub struct Settings {
     pub has_local_quorums: bool,
     /// Whether clients publish and subscribe.
     pub has_pubsub: bool,
+    /// Whether the nodes have memory for only some of the keys, until the faults end.
+    pub has_little_memory: bool,
 }
 
 /// Which nodes use the fast path for plain reads and writes.
@@ -70,6 +72,7 @@ impl Default for Settings {
             suspends: false,
             has_local_quorums: false,
             has_pubsub: false,
+            has_little_memory: false,
         }
     }
 }

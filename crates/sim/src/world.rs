@@ -11,10 +11,12 @@ mod counts;
 mod expiry_tests;
 mod extra;
 mod faults;
+mod fences;
 mod handshakes;
 mod health;
 mod late_reads;
 pub(crate) mod layouts;
+pub(crate) mod log_reads;
 mod meter;
 mod nodes;
 mod owed;
@@ -23,6 +25,7 @@ mod promises;
 mod purges;
 mod startup;
 mod stores;
+pub(crate) mod subscribers;
 mod wires;
 
 use std::{
@@ -111,8 +114,6 @@ pub struct World {
     declared_ahead_us: i64,
     /// The periods in which a majority of clocks was wrong. The last range ends at `u64::MAX` until all clocks are right again.
     clock_outages_us: Vec<std::ops::Range<u64>>,
-    /// When nodes were started.
-    starts_us: Vec<u64>,
     network: Network,
     disk: Random,
     /// How reads miss the page cache; `None` if they never do.
@@ -124,8 +125,11 @@ pub struct World {
     open: BTreeMap<u64, OpenCommand>,
     next_request: u64,
     results: Vec<CommandResult>,
-    /// The events for each subscriber so far.
-    pub(crate) deliveries: BTreeMap<u64, Vec<quorate_node::internal::Delivery>>,
+    pub(crate) subscribers: subscribers::Subscribers,
+    /// When the first vote on the successor of each epoch began.
+    votes_us: BTreeMap<u64, u64>,
+    /// How many disks were replaced by empty ones or by old copies.
+    pub(crate) lost_disks: u64,
     /// Whether commands take time to reach their node.
     delays_commands: bool,
     trace: Trace,
@@ -137,9 +141,11 @@ pub struct World {
     purges: Purges,
     health: health::Health,
     availability: available::Availability,
-    /// The work of requests; `None` while it is not being counted.
+    /// The work of requests; `None` while it is not being counted. Scripts take no time while it is.
     pub(crate) meter: Option<meter::Meter>,
     pub(crate) required: BTreeMap<Key, acknowledged::Acknowledged>,
+    /// The greatest version of each key that a local quorum of each zone has acknowledged.
+    pub(crate) required_in_zones: BTreeMap<(String, Key), Version>,
     plain_writes: BTreeMap<Key, BTreeMap<Version, PlainWrite>>,
     /// Requests between nodes that match this filter stay in the network until the filter changes.
     pub(crate) holds_back: Option<HoldsBack>,
@@ -187,7 +193,6 @@ impl World {
             network: Network::new(options.network.clone(), options.nodes + 1, wires),
             declared_ahead_us: i64::MIN,
             clock_outages_us: Vec::new(),
-            starts_us: Vec::new(),
             disk: Random::stream(options.seed, "disk"),
             late_reads: None,
             agenda: BinaryHeap::new(),
@@ -197,7 +202,9 @@ impl World {
             open: BTreeMap::new(),
             next_request: 0,
             results: Vec::new(),
-            deliveries: BTreeMap::new(),
+            subscribers: subscribers::Subscribers::default(),
+            votes_us: BTreeMap::new(),
+            lost_disks: 0,
             delays_commands: true,
             variants: Vec::new(),
             trace: Trace::default(),
@@ -209,6 +216,7 @@ impl World {
             availability: available::Availability::default(),
             meter: None,
             required: BTreeMap::new(),
+            required_in_zones: BTreeMap::new(),
             plain_writes: BTreeMap::new(),
             holds_back: None,
             writes_arrive_once: false,
@@ -287,6 +295,11 @@ impl World {
         let process = self.machines[node].process.as_ref();
         let scanned = process.map(|process| process.store().scan(None, usize::MAX));
         scanned.and_then(Result::ok).unwrap_or_default().records
+    }
+
+    /// The size of the records on a running node.
+    pub(crate) fn live_bytes(&self, node: usize) -> u64 {
+        self.machines[node].process.as_ref().map_or(0, |it| it.store().stats().live_bytes)
     }
 
     /// The number of tombstones on a running node, plus one if it holds any value with an expiry.

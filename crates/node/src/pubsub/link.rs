@@ -237,6 +237,9 @@ impl Link {
             self.probe(now);
             return None;
         }
+        planted!(RestartDisconnectsSubscribers, {
+            own.disconnect(|_| self.process.is_some_and(|it| it != batch.process), cx);
+        });
         self.identify(batch.process, own, now);
         if first == start && self.inbound.is_none_or(|it| it.start < start) {
             self.forget_inbound(now);

@@ -296,7 +296,11 @@ impl Purge {
         if !missing.is_empty() {
             return None;
         }
-        let least = *least;
+        let mut least = *least;
+        planted!(
+            PurgeFallsBehind,
+            least = Timestamp::from_wall_ms(least.wall_ms().saturating_sub(150 * self.rounds))
+        );
         if least <= horizon {
             self.done_at = cx.now.instant;
             self.rest(cx.now.instant);

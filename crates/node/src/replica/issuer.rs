@@ -332,6 +332,7 @@ fn starting_set(
     if cx.unix_time(settings.quorum.w()).has_expired(set.first_expiry_ms()) == Some(true) {
         set.remove_expired(u64::MAX);
     }
+    planted!(IssuerDropsExpiringValue, set.remove_expired(u64::MAX));
     planted!(IssuerIgnoresItsSet, set = SiblingSet::default());
     Ok(set)
 }

@@ -266,6 +266,7 @@ impl Stream {
         }
         let mut is_gap = page.has_lost || (page.has_skipped && horizon > position.since);
         planted!(WatchIgnoresGaps, is_gap = false);
+        planted!(OneLostLogEndsWatch, self.is_gone |= page.has_lost);
         let node = NodeHash::of(from);
         let has_gap = is_gap || position.cursors.get(&node).is_some_and(|cursor| cursor.has_gap);
         position.cursors.insert(node, NodeCursor { incarnation, log: page.next, has_gap });

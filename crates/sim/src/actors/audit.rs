@@ -1,10 +1,14 @@
 //! Invariants of the nodes' states, checked directly so that they do not depend on a client reading the key.
 
+mod returns;
+
 use std::collections::BTreeSet;
 
+use quorate_layout::Suspension;
 use quorate_quorum::Quorum;
 use quorate_record::{Key, Version};
 
+use self::returns::Returns;
 use super::{Actor, carts::is_cart, plain::is_plain};
 use crate::{Scenario, Settings, World, name};
 
@@ -14,6 +18,7 @@ pub(crate) struct Audit {
     interval_us: u64,
     /// Whether files are corrupted, so that a quorum may miss a write until it is repaired.
     rots: bool,
+    returns: Returns,
 }
 
 impl Audit {
@@ -22,6 +27,7 @@ impl Audit {
             next_us: settings.layout_changes.map(|_| 0),
             interval_us: 25_000,
             rots: scenario.rots(),
+            returns: Returns::default(),
         }
     }
 }
@@ -34,6 +40,8 @@ impl Actor for Audit {
     fn act(&mut self, world: &mut World) {
         world.check_epochs();
         check_required(world, self.rots);
+        check_required_in_zones(world);
+        self.returns.check(world);
         // A violation would be reported again each time.
         self.next_us = world.broken().is_empty().then(|| world.now_us() + self.interval_us);
     }
@@ -68,6 +76,25 @@ fn check_required(world: &mut World, rots: bool) {
     }
 }
 
+/// Checks that a majority of a zone's owners holds each write of a local quorum, or does not vote. The write then survives the
+/// loss of a disk, and no local quorum misses it.
+fn check_required_in_zones(world: &mut World) {
+    let epoch = world.latest_epoch();
+    let missed = world.required_in_zones.iter().find(|((zone, key), version)| {
+        world.owners_in(epoch, key).all(|(layout, owners)| {
+            let zone_of = |node: usize| layout.node(name(node))?.place.zone.as_ref();
+            let local: Vec<usize> = owners.filter(|it| zone_of(*it) == Some(zone)).collect();
+            let misses = |it: &&usize| {
+                world.votes_in_latest_epoch(**it) && lacks(world, **it, key, **version)
+            };
+            !local.is_empty() && 2 * local.iter().filter(misses).count() >= local.len()
+        })
+    });
+    if let Some(((zone, key), version)) = missed {
+        world.breaks(format!("[local_quorum] too few owners in {zone} hold {key} {version}"));
+    }
+}
+
 /// Whether a node would return something older than an acknowledged version. Clients cannot distinguish between
 /// deletes, so any tombstone or missing record can stand in for a later delete.
 pub(crate) fn lacks(world: &World, node: usize, key: &Key, version: Version) -> bool {
@@ -76,7 +103,8 @@ pub(crate) fn lacks(world: &World, node: usize, key: &Key, version: Version) -> 
         && !(world.last_delete(key) >= Some(version) && is_deleted())
 }
 
-/// Whether enough voting owners lack `version` to form a read quorum in `epoch`, so that a read could miss it.
+/// Whether enough voting owners lack `version` to form a read quorum in `epoch`, so that a read could miss it. An owner
+/// whose suspension is sealed counts as one of them, because rebuilds assume that no write relies on it.
 fn may_miss(
     world: &World,
     epoch: u64,
@@ -87,8 +115,11 @@ fn may_miss(
     world.owners_in(epoch, key).all(|(layout, owners)| {
         // Atomic requests use majorities, regardless of R and W.
         let r = if is_plain(key) { layout.r() } else { Quorum::majority(layout.n()) };
-        let voting = owners.filter(|node| voting_in[*node] == Some(epoch));
-        voting.filter(|node| lacks(world, *node, key, version)).nth(r - 1).is_some()
+        let misses = |node: &usize| {
+            epoch == world.latest_epoch() && world.suspension(*node) == Some(Suspension::Sealed)
+                || voting_in[*node] == Some(epoch) && lacks(world, *node, key, version)
+        };
+        owners.filter(misses).nth(r - 1).is_some()
     })
 }
 

@@ -14,7 +14,9 @@ use quorate_record::{Key, MAX_SIBLINGS, MediaType, Record, SiblingSet};
 pub(crate) use self::check::Tolerance;
 use self::check::{Ending, History, Read, Write};
 use super::Actor;
-use crate::{CommandResult, Deadline, NoReply, Random, World, network::micros};
+use crate::{
+    CommandResult, Deadline, NoReply, Random, World, expiries::ClockHistory, network::micros,
+};
 
 const PREFIX: &str = "cart";
 const CLIENTS: usize = 4;
@@ -108,7 +110,11 @@ impl Actor for Carts {
         match (request, &result.reply) {
             (Request::Write { key, index }, reply) => {
                 let history = self.histories.get_mut(&key).expect("it was submitted");
-                history.writes[index].ending = ending(reply, is_strict, during_us.end, world);
+                let write = &mut history.writes[index];
+                write.ending = ending(reply, is_strict, during_us.end, world);
+                if let Ok(Reply::Written(written)) = reply {
+                    write.expires_ms = written.expires_ms;
+                }
             }
             (Request::Read { key }, Ok(Reply::Read(reply))) => {
                 let siblings = *reply.siblings.clone().expect("the read has asked for them");
@@ -238,9 +244,9 @@ impl Carts {
                     let reads = reads.filter(|read| read.context == *context);
                     reads.flat_map(|read| &read.values).map(|it| it.value.clone()).collect()
                 });
-                let (value, expires) = (write.value.clone(), write.expiry.is_some());
+                let (value, ending) = (write.value.clone(), Ending::Unknown);
                 let writes = &mut self.histories.entry(write.key.clone()).or_default().writes;
-                writes.push(Write { value, saw, expires, start_us, ending: Ending::Unknown });
+                writes.push(Write { value, saw, expires_ms: None, start_us, ending });
                 Request::Write { key: write.key.clone(), index: writes.len() - 1 }
             }
             _ => Request::List,
@@ -253,14 +259,15 @@ impl Carts {
     }
 
     /// Checks the invariant `siblings` for every read, and for the records that the owners have converged to.
-    pub(crate) fn judge(&self, tolerance: Tolerance, world: &mut World) {
+    pub(crate) fn judge(&self, tolerance: Tolerance, clocks: &ClockHistory, world: &mut World) {
         for (key, history) in &self.histories {
             let records = world.owners_of(key).into_iter().filter_map(|it| world.record(it, key));
             let last = records.reduce(Record::merge).as_ref().map(SiblingSet::from);
             let last = last.iter().flat_map(SiblingSet::siblings).map(|it| (it.value, it.version));
             let last =
                 Read { during_us: u64::MAX..u64::MAX, is_strict: true, values: last.collect() };
-            if let Some(what) = history.violation(&last, world.plain_writes(key), tolerance) {
+            if let Some(what) = history.violation(&last, world.plain_writes(key), tolerance, clocks)
+            {
                 world.remark(|| format!("{key}: {history:#?}"));
                 world.breaks_about(key, format!("[siblings] {key}: {what}"));
             }

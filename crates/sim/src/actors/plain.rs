@@ -17,6 +17,8 @@ use crate::{
 
 /// Enough keys that a missed write is not overwritten before it is noticed.
 const KEYS: u64 = 24;
+/// Enough that two nodes that are briefly cut off together acknowledge some writes.
+const SUSPENSION_REQUESTS_PER_S: u32 = 40;
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) struct PlainClients {
@@ -27,8 +29,6 @@ pub(crate) struct PlainClients {
     /// Whether members are suspended, which loses the writes that have only one ack.
     suspends: bool,
     has_local_quorums: bool,
-    /// The greatest version of each key that each zone has acknowledged.
-    in_zones: BTreeMap<(String, Key), Version>,
     next_us: Option<u64>,
     open: BTreeMap<u64, OpenRequest>,
     pub(crate) told: Told,
@@ -65,7 +65,9 @@ impl Actor for PlainClients {
 
     fn act(&mut self, world: &mut World) {
         let Some(mix) = self.mix else { return };
-        let pause = self.random.span(Duration::from_secs(1) / mix.plain_requests_per_s());
+        let per_s =
+            if self.suspends { SUSPENSION_REQUESTS_PER_S } else { mix.plain_requests_per_s() };
+        let pause = self.random.span(Duration::from_secs(1) / per_s);
         self.next_us = Some(world.now_us() + micros(pause));
         let key = Key::new(format!("plain{}", self.random.below(KEYS))).expect("a short key");
         let deletes = if mix == ElasticMix::Horizons { 25 } else { 10 };
@@ -102,8 +104,10 @@ impl Actor for PlainClients {
                 }
                 if let Some(zone) = zone {
                     world.coverage().count("state: write with a local quorum");
-                    let greatest =
-                        self.in_zones.entry((zone, key.clone())).or_insert(receipt.version);
+                    let greatest = world
+                        .required_in_zones
+                        .entry((zone, key.clone()))
+                        .or_insert(receipt.version);
                     *greatest = receipt.version.max(*greatest);
                 }
                 world.require(key, receipt.version, is_strict);
@@ -142,7 +146,6 @@ impl PlainClients {
             rots: scenario.rots(),
             suspends: settings.suspends,
             has_local_quorums: settings.has_local_quorums,
-            in_zones: BTreeMap::new(),
             next_us: settings.layout_changes.map(|_| 0),
             open: BTreeMap::new(),
             told: Told::default(),
@@ -166,7 +169,7 @@ impl PlainClients {
         let least = match local_at {
             Some((_, epoch)) => world
                 .zone_since(node, epoch)
-                .and_then(|zone| self.in_zones.get(&(zone, key.clone())).copied()),
+                .and_then(|zone| world.required_in_zones.get(&(zone, key.clone())).copied()),
             None => world.required.get(&key).and_then(|it| it.strictly).filter(|_| !self.rots),
         };
         let is_at_member = world.epoch_of_member(node).is_some();

@@ -1,4 +1,5 @@
-//! Publishers and subscribers, and the `delivered` check.
+//! Publishers and subscribers, and the invariant `delivered`: a subscriber gets each later message once and in order, or is
+//! disconnected for one of the [reasons](crate::exceptions::streams) that the manual states.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,7 +14,12 @@ use quorate_redis::{
 };
 
 use super::Actor;
-use crate::{CommandResult, Random, Settings, World, name};
+use crate::{
+    CommandResult, Random, Settings, World,
+    exceptions::streams::{DisconnectedSubscriber, FaultyPublisher},
+    name,
+    world::subscribers::FaultyLink,
+};
 
 /// Enough for most channels to have no subscriber on a given node.
 const CHANNELS: u64 = 30;
@@ -37,8 +43,8 @@ struct Call {
     epoch: u64,
     process: u64,
     began: Duration,
-    /// `None` also once a subscriber has left.
     confirmed: Option<Duration>,
+    has_left: bool,
 }
 
 impl Actor for PubSubClients {
@@ -80,6 +86,7 @@ impl Actor for PubSubClients {
             process,
             began,
             confirmed: None,
+            has_left: false,
         });
         self.submit(index, command, world);
     }
@@ -98,7 +105,8 @@ impl Actor for PubSubClients {
 }
 
 impl PubSubClients {
-    pub(crate) fn new(seed: u64, settings: Settings) -> Self {
+    pub(crate) fn new(seed: u64, settings: Settings, world: &mut World) -> Self {
+        world.subscribers.is_in_use = settings.has_pubsub;
         let (random, next_us) = (Random::stream(seed, "pubsub"), settings.has_pubsub.then_some(0));
         Self { random, next_us, calls: Vec::new(), open: BTreeMap::new() }
     }
@@ -123,11 +131,42 @@ impl PubSubClients {
                 world.run_for(Duration::from_millis(100));
             }
         }
+        self.check_disconnects(world);
+    }
+
+    /// Checks that a fault explains each disconnect since the last call.
+    fn check_disconnects(&self, world: &mut World) {
+        let mut disconnects = std::mem::take(&mut world.subscribers.disconnects);
+        for (id, subscriber) in (0..).zip(&self.calls) {
+            let Some(disconnect) = disconnects.remove(&id) else { continue };
+            let age = |then| Duration::from_micros(disconnect.at_us).saturating_sub(then);
+            let publisher = |link: &FaultyLink| {
+                let first = self.calls.iter().find(|it| {
+                    !it.is_subscription && (it.node, it.process) == (link.peer, link.process)
+                })?;
+                let faulty_for = age(Duration::from_micros(link.since_us));
+                Some(FaultyPublisher { faulty_for, publishing_for: age(first.began) })
+                    .filter(|it| !it.publishing_for.is_zero())
+            };
+            let circumstances = DisconnectedSubscriber {
+                is_at_member: disconnect.is_at_member,
+                confirmed_for: subscriber.confirmed.map_or(Duration::ZERO, age),
+                retention: world.message_retention(),
+                publishers: disconnect.faulty_links.iter().filter_map(publisher).collect(),
+            };
+            let Some(exception) = circumstances.exception() else {
+                let node = name(subscriber.node);
+                return world.breaks(format!(
+                    "[delivered] subscriber {id} on {node} is disconnected without a cause: {circumstances:?}"
+                ));
+            };
+            world.coverage().count(exception.name());
+        }
     }
 
     fn violation(&self, id: u64, subscriber: &Call, world: &World) -> Option<String> {
         let (mut received, mut latest) = (BTreeSet::new(), BTreeMap::new());
-        for delivery in world.deliveries.get(&id)? {
+        for delivery in world.subscribers.deliveries.get(&id)? {
             let index = match delivery {
                 Delivery::Message { message, .. } => {
                     usize::try_from(message.payload.clone().get_u64()).expect("it is an index")
@@ -145,7 +184,8 @@ impl PubSubClients {
             received.insert(index);
         }
         let still_runs = |it: &Call| world.member_process(it.node, it.epoch) == Some(it.process);
-        let since = subscriber.confirmed.filter(|_| still_runs(subscriber))?;
+        let since =
+            subscriber.confirmed.filter(|_| !subscriber.has_left && still_runs(subscriber))?;
         let is_due = |it: &Call| {
             !it.is_subscription
                 && it.channel == subscriber.channel
@@ -163,7 +203,9 @@ impl PubSubClients {
 
     fn leave(&mut self, world: &mut World) {
         let index = self.random.index(self.calls.len());
-        if self.calls[index].is_subscription && self.calls[index].confirmed.take().is_some() {
+        let call = &mut self.calls[index];
+        if call.is_subscription && call.confirmed.is_some() && !call.has_left {
+            call.has_left = true;
             self.submit(index, PubSubCommand::Reset, world);
         }
     }

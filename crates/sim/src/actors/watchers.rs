@@ -1,7 +1,7 @@
 //! Clients that watch a prefix, and the invariant `told`: the last change of each key reaches each watcher.
 //!
 //! Watchers disconnect, pause and resume on other nodes. One that is told that its position is gone starts again, and is then
-//! owed only later changes.
+//! owed only later changes. That needs one of the [reasons](crate::exceptions::streams) that the guarantee states.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,7 +12,7 @@ use quorate_node::{Command, KeyChange, Rejection, Reply, WatchCommand, WatchPosi
 use quorate_record::{Key, Timestamp, Version};
 
 use super::Actor;
-use crate::{CommandResult, Deadline, Random, World};
+use crate::{CommandResult, Deadline, Random, World, exceptions::streams::LostPosition};
 
 /// The prefixes of the watchers. The last two select some keys of the layout runs and of the other runs.
 const PREFIXES: [&str; 4] = ["", "", "plain1", "key1"];
@@ -32,10 +32,6 @@ pub(crate) struct Watchers {
     is_active: bool,
     /// Whether purging is delayed for longer than the run, so that only lost data can invalidate a position.
     is_retained: bool,
-    /// The incarnation in which each node was first seen.
-    incarnations: BTreeMap<usize, u64>,
-    /// Whether a node has started a new incarnation, or its files were corrupted.
-    has_lost_data: bool,
 }
 
 struct Watcher {
@@ -45,8 +41,15 @@ struct Watcher {
     request: Option<u64>,
     /// When to send the next command, or to cancel the open one.
     next_us: Option<u64>,
-    /// When the watch was requested.
-    began_us: u64,
+    /// When the first batch of the watch was received.
+    opened_us: u64,
+    /// The epoch of its node when the current stream was opened.
+    epoch: u64,
+    /// When the last batch was received.
+    previous_batch_us: u64,
+    /// Lower bounds for the starts of the previous and the current pass over all logs. The position has no gap from before the
+    /// previous one.
+    passes_us: [u64; 2],
     /// The newest version of each key that was on its way to any store when the watch began.
     before: BTreeMap<Key, Version>,
     /// The reported versions of each key, and whether they are deletes.
@@ -80,7 +83,6 @@ impl Actor for Watchers {
     fn take_result(&mut self, result: &CommandResult, world: &mut World) -> bool {
         let is_its = |watcher: &Watcher| watcher.request == Some(result.request);
         let Some(number) = self.watchers.iter().position(is_its) else { return false };
-        self.note_losses(world);
         world.check_accepted_as_valid(result);
         let watcher = &mut self.watchers[number];
         watcher.request = None;
@@ -94,6 +96,7 @@ impl Actor for Watchers {
                     watcher.last.clear();
                 }
                 batch.changes.iter().for_each(|change| watcher.note(change, world));
+                watcher.note_position(&batch.position, world.now_us());
                 watcher.command.continue_after(batch);
                 if !self.is_active || watcher.random.chance(0.95) {
                     watcher.next_us = Some(world.now_us());
@@ -102,11 +105,13 @@ impl Actor for Watchers {
                 pause_us = *watcher.random.pick(&[0, 300_000, 2_000_000, 10_000_000]);
             }
             Ok(Reply::Rejected(Rejection::PositionGone)) => {
-                if !self.has_lost_data && !watcher.may_miss_purge(self.is_retained, world) {
-                    world.breaks(format!(
-                        "[told] #{} is gone, but nothing was lost",
+                let lost = watcher.lost_position(self.is_retained, world);
+                match lost.exception() {
+                    Some(exception) => world.coverage().count(exception.name()),
+                    None => world.breaks(format!(
+                        "[told] #{} is gone without a cause: {lost:?}",
                         result.request
-                    ));
+                    )),
                 }
                 world.coverage().count("state: watch position gone");
                 watcher.command.after = None;
@@ -138,7 +143,10 @@ impl Watchers {
                 node,
                 request: None,
                 next_us,
-                began_us: 0,
+                opened_us: 0,
+                epoch: 0,
+                previous_batch_us: 0,
+                passes_us: [0; 2],
                 before,
                 told,
                 last,
@@ -146,18 +154,7 @@ impl Watchers {
         };
         let watchers = PREFIXES.into_iter().enumerate().map(watcher).collect();
         let is_retained = retention > Duration::from_secs(300);
-        Self { watchers, is_active: true, is_retained, ..Self::default() }
-    }
-
-    fn note_losses(&mut self, world: &World) {
-        self.has_lost_data |= world.has_had_unreadable_log();
-        for node in 0..world.nodes() {
-            let Some(incarnation) = world.node(node).map(|it| it.writer().incarnation) else {
-                continue;
-            };
-            self.has_lost_data |= world.is_damaged(node)
-                || *self.incarnations.entry(node).or_insert(incarnation) != incarnation;
-        }
+        Self { watchers, is_active: true, is_retained }
     }
 
     /// Lets each watcher catch up, and checks `told`. The replicas must have converged, and no other command may be open.
@@ -192,20 +189,41 @@ impl Watchers {
 }
 
 impl Watcher {
-    /// Whether a purge may have removed a change after this watcher's position.
-    fn may_miss_purge(&self, is_retained: bool, world: &World) -> bool {
-        // A node delays purging for its watchers by its clock, and forgets them when it restarts.
-        let is_protected = is_retained
-            && world.clock_history().starts_us.last() < Some(&self.began_us)
-            && !world.has_had_clock_skew();
-        let since = self.command.after.as_ref().map(WatchPosition::since).unwrap_or_default();
-        // A watch that began before the first write floor of a new cluster has no bound on the versions that it may miss.
-        (!is_protected || since == Timestamp::ZERO) && world.highest_horizon() > since
+    /// The circumstances in which its position is gone.
+    fn lost_position(&self, is_retained: bool, world: &World) -> LostPosition {
+        let since = self.since();
+        LostPosition {
+            has_lost_all_owners: world.have_all_owners_lost_data(self.epoch, self.passes_us[0]),
+            is_below_horizon: world.highest_horizon() > since,
+            // A node delays purging for its watchers by its clock, and forgets them when it restarts. A watch that began before
+            // the first write floor of a new cluster has no bound on the versions that it may miss.
+            is_retained: is_retained
+                && world.is_watched_since(self.opened_us)
+                && !world.has_had_clock_skew()
+                && since > Timestamp::ZERO,
+        }
+    }
+
+    fn since(&self) -> Timestamp {
+        self.command.after.as_ref().map(WatchPosition::since).unwrap_or_default()
+    }
+
+    /// Notes the position of a batch. Its `since` advances only when a pass over all logs has ended, and the next one begins.
+    fn note_position(&mut self, position: &WatchPosition, now_us: u64) {
+        if self.command.after.is_none() {
+            self.opened_us = now_us;
+        } else if position.since() > self.since() {
+            self.passes_us = [self.passes_us[1], self.previous_batch_us];
+        }
+        self.previous_batch_us = now_us;
     }
 
     fn submit(&mut self, world: &mut World) {
         if self.command.after.is_none() {
-            self.began_us = world.now_us();
+            self.passes_us = [world.now_us(); 2];
+        }
+        if self.command.stream.is_none() {
+            self.epoch = world.node(self.node).map_or(0, quorate_node::Node::epoch);
         }
         let (command, deadline) = (Command::Watch(self.command.clone()), Deadline::after(TIMEOUT));
         let wait = KEEP_ALIVE - TIMEOUT;

@@ -135,6 +135,13 @@ pub(super) fn settings(name: &str) -> Settings {
     }
 }
 
+/// Slows repair down in half of the runs, so that the owners of a key still differ when one of them is suspended or rebuilt.
+pub(crate) fn adapt_to_absences(scenario: &mut Scenario) {
+    if Random::stream(scenario.seed, "slow repair").chance(0.5) {
+        scenario.node.anti_entropy_interval = Some(Duration::from_secs(3));
+    }
+}
+
 /// A profile whose clients are busy for about eight seconds.
 fn profile(name: &'static str, about: &'static str, faults: &[Faults], mix: ElasticMix) -> Profile {
     let per_s = u64::from(mix.atomic_requests_per_s());

@@ -41,6 +41,9 @@ pub(super) fn world(scenario: &Scenario, settings: Settings, with_log: bool) -> 
     if settings.has_small_limits {
         limits::shrink_capacities(scenario.seed, &mut world);
     }
+    if settings.has_little_memory {
+        limits::shrink_memory(scenario, &mut world);
+    }
     let has_many_keys = settings.layout_changes.is_some() && scenario.of(Fault::Update) > 0.0;
     if scenario.has_conditions() && !has_many_keys {
         // In the end, a run whose layout changes requires a write of each key to succeed.

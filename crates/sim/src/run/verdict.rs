@@ -26,7 +26,7 @@ impl Run {
         let tolerance = self.tolerance();
         // The final records are meaningful only if the cluster has converged.
         if self.world.broken().is_empty() {
-            self.actors.carts.judge(tolerance, &mut self.world);
+            self.actors.carts.judge(tolerance, &self.clocks, &mut self.world);
         }
         let (mut violations, mut tables) = match self.settings.layout_changes {
             None => self.check_history(),

@@ -39,7 +39,6 @@ impl World {
         ClockHistory {
             ahead_us: (least.unwrap_or(0), most.unwrap_or(0)),
             outages_us: self.clock_outages_us.clone(),
-            starts_us: self.starts_us.clone(),
             max_skew_us: self.options.node.max_clock_skew_ms * 1_000,
         }
     }

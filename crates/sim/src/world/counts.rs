@@ -88,6 +88,9 @@ impl World {
             Reply::WriteFailed { failure, .. } if failure.error.outcome() == Outcome::Rejected => {
                 self.coverage.count("state: write rejected");
             }
+            Reply::Rejected(Rejection::NoSpace(_)) => {
+                self.coverage.count("state: write rejected for a shortage");
+            }
             Reply::Rejected(Rejection::NeedsUpgrade(_)) => {
                 self.coverage.count("state: feature rejected before the upgrade");
             }

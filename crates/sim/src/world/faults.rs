@@ -214,6 +214,7 @@ impl World {
         self.end(node, Loss::Process);
         self.remark(|| format!("{} has lost its disk", name(node)));
         let now_us = self.now_us();
+        self.lost_disks += 1;
         self.machines[node].undelivered.disk_lost(now_us);
         self.machines[node].replace_disk(FaultFs::new());
         self.forget_epoch(node);
@@ -230,6 +231,7 @@ impl World {
         self.end(node, Loss::Process);
         self.remark(|| format!("{} is given an old copy of its disk", name(node)));
         let now_us = self.now_us();
+        self.lost_disks += 1;
         self.machines[node].undelivered.disk_lost(now_us);
         // The faults of the disk that was copied do not belong to its files.
         copy.set_fault(None);

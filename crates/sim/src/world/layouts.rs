@@ -280,9 +280,15 @@ impl World {
 
     /// Whether a member may lose its data. Only one may be without it at a time, and a node that is declared lost counts as one.
     pub(crate) fn survives_loss_of(&self, node: usize) -> bool {
+        self.survives_loss_beside(node, None)
+    }
+
+    /// Like [`survives_loss_of`](Self::survives_loss_of), if the caller knows that an `absent` member has all its data.
+    pub(crate) fn survives_loss_beside(&self, node: usize, absent: Option<usize>) -> bool {
         let members = self.members();
         let votes = |it: &usize| {
             self.votes_in_latest_epoch(*it)
+                || absent == Some(*it)
                 || self.suspension(*it) == Some(Suspension::Sealed)
                 || (*it == node && self.latest_epoch() > 0)
         };
@@ -363,6 +369,7 @@ impl World {
                     _ => "state: member resumed",
                 });
             }
+            self.check_fence(&epoch);
             self.check_epochs();
         }
         if moves_too_much {

@@ -46,6 +46,7 @@ impl World {
         if process.node.answered_on_fast_path() > answered_fast {
             self.coverage.count("state: request on the fast path");
         }
+        self.observe_links(node);
         self.check_hint_bytes(node, &mut process);
         self.check_level(node, process.node.level());
         let renewal = process.renewal;
@@ -79,6 +80,7 @@ impl World {
     fn execute(&mut self, node: usize, process: &mut Process, output: Output) {
         self.note_undelivered(node, &output);
         self.note_plain_write(&output);
+        self.note_vote(&output);
         match output {
             Output::Send { to, envelope } => {
                 let connection = self.number_of(to).and_then(|to| self.network.dialled(node, to));
@@ -93,6 +95,10 @@ impl World {
                 self.transmit(via, Way::ToDialer, &envelope);
             }
             Output::Store { id, op } => self.execute_store_op(node, process, id, op),
+            Output::Evaluate(job) if self.meter.is_some() => {
+                let life = self.machines[node].life;
+                self.plan(self.now_us, Happening::Evaluate { node, life, job });
+            }
             Output::Evaluate(job) => {
                 let longest_us = if self.disk.chance(0.1) { 300_000 } else { 2_000 };
                 let (at_us, life) =
@@ -104,9 +110,7 @@ impl World {
             }
             Output::Reply { request, reply } => self.replied(node, request, *reply),
             Output::Deliver { subscribers, delivery } => {
-                for id in subscribers {
-                    self.deliveries.entry(id).or_default().push(delivery.clone());
-                }
+                self.deliver(node, &process.node, &subscribers, &delivery);
             }
             Output::Verdict(verdict) => process.verdicts.push_back(verdict),
             Output::EpochAdopted(epoch) => self.adopted(node, epoch),
@@ -121,7 +125,8 @@ impl World {
     /// Runs a job of the node. Some jobs are so slow that they leave operations to the next round.
     pub(super) fn evaluate(&mut self, node: usize, life: u64, job: EvaluationJob) {
         if self.machines[node].life == life {
-            let step = Duration::from_millis(if self.disk.chance(0.3) { 30 } else { 0 });
+            let is_slow = self.meter.is_none() && self.disk.chance(0.3);
+            let step = Duration::from_millis(if is_slow { 30 } else { 0 });
             let elapsed = Cell::new(Duration::ZERO);
             let evaluated = job.run(Some(&Scripts), &|| elapsed.replace(elapsed.get() + step));
             self.input(node, Input::Evaluated(Box::new(evaluated)));

@@ -184,7 +184,6 @@ impl World {
             return Ok(());
         }
         self.note_clock(node);
-        self.starts_us.push(self.now_us);
         if self.machines[node].has_new_cluster_flag {
             // If the disk fails, the next start tries again.
             let _ = Local::declare_new_cluster(&self.machines[node].fs, Path::new(DATA_DIR));

@@ -72,20 +72,15 @@ impl World {
         let machine = &self.machines[node];
         let process = machine.process.as_ref().filter(|_| machine.life == life);
         if let Some(result) = process.and_then(|process| process.data_dir.execute(id, op)) {
-            let machine = &mut self.machines[node];
-            machine.has_had_unreadable_log |= machine.has_broken_disk
-                && matches!(&result, StoreResult::Log(Ok(page)) if page.has_lost);
+            if let StoreResult::Log(Ok(page)) = &result {
+                self.note_log_read(node, page);
+            }
             self.input(node, Input::Stored { id, result });
         }
     }
 
     pub(crate) fn note_disk_fault(&mut self, node: usize, is_lasting: bool) {
         self.machines[node].has_broken_disk = is_lasting;
-    }
-
-    /// Whether a broken disk has made a watch skip frames.
-    pub(crate) fn has_had_unreadable_log(&self) -> bool {
-        self.machines.iter().any(|it| it.has_had_unreadable_log)
     }
 
     /// Passes a store operation to the invariant checks before it is executed.

@@ -6,7 +6,10 @@ use std::{
 };
 
 use quorate_planted::Bug;
-use quorate_simulator::bugs::{hunt, known};
+use quorate_simulator::{
+    Profile,
+    bugs::{hunt, hunt_in_profile, known},
+};
 
 /// How many seeds to try per bug. The recorded seed finds it at once, unless the simulator or the node has changed
 /// since.
@@ -33,4 +36,22 @@ fn every_planted_bug_is_found() {
         hunts.into_iter().flat_map(|hunt| hunt.join().unwrap()).collect()
     });
     assert!(missed.is_empty(), "not found: {missed:?}");
+}
+
+/// These bugs also have scripts, which say nothing about the faults and workloads of a profile.
+#[test]
+fn random_profiles_find_bugs_of_suspensions_and_local_quorums() {
+    /// `scripts/sim` runs this many seeds of each profile.
+    const CI_SEEDS: u64 = 30;
+    for (bug, name, seeds) in [
+        (Bug::SealedWithoutExchanges, "suspensions", CI_SEEDS),
+        (Bug::ResumedWithOldRecords, "suspensions", CI_SEEDS),
+        (Bug::ResumedWithoutRebuild, "suspensions", CI_SEEDS),
+        (Bug::LocalQuorumOfOne, "local", CI_SEEDS),
+        // This one is rarer, so an unrelated change can move it out of CI's seeds.
+        (Bug::RebuiltFromOtherZones, "local", 5 * CI_SEEDS),
+    ] {
+        let profile = Profile::named(name).unwrap();
+        assert!(hunt_in_profile(bug, &profile, 0..seeds).is_some(), "{name} misses {bug}");
+    }
 }

@@ -75,6 +75,13 @@ fn no_request_fails_without_faults() {
 }
 
 #[test]
+fn the_profile_memory_rejects_some_writes() {
+    let rejected =
+        |seed| report("memory", seed).coverage.of("state: write rejected for a shortage");
+    assert!((0..30).any(|seed| rejected(seed) > 0));
+}
+
+#[test]
 fn a_scenario_without_faults_has_none() {
     let mut scenario = Scenario::draw(8, &Profile::default());
     scenario.faults.clear();

@@ -1,8 +1,9 @@
 //! The invariant `siblings`.
 //!
-//! An acknowledged value is present until a write that has read it, or a plain write with a greater version, has begun. It is
-//! gone for good once a write that has read it, or a plain write that began after it, is acknowledged. The checker knows
-//! nothing of dots or contexts: only which client had read which values.
+//! An acknowledged value is present until a write that has read it, or a plain write with a greater version, has begun, or the
+//! first clock has reached its expiry. It is gone for good once a write that has read it, or a plain write that began after it,
+//! is acknowledged, and no read returns it once all clocks have passed its expiry. The checker knows nothing of dots or
+//! contexts: only which client had read which values.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,7 +13,10 @@ use std::{
 use bytes::Bytes;
 use quorate_record::Version;
 
-use crate::world::PlainWrite;
+use crate::{
+    expiries::{ClockHistory, Span},
+    world::PlainWrite,
+};
 
 /// The requests for one key.
 #[derive(Debug, Default)]
@@ -29,7 +33,8 @@ pub(super) struct Write {
     pub(super) value: Option<Bytes>,
     /// The values that its context has seen; `None` for a plain write.
     pub(super) saw: Option<BTreeSet<Bytes>>,
-    pub(super) expires: bool,
+    /// The expiry in its acknowledgement, in milliseconds since the Unix epoch.
+    pub(super) expires_ms: Option<u64>,
     pub(super) start_us: u64,
     pub(super) ending: Ending,
 }
@@ -75,6 +80,7 @@ struct Check<'a> {
     by_value: BTreeMap<&'a Bytes, &'a Write>,
     plain: &'a BTreeMap<Version, PlainWrite>,
     tolerance: Tolerance,
+    clocks: &'a ClockHistory,
 }
 
 impl History {
@@ -85,9 +91,10 @@ impl History {
         last: &Read,
         plain: &BTreeMap<Version, PlainWrite>,
         tolerance: Tolerance,
+        clocks: &ClockHistory,
     ) -> Option<String> {
         let by_value = self.writes.iter().filter_map(|it| Some((it.value.as_ref()?, it))).collect();
-        let check = Check { history: self, by_value, plain, tolerance };
+        let check = Check { history: self, by_value, plain, tolerance, clocks };
         let mut dots = BTreeMap::new();
         let of_reads = self.reads.iter().chain([last]).find_map(|read| {
             let what = check.invented(read, &mut dots).or_else(|| check.read(read))?;
@@ -119,6 +126,9 @@ impl Check<'_> {
     fn read(&self, read: &Read) -> Option<String> {
         let mut writes = self.by_value.iter().filter(|_| read.is_strict);
         writes.find_map(|(value, write)| match read.values.iter().any(|(it, _)| it == *value) {
+            true if self.has_expired(write, &read.during_us) => {
+                Some(format!("{value:?} has expired, and is"))
+            }
             true => self
                 .must_be_gone(value, write, &read.during_us)
                 .then(|| format!("{value:?} is back")),
@@ -151,6 +161,16 @@ impl Check<'_> {
         (at_us < during_us.start && self.tolerance >= needed).then_some((version, is_strict))
     }
 
+    fn expiry(&self, write: &Write) -> Option<Span> {
+        Some(self.clocks.span_of(write.expires_ms?))
+    }
+
+    /// Whether a client's read must omit a value. The final records keep it until it is purged.
+    fn has_expired(&self, write: &Write, during_us: &Range<u64>) -> bool {
+        during_us.start < u64::MAX
+            && self.expiry(write).is_some_and(|expiry| expiry.to_us < during_us.start)
+    }
+
     fn must_be_present(&self, value: &Bytes, write: &Write, during_us: &Range<u64>) -> bool {
         let Some((version, is_strict)) = self.certain(write, during_us) else { return false };
         let begun = || self.history.writes.iter().filter(|it| it.may_have_begun_by(during_us.end));
@@ -166,7 +186,7 @@ impl Check<'_> {
             Some((_, name)) => *name > version,
             None => may_be_deleted(),
         };
-        !write.expires
+        self.expiry(write).is_none_or(|expiry| during_us.end < expiry.from_us)
             && !begun().any(|it| it.has_seen(value))
             && !self.plain.range(version..).any(|(_, plain)| replaces(plain))
     }
