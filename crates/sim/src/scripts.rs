@@ -13,6 +13,8 @@ pub(crate) mod retries;
 pub(crate) mod rounds;
 pub(crate) mod siblings;
 pub(crate) mod space;
+#[cfg(test)]
+mod subscribers;
 pub(crate) mod suspensions;
 #[cfg(test)]
 mod transcripts;
@@ -274,6 +276,7 @@ mod tests {
         space::memory_fills_up,
         space::purging_wins_over_a_watch,
         space::restart_follows_a_purge,
+        subscribers::only_the_earlier_subscriber_has_a_gap,
         suspensions::deleted_key_meets_an_empty_owner,
         suspensions::deleted_key_outruns_the_epoch,
         suspensions::hints_are_the_only_copies,

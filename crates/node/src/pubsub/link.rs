@@ -217,8 +217,9 @@ impl Link {
             None => self.restart(own, now),
         }
         if let Some(Unannounced { since, end }) = self.unannounced {
-            if ack.filtered_age.is_some_and(|age| age <= now - since) {
-                own.disconnect(|confirmed| *confirmed.end() >= since, cx);
+            if let Some(age) = ack.filtered_age.filter(|age| *age <= now - since) {
+                // A subscriber that was confirmed after that message has missed nothing.
+                own.disconnect(|it| *it.end() >= since && age <= now - *it.start(), cx);
             }
             self.unannounced.take_if(|_| end <= self.outbound.first);
         }
