@@ -103,8 +103,6 @@ use_ci_build_options() {
     fi
     # Incremental compilation adds a fifth to the build time on a fresh machine, which never reuses its results.
     export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
-    # Debug info slows down compiling and linking, and panic messages include their line number without it.
-    export CARGO_PROFILE_DEV_DEBUG=${CARGO_PROFILE_DEV_DEBUG:-false}
 }
 
 # Selects the packages whose tests run neither a cluster of real nodes nor a simulated one.
