@@ -1,0 +1,119 @@
+//! The `quorate` binary: runs nodes and local clusters, and is their command-line client.
+//!
+//! This library has no stable API; `quorate-kv` embeds a node. It exists because Cargo compiles a library at the same time
+//! as the crates that it depends on, but starts a binary only after they are complete.
+
+// The print macros panic on a closed pipe. Use `terminal` and `log` instead.
+#![deny(clippy::print_stderr, clippy::print_stdout)]
+
+mod args;
+mod auth_probe;
+mod backup;
+mod bench;
+mod cluster;
+mod converge;
+mod data;
+mod database;
+mod doctor;
+mod environment;
+mod escape;
+mod files;
+mod gone;
+#[cfg(feature = "tls")]
+mod init;
+mod keys;
+mod layout;
+mod log;
+mod manual;
+mod nodes;
+mod ok_to_stop;
+mod probe;
+mod redact;
+mod serve;
+mod siblings;
+mod signals;
+mod spelling;
+mod status;
+mod terminal;
+mod tls;
+mod top;
+mod transfer;
+mod update;
+mod upgrade;
+mod watch;
+
+use std::{env, ffi::OsString, process::ExitCode};
+
+use anyhow::Result;
+use clap::{CommandFactory, FromArgMatches};
+use quorate_server::config::ConfigErrors;
+
+use args::{Cli, Command, UpgradeCommand};
+
+/// The exit code for invalid usage or configuration.
+const BAD_USAGE: u8 = 2;
+
+/// A usage error that is detected after argument parsing.
+#[derive(Debug)]
+struct Usage(String);
+
+impl std::error::Error for Usage {}
+
+impl std::fmt::Display for Usage {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+/// Runs the command that the arguments of the process name.
+#[doc(hidden)]
+pub fn main() -> ExitCode {
+    let line = spelling::normalise(env::args_os());
+    let matches = environment::apply(Cli::command()).try_get_matches_from(&line);
+    let matches = matches.unwrap_or_else(|error| redact::exit(&error, &line));
+    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    let Ok(_log) = log::start(cli.log) else {
+        terminal::note("quorate: cannot start the logging thread\n");
+        return ExitCode::FAILURE;
+    };
+    run(cli, &line).unwrap_or_else(|error| {
+        log::say(&redact::passwords(&format!("quorate: {error:#}"), &line));
+        let bad_usage = error.is::<Usage>() || error.is::<ConfigErrors>();
+        ExitCode::from(if bad_usage { BAD_USAGE } else { 1 })
+    })
+}
+
+fn run(cli: Cli, line: &[OsString]) -> Result<ExitCode> {
+    match cli.command.with_decoded_key()? {
+        Command::Cluster(args) => cluster::run(&args, cli.log),
+        #[cfg(feature = "tls")]
+        Command::Init(args) => init::run(&args),
+        Command::Serve(args) => serve::run(&args),
+        Command::Put(args) => data::put(args.with_value_like_an_option(line)),
+        Command::Get(args) => data::get(&args),
+        Command::Delete(args) => match &args.prefix {
+            Some(prefix) => keys::delete(prefix, &args),
+            None => data::delete(&args),
+        },
+        Command::Add(args) => update::add(&args),
+        Command::Expire(args) => update::expire(&args),
+        Command::List(args) => keys::list(&args),
+        Command::Watch(args) => watch::run(args),
+        Command::Status(args) => status::run(&args),
+        Command::Top(args) => top::run(&args),
+        Command::OkToStop(args) => ok_to_stop::run(&args),
+        Command::Probe(args) => probe::run(args),
+        Command::Bench(args) => bench::run(&args),
+        Command::Doctor(args) => Ok(doctor::run(&args)),
+        Command::Completions(args) => manual::completions(&args),
+        Command::Man(args) => manual::man_pages(&args),
+        Command::Export(args) => transfer::export(&args),
+        Command::Import(args) => transfer::import(&args),
+        Command::Backup(args) => backup::backup(&args),
+        Command::Gone(args) => gone::run(&args),
+        Command::Upgrade(UpgradeCommand::Finish(args)) => upgrade::finish(&args),
+        Command::Layout(args) => layout::run(&args),
+        Command::Restore(args) => backup::restore(&args),
+        Command::Converge(args) => converge::run(&args),
+    }
+}
