@@ -103,6 +103,8 @@ use_ci_build_options() {
     fi
     # Incremental compilation adds a fifth to the build time on a fresh machine, which never reuses its results.
     export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
+    # This takes a third less CPU time, and other checks keep the other cores busy.
+    export CARGO_PROFILE_SIM_CODEGEN_UNITS=${CARGO_PROFILE_SIM_CODEGEN_UNITS:-1}
 }
 
 # Selects the packages whose tests run neither a cluster of real nodes nor a simulated one.
