@@ -1,22 +1,24 @@
 //! The encoding of hashes, sets, lists and sorted sets as one value. `docs/format.md` specifies it.
 
+mod ranked_set;
 mod sorted_set;
 
 use std::{
     any::Any,
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeMap, VecDeque},
     ops::Range,
 };
 
 use bytes::{Buf, Bytes};
 
+use self::ranked_set::RankedSet;
 pub(crate) use self::sorted_set::SortedSet;
 use crate::{Reply, Value, ValueType, error};
 
 const VERSION: u8 = 1;
 /// The version and the number of elements.
 const HEADER_BYTES: usize = 1 + 4;
-/// The maximum encoded size. Each change rewrites and replicates the whole value.
+/// The maximum encoded size. Each change rewrites the whole value.
 pub const MAX_COLLECTION_BYTES: usize = 1 << 20;
 
 pub(crate) const TOO_LARGE: Reply = error::fixed(
@@ -116,7 +118,7 @@ impl Collection for List {
     }
 }
 
-pub(crate) type Set = BTreeSet<Bytes>;
+pub(crate) type Set = RankedSet<Bytes>;
 
 impl Collection for Set {
     const TYPE: ValueType = ValueType::Set;
@@ -131,7 +133,7 @@ impl Collection for Set {
 
     fn read_elements(input: &mut Bytes, count: u32) -> Option<Self> {
         let members = List::read_elements(input, count)?;
-        members.iter().is_sorted_by(|a, b| a < b).then(|| members.into_iter().collect())
+        members.iter().is_sorted_by(|a, b| a < b).then(|| Self::from_sorted(members))
     }
 }
 
@@ -141,6 +143,8 @@ pub(crate) struct Hash {
     /// For each field, its rank in the order of insertion and its value.
     fields: BTreeMap<Bytes, (usize, Bytes)>,
     next_rank: usize,
+    /// The names of the fields, once one was chosen by position.
+    names: Option<RankedSet<Bytes>>,
 }
 
 impl Hash {
@@ -152,12 +156,26 @@ impl Hash {
     pub(crate) fn insert(&mut self, field: Bytes, value: Bytes) -> bool {
         let rank = self.fields.get(&field).map_or(self.next_rank, |(rank, _)| *rank);
         self.next_rank += 1;
+        if let Some(names) = &mut self.names {
+            names.insert(field.clone());
+        }
         self.fields.insert(field, (rank, value)).is_none()
     }
 
     /// Returns whether the field existed.
     pub(crate) fn remove(&mut self, field: &[u8]) -> bool {
+        if let Some(names) = &mut self.names {
+            names.remove(field);
+        }
         self.fields.remove(field).is_some()
+    }
+
+    /// The field and the value at this position in the order of the names.
+    pub(crate) fn at(&mut self, position: usize) -> (&Bytes, &Bytes) {
+        let names =
+            self.names.get_or_insert_with(|| RankedSet::from_sorted(self.fields.keys().cloned()));
+        let name = names.at(position);
+        (name, &self.fields[name].1)
     }
 
     /// The fields and values, in the order of insertion.
@@ -184,7 +202,7 @@ impl Collection for Hash {
         let fields =
             (0..count).map(|rank| Some((read_string(input)?, (rank, read_string(input)?))));
         let fields: BTreeMap<_, _> = fields.collect::<Option<_>>()?;
-        (fields.len() == count).then_some(Self { fields, next_rank: count })
+        (fields.len() == count).then_some(Self { fields, next_rank: count, names: None })
     }
 }
 

@@ -5,6 +5,7 @@ pub(crate) mod combine;
 mod decoded;
 pub(crate) mod hash;
 pub(crate) mod hyperloglog;
+mod journal;
 pub(crate) mod key;
 pub(crate) mod list;
 pub(crate) mod random;
@@ -35,6 +36,8 @@ pub(crate) struct KeyState {
     has_stale_bytes: bool,
     /// The most that those changes add to the value.
     reserved_bytes: usize,
+    /// Set by the first script.
+    journal: Option<journal::Journal>,
     /// How often a field was looked up in an encoded hash.
     field_searches: usize,
     now_ms: u64,
@@ -60,6 +63,7 @@ impl KeyState {
             decoded: None,
             has_stale_bytes: false,
             reserved_bytes: 0,
+            journal: None,
             field_searches: 0,
             now_ms,
             random_state,
@@ -72,13 +76,10 @@ impl KeyState {
         let handler = command.spec().handler.expect("an operation has only commands for one key");
         self.command_name = command.spec().name();
         let spec = command.spec();
-        let edits_elements =
-            !matches!(spec.family(), Family::String | Family::Key) && !spec.needs_one_key;
-        let may_overflow = if edits_elements {
-            spec.is_write() && !self.reserve(command)
-        } else {
-            spec.is_write() && (spec.family() != Family::Key || spec.may_create)
-        };
+        if spec.is_write() {
+            self.record_write(command);
+        }
+        let may_overflow = spec.is_write() && self.may_overflow(command);
         let (before, old_bytes) = (may_overflow.then(|| self.checkpoint()), self.stored_bytes());
         let mut reply = handler(self, &command.args()[if spec.needs_one_key { 1 } else { 2 }..])
             .unwrap_or_else(|error| error);
@@ -86,14 +87,35 @@ impl KeyState {
         let Some(before) = before else { return reply };
         let error = match (self.try_encode(), self.stored_bytes()) {
             (Err(error), _) => error,
-            // A value from before the limit was lowered can still be edited, unless it grows.
-            (_, bytes) if bytes > self.max_value_bytes.max(old_bytes) => {
-                Reply::value_too_large(bytes, self.max_value_bytes)
-            }
-            _ => return reply,
+            (_, bytes) => match self.check_growth(old_bytes, bytes) {
+                Ok(()) => return reply,
+                Err(error) => error,
+            },
         };
         self.roll_back(before);
         error
+    }
+
+    /// Whether a write may have to be undone, because its result turns out to be too large. The checkpoint for that takes time in
+    /// proportion to the value.
+    fn may_overflow(&mut self, command: &Command) -> bool {
+        let spec = command.spec();
+        match (spec.family(), spec.name()) {
+            // These check the size before they edit the string.
+            (_, "append" | "setrange" | "setbit" | "bitfield") => false,
+            (_, "pfadd" | "pfmerge") => self.max_value_bytes < hyperloglog::MAX_BYTES,
+            (Family::Key, _) => spec.may_create,
+            (Family::String, _) => true,
+            _ => spec.needs_one_key && !is_rotation_or_pop(spec.name()) || !self.reserve(command),
+        }
+    }
+
+    /// A value from before the limit was lowered can still be edited, unless it grows.
+    fn check_growth(&self, old_bytes: usize, new_bytes: usize) -> Result<(), Reply> {
+        match new_bytes > self.max_value_bytes.max(old_bytes) {
+            true => Err(Reply::value_too_large(new_bytes, self.max_value_bytes)),
+            false => Ok(()),
+        }
     }
 
     fn checkpoint(&mut self) -> Checkpoint {
@@ -161,6 +183,11 @@ impl KeyState {
         bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         bits ^ (bits >> 31)
     }
+}
+
+/// Whether a command that could have several keys only moves or removes elements.
+fn is_rotation_or_pop(name: &str) -> bool {
+    matches!(name, "rpoplpush" | "lmove" | "smove" | "lmpop" | "zmpop")
 }
 
 /// An argument in lower case, for matching it against the names of options. An argument that is too

@@ -1,10 +1,10 @@
 //! Sorted sets.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{collections::BTreeMap, ops::Range};
 
 use bytes::Bytes;
 
-use super::{Collection, Writer, read_array, read_string};
+use super::{Collection, RankedSet, Writer, read_array, read_string};
 use crate::{Reply, ValueType};
 
 /// Distinct members, sorted by score and then by member. No score is NaN or negative zero.
@@ -12,7 +12,7 @@ use crate::{Reply, ValueType};
 pub(crate) struct SortedSet {
     scores: BTreeMap<Bytes, f64>,
     /// The members, after the [sortable bits](sortable) of their scores.
-    order: BTreeSet<(i64, Bytes)>,
+    order: RankedSet<(i64, Bytes)>,
 }
 
 /// Converts the bits of a score to an integer with the same order, and back, as `f64::total_cmp` does.
@@ -22,6 +22,10 @@ const fn sortable(bits: i64) -> i64 {
 
 fn entry(score: f64, member: &Bytes) -> (i64, Bytes) {
     (sortable(score.to_bits().cast_signed()), member.clone())
+}
+
+fn element((bits, member): &(i64, Bytes)) -> (f64, &Bytes) {
+    (f64::from_bits(sortable(*bits).cast_unsigned()), member)
 }
 
 impl SortedSet {
@@ -42,14 +46,39 @@ impl SortedSet {
         self.scores.remove(member).is_some_and(|score| self.order.remove(&entry(score, member)))
     }
 
+    /// The position of a member in ascending order.
+    pub(crate) fn rank(&self, member: &Bytes) -> Option<usize> {
+        let wanted = entry(self.score(member)?, member);
+        Some(self.order.partition_point(|it| *it < wanted))
+    }
+
+    /// The number of elements that meet `is_before`, which must all precede the others.
+    pub(crate) fn partition_point(&self, is_before: impl Fn((f64, &Bytes)) -> bool) -> usize {
+        self.order.partition_point(|it| is_before(element(it)))
+    }
+
+    /// The score and the member at this position in ascending order.
+    pub(crate) fn at(&self, rank: usize) -> (f64, &Bytes) {
+        element(self.order.at(rank))
+    }
+
+    pub(crate) fn has_equal_scores(&self) -> bool {
+        self.len() == 0 || self.order.at(0).0 == self.order.at(self.len() - 1).0
+    }
+
     /// The scores and members, in ascending or descending order.
     pub(crate) fn iter(&self, is_reversed: bool) -> impl Iterator<Item = (f64, &Bytes)> {
-        let mut entries = self.order.iter();
-        let entries =
-            std::iter::from_fn(
-                move || if is_reversed { entries.next_back() } else { entries.next() },
-            );
-        entries.map(|(bits, member)| (f64::from_bits(sortable(*bits).cast_unsigned()), member))
+        self.range(0..self.len(), is_reversed)
+    }
+
+    /// The scores and members at these positions of the ascending order. With `is_reversed`, the last comes first.
+    pub(crate) fn range(
+        &self,
+        ranks: Range<usize>,
+        is_reversed: bool,
+    ) -> impl Iterator<Item = (f64, &Bytes)> {
+        let mut entries = self.order.range(ranks).map(element);
+        std::iter::from_fn(move || if is_reversed { entries.next_back() } else { entries.next() })
     }
 }
 
@@ -84,7 +113,7 @@ impl Collection for SortedSet {
         let elements = elements.collect::<Option<Vec<_>>>().filter(|it| it.is_sorted())?;
         let (len, order) = (
             elements.len(),
-            elements.iter().map(|(score, member)| entry(*score, member)).collect(),
+            RankedSet::from_sorted(elements.iter().map(|(score, member)| entry(*score, member))),
         );
         let scores: BTreeMap<_, _> =
             elements.into_iter().map(|(score, member)| (member, score)).collect();

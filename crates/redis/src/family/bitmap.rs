@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::{
     KeyState, either, keyword,
-    string::{check_length, edit, load},
+    string::{edit_in_place, load},
 };
 use crate::{Reply, Value, error, integer};
 
@@ -187,33 +187,35 @@ fn access(
     state: &mut KeyState,
     accesses: &[(Field, Access, Overflow)],
 ) -> Result<Vec<Reply>, Reply> {
-    let old = load(state)?.unwrap_or_default();
-    let ends = accesses.iter().filter(|it| it.1 != Access::Get).map(|it| it.0.bits.end.div_ceil(8));
-    let mut string = old.to_vec();
-    string.resize(check_length(ends.fold(old.len(), usize::max))?, 0);
-    let mut is_changed = string.len() > old.len();
-    let replies = accesses.iter().map(|(field, access, overflow)| {
-        let current = field.read(&string);
-        let result = match *access {
-            Access::Get => Some(current),
-            Access::Set(number) => {
-                let number =
-                    if field.is_signed { number.into() } else { number.cast_unsigned().into() };
-                field.write(&mut string, number, *overflow).map(|_| current)
-            }
-            Access::Add(number) => {
-                field.write(&mut string, current + i128::from(number), *overflow)
-            }
-        };
-        is_changed |= field.read(&string) != current;
+    let reply = |result: Option<i128>| {
         result.map_or(Reply::Null, |it| {
             Reply::Integer(it.try_into().expect("every field fits in an `i64`"))
         })
-    });
-    let replies = replies.collect();
-    if is_changed {
-        edit(state, string.into());
-    }
+    };
+    let ends = accesses.iter().filter(|it| it.1 != Access::Get).map(|it| it.0.bits.end.div_ceil(8));
+    let Some(end) = ends.max() else {
+        let string = load(state)?.unwrap_or_default();
+        return Ok(accesses.iter().map(|(field, ..)| reply(Some(field.read(&string)))).collect());
+    };
+    let mut is_changed = false;
+    let replies = edit_in_place(state, end, |string| {
+        let results = accesses.iter().map(|(field, access, overflow)| {
+            let current = field.read(string);
+            let result = match *access {
+                Access::Get => Some(current),
+                Access::Set(number) => {
+                    let number =
+                        if field.is_signed { number.into() } else { number.cast_unsigned().into() };
+                    field.write(string, number, *overflow).map(|_| current)
+                }
+                Access::Add(number) => field.write(string, current + i128::from(number), *overflow),
+            };
+            is_changed |= field.read(string) != current;
+            result
+        });
+        results.map(reply).collect()
+    })?;
+    state.is_changed |= is_changed;
     Ok(replies)
 }
 

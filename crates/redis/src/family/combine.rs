@@ -57,7 +57,7 @@ pub(crate) fn smove(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply
 pub(crate) fn store_sets(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
     let cancels_out = state.command_name == "sdiffstore" && args.len() > 2;
     let set = state.load::<Set>()?;
-    let result = if cancels_out { Set::new() } else { set.clone() };
+    let result = if cancels_out { Set::default() } else { set.clone() };
     state.overwrite(&result)
 }
 
@@ -70,8 +70,12 @@ pub(crate) fn sintercard(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, 
 }
 
 pub(crate) fn zintercard(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
-    let (count, input) = inputs(state, args)?;
-    Ok(Reply::count(input.len().min(limit(&args[1 + count..])?)))
+    let count = input_count(state, args)?;
+    let len = match state.bytes(ValueType::Set) {
+        Ok(_) => state.load::<Set>()?.len(),
+        Err(_) => state.load::<SortedSet>()?.len(),
+    };
+    Ok(Reply::count(len.min(limit(&args[1 + count..])?)))
 }
 
 /// `ZUNION`, `ZINTER`, `ZDIFF` and their `STORE` forms.
@@ -79,7 +83,7 @@ pub(crate) fn sorted_sets(state: &mut KeyState, args: &[Bytes]) -> Result<Reply,
     let name = state.command_name;
     let (stores, is_difference) = (name.ends_with("store"), name.starts_with("zdiff"));
     let args = &args[usize::from(stores)..];
-    let (count, input) = inputs(state, args)?;
+    let (count, input) = (input_count(state, args)?, input(state)?);
     let sum: fn(f64, f64) -> f64 = |a, b| or_zero(a + b);
     let (mut weights, mut aggregate, mut with_scores) = (vec![1.0; count], sum, false);
     let mut options = &args[1 + count..];
@@ -120,8 +124,8 @@ pub(crate) fn sorted_sets(state: &mut KeyState, args: &[Bytes]) -> Result<Reply,
     }
 }
 
-/// Returns how often the key is named, and its elements. Those of a plain set have the score 1.
-fn inputs(state: &mut KeyState, args: &[Bytes]) -> Result<(usize, SortedSet), Reply> {
+/// How often the key is named.
+fn input_count(state: &KeyState, args: &[Bytes]) -> Result<usize, Reply> {
     let count = match integer::argument(&args[0])? {
         ..=0 => {
             return Err(error::formatted(format!(
@@ -131,16 +135,15 @@ fn inputs(state: &mut KeyState, args: &[Bytes]) -> Result<(usize, SortedSet), Re
         }
         count => integer::magnitude(count),
     };
-    if count >= args.len() {
-        return Err(error::SYNTAX);
-    }
-    Ok((
-        count,
-        match state.bytes(ValueType::Set) {
-            Ok(_) => state.load::<Set>()?.iter().map(|member| (1.0, member)).collect(),
-            Err(_) => state.load::<SortedSet>()?.iter(false).collect(),
-        },
-    ))
+    if count < args.len() { Ok(count) } else { Err(error::SYNTAX) }
+}
+
+/// The elements of the key. Those of a plain set have the score 1.
+fn input(state: &mut KeyState) -> Result<SortedSet, Reply> {
+    Ok(match state.bytes(ValueType::Set) {
+        Ok(_) => state.load::<Set>()?.iter().map(|member| (1.0, member)).collect(),
+        Err(_) => state.load::<SortedSet>()?.iter(false).collect(),
+    })
 }
 
 fn limit(options: &[Bytes]) -> Result<usize, Reply> {

@@ -1,4 +1,4 @@
-//! Keeps a collection decoded from one command of an operation to the next, and encodes it once at the end.
+//! Keeps a collection or a HyperLogLog decoded from one command of an operation to the next, and encodes it once at the end.
 
 use std::any::Any;
 
@@ -15,7 +15,7 @@ const ELEMENT_BYTES: usize = 24;
 /// The longest text of an 80-bit float.
 const FLOAT_BYTES: usize = 5 << 10;
 
-/// A collection of any type.
+/// A collection of any type, or a HyperLogLog.
 pub(super) trait Decoded: Any {
     fn value_type(&self) -> ValueType;
     fn has_elements(&self) -> bool;
@@ -39,9 +39,16 @@ impl<C: Collection> Decoded for C {
 impl KeyState {
     /// The key's collection, which is empty if the key is absent. Call [`commit`](Self::commit) after changing it.
     pub(super) fn load<C: Collection>(&mut self) -> Result<&mut C, Reply> {
-        if self.decoded.as_ref().is_none_or(|it| it.value_type() != C::TYPE) {
-            self.decoded =
-                Some(Box::new(self.bytes(C::TYPE)?.map_or_else(|| Ok(C::default()), C::decode)?));
+        self.load_with(|state| state.bytes(C::TYPE)?.map_or_else(|| Ok(C::default()), C::decode))
+    }
+
+    /// The key's value in this form. `decode` runs unless an earlier command has left it so.
+    pub(super) fn load_with<D: Decoded>(
+        &mut self,
+        decode: impl FnOnce(&mut Self) -> Result<D, Reply>,
+    ) -> Result<&mut D, Reply> {
+        if self.decoded.as_deref().is_none_or(|it| !(it as &dyn Any).is::<D>()) {
+            self.decoded = Some(Box::new(decode(self)?));
         }
         let decoded: &mut dyn Any = self.decoded.as_deref_mut().expect("it was just decoded");
         Ok(decoded.downcast_mut().expect("it has this type"))

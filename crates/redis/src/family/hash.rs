@@ -88,11 +88,12 @@ pub(crate) fn hdel(state: &mut KeyState, fields: &[Bytes]) -> Result<Reply, Repl
 
 pub(crate) fn hincrby(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
     let increment = integer::argument(&args[1])?;
-    let current = field(state, &args[0])?.map_or(Some(0), |text| integer::parse(&text));
-    let current = current.ok_or(error::fixed("ERR hash value is not an integer"))?;
-    let sum = current.checked_add(increment).ok_or(error::OVERFLOW)?;
-    set_field(state, &args[0], sum.to_string().into())?;
-    Ok(Reply::Integer(sum))
+    update_field(state, &args[0], |text| {
+        let current = text.map_or(Some(0), |text| integer::parse(&text));
+        let current = current.ok_or(error::fixed("ERR hash value is not an integer"))?;
+        let sum = current.checked_add(increment).ok_or(error::OVERFLOW)?;
+        Ok((sum.to_string().into(), Reply::Integer(sum)))
+    })
 }
 
 pub(crate) fn hincrbyfloat(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
@@ -100,12 +101,12 @@ pub(crate) fn hincrbyfloat(state: &mut KeyState, args: &[Bytes]) -> Result<Reply
     if !increment.is_finite() {
         return Err(error::fixed("ERR value is NaN or Infinity"));
     }
-    let current =
-        field(state, &args[0])?.map_or(Some(Extended::ZERO), |text| Extended::parse(&text));
-    let current = current.ok_or(error::fixed("ERR hash value is not a float"))?;
-    let sum = current.format_sum(increment)?;
-    set_field(state, &args[0], sum.clone())?;
-    Ok(Reply::Bulk(sum))
+    update_field(state, &args[0], |text| {
+        let current = text.map_or(Some(Extended::ZERO), |text| Extended::parse(&text));
+        let current = current.ok_or(error::fixed("ERR hash value is not a float"))?;
+        let sum = current.format_sum(increment)?;
+        Ok((sum.clone(), Reply::Bulk(sum)))
+    })
 }
 
 /// The bytes of the hash, unless it is decoded or worth decoding.
@@ -125,12 +126,24 @@ fn field(state: &mut KeyState, name: &[u8]) -> Result<Option<Bytes>, Reply> {
 
 /// Returns whether the field is new.
 fn set_field(state: &mut KeyState, name: &Bytes, value: Bytes) -> Result<bool, Reply> {
+    update_field(state, name, |old| Ok((value, old.is_none())))
+}
+
+/// Replaces the value of a field. `update` gets the old value, and returns the new one and the result.
+fn update_field<T>(
+    state: &mut KeyState,
+    name: &Bytes,
+    update: impl FnOnce(Option<Bytes>) -> Result<(Bytes, T), Reply>,
+) -> Result<T, Reply> {
     if let Some(field) = searchable(state)?.as_ref().and_then(|hash| EncodedField::find(hash, name))
     {
+        let (value, result) = update(field.value())?;
         super::string::edit(state, field.replaced(&value)?);
-        return Ok(field.value().is_none());
+        return Ok(result);
     }
-    let is_new = state.load::<Hash>()?.insert(name.clone(), value);
+    let hash = state.load::<Hash>()?;
+    let (value, result) = update(hash.get(name).cloned())?;
+    hash.insert(name.clone(), value);
     state.commit();
-    Ok(is_new)
+    Ok(result)
 }

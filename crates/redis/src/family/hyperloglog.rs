@@ -7,11 +7,8 @@ use std::f64::consts::LN_2;
 
 use bytes::Bytes;
 
-use super::{
-    KeyState,
-    string::{edit, load},
-};
-use crate::{Reply, error};
+use super::{KeyState, decoded::Decoded, string::load};
+use crate::{Reply, ValueType, error};
 
 const INDEX_BITS: u32 = 14;
 const REGISTERS: usize = 1 << INDEX_BITS;
@@ -20,45 +17,70 @@ const RANK_BITS: usize = 50;
 const HEADER_BYTES: usize = 16;
 const DENSE_BYTES: usize = REGISTERS * 6 / 8;
 const MAX_SPARSE_BYTES: usize = 3000;
+/// The size of the largest encoding.
+pub(super) const MAX_BYTES: usize = HEADER_BYTES + DENSE_BYTES;
 
 const INVALID: Reply = error::fixed("WRONGTYPE Key is not a valid HyperLogLog string value.");
 const CORRUPT: Reply = error::fixed("INVALIDOBJ Corrupted HLL object detected");
 
-/// The registers, one byte each.
-struct Registers(Vec<u8>);
+struct Registers {
+    /// One byte for each register.
+    ranks: Vec<u8>,
+    /// The number of registers with each rank, once an estimate has needed it.
+    histogram: Option<[u32; 64]>,
+}
 
 pub(crate) fn pfadd(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
-    let (mut registers, mut is_changed) = (Registers::load(state)?, state.value.is_none());
+    let mut is_changed = state.value.is_none();
+    let registers = state.load_with(Registers::decode)?;
     for element in args {
         is_changed |= registers.add(element);
     }
     if is_changed {
-        edit(state, registers.encode());
+        state.commit();
     }
     Ok(Reply::flag(is_changed))
 }
 
 pub(crate) fn pfcount(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
-    Ok(Reply::Integer(Registers::load(state)?.estimate()))
+    Ok(Reply::Integer(state.load_with(Registers::decode)?.estimate()))
 }
 
 /// Merging a key with itself only creates it.
 pub(crate) fn pfmerge(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
-    let bytes = Registers::load(state)?.encode();
-    edit(state, bytes);
+    state.load_with(Registers::decode)?;
+    state.commit();
     Ok(Reply::OK)
 }
 
+impl Decoded for Registers {
+    fn value_type(&self) -> ValueType {
+        ValueType::String
+    }
+
+    fn has_elements(&self) -> bool {
+        true
+    }
+
+    fn to_bytes(&self) -> Result<Bytes, Reply> {
+        Ok(self.encode())
+    }
+}
+
 impl Registers {
-    fn load(state: &KeyState) -> Result<Self, Reply> {
-        let Some(string) = load(state)? else { return Ok(Self(vec![0; REGISTERS])) };
+    const fn new(ranks: Vec<u8>) -> Self {
+        Self { ranks, histogram: None }
+    }
+
+    fn decode(state: &mut KeyState) -> Result<Self, Reply> {
+        let Some(string) = load(state)? else { return Ok(Self::new(vec![0; REGISTERS])) };
         let (header, body) = string.split_at_checked(HEADER_BYTES).ok_or(INVALID)?;
         match &header[..5] {
             b"HYLL\0" if body.len() == DENSE_BYTES => {
                 let unpack = |&[a, b, c]: &[u8; 3]| {
                     [a, a >> 6 | b << 2, b >> 4 | c << 4, c >> 2].map(|it| it & 63)
                 };
-                Ok(Self(body.as_chunks().0.iter().flat_map(unpack).collect()))
+                Ok(Self::new(body.as_chunks().0.iter().flat_map(unpack).collect()))
             }
             b"HYLL\x01" => Self::from_sparse(body).ok_or(CORRUPT),
             _ => Err(INVALID),
@@ -77,13 +99,13 @@ impl Registers {
             };
             registers.resize(registers.len() + len + 1, value);
         }
-        (registers.len() == REGISTERS && body.is_empty()).then_some(Self(registers))
+        (registers.len() == REGISTERS && body.is_empty()).then_some(Self::new(registers))
     }
 
     fn to_sparse(&self) -> Option<Vec<u8>> {
         let mut body = Vec::new();
         for run in self
-            .0
+            .ranks
             .chunk_by(|a, b| a == b)
             .flat_map(|run| run.chunks(if run[0] == 0 { REGISTERS } else { 4 }))
         {
@@ -102,7 +124,7 @@ impl Registers {
         let pack = |&[a, b, c, d]: &[u8; 4]| [a | b << 6, b >> 2 | c << 4, c >> 4 | d << 2];
         let (encoding, body) = match self.to_sparse() {
             Some(body) => (1, body),
-            None => (0, self.0.as_chunks().0.iter().flat_map(pack).collect()),
+            None => (0, self.ranks.as_chunks().0.iter().flat_map(pack).collect()),
         };
         [&b"HYLL"[..], &[encoding], &[0; 10], &[0x80], &body].concat().into()
     }
@@ -112,15 +134,25 @@ impl Registers {
         let hash = murmur64a(element);
         let rank = u8::try_from((hash >> INDEX_BITS | 1 << RANK_BITS).trailing_zeros() + 1)
             .expect("it is at most 51");
-        let register = &mut self.0[usize::try_from(hash % REGISTERS as u64).expect("it is small")];
-        std::mem::replace(register, rank.max(*register)) < rank
+        let register =
+            &mut self.ranks[usize::try_from(hash % REGISTERS as u64).expect("it is small")];
+        let old = std::mem::replace(register, rank.max(*register));
+        if let Some(histogram) = &mut self.histogram {
+            histogram[usize::from(old)] -= 1;
+            histogram[usize::from(*register)] += 1;
+        }
+        old < rank
     }
 
     /// Ertl, "New cardinality estimation algorithms for HyperLogLog sketches", 2017, algorithm 6.
     #[expect(clippy::cast_possible_truncation, reason = "the estimate saturates")]
-    fn estimate(&self) -> i64 {
-        let (mut counts, m) = ([0.0; 64], REGISTERS as f64);
-        self.0.iter().for_each(|rank| counts[usize::from(*rank)] += 1.0);
+    fn estimate(&mut self) -> i64 {
+        let histogram = self.histogram.get_or_insert_with(|| {
+            let mut histogram = [0; 64];
+            self.ranks.iter().for_each(|rank| histogram[usize::from(*rank)] += 1);
+            histogram
+        });
+        let (counts, m) = (histogram.map(f64::from), REGISTERS as f64);
         let z = counts[1..=RANK_BITS]
             .iter()
             .rfold(m * tau(1.0 - counts[RANK_BITS + 1] / m), |z, count| (z + count) / 2.0);

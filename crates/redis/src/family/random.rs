@@ -1,11 +1,13 @@
 //! The commands that choose elements at random.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 
 use super::{KeyState, zset::member_and_score};
 use crate::{
     MAX_REPLY_BYTES, Reply,
-    collection::{Hash, Set, SortedSet},
+    collection::{Collection, Hash, Set, SortedSet},
     error, integer,
 };
 
@@ -16,35 +18,37 @@ pub(crate) fn srandmember(state: &mut KeyState, args: &[Bytes]) -> Result<Reply,
     if args.len() > 1 {
         return Err(error::SYNTAX);
     }
-    choose(state, args, "", |state| {
-        Ok(state.load::<Set>()?.iter().map(|it| (Reply::Bulk(it.clone()), Reply::Null)).collect())
-    })
+    choose(state, args, "", |set: &mut Set, at| (Reply::Bulk(set.at(at).clone()), Reply::Null))
 }
 
 pub(crate) fn hrandfield(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
-    let pair =
-        |(field, value): (&Bytes, &Bytes)| (Reply::Bulk(field.clone()), Reply::Bulk(value.clone()));
-    choose(state, args, "withvalues", |state| Ok(state.load::<Hash>()?.iter().map(pair).collect()))
+    choose(state, args, "withvalues", |hash: &mut Hash, at| {
+        let (field, value) = hash.at(at);
+        (Reply::Bulk(field.clone()), Reply::Bulk(value.clone()))
+    })
 }
 
 pub(crate) fn zrandmember(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
-    choose(state, args, "withscores", |state| {
-        Ok(state.load::<SortedSet>()?.iter(false).map(member_and_score).collect())
-    })
+    choose(state, args, "withscores", |set: &mut SortedSet, at| member_and_score(set.at(at)))
 }
 
 /// Chooses up to `count` different positions below `len`.
 pub(super) fn distinct(state: &mut KeyState, count: usize, len: usize) -> Vec<usize> {
-    let mut left = Vec::from_iter(0..len);
-    (0..count.min(len)).map(|_| left.swap_remove(state.random_below(left.len()))).collect()
+    // A Fisher-Yates shuffle that stores only the positions that have moved.
+    let mut moved = BTreeMap::new();
+    let choose_one = |last: usize| {
+        let (at, replacement) = (state.random_below(last + 1), moved.remove(&last).unwrap_or(last));
+        if at == last { replacement } else { moved.insert(at, replacement).unwrap_or(at) }
+    };
+    (0..len).rev().take(count).map(choose_one).collect()
 }
 
 /// The arguments are a count, which is negative if elements may repeat, and the option that asks for whole pairs.
-fn choose(
+fn choose<C: Collection>(
     state: &mut KeyState,
     args: &[Bytes],
     pairs_option: &str,
-    load: impl FnOnce(&mut KeyState) -> Result<Vec<(Reply, Reply)>, Reply>,
+    pair_at: impl Fn(&mut C, usize) -> (Reply, Reply),
 ) -> Result<Reply, Reply> {
     let count = args.first().map_or(Ok(1), |text| integer::symmetric(text))?;
     if args.len() > 2
@@ -52,15 +56,14 @@ fn choose(
     {
         return Err(error::SYNTAX);
     }
-    let pairs = load(state)?;
+    let len = state.load::<C>()?.len();
     let positions = match integer::magnitude(count) {
-        wanted if count >= 0 || pairs.is_empty() => distinct(state, wanted, pairs.len()),
-        wanted @ ..=MAX_REPETITIONS => {
-            (0..wanted).map(|_| state.random_below(pairs.len())).collect()
-        }
+        wanted if count >= 0 || len == 0 => distinct(state, wanted, len),
+        wanted @ ..=MAX_REPETITIONS => (0..wanted).map(|_| state.random_below(len)).collect(),
         _ => return Err(error::fixed("ERR value is out of range")),
     };
-    let mut chosen = positions.into_iter().map(|it| pairs[it].clone());
+    let collection = state.load::<C>()?;
+    let mut chosen = positions.into_iter().map(|at| pair_at(collection, at));
     Ok(match args.len() {
         0 => chosen.next().map_or(Reply::Null, |it| it.0),
         1 => Reply::Array(chosen.map(|it| it.0).collect()),

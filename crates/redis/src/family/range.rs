@@ -1,6 +1,10 @@
 //! Ranges of a sorted set, and the options of the `ZRANGE` commands.
 
-use std::ops::{Bound, RangeBounds};
+use std::ops::{
+    self,
+    Bound::{self, Unbounded},
+    RangeBounds,
+};
 
 use bytes::Bytes;
 
@@ -47,30 +51,47 @@ impl<'a> Range<'a> {
         }
     }
 
-    /// The elements in the range. Ranks count in the given direction.
+    pub(super) fn count(&self, set: &SortedSet) -> usize {
+        self.ranks(set, false)
+            .map_or_else(|| self.select(set, false, 0).count(), |ranks| ranks.len())
+    }
+
+    /// The elements in the range, without the first `skip`. Ranks count in the given direction.
     pub(super) fn select<'s>(
         &'s self,
         set: &'s SortedSet,
         is_reversed: bool,
+        skip: usize,
     ) -> Box<dyn Iterator<Item = (f64, &'s Bytes)> + 's> {
-        let elements = set.iter(is_reversed);
+        let Some(ops::Range { start, end }) = self.ranks(set, is_reversed) else {
+            let is_inside = move |it: &(f64, &Bytes)| matches!(self, Self::Lex(bounds) if bounds.contains(&LexPoint::Member(it.1)));
+            return Box::new(set.iter(is_reversed).filter(is_inside).skip(skip));
+        };
+        let ranks = if is_reversed {
+            start..end.saturating_sub(skip)
+        } else {
+            start.saturating_add(skip)..end
+        };
+        Box::new(set.range(ranks, is_reversed))
+    }
+
+    /// The positions of the elements in ascending order. `None` for a range of members whose scores differ, which need not be
+    /// consecutive.
+    fn ranks(&self, set: &SortedSet, is_reversed: bool) -> Option<ops::Range<usize>> {
         match self {
             Self::Rank { first, last } => {
-                let ranks = integer::positions(*first, *last, set.len());
-                Box::new(elements.take(ranks.end).skip(ranks.start))
+                let (ranks, len) = (integer::positions(*first, *last, set.len()), set.len());
+                Some(if is_reversed { len - ranks.end..len - ranks.start } else { ranks })
             }
-            Self::Score(bounds @ (min, max)) => {
-                let up_to_end =
-                    if is_reversed { (*min, Bound::Unbounded) } else { (Bound::Unbounded, *max) };
-                Box::new(
-                    elements
-                        .take_while(move |it| up_to_end.contains(&it.0))
-                        .filter(|it| bounds.contains(&it.0)),
-                )
-            }
-            Self::Lex(bounds) => {
-                Box::new(elements.filter(|it| bounds.contains(&LexPoint::Member(it.1))))
-            }
+            Self::Score((min, max)) => Some(
+                set.partition_point(|it| !(*min, Unbounded).contains(&it.0))
+                    ..set.partition_point(|it| (Unbounded, *max).contains(&it.0)),
+            ),
+            Self::Lex((min, max)) => set.has_equal_scores().then(|| {
+                let (from, up_to) = ((min.as_ref(), Unbounded), (Unbounded, max.as_ref()));
+                set.partition_point(|it| !from.contains(&LexPoint::Member(it.1)))
+                    ..set.partition_point(|it| up_to.contains(&LexPoint::Member(it.1)))
+            }),
         }
     }
 }
@@ -150,6 +171,6 @@ impl<'a> Query<'a> {
         &'s self,
         set: &'s SortedSet,
     ) -> impl Iterator<Item = (f64, &'s Bytes)> {
-        self.range.select(set, self.is_reversed).skip(self.skip).take(self.take)
+        self.range.select(set, self.is_reversed, self.skip).take(self.take)
     }
 }

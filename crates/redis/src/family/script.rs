@@ -66,7 +66,7 @@ pub(crate) fn eval(
     let Some(engine) = environment.scripts else { return error::NO_SCRIPTING };
     let (keys, args) = command.args()[3..].split_at(command.keys().count());
     let script = Script { body: &command.args()[1], keys, args, seed: state.random() };
-    let (before, mut has_other_key) = (state.checkpoint(), false);
+    let (before, mut has_other_key) = (state.begin_script(), false);
     let (mut messages, mut message_bytes) = (Vec::new(), 0);
     let mut call = |args: Vec<Bytes>| {
         let called = parse(args).inspect_err(|error| has_other_key |= *error == UNDECLARED_KEY)?;
@@ -117,7 +117,7 @@ pub(crate) fn eval(
         result => result,
     };
     result.unwrap_or_else(|error| {
-        state.roll_back(before);
+        state.undo_script(before);
         error
     })
 }

@@ -42,8 +42,7 @@ pub(crate) fn spop(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply>
     let count = integer::pop_count(args)?;
     let len = state.load::<Set>()?.len();
     let (positions, set) = (random::distinct(state, count.unwrap_or(1), len), state.load::<Set>()?);
-    let members = Vec::from_iter(&*set);
-    let mut popped: Vec<_> = positions.into_iter().map(|it| members[it].clone()).collect();
+    let mut popped: Vec<_> = positions.into_iter().map(|it| set.at(it).clone()).collect();
     let removed = popped.iter().filter(|member| set.remove(*member)).count();
     state.commit_count(removed);
     Ok(match count {

@@ -1,6 +1,6 @@
 //! String commands. Those that replace a value drop its media type, and those that edit it keep it.
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use quorate_record::MAX_VALUE_BYTES;
 
 use super::{KeyState, key::TimeFormat, keyword};
@@ -107,7 +107,7 @@ pub(crate) fn mget(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
 }
 
 pub(crate) fn strlen(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
-    Ok(Reply::count(load(state)?.unwrap_or_default().len()))
+    length(state).map(Reply::count)
 }
 
 pub(crate) fn getrange(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
@@ -192,27 +192,29 @@ pub(crate) fn incrbyfloat(state: &mut KeyState, args: &[Bytes]) -> Result<Reply,
 }
 
 pub(crate) fn append(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
-    let string = load(state)?.unwrap_or_default();
-    let len = check_length(string.len() + args[0].len())?;
-    edit(state, [&string[..], &args[0]].concat().into());
-    Ok(Reply::count(len))
+    let start = length(state)?;
+    patch(state, start, &args[0])
 }
 
 pub(crate) fn setrange(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
-    let (offset, patch) = (integer::argument(&args[0])?, &args[1]);
+    let offset = integer::argument(&args[0])?;
     if offset < 0 {
         return Err(error::fixed("ERR offset is out of range"));
     }
-    let (offset, string) = (integer::magnitude(offset), load(state)?.unwrap_or_default());
-    if patch.is_empty() {
-        return Ok(Reply::count(string.len()));
+    if args[1].is_empty() {
+        return length(state).map(Reply::count);
     }
-    let end = check_length(offset.saturating_add(patch.len()))?;
-    let len = end.max(string.len());
-    let mut patched = vec![0; len];
-    patched[..string.len()].copy_from_slice(&string);
-    patched[offset..end].copy_from_slice(patch);
-    edit(state, patched.into());
+    patch(state, integer::magnitude(offset), &args[1])
+}
+
+/// Writes `bytes` at `start`, and replies with the length of the string.
+fn patch(state: &mut KeyState, start: usize, bytes: &[u8]) -> Result<Reply, Reply> {
+    let end = start.saturating_add(bytes.len());
+    let len = edit_in_place(state, end, |string| {
+        string[start..end].copy_from_slice(bytes);
+        string.len()
+    })?;
+    state.is_changed = true;
     Ok(Reply::count(len))
 }
 
@@ -238,8 +240,35 @@ fn add(state: &mut KeyState, increment: i64) -> Result<Reply, Reply> {
     Ok(Reply::Integer(sum))
 }
 
-pub(super) fn load(state: &KeyState) -> Result<Option<Bytes>, Reply> {
-    state.bytes(ValueType::String)
+pub(super) fn load(state: &mut KeyState) -> Result<Option<Bytes>, Reply> {
+    state.bytes(ValueType::String)?;
+    // A HyperLogLog may have changes that are not encoded yet.
+    Ok(state.encoded().map(|value| value.bytes.clone()))
+}
+
+pub(super) fn length(state: &mut KeyState) -> Result<usize, Reply> {
+    Ok(load(state)?.map_or(0, |string| string.len()))
+}
+
+/// Pads the string with zeros to at least `min_len`, and lets `change` edit it. Only the first such edit of an operation copies it.
+///
+/// Returns the result of `change`. The key counts as changed only if it is new or longer, unless the caller marks it so.
+pub(super) fn edit_in_place<T>(
+    state: &mut KeyState,
+    min_len: usize,
+    change: impl FnOnce(&mut [u8]) -> T,
+) -> Result<T, Reply> {
+    let old_len = length(state)?;
+    let len = check_length(min_len.max(old_len))?;
+    state.check_growth(old_len, len)?;
+    state.is_changed |= len > old_len || state.value.is_none();
+    state.decoded = None;
+    let value = state.value.get_or_insert_with(|| Value::new(Bytes::new(), None, None));
+    let mut string = BytesMut::from(std::mem::take(&mut value.bytes));
+    string.resize(len, 0);
+    let result = change(&mut string);
+    value.bytes = string.freeze();
+    Ok(result)
 }
 
 /// Changes the bytes, and keeps the expiry and the media type.
@@ -248,7 +277,7 @@ pub(super) fn edit(state: &mut KeyState, bytes: Bytes) {
     state.replace(Some(Value::new(bytes, media_type, state.expires_ms())));
 }
 
-pub(super) fn check_length(len: usize) -> Result<usize, Reply> {
+fn check_length(len: usize) -> Result<usize, Reply> {
     let too_long = error::fixed("ERR string exceeds maximum allowed size (proto-max-bulk-len)");
     if len <= MAX_VALUE_BYTES { Ok(len) } else { Err(too_long) }
 }

@@ -81,15 +81,16 @@ pub(crate) fn zcard(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
 
 pub(crate) fn zcount(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
     let range = Range::parse(By::Score, &args[0], &args[1])?;
-    Ok(Reply::count(range.select(state.load::<SortedSet>()?, false).count()))
+    Ok(Reply::count(range.count(state.load::<SortedSet>()?)))
 }
 
 pub(crate) fn zrank(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
-    Ok(rank(state.load::<SortedSet>()?.iter(false), &args[0]))
+    Ok(state.load::<SortedSet>()?.rank(&args[0]).map_or(Reply::Null, Reply::count))
 }
 
 pub(crate) fn zrevrank(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
-    Ok(rank(state.load::<SortedSet>()?.iter(true), &args[0]))
+    let set = state.load::<SortedSet>()?;
+    Ok(set.rank(&args[0]).map_or(Reply::Null, |rank| Reply::count(set.len() - 1 - rank)))
 }
 
 pub(crate) fn zrange(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
@@ -170,7 +171,7 @@ pub(crate) fn zmscore(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Rep
 
 pub(crate) fn zlexcount(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
     let range = Range::parse(By::Lex, &args[0], &args[1])?;
-    Ok(Reply::count(range.select(state.load::<SortedSet>()?, false).count()))
+    Ok(Reply::count(range.count(state.load::<SortedSet>()?)))
 }
 
 pub(crate) fn zrangebylex(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
@@ -188,10 +189,6 @@ pub(crate) fn zrangestore(state: &mut KeyState, args: &[Bytes]) -> Result<Reply,
     let result: SortedSet =
         Query::parse(&args[2..], None)?.select(state.load::<SortedSet>()?).collect();
     state.overwrite(&result)
-}
-
-fn rank<'a>(mut elements: impl Iterator<Item = (f64, &'a Bytes)>, member: &Bytes) -> Reply {
-    elements.position(|(_, other)| other == member).map_or(Reply::Null, Reply::count)
 }
 
 fn query(state: &mut KeyState, args: &[Bytes], implied: Option<Order>) -> Result<Reply, Reply> {
@@ -233,7 +230,7 @@ fn add(state: &mut KeyState, args: &[Bytes], mut options: AddOptions) -> Result<
 fn remove_range(state: &mut KeyState, args: &[Bytes], by: By) -> Result<Reply, Reply> {
     let range = Range::parse(by, &args[0], &args[1])?;
     let members: Vec<_> =
-        range.select(state.load::<SortedSet>()?, false).map(|it| it.1.clone()).collect();
+        range.select(state.load::<SortedSet>()?, false, 0).map(|it| it.1.clone()).collect();
     zrem(state, &members)
 }
 

@@ -12,4 +12,5 @@ mod pipelines;
 mod plans;
 mod scripts;
 mod sessions;
+mod shared_work;
 mod store;

@@ -7,7 +7,7 @@ use crate::frame::words;
 
 /// Runs commands that are separated by `; `, up to the first error. It ignores the error of one that starts with `try `.
 #[derive(Debug)]
-struct Commands;
+pub(crate) struct Commands;
 
 impl ScriptEngine for Commands {
     fn check(&self, _: &[u8]) -> Result<(), Reply> {

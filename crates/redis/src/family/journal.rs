@@ -1,0 +1,53 @@
+//! Undoes a script by repeating the writes that came before it.
+//!
+//! Few scripts are undone. A checkpoint before each would encode or copy the whole value, so the scripts of an operation share one.
+
+use super::{Checkpoint, KeyState};
+use crate::Command;
+
+/// The size of the writes after which the next script gets a new checkpoint.
+const MAX_BYTES: usize = 256 << 10;
+
+/// A checkpoint, and the writes since.
+pub(super) struct Journal {
+    start: Checkpoint,
+    /// Each write, with the state of the random generator before it.
+    writes: Vec<(Command, u64)>,
+    /// The size of all writes. Those beyond [`MAX_BYTES`] are not recorded.
+    bytes: usize,
+}
+
+/// The number of writes in the journal when a script began.
+#[derive(Clone, Copy)]
+pub(super) struct ScriptStart(usize);
+
+impl KeyState {
+    pub(super) fn begin_script(&mut self) -> ScriptStart {
+        if let Some(journal) = self.journal.as_ref().filter(|it| it.bytes <= MAX_BYTES) {
+            return ScriptStart(journal.writes.len());
+        }
+        self.journal = Some(Journal { start: self.checkpoint(), writes: Vec::new(), bytes: 0 });
+        ScriptStart(0)
+    }
+
+    /// Records a write that is about to run, if a script has run before it.
+    pub(super) fn record_write(&mut self, command: &Command) {
+        let Some(journal) = &mut self.journal else { return };
+        journal.bytes += command.size_bytes();
+        if journal.bytes <= MAX_BYTES {
+            journal.writes.push((command.clone(), self.random_state));
+        }
+    }
+
+    /// Returns to the state in which the latest script began.
+    pub(super) fn undo_script(&mut self, ScriptStart(count): ScriptStart) {
+        let Journal { start, writes, .. } = self.journal.take().expect("a script has begun");
+        let random_state = self.random_state;
+        self.roll_back(start);
+        for (command, random_state) in &writes[..count] {
+            self.random_state = *random_state;
+            self.execute(command);
+        }
+        self.random_state = random_state;
+    }
+}
