@@ -4,6 +4,7 @@ mod batch;
 mod blocking;
 mod connections;
 mod disk_reads;
+mod job_batches;
 mod large_reads;
 mod links;
 mod members;

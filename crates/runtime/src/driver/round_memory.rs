@@ -6,6 +6,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_node::{Evaluated, EvaluationJob};
+use quorate_redis::Environment;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::memory::{Counted, SMALL_VALUE_BYTES};
@@ -29,8 +31,22 @@ impl RoundMemory {
         Self { free: Arc::new(Semaphore::new(limit_bytes as usize)), limit_bytes }
     }
 
+    /// Runs a job, and drops its result unless there is memory for it.
+    pub(super) fn run(
+        &self,
+        job: EvaluationJob,
+        environment: &Environment<'_>,
+        reserved: Reserved,
+    ) -> Result<Evaluated, Lacks> {
+        let mut evaluated = job.run_in(environment);
+        if let (reply_bytes, Some(value)) = evaluated.contents_mut() {
+            self.count(value, reply_bytes, reserved)?;
+        }
+        Ok(evaluated)
+    }
+
     /// Counts a new value and the replies of its round, until the value is dropped.
-    pub(super) fn count(
+    fn count(
         &self,
         value: &mut Bytes,
         reply_bytes: usize,

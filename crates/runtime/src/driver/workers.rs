@@ -13,8 +13,17 @@ use tokio::{
     time::{sleep, timeout_at},
 };
 
-use super::{Driver, blocking::joined, round_memory::RoundMemory, shares::Shares};
+use super::{
+    Driver,
+    blocking::joined,
+    job_batches::{self, Progress},
+    round_memory::RoundMemory,
+    shares::Shares,
+};
 use crate::clock::{now, precise_now};
+
+/// The number of jobs that are grouped into batches at once.
+const MAX_BATCH_JOBS: usize = 64;
 
 pub(crate) struct Workers {
     pub(crate) scripts: Option<Arc<dyn ScriptEngine>>,
@@ -77,37 +86,57 @@ impl Driver {
 
     /// Runs the jobs that the node outputs.
     pub(super) async fn evaluate(self: Arc<Self>, mut jobs: Jobs) {
-        let mut running = JoinSet::new();
+        let (mut running, mut arrived) = (JoinSet::new(), Vec::new());
         loop {
-            tokio::select! {
-                Some(job) = jobs.recv() => {
-                    running.spawn(Arc::clone(&self).run_job(job));
+            let alone = tokio::select! {
+                1.. = jobs.recv_many(&mut arrived, MAX_BATCH_JOBS) => {
+                    let (batches, alone) = job_batches::group(arrived.drain(..).map(|job| *job));
+                    for (workload, batch) in batches {
+                        running.spawn(Arc::clone(&self).run_batch(workload, batch));
+                    }
+                    alone
                 }
                 Some(ended) = running.join_next() => {
-                    if let Some(evaluated) = joined(ended).await {
-                        self.report(Input::Evaluated(Box::new(evaluated)));
-                    }
+                    let Progress { evaluated, left } = joined(ended).await;
+                    self.report_evaluated(evaluated);
+                    left
                 }
                 else => return,
+            };
+            for job in alone {
+                let evaluated = Arc::clone(&self).run_job(job);
+                running.spawn(async {
+                    Progress { evaluated: Vec::from_iter(evaluated.await), left: Vec::new() }
+                });
             }
         }
     }
 
+    fn report_evaluated(&self, evaluated: Vec<Evaluated>) {
+        self.update(|state, now| {
+            for result in evaluated {
+                self.handle(state, Input::Evaluated(Box::new(result)), now);
+            }
+        });
+    }
+
+    /// Drops the jobs if no worker is free before the last of their deadlines.
+    async fn run_batch(self: Arc<Self>, workload: Workload, jobs: Vec<EvaluationJob>) -> Progress {
+        let deadline = jobs.iter().map(EvaluationJob::deadline).max().expect("a batch has a job");
+        let memory = Arc::clone(&self.workers.memory);
+        let run = move |environment: Environment<'_>| job_batches::run(jobs, &environment, &memory);
+        self.on_worker(workload, deadline, run).await.unwrap_or_default()
+    }
+
     /// Returns `None` at the deadline of the job. A result for which there is no memory is dropped, and built again once there is.
-    async fn run_job(self: Arc<Self>, job: Box<EvaluationJob>) -> Option<Evaluated> {
+    async fn run_job(self: Arc<Self>, job: EvaluationJob) -> Option<Evaluated> {
         if !job.delay().is_zero() {
             sleep(job.delay()).await;
         }
         let (workload, deadline, mut reserved) = (job.workload(), job.deadline(), None);
         loop {
             let (job, memory) = (job.clone(), Arc::clone(&self.workers.memory));
-            let run = move |environment: Environment<'_>| {
-                let mut evaluated = job.run_in(&environment);
-                if let (reply_bytes, Some(value)) = evaluated.contents_mut() {
-                    memory.count(value, reply_bytes, reserved)?;
-                }
-                Ok(evaluated)
-            };
+            let run = move |environment: Environment<'_>| memory.run(job, &environment, reserved);
             reserved = match self.on_worker(workload, deadline, run).await? {
                 Ok(evaluated) => return Some(evaluated),
                 Err(lack) => {
