@@ -7,12 +7,16 @@ use quorate_node::{
     StoreOp, StoreResult,
 };
 use quorate_planted::planted;
-use quorate_record::{Hint, Key};
+use quorate_record::{Hint, Key, Timestamp};
 use quorate_storage::{
     Applied, Bounds, Completion, LogError, ReadError, Store, StoreCapacity, StoredKey,
+    internal::PromiseReview,
 };
 
 use crate::{Local, changes::read_log};
+
+/// A full promise table is reviewed in this many steps.
+const REVIEW_STEPS: usize = 16;
 
 impl Local {
     /// Executes an operation on the store or the hint queue, and ignores any other. Returns `None`
@@ -94,9 +98,9 @@ impl Local {
             StoreOp::ListPromises { after, limit } => {
                 StoreResult::Promises(store.list_promises(after, limit))
             }
-            StoreOp::ReviewPromises { floor } => {
-                store.forget_promises(floor);
-                StoreResult::PromiseTable(Box::new(promise_table(store)))
+            StoreOp::ReviewPromises { floor } => review_promises(store, floor, 0, usize::MAX),
+            StoreOp::ReviewSomePromises { floor, from } => {
+                review_promises(store, floor, from, store.max_promises().div_ceil(REVIEW_STEPS))
             }
             StoreOp::CountPurgeable { at_ms } => {
                 let expired = u64::from(at_ms.is_some_and(|at_ms| store.has_expired(at_ms)));
@@ -162,16 +166,16 @@ fn put_outcome(outcome: Result<Applied, LogError>) -> PutOutcome {
     }
 }
 
-fn promise_table(store: &Store) -> PromiseTable {
-    let survey = store.survey_promises();
+fn review_promises(store: &Store, floor: Timestamp, from: u64, count: usize) -> StoreResult {
+    let PromiseReview { survey, in_the_way, next } = store.review_promises(floor, from, count);
     let open =
         survey.open.into_iter().map(|it| OpenPromise::new(it.key, it.version, it.held_bytes));
     let mut table = PromiseTable::default();
     table.limit = Some(store.max_promises());
     table.fulfilled = survey.fulfilled;
     table.open = open.collect();
-    table.blocking = store.promises_in_the_way();
-    table
+    (table.blocking, table.next) = (in_the_way, next);
+    StoreResult::PromiseTable(Box::new(table))
 }
 
 /// Turns a read error into a rejection, so that an unreadable record is never reported as absent.

@@ -147,6 +147,8 @@ pub struct World {
     /// The greatest version of each key that a local quorum of each zone has acknowledged.
     pub(crate) required_in_zones: BTreeMap<(String, Key), Version>,
     plain_writes: BTreeMap<Key, BTreeMap<Version, PlainWrite>>,
+    /// The fulfilled and open promises that an unfinished review has found, by node and process.
+    reviewed_promises: BTreeMap<(usize, u64), (usize, usize)>,
     /// Requests between nodes that match this filter stay in the network until the filter changes.
     pub(crate) holds_back: Option<HoldsBack>,
     /// Whether the network never duplicates a request to store a client's write. Atomic requests rely on that (decision
@@ -218,6 +220,7 @@ impl World {
             required: BTreeMap::new(),
             required_in_zones: BTreeMap::new(),
             plain_writes: BTreeMap::new(),
+            reviewed_promises: BTreeMap::new(),
             holds_back: None,
             writes_arrive_once: false,
             at_this_time: 0,

@@ -16,7 +16,7 @@ pub enum StoreCapacity {
     /// A promise is a commitment, made for a conditional write, to reject older records of a key.
     Promises,
     /// The number of records that a node [purges](crate::Store::purge) in one batch. The default is
-    /// 4,096, and the minimum is 1.
+    /// 1,024, and the minimum is 1.
     PurgeBatch,
     /// The total size in bytes of new keys that are waiting to be added to the key listing index.
     /// If it is exceeded, that index is rebuilt. The default is 16 MiB.
@@ -67,7 +67,7 @@ impl StoreCapacity {
     const fn default_limit(self) -> usize {
         match self {
             Self::Promises => DEFAULT_MAX_PROMISES,
-            Self::PurgeBatch => 4_096,
+            Self::PurgeBatch => 1_024,
             Self::NewKeyBytes => 16 << 20,
             Self::ListMemoryBytes => 768 << 10,
             Self::ListFiles => 8,

@@ -63,7 +63,7 @@ pub use store::{
 /// Items for the other Quorate crates. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::store::{footprint::Footprint, reclaim::DiskPressure};
+    pub use crate::store::{footprint::Footprint, promises::PromiseReview, reclaim::DiskPressure};
 }
 
 /// Compiles the example in the README.

@@ -15,7 +15,7 @@ mod names;
 mod open;
 mod options;
 mod partial;
-mod promises;
+pub(crate) mod promises;
 mod read;
 pub(crate) mod reclaim;
 mod reports;
@@ -391,7 +391,7 @@ impl Store {
         ranges: &[RangeInclusive<u64>],
         limit: usize,
     ) -> Result<bool, SnapshotError> {
-        self.core.shards.remove_promises(|promise, _| {
+        self.core.shards.remove_promises(0..SHARDS, |promise, _| {
             let token = promise.entry.token();
             let range = ranges.get(ranges.partition_point(|range| *range.end() < token));
             range.is_some_and(|range| range.contains(&token))

@@ -166,6 +166,9 @@ pub enum StoreOp {
         /// The durable write floor.
         floor: Timestamp,
     },
+    /// Like [`ReviewPromises`](Self::ReviewPromises), for as many promises from the token `from` on as take about a millisecond.
+    #[doc(hidden)]
+    ReviewSomePromises { floor: Timestamp, from: u64 },
     /// Counts the items that are waiting to be purged: tombstones and conditional-write promises,
     /// plus one if any value has expired. The result is [`StoreResult::Counted`].
     CountPurgeable {

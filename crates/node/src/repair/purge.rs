@@ -35,8 +35,8 @@ const DEFAULT_INTERVAL: Duration = Duration::from_secs(10);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A round whose exchanges take longer is restarted, because more can be purged by then.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(600);
-/// The pause between two batches of tombstones, in which the store does other work.
-const PAUSE: Duration = Duration::from_millis(5);
+/// The time from one batch of tombstones to the next. It lets the driver serve requests in between.
+const PAUSE: Duration = Duration::from_millis(1);
 
 /// Records are dropped at most this long after the start of their round. Meanwhile, peers learn the new horizon from their pings.
 const MAX_DROP_DELAY: Duration = Duration::from_millis(750);

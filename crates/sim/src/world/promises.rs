@@ -33,11 +33,19 @@ impl World {
         processes.map(|process| process.store().survey_promises().open.len()).sum()
     }
 
-    pub(super) fn count_promises(&mut self, node: usize, table: &PromiseTable) {
-        if table.fulfilled.len() + table.open.len() >= self.config.max_promises {
+    /// Adds up the parts of a review, and notes the state of the table after the last.
+    pub(super) fn count_promises(&mut self, node: usize, part: &PromiseTable) {
+        let process = (node, self.machines[node].life);
+        let (fulfilled, open) = self.reviewed_promises.remove(&process).unwrap_or_default();
+        let (fulfilled, open) = (fulfilled + part.fulfilled.len(), open + part.open.len());
+        if part.next.is_some() {
+            self.reviewed_promises.insert(process, (fulfilled, open));
+            return;
+        }
+        if fulfilled + open >= self.config.max_promises {
             self.coverage.count("state: promise table full");
         }
-        if 2 * table.open.len() >= self.config.max_promises {
+        if 2 * open >= self.config.max_promises {
             self.coverage.count("state: promise table half full of open promises");
             self.availability.note_crowded_table(node, self.now_us);
         }

@@ -9,7 +9,7 @@ use super::{Store, too_many_writers};
 use crate::{
     capacity::StoreCapacity,
     log::queue::LogError,
-    store::index::{SHARDS, shard_of},
+    store::index::{SHARDS, Shard, shard_of},
 };
 
 /// The default [limit](Store::set_max_promises) on the number of Paxos promises that a store keeps.
@@ -41,6 +41,17 @@ pub struct UnfulfilledPromise {
     pub version: Version,
     /// The size in bytes of the key's current record, or 0 if it has none.
     pub held_bytes: u64,
+}
+
+/// The result of [`Store::review_promises`].
+#[derive(Debug)]
+pub struct PromiseReview {
+    /// The promises that are left.
+    pub survey: PromiseSurvey,
+    /// Those that have blocked replication.
+    pub in_the_way: Vec<(Key, Version)>,
+    /// The token to continue at; `None` after the last promise.
+    pub next: Option<u64>,
 }
 
 impl Store {
@@ -139,7 +150,7 @@ impl Store {
     /// promised version.
     #[must_use]
     pub fn survey_promises(&self) -> PromiseSurvey {
-        self.core.shards.survey_promises()
+        self.core.shards.survey_promises(0..SHARDS)
     }
 
     /// Returns about `limit` of the Paxos promises that the store has persisted for conditional
@@ -168,13 +179,28 @@ impl Store {
     /// reject an older record from another replica.
     #[must_use]
     pub fn promises_in_the_way(&self) -> Vec<(Key, Version)> {
-        self.core.shards.take_in_the_way()
+        self.core.shards.take_in_the_way(0..SHARDS)
     }
 
     /// Removes the Paxos [promises](Self::promise) that conditional writes no longer need. A
     /// promise is removed if it is older than the [purge horizon](Self::horizon), or if it is older
     /// than `floor` and its key has a record with at least the promised version.
     pub fn forget_promises(&self, floor: Timestamp) {
-        self.core.shards.forget_promises(floor);
+        self.core.shards.forget_promises(0..SHARDS, floor);
+    }
+
+    /// Does the work of [`Self::forget_promises`], [`Self::survey_promises`] and [`Self::promises_in_the_way`] for about `count`
+    /// promises from the token `from` on.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn review_promises(&self, floor: Timestamp, from: u64, count: usize) -> PromiseReview {
+        let shards = &self.core.shards;
+        let part = shards.with_promises(shard_of(from), count);
+        shards.forget_promises(part.clone(), floor);
+        PromiseReview {
+            next: (part.end < SHARDS).then(|| Shard::first_token_of(part.end)),
+            survey: shards.survey_promises(part.clone()),
+            in_the_way: shards.take_in_the_way(part),
+        }
     }
 }

@@ -16,7 +16,7 @@ mod siblings;
 
 use std::{
     collections::BTreeSet,
-    ops::{Bound, RangeInclusive},
+    ops::{Bound, Range, RangeInclusive},
     sync::{
         Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
@@ -468,16 +468,29 @@ impl Shards {
         self.is_floor_first.store(true, Ordering::Relaxed);
     }
 
-    /// Locks and yields each shard that holds promises made to conditional writes.
-    fn promising(&self) -> impl Iterator<Item = MutexGuard<'_, Part>> {
-        let parts = if self.promise_count() == 0 { 0 } else { SHARDS };
-        (0..parts).map(|number| self.part(number)).filter(|part| part.promises.len() > 0)
+    /// Locks and yields each of these shards that holds promises made to conditional writes.
+    fn promising(&self, shards: Range<usize>) -> impl Iterator<Item = MutexGuard<'_, Part>> {
+        let shards = if self.promise_count() == 0 { 0..0 } else { shards };
+        shards.map(|number| self.part(number)).filter(|part| part.promises.len() > 0)
+    }
+
+    /// The shards from `first` on that together hold about `count` promises.
+    pub(crate) fn with_promises(&self, first: usize, count: usize) -> Range<usize> {
+        if self.promise_count() <= count {
+            return first..SHARDS;
+        }
+        let mut total = 0;
+        let last = (first..SHARDS).find(|number| {
+            total += self.part(*number).promises.len();
+            total >= count
+        });
+        first..last.map_or(SHARDS, |last| last + 1)
     }
 
     /// Returns all durable conditional-write promises with their log addresses.
     pub(crate) fn durable_promises(&self) -> Vec<(Key, Version, LogAddress)> {
         let mut promises = Vec::new();
-        for part in self.promising() {
+        for part in self.promising(0..SHARDS) {
             promises.extend(part.promises.iter().filter_map(|promise| {
                 let (entry, place) = promise.durable?;
                 Some((promise.key.clone(), entry.version(&self.writers), place))
@@ -488,9 +501,9 @@ impl Shards {
 
     /// Returns the key and version of each conditional-write promise that has blocked a record from
     /// another replica since the previous call.
-    pub(crate) fn take_in_the_way(&self) -> Vec<(Key, Version)> {
+    pub(crate) fn take_in_the_way(&self, shards: Range<usize>) -> Vec<(Key, Version)> {
         let mut found = Vec::new();
-        for mut part in self.promising() {
+        for mut part in self.promising(shards) {
             for promise in part.promises.iter_mut() {
                 if std::mem::take(&mut promise.is_in_the_way) {
                     found.push((promise.key.clone(), promise.entry.version(&self.writers)));
@@ -511,9 +524,9 @@ impl Shards {
 
     /// Divides the conditional-write promises into fulfilled ones, whose key has a record with at
     /// least the promised version, and open ones.
-    pub(crate) fn survey_promises(&self) -> PromiseSurvey {
+    pub(crate) fn survey_promises(&self, shards: Range<usize>) -> PromiseSurvey {
         let mut survey = PromiseSurvey::default();
-        for part in self.promising() {
+        for part in self.promising(shards) {
             for promise in part.promises.iter() {
                 let held = part.index.get(promise.entry.position());
                 if promise.is_fulfilled_by(held, &self.writers) {
@@ -532,9 +545,9 @@ impl Shards {
 
     /// Drops the fulfilled conditional-write promises older than `floor`, and all promises older
     /// than the purge horizon.
-    pub(crate) fn forget_promises(&self, floor: Timestamp) {
+    pub(crate) fn forget_promises(&self, shards: Range<usize>, floor: Timestamp) {
         let horizon = self.horizon();
-        self.remove_promises(|promise, index| {
+        self.remove_promises(shards, |promise, index| {
             let Promise { entry, .. } = promise;
             let mut is_below_floor = entry.timestamp() < floor;
             planted!(PromiseEndsEarly, is_below_floor = true);
@@ -546,8 +559,12 @@ impl Shards {
 
     /// Removes the conditional-write promises that `is_needless` selects. It also receives the
     /// index shard of the promise's key.
-    pub(crate) fn remove_promises(&self, is_needless: impl Fn(&Promise, &Shard) -> bool) {
-        for mut part in self.promising() {
+    pub(crate) fn remove_promises(
+        &self,
+        shards: Range<usize>,
+        is_needless: impl Fn(&Promise, &Shard) -> bool,
+    ) {
+        for mut part in self.promising(shards) {
             let Part { promises, index, .. } = &mut *part;
             let before = promises.len();
             promises.retain(|promise| !is_needless(promise, index));
@@ -578,7 +595,7 @@ impl Shards {
         submit: impl Fn(&Key, &Version, u64) -> Result<u64, LogError>,
     ) -> Result<bool, LogError> {
         let mut are_any = false;
-        for mut part in self.promising() {
+        for mut part in self.promising(0..SHARDS) {
             let there = part.promises.iter().filter_map(|promise| {
                 let (entry, place) = promise.durable?;
                 (place.segment == segment).then(|| (entry, promise.key.clone()))

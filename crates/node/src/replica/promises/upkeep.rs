@@ -6,7 +6,8 @@
 //! *settles* the oldest open ones by writing their keys again. See decision 39.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    cmp::Reverse,
+    collections::{BTreeMap, BinaryHeap, VecDeque},
     time::{Duration, Instant},
 };
 
@@ -22,6 +23,8 @@ use crate::{
 
 /// The table is reviewed at least this often.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
+/// The time from one step of a review to the next. It lets the driver serve requests in between.
+const STEP_INTERVAL: Duration = Duration::from_millis(1);
 /// A younger promise is not settled, because that would disturb the write that it was made for.
 const SETTLE_AFTER_MS: u64 = 1_000;
 /// The floor stays at least this far behind the present, so that it does not reject every write in flight.
@@ -39,6 +42,19 @@ pub struct PromiseTable {
     pub open: Vec<OpenPromise>,
     /// The promises that have made the store reject a record of another replica since the last review.
     pub blocking: Vec<(Key, Version)>,
+    /// The token at which the review continues, if this is only a part of the table.
+    #[doc(hidden)]
+    pub next: Option<u64>,
+}
+
+impl PromiseTable {
+    /// Adds the next part of the table.
+    fn followed_by(mut self, part: Self) -> Self {
+        self.fulfilled.extend(part.fulfilled);
+        self.open.extend(part.open);
+        self.blocking.extend(part.blocking);
+        Self { limit: part.limit, next: part.next, ..self }
+    }
 }
 
 /// A promise whose key does not hold a record with the promised version yet.
@@ -72,10 +88,13 @@ pub(crate) struct Cleanup {
 
 #[derive(Debug, Default)]
 pub(crate) struct Upkeep {
-    /// When the next review is due. `None` means now.
+    /// When the next review, or its next step, is due. `None` means now.
     review_at: Option<Instant>,
+    /// Whether the store is executing a step.
     is_reviewing: bool,
-    /// An early review is due after this many more promise requests. `None` if the table has no limit.
+    /// The results of the earlier steps of the current review.
+    partial: PromiseTable,
+    /// An early review or step is due after this many more promise requests. `None` if the table has no limit.
     requests_left: Option<usize>,
     /// An early review is due when this floor is durable.
     raised_floor: Option<Timestamp>,
@@ -112,22 +131,33 @@ impl Upkeep {
         self.is_crowded && live_owners(key, cx).is_none()
     }
 
-    /// Starts a review if one is due. `floor` is the durable write floor.
+    /// Starts a review or its next step, if that is due. `floor` is the durable write floor.
     pub(crate) fn run(&mut self, floor: Timestamp, cx: &mut Context<'_>) {
         let is_due = self.review_at.is_none_or(|at| at <= cx.now.instant)
             || self.has_had_many_requests()
             || self.raised_floor.is_some_and(|raised| raised <= floor);
         if is_due && !self.is_reviewing {
             self.is_reviewing = true;
-            let request = StoreOp::ReviewPromises { floor };
+            let request = match cx.stores_results {
+                true => StoreOp::ReviewSomePromises { floor, from: self.partial.next.unwrap_or(0) },
+                false => StoreOp::ReviewPromises { floor },
+            };
             cx.store(request, StoreWaiter::PromisesTended);
         }
     }
 
-    /// Decides what to do about the promises that are left after a review.
-    pub(crate) fn reviewed(&mut self, table: PromiseTable, cx: &mut Context<'_>) -> Cleanup {
-        let PromiseTable { limit, fulfilled, open, blocking } = table;
+    /// Decides what to do about the promises that are left, once the last step of a review has ended.
+    pub(crate) fn reviewed(&mut self, part: PromiseTable, cx: &mut Context<'_>) -> Cleanup {
+        let table = std::mem::take(&mut self.partial).followed_by(part);
         self.is_reviewing = false;
+        if table.next.is_some() {
+            self.review_at = Some(cx.now.instant + STEP_INTERVAL);
+            // On a busy node, timers are late. The review must still end before the table is full.
+            self.requests_left = table.limit.map(|limit| limit.div_ceil(256));
+            (self.partial, self.raised_floor) = (table, None);
+            return Cleanup::default();
+        }
+        let PromiseTable { limit, fulfilled, open, blocking, .. } = table;
         self.review_at = Some(cx.now.instant + REVIEW_INTERVAL);
         self.requests_left = limit.map(|limit| limit.div_ceil(8).max(1));
         let mut cleanup = Cleanup { floor: None, settle: self.due_blocking(blocking, cx) };
@@ -190,12 +220,16 @@ impl Upkeep {
     ) -> Vec<(Key, Version)> {
         let until_ms = cx.clock().now_ms(cx.now).saturating_sub(SETTLE_AFTER_MS);
         open.retain(|promise| promise.version.timestamp.wall_ms() <= until_ms);
-        open.sort_unstable_by(|a, b| a.version.cmp(&b.version).then_with(|| a.key.cmp(&b.key)));
+        // Usually only a few are needed, and sorting all would block the event loop.
+        let by_age = open.into_iter().map(|it| Reverse((it.version, it.key, it.held_bytes)));
+        let mut heap: BinaryHeap<_> = by_age.collect();
+        let open = std::iter::from_fn(|| heap.pop())
+            .map(|Reverse((version, key, bytes))| OpenPromise::new(key, version, bytes));
         let with_rank = |promise: OpenPromise| {
             let rank = live_owners(&promise.key, cx)?.iter().position(|owner| *owner == cx.id)?;
             Some((rank, promise))
         };
-        let idle = open.into_iter().filter(|promise| !self.settling.contains_key(&promise.key));
+        let idle = open.filter(|promise| !self.settling.contains_key(&promise.key));
         let oldest: Vec<_> = idle
             .filter_map(with_rank)
             .take(cx.limits.settling_keys.saturating_mul(cx.ring.owners()))

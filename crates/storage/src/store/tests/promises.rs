@@ -183,6 +183,26 @@ fn pages_list_each_promise_once_in_token_order() {
 }
 
 #[test]
+fn a_review_in_steps_covers_each_promise_once() {
+    let (_, store) = promising();
+    (0..300).for_each(|number| _ = promise(&store, number, 10));
+    (0..100).for_each(|number| _ = write(&store, number, 10));
+    let (mut from, mut open) = (Some(0), Vec::new());
+    while let Some(token) = from {
+        let before = store.promises();
+        let review = store.review_promises(Timestamp::from_bits(11), token, 20);
+        let reviewed = before - store.promises() + review.survey.open.len();
+        assert!(reviewed < 30 && (reviewed >= 20 || review.next.is_none()), "{reviewed}");
+        open.extend(review.survey.open.into_iter().map(|it| it.key));
+        from = review.next;
+    }
+    let mut expected: Vec<_> = (100..300).map(key).collect();
+    open.sort();
+    expected.sort();
+    assert_eq!((open, store.promises()), (expected, 200));
+}
+
+#[test]
 fn promises_are_removed_with_their_range() {
     let (_, store) = promising();
     promise(&store, 1, 10);

@@ -19,7 +19,7 @@ fn table(fulfilled: Range<u64>, open: Range<u64>) -> PromiseTable {
         limit: Some(LIMIT),
         fulfilled: fulfilled.rev().map(|ms| version(ms).timestamp).collect(),
         open: open.rev().map(open_promise).collect(),
-        blocking: Vec::new(),
+        ..PromiseTable::default()
     }
 }
 
@@ -41,6 +41,33 @@ fn a_table_that_is_less_than_half_full_is_left_alone() {
 fn the_floor_rises_just_above_the_older_half_of_the_fulfilled_promises() {
     let cleanup = review(table(9_000..9_016, 0..0), &mut surroundings(1));
     assert_eq!(cleanup.floor, Some(version(9_007).timestamp.next()));
+}
+
+#[test]
+fn a_review_continues_after_a_pause_or_many_requests_and_decides_on_all_its_parts() {
+    let (mut upkeep, mut surroundings) = (Upkeep::default(), surroundings(1));
+    let step = |upkeep: &mut Upkeep, surroundings: &mut Surroundings| {
+        let cx = &mut surroundings.context();
+        cx.stores_results = true;
+        upkeep.run(Timestamp::ZERO, cx);
+        surroundings.store_requests()
+    };
+    let from = |from| [StoreOp::ReviewSomePromises { floor: Timestamp::ZERO, from }];
+    assert_eq!(step(&mut upkeep, &mut surroundings), from(0));
+    let first = PromiseTable { next: Some(5), ..table(9_000..9_008, 0..0) };
+    assert_eq!(upkeep.reviewed(first, &mut surroundings.context()), Cleanup::default());
+    assert_eq!(step(&mut upkeep, &mut surroundings), []);
+    surroundings.pass(STEP_INTERVAL);
+    assert_eq!(step(&mut upkeep, &mut surroundings), from(5));
+
+    let second = PromiseTable { next: Some(9), ..table(9_008..9_012, 0..0) };
+    upkeep.reviewed(second, &mut surroundings.context());
+    upkeep.count_request();
+    assert_eq!(step(&mut upkeep, &mut surroundings), from(9));
+    let cleanup = upkeep.reviewed(table(9_012..9_016, 0..0), &mut surroundings.context());
+    assert_eq!(cleanup.floor, Some(version(9_007).timestamp.next()));
+    surroundings.pass(REVIEW_INTERVAL);
+    assert_eq!(step(&mut upkeep, &mut surroundings), from(0));
 }
 
 #[test]
