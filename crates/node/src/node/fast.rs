@@ -331,7 +331,7 @@ impl Node {
                 return None;
             }
         };
-        self.coordinator.hedge().answered(now.instant.saturating_duration_since(sent));
+        self.coordinator.hedge().answered(sent, now.instant);
         self.end_read(id, theirs, now);
         None
     }

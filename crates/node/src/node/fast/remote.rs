@@ -94,7 +94,7 @@ impl Node {
         });
         self.environment.routing.end_fast_call(from, 0, read.began, now.instant);
         let [Some(first), Some(second)] = read.versions else { return };
-        self.coordinator.hedge().answered(now.instant.saturating_duration_since(read.began));
+        self.coordinator.hedge().answered(read.began, now.instant);
 
         let mut agree = first == second.filter(|it| !it.is_buried());
         planted!(FastReadTrustsOneOwner, agree = true);

@@ -39,6 +39,8 @@ pub(crate) fn is_hanging(
 pub(crate) struct HedgePolicy {
     mean: Option<Duration>,
     deviation: Duration,
+    /// When the last response that was far later than the mean arrived.
+    outlier_at: Option<Instant>,
     budget: f64,
     max_budget: f64,
 }
@@ -53,18 +55,32 @@ impl HedgePolicy {
     /// A policy that allows `burst` hedges in a row.
     pub(super) fn new(burst: usize) -> Self {
         let max_budget = burst as f64;
-        Self { mean: None, deviation: Duration::ZERO, budget: max_budget, max_budget }
+        Self {
+            mean: None,
+            deviation: Duration::ZERO,
+            outlier_at: None,
+            budget: max_budget,
+            max_budget,
+        }
     }
 
-    /// Records the response time of a replica.
-    pub(crate) fn answered(&mut self, took: Duration) {
+    /// Records the response to a request that was sent at `sent`.
+    pub(crate) fn answered(&mut self, sent: Instant, now: Instant) {
+        let mut took = now.saturating_duration_since(sent);
         let Some(mean) = self.mean else {
             self.mean = Some(took);
             self.deviation = took / 2;
             return;
         };
-        // The response of a replica that had hung must not keep the next reads from hedging.
-        let took = took.min(2 * mean + DELAY_WITHOUT_BUDGET / 4);
+        // A node that had hung delivers many late responses at once. They count as one, and only up to a limit: otherwise each would
+        // raise the limit for the next, and reads would not hedge when the next node hangs.
+        let limit = 2 * mean + DELAY_WITHOUT_BUDGET / 4;
+        if took > limit {
+            if self.outlier_at.is_some_and(|at| sent < at) {
+                return;
+            }
+            (took, self.outlier_at) = (limit, Some(now));
+        }
         self.deviation = (self.deviation * 3 + mean.abs_diff(took)) / 4;
         self.mean = Some((mean * 7 + took) / 8);
     }
@@ -102,8 +118,16 @@ impl HedgePolicy {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::{MS, origin};
 
     const TIMEOUT: Duration = Duration::from_millis(800);
+
+    /// Reports 100 consecutive responses, and returns the time of the last.
+    fn answer_in_turn(policy: &mut HedgePolicy, took: Duration, start: Instant) -> Instant {
+        (0..100)
+            .for_each(|number| policy.answered(start + number * took, start + (number + 1) * took));
+        start + 100 * took
+    }
 
     #[test]
     fn hedges_stay_below_a_tenth_of_the_reads() {
@@ -119,14 +143,20 @@ mod tests {
     #[test]
     fn the_delay_follows_recent_answers() {
         let mut policy = HedgePolicy::default();
-        for _ in 0..100 {
-            policy.answered(Duration::from_millis(10));
-        }
+        let now = answer_in_turn(&mut policy, 10 * MS, origin());
         assert!(policy.delay(TIMEOUT) < Duration::from_millis(12));
-        for _ in 0..100 {
-            policy.answered(Duration::from_millis(50));
-        }
+        answer_in_turn(&mut policy, 50 * MS, now);
         assert!(policy.delay(TIMEOUT) > Duration::from_millis(45));
         assert_eq!(policy.delay(Duration::from_millis(5)), Duration::from_millis(5));
+    }
+
+    #[test]
+    fn the_backlog_of_a_node_that_had_hung_counts_as_one_late_response() {
+        let mut policy = HedgePolicy::default();
+        let hung_at = answer_in_turn(&mut policy, MS, origin());
+        for number in 0..500 {
+            policy.answered(hung_at + number * MS, hung_at + 700 * MS);
+        }
+        assert!(policy.delay(TIMEOUT) < 20 * MS, "{:?}", policy.delay(TIMEOUT));
     }
 }

@@ -170,7 +170,7 @@ impl Direct {
             };
             self.send_held_back(id, own, cx);
         } else if outcome.is_ok() {
-            self.hedge.answered(cx.now.instant.saturating_duration_since(sent));
+            self.hedge.answered(sent, cx.now.instant);
         }
         let outcome = match outcome {
             Ok(PeerResponse::Version(Some(version))) => {
