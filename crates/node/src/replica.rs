@@ -76,6 +76,7 @@ pub(crate) fn put(
     if let Err(why) = check(cx.id, &key, &record, cx) {
         return cx.respond(origin, PeerResponse::Put(PutOutcome::Refused(why)));
     }
+    cx.recent_rounds.note_stored(&key, record.version.timestamp, cx.now.instant);
     let (floor, horizon) = limits(status);
     planted!(ExpiryFromArrival, {
         let written_ms = record.version.timestamp.wall_ms();
@@ -323,6 +324,22 @@ mod tests {
         put(ORIGIN, key("cat"), record(0), status, &mut surroundings.context());
         let request = StoreOp::Write { key: key("cat"), record: record(0), floor, horizon };
         assert_eq!(surroundings.store_requests(), [request]);
+    }
+
+    #[test]
+    fn a_write_that_replaces_a_recent_round_is_noted_without_an_announcement() {
+        let mut surroundings = Surroundings::new(3);
+        let cx = &mut surroundings.context();
+        cx.recent_rounds.note_promise(
+            &key("cat"),
+            record(1).version.timestamp,
+            None,
+            cx.now.instant,
+        );
+        for (ms, noted) in [(1, Timestamp::ZERO), (2, record(2).version.timestamp)] {
+            put(ORIGIN, key("cat"), record(ms), VOTING, cx);
+            assert_eq!(cx.recent_rounds.latest_write(&key("cat")), noted);
+        }
     }
 
     #[test]

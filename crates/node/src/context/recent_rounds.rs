@@ -169,6 +169,16 @@ impl RecentRounds {
         slot.latest = slot.latest.max(timestamp);
     }
 
+    /// Notes a write that replaces the record of a recent round, and that was announced only to other owners. An operation that
+    /// this node forwards must be valid after it, or it could not be retried if its coordinator hangs.
+    pub(crate) fn note_stored(&mut self, key: &Key, timestamp: Timestamp, now: Instant) {
+        let has_promises = !(self.current.is_empty() && self.previous.is_empty());
+        if has_promises && self.active_promise(key, now).is_some_and(|it| it.timestamp < timestamp)
+        {
+            self.note_write(key, timestamp);
+        }
+    }
+
     /// The timestamp that a new promise must exceed, so that no announced write replaces the record of its round.
     pub(crate) fn latest_write(&self, key: &Key) -> Timestamp {
         let token = token(key);
