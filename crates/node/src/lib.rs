@@ -69,7 +69,7 @@ pub mod internal {
     pub use crate::{
         api::{
             fair_share::FairShare,
-            peer::Prepare,
+            peer::{Prepare, PutDelta},
             pubsub::{Delivery, RelayAck, RelayBatch, RelayEvent},
         },
         cluster::{

@@ -43,6 +43,7 @@ use crate::{
     repair::{anti_entropy::AntiEntropy, damaged::Repair, handoff::Handoff, purge::Purge},
     replica::{
         Replica,
+        delta_bases::DeltaBases,
         issuer::Issuer,
         promises::{Upkeep, adoption::Adoptions, ahead::PromisesAhead},
     },
@@ -67,6 +68,7 @@ macro_rules! context {
 mod background;
 mod commands;
 mod completions;
+mod deltas;
 mod fast;
 mod layouts;
 mod levels;
@@ -110,6 +112,7 @@ pub struct Node {
     level: ClusterLevel,
     promises: Upkeep,
     promises_ahead: PromisesAhead,
+    delta_bases: DeltaBases,
     adoptions: Adoptions,
     lists: Lists,
     waits: Waits,
@@ -199,6 +202,7 @@ impl Node {
             level: ClusterLevel::default(),
             promises: Upkeep::default(),
             promises_ahead: PromisesAhead::default(),
+            delta_bases: DeltaBases::default(),
             adoptions: Adoptions::default(),
             lists: Lists::default(),
             waits: Waits::default(),
@@ -420,6 +424,7 @@ impl Node {
                 | Timer::Forwards
                 | Timer::Holds
                 | Timer::StoredReplies => self.coordinate(now, |it, cx| it.timer_fired(timer, cx)),
+                Timer::DeltaBases => self.delta_bases.sweep(context!(self, now)),
                 Timer::Watch(id) => self.waits.end(id, context!(self, now)),
                 Timer::QueuedList(id) => self.lists.waited_too_long(id, context!(self, now)),
                 Timer::Clocks => self.coordinate(now, Coordinator::resume_writes),

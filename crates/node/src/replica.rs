@@ -1,5 +1,6 @@
 //! This node as a replica: validates writes, and serves reads.
 
+pub(crate) mod delta_bases;
 pub(crate) mod issuer;
 pub(crate) mod promises;
 

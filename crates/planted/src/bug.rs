@@ -404,6 +404,8 @@ bugs! {
         "A write with a context is sent to an owner that has not responded since the write arrived.";
     RoundsLeftAfterUpdate, "rounds-left-after-update",
         "Atomic writes may overwrite a key although an update may still need its stored result.";
+    DeltaOnWrongBase, "delta-on-wrong-base",
+        "A replica applies a delta to whichever record it holds.";
 }
 
 impl Bug {

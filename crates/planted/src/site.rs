@@ -93,6 +93,8 @@ sites! {
         "A node coordinates a request for a contended key itself, and competes with the key's preferred coordinator.";
     ForgetRounds, "recent rounds forgotten", 0.9,
         "A node overlooks the recent rounds of a key, as after a restart, so that atomic writes race with them.";
+    SmallDeltas, "delta for a small value", 0.9,
+        "A coordinator sends the record of a round as a delta, although that saves nothing.";
 }
 
 impl fmt::Display for Site {

@@ -40,6 +40,7 @@
 mod attributes;
 mod clock;
 mod codec;
+mod delta;
 mod digest;
 mod head;
 mod hint;
@@ -84,5 +85,9 @@ struct Readme;
 /// Items for the other Quorate crates. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::{results::MAX_RESULTS_BYTES, stripped::STRIPPED_EXPIRY_MS};
+    pub use crate::{
+        delta::{Delta, MAX_PIECES, Piece},
+        results::MAX_RESULTS_BYTES,
+        stripped::STRIPPED_EXPIRY_MS,
+    };
 }

@@ -228,6 +228,7 @@ fn setting(bug: Bug) -> Setting {
         Bug::PollIgnoresExpiry => Setting::FastPath("leases"),
         Bug::UpdateAppliedTwice => Setting::Level4("updates"),
         Bug::ForwardedTwice => Setting::Level4("updates"),
+        Bug::DeltaOnWrongBase => Setting::Profile("updates"),
         Bug::RepliedBeforeDurable => Setting::Profile("updates"),
         Bug::ReadOnlyRoundUnsettled => Setting::Profile("updates"),
         Bug::TimedOutOperationStored => Setting::Profile("redis"),

@@ -110,6 +110,12 @@ fn describe_body(body: &PeerRequest) -> String {
                 next.bits()
             )
         }
+        PeerRequest::PutDelta(put) => {
+            let (key, delta) = (describe_key(&put.key), &put.delta);
+            let next =
+                put.next.map_or(String::new(), |it| format!(" and promise {:016x}", it.bits()));
+            format!("put {key} {} as a delta from {}{next}", delta.stamp.version, delta.base)
+        }
         PeerRequest::Prepare(prepare) => {
             let manner = if prepare.gives_way { " unless taken" } else { "" };
             format!("promise {} {}{manner}", describe_key(&prepare.key), prepare.version)

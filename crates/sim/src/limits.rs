@@ -17,8 +17,12 @@ const OF_WATCHES: [Capacity; 4] =
 /// The capacities of writes with a context, which have their own random stream for the same reason.
 const OF_SIBLINGS: [Capacity; 2] = [Capacity::SiblingWrites, Capacity::SiblingBytes];
 /// The capacities of key queues, which have their own random stream too.
-const OF_ROUNDS: [Capacity; 3] =
-    [Capacity::RoundOperations, Capacity::QueuedOperations, Capacity::QueuedOperationBytes];
+const OF_ROUNDS: [Capacity; 4] = [
+    Capacity::RoundOperations,
+    Capacity::QueuedOperations,
+    Capacity::QueuedOperationBytes,
+    Capacity::DeltaBaseBytes,
+];
 
 /// The coverage names of the node's capacities, followed by those of the store.
 static NAMES: LazyLock<Vec<String>> = LazyLock::new(|| {

@@ -684,7 +684,8 @@ impl Profile {
         let faults = self.faults.iter().filter(|(_, (_, most))| *most > 0.0);
         let has_sites = cfg!(feature = "buggify") && self.sites > 0.0;
         let is_reachable = |site: &Site| {
-            !matches!(site, Site::CoordinateLocally | Site::ForgetRounds) || self.atomic > 0.0
+            !matches!(site, Site::CoordinateLocally | Site::ForgetRounds | Site::SmallDeltas)
+                || self.atomic > 0.0
         };
         let armed =
             |site: &&Site| has_sites && is_reachable(site) && !self.without_sites.contains(site);

@@ -66,6 +66,7 @@ fn moves_records(request: &PeerRequest) -> bool {
         request,
         PeerRequest::Put { .. }
             | PeerRequest::PutAndPromise { .. }
+            | PeerRequest::PutDelta(_)
             | PeerRequest::Merge { .. }
             | PeerRequest::Overview { .. }
             | PeerRequest::Fetch { .. }

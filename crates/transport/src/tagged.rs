@@ -6,6 +6,7 @@
 //! A receiver decodes an unknown tag as [`PeerRequest::Unknown`], and skips any bytes after the
 //! fields that it knows. Later releases can therefore add both messages and fields.
 
+mod delta;
 mod forward;
 mod redis;
 mod relay;
@@ -67,6 +68,7 @@ mod request {
     pub(super) const REPORT: u16 = 21;
     pub(super) const CHANGE_SCRIPTS: u16 = 22;
     pub(super) const LEAVE_ROUNDS: u16 = 23;
+    pub(super) const PUT_DELTA: u16 = 27;
 }
 
 mod response {
@@ -95,6 +97,7 @@ mod response {
     pub(super) const RELAYED: u16 = 22;
     pub(super) const REPORT: u16 = 23;
     pub(super) const SCRIPTS_CHANGED: u16 = 24;
+    pub(super) const BASE_MISSING: u16 = 27;
     pub(super) const REFUSED: u16 = 0xffff;
 }
 
@@ -194,6 +197,10 @@ fn encode_request(body: &PeerRequest, out: &mut Vec<u8>) {
             put_key(key, out);
             rounds::put_timestamp(next, out);
             put_record(record, out);
+        }
+        PeerRequest::PutDelta(put) => {
+            out.extend(request::PUT_DELTA.to_le_bytes());
+            delta::put_delta(put, out);
         }
         PeerRequest::Release { promises } => {
             out.extend(request::RELEASE.to_le_bytes());
@@ -297,6 +304,7 @@ fn encode_response(body: &PeerResponse, out: &mut Vec<u8>) {
             forward::put_outcome(outcome, out);
         }
         PeerResponse::Declined => out.extend(response::DECLINED.to_le_bytes()),
+        PeerResponse::BaseMissing => out.extend(response::BASE_MISSING.to_le_bytes()),
         PeerResponse::Contended => out.extend(response::CONTENDED.to_le_bytes()),
         PeerResponse::Version(held) => {
             out.extend(response::VERSION.to_le_bytes());
@@ -523,6 +531,7 @@ fn parse_request(input: &mut Cursor<'_>) -> Option<PeerMessage> {
             let (key, next) = (read_key(input)?, rounds::read_timestamp(input)?);
             PeerRequest::PutAndPromise { key, next, record: read_record(input)? }
         }
+        request::PUT_DELTA => PeerRequest::PutDelta(Box::new(delta::read_delta(input)?)),
         request::RELEASE => PeerRequest::Release { promises: rounds::read_promises(input)? },
         request::ANNOUNCE => PeerRequest::Announce {
             key: read_key(input)?,
@@ -588,6 +597,7 @@ fn parse_response_body(input: &mut Cursor<'_>, may_not_count: bool) -> Option<Pe
         }
         response::FORWARDED => PeerResponse::Forwarded(Box::new(forward::read_outcome(input)?)),
         response::DECLINED => PeerResponse::Declined,
+        response::BASE_MISSING => PeerResponse::BaseMissing,
         response::CONTENDED => PeerResponse::Contended,
         response::VERSION => PeerResponse::Version(input.option(read_version)?),
         response::KNOWN => PeerResponse::Known { has_promised: input.array()? != [0] },

@@ -162,6 +162,9 @@ limits! {
     /// The total size in bytes of the values that wait for a round, for all keys. A write that does
     /// not fit is rejected.
     QueuedOperationBytes, queued_operation_bytes = 32 << 20, 0;
+    /// The total size in bytes of the recent records that this node, as a replica, keeps in memory
+    /// to apply deltas to. Further ones are read from the store.
+    DeltaBaseBytes, delta_base_bytes = 16 << 20, 0;
 }
 
 impl Limits {
@@ -176,8 +179,14 @@ impl Limits {
 }
 
 /// How often each capacity was reached.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct TimesFull([u64; Capacity::ALL.len()]);
+
+impl Default for TimesFull {
+    fn default() -> Self {
+        Self([0; Capacity::ALL.len()])
+    }
+}
 
 impl TimesFull {
     pub(crate) const fn get(&self, capacity: Capacity) -> u64 {

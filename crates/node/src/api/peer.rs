@@ -8,7 +8,7 @@ use bytes::Bytes;
 use quorate_antientropy::{GroupSketch, Overview};
 use quorate_layout::{EpochAnswer, Letter, Question};
 use quorate_quorum::{Condition, internal::Ticket};
-use quorate_record::{Digest, Key, NodeId, Record, Stamp, Timestamp, Version};
+use quorate_record::{Digest, Key, NodeId, Record, Stamp, Timestamp, Version, internal::Delta};
 
 pub use self::standing::Standing;
 pub(crate) use self::standing::incarnations_digest;
@@ -242,6 +242,10 @@ pub enum PeerRequest {
     /// [`PeerResponse::Known`] if both succeed, and otherwise [`PeerResponse::Put`].
     #[doc(hidden)]
     PutAndPromise { key: Key, record: Record, next: Timestamp },
+    /// Stores the record of a round, given as a delta. The response is [`PeerResponse::BaseMissing`], or as to the request with
+    /// the whole record.
+    #[doc(hidden)]
+    PutDelta(Box<PutDelta>),
     /// Releases promises of [`PutAndPromise`](Self::PutAndPromise) that the sender will never use. The response is
     /// [`PeerResponse::Released`].
     #[doc(hidden)]
@@ -283,6 +287,17 @@ pub struct Prepare {
     pub known: Option<Stamp>,
     /// Whether the node should reject the request if another coordinator is using the key.
     pub gives_way: bool,
+}
+
+/// A write whose record is given as a delta.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PutDelta {
+    /// The key.
+    pub key: Key,
+    /// The record.
+    pub delta: Delta,
+    /// The timestamp to promise for the writer's next round.
+    pub next: Option<Timestamp>,
 }
 
 /// The response to a [`PeerRequest`].
@@ -385,6 +400,9 @@ pub enum PeerResponse {
     /// The node has received a [`PeerRequest::Release`] or a [`PeerRequest::LeaveRounds`].
     #[doc(hidden)]
     Released,
+    /// The node cannot apply a [`PeerRequest::PutDelta`], and needs the whole record.
+    #[doc(hidden)]
+    BaseMissing,
     /// A monitoring report.
     #[doc(hidden)]
     Report(Bytes),
@@ -443,6 +461,14 @@ impl PeerMessage {
 }
 
 impl PeerRequest {
+    /// The request that stores the record of a round, and asks for a promise of `next` if that is set.
+    pub(crate) const fn of_round(key: Key, record: Record, next: Option<Timestamp>) -> Self {
+        match next {
+            Some(next) => Self::PutAndPromise { key, record, next },
+            None => Self::Put { key, record, hint_for: None },
+        }
+    }
+
     /// The encoding of this request and of its response.
     #[must_use]
     pub fn format(&self) -> WireFormat {
@@ -472,6 +498,7 @@ impl PeerRequest {
                 | Self::Version { .. }
                 | Self::Announce { .. }
                 | Self::PutAndPromise { .. }
+                | Self::PutDelta(_)
         )
     }
 
@@ -500,6 +527,8 @@ impl PeerRequest {
             Self::Put { record, .. }
             | Self::PutAndPromise { record, .. }
             | Self::WriteBack { record, .. } => value_bytes(record),
+            // Both sides hold the whole value until the response, so their limits must count it.
+            Self::PutDelta(put) => put.delta.value_bytes(),
             Self::Merge { records } => all_value_bytes(records),
             Self::Issue(write) => write.value.as_ref().map_or(0, Bytes::len),
             Self::ChangeScripts(ScriptChange::Add(body)) => body.len(),

@@ -93,6 +93,8 @@ impl Level {
     pub const REGIONS: Self = Self(5);
     /// The first level at which a key that gets only unconditional writes leaves its rounds.
     pub(crate) const LEAVING_ROUNDS: Self = Self(6);
+    /// The first level at which a round may send its record as a delta.
+    pub(crate) const DELTAS: Self = Self(6);
     /// The newest level that this release supports.
     pub const NEWEST: Self = Self(6);
 

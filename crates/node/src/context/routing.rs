@@ -22,6 +22,7 @@ use self::replies::Delivery;
 use crate::{
     Levels, NodeOptions, Notes, Output, PeerMessage, PeerRequest, PeerResponse, PutOutcome, Reply,
     StoreOp, WireFormat,
+    api::peer::PutDelta,
     context::{
         HintWaiter, PromiseRequest, Question, SavedFor, StepWaiter, by_node::ByNode, ids::IdMap,
     },
@@ -168,6 +169,12 @@ pub(crate) enum StoreWaiter {
         id: u64,
         is_promise: bool,
     },
+    /// The read of the record that a delta from this epoch applies to.
+    DeltaBase {
+        origin: Origin,
+        put: Box<PutDelta>,
+        epoch: u64,
+    },
     WriteBack {
         origin: Origin,
         votes: bool,
@@ -221,6 +228,7 @@ pub(crate) enum Timer {
     BlockedRead(u64),
     Forwards,
     Holds,
+    DeltaBases,
     StoredReplies,
     Watch(u64),
     QueuedList(u64),

@@ -134,6 +134,9 @@ impl Node {
             (StoreWaiter::PutAndPromise { id, is_promise }, StoreResult::Written(outcome)) => {
                 self.promises_ahead.stored(id, is_promise, outcome, cx);
             }
+            (StoreWaiter::DeltaBase { origin, put, epoch }, StoreResult::Read(held)) => {
+                self.delta_base_read(origin, *put, epoch, &held, now);
+            }
             (StoreWaiter::PromiseList { origin }, StoreResult::Promises(promises)) => {
                 adoption::page_read(origin, promises, cx);
             }

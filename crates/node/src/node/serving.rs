@@ -209,8 +209,12 @@ impl Node {
                 if cx.stores_results && !self.incarnations.lacks_promises(&key, cx) =>
             {
                 let status = self.incarnations.replica_status(&key, record.version.timestamp, cx);
+                if matches!(origin, Origin::Peer { .. }) {
+                    self.delta_bases.insert_received(&key, &record, cx);
+                }
                 self.promises_ahead.serve(origin, key, record, next, status, cx);
             }
+            PeerRequest::PutDelta(put) => self.serve_delta(origin, put, now),
             PeerRequest::LeaveRounds { key, timestamp } => {
                 if let Origin::Peer { node, .. } = origin {
                     cx.recent_rounds.leave(&key, node, timestamp, now.instant);

@@ -25,6 +25,7 @@ impl Node {
             StoreWaiter::Condition { .. }
             | StoreWaiter::Promise { .. }
             | StoreWaiter::PutAndPromise { .. }
+            | StoreWaiter::DeltaBase { .. }
             | StoreWaiter::Promised { .. } => true,
             _ => false,
         };
@@ -89,6 +90,7 @@ pub(super) const fn concerns_one_request(body: &PeerRequest) -> bool {
             | PeerRequest::Promise { .. }
             | PeerRequest::Prepare(_)
             | PeerRequest::PutAndPromise { .. }
+            | PeerRequest::PutDelta(_)
             | PeerRequest::Announce { .. }
             | PeerRequest::LeaveRounds { .. }
             | PeerRequest::Forward(_)

@@ -3,6 +3,7 @@
 //! The proposer never replies and never calls another part. An operation leaves it as an [`Event`], and a round starts only in
 //! [`Proposer::start_round`].
 
+mod deltas;
 mod erasure;
 mod held_promises;
 mod leave;
@@ -19,8 +20,11 @@ use std::collections::VecDeque;
 use quorate_quorum::SwapEvent;
 use quorate_record::{Key, NodeId, Timestamp};
 
+use self::{
+    deltas::Misses, erasure::Erasures, held_promises::HeldPromises, queue::KeyQueues,
+    swap::RunningSwap,
+};
 pub(super) use self::{erasure::ERASURES_PER_TIMER, leave::may_leave_rounds};
-use self::{erasure::Erasures, held_promises::HeldPromises, queue::KeyQueues, swap::RunningSwap};
 use super::{
     pending::{PendingOperation, Sender},
     report::{Report, Reports},
@@ -44,6 +48,7 @@ pub(crate) struct Proposer {
     swaps: IdMap<Box<RunningSwap>>,
     held_promises: HeldPromises,
     erasures: Erasures,
+    delta_misses: Misses,
     counters: RoundCounters,
     events: VecDeque<Event>,
     reports: Reports,

@@ -114,6 +114,7 @@ impl Availability {
                 | PeerRequest::WriteBack { key, .. } => key,
                 PeerRequest::Merge { records } if records.len() == 1 => &records[0].0,
                 PeerRequest::Prepare(prepare) => &prepare.key,
+                PeerRequest::PutDelta(put) => &put.key,
                 PeerRequest::Issue(write) => &write.key,
                 PeerRequest::Forward(it) | PeerRequest::ForwardWithTicket(it, _) => &it.key,
                 _ => return None,

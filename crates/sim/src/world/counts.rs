@@ -50,6 +50,7 @@ impl World {
         let PeerMessage::Response { body, .. } = message else { return };
         self.coverage.count(match body {
             PeerResponse::Put(PutOutcome::Superseded(_)) => "state: write superseded at a replica",
+            PeerResponse::BaseMissing => "state: base of a delta missing",
             PeerResponse::Declined => "state: forwarded write declined",
             PeerResponse::Contended => "state: contention reported to a node that is no owner",
             _ => return,

@@ -202,7 +202,10 @@ impl World {
         let mut passages = self.network.send(number, way, self.now_us);
         let arrives_once = match &envelope.message {
             PeerMessage::Request {
-                body: PeerRequest::Put { .. } | PeerRequest::PutAndPromise { .. },
+                body:
+                    PeerRequest::Put { .. }
+                    | PeerRequest::PutAndPromise { .. }
+                    | PeerRequest::PutDelta(_),
                 ..
             } => self.writes_arrive_once,
             // TCP never repeats a message, and these are not idempotent.

@@ -4,6 +4,7 @@
 mod bugs;
 mod compat;
 mod coverage;
+mod deltas;
 mod disasters;
 mod resources;
 mod runs;

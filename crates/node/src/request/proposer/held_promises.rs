@@ -10,7 +10,7 @@ use std::{
 use quorate_planted::planted;
 use quorate_record::{Key, NodeId, Record, Timestamp, Version};
 
-use super::Proposer;
+use super::{Proposer, deltas::is_costly_to_fetch};
 use crate::{
     MAX_ITEMS, PeerRequest,
     api::peer::value_bytes,
@@ -58,7 +58,9 @@ impl HeldPromises {
         let is_distant = |owner: &NodeId| cx.peers.rtt(*owner).is_some_and(|rtt| rtt >= DISTANT);
         self.has_room(record)
             && !record.is_sibling_set()
-            && (is_reused || cx.ring.owners_of(quorate_ring::token(key.as_bytes())).any(is_distant))
+            && (is_reused
+                || is_costly_to_fetch(key, record, cx)
+                || cx.ring.owners_of(quorate_ring::token(key.as_bytes())).any(is_distant))
     }
 
     /// Keeps a promise whose version was issued at `issued`.

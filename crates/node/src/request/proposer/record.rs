@@ -4,7 +4,9 @@ use std::time::Instant;
 
 use quorate_planted::planted;
 use quorate_quorum::SwapRecord;
-use quorate_record::{Attributes, MAX_REPLACED, NodeId, Record, SiblingSet, Timestamp, Version};
+use quorate_record::{
+    Attributes, Key, MAX_REPLACED, NodeId, Record, SiblingSet, Timestamp, Version, internal::Delta,
+};
 
 use super::{
     Proposer,
@@ -13,6 +15,7 @@ use super::{
 };
 use crate::{
     PeerRequest,
+    api::peer::PutDelta,
     context::Context,
     request::stored_results::{self, MAX_RESULTS, Results, results_of},
 };
@@ -31,20 +34,34 @@ pub(super) struct SentRecord {
     next: Option<Version>,
     /// The voting owners that have made that promise.
     pub(super) promised_by: Vec<NodeId>,
+    delta: Option<Delta>,
+    /// The owners that were sent the delta, and not yet the whole record.
+    delta_sent_to: Vec<NodeId>,
+}
+
+impl SentRecord {
+    fn whole_request(&self, key: Key) -> PeerRequest {
+        PeerRequest::of_round(key, self.record.clone(), self.next.map(|it| it.timestamp))
+    }
 }
 
 impl Proposer {
-    /// The request that carries the record of `phase`. All owners get the same one.
+    /// The request that carries the record of `phase` to an owner.
     pub(super) fn write_request(
-        &self,
+        &mut self,
         swapping: &mut RunningSwap,
+        to: NodeId,
         phase: u32,
         record: SwapRecord<Version, Record>,
         cx: &mut Context<'_>,
     ) -> PeerRequest {
         let key = swapping.key.clone();
         let sent = swapping.sent.take().filter(|sent| sent.phase == phase).unwrap_or_else(|| {
+            if let SwapRecord::Again { found, .. } = &record {
+                swapping.base.record = found.as_ref().map(|found| found.payload.clone());
+            }
             let record = stored_form(swapping, record, cx);
+            let delta = swapping.base.take_delta(&record, cx).filter(|_| !swapping.has_older_owner);
             let asks_ahead = swapping.stores_results
                 && !swapping.has_older_owner
                 && swapping.round().is_some_and(|it| {
@@ -53,15 +70,39 @@ impl Proposer {
             let reserved =
                 asks_ahead.then(|| reserve_versions(cx.limits.round_operations, cx).ok()?);
             let next = reserved.flatten().map(|(_, last)| last);
-            SentRecord { phase, record, at: cx.now.instant, next, promised_by: Vec::new() }
+            let (at, promised_by, delta_sent_to) = (cx.now.instant, Vec::new(), Vec::new());
+            SentRecord { phase, record, at, next, promised_by, delta, delta_sent_to }
         });
-        let SentRecord { record, next, .. } = swapping.sent.insert(sent);
-        match next {
-            Some(next) => {
-                PeerRequest::PutAndPromise { key, record: record.clone(), next: next.timestamp }
-            }
-            None => PeerRequest::Put { key, record: record.clone(), hint_for: None },
-        }
+        let sent = swapping.sent.insert(sent);
+        let delta = sent.delta.as_ref().filter(|delta| {
+            to != cx.id
+                && !self.delta_misses.remove(to, &key)
+                && !swapping.base.is_missing_on(to, delta)
+        });
+        let Some(delta) = delta.cloned() else { return sent.whole_request(key) };
+        sent.delta_sent_to.push(to);
+        let next = sent.next.map(|it| it.timestamp);
+        PeerRequest::PutDelta(Box::new(PutDelta { key, delta, next }))
+    }
+
+    /// Sends the whole record to an owner that could not apply its delta. Returns `false` if no such delta is outstanding.
+    pub(super) fn resend_whole(
+        &mut self,
+        id: u64,
+        to: NodeId,
+        phase: u32,
+        cx: &mut Context<'_>,
+    ) -> bool {
+        let Some(swapping) = self.swaps.get_mut(&id) else { return false };
+        let Some(sent) = swapping.sent.as_mut().filter(|it| it.phase == phase) else {
+            return false;
+        };
+        let Some(at) = sent.delta_sent_to.iter().position(|it| *it == to) else { return false };
+        sent.delta_sent_to.swap_remove(at);
+        self.delta_misses.insert(to, &swapping.key);
+        let body = sent.whole_request(swapping.key.clone());
+        swapping.send_write(id, to, phase, body, cx);
+        true
     }
 
     /// Keeps the promise for the next round, after a round has succeeded.

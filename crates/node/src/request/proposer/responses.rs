@@ -52,6 +52,11 @@ impl Proposer {
         preference: &Preference,
         cx: &mut Context<'_>,
     ) {
+        if matches!(outcome, Ok(PeerResponse::BaseMissing | PeerResponse::Unsupported))
+            && self.resend_whole(id, from, phase, cx)
+        {
+            return;
+        }
         let Some(swapping) = self.swaps.get_mut(&id) else { return };
         let event = outcome.map(|response| swapping.write_event(from, phase, response));
         self.owner_responded(
@@ -130,6 +135,7 @@ impl RunningSwap {
                 self.note_refusal(Refusal::ClockAhead);
             }
             PeerResponse::Promised(held) => {
+                self.base.note_report(from, held.as_ref());
                 let found = held.map(|record| self.seen(record));
                 return SwapEvent::Promised { from, round: phase, votes, found };
             }

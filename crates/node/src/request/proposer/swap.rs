@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use quorate_quorum::{Goal, Owners, Quorum, Swap, SwapAction, SwapError, SwapEvent};
 use quorate_record::{ClockError, Hint, HintKind, Key, NodeId, Record, Stamp, Timestamp, Version};
 
-use super::{Event, Proposer, record::SentRecord, round::Round};
+use super::{Event, Proposer, deltas::Base, record::SentRecord, round::Round};
 use crate::{
     OperationOutcome, PeerRequest, PeerResponse, Refusal, RequestFailure,
     api::peer::Prepare,
@@ -45,6 +45,7 @@ pub(super) struct RunningSwap {
     pub(super) swap: Swap<NodeId, Version, Record>,
     /// The record that was sent last.
     pub(super) sent: Option<SentRecord>,
+    pub(super) base: Base,
     /// The promise from the previous round, during the attempt that uses it.
     held: Option<Version>,
     /// Whether the swap has begun at level 5.
@@ -118,6 +119,7 @@ impl Proposer {
             key,
             swap,
             sent: None,
+            base: Base::default(),
             held: held_promise,
             stores_results: cx.stores_results,
             has_older_owner: false,
@@ -219,12 +221,12 @@ impl Proposer {
                     swapping.calls.push(cx.call(time_left, to, body, waiter));
                 }
                 SwapAction::Evaluate { round: phase, version, found } => {
+                    swapping.base.record = found.as_ref().map(|found| found.payload.clone());
                     self.begin_evaluation((id, phase), swapping, version, found, cx);
                 }
                 SwapAction::Write { to, round: phase, record } => {
-                    let body = self.write_request(swapping, phase, record, cx);
-                    let waiter = Waiter::SwapWrite { id, phase };
-                    swapping.calls.push(cx.call(time_left, to, body, waiter));
+                    let body = self.write_request(swapping, to, phase, record, cx);
+                    swapping.send_write(id, to, phase, body, cx);
                 }
                 SwapAction::Lacking { node } => {
                     if let Some(record) = swapping.sent.as_ref().map(|sent| sent.record.clone()) {
@@ -263,6 +265,18 @@ impl RunningSwap {
         }
         self.skip_down_owners(cx);
         self.swap.handle(event, cx.now.instant);
+    }
+
+    pub(super) fn send_write(
+        &mut self,
+        id: u64,
+        to: NodeId,
+        phase: u32,
+        body: PeerRequest,
+        cx: &mut Context<'_>,
+    ) {
+        let time_left = self.end.saturating_duration_since(cx.now.instant);
+        self.calls.push(cx.call(time_left, to, body, Waiter::SwapWrite { id, phase }));
     }
 
     pub(super) fn skip_down_owners(&mut self, cx: &Context<'_>) {
