@@ -6,6 +6,7 @@ use quorate_record::{Key, Stamp};
 use crate::{
     DataDir,
     execute::{found_hint, read, version},
+    read_batch::read_batch,
 };
 
 /// A read that has to wait for the disk.
@@ -36,6 +37,7 @@ impl DataDir {
                 store.get_cached(key).map(|it| read(it.map(PeerResponse::Found)))
             }
             StoreOp::Version { key } => Some(version(store, key)),
+            StoreOp::ReadBatch(lookups) => Some(read_batch(store, lookups)),
             StoreOp::FindHint { key } => {
                 hints.find_cached(key).map(|it| read(it.map(PeerResponse::Found)))
             }

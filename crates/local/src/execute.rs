@@ -13,7 +13,7 @@ use quorate_storage::{
     internal::PromiseReview,
 };
 
-use crate::{Local, changes::read_log};
+use crate::{Local, changes::read_log, read_batch::read_batch};
 
 /// A full promise table is reviewed in this many steps.
 const REVIEW_STEPS: usize = 16;
@@ -57,6 +57,7 @@ impl Local {
             }
             StoreOp::Get { key, .. } => read(store.get(&key).map(PeerResponse::Found)),
             StoreOp::Version { key } => version(store, &key),
+            StoreOp::ReadBatch(lookups) => read_batch(store, &lookups),
             StoreOp::FindHint { key } => read(hints.find(&key).map(PeerResponse::Found)),
             StoreOp::Digests { sets } => {
                 StoreResult::Read(PeerResponse::Digests(store.digests(&sets)))

@@ -12,6 +12,7 @@ mod layout_file;
 mod level_file;
 mod open;
 mod purges;
+mod read_batch;
 mod space;
 mod start;
 

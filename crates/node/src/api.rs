@@ -32,6 +32,7 @@ pub(crate) mod outcome;
 mod output;
 pub(crate) mod peer;
 pub(crate) mod pubsub;
+pub(crate) mod read_batch;
 mod reply;
 pub(crate) mod store;
 pub(crate) mod trace;

@@ -71,6 +71,10 @@ pub mod internal {
             fair_share::FairShare,
             peer::{Prepare, PutDelta},
             pubsub::{Delivery, RelayAck, RelayBatch, RelayEvent},
+            read_batch::{
+                Lookup, LookupResult, LookupResults, MAX_BATCHED_READS, MAX_BATCHED_RECORD_BYTES,
+                Wanted,
+            },
         },
         cluster::{
             founding::FOUNDER_REDIAL,

@@ -251,6 +251,9 @@ impl Node {
             Input::Command { request, command } => {
                 concerns_one_request = self.command(request, command, now);
             }
+            Input::Reads { reads, options } => {
+                concerns_one_request = self.read_all(reads, *options, now);
+            }
             Input::Cancel { request } => self.cancel(request, now),
             Input::Received { from, via, epoch, message } => {
                 concerns_one_request = self.receive_message(epoch, from, via, message, now);

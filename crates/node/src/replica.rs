@@ -9,6 +9,7 @@ use quorate_record::{Key, NodeId, Record, Stamp, Timestamp};
 
 use crate::{
     MAX_ITEMS, PeerResponse, PutOutcome, Refusal, StoreOp,
+    api::read_batch::{Lookup, MAX_BATCHED_READS},
     context::{
         Context,
         ids::IdMap,
@@ -131,6 +132,33 @@ fn look_up(
     } else {
         cx.store(op(key), waiter);
     }
+}
+
+/// Reads many keys for clients.
+pub(crate) fn read_batch(origin: Origin, lookups: Vec<Lookup>, cx: &mut Context<'_>) {
+    if lookups.len() > MAX_BATCHED_READS {
+        cx.respond(origin, PeerResponse::Refused(Refusal::Malformed));
+    } else if lookups.iter().any(|lookup| !cx.owns(cx.id, &lookup.key)) {
+        cx.respond(origin, PeerResponse::Refused(Refusal::NotOwner));
+    } else {
+        // During a rebuild or a layout change, votes and purge horizons differ by key.
+        let votes = cx.is_voting && cx.epoch.change.is_none();
+        cx.store(StoreOp::ReadBatch(lookups), StoreWaiter::ReadBatch { origin, votes });
+    }
+}
+
+/// Responds with the store's result for [`read_batch`].
+pub(crate) fn batch_read(
+    origin: Origin,
+    votes: bool,
+    horizon: Timestamp,
+    mut response: PeerResponse,
+    cx: &mut Context<'_>,
+) {
+    if let PeerResponse::ReadBatch(batch) = &mut response {
+        batch.horizon = horizon;
+    }
+    cx.respond_as_replica(votes, origin, response);
 }
 
 /// Strips the expired values among fetched records, and applies the limit of a message. That is exceeded only if keys were

@@ -14,6 +14,7 @@ pub(crate) mod participants;
 mod pending;
 mod polls;
 pub(crate) mod proposer;
+pub(crate) mod read_batch;
 pub(crate) mod redis;
 pub(crate) mod report;
 mod rules;
@@ -64,12 +65,6 @@ impl KeyRequest {
     pub(crate) fn is_plain(&self) -> bool {
         !matches!(self.action, Action::Update(_))
             && self.extras.as_ref().is_none_or(|it| it.condition.is_none() && it.context.is_none())
-    }
-
-    /// The header of the request, if it has begun at `began`.
-    pub(crate) fn header(&self, request: u64, began: Instant) -> Header {
-        let Self { quorum, atomic, timeout, .. } = *self;
-        Header { request, key: self.key.clone(), quorum, atomic, began, deadline: began + timeout }
     }
 
     /// Converts a request whose TTL has been [resolved](coordinator::resolve_ttl). Its context is dropped.

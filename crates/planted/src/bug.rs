@@ -376,6 +376,8 @@ bugs! {
         "A coordinator that does not own a key returns one owner's record although the other has another version.";
     KnownValueFetched, "known-value-fetched",
         "A read does not name the version that its coordinator holds, so replicas always send the value.";
+    BatchConfirmedByFirstKey, "batch-confirmed-by-first-key",
+        "A batch of reads returns all of the coordinator's records if the peer has confirmed the first one.";
     DroppedMessagesUnreported, "dropped-messages-unreported",
         "A node drops the pub/sub messages for a peer without reporting the loss.";
     UnannouncedSubscriberStays, "unannounced-subscriber-stays",

@@ -270,6 +270,7 @@ fn setting(bug: Bug) -> Setting {
         }
         Bug::FastReadTrustsOneOwner => Setting::FastPath("atomic"),
         Bug::PurgesOnlyOnce | Bug::PurgeFallsBehind => Setting::SteadyTraffic,
+        Bug::BatchConfirmedByFirstKey => Setting::FastPath("default"),
         Bug::KnownValueFetched => Setting::Costs,
         Bug::FastReadIgnoresExpiry => Setting::FastPath("updates"),
     }

@@ -32,6 +32,7 @@ pub(crate) const RARE: &[&str] = &[
     "state: fallback counted for a write",
     "state: fallback counted for a read",
     "state: read hedged",
+    "state: several keys read in one message",
     "state: tombstone sent by read repair",
     "state: hint delivered",
     "state: hint expired",

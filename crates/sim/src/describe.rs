@@ -102,6 +102,10 @@ fn describe_body(body: &PeerRequest) -> String {
             let known = known.map_or(String::new(), |known| format!(" unless {}", known.version));
             format!("get {}{hints}{known}", describe_key(key))
         }
+        PeerRequest::ReadBatch(lookups) => {
+            let keys: Vec<String> = lookups.iter().map(|it| describe_key(&it.key)).collect();
+            format!("get {}", keys.join(", "))
+        }
         PeerRequest::PutAndPromise { key, record, next } => {
             format!(
                 "put {} {} and promise {:016x}",

@@ -481,6 +481,17 @@ impl Store {
         if_cached(self.core.get(key, ReadMode::CachedOnly))
     }
 
+    /// Like [`get_cached`](Self::get_cached), but also returns `None` if the record is larger than `max_bytes`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn get_small(
+        &self,
+        key: &Key,
+        max_bytes: u64,
+    ) -> Option<Result<Option<Record>, ReadError>> {
+        if_cached(self.core.get_small(key, max_bytes))
+    }
+
     /// Returns the stamp (version and content hash) of a key's stored record, even if the record is
     /// [damaged](ReadError::Damaged), or `None` if the key is absent. This does no I/O.
     #[must_use]
@@ -501,6 +512,13 @@ impl Store {
     /// [`ReadError::Damaged`] if the record is known to be damaged.
     pub fn intact_version(&self, key: &Key) -> Result<Option<Version>, ReadError> {
         self.core.intact_version(key)
+    }
+
+    /// Returns an upper bound for the [size](Self::record_bytes) of every intact record.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn largest_record_bytes(&self) -> u64 {
+        self.core.shards.account().usage.largest_bytes()
     }
 
     /// Returns the size in bytes of a key's record in the log, or `None` if the key is absent.

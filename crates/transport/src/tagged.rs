@@ -8,6 +8,7 @@
 
 mod delta;
 mod forward;
+mod read_batch;
 mod redis;
 mod relay;
 mod rounds;
@@ -68,6 +69,7 @@ mod request {
     pub(super) const REPORT: u16 = 21;
     pub(super) const CHANGE_SCRIPTS: u16 = 22;
     pub(super) const LEAVE_ROUNDS: u16 = 23;
+    pub(super) const READ_BATCH: u16 = 24;
     pub(super) const PUT_DELTA: u16 = 27;
 }
 
@@ -97,6 +99,7 @@ mod response {
     pub(super) const RELAYED: u16 = 22;
     pub(super) const REPORT: u16 = 23;
     pub(super) const SCRIPTS_CHANGED: u16 = 24;
+    pub(super) const READ_BATCH: u16 = 25;
     pub(super) const BASE_MISSING: u16 = 27;
     pub(super) const REFUSED: u16 = 0xffff;
 }
@@ -221,6 +224,10 @@ fn encode_request(body: &PeerRequest, out: &mut Vec<u8>) {
             rounds::put_ticket(ticket, out);
             forward::put_forward(forward, out);
         }
+        PeerRequest::ReadBatch(lookups) => {
+            out.extend(request::READ_BATCH.to_le_bytes());
+            read_batch::put_lookups(lookups, out);
+        }
         PeerRequest::Relay(batch) => {
             out.extend(request::RELAY.to_le_bytes());
             relay::put_batch(batch, out);
@@ -317,6 +324,10 @@ fn encode_response(body: &PeerResponse, out: &mut Vec<u8>) {
         PeerResponse::Taken(promise) => {
             out.extend(response::TAKEN.to_le_bytes());
             rounds::put_timestamp(promise, out);
+        }
+        PeerResponse::ReadBatch(results) => {
+            out.extend(response::READ_BATCH.to_le_bytes());
+            read_batch::put_results(results, out);
         }
         PeerResponse::Relayed(ack) => {
             out.extend(response::RELAYED.to_le_bytes());
@@ -518,6 +529,7 @@ fn parse_request(input: &mut Cursor<'_>) -> Option<PeerMessage> {
             let timeout = Duration::from_millis(u32::from_le_bytes(input.array()?).into());
             PeerRequest::Watch { key, above, timeout }
         }
+        request::READ_BATCH => PeerRequest::ReadBatch(read_batch::read_lookups(input)?),
         request::RELAY => PeerRequest::Relay(Box::new(relay::read_batch(input)?)),
         request::REPORT => PeerRequest::Report { kind: input.array::<1>()?[0] },
         request::CHANGE_SCRIPTS => PeerRequest::ChangeScripts(redis::read_script_change(input)?),
@@ -575,6 +587,7 @@ fn parse_response_body(input: &mut Cursor<'_>, may_not_count: bool) -> Option<Pe
             PeerResponse::Promises { promises: rounds::read_promises(input)?, next }
         }
         response::STORED => PeerResponse::Changed,
+        response::READ_BATCH => PeerResponse::ReadBatch(read_batch::read_results(input)?),
         response::RELAYED => PeerResponse::Relayed(relay::read_ack(input)?),
         response::REPORT => PeerResponse::Report(read_value(input)?),
         response::SCRIPTS_CHANGED => PeerResponse::ScriptsChanged,

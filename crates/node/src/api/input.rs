@@ -2,9 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use quorate_record::NodeId;
+use quorate_record::{Key, NodeId};
 
-use crate::{Activity, Command, Evaluated, Facts, PeerMessage, Process, StoreResult, Usage};
+use crate::{
+    Activity, Command, Evaluated, Facts, PeerMessage, Process, RequestOptions, StoreResult, Usage,
+};
 
 /// The driver's clocks at the time of an input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -131,9 +133,12 @@ pub enum Input {
     /// The process will stop soon. Long polls end, so that their clients can continue on another node, and operations that
     /// peers forward are rejected.
     Stopping,
+    /// Reads with the same options, each with its request id. This is equivalent to one [`Command::Read`] for each, but cheaper.
+    #[doc(hidden)]
+    Reads { reads: Vec<(u64, Key)>, options: Box<RequestOptions> },
 }
 
 name_variants! {
     Input: Command, Cancel, Received, Facts, Unsent, Unsupported, ConnectionOpened, ConnectionClosed, Connected, Lost, Stored,
-    Evaluated, Damaged, Usage, Activity, Woken, Lagged, Stopping,
+    Evaluated, Damaged, Usage, Activity, Woken, Lagged, Stopping, Reads,
 }

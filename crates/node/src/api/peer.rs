@@ -14,7 +14,8 @@ pub use self::standing::Standing;
 pub(crate) use self::standing::incarnations_digest;
 use crate::{
     Forward, KeyListEntry, Level, LogChanges, LogRead, OperationOutcome, PutOutcome, Refusal,
-    SiblingOverflow, SiblingWrite, Usage, internal::ScriptChange,
+    SiblingOverflow, SiblingWrite, Usage,
+    internal::{Lookup, LookupResults, ScriptChange},
 };
 
 /// The maximum size of the records in a [`PeerRequest::Merge`] or [`PeerResponse::Fetched`], unless there is only one.
@@ -270,6 +271,9 @@ pub enum PeerRequest {
     /// Changes the scripts in the node's memory. The response is [`PeerResponse::ScriptsChanged`].
     #[doc(hidden)]
     ChangeScripts(ScriptChange),
+    /// Reads up to [`MAX_BATCHED_READS`](crate::internal::MAX_BATCHED_READS) keys. The response is [`PeerResponse::ReadBatch`].
+    #[doc(hidden)]
+    ReadBatch(Vec<Lookup>),
     /// A request from a later release. The response is [`PeerResponse::Unsupported`].
     Unknown,
 }
@@ -412,6 +416,9 @@ pub enum PeerResponse {
     /// The node has received a [`PeerRequest::Relay`].
     #[doc(hidden)]
     Relayed(super::pubsub::RelayAck),
+    /// The results of a [`PeerRequest::ReadBatch`].
+    #[doc(hidden)]
+    ReadBatch(LookupResults),
     /// The node rejected the request and will not execute it.
     Refused(Refusal),
     /// The node does not know the request.
@@ -496,6 +503,7 @@ impl PeerRequest {
             Self::Put { .. }
                 | Self::Get { .. }
                 | Self::Version { .. }
+                | Self::ReadBatch(_)
                 | Self::Announce { .. }
                 | Self::PutAndPromise { .. }
                 | Self::PutDelta(_)
@@ -565,6 +573,7 @@ impl PeerResponse {
             Self::Put(_)
             | Self::Found(_)
             | Self::Version(_)
+            | Self::ReadBatch(_)
             | Self::Promised(_)
             | Self::Known { .. }
             | Self::ConditionFailed(_) => Self::Uncounted(Box::new(self)),
@@ -579,6 +588,7 @@ impl PeerResponse {
             | Self::Issued(record)
             | Self::ConditionFailed(Some(record)) => value_bytes(record),
             Self::Fetched(records) => all_value_bytes(records),
+            Self::ReadBatch(batch) => batch.value_bytes(),
             Self::Forwarded(outcome) => outcome.value_bytes(),
             _ => 0,
         }

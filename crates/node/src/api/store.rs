@@ -7,7 +7,7 @@ use quorate_record::{Hint, HintPlace, HintsFound, Key, NodeId, Record, Stamp, Ti
 
 use crate::{
     ClusterId, KeyListEntry, Levels, LogPage, LogStart, Notes, PeerResponse, PromiseTable,
-    PutOutcome, Refusal,
+    PutOutcome, Refusal, internal::Lookup,
 };
 
 /// An operation on the node's data directory. `quorate-local` executes all of them.
@@ -71,6 +71,10 @@ pub enum StoreOp {
         /// The key.
         key: Key,
     },
+    /// Reads many keys without waiting for the disk. The result is [`PeerResponse::ReadBatch`], with about
+    /// [`MAX_BATCH_BYTES`](crate::MAX_BATCH_BYTES) of values at most.
+    #[doc(hidden)]
+    ReadBatch(Vec<Lookup>),
     /// Computes a digest for each set of token ranges. The result is [`PeerResponse::Digests`].
     ///
     /// Digests, sketches and stamps leave out damaged records, so that peers send them again.

@@ -95,6 +95,8 @@ impl Level {
     pub(crate) const LEAVING_ROUNDS: Self = Self(6);
     /// The first level at which a round may send its record as a delta.
     pub(crate) const DELTAS: Self = Self(6);
+    /// The first level at which one message reads many keys.
+    pub(crate) const BATCHED_READS: Self = Self(6);
     /// The newest level that this release supports.
     pub const NEWEST: Self = Self(6);
 

@@ -112,6 +112,10 @@ pub(crate) enum StoreWaiter {
         token: u64,
         votes: bool,
     },
+    ReadBatch {
+        origin: Origin,
+        votes: bool,
+    },
     Merge {
         batch: u64,
         place: usize,

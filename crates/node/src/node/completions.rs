@@ -34,6 +34,9 @@ impl Node {
                 self.repair.add([token], cx);
                 cx.respond(origin, response);
             }
+            (StoreWaiter::ReadBatch { origin, votes }, StoreResult::Read(response)) => {
+                replica::batch_read(origin, votes, self.incarnations.purge_horizon(), response, cx);
+            }
             (StoreWaiter::Watch { id }, StoreResult::Read(held)) => {
                 self.waits.first_read(id, &held, cx);
             }

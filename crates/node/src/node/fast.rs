@@ -1,18 +1,22 @@
 //! Runs requests on the [fast path](crate::request::fast), and hands them over to the coordinator when something unexpected happens.
 
 mod hand_over;
+mod reads;
 mod remote;
 
-use std::time::{Duration, Instant};
+use std::{
+    iter,
+    time::{Duration, Instant},
+};
 
 use quorate_membership::PeerState;
 use quorate_planted::planted;
-use quorate_quorum::{GetReceipt, PutReceipt, Quorum, Round};
-use quorate_record::{NodeId, Record, Timestamp, Version};
+use quorate_quorum::{PutReceipt, Quorum, Round};
+use quorate_record::{Key, NodeId, Record, Timestamp, Version};
 
 use super::Node;
 use crate::{
-    Capacity, Level, Now, Output, PeerRequest, PeerResponse, PutOutcome, ReadReply, Reply, StoreOp,
+    Capacity, Level, Now, Output, PeerRequest, PeerResponse, PutOutcome, Reply, StoreOp,
     StoreResult, WriteReply,
     api::peer::value_bytes,
     context::Environment,
@@ -22,9 +26,11 @@ use crate::{
         coordinator::resolve_ttl,
         direct::max_wait_for_node,
         fast::{
-            Compared, FastRead, FastRequest, FastWrite, MAX_DISTANCE, MAX_OWNERS, call_id, place_of,
+            Compared, FastQuery, FastRequest, FastWrite, MAX_DISTANCE, MAX_OWNERS, call_id,
+            place_of,
         },
-        header::{ClientOperation, Header},
+        header::ClientOperation,
+        read_batch::ReadTerms,
         record_of,
         stored_results::marked_as_write,
     },
@@ -46,12 +52,16 @@ impl Node {
             && (body.extras.is_none() || resolve_ttl(&mut body, &*context!(self, now)).is_ok());
         let declined = match (is_read, body.atomic) {
             _ if !qualifies => Some(body),
-            (true, _) => self.begin_read(request, body, now),
+            (true, _) => {
+                let KeyRequest { key, quorum, atomic, timeout, .. } = body;
+                let terms = ReadTerms { quorum, atomic, began: now.instant, timeout };
+                return self.begin_reads(iter::once((request, key)), terms, now);
+            }
             (false, false) => self.begin_write(request, body, None, now.instant, now),
             // Rounds would reject its version, so it joins them.
             _ if self.coordinator.is_contended(&body.key, &*context!(self, now)) => Some(body),
             _ if self.writable_token(&body).is_none() => Some(body),
-            _ => self.begin_read(request, body, now),
+            _ => self.begin_query(request, body, now),
         };
         if let Some(body) = declined {
             self.coordinate(now, |it, cx| it.start(request, body, cx));
@@ -60,13 +70,18 @@ impl Node {
 
     /// Whether the request, this node and the cluster qualify for the fast path.
     fn may_be_fast(&self, body: &KeyRequest) -> bool {
-        let Environment { epoch, ring, routing, level, peers, .. } = &self.environment;
-        self.fast.is_on()
-            && body.is_plain()
-            && (body.extras.is_none() || *level >= Level::EXPIRY)
+        body.is_plain()
+            && (body.extras.is_none() || self.environment.level >= Level::EXPIRY)
             && !body.wait_for_owners
-            && !body.quorum.is_local()
-            && body.quorum.n() == ring.owners()
+            && self.is_usual(body.quorum)
+    }
+
+    /// Whether this node and the cluster qualify for requests with this quorum.
+    fn is_usual(&self, quorum: Quorum) -> bool {
+        let Environment { epoch, ring, routing, peers, .. } = &self.environment;
+        self.fast.is_on()
+            && !quorum.is_local()
+            && quorum.n() == ring.owners()
             && ring.owners() <= MAX_OWNERS
             && epoch.is_member
             && epoch.change.is_none()
@@ -83,50 +98,27 @@ impl Node {
         is_full
     }
 
-    /// Starts a read, or the first phase of an atomic write. Returns the request if it does not qualify.
-    fn begin_read(&mut self, request: u64, body: KeyRequest, now: Now) -> Option<KeyRequest> {
-        let hedge_after = self.coordinator.hedge().hedge_after(body.timeout);
+    /// Starts the first phase of an atomic write. Returns the request if it does not qualify.
+    fn begin_query(&mut self, request: u64, write: KeyRequest, now: Now) -> Option<KeyRequest> {
+        let hedge_after = self.coordinator.hedge().hedge_after(write.timeout);
         let due = self.fast.read_due(now.instant + hedge_after);
-        let Environment { id, ring, peers, routing, counters, distances, .. } =
-            &mut self.environment;
-        let token = quorate_ring::token(body.key.as_bytes());
-        let (mut is_owner, mut nearest, mut second) = (false, None, None);
-        for &owner in ring.owners_of(token) {
-            if owner == *id {
-                is_owner = true;
-            } else if let Some(distance) = peers.prompt_rtt(owner) {
-                if nearest.is_none_or(|(least, _)| distance < least) {
-                    second = nearest.replace((distance, owner));
-                } else if second.is_none_or(|(least, _)| distance < least) {
-                    second = Some((distance, owner));
-                }
-            }
+        // Deadlines must stay sorted, which excludes the rare write with a shorter timeout than the requests before it.
+        if due > now.instant + write.timeout {
+            return Some(write);
         }
-        let is_read = body.action == Action::Read;
-        let nearest = match if is_read { body.quorum.r() } else { body.quorum.w() } {
-            1 => None,
-            2 if nearest.is_some_and(|(_, node)| distances.to(node) < MAX_DISTANCE) => {
-                nearest.map(|(_, node)| node)
+        let nearest = match (nearest_owners(&write.key, &self.environment), write.quorum.w()) {
+            ((true, _), 1) => None,
+            ((true, [Some(nearest), _]), 2) => Some(nearest),
+            ((false, [Some(nearest), Some(second)]), 2) => {
+                return self.begin_remote_query(request, write, [nearest, second], due, now);
             }
-            _ => return Some(body),
+            _ => return Some(write),
         };
-        // Deadlines must stay sorted, which excludes the rare read with a shorter timeout than those before it.
-        if due > now.instant + body.timeout {
-            return Some(body);
-        }
-        if !is_owner {
-            let Some((first, (_, second))) = nearest.zip(second) else { return Some(body) };
-            return self.begin_remote_read(request, body, [first, second], due, now);
-        }
-        counters.reads += u64::from(is_read);
-        let header = body.header(request, now.instant);
-        let (key, write) =
-            if is_read { (body.key, None) } else { (body.key.clone(), Some(Box::new(body))) };
-        let read = FastRead { header, write, hedge_after, nearest, compared: None };
-        let id = self.fast.insert(FastRequest::Read(read));
+        let op = StoreOp::Version { key: write.key.clone() };
+        let query = FastQuery { request, write, began: now.instant, nearest, compared: None };
+        let id = self.fast.insert(FastRequest::Query(query));
         self.fast.expect_read(id, due);
-        let op = if is_read { StoreOp::Get { key, known: None } } else { StoreOp::Version { key } };
-        routing.output(Output::Store { id, op });
+        self.environment.routing.output(Output::Store { id, op });
         None
     }
 
@@ -222,28 +214,19 @@ impl Node {
         now: Now,
     ) -> Option<StoreResult> {
         let Some(request) = self.fast.get(id) else { return Some(reply) };
-        let is_expected = match (request, &reply) {
-            (FastRequest::Read(read), StoreResult::Read(PeerResponse::Found(own))) => {
-                read.write.is_some()
-                    || is_final(own.as_ref(), read.header.quorum, &self.environment, now)
+        match (request, reply) {
+            (FastRequest::Reads(_), StoreResult::Read(found)) => self.batch_stored(id, found, now),
+            (FastRequest::Query(_), StoreResult::Read(PeerResponse::Found(own))) => {
+                self.own_version_found(id, own.map(|record| record.version), now);
             }
-            (FastRequest::Read(read), StoreResult::Read(PeerResponse::Version(_))) => {
-                read.write.is_some()
+            (FastRequest::Query(_), StoreResult::Read(PeerResponse::Version(own))) => {
+                self.own_version_found(id, own, now);
             }
-            (FastRequest::Write(_), StoreResult::Written(PutOutcome::Stored)) => true,
-            _ => false,
-        };
-        match reply {
-            _ if !is_expected => {
+            (FastRequest::Write(_), StoreResult::Written(PutOutcome::Stored)) => self.held(id, now),
+            (_, reply) => {
                 self.hand_over(id, now);
                 return Some(reply);
             }
-            StoreResult::Read(PeerResponse::Found(own)) => self.own_found(id, own, now),
-            // A write needs only the version of the record.
-            StoreResult::Read(PeerResponse::Version(own)) => {
-                self.own_found(id, own.map(Record::tombstone), now);
-            }
-            _ => self.held(id, now),
         }
         None
     }
@@ -259,35 +242,15 @@ impl Node {
     ) -> Option<PeerResponse> {
         let Some(request) = self.fast.get(id) else { return Some(response) };
         let (is_expected, sent, bytes) = match request {
+            FastRequest::Reads(_) => return self.batch_responded(from, id, fence, response, now),
             FastRequest::Remote(_) => {
-                self.remote_responded(from, id, fence, response, now);
+                self.remote_responded(from, id, fence, &response, now);
                 return None;
             }
-            FastRequest::Read(read) => {
-                let compared = read.compared.as_ref().filter(|_| read.nearest == Some(from));
-                let Some(Compared { own, asked, .. }) = compared else { return Some(response) };
-                planted!(
-                    FastReadIgnoresPeer,
-                    if matches!(response, PeerResponse::Found(_)) {
-                        response = PeerResponse::Version(own.as_ref().map(|own| own.version));
-                    }
-                );
-                let is_expected = match (&response, own) {
-                    (PeerResponse::Version(_) | PeerResponse::Found(_), _)
-                        if read.write.is_some() =>
-                    {
-                        true
-                    }
-                    (PeerResponse::Version(theirs), _) => {
-                        *theirs == own.as_ref().map(|own| own.version)
-                            && is_final(own.as_ref(), read.header.quorum, &self.environment, now)
-                    }
-                    (PeerResponse::Found(theirs), None) => {
-                        theirs.as_ref().is_none_or(|it| it.version.is_buried())
-                    }
-                    _ => false,
-                };
-                (is_expected, *asked, 0)
+            FastRequest::Query(query) => {
+                let compared = query.compared.as_ref().filter(|_| query.nearest == Some(from));
+                let Some(Compared { asked, .. }) = compared else { return Some(response) };
+                (matches!(response, PeerResponse::Version(_) | PeerResponse::Found(_)), *asked, 0)
             }
             FastRequest::Write(write) => {
                 let place = place_of(id);
@@ -332,73 +295,54 @@ impl Node {
             }
         };
         self.coordinator.hedge().answered(sent, now.instant);
-        self.end_read(id, theirs, now);
+        self.end_query(id, theirs, now);
         None
     }
 
-    /// Asks the nearest replica whether it holds the same value as this node, or for its version if the request is a write.
-    fn own_found(&mut self, id: u64, own: Option<Record>, now: Now) {
-        let Some(FastRequest::Read(read)) = self.fast.get(id) else { return };
-        let (deadline, nearest) = (read.header.deadline, read.nearest);
-        let key = read.header.key.clone();
+    /// Asks the nearest replica for its version, and announces that of the write.
+    fn own_version_found(&mut self, id: u64, own: Option<Version>, now: Now) {
+        let Some(FastRequest::Query(query)) = self.fast.get(id) else { return };
+        let (key, nearest) = (query.write.key.clone(), query.nearest);
         let Environment { clock, routing, recent_rounds, stores_results, .. } =
             &mut self.environment;
-        let mut announced = None;
-        let body = match read.write {
-            Some(_) if *stores_results => {
-                let Some(Version { timestamp, .. }) = clock.issue_accepted(now, routing) else {
-                    return self.hand_over(id, now);
-                };
-                recent_rounds.note_write(&key, timestamp);
-                announced = Some(timestamp);
-                PeerRequest::Announce { key, timestamp }
-            }
-            Some(_) => PeerRequest::Version { key },
-            None => {
-                let mut known = own.as_ref().map(Record::stamp);
-                planted!(KnownValueFetched, known = None);
-                PeerRequest::Get { key, from_hints: false, known }
-            }
+        let (body, announced) = if *stores_results {
+            let Some(Version { timestamp, .. }) = clock.issue_accepted(now, routing) else {
+                return self.hand_over(id, now);
+            };
+            recent_rounds.note_write(&key, timestamp);
+            (PeerRequest::Announce { key, timestamp }, Some(timestamp))
+        } else {
+            (PeerRequest::Version { key }, None)
         };
-        let time_left = deadline.saturating_duration_since(now.instant);
-        let Some(to) = nearest else {
-            self.coordinator.hedge().earn();
-            read.compared = Some(Compared { own, asked: now.instant, announced });
-            return self.end_read(id, None, now);
-        };
-        if !routing.try_fast_call(to) {
+        if nearest.is_some_and(|to| !routing.try_fast_call(to)) {
             return self.hand_over(id, now);
         }
         self.coordinator.hedge().earn();
-        read.compared = Some(Compared { own, asked: now.instant, announced });
+        query.compared = Some(Compared { own, asked: now.instant, announced });
+        let Some(to) = nearest else { return self.end_query(id, None, now) };
+        let time_left = (query.began + query.write.timeout).saturating_duration_since(now.instant);
         routing.send(to, call_id(id, 1), time_left, body);
     }
 
-    /// Replies to a read once R replicas are known to hold the same record, or continues an atomic write. `theirs` is the version
-    /// that the nearest replica has reported.
-    fn end_read(&mut self, id: u64, theirs: Option<Version>, now: Now) {
-        let Some(FastRequest::Read(read)) = self.fast.remove(id) else { return };
-        let FastRead { header, nearest, compared, write, .. } = read;
-        let Header { request, quorum, began, .. } = header;
+    /// Continues an atomic write. `theirs` is the version that the nearest replica has reported.
+    fn end_query(&mut self, id: u64, theirs: Option<Version>, now: Now) {
+        let Some(FastRequest::Query(query)) = self.fast.remove(id) else { return };
+        let FastQuery { request, write, began, compared, .. } = query;
         let (own, announced) = compared.map_or((None, None), |it| (it.own, it.announced));
-        let is_newest =
-            self.observe_newest(own.as_ref().map(|own| own.version).max(theirs), announced, now);
-        if let Some(write) = write {
-            return self.continue_write(request, *write, is_newest, announced, began, now);
-        }
-        let from = std::iter::once(self.environment.id).chain(nearest).collect();
-        self.reply_with_record(request, own, quorum, from, began, now);
+        let seen = own.max(theirs).map(|version| version.timestamp);
+        let is_newest = self.observe_newest(seen, announced, now);
+        self.continue_write(request, write, is_newest, announced, began, now);
     }
 
     /// Keeps later versions of this node above the newest that the replicas have, unless that is too far ahead. Returns whether the
     /// announced version, or else the next one, exceeds it.
     fn observe_newest(
         &mut self,
-        seen: Option<Version>,
+        seen: Option<Timestamp>,
         announced: Option<Timestamp>,
         now: Now,
     ) -> bool {
-        let (clock, seen) = (&mut self.environment.clock, seen.map(|it| it.timestamp));
+        let clock = &mut self.environment.clock;
         let unseen = seen.filter(|seen| *seen > clock.greatest_version().timestamp);
         unseen.is_none_or(|seen| clock.observe(seen, now).is_ok())
             && (announced.is_none() || seen < announced)
@@ -423,31 +367,6 @@ impl Node {
         if let Some(write) = declined {
             self.restart_write(request, write, began, now);
         }
-    }
-
-    fn reply_with_record(
-        &mut self,
-        request: u64,
-        found: Option<Record>,
-        quorum: Quorum,
-        from: Vec<NodeId>,
-        began: Instant,
-        now: Now,
-    ) {
-        let took = self.environment.distances.delay(
-            now.instant.saturating_duration_since(began),
-            1,
-            &from,
-        );
-        let receipt = GetReceipt {
-            found,
-            r: quorum.r(),
-            n: quorum.n(),
-            from,
-            repaired: Vec::new(),
-            sloppy: false,
-        };
-        self.reply_to_client(request, Reply::Read(ReadReply::new(receipt)), took);
     }
 
     /// Counts an owner's ack, and replies once there are W.
@@ -500,6 +419,27 @@ impl Node {
         self.admission.left();
         self.environment.routing.reply(request, reply);
     }
+}
+
+/// Whether this node owns a key, and the two nearest other owners that respond promptly and are not [far](MAX_DISTANCE).
+fn nearest_owners(key: &Key, environment: &Environment) -> (bool, [Option<NodeId>; 2]) {
+    let Environment { id, ring, peers, distances, .. } = environment;
+    let (mut is_owner, mut nearest, mut second) = (false, None, None);
+    for owner in ring.owners_of_key(key.as_bytes()) {
+        if owner == id {
+            is_owner = true;
+        } else if let Some(distance) = peers.prompt_rtt(*owner) {
+            if nearest.is_none_or(|(least, _)| distance < least) {
+                second = nearest.replace((distance, owner));
+            } else if second.is_none_or(|(least, _)| distance < least) {
+                second = Some((distance, owner));
+            }
+        }
+    }
+    let if_near = |found: Option<(_, &NodeId)>| {
+        found.map(|(_, owner)| *owner).filter(|owner| distances.to(*owner) < MAX_DISTANCE)
+    };
+    (is_owner, [if_near(nearest), if_near(second)])
 }
 
 /// Whether a read can return this record as it is. An expired value has to be deleted, and a sibling set merged. The

@@ -238,6 +238,9 @@ impl Node {
                 let votes = self.incarnations.votes_for(&key, cx);
                 replica::get(origin, key, known, votes, cx);
             }
+            PeerRequest::ReadBatch(lookups) if cx.stores_results => {
+                replica::read_batch(origin, lookups, cx);
+            }
             PeerRequest::VersionOrContended { key } | PeerRequest::Announce { key, .. }
                 if self.coordinator.is_contended(&key, cx) =>
             {
@@ -339,6 +342,7 @@ impl Node {
             PeerRequest::ForwardWithTicket(..)
             | PeerRequest::PromiseToSettle { .. }
             | PeerRequest::WriteBack { .. }
+            | PeerRequest::ReadBatch(_)
             | PeerRequest::Issue(_)
             | PeerRequest::Unknown => cx.respond(origin, PeerResponse::Unsupported),
         }

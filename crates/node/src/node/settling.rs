@@ -20,6 +20,7 @@ impl Node {
         let Some(waiter) = self.environment.routing.end_store(id) else { return false };
         let concerns_one_request = match &waiter {
             StoreWaiter::Put { origin, .. }
+            | StoreWaiter::ReadBatch { origin, .. }
             | StoreWaiter::Get { origin, .. }
             | StoreWaiter::Version { origin, .. } => !matches!(origin, Origin::Outside { .. }),
             StoreWaiter::Condition { .. }
@@ -86,6 +87,7 @@ pub(super) const fn concerns_one_request(body: &PeerRequest) -> bool {
         PeerRequest::Put { hint_for: None, .. }
             | PeerRequest::Get { .. }
             | PeerRequest::Version { .. }
+            | PeerRequest::ReadBatch(_)
             | PeerRequest::VersionOrContended { .. }
             | PeerRequest::Promise { .. }
             | PeerRequest::Prepare(_)

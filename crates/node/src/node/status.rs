@@ -125,7 +125,7 @@ impl Node {
     /// The number of open client requests: queued, running, or still finishing after their reply.
     #[must_use]
     pub fn open_requests(&self) -> usize {
-        self.fast.len() + self.coordinator.open_requests() + self.admission.queued()
+        self.fast.open_requests() + self.coordinator.open_requests() + self.admission.queued()
     }
 
     /// Whether peers may be waiting for operations that they have forwarded to this node. After

@@ -152,6 +152,16 @@ impl Admission {
         None
     }
 
+    /// Admits as many of `wanted` requests as may start now, and returns their number. The others go to [`admit`](Self::admit).
+    pub(crate) fn admit_many(&mut self, wanted: usize, now: Instant) -> usize {
+        if self.queue.len() > 0 {
+            return 0;
+        }
+        let admitted = self.limiter.enter_many(wanted, now);
+        (0..admitted).for_each(|_| self.waits.add(Duration::ZERO));
+        admitted
+    }
+
     /// Estimates how long a new request would be queued: the greater of the oldest queued request's wait so far, and
     /// the time that the limiter needs to work off the current queue.
     fn expected_wait(&self, now: Instant) -> Duration {

@@ -5,7 +5,8 @@
 //! response, a lost connection or a deadline, the request is *handed over*: the coordinator continues it as if it had run it from
 //! the start.
 //!
-//! An atomic write is a read, which finds the versions that a majority holds, followed by a write with a greater version.
+//! Reads that arrive together [share a slot](super::read_batch). An atomic write is a query, which finds the versions that a majority
+//! holds, followed by a write with a greater version.
 //!
 //! This file has the slots; `node/fast.rs` uses them.
 
@@ -16,18 +17,28 @@ use std::{
 
 use quorate_record::{NodeId, Record, Timestamp, Version};
 
-use crate::request::{KeyRequest, header::Header};
+use crate::{
+    api::read_batch::MAX_BATCHED_READS,
+    request::{
+        KeyRequest,
+        header::Header,
+        read_batch::{Read, ReadBatch},
+    },
+};
 
 /// Set in the ids of calls and store requests of the fast path, and in no others.
 const MARK: u64 = 1 << 61;
-const PLACE_BITS: u32 = 4;
+const PLACE_BITS: u32 = 10;
 const SLOT_BITS: u32 = 16;
 
 /// The number of slots that an id can name.
 pub(crate) const MAX_SLOTS: usize = 1 << SLOT_BITS;
 
-/// The maximum number of owners of a key on the fast path, because an id encodes the owner's index.
-pub(crate) const MAX_OWNERS: usize = 1 << PLACE_BITS;
+/// The maximum number of owners of a key on the fast path, because a write has one bit for each.
+pub(crate) const MAX_OWNERS: usize = u16::BITS as usize;
+
+// A read can add three calls to its batch.
+const _: () = assert!(3 * MAX_BATCHED_READS <= 1 << PLACE_BITS);
 
 /// Writes are handed over after at most this time. Few take longer, and with a common limit their deadlines are in arrival order.
 const MAX_WRITE_TIME: Duration = Duration::from_millis(400);
@@ -45,14 +56,14 @@ pub(crate) fn is_fast(id: u64) -> bool {
     id >> 61 == 1
 }
 
-/// The index, in the preference list, of the owner that this call goes to.
+/// The number of a call within its slot. For a write, it is the owner's index in the preference list.
 pub(crate) fn place_of(id: u64) -> usize {
     (id & ((1 << PLACE_BITS) - 1)) as usize
 }
 
-/// The id of the call to the owner with this index.
+/// The id of the call with this number.
 pub(crate) fn call_id(slot: u64, place: usize) -> u64 {
-    slot & !(MAX_OWNERS as u64 - 1) | place as u64
+    slot & !((1 << PLACE_BITS) - 1) | place as u64
 }
 
 #[derive(Debug, Default)]
@@ -63,6 +74,9 @@ pub(crate) struct FastPath {
     /// The number of requests that have taken a slot.
     taken: u64,
     answered: u64,
+    /// The number of slots that hold batches, and of their open reads.
+    batches: usize,
+    batched_reads: usize,
     reads: Deadlines,
     late_reads: Deadlines,
     writes: Deadlines,
@@ -77,27 +91,26 @@ struct Slot {
 
 #[derive(Debug)]
 pub(crate) enum FastRequest {
-    Read(FastRead),
+    Reads(ReadBatch),
+    Query(FastQuery),
+    Remote(RemoteQuery),
     Write(FastWrite),
-    Remote(RemoteRead),
 }
 
-/// A read, or the first phase of an atomic write, of a key that this node does not own.
+/// The first phase of an atomic write of a key that this node does not own.
 #[derive(Debug)]
-pub(crate) struct RemoteRead {
+pub(crate) struct RemoteQuery {
     pub(crate) request: u64,
-    pub(crate) body: KeyRequest,
+    pub(crate) write: KeyRequest,
     pub(crate) began: Instant,
-    /// The timestamp that an atomic write has announced.
-    pub(crate) announced: Option<Timestamp>,
+    /// The timestamp that the write has announced.
+    pub(crate) announced: Timestamp,
     pub(crate) owners: [NodeId; 2],
     /// The version that each has, once it has responded.
     pub(crate) versions: [Option<Option<Version>>; 2],
-    /// The record of the first.
-    pub(crate) found: Option<Record>,
 }
 
-impl RemoteRead {
+impl RemoteQuery {
     /// The owners that have not responded, with their indexes.
     pub(crate) fn pending(&self) -> impl Iterator<Item = (usize, NodeId)> + use<> {
         let is_pending = self.versions.map(|it| it.is_none());
@@ -105,25 +118,24 @@ impl RemoteRead {
     }
 }
 
+/// The first phase of an atomic write of a key that this node owns.
 #[derive(Debug)]
-pub(crate) struct FastRead {
-    pub(crate) header: Header,
-    /// The atomic write that this read is the first phase of.
-    pub(crate) write: Option<Box<KeyRequest>>,
-    pub(crate) hedge_after: Duration,
-    /// The replica to compare with; `None` if R is 1.
+pub(crate) struct FastQuery {
+    pub(crate) request: u64,
+    pub(crate) write: KeyRequest,
+    pub(crate) began: Instant,
+    /// The other replica to query; `None` if W is 1.
     pub(crate) nearest: Option<NodeId>,
-    /// Set once the local store has returned its record.
+    /// Set once the local store has returned its version.
     pub(crate) compared: Option<Compared>,
 }
 
-/// The local record, and when the nearest replica was asked to confirm it.
+/// The local version, and when the nearest replica was asked for its own.
 #[derive(Debug)]
 pub(crate) struct Compared {
-    /// For an atomic write, this may be a tombstone that only carries the record's version.
-    pub(crate) own: Option<Record>,
+    pub(crate) own: Option<Version>,
     pub(crate) asked: Instant,
-    /// The timestamp that an atomic write has announced.
+    /// The timestamp that the write has announced.
     pub(crate) announced: Option<Timestamp>,
 }
 
@@ -170,6 +182,11 @@ impl FastPath {
         self.slots.len() - self.free.len()
     }
 
+    /// The number of requests in all slots.
+    pub(crate) fn open_requests(&self) -> usize {
+        self.len() - self.batches + self.batched_reads
+    }
+
     /// The number of requests that got their reply on the fast path.
     pub(crate) fn answered(&self) -> u64 {
         self.answered
@@ -193,6 +210,25 @@ impl FastPath {
         id
     }
 
+    /// Like [`insert`](Self::insert).
+    pub(crate) fn insert_batch(&mut self, batch: ReadBatch) -> u64 {
+        self.batches += 1;
+        self.batched_reads += batch.open();
+        self.insert(FastRequest::Reads(batch))
+    }
+
+    /// The batch of a slot or of one of its calls; `None` once it has ended.
+    pub(crate) fn batch(&mut self, id: u64) -> Option<&mut ReadBatch> {
+        if let FastRequest::Reads(batch) = self.get(id)? { Some(batch) } else { None }
+    }
+
+    /// Removes an open read from its batch.
+    pub(crate) fn remove_read(&mut self, id: u64, index: usize) -> Option<Read> {
+        let read = self.batch(id)?.remove(index)?;
+        self.batched_reads -= 1;
+        Some(read)
+    }
+
     /// The request of a slot or of one of its calls; `None` once it has ended.
     pub(crate) fn get(&mut self, id: u64) -> Option<&mut FastRequest> {
         let slot = self.slots.get_mut(slot_of(id))?;
@@ -202,17 +238,21 @@ impl FastPath {
     /// The id of the client request that a call belongs to.
     pub(crate) fn client_request_of(&self, call: u64) -> Option<u64> {
         let slot = self.slots.get(slot_of(call)).filter(|slot| slot.id == call_id(call, 0))?;
-        slot.request.as_ref().map(|request| match request {
-            FastRequest::Read(read) => read.header.request,
-            FastRequest::Write(write) => write.header.request,
-            FastRequest::Remote(read) => read.request,
-        })
+        match slot.request.as_ref()? {
+            FastRequest::Reads(batch) => batch.single().map(|read| read.request),
+            FastRequest::Query(query) => Some(query.request),
+            FastRequest::Remote(query) => Some(query.request),
+            FastRequest::Write(write) => Some(write.header.request),
+        }
     }
 
     /// Frees a slot, and returns its request.
     #[inline]
     pub(crate) fn remove(&mut self, id: u64) -> Option<FastRequest> {
-        self.get(id)?;
+        if let FastRequest::Reads(batch) = self.get(id)? {
+            self.batched_reads -= batch.open();
+            self.batches -= 1;
+        }
         let place = slot_of(id);
         self.release(place);
         self.slots[place].request.take()
@@ -291,28 +331,26 @@ fn slot_of(id: u64) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{MS, key, origin};
+    use crate::{
+        request::read_batch::ReadTerms,
+        testing::{MS, key, origin},
+    };
 
-    fn read(request: u64) -> FastRequest {
+    fn query(request: u64) -> FastRequest {
         let (quorum, began) = (quorate_quorum::Quorum::new(3, 2, 2, true).unwrap(), origin());
-        let deadline = began + MS * 800;
-        FastRequest::Read(FastRead {
-            header: Header { request, key: key("cat"), quorum, atomic: false, began, deadline },
-            write: None,
-            hedge_after: MS,
-            nearest: None,
-            compared: None,
-        })
+        let terms = ReadTerms { quorum, atomic: false, began, timeout: MS * 800 };
+        let write = terms.request(key("cat"));
+        FastRequest::Query(FastQuery { request, write, began, nearest: None, compared: None })
     }
 
     #[test]
     fn late_answers_do_not_find_the_next_request_in_the_same_slot() {
         let mut fast = FastPath::default();
-        let first = fast.insert(read(1));
+        let first = fast.insert(query(1));
         let call = call_id(first, 2);
         assert!(is_fast(call) && place_of(call) == 2 && call_id(call, 0) == first);
         assert!(fast.get(call).is_some() && fast.remove(call).is_some());
-        let second = fast.insert(read(2));
+        let second = fast.insert(query(2));
         assert_eq!((slot_of(first), fast.len()), (slot_of(second), 1));
         assert!(fast.get(call).is_none() && fast.remove(call).is_none());
         assert_eq!(fast.ids(), [second]);
@@ -322,7 +360,7 @@ mod tests {
     #[test]
     fn requests_are_handed_over_in_the_order_of_their_deadlines_unless_they_have_ended() {
         let (mut fast, now) = (FastPath::default(), origin());
-        let ids: Vec<u64> = (0..4).map(|number| fast.insert(read(number))).collect();
+        let ids: Vec<u64> = (0..4).map(|number| fast.insert(query(number))).collect();
         for (&id, ms) in ids.iter().zip([5, 3, 9]) {
             let due = fast.read_due(now + MS * ms);
             fast.expect_read(id, due);

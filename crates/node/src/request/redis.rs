@@ -126,6 +126,13 @@ impl RedisCall {
         }
     }
 
+    /// The value in the reply to an atomic read, or the [error](Self::error) for the client.
+    #[doc(hidden)]
+    pub fn value(mut reply: Box<Reply>) -> Result<Option<Value>, RedisReply> {
+        let Reply::Read(read) = &mut *reply else { return Err(Self::error(&reply)) };
+        Ok(read.receipt.found.take().and_then(|record| value(record, read.media_type.take())))
+    }
+
     /// The error for a Redis client, given the reply to a command that has failed. Clients retry after `LOADING`, `TRYAGAIN` and
     /// `CLUSTERDOWN`, so those are used only if nothing was written.
     #[must_use]

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_hints::hint_bytes;
 use quorate_node::{
     GroupSketch, Notes, PeerResponse, PutOutcome, Refusal, Sketch, StoreOp, StoreResult, Symbol,
+    internal::{Lookup, LookupResult, LookupResults, MAX_BATCHED_RECORD_BYTES, Wanted},
 };
 use quorate_record::{
     Digest, Hint, HintKind, HintSummary, HintsFound, HintsHeld, Key, NodeId, Record, Timestamp,
@@ -81,6 +82,11 @@ impl Disk {
                 StoreResult::Written(self.write(key, record, Timestamp::ZERO, Timestamp::ZERO))
             }
             StoreOp::Version { key } => self.execute(StoreOp::Get { key, known: None }),
+            StoreOp::ReadBatch(lookups) => {
+                let results = lookups.iter().map(|lookup| self.look_up(lookup)).collect();
+                let batch = LookupResults { results, horizon: Timestamp::ZERO };
+                StoreResult::Read(PeerResponse::ReadBatch(batch))
+            }
             StoreOp::ListPromises { .. } => StoreResult::Promises(Vec::new()),
             StoreOp::ReviewPromises { .. } => StoreResult::PromiseTable(Box::default()),
             StoreOp::ReserveClock { ceiling } => {
@@ -175,6 +181,20 @@ impl Disk {
                 StoreResult::Read(PeerResponse::Fetched(records.collect()))
             }
             other => panic!("this store does not support {other:?}"),
+        }
+    }
+
+    fn look_up(&self, Lookup { key, wanted }: &Lookup) -> LookupResult {
+        match (wanted, self.records.get(key)) {
+            _ if self.damaged.contains(key) => LookupResult::Skipped,
+            (Wanted::Comparison(stamp), Some(it)) if it.stamp() == *stamp => LookupResult::Same,
+            (Wanted::Comparison(_), _) => LookupResult::Different,
+            (_, None) => LookupResult::Absent,
+            (Wanted::Version, Some(record)) => LookupResult::Version(record.version),
+            (Wanted::Record, Some(record)) => match &record.value {
+                Some(value) if value.len() > MAX_BATCHED_RECORD_BYTES => LookupResult::Skipped,
+                _ => LookupResult::Record(record.clone()),
+            },
         }
     }
 

@@ -1,5 +1,6 @@
 //! Whole clusters of nodes in one thread.
 
+mod batched_reads;
 mod clocks;
 mod cluster;
 mod compat;

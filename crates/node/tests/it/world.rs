@@ -8,8 +8,8 @@ use std::{
 use bytes::Bytes;
 use quorate_node::{
     ClockStatus, Command, Consistency, Envelope, Input, Level, Levels, Node, NodeConfig,
-    NodeOptions, Notes, Now, Operation, Output, PeerMessage, PeerResponse, ReadCommand, Replicas,
-    Reply, RequestOptions, StoreOp, WriteCommand,
+    NodeOptions, Notes, Now, Operation, Output, PeerMessage, PeerRequest, PeerResponse,
+    ReadCommand, Replicas, Reply, RequestOptions, StoreOp, WriteCommand,
 };
 use quorate_quorum::{GetReceipt, PutReceipt, Quorum};
 use quorate_record::{Key, MediaType, NodeId, Record, Timestamp, Version, Writer};
@@ -32,6 +32,9 @@ pub(crate) struct World {
     next_request: u64,
     link_delay: Duration,
     records_found: usize,
+    /// The requests for reads that nodes have sent.
+    pub(crate) read_requests: Vec<(NodeId, PeerRequest)>,
+    sends_batches: bool,
     renewals: Vec<(NodeId, String)>,
     options: NodeOptions,
     ring: Ring<NodeId>,
@@ -116,6 +119,15 @@ impl World {
         )
     }
 
+    /// A settled cluster at this level whose driver supports batches of reads.
+    pub(crate) fn with_batches(nodes: usize, level: Level, options: NodeOptions) -> Self {
+        let levels = Some(Levels::new(level, level));
+        Self::settled(
+            Self { levels, sends_batches: true, ..Self::before_start(nodes, options) },
+            nodes,
+        )
+    }
+
     fn settled(mut world: Self, nodes: usize) -> Self {
         (1..=nodes).for_each(|number| world.start(id(number)));
         for _ in 0..100 {
@@ -142,6 +154,8 @@ impl World {
             next_request: 0,
             link_delay: LINK_DELAY,
             records_found: 0,
+            read_requests: Vec::new(),
+            sends_batches: false,
             renewals: Vec::new(),
             options,
             ring,
@@ -280,6 +294,7 @@ impl World {
         config.options = self.options.clone();
         config.has_fast_path = self.has_fast_path;
         config.levels = self.levels;
+        config.supports_stored_results = self.sends_batches;
         config.ceiling = machine.disk.ceiling.unwrap_or(Timestamp::ZERO);
         config.notes = machine.disk.notes.clone();
         config.hints = machine.disk.hint_summary();
@@ -396,6 +411,15 @@ impl World {
         let mut write = put_command(key, "meow", quorum(false));
         write.media_type = MediaType::new("text/plain");
         self.execute(at, Command::Write(write))
+    }
+
+    /// Sends reads as one input, and returns their replies.
+    pub(crate) fn get_all(&mut self, at: NodeId, keys: &[Key]) -> Vec<Reply> {
+        let first = self.next_request + 1;
+        self.next_request += keys.len() as u64;
+        let reads = (first..).zip(keys.iter().cloned()).collect();
+        self.report(at, Input::Reads { reads, options: Box::new(request_options(quorum(false))) });
+        (first..=self.next_request).map(|request| self.answer_to(request)).collect()
     }
 
     /// Begins a command, and runs the cluster until its reply arrives.
@@ -515,6 +539,14 @@ impl World {
 
     fn send(&mut self, from: NodeId, to: NodeId, envelope: Envelope) {
         let Envelope { epoch, message, .. } = envelope;
+        if let PeerMessage::Request { body, .. } = &message
+            && matches!(
+                body,
+                PeerRequest::Get { .. } | PeerRequest::Version { .. } | PeerRequest::ReadBatch(_)
+            )
+        {
+            self.read_requests.push((to, body.clone()));
+        }
         if self.cut.contains(&from) || self.cut.contains(&to) {
             return;
         }

@@ -5,8 +5,8 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use quorate_node::{
-    Command, Consistency, Operation, ReadCommand, ReadReply, Replicas, Reply, WriteCommand,
-    WriteReply,
+    Command, Consistency, Operation, ReadCommand, ReadReply, Replicas, Reply, RequestOptions,
+    WriteCommand, WriteReply,
 };
 use quorate_record::{Key, Version};
 
@@ -69,7 +69,7 @@ impl Actor for PlainClients {
             if self.suspends { SUSPENSION_REQUESTS_PER_S } else { mix.plain_requests_per_s() };
         let pause = self.random.span(Duration::from_secs(1) / per_s);
         self.next_us = Some(world.now_us() + micros(pause));
-        let key = Key::new(format!("plain{}", self.random.below(KEYS))).expect("a short key");
+        let key = self.draw_key();
         let deletes = if mix == ElasticMix::Horizons { 25 } else { 10 };
         let operation = match self.random.below(100) {
             share if share < deletes => Operation::Delete,
@@ -84,7 +84,11 @@ impl Actor for PlainClients {
         };
         // Requests also go to nodes that are in an old epoch or were removed.
         let node = self.random.index(world.nodes());
-        self.submit(world, node, key, operation, acks);
+        if operation == Operation::Get && self.random.chance(0.2) {
+            self.submit_batch(world, node, key, acks);
+        } else {
+            self.submit(world, node, key, operation, acks);
+        }
     }
 
     fn take_result(&mut self, result: &CommandResult, world: &mut World) -> bool {
@@ -164,6 +168,32 @@ impl PlainClients {
         operation: Operation,
         acks: Acks,
     ) {
+        let open = self.open_request(world, node, key.clone(), acks);
+        let mut command = match operation {
+            Operation::Get => Command::Read(ReadCommand::new(key)),
+            Operation::Put(value) => Command::Write(WriteCommand::new(key, Some(value))),
+            Operation::Delete => Command::Write(WriteCommand::new(key, None)),
+        };
+        *command.options_mut().expect("it is a client's command") = acks.options();
+        self.open.insert(world.submit_with_deadline(node, command, Deadline::after(TIMEOUT)), open);
+    }
+
+    /// Reads `first` and a few other keys as one batch.
+    fn submit_batch(&mut self, world: &mut World, node: usize, first: Key, acks: Acks) {
+        let others: Vec<Key> = (0..=self.random.index(4)).map(|_| self.draw_key()).collect();
+        let mut read = ReadCommand::new(first.clone());
+        read.options = acks.options();
+        let ids = world.submit_reads(node, read, &others, Deadline::after(TIMEOUT));
+        for (id, key) in ids.into_iter().zip([first].into_iter().chain(others)) {
+            self.open.insert(id, self.open_request(world, node, key, acks));
+        }
+    }
+
+    fn draw_key(&mut self) -> Key {
+        Key::new(format!("plain{}", self.random.below(KEYS))).expect("a short key")
+    }
+
+    fn open_request(&self, world: &World, node: usize, key: Key, acks: Acks) -> OpenRequest {
         let local_at =
             (acks == Acks::Local).then(|| (node, world.node(node).map_or(0, |it| it.epoch())));
         let least = match local_at {
@@ -174,18 +204,18 @@ impl PlainClients {
         };
         let is_at_member = world.epoch_of_member(node).is_some();
         let is_strict = acks == Acks::Strict;
-        let open = OpenRequest { key: key.clone(), is_strict, is_at_member, least, local_at };
-        let mut command = match operation {
-            Operation::Get => Command::Read(ReadCommand::new(key)),
-            Operation::Put(value) => Command::Write(WriteCommand::new(key, Some(value))),
-            Operation::Delete => Command::Write(WriteCommand::new(key, None)),
-        };
-        let options = command.options_mut().expect("it is a client's command");
+        OpenRequest { key, is_strict, is_at_member, least, local_at }
+    }
+}
+
+impl Acks {
+    fn options(self) -> RequestOptions {
+        let mut options = RequestOptions::default();
         options.timeout = Some(TIMEOUT);
-        options.consistency = local_at.map(|_| Consistency::Local);
-        options.sloppy = is_strict.then_some(false);
-        options.w = (acks == Acks::One).then_some(Replicas::Count(1));
-        self.open.insert(world.submit_with_deadline(node, command, Deadline::after(TIMEOUT)), open);
+        options.consistency = (self == Self::Local).then_some(Consistency::Local);
+        options.sloppy = (self == Self::Strict).then_some(false);
+        options.w = (self == Self::One).then_some(Replicas::Count(1));
+        options
     }
 }
 

@@ -26,6 +26,9 @@ use crate::{
 /// The id of a value that no client wrote.
 const UNKNOWN: u64 = u64::MAX;
 
+/// The sender of batches of reads, which does not wait for their replies.
+const BATCH_CLIENT: usize = usize::MAX;
+
 /// Clients start after the nodes have connected.
 const START_US: u64 = 300_000;
 
@@ -37,6 +40,8 @@ pub(crate) struct Workload {
     random: Random,
     scenario: Scenario,
     stresses_polls: bool,
+    /// The chance that a batch of reads follows an operation.
+    batch_chance: f64,
     /// How many operations have not been started.
     left: u64,
     /// The idle clients by the time of their next request, each with the write that it will retry.
@@ -109,6 +114,9 @@ impl Actor for Workload {
             } else {
                 self.submit(client, attempt, world);
             }
+            if self.batch_chance > 0.0 && self.random.chance(self.batch_chance) {
+                self.submit_batch(world);
+            }
             if self.left == 0 {
                 self.cancel_polls(world);
             } else if self.random.chance(self.scenario.of(Fault::Cancel)) {
@@ -159,6 +167,7 @@ impl Workload {
         Self {
             random: Random::stream(scenario.seed, "workload"),
             stresses_polls: settings.stresses_polls,
+            batch_chance: *Random::stream(scenario.seed, "batches").pick(&[0.0, 0.0, 0.05, 0.2]),
             left: scenario.operations,
             due: (0..scenario.clients + pollers).map(|client| ((START_US, client), None)).collect(),
             rest_until_us: None,
@@ -229,6 +238,21 @@ impl Workload {
         }
     }
 
+    /// Sends reads of several keys, which may repeat, as one batch.
+    fn submit_batch(&mut self, world: &mut World) {
+        let (node, quorum) = (self.random.index(world.nodes()), self.draw_quorum());
+        let keys: Vec<Key> = (0..2 + self.random.index(5))
+            .map(|_| Swaps::key(self.random.below(self.scenario.keys)))
+            .collect();
+        let mut read = ReadCommand::new(keys[0].clone());
+        read.options = self.options(quorum);
+        let ids =
+            world.submit_reads(node, read, &keys[1..], Deadline::after(self.scenario.timeout));
+        for (id, key) in ids.into_iter().zip(keys) {
+            self.add_read(id, (BATCH_CLIENT, node), key, quorum, world);
+        }
+    }
+
     fn poll(&mut self, client: usize, world: &mut World) {
         let node = self.random.index(world.nodes());
         let mut read = ReadCommand::new(Swaps::key(client as u64 % self.scenario.keys));
@@ -236,6 +260,18 @@ impl Workload {
         read.options = self.options(quorum);
         let read = (read, self.scenario.timeout);
         let id = self.polls.submit((client, node), read, world, &mut self.random);
+        self.add_read(id, (client, node), key, quorum, world);
+    }
+
+    /// Adds a read that was just submitted to the history.
+    fn add_read(
+        &mut self,
+        id: u64,
+        (client, node): (usize, usize),
+        key: Key,
+        quorum: Quorum,
+        world: &World,
+    ) {
         if self.scenario.has_conditions() {
             self.swaps.add_read(id, (client, node), key, world);
         } else {
@@ -265,6 +301,9 @@ impl Workload {
         retry: Option<Attempt>,
     ) {
         const POLL_BACKOFF_US: u64 = 200_000;
+        if client == BATCH_CLIENT {
+            return;
+        }
         let mut next_us = at_us;
         match (self.is_poller(client), has_succeeded) {
             (false, true) => self.told.succeeded += 1,

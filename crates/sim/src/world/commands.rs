@@ -2,7 +2,7 @@
 
 use std::{cmp::Reverse, time::Duration};
 
-use quorate_node::{Command, Input, Rejection, Reply, Scope, UpdateReply};
+use quorate_node::{Command, Input, ReadCommand, Rejection, Reply, Scope, UpdateReply};
 use quorate_record::Key;
 
 use super::{
@@ -68,6 +68,8 @@ pub(super) struct Submission {
     request: u64,
     command: Command,
     deadline: Option<Deadline>,
+    /// Further reads with the options of `command`, which arrive with it as one [`Input::Reads`].
+    batched: Vec<(u64, Key)>,
 }
 
 /// A command that a node is executing.
@@ -100,6 +102,24 @@ impl World {
         deadline: Deadline,
     ) -> u64 {
         self.send_command(node, command, Some(deadline))
+    }
+
+    /// Sends `read` in one batch with reads of the `others` keys. Returns the ids of their results, starting with that of `read`.
+    pub(crate) fn submit_reads(
+        &mut self,
+        node: usize,
+        read: ReadCommand,
+        others: &[Key],
+        deadline: Deadline,
+    ) -> Vec<u64> {
+        let request = self.next_request + 1;
+        self.next_request = request + others.len() as u64;
+        let batched = (request + 1..).zip(others.iter().cloned()).collect();
+        let (command, deadline) = (Command::Read(read), Some(deadline));
+        let submission = Box::new(Submission { request, command, deadline, batched });
+        let at_us = self.now_us + micros(self.command_delay());
+        self.plan(at_us, Happening::Command { node, submission });
+        (request..=self.next_request).collect()
     }
 
     /// Notifies the node that the sender of a command has disconnected. The command still gets a result.
@@ -143,7 +163,10 @@ impl World {
     pub(crate) fn execute_now(&mut self, node: usize, command: Command) -> Result<Reply, NoReply> {
         self.next_request += 1;
         let request = self.next_request;
-        self.deliver_command(node, Submission { request, command, deadline: None });
+        self.deliver_command(
+            node,
+            Submission { request, command, deadline: None, batched: Vec::new() },
+        );
         self.take_result(request).expect("the node replies at once").reply
     }
 
@@ -154,8 +177,12 @@ impl World {
     }
 
     fn send_command(&mut self, node: usize, command: Command, deadline: Option<Deadline>) -> u64 {
-        let delay = if self.delays_commands { self.network.delay() } else { Duration::ZERO };
+        let delay = self.command_delay();
         self.submit_after(delay, node, command, deadline)
+    }
+
+    fn command_delay(&mut self) -> Duration {
+        if self.delays_commands { self.network.delay() } else { Duration::ZERO }
     }
 
     /// Submits a command that reaches its node after `delay`.
@@ -168,7 +195,7 @@ impl World {
     ) -> u64 {
         self.next_request += 1;
         let request = self.next_request;
-        let submission = Box::new(Submission { request, command, deadline });
+        let submission = Box::new(Submission { request, command, deadline, batched: Vec::new() });
         self.plan(self.now_us + micros(delay), Happening::Command { node, submission });
         request
     }
@@ -178,14 +205,36 @@ impl World {
     }
 
     fn deliver_command(&mut self, node: usize, submission: Submission) {
-        let Submission { request, command, deadline } = submission;
+        let Submission { request, command, deadline, batched } = submission;
         if !self.is_running(node) {
-            return self.finish(request, Err(NoReply::Unreachable));
+            self.finish(request, Err(NoReply::Unreachable));
+            return batched.iter().for_each(|(it, _)| self.finish(*it, Err(NoReply::Unreachable)));
         }
+        self.open_command(node, request, &command, deadline);
+        let input = match command {
+            Command::Read(first) if !batched.is_empty() => {
+                for (request, key) in &batched {
+                    let mut read = first.clone();
+                    read.key = key.clone();
+                    self.open_command(node, *request, &Command::Read(read), deadline);
+                }
+                let reads = [(request, first.key)].into_iter().chain(batched).collect();
+                Input::Reads { reads, options: Box::new(first.options) }
+            }
+            command => Input::Command { request, command: Box::new(command) },
+        };
+        self.input(node, input);
+    }
+
+    fn open_command(
+        &mut self,
+        node: usize,
+        request: u64,
+        command: &Command,
+        deadline: Option<Deadline>,
+    ) {
         self.trace.note(&[self.now_us, 5, node as u64, request]);
-        self.remark(|| {
-            format!("client → {} #{request} {}", name(node), describe_command(&command))
-        });
+        self.remark(|| format!("client → {} #{request} {}", name(node), describe_command(command)));
         let due_us = deadline
             .map_or(u64::MAX, |it| self.now_us + micros(it.timeout + it.wait) + LATENESS_US);
         let written_key = match command.scope() {
@@ -193,9 +242,8 @@ impl World {
             _ => None,
         };
         self.open.insert(request, OpenCommand { node, deadline, due_us, written_key });
-        self.note_request(node, request, &command);
+        self.note_request(node, request, command);
         self.count_variant(command.variant());
-        self.input(node, Input::Command { request, command: Box::new(command) });
     }
 
     pub(super) fn cancel_arrives(&mut self, node: usize, request: u64) {

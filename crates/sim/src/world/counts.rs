@@ -51,6 +51,9 @@ impl World {
         self.coverage.count(match body {
             PeerResponse::Put(PutOutcome::Superseded(_)) => "state: write superseded at a replica",
             PeerResponse::BaseMissing => "state: base of a delta missing",
+            PeerResponse::ReadBatch(batch) if batch.results.len() > 1 => {
+                "state: several keys read in one message"
+            }
             PeerResponse::Declined => "state: forwarded write declined",
             PeerResponse::Contended => "state: contention reported to a node that is no owner",
             _ => return,

@@ -1,6 +1,6 @@
 //! Reads records: looks up their addresses in the index, and reads them from the log.
 
-use std::{cell::RefCell, ops::RangeInclusive};
+use std::{cell::RefCell, io::ErrorKind, ops::RangeInclusive};
 
 use bytes::Bytes;
 use quorate_planted::planted;
@@ -71,6 +71,20 @@ impl Core {
         }
         let read = self.read_at(position, Some(key), mode)?;
         Ok(read.map(|(_, record)| record))
+    }
+
+    /// Reads like [`ReadMode::CachedOnly`], and fails in the same way if the record is larger than `max_bytes`.
+    pub(super) fn get_small(&self, key: &Key, max_bytes: u64) -> Result<Option<Record>, ReadError> {
+        let position = self.position(key.as_bytes());
+        if max_bytes >= MOST_SHARED_BYTES
+            && let Some(record) = self.recall(position, key)
+        {
+            return Ok(Some(record));
+        }
+        self.read_by(position, |entry| match entry.bytes() <= max_bytes {
+            true => Ok(self.read_entry(entry, Some(key), ReadMode::CachedOnly)?.1),
+            false => Err(ReadError::Io(ErrorKind::WouldBlock.into())),
+        })
     }
 
     /// Returns the cached record at a position, if its key is `key`.

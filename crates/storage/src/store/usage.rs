@@ -18,6 +18,7 @@ pub(crate) struct Named {
 pub(crate) struct Usage {
     segments: BTreeMap<u64, Named>,
     live_bytes: u64,
+    largest_bytes: u64,
 }
 
 impl Usage {
@@ -27,6 +28,7 @@ impl Usage {
         named.live_bytes += entry.live_bytes();
         named.damaged += u64::from(entry.is_damaged());
         self.live_bytes += entry.live_bytes();
+        self.largest_bytes = self.largest_bytes.max(entry.live_bytes());
     }
 
     /// Subtracts an entry that was removed from the index.
@@ -51,6 +53,11 @@ impl Usage {
     /// Returns the live bytes of all segments.
     pub(crate) fn live_bytes(&self) -> u64 {
         self.live_bytes
+    }
+
+    /// Returns the size of the largest frame that was ever added.
+    pub(crate) fn largest_bytes(&self) -> u64 {
+        self.largest_bytes
     }
 
     /// Drops the totals of a released segment.

@@ -47,6 +47,11 @@ impl Routing {
         calls.times.add(now.saturating_duration_since(sent));
     }
 
+    /// Stops counting a fast-path request without a value, whose response is no longer needed.
+    pub(crate) fn drop_fast_call(&mut self, peer: NodeId) {
+        self.peers.value(peer).requests -= 1;
+    }
+
     /// Registers a pending fast-path request as an ordinary call, so that `waiter` gets its response.
     pub(crate) fn adopt_call(
         &mut self,

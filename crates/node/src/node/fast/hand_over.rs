@@ -15,8 +15,8 @@ use crate::{
     },
     request::{
         KeyRequest,
-        direct::{HandedOverRead, HandedOverWrite, is_hanging, max_wait_for_node},
-        fast::{Compared, FastRead, FastRequest, FastWrite, MAX_OWN_DELAY, call_id},
+        direct::{HandedOverWrite, is_hanging, max_wait_for_node},
+        fast::{Compared, FastQuery, FastRequest, FastWrite, MAX_OWN_DELAY, call_id},
     },
 };
 
@@ -31,26 +31,27 @@ impl Node {
         }
     }
 
-    /// Keeps an overdue read on the fast path if it cannot hedge, because the coordinator would only wait as well.
+    /// Keeps an overdue query on the fast path if it cannot hedge, because the coordinator would only wait as well.
     ///
     /// It also stays if this node `is_delayed` itself: the response may already have arrived, and a hedge would only add work.
     fn keeps_waiting(&mut self, id: u64, is_delayed: bool, now: Now) -> bool {
-        let Some(FastRequest::Read(read)) = self.fast.get(id) else {
-            return self.remote_keeps_waiting(id, is_delayed, now);
+        let query = match self.fast.get(id) {
+            Some(FastRequest::Query(query)) => query,
+            Some(FastRequest::Reads(_)) => return self.batch_keeps_waiting(id, is_delayed, now),
+            _ => return self.remote_keeps_waiting(id, is_delayed, now),
         };
-        let (Some(peer), Some(Compared { own, asked, .. })) = (read.nearest, &read.compared) else {
+        let (Some(peer), &Some(Compared { asked, .. })) = (query.nearest, &query.compared) else {
             return false;
         };
-        let is_restarted = read.write.is_some() || own.is_none();
-        let (until, asked) = (read.header.began + max_wait_for_node(read.header.timeout()), *asked);
+        let until = query.began + max_wait_for_node(query.write.timeout);
         let may_hedge = self.coordinator.hedge().may_spend()
             || is_hanging(&self.environment.peers, peer, asked, now.instant);
         let keeps_waiting =
             (is_delayed || !may_hedge) && self.fast.schedule_recheck(id, until, now.instant);
-        if keeps_waiting && !is_delayed {
+        if !(keeps_waiting && is_delayed) {
             self.environment.peers.overdue(peer, asked);
-        } else if !keeps_waiting && is_restarted {
-            self.environment.peers.overdue(peer, asked);
+        }
+        if !keeps_waiting {
             self.coordinator.hedge().spend();
         }
         keeps_waiting
@@ -66,31 +67,19 @@ impl Node {
     /// Hands over the request with this slot or call id. Later responses go to the coordinator.
     pub(in crate::node) fn hand_over(&mut self, id: u64, now: Now) {
         match self.fast.remove(id) {
-            Some(FastRequest::Read(read)) => self.hand_over_read(id, read, now),
+            Some(FastRequest::Reads(batch)) => self.hand_over_batch(id, batch, now),
+            Some(FastRequest::Query(query)) => self.hand_over_query(query, now),
             Some(FastRequest::Write(write)) => self.hand_over_write(id, write, now),
-            Some(FastRequest::Remote(read)) => self.hand_over_remote(id, read, now),
+            Some(FastRequest::Remote(query)) => self.hand_over_remote(query, now),
             None => {}
         }
     }
 
-    fn hand_over_read(&mut self, slot: u64, read: FastRead, now: Now) {
-        let FastRead { header, write, hedge_after, .. } = read;
-        let routing = &mut self.environment.routing;
-        let (id, call) = (routing.fresh_id(), call_id(slot, 1));
-        let pending = read.nearest.zip(read.compared);
-        if let Some((to, compared)) = &pending {
-            routing.adopt_call(call, *to, Waiter::Read { id }, 0, compared.asked);
+    fn hand_over_query(&mut self, query: FastQuery, now: Now) {
+        if let (Some(peer), Some(_)) = (query.nearest, query.compared) {
+            self.environment.routing.drop_fast_call(peer);
         }
-        let (Some((to, Compared { own: Some(own), asked, .. })), None) = (pending, &write) else {
-            // Nothing is known yet that is worth keeping, so the request starts again.
-            routing.end_call(call);
-            return match write {
-                Some(write) => self.restart_write(header.request, *write, header.began, now),
-                None => self.coordinate(now, |it, cx| _ = it.direct().start_read(header, cx)),
-            };
-        };
-        let taken = HandedOverRead { header, own, asked, hedge_after, to, call };
-        self.coordinate(now, |it, cx| it.direct().take_over_read(id, taken, cx));
+        self.restart_write(query.request, query.write, query.began, now);
     }
 
     /// Passes an atomic write that has no version yet to the coordinator.

@@ -1,70 +1,55 @@
-//! The first phase on the fast path for keys that this node does not own.
+//! The first phase of an atomic write on the fast path, for keys that this node does not own.
 //!
-//! Two owners are contacted at once. For a read, the nearest sends its record and the other only its version. If anything else
-//! happens than that they agree, the coordinator starts the request again.
+//! The two nearest owners are contacted at once. If anything else happens than that both report a version, the coordinator
+//! starts the write again.
 
 use std::time::Instant;
 
-use quorate_planted::planted;
 use quorate_record::{NodeId, Version};
 
-use super::{Node, is_final};
+use super::Node;
 use crate::{
     Now, PeerRequest, PeerResponse,
-    context::{Environment, routing::Waiter},
+    context::Environment,
     request::{
-        Action, KeyRequest,
+        KeyRequest,
         direct::{is_hanging, max_wait_for_node},
-        fast::{FastRequest, MAX_DISTANCE, RemoteRead, call_id, place_of},
+        fast::{FastRequest, RemoteQuery, call_id, place_of},
     },
 };
 
 impl Node {
     /// Returns the request if it does not qualify. `owners` are the two nearest.
-    pub(super) fn begin_remote_read(
+    pub(super) fn begin_remote_query(
         &mut self,
         request: u64,
-        body: KeyRequest,
+        write: KeyRequest,
         owners: [NodeId; 2],
         due: Instant,
         now: Now,
     ) -> Option<KeyRequest> {
-        let Environment { routing, clock, counters, distances, stores_results, .. } =
-            &mut self.environment;
-        if owners.iter().any(|it| !routing.has_room(*it, 0) || distances.to(*it) >= MAX_DISTANCE) {
-            return Some(body);
+        let Environment { routing, clock, stores_results, .. } = &mut self.environment;
+        if !*stores_results || owners.iter().any(|it| !routing.has_room(*it, 0)) {
+            return Some(write);
         }
-        let (key, timeout) = (|| body.key.clone(), body.timeout);
-        let (announced, requests) = if body.action == Action::Read {
-            counters.reads += 1;
-            (
-                None,
-                [
-                    PeerRequest::Get { key: key(), from_hints: false, known: None },
-                    PeerRequest::Version { key: key() },
-                ],
-            )
-        } else if *stores_results
-            && let Some(Version { timestamp, .. }) = clock.issue_accepted(now, routing)
-        {
-            (Some(timestamp), owners.map(|_| PeerRequest::Announce { key: key(), timestamp }))
-        } else {
-            return Some(body);
+        let Some(Version { timestamp, .. }) = clock.issue_accepted(now, routing) else {
+            return Some(write);
         };
-        let read = RemoteRead {
+        let (key, timeout, began) = (write.key.clone(), write.timeout, now.instant);
+        let query = RemoteQuery {
             request,
-            body,
-            began: now.instant,
-            announced,
+            write,
+            began,
+            announced: timestamp,
             owners,
             versions: [None; 2],
-            found: None,
         };
-        let slot = self.fast.insert(FastRequest::Remote(read));
+        let slot = self.fast.insert(FastRequest::Remote(query));
         self.fast.expect_read(slot, due);
         self.coordinator.hedge().earn();
-        for (place, (to, body)) in owners.into_iter().zip(requests).enumerate() {
+        for (place, to) in owners.into_iter().enumerate() {
             routing.begin_fast_call(to, 0);
+            let body = PeerRequest::Announce { key: key.clone(), timestamp };
             routing.send(to, call_id(slot, place), timeout, body);
         }
         None
@@ -75,52 +60,38 @@ impl Node {
         from: NodeId,
         id: u64,
         fence: u32,
-        response: PeerResponse,
+        response: &PeerResponse,
         now: Now,
     ) {
-        let Some(FastRequest::Remote(read)) = self.fast.get(id) else { return };
-        let (place, is_write) = (place_of(id), read.announced.is_some());
-        if !read.pending().any(|it| it == (place, from)) {
+        let Some(FastRequest::Remote(query)) = self.fast.get(id) else { return };
+        let place = place_of(id);
+        if !query.pending().any(|it| it == (place, from)) {
             return;
         }
-        read.versions[place] = Some(match response {
-            _ if !self.incarnations.counts(from, fence) => return self.hand_over(id, now),
-            PeerResponse::Version(version) if is_write || place > 0 => version,
-            PeerResponse::Found(found) if !is_write && place == 0 => {
-                read.found = found.filter(|it| !it.version.is_buried());
-                read.found.as_ref().map(|it| it.version)
+        query.versions[place] = match *response {
+            PeerResponse::Version(version) if self.incarnations.counts(from, fence) => {
+                Some(version)
             }
             _ => return self.hand_over(id, now),
-        });
-        self.environment.routing.end_fast_call(from, 0, read.began, now.instant);
-        let [Some(first), Some(second)] = read.versions else { return };
-        self.coordinator.hedge().answered(read.began, now.instant);
+        };
+        self.environment.routing.end_fast_call(from, 0, query.began, now.instant);
+        let [Some(first), Some(second)] = query.versions else { return };
+        self.coordinator.hedge().answered(query.began, now.instant);
 
-        let mut agree = first == second.filter(|it| !it.is_buried());
-        planted!(FastReadTrustsOneOwner, agree = true);
-        if !(is_write
-            || agree && is_final(read.found.as_ref(), read.body.quorum, &self.environment, now))
-        {
-            return self.hand_over(id, now);
-        }
-        let Some(FastRequest::Remote(read)) = self.fast.remove(id) else { return };
-        let RemoteRead { request, body, began, announced, owners, found, .. } = read;
-        let is_newest = self.observe_newest(first.max(second), announced, now);
-        match is_write {
-            true => self.continue_write(request, body, is_newest, announced, began, now),
-            false => {
-                self.reply_with_record(request, found, body.quorum, owners.to_vec(), began, now)
-            }
-        }
+        let Some(FastRequest::Remote(query)) = self.fast.remove(id) else { return };
+        let RemoteQuery { request, write, began, announced, .. } = query;
+        let seen = first.max(second).map(|version| version.timestamp);
+        let is_newest = self.observe_newest(seen, Some(announced), now);
+        self.continue_write(request, write, is_newest, Some(announced), began, now);
     }
 
     /// Like [`keeps_waiting`](Self::keeps_waiting).
     pub(super) fn remote_keeps_waiting(&mut self, id: u64, is_delayed: bool, now: Now) -> bool {
-        let Some(FastRequest::Remote(read)) = self.fast.get(id) else { return false };
-        let (peers, began, pending) = (&mut self.environment.peers, read.began, read.pending());
+        let Some(FastRequest::Remote(query)) = self.fast.get(id) else { return false };
+        let (peers, began, pending) = (&mut self.environment.peers, query.began, query.pending());
         let may_hedge = self.coordinator.hedge().may_spend()
-            || read.pending().any(|(_, peer)| is_hanging(peers, peer, began, now.instant));
-        let until = began + max_wait_for_node(read.body.timeout);
+            || query.pending().any(|(_, peer)| is_hanging(peers, peer, began, now.instant));
+        let until = began + max_wait_for_node(query.write.timeout);
         let keeps_waiting =
             (is_delayed || !may_hedge) && self.fast.schedule_recheck(id, until, now.instant);
         if !(keeps_waiting && is_delayed) {
@@ -132,17 +103,8 @@ impl Node {
         keeps_waiting
     }
 
-    pub(super) fn hand_over_remote(&mut self, slot: u64, read: RemoteRead, now: Now) {
-        let routing = &mut self.environment.routing;
-        for (place, to) in read.pending() {
-            routing.adopt_call(call_id(slot, place), to, Waiter::Nothing, 0, read.began);
-            routing.end_call(call_id(slot, place));
-        }
-        let RemoteRead { request, body, began, .. } = read;
-        if body.action != Action::Read {
-            return self.restart_write(request, body, began, now);
-        }
-        let header = body.header(request, began);
-        self.coordinate(now, |it, cx| _ = it.direct().start_read(header, cx));
+    pub(super) fn hand_over_remote(&mut self, query: RemoteQuery, now: Now) {
+        query.pending().for_each(|(_, peer)| self.environment.routing.drop_fast_call(peer));
+        self.restart_write(query.request, query.write, query.began, now);
     }
 }

@@ -72,15 +72,20 @@ impl Limiter {
 
     /// Admits a request if the limit allows it. It counts as running until [`left`](Self::left).
     pub(super) fn enter(&mut self, now: Instant) -> bool {
-        self.turn(now);
-        self.serves(now);
-        let admitted = self.running < self.limit;
-        if admitted {
-            self.running += 1;
-            self.window.peak = self.window.peak.max(self.running);
-        } else {
+        let admitted = self.enter_many(1, now) == 1;
+        if !admitted {
             self.overloaded_until = Some(now + OVERLOADED_FOR);
         }
+        admitted
+    }
+
+    /// Admits as many of `wanted` requests as the limit allows, and returns their number.
+    pub(super) fn enter_many(&mut self, wanted: usize, now: Instant) -> usize {
+        self.turn(now);
+        self.serves(now);
+        let admitted = wanted.min(self.limit.saturating_sub(self.running));
+        self.running += admitted;
+        self.window.peak = self.window.peak.max(self.running);
         admitted
     }
 

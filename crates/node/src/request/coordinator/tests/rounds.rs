@@ -381,7 +381,8 @@ fn a_coordinator_that_cannot_persist_its_clock_ceiling_rejects_further_operation
 #[test]
 fn an_operation_above_the_level_of_the_cluster_is_not_forwarded() {
     let mut case = Case::forwarding();
-    let header = case.request(add(), None, TIMEOUT).header(1, case.surroundings.now.instant);
+    let header =
+        case.request(add(), None, TIMEOUT).into_operation(1, case.surroundings.now.instant).header;
     let operation = KeyOperation::new(KeyAction::Unknown);
     let new = ClientOperation { header, operation, wait_for_owners: false };
     case.call(|it, cx| it.forwarder.submit(new, Earlier::Nothing, &mut it.proposer, cx));
