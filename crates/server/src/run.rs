@@ -329,6 +329,9 @@ fn warn_if_outdated(handle: &Handle, configured: &Layout) {
 /// If the disk cannot keep up with four maximum-size values, a longer queue would not help.
 const LOG_QUEUE_BYTES: usize = 32 << 20;
 
+/// The size of the store's cache of small records (decision 8).
+const RECORD_CACHE_BYTES: usize = 64 << 20;
+
 fn start_config(
     config: &ClusterConfig,
     id: NodeId,
@@ -342,6 +345,7 @@ fn start_config(
         log.queue_bytes = memory.buffer(LOG_QUEUE_BYTES, 1) as u64;
         log.max_open_files = files.segments;
     }
+    local.store.cache_bytes = memory.buffer(RECORD_CACHE_BYTES, 0) as u64;
     let mut start = StartConfig::new(id, founding, this_process(Some(addr)), local);
     start.options = node_options(config);
     start.max_promises = config.max_promises;
