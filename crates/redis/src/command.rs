@@ -56,6 +56,11 @@ impl Command {
         Ok(command)
     }
 
+    /// A command whose only argument is a key.
+    pub(crate) fn with_key(spec: &'static CommandSpec, key: Bytes) -> Self {
+        Self { spec, args: vec![Bytes::from_static(spec.name().as_bytes()), key], token: None }
+    }
+
     fn check_one_key(&self) -> Result<(), Reply> {
         let (name, first) = (self.spec.name(), self.keys().next());
         if self.named_keys().any(|key| Some(key) != first) {

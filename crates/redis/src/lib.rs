@@ -75,6 +75,7 @@ pub mod internal {
         collection::{MAX_COLLECTION_BYTES, element_count},
         completion_codec::{decode_completion, encode_completion},
         dump::{deserialize as from_dump, sealed as seal_dump, serialize as to_dump},
+        pipeline::reads::{KeyRead, PlainRead},
         pubsub::{Deferred, MAX_CHANNEL_BYTES, Message, PubSubCommand, TopicKind},
         rename::{Rename, RenameAction, RenameEvent, RenameTime, VersionedValue},
         script_clock::ScriptClock,

@@ -1,10 +1,12 @@
 //! The commands of one connection between their arrival and their replies.
 
+mod lanes;
 mod progress;
+pub(crate) mod reads;
 mod resend;
 
 use std::{
-    collections::{BTreeMap, VecDeque, btree_map::Entry},
+    collections::{BTreeMap, VecDeque},
     mem,
     sync::Arc,
 };
@@ -13,7 +15,12 @@ use bytes::Bytes;
 use quorate_record::Key;
 use smallvec::SmallVec;
 
-use self::{progress::Progress, resend::Delivery};
+use self::{
+    lanes::{Lane, Lanes},
+    progress::Progress,
+    reads::KeyRead,
+    resend::Delivery,
+};
 use crate::{
     Command, Completion, Database, Operation, Plan, Protocol, Reply, plan::MAX_TOTAL_REPLY_BYTES,
 };
@@ -38,10 +45,9 @@ pub struct Pipeline<T> {
     slots: VecDeque<Slot<T>>,
     /// The number of the first slot.
     first: u64,
-    /// For each key, the operations that are queued after its running or ready one.
-    lanes: BTreeMap<Key, VecDeque<Part>>,
+    lanes: Lanes,
     /// The next operation of each key that has none running.
-    ready: VecDeque<(Key, Part)>,
+    ready: VecDeque<Ready>,
     running: usize,
     /// For each transaction by its slot, the stages that wait for the running one.
     stages: BTreeMap<u64, Stages>,
@@ -57,6 +63,12 @@ pub struct Pipeline<T> {
     has_more_input: bool,
 }
 
+#[derive(Debug)]
+enum Ready {
+    Operation(Lane, Part),
+    Read(KeyRead),
+}
+
 /// Operations with their [stage](Plan::stages), in ascending order.
 type Stages = VecDeque<(usize, Key, Part)>;
 
@@ -67,6 +79,8 @@ pub struct Batch {
     pub key: Key,
     /// The operation.
     pub operation: Arc<Operation>,
+    /// That of the key's [`Lane`].
+    hash: u64,
     parts: Parts,
 }
 
@@ -105,11 +119,11 @@ impl<T> Pipeline<T> {
     /// With `is_ordered`, commands take effect strictly in order, provided that the caller obeys [`must_wait`](Self::must_wait).
     #[doc(hidden)]
     #[must_use]
-    pub const fn new(is_ordered: bool) -> Self {
+    pub fn new(is_ordered: bool) -> Self {
         Self {
             slots: VecDeque::new(),
             first: 0,
-            lanes: BTreeMap::new(),
+            lanes: Lanes::default(),
             ready: VecDeque::new(),
             running: 0,
             stages: BTreeMap::new(),
@@ -213,12 +227,15 @@ impl<T> Pipeline<T> {
 
     /// The next operation to start, if there is one that may.
     pub fn next_batch(&mut self) -> Option<Batch> {
-        while self.running < if self.bytes < MAX_BYTES { MAX_RUNNING } else { 1 } {
-            let (key, first) = self.ready.pop_front()?;
-            let parts = self.take_parts(&key, first);
+        while self.may_run() {
+            let (lane, first) = match self.ready.pop_front()? {
+                Ready::Operation(lane, part) => (lane, part),
+                Ready::Read(read) => read.into_operation(),
+            };
+            let parts = self.take_parts(&lane, first);
             let operation = match &parts[..] {
                 [] => {
-                    self.release(key);
+                    self.release(lane);
                     continue;
                 }
                 [part] => Arc::clone(&part.operation),
@@ -230,13 +247,14 @@ impl<T> Pipeline<T> {
                 }
             };
             self.running += 1;
-            return Some(Batch { key, operation, parts });
+            return Some(Batch { key: lane.key, hash: lane.hash, operation, parts });
         }
         None
     }
 
     /// Records how a batch has ended.
-    pub fn complete(&mut self, Batch { key, parts, .. }: Batch, completion: Completion) {
+    pub fn complete(&mut self, Batch { key, hash, parts, .. }: Batch, completion: Completion) {
+        let lane = Lane { hash, key };
         self.running -= 1;
         let is_worth_splitting = match &completion {
             Completion::Aborted(_) => true,
@@ -253,9 +271,8 @@ impl<T> Pipeline<T> {
             }
             // Each operation may succeed on its own.
             _ if is_worth_splitting && parts.len() > 1 => {
-                let lane = self.lanes.get_mut(&key).expect("its batch was running");
                 for part in parts.into_iter().rev() {
-                    lane.push_front(Part { may_merge: false, ..part });
+                    self.lanes.push_front(&lane, Part { may_merge: false, ..part });
                 }
             }
             completion => {
@@ -264,7 +281,7 @@ impl<T> Pipeline<T> {
                 self.finish(last, Some(completion));
             }
         }
-        self.release(key);
+        self.release(lane);
         self.detach_waiting_replies();
     }
 
@@ -284,6 +301,11 @@ impl<T> Pipeline<T> {
         let Slot { label, protocol, bytes, state } = self.slots.pop_front()?;
         self.first += 1;
         self.bytes -= bytes;
+        if self.slots.is_empty() && self.ready.capacity() > MAX_COMMANDS {
+            // A command with many keys has ended.
+            self.ready.shrink_to(MAX_RUNNING);
+            self.lanes.shrink_to(MAX_RUNNING);
+        }
         self.detach_waiting_replies();
         let reply = match state {
             State::Done(reply) => reply,
@@ -309,6 +331,10 @@ impl<T> Pipeline<T> {
         }
     }
 
+    const fn may_run(&self) -> bool {
+        self.running < if self.bytes < MAX_BYTES { MAX_RUNNING } else { 1 }
+    }
+
     fn next_slot(&self) -> u64 {
         self.first + self.slots.len() as u64
     }
@@ -320,58 +346,57 @@ impl<T> Pipeline<T> {
     }
 
     fn enqueue(&mut self, key: Key, part: Part) {
-        match self.lanes.entry(key) {
-            Entry::Occupied(lane) => lane.into_mut().push_back(part),
-            Entry::Vacant(lane) => {
-                self.ready.push_back((lane.key().clone(), part));
-                lane.insert(VecDeque::new());
-            }
-        }
+        let mut part = Some(part);
+        let lane = self.lanes.open(key, || part.take().expect("it is called once"));
+        self.ready.extend(lane.zip(part).map(|(lane, part)| Ready::Operation(lane, part)));
     }
 
     /// Makes a key that has no batch running ready again, or forgets it.
-    fn release(&mut self, key: Key) {
-        if let Entry::Occupied(mut lane) = self.lanes.entry(key) {
-            match lane.get_mut().pop_front() {
-                Some(part) => self.ready.push_back((lane.key().clone(), part)),
-                None => _ = lane.remove(),
-            }
+    fn release(&mut self, lane: Lane) {
+        match self.lanes.pop_front(&lane) {
+            Some(part) => self.ready.push_back(Ready::Operation(lane, part)),
+            None => self.lanes.close(&lane),
         }
     }
 
-    /// Collects `part` and the following operations on `key` that can be merged with it. Skips those that are no longer needed.
-    fn take_parts(&mut self, key: &Key, mut part: Part) -> Parts {
+    /// Collects `part` and the following operations of its lane that can be merged with it. Skips those that are no longer needed.
+    fn take_parts(&mut self, lane: &Lane, mut part: Part) -> Parts {
         let (mut parts, mut bytes) = (Parts::new(), part.operation.size_bytes());
         loop {
-            match &self.slot(&part).state {
-                State::Running(progress) if progress.needs(&part.operation) => parts.push(part),
-                _ => self.finish(&part, None),
+            match self.progress(part.slot).needs(!part.operation.is_read_only()) {
+                true => parts.push(part),
+                false => self.finish(&part, None),
             }
-            let lane = self.lanes.get_mut(key).expect("it was ready");
-            let Some(next) = lane.front() else { return parts };
+            let Some(next) = self.lanes.front(lane) else { return parts };
             bytes += next.operation.size_bytes();
             let may_merge =
                 |last: &Part| last.may_merge && next.may_merge && bytes <= MAX_BATCH_BYTES;
             if !parts.last().is_none_or(may_merge) {
                 return parts;
             }
-            part = lane.pop_front().expect("it has a front");
+            part = self.lanes.pop_front(lane).expect("it has a front");
         }
     }
 
     /// Records the end of an operation; `None` if it was not started.
     fn finish(&mut self, part: &Part, completion: Option<Completion>) {
-        let Slot { state: State::Running(progress), bytes, .. } = self.slot(part) else {
-            unreachable!("a command with operations has a plan");
+        self.update(part.slot, |progress| progress.finish(part, completion));
+    }
+
+    /// Lets `finish` record the end of one of a command's operations.
+    fn update(&mut self, slot: u64, finish: impl FnOnce(&mut Progress)) {
+        let index = self.index_of(slot);
+        let Slot { state: State::Running(progress), bytes, .. } = &mut self.slots[index] else {
+            unreachable!("a command with operations is running");
         };
-        progress.finish(part, completion);
+        finish(progress);
         let (remaining, new_bytes) = (progress.remaining, progress.memory_bytes());
         let (old_bytes, is_attached) =
             (mem::replace(bytes, new_bytes), progress.has_attached_replies());
         self.has_attached_replies |= is_attached;
         self.bytes = self.bytes - old_bytes + new_bytes;
-        if self.stages.get(&part.slot).is_some_and(|later| later.len() == remaining) {
-            self.start_next_stage(part.slot);
+        if self.stages.get(&slot).is_some_and(|later| later.len() == remaining) {
+            self.start_next_stage(slot);
         }
     }
 
@@ -384,9 +409,15 @@ impl<T> Pipeline<T> {
         }
     }
 
-    fn slot(&mut self, part: &Part) -> &mut Slot<T> {
-        let index = usize::try_from(part.slot - self.first).expect("there are few slots");
-        &mut self.slots[index]
+    fn progress(&self, slot: u64) -> &Progress {
+        match &self.slots[self.index_of(slot)].state {
+            State::Running(progress) => progress,
+            State::Done(_) => unreachable!("a command with operations is running"),
+        }
+    }
+
+    fn index_of(&self, slot: u64) -> usize {
+        usize::try_from(slot - self.first).expect("there are few slots")
     }
 }
 

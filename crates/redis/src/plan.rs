@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, mem};
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 
 use crate::{Command, Operation, Reply, error, operation::not_for_one_key};
 
@@ -13,6 +14,9 @@ pub(crate) const MAX_TOTAL_REPLY_BYTES: usize = 64 << 20;
 const MAX_KEYLESS_REPLY_BYTES: usize = 16 << 20;
 
 const NO_ROOM: Reply = error::fixed("ERR skipped: the reply to EXEC is too large");
+
+/// The replies of one operation.
+pub(crate) type Replies = SmallVec<[Reply; 1]>;
 
 /// A command or a transaction, divided into one [`Operation`] per key.
 ///
@@ -152,12 +156,21 @@ impl Plan {
     pub fn reply(
         &self,
         replies: impl IntoIterator<Item = Vec<Reply>>,
+        execute: impl FnMut(&Command) -> Reply,
+    ) -> Reply {
+        self.assemble(replies.into_iter().map(Replies::from_vec), execute)
+    }
+
+    /// Implements [`reply`](Self::reply).
+    pub(crate) fn assemble(
+        &self,
+        replies: impl IntoIterator<Item = Replies>,
         mut execute: impl FnMut(&Command) -> Reply,
     ) -> Reply {
         if self.steps.is_empty() && !self.is_transaction {
             return replies.into_iter().flatten().next().expect("one reply per command");
         }
-        let mut replies: Vec<_> = replies.into_iter().map(Vec::into_iter).collect();
+        let mut replies: Vec<_> = replies.into_iter().map(Replies::into_iter).collect();
         let used_bytes = self.keyless_bytes()
             + replies.iter().flat_map(|it| it.as_slice()).map(Reply::size_bytes).sum::<usize>();
         let mut room_bytes =

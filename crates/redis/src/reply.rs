@@ -101,7 +101,8 @@ impl Reply {
     /// Whether this is an error that had no effect and is temporary, so that clients retry the command.
     #[must_use]
     pub fn is_retryable(&self) -> bool {
-        ["TRYAGAIN", "CLUSTERDOWN", "LOADING"].iter().any(|code| self.has_code(code))
+        matches!(self, Self::Error(_))
+            && ["TRYAGAIN", "CLUSTERDOWN", "LOADING"].iter().any(|code| self.has_code(code))
     }
 
     /// The length of its strings, plus 16 bytes for each element. Strings that share memory count

@@ -188,6 +188,12 @@ impl RequestParser {
         if let State::Failed(error) = self.state {
             return Err(error);
         }
+        if matches!(self.state, State::Start)
+            && let Some((args, rest)) = self.parse_complete(input)
+        {
+            *input = rest;
+            return Ok(Some(args));
+        }
         while let Some(&next) = input.first() {
             self.state = self.advance(next, input).unwrap_or_else(State::Failed);
             match self.state {
@@ -200,6 +206,22 @@ impl RequestParser {
             }
         }
         Ok(None)
+    }
+
+    /// Parses a multibulk request that has arrived completely and is valid, as nearly all are. Also returns the input after it.
+    fn parse_complete<'a>(&self, input: &'a [u8]) -> Option<(Vec<Bytes>, &'a [u8])> {
+        let (count, mut rest) = header(b'*', input).filter(|(count, _)| *count > 0)?;
+        self.limits.check_count(count).ok()?;
+        let (mut args, mut args_bytes) = (Vec::with_capacity(count.min(rest.len() / 6)), 0);
+        for _ in 0..count {
+            let (len, after) = header(b'$', rest)?;
+            self.limits.check_length(len, args_bytes).ok()?;
+            let (arg, after) = after.split_at_checked(len)?;
+            rest = after.strip_prefix(b"\r\n")?;
+            args.push(Bytes::copy_from_slice(arg));
+            args_bytes += len;
+        }
+        Some((args, rest))
     }
 
     /// Consumes one part of a request, or as much of it as has arrived. `next` is `input[0]`.
@@ -327,6 +349,25 @@ impl RequestParser {
     fn push(&mut self, arg: Bytes) {
         self.args_bytes += arg.len();
         self.args.push(arg);
+    }
+}
+
+/// Reads a line of `kind` and a number of up to five digits in its shortest form. Also returns the input after it.
+fn header(kind: u8, input: &[u8]) -> Option<(usize, &[u8])> {
+    let (mut number, mut rest) = match input {
+        [first, digit @ b'0'..=b'9', rest @ ..] if *first == kind => {
+            (usize::from(digit - b'0'), rest)
+        }
+        _ => return None,
+    };
+    loop {
+        match rest {
+            [b'\r', b'\n', rest @ ..] => return Some((number, rest)),
+            [digit @ b'0'..=b'9', more @ ..] if (1..10_000).contains(&number) => {
+                (number, rest) = (10 * number + usize::from(digit - b'0'), more);
+            }
+            _ => return None,
+        }
     }
 }
 

@@ -15,7 +15,10 @@ pub use self::{
     scripts::{Eval, ScriptCommand},
     server::ServerInfo,
 };
-use crate::{Command, Database, Family, Plan, Protocol, Reply, Transaction, Watch, error};
+use crate::{
+    Command, Database, Family, Plan, Protocol, Reply, Transaction, Watch, error,
+    pipeline::reads::PlainRead,
+};
 
 /// The maximum number of keys of one command.
 const MAX_KEYS: usize = 100_000;
@@ -158,6 +161,14 @@ impl Session {
                     || command.spec().changes_subscriptions()
             }
         }
+    }
+
+    /// Accepts a command for [`Pipeline::push_read`](crate::Pipeline::push_read), which is then used instead of
+    /// [`handle`](Self::handle).
+    #[doc(hidden)]
+    pub fn plain_read(&self, command: &Command, host: &impl Host) -> Option<(Database, PlainRead)> {
+        let kind = PlainRead::of(command).filter(|_| self.transaction.is_none())?;
+        self.check(command, host).ok().map(|()| (self.database, kind))
     }
 
     /// Handles the result of [`Command::new`].

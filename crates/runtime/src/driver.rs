@@ -30,7 +30,7 @@ use quorate_redis::ScriptEngine;
 use quorate_storage::DirLock;
 use quorate_transport::{Outbox, PeerLinks, SendError};
 use tokio::{
-    sync::{Notify, mpsc, oneshot},
+    sync::{Notify, mpsc},
     task::JoinSet,
 };
 
@@ -40,7 +40,7 @@ use self::{
 };
 pub(crate) use self::{connections::random, memory::large_value};
 pub use self::{connections::this_process, members::ready_to_join, memory::SMALL_VALUE_BYTES};
-use crate::{addresses::AddressBook, clock::now, scrub::Scrub};
+use crate::{Stopped, addresses::AddressBook, clock::now, mailbox::ReplyTo, scrub::Scrub};
 
 pub(crate) struct Driver {
     state: Mutex<State>,
@@ -89,8 +89,8 @@ pub(crate) struct Renewal {
 
 struct State {
     node: Node,
-    /// The reply channels of the commands in progress, by request id.
-    replies: IdMap<oneshot::Sender<Box<Reply>>>,
+    /// The receivers of the replies to the commands in progress, by request id.
+    replies: IdMap<ReplyTo>,
     subscribers: IdMap<mpsc::UnboundedSender<Delivery>>,
     /// The streams that peers have opened, by connection number.
     inbound: BTreeMap<u64, Inbound>,
@@ -202,7 +202,10 @@ impl Driver {
         self.links.iter().for_each(|link| self.links.retire(link.peer()));
         let state = &mut *self.lock();
         state.is_shut_down = true;
-        state.replies.clear();
+        #[expect(clippy::iter_over_hash_type, reason = "clients cannot tell the order")]
+        for (_, reply_to) in state.replies.drain() {
+            reply_to.send(Err(Stopped));
+        }
     }
 
     /// Runs `work` with the lock and the current time, and then reschedules the node's timer.
@@ -329,8 +332,8 @@ impl State {
 
     fn reply(&mut self, request: u64, reply: Box<Reply>) {
         self.large_reads.end(request);
-        if let Some(sender) = self.replies.remove(&request) {
-            let _ = sender.send(reply); // the client may have gone
+        if let Some(reply_to) = self.replies.remove(&request) {
+            reply_to.send(Ok(reply));
         }
     }
 

@@ -18,6 +18,7 @@ use tokio::sync::oneshot;
 use crate::{
     NodeAddresses, Principal, ScrubStatus, backups,
     driver::{Driver, large_value},
+    mailbox::ReplyTo,
 };
 
 /// A handle through which front ends use a running node. It is cheap to clone, and can be used from
@@ -56,7 +57,8 @@ impl Handle {
             return Reply::from(Rejection::Forbidden).into();
         }
         let is_poll = matches!(*command, Command::Poll(_) | Command::Watch(_));
-        let (request, receiver) = self.0.submit(command);
+        let (sender, receiver) = oneshot::channel();
+        let request = self.0.submit(command, ReplyTo::Channel(sender));
         let poll = is_poll.then(|| (Arc::downgrade(&self.0), request));
         PendingReply { receiver, poll, is_detached: false }
     }

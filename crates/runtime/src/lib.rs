@@ -8,6 +8,7 @@ mod clock;
 mod driver;
 mod handle;
 mod housekeeping;
+mod mailbox;
 mod principal;
 mod redis;
 mod runtime;
@@ -28,5 +29,8 @@ pub use scrub::ScrubStatus;
 /// Items for the other Quorate crates. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::driver::pubsub::PubSubClient;
+    pub use crate::{
+        driver::pubsub::PubSubClient,
+        mailbox::{Mailbox, TaggedReply},
+    };
 }

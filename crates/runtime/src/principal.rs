@@ -60,6 +60,13 @@ impl Principal {
         self.token_name.as_ref()
     }
 
+    /// Whether this sender has no rights at all.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_nobody(&self) -> bool {
+        matches!(self.role, Role::Nobody)
+    }
+
     /// Whether this sender may execute a command with this [scope](quorate_node::Command::scope).
     #[must_use]
     pub fn allows(&self, scope: Scope<'_>) -> bool {
@@ -75,7 +82,7 @@ impl Principal {
     #[must_use]
     pub fn allows_key(&self, key: &[u8], is_write: bool) -> bool {
         let needed = if is_write { Role::Writer } else { Role::Reader };
-        self.role >= needed && key.starts_with(&self.key_prefix)
+        self.role >= needed && (self.key_prefix.is_empty() || key.starts_with(&self.key_prefix))
     }
 }
 

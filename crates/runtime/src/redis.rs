@@ -29,14 +29,42 @@ impl Handle {
                 (call, reply) = (retry, found);
             }
         }
+        let reply = match self.complete_if_quick(&call, reply) {
+            Ok(completion) => return completion,
+            Err(reply) => reply,
+        };
         let now_ms = if call.needs_time(&reply) { self.unix_ms() } else { 0 };
-        if call.is_quick(&reply) {
-            return call.completion(reply, &Environment::new(now_ms, random()));
-        }
         // Boxed, so that the futures of other operations stay small.
         let completion =
             Box::pin(self.on_worker(call.workload(), now_ms, move |it| call.completion(reply, it)));
         completion.await.unwrap_or_else(Completion::Rejected)
+    }
+
+    /// Like [`complete_redis`](Self::complete_redis), but returns the reply unchanged if that would have to wait.
+    #[doc(hidden)]
+    pub fn try_complete_redis(
+        &self,
+        call: &RedisCall,
+        reply: Box<NodeReply>,
+    ) -> Result<Completion, Box<NodeReply>> {
+        match call.retry_as_read(&reply) {
+            Some(_) => Err(reply),
+            None => self.complete_if_quick(call, reply),
+        }
+    }
+
+    fn complete_if_quick(
+        &self,
+        call: &RedisCall,
+        reply: Box<NodeReply>,
+    ) -> Result<Completion, Box<NodeReply>> {
+        if !call.is_quick(&reply) {
+            return Err(reply);
+        }
+        let now_ms = if call.needs_time(&reply) { self.unix_ms() } else { 0 };
+        // The commands of other operations have run already.
+        let seed = if matches!(*reply, NodeReply::Read(_)) { random() } else { 0 };
+        Ok(call.completion(reply, &Environment::new(now_ms, seed)))
     }
 
     /// Runs an `EVAL` that has no key.

@@ -1,9 +1,12 @@
 //! The results of one command's operations, until the command has its reply.
 
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
-use super::Part;
-use crate::{Command, Completion, Operation, Plan, Reply, error, plan::MAX_TOTAL_REPLY_BYTES};
+use super::{Part, reads::PlainRead};
+use crate::{
+    Command, Completion, Operation, Plan, Reply, error,
+    plan::{MAX_TOTAL_REPLY_BYTES, Replies},
+};
 
 const TOO_LARGE: Reply = error::fixed("ERR the reply exceeds 64 MiB; read fewer keys at once");
 
@@ -12,9 +15,9 @@ const LARGE_REPLY_BYTES: usize = 56 << 10;
 
 #[derive(Debug)]
 pub(super) struct Progress {
-    plan: Plan,
+    form: Form,
     /// The replies of each operation; `None` if they are too large, or cannot be delivered.
-    replies: Option<SmallVec<[Vec<Reply>; 1]>>,
+    replies: Option<SmallVec<[Replies; 1]>>,
     /// The operations whose large replies may still refer to the node's copy of their value.
     attached: Vec<usize>,
     command_bytes: usize,
@@ -24,27 +27,53 @@ pub(super) struct Progress {
     pub(super) remaining: usize,
     pub(super) remaining_writes: usize,
     /// The reply that replaces those of the operations.
-    failure: Option<Reply>,
+    failure: Option<Box<Reply>>,
     pub(super) may_have_written: bool,
     may_publish: bool,
+}
+
+/// How the replies of the operations are combined.
+#[derive(Debug)]
+enum Form {
+    Plan(Plan),
+    /// Each key counts as one operation.
+    Read(PlainRead),
 }
 
 impl Progress {
     /// `operations` are those that were taken out of `plan`.
     pub(super) fn new(plan: Plan, operations: &[Operation]) -> Self {
         let operation_bytes: usize = operations.iter().map(Operation::size_bytes).sum();
+        let command_bytes = plan.keyless_bytes() + operation_bytes;
+        let may_publish = plan.publishes() || operations.iter().any(Operation::has_script);
+        let mut progress = Self::with_form(Form::Plan(plan), operations.len(), command_bytes);
+        progress.remaining_writes = operations.iter().filter(|it| !it.is_read_only()).count();
+        progress.may_publish = may_publish;
+        progress
+    }
+
+    pub(super) fn of_read(kind: PlainRead, keys: usize, command_bytes: usize) -> Self {
+        Self::with_form(Form::Read(kind), keys, command_bytes)
+    }
+
+    #[inline]
+    fn with_form(form: Form, operations: usize, command_bytes: usize) -> Self {
+        let replies = match operations {
+            1 => SmallVec::from_buf([Replies::new()]),
+            _ => (0..operations).map(|_| Replies::new()).collect(),
+        };
         Self {
-            replies: Some(smallvec![Vec::new(); operations.len()]),
-            command_bytes: plan.keyless_bytes() + operation_bytes,
+            form,
+            replies: Some(replies),
+            command_bytes,
             attached: Vec::new(),
             reply_bytes: 0,
             reply_memory_bytes: 0,
-            remaining: operations.len(),
-            remaining_writes: operations.iter().filter(|it| !it.is_read_only()).count(),
+            remaining: operations,
+            remaining_writes: 0,
             failure: None,
             may_have_written: false,
-            may_publish: plan.publishes() || operations.iter().any(Operation::has_script),
-            plan,
+            may_publish: false,
         }
     }
 
@@ -53,13 +82,13 @@ impl Progress {
     }
 
     /// Whether an operation still has to run. Writes run even without a reply, so that a transaction is not left half done.
-    pub(super) fn needs(&self, operation: &Operation) -> bool {
-        self.failure.is_none() && (self.replies.is_some() || !operation.is_read_only())
+    pub(super) fn needs(&self, is_write: bool) -> bool {
+        self.failure.is_none() && (self.replies.is_some() || is_write)
     }
 
     /// Whether the command has failed with an error after which clients retry.
     pub(super) fn is_retryable(&self) -> bool {
-        !self.may_have_written && self.failure.as_ref().is_some_and(Reply::is_retryable)
+        !self.may_have_written && self.failure.as_deref().is_some_and(Reply::is_retryable)
     }
 
     /// Discards the replies, unless they may carry messages to publish.
@@ -94,7 +123,7 @@ impl Progress {
         let failure = match completion {
             Completion::Applied(replies) => {
                 self.may_have_written |= is_write;
-                return self.keep(part.index, replies);
+                return self.keep(part.index, Replies::from_vec(replies));
             }
             Completion::WatchFailed => Reply::NullArray,
             Completion::Aborted(reply) | Completion::Rejected(reply) => reply,
@@ -105,18 +134,33 @@ impl Progress {
                 Reply::indeterminate(cause)
             }
         };
-        self.failure.get_or_insert(failure);
+        self.failure.get_or_insert(Box::new(failure));
+    }
+
+    /// Records the end of the read of one key.
+    pub(super) fn finish_read(&mut self, index: usize, reply: Result<Reply, Reply>) {
+        self.remaining -= 1;
+        match reply {
+            Ok(reply) => self.keep(index, Replies::from_buf([reply])),
+            Err(failure) => _ = self.failure.get_or_insert(Box::new(failure)),
+        }
     }
 
     pub(super) fn reply(self, execute: impl FnMut(&Command) -> Reply) -> Reply {
         let failure = match (self.failure, self.replies) {
-            (None, Some(replies)) => return self.plan.reply(replies, execute),
-            (failure, _) => failure.unwrap_or(TOO_LARGE),
+            (None, Some(mut replies)) => {
+                return match self.form {
+                    Form::Plan(plan) => plan.assemble(replies, execute),
+                    Form::Read(kind) => kind
+                        .combine(replies.iter_mut().map(|it| it.pop().expect("one reply per key"))),
+                };
+            }
+            (failure, _) => failure.map_or(TOO_LARGE, |it| *it),
         };
         if self.may_have_written { failure.after_partial_write() } else { failure }
     }
 
-    fn keep(&mut self, index: usize, replies: Vec<Reply>) {
+    fn keep(&mut self, index: usize, replies: Replies) {
         let Some(kept) = &mut self.replies else { return };
         let bytes: usize = replies.iter().map(Reply::size_bytes).sum();
         self.reply_bytes += bytes;

@@ -9,6 +9,7 @@ mod differential;
 mod frame;
 mod operations;
 mod pipelines;
+mod plain_reads;
 mod plans;
 mod scripts;
 mod sessions;

@@ -5,13 +5,15 @@
 //! before it closes, because one sync or packet costs as much as several requests. There is no
 //! timer, so a lone request is not delayed.
 
-use std::{mem, sync::Arc};
+use std::{mem, sync::Arc, time::Duration};
 
-use quorate_node::{Command, Input, Now, Reply, Scope};
+use quorate_node::{
+    Command, Input, Now, ReadCommand, RequestOptions, Scope, internal::MAX_BATCHED_READS,
+};
 use quorate_record::Key;
-use tokio::sync::oneshot;
 
 use super::{Driver, State};
+use crate::{Stopped, mailbox::ReplyTo};
 
 /// The maximum number of commands that are started while holding the node's lock once. They share
 /// one reading of the clock.
@@ -23,12 +25,41 @@ const ENOUGH: usize = 64;
 /// The maximum number of times that a batch lets tokio poll the sockets.
 const MAX_POLLS: usize = 4;
 
+/// The number of recent groups that a read is compared with. Most clients use the same options.
+const OPEN_GROUPS: usize = 4;
+
 #[derive(Default)]
 pub(super) struct Batch {
     is_corked: bool,
     /// The number of commands and writes; 0 while no batch is open.
     size: usize,
     arrived: Vec<Arrived>,
+    reads: Vec<ReadGroup>,
+}
+
+/// Reads with the same options, which the node gets as one input (decision 57).
+pub(super) struct ReadGroup {
+    pub(super) reads: Vec<(u64, Key)>,
+    pub(super) options: Box<RequestOptions>,
+}
+
+impl Batch {
+    /// The list to which a read with these options is added.
+    fn reads_with(&mut self, options: &RequestOptions) -> &mut Vec<(u64, Key)> {
+        // No two requests have been queued for exactly the same time.
+        let mut options = *options;
+        options.elapsed =
+            Duration::new(options.elapsed.as_secs(), options.elapsed.subsec_millis() * 1_000_000);
+        let has_room =
+            |it: &ReadGroup| it.reads.len() < MAX_BATCHED_READS && *it.options == options;
+        let age = self.reads.iter().rev().take(OPEN_GROUPS).position(has_room);
+        if age.is_none() {
+            self.reads
+                .push(ReadGroup { reads: Vec::with_capacity(16), options: Box::new(options) });
+        }
+        let index = self.reads.len() - 1 - age.unwrap_or(0);
+        &mut self.reads[index].reads
+    }
 }
 
 /// A command that the node has not received yet.
@@ -47,17 +78,46 @@ impl Arrived {
 }
 
 impl Driver {
-    /// Adds a command to the batch. Returns its id, and the receiver of its reply.
-    pub(crate) fn submit(&self, command: Box<Command>) -> (u64, oneshot::Receiver<Box<Reply>>) {
-        let (sender, receiver) = oneshot::channel();
+    /// Adds a command to the batch, and returns its id.
+    pub(crate) fn submit(&self, command: Box<Command>, reply_to: ReplyTo) -> u64 {
         let state = &mut *self.lock();
         let request = state.fresh_id();
-        if !state.is_shut_down {
-            state.replies.insert(request, sender);
-            state.batch.arrived.push(Arrived { request, command });
-            self.add_to(&mut state.batch);
+        if state.is_shut_down {
+            reply_to.send(Err(Stopped));
+            return request;
         }
-        (request, receiver)
+        state.replies.insert(request, reply_to);
+        match *command {
+            Command::Read(ReadCommand { key, siblings: false, ref options, .. }) => {
+                state.batch.reads_with(options).push((request, key));
+            }
+            _ => state.batch.arrived.push(Arrived { request, command }),
+        }
+        self.add_to(&mut state.batch, 1);
+        request
+    }
+
+    /// Like [`submit`](Self::submit), for several reads.
+    pub(crate) fn submit_reads(
+        &self,
+        reads: impl Iterator<Item = (ReplyTo, Key)>,
+        options: &RequestOptions,
+    ) {
+        let State { batch, replies, last_id, is_shut_down, .. } = &mut *self.lock();
+        if *is_shut_down {
+            return reads.for_each(|(reply_to, _)| reply_to.send(Err(Stopped)));
+        }
+        let (mut reads, mut count) = (reads.peekable(), 0);
+        while reads.peek().is_some() {
+            let group = batch.reads_with(options);
+            for (reply_to, key) in reads.by_ref().take(MAX_BATCHED_READS - group.len()) {
+                *last_id += 1;
+                replies.insert(*last_id, reply_to);
+                group.push((*last_id, key));
+                count += 1;
+            }
+        }
+        self.add_to(batch, count);
     }
 
     /// Adds a write to the batch: the store holds it back until the batch is closed.
@@ -65,27 +125,32 @@ impl Driver {
         if !mem::replace(&mut state.batch.is_corked, true) {
             self.data_dir.store().cork();
         }
-        self.add_to(&mut state.batch);
+        self.add_to(&mut state.batch, 1);
     }
 
-    fn add_to(&self, batch: &mut Batch) {
-        batch.size += 1;
-        if batch.size == 1 {
+    fn add_to(&self, batch: &mut Batch, count: usize) {
+        batch.size += count;
+        if batch.size == count {
             self.batch_opened.notify_one();
         }
     }
 
     pub(super) async fn close_batches(self: Arc<Self>) {
-        let mut arrived = Vec::new();
+        let (mut arrived, mut reads) = (Vec::new(), Vec::new());
         loop {
             self.batch_opened.notified().await;
             while_growing(|| self.lock().batch.size).await;
-            mem::swap(&mut arrived, &mut self.lock().batch.arrived);
+            {
+                let batch = &mut self.lock().batch;
+                mem::swap(&mut arrived, &mut batch.arrived);
+                mem::swap(&mut reads, &mut batch.reads);
+            }
             self.begin_all(&mut arrived);
+            reads.drain(..).for_each(|group| self.begin_reads(group));
             let is_corked = {
                 let batch = &mut self.lock().batch;
                 // Commands that other threads added in the meantime start the next batch.
-                batch.size = batch.arrived.len();
+                batch.size = batch.arrived.len() + batch.reads.len();
                 if batch.size > 0 {
                     self.batch_opened.notify_one();
                 }
@@ -111,6 +176,16 @@ impl Driver {
                 }
             });
         }
+    }
+
+    fn begin_reads(&self, mut group: ReadGroup) {
+        self.update(|state, now| {
+            self.separate_large_reads(state, &mut group, now);
+            self.handle(state, Input::Reads { reads: group.reads, options: group.options }, now);
+            if state.node.is_busy() {
+                self.busy.notify_one();
+            }
+        });
     }
 
     /// Passes a command to the node.

@@ -10,15 +10,19 @@ use std::{
 };
 
 use quorate_node::{
-    Command, Now, PeerResponse, Reader, Refusal, Scope, StoreOp, StoreResult, UpdateCommand,
+    Command, Now, PeerResponse, ReadCommand, Reader, Refusal, Scope, StoreOp, StoreResult,
+    UpdateCommand,
 };
 use quorate_record::Key;
 
 use super::{
     Driver, State,
-    batch::Arrived,
+    batch::{Arrived, ReadGroup},
     memory::{Reservation, SMALL_VALUE_BYTES, ValueMemory, large_value},
 };
+use crate::mailbox::ReplyTo;
+
+const _: () = assert!(quorate_node::internal::MAX_BATCHED_RECORD_BYTES <= SMALL_VALUE_BYTES);
 
 /// The maximum number of reads that wait for memory, including those whose clients have disconnected.
 const MAX_WAITING: usize = 4_096;
@@ -30,7 +34,7 @@ const ROUND_BYTES: usize = 4 << 20;
 /// The reads of large values that have not reached the store yet.
 #[derive(Default)]
 pub(super) struct LargeReads {
-    /// Whether to look up record sizes before reads. Set once the store has returned a large value,
+    /// Whether to look up record sizes before reads. Set once the store has had a large value,
     /// so that nodes without large values pay nothing.
     is_active: bool,
     /// Bytes of the reads that have started since the driver last let other tasks run.
@@ -181,13 +185,35 @@ impl Driver {
         }
     }
 
+    /// Takes the reads of large values out of a group, and [starts or defers](Self::begin_or_defer) them one by one.
+    pub(super) fn separate_large_reads(&self, state: &mut State, group: &mut ReadGroup, now: Now) {
+        // The first large value that the store returns would come too late for the other reads of its group.
+        if !state.large_reads.is_active && group.reads.len() > 1 {
+            let bytes = self.data_dir.store().largest_record_bytes();
+            state.large_reads.is_active = bytes > SMALL_VALUE_BYTES as u64;
+        }
+        if !state.large_reads.is_active {
+            return;
+        }
+        group.reads.retain(|&(request, ref key)| {
+            let is_small = self.large_record_bytes(state, key).is_none();
+            if !is_small {
+                let mut read = ReadCommand::new(key.clone());
+                read.options = *group.options;
+                let command = Box::new(Command::Read(read));
+                self.begin_or_defer(state, Arrived { request, command }, now);
+            }
+            is_small
+        });
+    }
+
     /// Starts waiting reads when memory is released, and rejects them at their deadlines.
     pub(super) async fn resume_large_reads(self: Arc<Self>) {
         loop {
             let (is_round_over, deadline) = self.update(|state, now| {
                 let State { large_reads, replies, .. } = state;
                 large_reads.begin_round();
-                let is_abandoned = |request| replies.get(&request).is_none_or(|it| it.is_closed());
+                let is_abandoned = |request| replies.get(&request).is_none_or(ReplyTo::is_closed);
                 for request in large_reads.expire(now.instant, is_abandoned) {
                     self.take_turn(state, Turn::Reject { request }, now);
                 }
@@ -282,8 +308,6 @@ impl Driver {
 
 #[cfg(test)]
 mod tests {
-    use quorate_node::ReadCommand;
-
     use super::*;
     use crate::clock::now;
 

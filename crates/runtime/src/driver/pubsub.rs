@@ -4,10 +4,10 @@ use std::task::{Context, Poll};
 
 use quorate_node::{Command, internal::Delivery};
 use quorate_redis::internal::PubSubCommand;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 
 use super::State;
-use crate::{Handle, PendingReply};
+use crate::{Handle, PendingReply, mailbox::ReplyTo};
 
 /// A client of pub/sub. Dropping it ends its subscriptions.
 #[doc(hidden)]
@@ -35,11 +35,10 @@ impl PubSubClient {
     /// Commands take effect in the order of the calls. The caller checks the client's rights.
     pub fn execute(&mut self, command: PubSubCommand) -> PendingReply {
         self.has_subscribed |= command.changes_subscriptions();
-        self.handle
-            .0
-            .submit(Box::new(Command::PubSub { subscriber: self.id, token: self.token, command }))
-            .1
-            .into()
+        let (sender, receiver) = oneshot::channel();
+        let command = Command::PubSub { subscriber: self.id, token: self.token, command };
+        self.handle.0.submit(Box::new(command), ReplyTo::Channel(sender));
+        receiver.into()
     }
 
     /// The queue has no limit, so the caller must keep polling, and limit its own backlog.

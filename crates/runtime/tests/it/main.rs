@@ -2,7 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a test that fails panics")]
 
-use std::{path::Path, time::Duration};
+use std::{future::poll_fn, path::Path, time::Duration};
 
 use quorate_layout::{Layout, LayoutNode};
 use quorate_local::{LocalOptions, StartConfig};
@@ -12,7 +12,8 @@ use quorate_node::{
 use quorate_record::{Key, NodeId};
 use quorate_ring::RingNode;
 use quorate_runtime::{
-    Handle, PendingReply, Principal, Runtime, RuntimeConfig, RuntimeError, Stopped, this_process,
+    Handle, PendingReply, Principal, Runtime, RuntimeConfig, RuntimeError, Stopped,
+    internal::Mailbox, this_process,
 };
 
 fn start(dir: &Path) -> Result<Runtime, RuntimeError> {
@@ -72,6 +73,40 @@ async fn a_long_poll_ends_when_it_is_dropped_or_the_node_stops() {
 
     runtime.stop().await.unwrap();
     assert_eq!(handle.execute(&Principal::client(), write()).await, Err(Stopped));
+}
+
+#[tokio::test]
+async fn a_mailbox_gets_one_reply_for_each_tag_also_when_the_node_stops() {
+    let dir = tempfile::tempdir().unwrap();
+    let runtime = start(dir.path()).unwrap();
+    let mailbox = Mailbox::new(runtime.handle().clone(), Principal::client());
+    let receive = async |count| {
+        let (mut all, mut replies) = (Vec::new(), Vec::new());
+        while all.len() < count {
+            poll_fn(|cx| mailbox.poll_replies(cx, &mut replies)).await;
+            all.append(&mut replies);
+        }
+        all.sort_by_key(|(tag, _)| *tag);
+        all
+    };
+    mailbox.execute(0, Box::new(write()));
+    mailbox.execute(1, Box::new(Command::CompareReplicas));
+    let replies = receive(2).await;
+    assert!(matches!(replies[0].1.as_deref(), Ok(Reply::Written(_))));
+    assert_eq!(replies[1], (1, Ok(Box::new(Rejection::Forbidden.into()))));
+
+    // More reads than fit in one batch.
+    let key = |tag| Key::new(if tag % 3 == 0 { "cat" } else { "dog" }).unwrap();
+    mailbox.read_all((0..600).map(|tag| (tag, key(tag))), &read().options);
+    for (expected, (tag, reply)) in receive(600).await.into_iter().enumerate() {
+        let Ok(Reply::Read(read)) = reply.as_deref() else { panic!("{reply:?}") };
+        assert_eq!((tag, read.receipt.found.is_some()), (expected, tag % 3 == 0));
+    }
+
+    mailbox.read_all([(0, key(0))].into_iter(), &read().options);
+    drop(runtime);
+    mailbox.execute(1, Box::new(write()));
+    assert_eq!(receive(2).await, [(0, Err(Stopped)), (1, Err(Stopped))]);
 }
 
 #[test]

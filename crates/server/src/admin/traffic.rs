@@ -57,6 +57,14 @@ pub(crate) struct Request<'a> {
     pub(crate) took: Duration,
 }
 
+/// Why a request is kept.
+#[derive(Clone, Copy)]
+struct Reasons {
+    is_sample: bool,
+    is_slow: bool,
+    is_large: bool,
+}
+
 #[derive(Default)]
 struct State {
     samples: Vec<(Option<Key>, TopEntry)>,
@@ -82,20 +90,29 @@ impl Default for Traffic {
 }
 
 impl Traffic {
+    #[inline]
     pub(crate) fn record(&self, request: &Request<'_>, client: impl FnOnce() -> TopClient) {
-        let (mask, took_us) = (
-            self.sampling_mask.load(Relaxed),
-            request.took.as_micros().try_into().unwrap_or(u64::MAX),
-        );
-        let slowest_us = &self.slowest_us[request.command_number];
-        let is_sample = scrambled(self.requests.fetch_add(1, Relaxed)) & mask == 0;
-        let (is_slow, is_large) = (
-            took_us > slowest_us.load(Relaxed),
-            request.bytes as u64 > self.large_bytes.load(Relaxed),
-        );
-        if !(is_sample || is_slow || is_large) {
-            return;
+        let mask = self.sampling_mask.load(Relaxed);
+        let reasons = Reasons {
+            is_sample: scrambled(self.requests.fetch_add(1, Relaxed)) & mask == 0,
+            is_slow: u64::try_from(request.took.as_micros()).unwrap_or(u64::MAX)
+                > self.slowest_us[request.command_number].load(Relaxed),
+            is_large: request.bytes as u64 > self.large_bytes.load(Relaxed),
+        };
+        if reasons.is_sample || reasons.is_slow || reasons.is_large {
+            self.keep_request(request, reasons, mask, client);
         }
+    }
+
+    /// How often this runs depends on the request rate, so `scripts/check/instructions.py` excludes it by its name.
+    #[inline(never)]
+    fn keep_request(
+        &self,
+        request: &Request<'_>,
+        Reasons { is_sample, is_slow, is_large }: Reasons,
+        mask: u64,
+        client: impl FnOnce() -> TopClient,
+    ) {
         let state = &mut *self.state();
         let is_large = is_large && request.key.is_some_and(|key| !state.large.contains_key(key));
         if !(is_sample || is_slow || is_large) {
@@ -106,7 +123,8 @@ impl Traffic {
         // A copy, so that the buffer of the request is freed.
         let key = request.key.and_then(|key| Key::new(key.as_bytes().to_vec()).ok());
         if is_slow {
-            slowest_us.store(took_us, Relaxed);
+            let took_us = u64::try_from(request.took.as_micros()).unwrap_or(u64::MAX);
+            self.slowest_us[request.command_number].store(took_us, Relaxed);
             state.slowest.insert(request.command_number, with(took_us));
         }
         if let Some(key) = key.clone().filter(|_| is_large) {

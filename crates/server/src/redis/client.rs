@@ -96,12 +96,12 @@ impl Host for Client<'_> {
     }
 
     fn is_authenticated(&self) -> bool {
-        self.principal != Principal::nobody()
+        !self.principal.is_nobody()
     }
 
     fn authenticate(&mut self, password: Option<&Bytes>) -> bool {
         let principal = self.access.client(password.map(|it| &it[..]));
-        let is_accepted = password.is_none() || principal != Principal::nobody();
+        let is_accepted = password.is_none() || !principal.is_nobody();
         if is_accepted {
             let password = password.filter(|_| self.requires_password());
             (self.principal, self.password) = (principal, password.cloned());

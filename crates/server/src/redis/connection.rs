@@ -5,23 +5,20 @@
 
 mod accounting;
 mod monitoring;
+mod operations;
 mod replies;
 
 use std::{
-    cell::LazyCell,
+    cell::OnceCell,
     future::poll_fn,
-    io,
-    pin::{Pin, pin},
+    io, mem,
+    pin::Pin,
     sync::Arc,
     task::{Context, Poll, ready},
     time::Duration,
 };
 
-use futures_util::{
-    FutureExt,
-    future::{BoxFuture, Fuse, FusedFuture},
-    stream::{FuturesUnordered, StreamExt},
-};
+use futures_util::{FutureExt, future::BoxFuture};
 use quorate_redis::{
     Action, Command, Host, KeyspaceCommand, Pipeline, Reply, RequestLimits, Session, Watch,
 };
@@ -32,6 +29,7 @@ use tokio::{
     time::{Instant, Sleep, sleep, sleep_until},
 };
 
+use self::operations::Operations;
 use super::{
     Service,
     client::Client,
@@ -44,7 +42,6 @@ use super::{
     scripts::Resolved,
     statistics::Call,
     stop::StopSignal,
-    store::Executed,
 };
 
 /// The size of unsent and waiting replies at which no further command is started.
@@ -85,6 +82,7 @@ struct Connection<'a> {
     /// A command that all later ones wait for.
     exclusive: Option<(Call, BoxFuture<'a, Finished>)>,
     pipeline: Pipeline<Call>,
+    operations: Operations<'a>,
     /// `None` until the client uses pub/sub.
     pubsub: Option<Box<PubSub>>,
     output: Output,
@@ -116,7 +114,8 @@ enum Finished {
 }
 
 enum Event {
-    Completed(Executed),
+    /// The node has replied to operations of the pipeline.
+    Completed,
     Finished(Finished),
     /// The node has sent a message or a reply of pub/sub.
     PubSub,
@@ -151,6 +150,7 @@ pub(super) async fn serve(
         exclusive: None,
         pubsub: None,
         pipeline: Pipeline::new(service.orders_pipelines),
+        operations: Operations::new(&service.store),
         output: Output::default(),
         memory: Holding::default(),
         values_checked: None,
@@ -175,19 +175,15 @@ impl<'a> Connection<'a> {
         socket: &mut (impl AsyncRead + AsyncWrite + Unpin),
         mut stop: StopSignal,
     ) {
-        // Most clients have one operation at a time, which then needs no allocation.
-        let (mut first, mut others) = (pin!(Fuse::terminated()), FuturesUnordered::new());
-        let store = &self.service.store;
+        // One reading of the clock serves everything that follows from an event.
+        let mut clock = OnceCell::new();
         loop {
-            self.advance(socket);
+            let time = mem::take(&mut clock);
+            let now = || *time.get_or_init(Instant::now);
+            self.advance(socket, now);
             self.account();
-            while self.may_start()
-                && let Some(batch) = self.pipeline.next_batch()
-            {
-                match first.is_terminated() {
-                    true => first.set(store.execute(batch).fuse()),
-                    false => others.push(store.execute(batch)),
-                }
+            if self.may_start() {
+                self.start_operations(now);
             }
             if self.may_start() && self.pipeline.has_reply() {
                 continue;
@@ -201,23 +197,14 @@ impl<'a> Connection<'a> {
             self.anonymous_since = (!self.client.is_authenticated())
                 .then(|| self.anonymous_since.unwrap_or_else(Instant::now));
             // All replies that are ready are collected before writing, so that they share a system call.
-            let event = poll_fn(|cx| {
-                let mut completed = first.as_mut().poll(cx).map(Some);
-                if completed.is_pending() && !others.is_empty() {
-                    completed = others.poll_next_unpin(cx);
-                }
-                match completed {
-                    Poll::Ready(Some(it)) => Poll::Ready(Event::Completed(it)),
-                    _ => self.poll_event(socket, &mut stop, cx),
-                }
+            let event = poll_fn(|cx| match self.operations.poll(cx) {
+                Poll::Ready(()) => Poll::Ready(Event::Completed),
+                Poll::Pending => self.poll_event(socket, &mut stop, cx),
             });
             match event.await {
-                Event::Completed(executed) => {
-                    if let Some(request) = executed.request() {
-                        self.client.record(&request);
-                    }
+                Event::Completed => {
                     self.stalled_since = None;
-                    self.pipeline.complete(executed.batch, executed.completion);
+                    self.complete_operations(*clock.get_or_init(Instant::now));
                 }
                 Event::Finished(finished) => self.finish(finished),
                 Event::Read if self.is_replying => {
@@ -325,11 +312,10 @@ impl<'a> Connection<'a> {
     }
 
     /// Encodes the replies that are ready, and handles the requests that may start, until neither is left.
-    fn advance(&mut self, socket: &mut (impl AsyncRead + Unpin)) {
+    fn advance(&mut self, socket: &mut (impl AsyncRead + Unpin), now: impl Fn() -> Instant) {
         if self.held.is_some() || !self.input.is_empty() {
             self.client.refresh();
         }
-        let now = LazyCell::new(Instant::now);
         loop {
             let may_write = self.has_unplanned_commands() && !self.is_rest_read_only(socket);
             self.pipeline.set_more_input(may_write);
@@ -337,7 +323,7 @@ impl<'a> Connection<'a> {
                 && let Some((reply, protocol, call)) =
                     self.pipeline.pop_reply(|it| self.session.execute_local(it, &mut self.client))
             {
-                self.reply(reply, protocol, call, *now);
+                self.reply(reply, protocol, call, now());
             }
             self.advance_pubsub();
             let is_blocked = self.exclusive.is_some()
@@ -350,13 +336,17 @@ impl<'a> Connection<'a> {
             };
             let call = Call {
                 spec: command.as_ref().ok().map(Command::spec),
-                began: *now,
+                began: now(),
                 has_operations: false,
             };
             let command = match command {
                 Ok(info) if info.spec().name() == "info" && self.client.allows(b"", false) => {
                     self.count_keys(info, call);
                     continue;
+                }
+                Ok(command) if !self.client.lacks_slot() => {
+                    let Some(other) = self.try_plain_read(command, call) else { continue };
+                    Ok(other)
                 }
                 command => command,
             };
@@ -371,6 +361,16 @@ impl<'a> Connection<'a> {
             }
             self.act(action, call);
         }
+    }
+
+    /// Returns the command unless it is a read that needs no plan.
+    fn try_plain_read(&mut self, command: Command, call: Call) -> Option<Command> {
+        let Some(read) = self.session.plain_read(&command, &self.client) else {
+            return Some(command);
+        };
+        let call = Call { has_operations: true, ..call };
+        self.pipeline.push_read(read, command, self.session.protocol(), call);
+        None
     }
 
     /// Holds an `INFO` back until its counts of keys are current.

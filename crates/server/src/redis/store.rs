@@ -1,6 +1,6 @@
 //! The node's commands, with their failures as Redis errors.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_node::{
@@ -8,80 +8,23 @@ use quorate_node::{
     Reply as NodeReply, RequestOptions, WriteCommand,
 };
 use quorate_record::{Key, RESERVED_PREFIX};
-use quorate_redis::{Batch, Completion, Family, Reply, Watch};
+use quorate_redis::{Reply, Watch};
 use quorate_runtime::{Handle, Principal, Stopped, now};
-use tokio::time::Instant;
 
-use crate::admin::{
-    Operation, Outcome, RequestTimes,
-    traffic::{Request, value_bytes},
-};
+use crate::admin::RequestTimes;
 
 /// Executes commands with full rights, after the session has checked the client's.
 #[derive(Clone)]
 pub(super) struct Store {
     pub(super) handle: Handle,
-    times: Arc<RequestTimes>,
-    max_value_bytes: usize,
-}
-
-pub(super) struct Executed {
-    pub(super) batch: Batch,
-    pub(super) completion: Completion,
-    took: Duration,
-    value_bytes: usize,
-}
-
-impl Executed {
-    /// Describes the operation by its script, or else by its first command.
-    pub(super) fn request(&self) -> Option<Request<'_>> {
-        let commands = self.batch.operation.commands();
-        let spec = commands
-            .iter()
-            .find(|it| it.spec().family() == Family::Script)
-            .or(commands.first())?
-            .spec();
-        Some(Request {
-            command_number: spec.index(),
-            command: spec.name(),
-            key: Some(&self.batch.key),
-            count: commands.len(),
-            bytes: self.value_bytes,
-            took: self.took,
-        })
-    }
+    pub(super) times: Arc<RequestTimes>,
+    pub(super) max_value_bytes: usize,
 }
 
 impl Store {
     pub(super) fn new(handle: Handle, times: Arc<RequestTimes>) -> Self {
         let max_value_bytes = handle.inspect(|node| node.rules().settings().max_value_bytes);
         Self { handle, times, max_value_bytes }
-    }
-
-    /// Starts an operation at once, and returns a future for its completion.
-    pub(super) fn execute(&self, batch: Batch) -> impl Future<Output = Executed> {
-        let call = RedisCall::new(batch.key.clone(), batch.operation.clone());
-        let command = Box::new(call.command(options(Consistency::Atomic), self.max_value_bytes));
-        let kind = match *command {
-            Command::Read(_) => Operation::Get,
-            Command::Write(_) => Operation::Put,
-            _ => Operation::Update,
-        };
-        let began = Instant::now();
-        let mut pending = self.handle.execute(&Principal::client(), command);
-        async move {
-            let reply = pending.boxed().await;
-            let args = batch.operation.commands().iter().flat_map(|it| it.args().iter().skip(2));
-            let value_bytes =
-                reply.as_ref().map_or(0, |it| value_bytes(it, args.map(Bytes::len).sum()));
-            let completion = match reply {
-                Ok(reply) => self.handle.complete_redis(call, reply).await,
-                Err(Stopped) => Completion::Unknown(Stopped.to_string()),
-            };
-            let took = began.elapsed();
-            self.times.of(kind, outcome_of(&completion)).add(took);
-            Executed { batch, completion, took, value_bytes }
-        }
     }
 
     pub(super) async fn watch(&self, key: Key) -> Result<Watch, Reply> {
@@ -146,15 +89,6 @@ impl Store {
     }
 }
 
-fn outcome_of(completion: &Completion) -> Outcome {
-    match completion {
-        Completion::Applied(_) | Completion::WatchFailed => Outcome::Answered,
-        Completion::Aborted(_) => Outcome::Refused,
-        Completion::Rejected(error) if error.has_code("ERR") => Outcome::Refused,
-        Completion::Rejected(_) | Completion::Unknown(_) => Outcome::Failed,
-    }
-}
-
 /// The prefix of the keys of one of the listener's own tables.
 pub(super) fn table_prefix(table: &str) -> Bytes {
     [RESERVED_PREFIX, table.as_bytes(), b"/"].concat().into()
@@ -164,7 +98,7 @@ pub(super) fn table_key(table: &str, name: &str) -> Key {
     Key::new([&table_prefix(table)[..], name.as_bytes()].concat()).expect("the names are short")
 }
 
-fn options(consistency: Consistency) -> RequestOptions {
+pub(super) fn options(consistency: Consistency) -> RequestOptions {
     let mut options = RequestOptions::default();
     (options.consistency, options.needs_ready_cluster) = (Some(consistency), true);
     options

@@ -1,0 +1,225 @@
+//! Runs the reads and operations of a connection's pipeline on the node.
+
+use std::{
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures_util::{
+    FutureExt,
+    future::BoxFuture,
+    stream::{FuturesUnordered, StreamExt},
+};
+use quorate_node::{Command, Consistency, RedisCall, Reply as NodeReply};
+use quorate_record::Key;
+use quorate_redis::{Batch, Completion, Family, Reply, Value, internal::KeyRead};
+use quorate_runtime::{
+    Principal, Stopped,
+    internal::{Mailbox, TaggedReply},
+};
+use tokio::time::Instant;
+
+use super::Connection;
+use crate::{
+    admin::{
+        Operation, Outcome,
+        traffic::{Request, value_bytes},
+    },
+    redis::store::{Store, options},
+};
+
+/// The work that a connection has started.
+pub(super) struct Operations<'a> {
+    mailbox: Mailbox,
+    /// The commands that wait for the node, by their tags in the mailbox.
+    started: Vec<Option<(Started, Instant)>>,
+    free_tags: Vec<usize>,
+    /// The reads that are being collected, and the replies that are being handled. The buffers are kept for reuse.
+    reads: Vec<(usize, Key)>,
+    replies: Vec<TaggedReply>,
+    /// The operations whose replies are converted on a worker thread, or need another read.
+    converting: FuturesUnordered<BoxFuture<'a, (Executed, Completion)>>,
+    converted: Option<(Executed, Completion)>,
+}
+
+enum Started {
+    Read(KeyRead),
+    Batch(Batch, RedisCall, Operation),
+}
+
+/// An operation that the node has replied to.
+struct Executed {
+    batch: Batch,
+    kind: Operation,
+    began: Instant,
+    value_bytes: usize,
+}
+
+impl Operations<'_> {
+    /// The commands have full rights, because the session has checked the client's.
+    pub(super) fn new(store: &Store) -> Self {
+        Self {
+            mailbox: Mailbox::new(store.handle.clone(), Principal::client()),
+            started: Vec::new(),
+            free_tags: Vec::new(),
+            reads: Vec::new(),
+            replies: Vec::new(),
+            converting: FuturesUnordered::new(),
+            converted: None,
+        }
+    }
+
+    /// Completes when [`Connection::complete_operations`] has work.
+    pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        if !self.converting.is_empty()
+            && let Poll::Ready(converted) = self.converting.poll_next_unpin(cx)
+        {
+            self.converted = converted;
+            return Poll::Ready(());
+        }
+        if self.free_tags.len() == self.started.len() {
+            return Poll::Pending;
+        }
+        self.mailbox.poll_replies(cx, &mut self.replies)
+    }
+
+    /// Returns the tag for the command.
+    fn insert(&mut self, started: Started, now: Instant) -> usize {
+        let tag = self.free_tags.pop().unwrap_or_else(|| {
+            self.started.push(None);
+            self.started.len() - 1
+        });
+        self.started[tag] = Some((started, now));
+        tag
+    }
+
+    fn remove(&mut self, tag: usize) -> (Started, Instant) {
+        self.free_tags.push(tag);
+        self.started[tag].take().expect("a command has one reply")
+    }
+}
+
+impl Connection<'_> {
+    /// Starts everything that the pipeline has ready.
+    pub(super) fn start_operations(&mut self, now: impl Fn() -> Instant) {
+        let (operations, options) = (&mut self.operations, options(Consistency::Atomic));
+        loop {
+            if let Some(read) = self.pipeline.next_read() {
+                let key = read.key().clone();
+                let tag = operations.insert(Started::Read(read), now());
+                operations.reads.push((tag, key));
+                continue;
+            }
+            let Some(batch) = self.pipeline.next_batch() else { break };
+            let call = RedisCall::new(batch.key.clone(), batch.operation.clone());
+            let command = Box::new(call.command(options, self.service.store.max_value_bytes));
+            let kind = match *command {
+                Command::Read(_) => Operation::Get,
+                Command::Write(_) => Operation::Put,
+                _ => Operation::Update,
+            };
+            let tag = operations.insert(Started::Batch(batch, call, kind), now());
+            operations.mailbox.execute(tag, command);
+        }
+        if !operations.reads.is_empty() {
+            operations.mailbox.read_all(operations.reads.drain(..), &options);
+        }
+    }
+
+    /// Passes the results that have arrived to the pipeline.
+    pub(super) fn complete_operations(&mut self, now: Instant) {
+        if let Some((executed, completion)) = self.operations.converted.take() {
+            self.complete_batch(executed, completion, now);
+        }
+        let mut replies = std::mem::take(&mut self.operations.replies);
+        // Most reads have begun together, and subtracting instants is slow.
+        let mut last = (now, Duration::ZERO);
+        for (tag, reply) in replies.drain(..) {
+            match self.operations.remove(tag) {
+                (Started::Read(read), began) => {
+                    if began != last.0 {
+                        last = (began, now - began);
+                    }
+                    self.complete_read(read, reply, last.1);
+                }
+                (Started::Batch(batch, call, kind), began) => {
+                    let args =
+                        batch.operation.commands().iter().flat_map(|it| it.args().iter().skip(2));
+                    let value_bytes =
+                        reply.as_ref().map_or(0, |it| value_bytes(it, args.map(Bytes::len).sum()));
+                    self.convert(Executed { batch, kind, began, value_bytes }, call, reply, now);
+                }
+            }
+        }
+        self.operations.replies = replies;
+    }
+
+    fn complete_read(
+        &mut self,
+        read: KeyRead,
+        reply: Result<Box<NodeReply>, Stopped>,
+        took: Duration,
+    ) {
+        let value = match reply {
+            Ok(reply) => RedisCall::value(reply),
+            Err(Stopped) => Err(Reply::error("TRYAGAIN", Stopped)),
+        };
+        let outcome = value.as_ref().map_or_else(outcome_of_rejection, |_| Outcome::Answered);
+        self.service.store.times.of(Operation::Get, outcome).add(took);
+        let bytes = if let Ok(Some(Value { bytes, .. })) = &value { bytes.len() } else { 0 };
+        let (command_number, command) = (read.spec().index(), read.spec().name());
+        let key = Some(read.key());
+        self.client.record(&Request { command_number, command, key, count: 1, bytes, took });
+        self.pipeline.complete_read(read, value);
+    }
+
+    fn convert(
+        &mut self,
+        executed: Executed,
+        call: RedisCall,
+        reply: Result<Box<NodeReply>, Stopped>,
+        now: Instant,
+    ) {
+        let handle = &self.service.store.handle;
+        let completion = match reply.map(|reply| handle.try_complete_redis(&call, reply)) {
+            Ok(Ok(completion)) => completion,
+            Ok(Err(reply)) => {
+                let completion = handle.complete_redis(call, reply);
+                return self
+                    .operations
+                    .converting
+                    .push(completion.map(|it| (executed, it)).boxed());
+            }
+            Err(Stopped) => Completion::Unknown(Stopped.to_string()),
+        };
+        self.complete_batch(executed, completion, now);
+    }
+
+    fn complete_batch(&mut self, executed: Executed, completion: Completion, now: Instant) {
+        let Executed { batch, kind, began, value_bytes: bytes } = executed;
+        let (commands, took) = (batch.operation.commands(), now - began);
+        self.service.store.times.of(kind, outcome_of(&completion)).add(took);
+        // An operation is described by its script, or else by its first command.
+        let script = commands.iter().find(|it| it.spec().family() == Family::Script);
+        if let Some(spec) = script.or(commands.first()).map(|it| it.spec()) {
+            let (command_number, command) = (spec.index(), spec.name());
+            let (key, count) = (Some(&batch.key), commands.len());
+            self.client.record(&Request { command_number, command, key, count, bytes, took });
+        }
+        self.pipeline.complete(batch, completion);
+    }
+}
+
+fn outcome_of(completion: &Completion) -> Outcome {
+    match completion {
+        Completion::Applied(_) | Completion::WatchFailed => Outcome::Answered,
+        Completion::Aborted(_) => Outcome::Refused,
+        Completion::Rejected(error) => outcome_of_rejection(error),
+        Completion::Unknown(_) => Outcome::Failed,
+    }
+}
+
+fn outcome_of_rejection(error: &Reply) -> Outcome {
+    if error.has_code("ERR") { Outcome::Refused } else { Outcome::Failed }
+}
