@@ -146,6 +146,10 @@ api *args:
 seeds:
     found=$(scripts/sim bug-seeds) && echo "$found" | LC_ALL=C sort >crates/sim/bug-seeds.txt
 
+# Compare the instructions per request with their budget (--update: accept them)
+instructions *args:
+    scripts/check/instructions.py "$@"
+
 # Update the table of round trips, syncs and peer bytes per request
 costs:
     table=$(scripts/sim costs) && echo "$table" >crates/sim/costs.txt

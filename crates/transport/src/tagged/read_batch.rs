@@ -149,8 +149,30 @@ mod tests {
             LookupResult::Record(Record::live(version(), "x")),
         ];
         for (message, expected) in [
-            (request(&[Wanted::Record, Wanted::Version, Wanted::Comparison(stamp)]), "REQ"),
-            (response(results), "RESP"),
+            (
+                request(&[Wanted::Record, Wanted::Version, Wanted::Comparison(stamp)]),
+                concat!(
+                    "7d070000000000000000000000000000001800",
+                    "0300",
+                    "01006b00",
+                    "01006b01",
+                    "01006b02",
+                    "1305000000000000000100000000000000026e31",
+                    "0900000000000000"
+                ),
+            ),
+            (
+                response(results),
+                concat!(
+                    "fd0700000000000000020000001900",
+                    "0300000000000000",
+                    "0600",
+                    "00010203",
+                    "041305000000000000000100000000000000026e31",
+                    "051305000000000000000100000000000000026e31",
+                    "00010100000078"
+                ),
+            ),
         ] {
             let bytes = encoded(&message);
             assert_eq!(
