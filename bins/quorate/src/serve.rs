@@ -176,6 +176,7 @@ fn serve(
     options.tls = tls;
     options.access = Some(access);
     options.threads = args.threads;
+    options.config.nodes_per_host = args.nodes_per_host;
     options.ignores_new_cluster = ignores_new_cluster;
     let hurried = signals.clone();
     options.hurry = Box::pin(async move { hurried.hurried().await });

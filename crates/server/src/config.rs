@@ -24,7 +24,7 @@ mod text;
 mod values;
 mod zones;
 
-use std::{fmt, net::IpAddr, path::Path, time::Duration};
+use std::{fmt, net::IpAddr, num::NonZeroU16, path::Path, time::Duration};
 
 use quorate_record::{MAX_VALUE_BYTES, NodeId};
 use quorate_storage::DEFAULT_MAX_PROMISES;
@@ -101,6 +101,9 @@ pub struct ClusterConfig {
     pub max_promises: usize,
     /// The memory that a node may use, in bytes. `None` takes the limit of its cgroup or machine, and 0 means no limit.
     pub max_memory_bytes: Option<u64>,
+    /// The number of nodes that share the machine's memory, from `quorate serve --nodes-per-host`.
+    #[doc(hidden)]
+    pub nodes_per_host: NonZeroU16,
     /// How long a member may be down before the others suspend it; `None` for never.
     pub suspend_after: Option<Duration>,
     /// How far a version's timestamp may be ahead of a node's clock, in milliseconds.
@@ -230,6 +233,7 @@ impl ClusterConfig {
             max_connections: 4096,
             max_promises: DEFAULT_MAX_PROMISES,
             max_memory_bytes: None,
+            nodes_per_host: NonZeroU16::MIN,
             suspend_after: None,
             idle_timeout: Duration::from_secs(75),
             shutdown_delay: Duration::ZERO,

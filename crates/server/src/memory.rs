@@ -17,12 +17,12 @@ const FULL_BUFFERS_FROM_BYTES: u64 = 2 << 30;
 pub(crate) struct MemoryLimit(Option<u64>);
 
 impl MemoryLimit {
-    /// The configured limit, or else that of the process's cgroup or of the machine.
+    /// The configured limit, or else that of the process's cgroup, or its share of the machine.
     pub(crate) fn of(config: &ClusterConfig) -> Self {
         Self(
             config
                 .max_memory_bytes
-                .or_else(|| available(Path::new("/")).map(|it| it.bytes))
+                .or_else(|| available_to(config).map(|it| it.bytes))
                 .filter(|bytes| *bytes > 0),
         )
     }
@@ -46,19 +46,22 @@ impl MemoryLimit {
     }
 }
 
+fn available_to(config: &ClusterConfig) -> Option<Available> {
+    available(Path::new("/"), config.nodes_per_host)
+}
+
 /// Logs the node's limit and where it comes from.
 pub(crate) fn log_limit(config: &ClusterConfig) {
-    match (config.max_memory_bytes, available(Path::new("/"))) {
+    match (config.max_memory_bytes, available_to(config)) {
         (Some(0), _) => tracing::info!("memory limit: none, from max_memory_bytes"),
         (Some(bytes), Some(available)) if bytes > available.bytes => tracing::warn!(
-            "memory limit: {}, from max_memory_bytes, although {} allows only {}",
+            "memory limit: {}, from max_memory_bytes, although {available} allows only {}",
             size(bytes),
-            available.source.display(),
             size(available.bytes)
         ),
         (Some(bytes), _) => tracing::info!("memory limit: {}, from max_memory_bytes", size(bytes)),
-        (None, Some(Available { bytes, source })) => {
-            tracing::info!("memory limit: {}, from {}", size(bytes), source.display());
+        (None, Some(available)) => {
+            tracing::info!("memory limit: {}, from {available}", size(available.bytes));
         }
         (None, None) => tracing::warn!(
             "memory limit: none, because the machine's memory is unknown; set max_memory_bytes"

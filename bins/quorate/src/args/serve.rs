@@ -1,6 +1,6 @@
 //! The options of `quorate serve`.
 
-use std::{net::SocketAddr, path::PathBuf, time::Duration};
+use std::{net::SocketAddr, num::NonZeroU16, path::PathBuf, time::Duration};
 
 use clap::{ArgAction, Args};
 use quorate_record::NodeId;
@@ -52,6 +52,9 @@ pub(crate) struct ServeArgs {
     /// The number of threads that serve requests.
     #[arg(long, env = "QUORATE_THREADS", default_value_t = 1, value_parser = threads)]
     pub(crate) threads: usize,
+    /// The number of nodes that share this machine's memory. Ignored if the configuration has max_memory_bytes.
+    #[arg(long, env = "QUORATE_SERVE_NODES_PER_HOST", default_value = "1", value_name = "COUNT")]
+    pub(crate) nodes_per_host: NonZeroU16,
     #[command(flatten)]
     pub(crate) overrides: OverrideArgs,
     /// Stop when stdin is closed, so that the node does not outlive its parent process.

@@ -1,7 +1,8 @@
 //! Finds out how much memory Linux lets this process use.
 
 use std::{
-    fs,
+    fmt, fs,
+    num::NonZeroU16,
     path::{Path, PathBuf},
 };
 
@@ -29,38 +30,64 @@ const CGROUP_V2: Hierarchy =
 #[derive(Debug)]
 pub(super) struct Available {
     pub(super) bytes: u64,
-    pub(super) source: PathBuf,
+    source: PathBuf,
+    /// The number of nodes among which the amount in the file was divided.
+    shares: NonZeroU16,
+}
+
+impl Available {
+    const fn new(bytes: u64, source: PathBuf) -> Self {
+        Self { bytes, source, shares: NonZeroU16::MIN }
+    }
+
+    /// One of `shares` equal parts; `None` if there is no limit.
+    fn share(self, shares: NonZeroU16) -> Option<Self> {
+        let is_limit = (1..UNLIMITED_FROM_BYTES).contains(&self.bytes);
+        is_limit.then(|| Self { bytes: self.bytes / u64::from(shares.get()), shares, ..self })
+    }
+}
+
+/// Shows the source.
+impl fmt::Display for Available {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.shares.get() {
+            1 => write!(f, "{}", self.source.display()),
+            nodes => write!(f, "{} divided among {nodes} nodes", self.source.display()),
+        }
+    }
 }
 
 /// The lowest of the machine's memory and the limits of the process's cgroup and its ancestors; `None` except on Linux. `root` is
-/// the root of the file system.
-pub(super) fn available(root: &Path) -> Option<Available> {
-    let limits = machine(root).into_iter().chain(cgroup_limits(root));
-    limits.filter(|it| (1..UNLIMITED_FROM_BYTES).contains(&it.bytes)).min_by_key(|it| it.bytes)
+/// the root of the file system. The machine's `nodes` share all of these, except for a cgroup like that of one systemd service.
+pub(super) fn available(root: &Path, nodes: NonZeroU16) -> Option<Available> {
+    let machine = machine(root).and_then(|it| it.share(nodes));
+    machine.into_iter().chain(cgroup_limits(root, nodes)).min_by_key(|it| it.bytes)
 }
 
 fn machine(root: &Path) -> Option<Available> {
     let total = |path: &Path| number_after("MemTotal:", path)?.checked_mul(1024);
     let source = root.join("proc/meminfo");
     if let Some(bytes) = total(&source) {
-        return Some(Available { bytes, source });
+        return Some(Available::new(bytes, source));
     }
     // systemd's `ProcSubset=pid` hides that file, but not those of the NUMA nodes.
     let source = root.join("sys/devices/system/node");
     let nodes = fs::read_dir(&source).ok()?.flatten();
     let bytes = nodes.filter_map(|node| total(&node.path().join("meminfo"))).sum();
-    Some(Available { bytes, source })
+    Some(Available::new(bytes, source))
 }
 
-fn cgroup_limits(root: &Path) -> Vec<Available> {
+fn cgroup_limits(root: &Path, nodes: NonZeroU16) -> Vec<Available> {
     let memberships = fs::read_to_string(root.join("proc/self/cgroup")).unwrap_or_default();
     let mut limits = Vec::new();
     for (hierarchy, group) in memberships.lines().filter_map(memory_group) {
         // A container may have its own group mounted as the root, which is the last ancestor.
-        for directory in group.ancestors().map(|it| root.join(hierarchy.mount).join(it)) {
+        for ancestor in group.ancestors() {
+            let is_own = ancestor == group && ancestor.parent().is_some();
+            let shares = if is_own { NonZeroU16::MIN } else { nodes };
             limits.extend(hierarchy.files.iter().filter_map(|(file, label)| {
-                let source = directory.join(file);
-                Some(Available { bytes: number_after(label, &source)?, source })
+                let source = root.join(hierarchy.mount).join(ancestor).join(file);
+                Available::new(number_after(label, &source)?, source).share(shares)
             }));
         }
     }
@@ -88,12 +115,20 @@ mod tests {
 
     /// Adds the files one by one, and checks the limit after each.
     fn assert_limits(files: &[(&str, &str, Option<u64>)]) {
+        assert_shares(1, files);
+    }
+
+    fn assert_shares(nodes: u16, files: &[(&str, &str, Option<u64>)]) {
         let root = tempfile::tempdir().unwrap();
         for (name, text, expected) in files {
             let path = root.path().join(name);
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, text).unwrap();
-            assert_eq!(available(root.path()).map(|it| it.bytes), *expected, "{name}");
+            assert_eq!(
+                available(root.path(), nodes.try_into().unwrap()).map(|it| it.bytes),
+                *expected,
+                "{name}"
+            );
         }
     }
 
@@ -107,6 +142,22 @@ mod tests {
             ("sys/fs/cgroup/a.slice/b.service/memory.high", "4000\n", Some(4_000)),
             ("sys/fs/cgroup/memory.high", "3000\n", Some(3_000)),
         ]);
+    }
+
+    #[test]
+    fn nodes_share_every_limit_but_that_of_their_own_service() {
+        assert_shares(
+            4,
+            &[
+                ("proc/self/cgroup", "0::/a.slice/b.service\n", None),
+                ("sys/fs/cgroup/memory.high", "9223372036854771712\n", None),
+                ("proc/meminfo", "MemTotal:       8 kB\n", Some(2_048)),
+                ("sys/fs/cgroup/a.slice/b.service/memory.max", "2000\n", Some(2_000)),
+                ("sys/fs/cgroup/a.slice/memory.max", "6000\n", Some(1_500)),
+                ("sys/fs/cgroup/memory.max", "4000\n", Some(1_000)),
+                ("proc/self/cgroup", "0::/\n", Some(1_000)),
+            ],
+        );
     }
 
     #[test]
