@@ -143,6 +143,7 @@ pub enum WarningKind {
     SettingsDiffer,
     ClockOffset,
     FewCopies,
+    SharedHost,
     NewCluster,
     TlsOptional,
     BackupOld,

@@ -2,6 +2,7 @@
 
 mod figures;
 mod history;
+mod hosts;
 mod purging;
 mod setup;
 mod summary;

@@ -82,6 +82,7 @@ impl View<'_> {
         // These have no node as their cause.
         for (kind, text) in [
             (WarningKind::FewCopies, self.few_copies()),
+            (WarningKind::SharedHost, self.shared_host()),
             (WarningKind::BackupOld, self.old_backup()),
         ] {
             warnings.extend(text.map(|text| Warning { kind, node: String::new(), text }));
