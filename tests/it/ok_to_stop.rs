@@ -2,10 +2,13 @@
 
 use std::{env, fs, thread};
 
-use quorate_tests::{Cluster, Finished, PATIENCE, eventually, run_in, signal, skip};
+use quorate_tests::{Cluster, Finished, PATIENCE, eventually, free_ports, run_in, signal, skip};
 use rustix::process::Signal;
 
-use crate::upgrade::{newest_level, set_program};
+use crate::{
+    upgrade::{newest_level, set_program},
+    warnings::await_warning,
+};
 
 fn check(cluster: &Cluster, args: &str) -> Finished {
     let args: Vec<_> = ["ok-to-stop"].into_iter().chain(args.split(' ')).collect();
@@ -89,4 +92,16 @@ fn mistakes_end_the_wait_at_once() {
     let rejected = check(&cluster, "n1 --wait --operator-token wrong");
     assert!(rejected.code == Some(1) && rejected.stderr.contains("401"), "{rejected:?}");
     assert_objects(&cluster, &format!("n1 {secret}"), "If no node can be spared");
+}
+
+#[test]
+fn a_host_with_the_majority_of_a_key_causes_a_warning_and_cannot_be_spared() {
+    let ports = free_ports(3).into_iter();
+    let addrs = [1, 1, 2].into_iter().zip(ports).map(|(it, port)| ([127, 0, 0, it], port).into());
+    let cluster = Cluster::of(3).addrs(addrs.collect()).start();
+    await_warning(cluster.node("n3"), "shared_host", "if 127.0.0.1 fails");
+    await_ok(&cluster, "--host 127.0.0.2");
+    assert_objects(&cluster, "--host 127.0.0.1", "not ok to stop n1 and n2:");
+    assert_objects(&cluster, "n1 --host 127.0.0.2", "not ok to stop n1 and n3:");
+    assert_eq!(check(&cluster, "--host 127.0.0.3 --wait").code, Some(2));
 }

@@ -3,6 +3,7 @@
 //! The command judges this itself, from pages that earlier releases also serve, because it must guard the upgrade from them.
 
 mod quorums;
+mod selection;
 mod stalls;
 mod survey;
 mod verdict;
@@ -14,6 +15,7 @@ use quorate_client::ClientError;
 use tokio::time::{Instant, sleep};
 
 use self::{
+    selection::Selection,
     stalls::{STALLED_AFTER, Stalls},
     survey::Survey,
     verdict::Verdict,
@@ -22,7 +24,6 @@ use crate::{
     Usage,
     args::OkToStopArgs,
     nodes::{Nodes, block_on},
-    status::listed,
     terminal::{note, print},
 };
 
@@ -34,12 +35,10 @@ const REPORT_EVERY: Duration = Duration::from_secs(2);
 /// Runs `quorate ok-to-stop`.
 pub(crate) fn run(args: &OkToStopArgs) -> Result<ExitCode> {
     let nodes = Nodes::for_operators(&args.operator)?;
-    let mut ids: Vec<&str> = args.ids.iter().map(|id| id.as_str()).collect();
-    ids.sort_unstable();
-    ids.dedup();
-    let names = listed(&ids, "and");
+    let selection = Selection::new(&args.ids, &args.host);
     let patience = if args.wait { args.timeout } else { Duration::ZERO };
-    let verdict = block_on(wait_for_verdict(&nodes, &ids, patience))?;
+    let verdict = block_on(wait_for_verdict(&nodes, &selection, patience))?;
+    let names = &verdict.subject;
     if verdict.is_ok() {
         print(format!("ok to stop {names}\n{}", indented(&verdict.notes)))?;
         return Ok(ExitCode::SUCCESS);
@@ -50,11 +49,15 @@ pub(crate) fn run(args: &OkToStopArgs) -> Result<ExitCode> {
 }
 
 /// Repeats the check until it passes, or until `patience` has run out.
-async fn wait_for_verdict(nodes: &Nodes, ids: &[&str], patience: Duration) -> Result<Verdict> {
+async fn wait_for_verdict(
+    nodes: &Nodes,
+    selection: &Selection,
+    patience: Duration,
+) -> Result<Verdict> {
     let started = Instant::now();
     let (mut reported, mut reported_at) = (Vec::new(), started);
     loop {
-        let outcome = check(nodes, ids).await;
+        let outcome = check(nodes, selection).await;
         let objections = match &outcome {
             _ if started.elapsed() >= patience => return outcome,
             Ok(verdict) if !verdict.is_ok() => verdict.objections.clone(),
@@ -70,8 +73,10 @@ async fn wait_for_verdict(nodes: &Nodes, ids: &[&str], patience: Duration) -> Re
 }
 
 /// Judges the cluster. If a member has requests waiting, that takes until it has stored one of them or is known to be stalled.
-async fn check(nodes: &Nodes, ids: &[&str]) -> Result<Verdict> {
-    let (mut survey, until) = (Survey::take(nodes, ids).await?, Instant::now() + STALLED_AFTER);
+async fn check(nodes: &Nodes, selection: &Selection) -> Result<Verdict> {
+    let mut survey = Survey::take(nodes, selection).await?;
+    let (ids, until) = (selection.ids(&survey)?, Instant::now() + STALLED_AFTER);
+    let ids: &[&str] = &ids.iter().map(String::as_str).collect::<Vec<_>>();
     let mut stalls = Stalls::new(&survey);
     while stalls.has_suspects() {
         let verdict = verdict::judge(&survey, ids)?;
@@ -83,7 +88,7 @@ async fn check(nodes: &Nodes, ids: &[&str]) -> Result<Verdict> {
             break;
         }
         sleep(CHECK_EVERY).await;
-        survey = Survey::take(nodes, ids).await?;
+        survey = Survey::take(nodes, selection).await?;
         stalls.observe(&survey);
     }
     verdict::judge(&survey, ids)

@@ -56,8 +56,11 @@ pub(crate) struct StatusArgs {
 #[derive(Debug, Args)]
 pub(crate) struct OkToStopArgs {
     /// The nodes that will be stopped at the same time, separated by spaces or commas.
-    #[arg(required = true, value_delimiter = ',', value_name = "ID")]
+    #[arg(required_unless_present = "host", value_delimiter = ',', value_name = "ID")]
     pub(crate) ids: Vec<NodeId>,
+    /// Also check all nodes on these hosts, which are written as in the nodes' addresses.
+    #[arg(long, env = "QUORATE_OK_TO_STOP_HOST", value_delimiter = ',', value_name = "HOSTS")]
+    pub(crate) host: Vec<String>,
     /// Repeat the check until it passes.
     #[arg(long, env = "QUORATE_OK_TO_STOP_WAIT", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) wait: bool,

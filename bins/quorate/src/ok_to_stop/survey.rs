@@ -9,6 +9,7 @@ use quorate_client::{
     internal::{ClusterView, LayoutView, NodeStatus, PeerView, get_json},
 };
 
+use super::selection::Selection;
 use crate::{
     nodes::{Nodes, Target},
     status::{self, Entry},
@@ -19,8 +20,15 @@ pub(super) struct Survey {
     /// The latest layout that a member knows.
     pub(super) layout: LayoutView,
     pub(super) members: BTreeMap<String, Member>,
-    /// The layout according to each node that is to be stopped, responds, and is not a member.
-    pub(super) outsiders: BTreeMap<String, LayoutView>,
+    pub(super) outsiders: BTreeMap<String, Outsider>,
+}
+
+/// A node that is to be stopped, responds, and is not a member.
+#[derive(Default)]
+pub(super) struct Outsider {
+    pub(super) addr: String,
+    /// The layout according to this node.
+    pub(super) layout: LayoutView,
 }
 
 pub(super) struct Member {
@@ -38,8 +46,8 @@ impl Survey {
         self.members.values().filter_map(move |member| member.status.as_ref()?.peers.get(id))
     }
 
-    /// Requests the pages. `stopping` has the ids of the nodes that are to be stopped.
-    pub(super) async fn take(nodes: &Nodes, stopping: &[&str]) -> Result<Self> {
+    /// Requests the pages.
+    pub(super) async fn take(nodes: &Nodes, stopping: &Selection) -> Result<Self> {
         let entries = status::collect(nodes).await?;
         let responding = entries.values().filter(|entry| entry.responds());
         let latest = responding.max_by_key(|it| (it.status.epoch, it.status.is_member()));
@@ -48,8 +56,11 @@ impl Survey {
         let (members, others): (Vec<_>, Vec<_>) =
             entries.iter().partition(|(_, entry)| entry.status.is_member());
         let mut outsiders = BTreeMap::new();
-        for (id, entry) in others.into_iter().filter(|(id, _)| stopping.contains(&id.as_str())) {
-            outsiders.insert(id.clone(), layout_of(nodes, entry).await?);
+        for (id, entry) in
+            others.into_iter().filter(|(id, it)| stopping.includes(id, &it.status.addr))
+        {
+            let (addr, layout) = (entry.status.addr.clone(), layout_of(nodes, entry).await?);
+            outsiders.insert(id.clone(), Outsider { addr, layout });
         }
         let members = members.into_iter().map(|(id, entry)| async move {
             let status = entry.responds().then(|| entry.status.clone());

@@ -10,12 +10,14 @@ use quorate_client::internal::{Liveness, MemberState, NodeStatus, WarningKind};
 
 use super::{
     quorums::{Layouts, Voters},
-    survey::{Member, Survey},
+    survey::{Member, Outsider, Survey},
 };
 use crate::{Usage, status::listed};
 
 #[derive(Debug, Default)]
 pub(super) struct Verdict {
+    /// The nodes that were judged, as text.
+    pub(super) subject: String,
     /// The requests that would fail, and the causes.
     pub(super) objections: Vec<String>,
     /// What the operator should know even if there are no objections.
@@ -35,7 +37,7 @@ impl Verdict {
 pub(super) fn judge(survey: &Survey, stopping: &[&str]) -> Result<Verdict> {
     let layouts = Layouts::new(&survey.layout, statuses(survey).all(|it| it.sloppy))?;
     let members = layouts.ids();
-    let mut verdict = Verdict::default();
+    let mut verdict = Verdict { subject: listed(stopping, "and"), ..Verdict::default() };
     for id in stopping.iter().filter(|id| !members.contains(*id)) {
         verdict.objections.extend(objection_to_outsider(survey, id, &members)?);
     }
@@ -161,7 +163,7 @@ fn objection_to_outsider(
     if survey.layout.joining.iter().any(|it| it == id) {
         return Ok(None);
     }
-    let Some(own) = survey.outsiders.get(id) else {
+    let Some(Outsider { layout: own, .. }) = survey.outsiders.get(id) else {
         let members = listed(&members.iter().copied().collect::<Vec<_>>(), "and");
         return Err(Usage(format!(
             "{id} is not a member; the cluster has {members}. To check a node that has left, pass only its address to --node"

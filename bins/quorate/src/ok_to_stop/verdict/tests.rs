@@ -4,7 +4,7 @@ use quorate_client::internal::{
 use quorate_ring::{Ring, RingNode};
 
 use super::*;
-use crate::ok_to_stop::{stalls::Stalls, survey::Member};
+use crate::ok_to_stop::{selection::Selection, stalls::Stalls, survey::Member};
 
 /// Parses `id` and `id=zone` words.
 fn entries(nodes: &str) -> Vec<LayoutEntry> {
@@ -210,7 +210,22 @@ fn a_node_that_is_not_a_member_must_be_known_and_unneeded() {
     survey.layout.joining.push("n4".into());
     assert_ok(&survey, "n4");
     for may_stop in [false, true] {
-        survey.outsiders.insert("n5".into(), LayoutView { may_stop, ..LayoutView::default() });
+        let layout = LayoutView { may_stop, ..LayoutView::default() };
+        survey.outsiders.insert("n5".into(), Outsider { layout, ..Outsider::default() });
         assert_eq!(verdict(&survey, "n5").is_ok(), may_stop);
     }
+}
+
+#[test]
+fn a_host_stands_for_all_nodes_at_its_address() {
+    let mut survey = healthy("a1=a a2=a b1=b b2=b c1=c", [3, 2, 2]);
+    let addrs = ["db1:1", "db1:2", "[fd00::2]:1", "[fd00::2]:2", "db10:1"];
+    for (node, addr) in survey.layout.nodes.iter_mut().zip(addrs) {
+        node.addr = Some(addr.into());
+    }
+    survey.outsiders.insert("c0".into(), Outsider { addr: "db10:2".into(), ..Outsider::default() });
+    let ids = |host: &str| Selection::new(&[], &[host.into()]).ids(&survey).map(|it| it.join(" "));
+    let hosts = ["DB1", "fd00:0::2", "[fd00::2]", "db10"];
+    assert_eq!(hosts.map(|it| ids(it).unwrap()), ["a1 a2", "b1 b2", "b1 b2", "c0 c1"]);
+    assert!(ids("db").unwrap_err().0.ends_with("the cluster has db1, db10 and fd00::2"));
 }
