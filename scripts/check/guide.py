@@ -1,8 +1,9 @@
 #!/usr/bin/env python3
 """Run the commands of docs/deploy.md, while HTTP and Redis clients use the cluster through HAProxy without retries.
 
-Usage: QUORATE_BIN=path/to/quorate scripts/check/guide.py
+Usage: QUORATE_BIN=path/to/quorate scripts/check/guide.py [large-hosts]
 
+With the argument, it follows docs/operations/large-hosts.md instead.
 It needs root, and runs in namespaces of its own. scripts/lib/fake-hosts provides the hosts.
 """
 
@@ -19,14 +20,14 @@ import tempfile
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, suppress
+from contextlib import closing, contextmanager, suppress
 from http import HTTPStatus
 from http.client import HTTPException, HTTPSConnection
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterator
 
 ROOT = Path(__file__).resolve().parents[2]
 NAMESPACES = ["unshare", "--mount", "--net", "--pid", "--kill-child", "--mount-proc"]
@@ -75,6 +76,41 @@ class Load:
             self.rounds += 1
 
 
+@contextmanager
+def running(load: Load) -> Iterator[None]:
+    """Run the load in the background, once the proxy serves."""
+    eventually("the proxy serves", lambda: load.client.redis("PING") == "+PONG")
+    with ThreadPoolExecutor() as threads:
+        result = threads.submit(load.run)
+        try:
+            yield
+        finally:
+            load.stop.set()
+            result.result()
+    status = ["ssh", f"root@{NODES[3]}", "quorate", "status"]
+    eventually("there is no warning", lambda: b"warning" not in subprocess.check_output(status))
+    sys.stdout.write(f"guide: {2 * load.rounds} requests through the proxy, and none failed\n")
+
+
+class Page:
+    """The shell blocks of a page that have not run yet."""
+
+    def __init__(self, path: str) -> None:
+        """Read the page."""
+        text = (ROOT / path).read_text().split("\n## Containers")[0]
+        self.blocks: list[str] = re.findall(r"```sh\n(.*?)```", text, re.DOTALL)
+
+    def take(self, part: str) -> str:
+        """Return the next block, which must contain `part`."""
+        block = self.blocks.pop(0)
+        expect(part if part in block else block, part)
+        return block
+
+    def run(self, part: str) -> None:
+        """Run the next block."""
+        expect(shell(self.take(part)), 0)
+
+
 def expect(actual: object, expected: object) -> None:
     """Exit unless the two are equal."""
     if actual != expected:
@@ -103,43 +139,24 @@ def shell(block: str) -> int:
 
 
 def instances() -> list[str | None]:
-    """Return the id of the process of each of the first three nodes, or `None` if it is down."""
+    """Return the id of the process of each node, or `None` if it is down."""
     status = json.loads(subprocess.check_output(["quorate", "status", "--json", "--config", "cluster/nodes.json"]))
     return [node.get("instance") for node in status["nodes"].values()]
 
 
 def follow_guide() -> None:
     """Run each shell block, and check its effect."""
-    guide = (ROOT / "docs/deploy.md").read_text().split("\n## Containers")[0]
-    blocks = re.findall(r"```sh\n(.*?)```", guide, re.DOTALL)
-
-    def take(part: str) -> str:
-        block: str = blocks.pop(0)
-        expect(part if part in block else block, part)
-        return block
-
-    def run(part: str) -> None:
-        expect(shell(take(part)), 0)
-
+    page = Page("docs/deploy.md")
     for part in ("quorate init", "/install", "quorate status"):
-        run(part)
+        page.run(part)
     load = Load()
     eventually("the nodes serve", lambda: all(load.client.redis("SET a 1", 1, it) == "+OK" for it in NODES[:3]))
-    run("haproxy")
-    eventually("the proxy serves", lambda: load.client.redis("PING") == "+PONG")
-    with ThreadPoolExecutor() as threads:
-        running = threads.submit(load.run)
-        try:
-            run("client/profile")
-            change_setting(update=take("init update"), restart=take("systemctl restart"))
-            operate(run, load)
-        finally:
-            load.stop.set()
-            running.result()
-    expect(blocks, [])
-    status = ["ssh", f"root@{NODES[3]}", "quorate", "status"]
-    eventually("there is no warning", lambda: b"warning" not in subprocess.check_output(status))
-    sys.stdout.write(f"guide: {2 * load.rounds} requests through the proxy, and none failed\n")
+    page.run("haproxy")
+    with running(load):
+        page.run("client/profile")
+        change_setting(update=page.take("init update"), restart=page.take("systemctl restart"))
+        operate(page.run, load)
+    expect(page.blocks, [])
 
 
 def change_setting(update: str, restart: str) -> None:
@@ -182,9 +199,55 @@ def operate(run: Callable[[str], None], load: Load) -> None:
     eventually("the counter in database 0 continues", lambda: load.rounds > rounds + 1)
 
 
+def follow_steps(block: str) -> None:
+    """Run commands, then the steps that they print, and so on. Steps with placeholders are optional."""
+    output = subprocess.check_output(["bash", "-euxo", "pipefail", "-c", block], text=True, timeout=TIMEOUT_SECONDS)
+    for step in re.findall(r"^  ((?:scp|ssh|for|until|quorate) .*)", output, re.MULTILINE):
+        if not re.search(r"\b(HOST|ID)\b", step):
+            follow_steps(step)
+
+
+def check_shares(client: Client, host: str, nodes: int) -> None:
+    """Check that each node of a host has a Redis port of its own, and its share of the memory."""
+    for port in range(6379, 6379 + nodes):
+        with client.tls.wrap_socket(socket.create_connection((host, port), 10), server_hostname=host) as stream:
+            stream.sendall(f"AUTH {client.token}\r\nCONFIG GET maxmemory\r\nQUIT\r\n".encode())
+            with stream.makefile() as replies:
+                limit = int(replies.readlines()[-2])
+        expect(0 < nodes * limit <= os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE"), expected=True)
+
+
+def follow_large_hosts() -> None:
+    """Run each shell block of the page about several nodes per host."""
+    page = Page("docs/operations/large-hosts.md")
+    page.run("--nodes-per-host 2")
+    load = Load()
+    eventually("the nodes serve", lambda: all(load.client.redis("SET a 1", 1, it) == "+OK" for it in NODES[:3]))
+    check_shares(load.client, NODES[0], 2)
+    with running(load):
+        before = instances()
+        page.run("ok-to-stop --host")
+        expect(set(instances()) & {None, *before}, set())
+        expect(shell(f"quorate ok-to-stop --host {NODES[0]} n2-1 --config cluster/nodes.json"), 1)
+        follow_steps(page.take("init add 10.0.0.4"))
+        check_shares(load.client, NODES[3], 2)
+        follow_steps(page.take("--nodes-per-host 3"))
+        check_shares(load.client, NODES[0], 3)
+        page.run("--remove n1-3")
+        file = Path("cluster/hosts.json")
+        hosts = json.loads(file.read_text())
+        file.write_text(json.dumps(hosts | {"nodes": [it for it in hosts["nodes"] if it["id"] != "n1-3"]}))
+        follow_steps(page.take("init update"))
+        expect(len(instances()), 9)
+        expect(shell(f"ssh root@{NODES[0]} systemctl start quorate-backup"), 0)
+    expect(page.blocks, [])
+
+
 def main() -> None:
     """Enter the namespaces, and prepare the addresses and the commands."""
-    if sys.argv[1:] != ["--inside"]:
+    pages = {(): follow_guide, ("large-hosts",): follow_large_hosts}
+    follow = pages.get(tuple(it for it in sys.argv[1:] if it != "--inside")) or sys.exit(__doc__)
+    if "--inside" not in sys.argv:
         if os.geteuid() != 0 or subprocess.run([*NAMESPACES, "true"], check=False).returncode != 0:
             if os.environ.get("CI") == "true":
                 sys.exit("FAILED: the deployment guide needs root and namespaces; with CI=false it is skipped")
@@ -192,7 +255,7 @@ def main() -> None:
             return
         os.environ["QUORATE_BIN"] = str(Path(os.environ["QUORATE_BIN"]).resolve())
         with tempfile.TemporaryDirectory() as work:
-            command = [*NAMESPACES, sys.executable, str(Path(__file__).resolve()), "--inside"]
+            command = [*NAMESPACES, sys.executable, str(Path(__file__).resolve()), "--inside", *sys.argv[1:]]
             code = subprocess.run(command, cwd=work, check=False).returncode
             for log in Path(work).glob("hosts/*/home/*.log") if code else []:
                 sys.stderr.write(f"--- {log.name}\n{log.read_text()[-2000:]}")
@@ -205,7 +268,7 @@ def main() -> None:
     for name in ("ssh", "scp", "systemctl"):
         (commands / name).symlink_to(ROOT / "scripts/lib/fake-hosts")
     os.environ.update(PATH=f"{commands}:{os.environ['PATH']}:/usr/sbin", HOSTS=str(Path.cwd() / "hosts"))
-    follow_guide()
+    follow()
 
 
 if __name__ == "__main__":

@@ -27,6 +27,17 @@ fn mistakes_write_nothing_and_an_existing_directory_is_kept() {
         ("db1 --proxy db1", "same ports"),
         ("db1 --port 6379", "redis_addr"),
         ("renew", "--dir"),
+        ("db1 DB1 --nodes-per-host 2", "has a node already"),
+        ("a=db1 A=db2 --nodes-per-host 2", "write ID=HOST"),
+        ("ca=db1 --nodes-per-host 2", "cannot be the id"),
+        ("db1 --nodes-per-host 0", "1..=64"),
+        ("db1 --nodes-per-host 3 --port 6377", "overlap"),
+        ("db1 --nodes-per-host 3 --port 65534", "exceed 65535"),
+        ("db1 db2 --zone a", "one zone for each host"),
+        ("db1 db2 --zone db1=a", "db2 has no zone"),
+        ("db1 --zone db9=a", "is not a host"),
+        ("db1 --zone db1=", "cannot be the name"),
+        ("db1 --zone db1=a,n1=b", "twice"),
     ] {
         assert!(init(line).stderr.contains(message), "{line}");
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0, "{line}");
@@ -197,4 +208,63 @@ fn the_proxy_sends_headers_only_while_the_nodes_accept_them() {
         let [nodes_at, proxy_at] = ["/install", "haproxy"].map(|it| steps.find(it).unwrap());
         assert_eq!(nodes_at < proxy_at, is_trusted, "{steps}");
     }
+}
+
+/// The values of one field of the nodes in `nodes.json`.
+fn node_fields(files: &Files, name: &str) -> Vec<String> {
+    let config: serde_json::Value = serde_json::from_str(&files.read("nodes.json")).unwrap();
+    let nodes = config["nodes"].as_array().unwrap().iter();
+    nodes.map(|node| node[name].as_str().unwrap_or_default().to_owned()).collect()
+}
+
+#[test]
+fn nodes_on_one_host_have_their_own_ports_and_share_its_zone_and_memory() {
+    let files = Files::new("a=db1 fd00::2 --nodes-per-host 2 --proxy lb");
+    assert_eq!(node_fields(&files, "id"), ["a-1", "a-2", "n2-1", "n2-2"]);
+    let addrs = ["db1:9001", "db1:9002", "[fd00::2]:9001", "[fd00::2]:9002"];
+    assert_eq!(node_fields(&files, "addr"), addrs);
+    assert_eq!(node_fields(&files, "redis_addr"), ["", ":6380", "", ":6380"]);
+    assert_eq!(node_fields(&files, "zone"), ["db1", "db1", "fd00::2", "fd00::2"]);
+    assert_eq!(files.read("a/ids"), "a-1\na-2\n");
+    assert!(files.read("a/a-2.env").ends_with("db1:9002\nQUORATE_SERVE_NODES_PER_HOST=2\n"));
+    let proxy = files.read("proxy/haproxy.cfg");
+    assert!(proxy.contains("a-2 db1:9002\n") && proxy.contains("a-2 db1:6380\n"), "{proxy}");
+    files.init("renew");
+    files.expect_failure("update --nodes-per-host 3", "apply only to");
+}
+
+#[test]
+fn zones_are_named_by_host_or_in_order_and_stay_text() {
+    let [_, files] = ["{copies},\"$(b)", "n2=\"$(b),DB1={copies}"].map(|zones| {
+        let files = Files::new(&format!("db1 db2 --zone {zones}"));
+        assert_eq!(node_fields(&files, "zone"), ["{copies}", "\"$(b)"]);
+        files
+    });
+    let added = files.init("add db2 db3 db4 --nodes-per-host 2 --zone db3=c");
+    let zones = "--zone 'n2-2=\"$(b),n3-1=c,n3-2=c,n4-1=db4,n4-2=db4' ";
+    assert!(added.stdout.contains(zones), "{added:?}");
+    assert!(added.stderr.contains("db4 becomes a zone of its own"), "{added:?}");
+}
+
+#[test]
+fn a_host_gets_further_nodes_but_never_the_id_of_a_removed_one() {
+    let files = Files::new("db1 db2");
+    files.expect_failure("add db1", "--nodes-per-host above 1");
+    files.write("n1/n1.env", files.read("n1/n1.env") + "QUORATE_LOG=debug");
+    let (origin, hosts) = (files.read("n1/origin"), files.read("hosts.json"));
+    let steps = files.init("add db1 --nodes-per-host 2").stdout;
+    assert!(steps.contains("--add n1-2 --zone n1=db1,n2=db2,n1-2=db1 "), "{steps}");
+    assert!(steps.contains("restart quorate@n1'") && !steps.contains("n2/install"), "{steps}");
+    assert!(files.read("n1/n1.env").ends_with("debug\nQUORATE_SERVE_NODES_PER_HOST=2\n"));
+    assert!(files.read("n1/n1-2.env").contains("QUORATE_SERVE_REDIS_ADDR=:6380\n"));
+    assert_eq!(files.read("n1/origin"), origin);
+
+    files.write("nodes.json", files.read("nodes.json").replace(r#""redis_addr": ":6379","#, ""));
+    files.init("update");
+    assert!(!files.read("n1/n1-2.env").contains("REDIS"));
+
+    files.write("hosts.json", hosts);
+    files.init("update");
+    assert!(files.read("n1/n1.env").ends_with("debug\n"));
+    assert!(files.init("add db1 --nodes-per-host 2").stdout.contains("--add n1-3 "));
 }

@@ -5,17 +5,22 @@ mod certificate;
 mod directory;
 mod haproxy;
 mod hosts;
+mod node_options;
+mod steps;
+mod zones;
 
-use std::{collections::BTreeSet, fs, path::Path, process::ExitCode};
+use std::{collections::BTreeSet, fs, process::ExitCode};
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::ValueEnum;
-use quorate_server::config::{ClusterConfig, credentials_in_file};
+use quorate_server::config::credentials_in_file;
 
 use self::{
     authority::Authority,
     directory::{Directory, random_token},
     hosts::Hosts,
+    steps::quoted,
+    zones::Zones,
 };
 use crate::{
     Usage,
@@ -34,6 +39,7 @@ pub(crate) fn run(args: &InitArgs) -> Result<ExitCode> {
 /// Writes a new directory, whole or not at all. Returns the remaining steps.
 fn create(args: &InitArgs) -> Result<String> {
     let (hosts, shown) = (Hosts::new(args)?, quoted(&args.dir));
+    let zones = Zones::parse(&args.zone, &hosts.names(), &hosts)?.for_new_cluster(&hosts)?;
     let is_free =
         !args.dir.exists() || fs::read_dir(&args.dir).is_ok_and(|mut it| it.next().is_none());
     ensure!(
@@ -46,7 +52,7 @@ fn create(args: &InitArgs) -> Result<String> {
     let temporary = tempfile::tempdir_in(target.parent().unwrap_or(&target))
         .with_context(|| format!("cannot create {shown}"))?;
     let directory = Directory(temporary.path().join("files"));
-    directory.write("nodes.json", hosts.config())?;
+    directory.write("nodes.json", hosts.config(&zones))?;
     for file in Role::value_variants().iter().map(|role| role.file()).chain(["secret"]) {
         directory.write(file, random_token()?)?;
     }
@@ -59,17 +65,12 @@ fn create(args: &InitArgs) -> Result<String> {
     let mut steps = format!(
         "Wrote {shown}. Keep it private and off the nodes: it has the key of the certificate authority.\n\n"
     );
-    if hosts.nodes.len() < 3 {
-        steps += "With fewer than three nodes, the cluster does not tolerate a failure.\n\n";
-    }
-    steps += &format!(
-        "Open the ports {} and {}. {}",
-        hosts.port,
-        hosts.redis_port,
-        install_steps(&args.dir, &hosts.nodes)
-    );
-    steps += &proxy_steps(&args.dir, &hosts);
-    steps += &trust_step(&args.dir, &hosts, &config);
+    config.warnings.iter().for_each(|text| warn(text));
+    steps += steps::weakness(&hosts, &zones);
+    steps += &steps::open_ports(&hosts, &hosts.nodes);
+    steps += &steps::install(&args.dir, &hosts, &hosts.nodes);
+    steps += &steps::proxy(&args.dir, &hosts);
+    steps += &steps::trust_proxy(&args.dir, &hosts, &config);
     steps += &format!("Check the cluster:\n  quorate status --config {shown}/nodes.json\n\n");
     steps += &format!(
         "Turn on daily backups:\n  ssh root@{} systemctl enable --now quorate-backup.timer\n\n",
@@ -89,6 +90,14 @@ fn change(command: &InitCommand, args: &InitArgs) -> Result<String> {
         hosts.proxy == had_proxy || matches!(command, InitCommand::Renew),
         Usage("a new --proxy needs `quorate init renew`".into())
     );
+    ensure!(
+        matches!(command, InitCommand::Add { .. })
+            || (args.nodes_per_host.is_none() && args.zone.is_empty()),
+        Usage(
+            "--nodes-per-host and --zone apply only to a new cluster and to `quorate init add`"
+                .into()
+        )
+    );
     if config.tls.is_some() && !matches!(command, InitCommand::Renew) {
         match verify_certificates(&directory, &hosts) {
             // A leaked token must not stay valid because of another problem.
@@ -98,14 +107,19 @@ fn change(command: &InitCommand, args: &InitArgs) -> Result<String> {
             verified => verified?,
         }
     }
-    let mut first_changed = 0;
+    let (mut first_changed, mut steps) = (0, String::new());
     let last_step = match command {
-        InitCommand::Add { host } => {
+        InitCommand::Add { hosts: named } => {
             first_changed = hosts.nodes.len();
-            let id = hosts.add(host, true)?;
-            ensure!(!args.dir.join(&id).exists(), "{shown}/{id} exists, and is not overwritten");
-            Authority::load(&directory)?.issue(&hosts.nodes[first_changed..], &hosts, args.days)?;
-            join_steps(&shown, &id)
+            let count = args.nodes_per_host.map_or(hosts.nodes_per_host(), usize::from);
+            let names = named.iter().map(|text| hosts.grow(text, count, &args.dir));
+            let names = names.collect::<Result<Vec<_>>>()?;
+            let zones =
+                Zones::parse(&args.zone, &names, &hosts)?.for_grown_cluster(&hosts, &config);
+            let new = &hosts.nodes[first_changed..];
+            Authority::load(&directory)?.issue(new, &hosts, args.days)?;
+            steps += &steps::open_ports(&hosts, new);
+            steps::join(&args.dir, &hosts, new, &zones, &config)
         }
         InitCommand::Renew => {
             Authority::load(&directory)?.issue(&hosts.nodes, &hosts, args.days)?;
@@ -123,22 +137,19 @@ fn change(command: &InitCommand, args: &InitArgs) -> Result<String> {
             revoke(&directory, *role)?;
             String::new()
         }
-        InitCommand::Update => {
-            "`quorate status` then shows whether the nodes need a restart. If so, run this on one host after the other, and stop if it fails:
-  quorate ok-to-stop ID --wait && systemctl restart quorate@ID\n\n".to_owned()
-        }
+        InitCommand::Update => steps::restart(&hosts),
     };
     directory.distribute(&hosts)?;
-    let mut steps = install_steps(&args.dir, &hosts.nodes[first_changed..]) + &last_step;
+    steps += &(steps::install(&args.dir, &hosts, &hosts.nodes[first_changed..]) + &last_step);
     let sent_headers = old_proxy_files[0].as_deref().is_some_and(haproxy::sends_headers);
     if sent_headers && !config.has_trusted_proxies() {
         // The proxy must stop sending PROXY headers before the nodes reject them.
-        steps = proxy_steps(&args.dir, &hosts) + &steps;
+        steps = steps::proxy(&args.dir, &hosts) + &steps;
     } else if hosts.proxy != had_proxy || proxy_files(&directory) != old_proxy_files {
-        steps += &proxy_steps(&args.dir, &hosts);
+        steps += &steps::proxy(&args.dir, &hosts);
     }
     if hosts.proxy != had_proxy {
-        steps += &trust_step(&args.dir, &hosts, &config);
+        steps += &steps::trust_proxy(&args.dir, &hosts, &config);
     }
     Ok(steps.trim_end().to_owned() + "\n")
 }
@@ -182,61 +193,4 @@ fn proxy_files(directory: &Directory) -> [Option<String>; 2] {
 
 fn warn(text: &str) {
     note(&format!("warning: {text}\n"));
-}
-
-fn install_steps(directory: &Path, nodes: &[hosts::Node]) -> String {
-    let line = |node: &hosts::Node| {
-        let (path, target) = (quoted(&directory.join(&node.id)), hosts::bracketed(&node.host));
-        format!("  scp -r {path} root@{target}: && ssh root@{} {}/install\n", node.host, node.id)
-    };
-    format!("Copy and install the files:\n{}\n", nodes.iter().map(line).collect::<String>())
-}
-
-fn join_steps(directory: &str, id: &str) -> String {
-    let (config, new) = (format!("{directory}/nodes.json"), format!("{directory}/new.json"));
-    format!(
-        "Add it to the layout:
-  until quorate layout --config {config} | grep 'ready to join'; do sleep 1; done
-  quorate layout change --add {id} --yes --config {config}
-  quorate layout wait --config {config}
-
-Update the list of members:
-  quorate layout --print-config --config {config} > {new} && mv {new} {config}
-  quorate init update --dir {directory}
-
-"
-    )
-}
-
-fn proxy_steps(directory: &Path, hosts: &Hosts) -> String {
-    let Some(host) = &hosts.proxy else { return String::new() };
-    let copy =
-        format!("scp {}/proxy/* root@{}:/etc/haproxy/", quoted(directory), hosts::bracketed(host));
-    format!(
-        "Replace the configuration of HAProxy:\n  {copy} && ssh root@{host} systemctl reload-or-restart haproxy\n\n"
-    )
-}
-
-/// The step that lets the nodes see the addresses of the proxy's clients, unless they do already.
-fn trust_step(directory: &Path, hosts: &Hosts, config: &ClusterConfig) -> String {
-    let is_trusted = |host: &String| {
-        host.parse().map_or(config.has_trusted_proxies(), |ip| config.trusts_proxy(ip))
-    };
-    if hosts.proxy.as_ref().is_none_or(is_trusted) {
-        return String::new();
-    }
-    let shown = quoted(directory);
-    format!(
-        "To let the nodes see the addresses of its clients, add its IP address to trusted_proxies in {shown}/nodes.json,\n\
-         and run `quorate init update`.\n\n"
-    )
-}
-
-/// Formats a path as one word of a shell command.
-fn quoted(path: &Path) -> String {
-    let text = path.display().to_string();
-    match text.chars().all(|it| it.is_ascii_alphanumeric() || "/._-".contains(it)) {
-        true => text,
-        false => format!("'{}'", text.replace('\'', r"'\''")),
-    }
 }

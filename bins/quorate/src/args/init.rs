@@ -7,7 +7,7 @@ use clap::{Args, Subcommand, ValueEnum, value_parser};
 #[derive(Debug, Args)]
 #[command(subcommand_negates_reqs = true)]
 pub(crate) struct InitArgs {
-    /// The IP address or DNS name of each node. Their ids are n1, n2 and so on, unless you write ID=HOST.
+    /// The IP address or DNS name of each host. Their ids are n1, n2 and so on, unless you write ID=HOST.
     #[arg(required = true, value_name = "HOST")]
     pub(crate) hosts: Vec<String>,
     /// The directory with the files of all hosts and the key of the certificate authority.
@@ -25,6 +25,21 @@ pub(crate) struct InitArgs {
     /// How many days new certificates are valid.
     #[arg(long, global = true, env = "QUORATE_INIT_DAYS", default_value_t = 365, value_parser = value_parser!(u16).range(1..=3650))]
     pub(crate) days: u16,
+    /// How many nodes to run on each host, with ids like n1-1 and consecutive ports. Default: 1, and for `add` as many as on
+    /// the other hosts.
+    #[arg(long, global = true, env = "QUORATE_INIT_NODES_PER_HOST", value_name = "COUNT", value_parser = value_parser!(u8).range(1..=64))]
+    pub(crate) nodes_per_host: Option<u8>,
+    /// The zones of the hosts, such as db1=a,db2=b,db3=c, or a,b,c in their order. Default: with several nodes per host, each host
+    /// is a zone.
+    #[arg(
+        long,
+        alias = "zones",
+        global = true,
+        env = "QUORATE_INIT_ZONE",
+        value_delimiter = ',',
+        value_name = "HOST=ZONE"
+    )]
+    pub(crate) zone: Vec<String>,
     /// The port for HTTP and for peers.
     #[arg(long, env = "QUORATE_INIT_PORT", default_value_t = 9001, value_parser = value_parser!(u16).range(1..))]
     pub(crate) port: u16,
@@ -37,10 +52,11 @@ pub(crate) struct InitArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum InitCommand {
-    /// Write the directory of a further node.
+    /// Write the files of further nodes.
     Add {
-        /// Its IP address or DNS name, or ID=HOST.
-        host: String,
+        /// The IP address or DNS name of each host, or ID=HOST. A host that has nodes gets more, up to --nodes-per-host.
+        #[arg(required = true, value_name = "HOST")]
+        hosts: Vec<String>,
     },
     /// Issue new certificates and keys for all nodes.
     Renew,
@@ -48,7 +64,7 @@ pub(crate) enum InitCommand {
     Rotate { role: Role },
     /// Remove all tokens of a role but the newest.
     Revoke { role: Role },
-    /// Copy nodes.json, the secret and the tokens to the directories of the nodes, after you have edited them.
+    /// Copy nodes.json, the secret and the tokens to the directories of the hosts, after you have edited them.
     Update,
 }
 

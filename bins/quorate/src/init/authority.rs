@@ -1,6 +1,6 @@
 //! The cluster's certificate authority.
 
-use std::{fs, net::IpAddr};
+use std::{collections::BTreeSet, fs, net::IpAddr};
 
 use anyhow::{Context, Result, ensure};
 use quorate_server::TlsFiles;
@@ -144,7 +144,8 @@ fn name_constraints(hosts: &Hosts) -> NameConstraints {
         Err(_) => GeneralSubtree::DnsName(name.clone()),
     };
     let names = hosts.nodes.iter().flat_map(|node| [&node.id, &node.host]).chain(&hosts.proxy);
-    let permitted_subtrees: Vec<_> = names.map(subtree).collect();
+    let names: BTreeSet<_> = names.collect();
+    let permitted_subtrees: Vec<_> = names.into_iter().map(subtree).collect();
     // A type of name that is not listed at all is unrestricted.
     let excluded_subtrees =
         match permitted_subtrees.iter().any(|it| matches!(it, GeneralSubtree::IpAddress(_))) {

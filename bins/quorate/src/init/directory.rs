@@ -1,4 +1,4 @@
-//! The directory of `quorate init`. Its top level has the files that all nodes share, and each node has a directory with copies.
+//! The directory of `quorate init`. Its top level has the files that all nodes share, and each host has a directory with copies.
 
 use std::{
     env,
@@ -19,7 +19,8 @@ use tempfile::NamedTempFile;
 use super::{
     certificate::Certificate,
     haproxy,
-    hosts::{Hosts, Node},
+    hosts::{Host, Hosts, Node},
+    node_options,
 };
 use crate::args::init::Role;
 
@@ -103,7 +104,7 @@ impl Directory {
         Ok(credentials_in_file(&self.read(role.file())?).into_iter().map(str::to_owned).collect())
     }
 
-    /// Writes the directories of the nodes, the clients and the proxy, apart from the nodes' certificates.
+    /// Writes the directories of the hosts, the clients and the proxy, apart from the nodes' certificates.
     pub(super) fn distribute(&self, hosts: &Hosts) -> Result<()> {
         // Rewriting the file drops its comments.
         if !self.hosts().is_ok_and(|listed| listed == *hosts) {
@@ -119,20 +120,29 @@ impl Directory {
             );
         }
         let binary = fs::read(env::current_exe()?)?;
-        for node in &hosts.nodes {
-            let own = |name: &str| format!("{}/{name}", node.id);
+        let settings = ClusterConfig::fields_of(self.0.join("nodes.json"))?;
+        for Host { directory, nodes, .. } in hosts.by_host() {
+            let own = |name: &str| format!("{directory}/{name}");
             shared.iter().try_for_each(|name| self.write(&own(name), self.read_bytes(name)?))?;
             self.write(&own("tls/ca.crt"), &trusted)?;
             FIXED_FILES.iter().try_for_each(|(name, text)| self.write(&own(name), text))?;
-            let options = own(&format!("{}.env", node.id));
-            if !self.0.join(&options).exists() {
-                self.write(&options, hosts.node_options(node))?;
+            for node in &nodes {
+                let name = node.options_file();
+                let old = self.0.join(&name).exists().then(|| self.read(&name)).transpose()?;
+                let new = node_options::updated(old.as_deref(), node, hosts, &settings);
+                if old.as_ref() != Some(&new) {
+                    self.write(&name, new)?;
+                }
             }
-            self.write(&own("origin"), format!("{} {}\n", hosts.origin, node.id))?;
+            self.write(
+                &own("ids"),
+                nodes.iter().map(|it| it.id.clone() + "\n").collect::<String>(),
+            )?;
+            self.write(&own("origin"), format!("{} {directory}\n", hosts.origin))?;
             if !fs::read(self.0.join(own("quorate"))).is_ok_and(|old| old == binary) {
                 self.write(&own("quorate"), &binary)?;
             }
-            Self(self.0.join(&node.id))
+            Self(self.0.join(directory))
                 .config()
                 .context("nodes get only the file secret, and files that are named NAME.token")?;
         }

@@ -25,7 +25,7 @@ pub(super) fn config(hosts: &Hosts, cluster: &ClusterConfig) -> Option<String> {
     let mut text = include_str!("files/haproxy.cfg").to_owned();
     for (name, port) in [("http", hosts.port), ("redis", hosts.redis_port)] {
         let lines = |suffix: &str, options: &str| -> String {
-            let servers = hosts.nodes.iter().map(|node| (&node.id, addr(&node.host, port)));
+            let servers = hosts.nodes.iter().map(|node| (&node.id, node.addr(port)));
             servers.map(|(id, addr)| format!("    server {id}{suffix} {addr}{options}\n")).collect()
         };
         let servers = match cluster.has_trusted_proxies() {

@@ -4,39 +4,93 @@ use std::{net::IpAddr, path::Path};
 
 use anyhow::{Context, Result, ensure};
 use quorate_record::NodeId;
-use quorate_server::{Tls, config::ClusterConfig};
+use quorate_server::{
+    Tls,
+    config::{ClusterConfig, ClusterNode},
+};
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 
+use super::zones::Zones;
 use crate::{Usage, args::init::InitArgs};
 
-/// The other entries of the directory that has one for each node.
+/// The other entries of the directory that has one for each host.
 const RESERVED_IDS: [&str; 5] = ["ca", "client", "proxy", "secret", "tls"];
 
 #[derive(PartialEq, Serialize, Deserialize)]
 pub(super) struct Hosts {
     pub(super) nodes: Vec<Node>,
     pub(super) proxy: Option<String>,
+    /// The ports of the proxy, and of the first node on each host.
     pub(super) port: u16,
     pub(super) redis_port: u16,
-    /// The number of nodes that have ever been listed, so that the id of a removed one is not used again.
+    /// The number of hosts that have ever been listed, so that the id of a removed one is not used again.
     issued: usize,
     /// Random, so that `install` never replaces the files of another cluster.
     pub(super) origin: String,
 }
 
-#[derive(PartialEq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct Node {
     pub(super) id: String,
     pub(super) host: String,
     /// Whether it was added to a running cluster.
     #[serde(default)]
-    joins: bool,
+    pub(super) joins: bool,
+    /// The directory of its host, unless that is named like the node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    directory: Option<String>,
+    /// The distance of its ports from those of the first node on its host.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    port_offset: Option<u16>,
+}
+
+/// A machine, and the nodes that run on it.
+pub(super) struct Host<'a> {
+    /// Its IP address or DNS name.
+    pub(super) name: &'a str,
+    pub(super) directory: &'a str,
+    pub(super) nodes: Vec<&'a Node>,
 }
 
 impl Node {
+    /// One of several nodes on a host. Their ids count from 1.
+    fn numbered(directory: &str, host: &str, port_offset: u16, joins: bool) -> Self {
+        Self {
+            id: format!("{directory}-{}", u32::from(port_offset) + 1),
+            host: host.to_owned(),
+            joins,
+            directory: Some(directory.to_owned()),
+            port_offset: Some(port_offset),
+        }
+    }
+
+    pub(super) fn directory(&self) -> &str {
+        self.directory.as_deref().unwrap_or(&self.id)
+    }
+
+    /// Its port, if the first node on its host has the port `first`.
+    pub(super) fn port(&self, first: u16) -> u16 {
+        first.saturating_add(self.port_offset.unwrap_or(0))
+    }
+
+    pub(super) fn addr(&self, first_port: u16) -> String {
+        addr(&self.host, self.port(first_port))
+    }
+
     /// The path of its certificate (`crt`) or key (`key`), relative to the directory of the cluster.
     pub(super) fn tls_file(&self, extension: &str) -> String {
-        format!("{0}/tls/{0}.{extension}", self.id)
+        format!("{}/tls/{}.{extension}", self.directory(), self.id)
+    }
+
+    /// The path of its `ID.env`, relative to the directory of the cluster.
+    pub(super) fn options_file(&self) -> String {
+        format!("{}/{}.env", self.directory(), self.id)
+    }
+
+    /// `None` if the node has been added, and `nodes.json` has not been updated yet.
+    pub(super) fn entry_in<'a>(&self, config: &'a ClusterConfig) -> Option<&'a ClusterNode> {
+        config.nodes.iter().find(|it| it.id.as_str() == self.id)
     }
 }
 
@@ -51,7 +105,7 @@ impl Hosts {
             origin: super::random_token()?.trim().to_owned(),
         };
         for host in &args.hosts {
-            hosts.add(host, false)?;
+            hosts.add_host(host, args.nodes_per_host.map_or(1, usize::from), false)?;
         }
         hosts.set_proxy(args.proxy.as_deref())?;
         Ok(hosts)
@@ -61,45 +115,129 @@ impl Hosts {
     pub(super) fn read(path: &Path) -> Result<Self> {
         let mut fields = ClusterConfig::fields_of(path)?;
         let check = || {
-            // Some tools write whole numbers like 9001.0.
             for name in ["port", "redis_port", "issued"] {
-                let number = fields.get(name).and_then(|it| it.as_f64()?.to_string().parse().ok());
-                let number: u16 =
-                    number.with_context(|| format!("{name} must be a whole number up to 65535"))?;
-                fields.insert(name.to_owned(), number.into());
+                make_whole(&mut fields, name)?;
             }
+            let nodes = fields.get_mut("nodes").and_then(Value::as_array_mut).into_iter().flatten();
+            let mut nodes =
+                nodes.filter_map(Value::as_object_mut).filter(|it| it.contains_key("port_offset"));
+            nodes.try_for_each(|node| make_whole(node, "port_offset"))?;
             let listed: Self = serde_json::from_value(fields.into())?;
             ensure!(!listed.nodes.is_empty(), "it has no nodes");
             let mut hosts = Self { nodes: Vec::new(), proxy: None, ..listed };
-            listed.nodes.iter().try_for_each(|it| hosts.push(&it.id, &it.host, it.joins))?;
+            listed.nodes.into_iter().try_for_each(|node| hosts.push(node))?;
             hosts.set_proxy(listed.proxy.as_deref())?;
             Ok(hosts)
         };
         check().with_context(|| format!("{} is invalid", path.display()))
     }
 
-    /// Adds the node `HOST` or `ID=HOST`, and returns its id.
-    pub(super) fn add(&mut self, text: &str, joins: bool) -> Result<String> {
+    /// The hosts, in the order of their first nodes.
+    pub(super) fn by_host(&self) -> Vec<Host<'_>> {
+        let mut hosts: Vec<Host<'_>> = Vec::new();
+        for node in &self.nodes {
+            match hosts.iter_mut().find(|it| it.name == node.host) {
+                Some(host) => host.nodes.push(node),
+                None => hosts.push(Host {
+                    name: &node.host,
+                    directory: node.directory(),
+                    nodes: vec![node],
+                }),
+            }
+        }
+        hosts
+    }
+
+    pub(super) fn names(&self) -> Vec<String> {
+        self.by_host().iter().map(|host| host.name.to_owned()).collect()
+    }
+
+    /// The greatest number of nodes on one host.
+    pub(super) fn nodes_per_host(&self) -> usize {
+        self.by_host().iter().map(|host| host.nodes.len()).max().unwrap_or(1)
+    }
+
+    /// Adds joining nodes to `HOST` or `ID=HOST` until it has `count`, and returns the host. `root` is the cluster's directory.
+    pub(super) fn grow(&mut self, text: &str, count: usize, root: &Path) -> Result<String> {
+        let (id, host) = text.split_once('=').map_or((None, text), |(id, host)| (Some(id), host));
+        let host = parse_host(host)?;
+        let present: Vec<Node> = self.nodes.iter().filter(|it| it.host == host).cloned().collect();
+        let Some(last) = present.iter().max_by_key(|it| it.port_offset) else {
+            let path = root.join(self.add_host(text, count, true)?);
+            ensure!(!path.exists(), "{} exists, and is not overwritten", path.display());
+            return Ok(host);
+        };
+        let directory = last.directory();
+        ensure!(
+            present.len() < count,
+            Usage(format!(
+                "{host} has a node already; for more, pass a --nodes-per-host above {}",
+                present.len()
+            ))
+        );
+        ensure!(
+            id.is_none_or(|id| id == directory),
+            Usage(format!("{host} has the id {directory} already"))
+        );
+        let further =
+            (last.port(0)..u16::MAX).map(|it| Node::numbered(directory, &host, it + 1, true));
+        // A removed node has left its file behind, and its id must not be used again.
+        let unused = further.filter(|node| !root.join(node.options_file()).exists());
+        unused.take(count - present.len()).try_for_each(|node| self.push(node))?;
+        Ok(host)
+    }
+
+    /// Adds `HOST` or `ID=HOST` with `count` nodes, and returns its id.
+    fn add_host(&mut self, text: &str, count: usize, joins: bool) -> Result<String> {
         self.issued += 1;
         let default_id = format!("n{}", self.issued);
         let (id, host) = text.split_once('=').unwrap_or((&default_id, text));
-        self.push(id, host, joins)?;
+        let host = self.unused_host(host)?;
+        if count == 1 {
+            self.push(Node { id: id.to_owned(), host, joins, directory: None, port_offset: None })?;
+        } else {
+            (0..).take(count).try_for_each(|it| self.push(Node::numbered(id, &host, it, joins)))?;
+        }
         Ok(id.to_owned())
     }
 
-    fn push(&mut self, id: &str, host: &str, joins: bool) -> Result<()> {
-        let is_valid = NodeId::new(id).is_ok_and(Tls::can_name) && !RESERVED_IDS.contains(&id);
-        ensure!(is_valid, Usage(format!("{id:?} cannot be the id of a node; use one like n1")));
+    fn push(&mut self, node: Node) -> Result<()> {
+        let node = Node { host: parse_host(&node.host)?, ..node };
+        let (host, directory, offset) = (&node.host, node.directory(), node.port(0));
+        for id in [directory, &node.id] {
+            let is_valid = NodeId::new(id).is_ok_and(Tls::can_name) && !RESERVED_IDS.contains(&id);
+            ensure!(is_valid, Usage(format!("{id:?} cannot be the id of a node; use one like n1")));
+        }
+        for other in &self.nodes {
+            let (id, is_beside) = (&other.id, other.host == *host);
+            ensure!(
+                !id.eq_ignore_ascii_case(&node.id)
+                    && (is_beside || !other.directory().eq_ignore_ascii_case(directory)),
+                Usage(format!("there is a node {id} on {} already; write ID=HOST", other.host))
+            );
+            ensure!(
+                !is_beside || (other.directory() == directory && other.port(0) != offset),
+                Usage(format!(
+                    "{host} has a node already: {} needs the directory of {id}, and another port_offset",
+                    node.id
+                ))
+            );
+        }
         ensure!(
-            self.nodes.iter().all(|it| !it.id.eq_ignore_ascii_case(id)),
-            Usage(format!("there is a node {id} already; write ID=HOST"))
-        );
-        let host = self.unused_host(host)?;
-        ensure!(
-            self.proxy.as_ref() != Some(&host),
+            self.proxy.as_ref() != Some(host),
             Usage(format!("{host} is the host of the proxy"))
         );
-        self.nodes.push(Node { id: id.to_owned(), host, joins });
+        let (port, redis_port) = (self.port, self.redis_port);
+        ensure!(
+            offset == 0
+                || (offset < port.abs_diff(redis_port)
+                    && port.max(redis_port).checked_add(offset).is_some()),
+            Usage(format!(
+                "{host} needs {} ports from --port {port} and from --redis-port {redis_port} on, which overlap or exceed 65535",
+                u32::from(offset) + 1
+            ))
+        );
+        self.nodes.push(node);
         Ok(())
     }
 
@@ -111,9 +249,16 @@ impl Hosts {
     }
 
     /// The text of `nodes.json`.
-    pub(super) fn config(&self) -> String {
+    pub(super) fn config(&self, zones: &Zones) -> String {
         let node = |it: &Node| {
-            format!(r#"    {{"id": "{}", "addr": "{}"}}"#, it.id, addr(&it.host, self.port))
+            let mut fields = format!(r#""id": "{}", "addr": "{}""#, it.id, it.addr(self.port));
+            if cfg!(feature = "redis") && it.port(0) > 0 {
+                fields += &format!(r#", "redis_addr": ":{}""#, it.port(self.redis_port));
+            }
+            if let Some(zone) = zones.of(it) {
+                fields += &format!(r#", "zone": {}"#, Value::from(zone));
+            }
+            format!("    {{{fields}}}")
         };
         let (copies, redis) =
             (self.nodes.len().min(3), format!("  \"redis_addr\": \":{}\",\n", self.redis_port));
@@ -122,7 +267,6 @@ impl Hosts {
         let trusted = proxy_ip.map(|ip| format!("  \"trusted_proxies\": [\"{ip}\"],\n"));
         include_str!("files/nodes.json.in")
             .replace("{trusted_proxies}\n", &trusted.unwrap_or_default())
-            .replace("{nodes}", &self.nodes.iter().map(node).collect::<Vec<_>>().join(",\n"))
             .replace(
                 "{allowed_hosts}",
                 &serde_json::json!(self.proxy.iter().map(|it| bracketed(it)).collect::<Vec<_>>())
@@ -131,60 +275,58 @@ impl Hosts {
             .replace("{copies}", &copies.to_string())
             .replace("{majority}", &(copies / 2 + 1).to_string())
             .replace("{redis}\n", if cfg!(feature = "redis") { &redis } else { "" })
-    }
-
-    /// The text of a node's `ID.env`.
-    pub(super) fn node_options(&self, node: &Node) -> String {
-        let mut text = format!(
-            "# The options of this node.\nQUORATE_PROBE_NODE={}\n",
-            addr(&node.host, self.port)
-        );
-        if let Some(member) = self.nodes.iter().find(|it| node.joins && it.id != node.id) {
-            text += &format!(
-                "QUORATE_JOIN={}\nQUORATE_JOIN_AS={}\n",
-                addr(&member.host, self.port),
-                addr(&node.host, self.port)
-            );
-        }
-        text
+            // Last, because the name of a zone may look like a placeholder.
+            .replace("{nodes}", &self.nodes.iter().map(node).collect::<Vec<_>>().join(",\n"))
     }
 
     /// The shell variables with which clients find the cluster.
     pub(super) fn client_profile(&self, token: &str) -> String {
-        let hosts = match &self.proxy {
-            Some(proxy) => vec![proxy],
-            None => self.nodes.iter().map(|node| &node.host).collect(),
+        let addrs = |port: u16| match &self.proxy {
+            Some(proxy) => vec![addr(proxy, port)],
+            None => self.nodes.iter().map(|node| node.addr(port)).collect(),
         };
-        let urls: Vec<_> =
-            hosts.iter().map(|host| format!("https://{}", addr(host, self.port))).collect();
+        let urls: Vec<_> = addrs(self.port).iter().map(|it| format!("https://{it}")).collect();
         include_str!("files/profile.in")
             .replace("{nodes}", &urls.join(","))
-            .replace("{redis}", &addr(hosts[0], self.redis_port))
+            .replace("{redis}", &addrs(self.redis_port)[0])
             .replace("{token}", &token.replace('\'', r"'\''"))
     }
 
     fn unused_host(&self, text: &str) -> Result<String> {
-        let is_label = |it: &str| {
-            !it.is_empty()
-                && !it.starts_with('-')
-                && it.chars().all(|it| it.is_ascii_alphanumeric() || "-_".contains(it))
-        };
-        let is_name = text.split('.').all(is_label) && text.contains(char::is_alphabetic);
-        let ip =
-            text.trim_matches(['[', ']']).parse::<IpAddr>().ok().filter(|ip| !ip.is_unspecified());
-        ensure!(
-            ip.is_some() || is_name,
-            Usage(format!(
-                "{text:?} is not the IP address or DNS name of a host; set a port with --port"
-            ))
-        );
-        let host = ip.map_or(text.to_ascii_lowercase(), |ip| ip.to_string());
+        let host = parse_host(text)?;
         ensure!(
             self.nodes.iter().all(|it| it.host != host),
             Usage(format!("{host} has a node already, which uses the same ports"))
         );
         Ok(host)
     }
+}
+
+/// Checks an IP address or DNS name, and returns its canonical form.
+pub(super) fn parse_host(text: &str) -> Result<String> {
+    let is_label = |it: &str| {
+        !it.is_empty()
+            && !it.starts_with('-')
+            && it.chars().all(|it| it.is_ascii_alphanumeric() || "-_".contains(it))
+    };
+    let is_name = text.split('.').all(is_label) && text.contains(char::is_alphabetic);
+    let ip = text.trim_matches(['[', ']']).parse::<IpAddr>().ok().filter(|ip| !ip.is_unspecified());
+    ensure!(
+        ip.is_some() || is_name,
+        Usage(format!(
+            "{text:?} is not the IP address or DNS name of a host; set a port with --port"
+        ))
+    );
+    Ok(ip.map_or(text.to_ascii_lowercase(), |ip| ip.to_string()))
+}
+
+/// Some tools write whole numbers like 9001.0.
+fn make_whole(fields: &mut Map<String, Value>, name: &str) -> Result<()> {
+    let number = fields.get(name).and_then(|it| it.as_f64()?.to_string().parse().ok());
+    let number: u16 =
+        number.with_context(|| format!("{name} must be a whole number up to 65535"))?;
+    fields.insert(name.to_owned(), number.into());
+    Ok(())
 }
 
 /// Puts an IPv6 address in brackets.

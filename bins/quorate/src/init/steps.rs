@@ -1,0 +1,155 @@
+//! The instructions that `quorate init` prints.
+
+use std::path::Path;
+
+use quorate_server::config::ClusterConfig;
+
+use super::{
+    hosts::{Host, Hosts, Node, bracketed},
+    zones::{TOLERANT_FROM, Zones},
+};
+use crate::status::listed;
+
+/// Names the failure that a new cluster does not tolerate, if there is one.
+pub(super) fn weakness(hosts: &Hosts, zones: &Zones) -> &'static str {
+    let shares_hosts = hosts.nodes_per_host() > 1;
+    if hosts.nodes.len() < TOLERANT_FROM {
+        "With fewer than three nodes, the cluster does not tolerate a failure.\n\n"
+    } else if hosts.by_host().len() < TOLERANT_FROM {
+        "With fewer than three hosts, the cluster tolerates the failure of a node, but not of a host.\n\n"
+    } else if !(1..TOLERANT_FROM).contains(&zones.count()) {
+        ""
+    } else if shares_hosts {
+        "With fewer than three zones, two replicas of a key can be on one host, so the cluster does not tolerate the failure of a\n\
+         zone or of a host. Without --zone, it tolerates that of a host.\n\n"
+    } else {
+        "With fewer than three zones, the cluster does not tolerate the failure of a zone.\n\n"
+    }
+}
+
+/// Names the ports of the hosts of `nodes`.
+pub(super) fn open_ports(hosts: &Hosts, nodes: &[Node]) -> String {
+    let last = nodes.iter().max_by_key(|node| node.port(0));
+    let range = |first: u16| match last.map_or(first, |node| node.port(first)) {
+        last if last == first => first.to_string(),
+        last => format!("{first} to {last}"),
+    };
+    format!("Open the ports {} and {}. ", range(hosts.port), range(hosts.redis_port))
+}
+
+/// Installs the files on the hosts of `nodes`.
+pub(super) fn install(path: &Path, hosts: &Hosts, nodes: &[Node]) -> String {
+    let line = |Host { name, directory, .. }| {
+        let (path, target) = (quoted(&path.join(directory)), bracketed(name));
+        format!("  scp -r {path} root@{target}: && ssh root@{name} {directory}/install\n")
+    };
+    let affected =
+        hosts.by_host().into_iter().filter(|host| nodes.iter().any(|it| it.host == host.name));
+    format!("Copy and install the files:\n{}\n", affected.map(line).collect::<String>())
+}
+
+/// Adds the nodes in `new` to a cluster whose members are in `config`.
+pub(super) fn join(
+    path: &Path,
+    hosts: &Hosts,
+    new: &[Node],
+    zones: &Zones,
+    config: &ClusterConfig,
+) -> String {
+    let directory = quoted(path);
+    let (file, new_file) = (format!("{directory}/nodes.json"), format!("{directory}/new.json"));
+    let ids: Vec<_> = new.iter().map(|node| node.id.as_str()).collect();
+    let zone_change = |node: &Node| {
+        let zone = zones.of(node)?;
+        let differs = node.entry_in(config).is_some_and(|it| it.zone.as_deref() != Some(zone));
+        (differs || new.contains(node)).then(|| format!("{}={zone}", node.id))
+    };
+    let zone_option = match &hosts.nodes.iter().filter_map(zone_change).collect::<Vec<_>>()[..] {
+        [] => String::new(),
+        changes => format!(" --zone {}", word(&changes.join(","))),
+    };
+    let check = format!("quorate layout --config {file} | grep 'ready to join'");
+    let wait = match ids[..] {
+        [_] => format!("until {check}; do sleep 1; done"),
+        _ => format!(
+            "for id in {}; do until {check} | grep -w $id; do sleep 1; done; done",
+            ids.join(" ")
+        ),
+    };
+    let mut steps = format!(
+        "Add {} to the layout:
+  {wait}
+  quorate layout change --add {}{zone_option} --yes --config {file}
+  quorate layout wait --config {file}
+
+Update the list of members:
+  quorate layout --print-config --config {file} > {new_file} && mv {new_file} {file}
+  quorate init update --dir {directory}
+
+",
+        listed(&ids, "and"),
+        ids.join(",")
+    );
+    let shares_more = |it: &&Node| !new.contains(it) && new.iter().any(|new| new.host == it.host);
+    let restart = |Node { id, host, .. }: &Node| {
+        format!(
+            "  ssh root@{host} 'quorate ok-to-stop {id} --wait && systemctl restart quorate@{id}'\n"
+        )
+    };
+    let restarts: String = hosts.nodes.iter().filter(shares_more).map(restart).collect();
+    if !restarts.is_empty() {
+        steps += &format!(
+            "Restart the earlier nodes, so that they leave memory to the new ones. Stop if a command fails:\n{restarts}\n"
+        );
+    }
+    steps
+}
+
+/// Restarts the nodes after a change of settings.
+pub(super) fn restart(hosts: &Hosts) -> String {
+    let (unit, command) = match hosts.by_host().len() {
+        count if count < hosts.nodes.len() && count >= TOLERANT_FROM => (
+            "on one host",
+            "quorate ok-to-stop --host HOST --wait && systemctl restart 'quorate@*'",
+        ),
+        _ => ("for one node", "quorate ok-to-stop ID --wait && systemctl restart quorate@ID"),
+    };
+    format!(
+        "`quorate status` then shows whether the nodes need a restart. If so, run this {unit} after the other, and stop if it fails:\n  {command}\n\n"
+    )
+}
+
+pub(super) fn proxy(directory: &Path, hosts: &Hosts) -> String {
+    let Some(host) = &hosts.proxy else { return String::new() };
+    let copy = format!("scp {}/proxy/* root@{}:/etc/haproxy/", quoted(directory), bracketed(host));
+    format!(
+        "Replace the configuration of HAProxy:\n  {copy} && ssh root@{host} systemctl reload-or-restart haproxy\n\n"
+    )
+}
+
+/// The step that lets the nodes see the addresses of the proxy's clients, unless they do already.
+pub(super) fn trust_proxy(directory: &Path, hosts: &Hosts, config: &ClusterConfig) -> String {
+    let is_trusted = |host: &String| {
+        host.parse().map_or(config.has_trusted_proxies(), |ip| config.trusts_proxy(ip))
+    };
+    if hosts.proxy.as_ref().is_none_or(is_trusted) {
+        return String::new();
+    }
+    let shown = quoted(directory);
+    format!(
+        "To let the nodes see the addresses of its clients, add its IP address to trusted_proxies in {shown}/nodes.json,\n\
+         and run `quorate init update`.\n\n"
+    )
+}
+
+/// Formats a path as one word of a shell command.
+pub(super) fn quoted(path: &Path) -> String {
+    word(&path.display().to_string())
+}
+
+fn word(text: &str) -> String {
+    match text.chars().all(|it| it.is_ascii_alphanumeric() || "/._-=,".contains(it)) {
+        true => text.to_owned(),
+        false => format!("'{}'", text.replace('\'', r"'\''")),
+    }
+}
