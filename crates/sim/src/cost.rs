@@ -119,6 +119,9 @@ pub fn scaling_table() -> String {
         "nodes      get  at owner       put  at owner  idle, per node and second\n".to_owned();
     for nodes in [3, 6, 12, 25, 50, 100] {
         let mut world = quiet_world(nodes, false);
+        // Without jitter, the hedge delay converges to the round trip itself, unless that is below the minimum delay.
+        world.set_zones(&[vec![ROUND_TRIP / 10]]);
+        world.run_for(Duration::from_secs(2));
         let _ = write!(table, "{nodes:<4}");
         for (request, is_routed) in
             [(get as Request, false), (get, true), (put, false), (put, true)]
