@@ -7,7 +7,7 @@
 
 use std::{
     cmp::Reverse,
-    collections::{BTreeMap, BinaryHeap, VecDeque},
+    collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque},
     time::{Duration, Instant},
 };
 
@@ -98,8 +98,8 @@ pub(crate) struct Upkeep {
     requests_left: Option<usize>,
     /// An early review is due when this floor is durable.
     raised_floor: Option<Timestamp>,
-    /// Whether open promises took up half of the table at the last review.
-    is_crowded: bool,
+    /// The tokens of the keys with open promises, if those took up half of the table at the last review.
+    crowding: Option<BTreeSet<u64>>,
     /// Whether the last review settled open promises, so that more may be waiting.
     has_backlog: bool,
     /// Blocking promises, with the time at which each is to be settled.
@@ -126,9 +126,11 @@ impl Upkeep {
     /// Whether to reject a promise for this key although the table may have room.
     ///
     /// A promise for a key without a reachable majority stays open and cannot be settled. Such promises may take only half of
-    /// the table, so that other keys can still be written.
+    /// the table, so that other keys can still be written. A promise that replaces an open one takes no more room, and its
+    /// coordinator may reach owners that this node does not.
     pub(crate) fn rejects(&self, key: &Key, cx: &Context<'_>) -> bool {
-        self.is_crowded && live_owners(key, cx).is_none()
+        let is_new = |open: &BTreeSet<u64>| !open.contains(&quorate_ring::token(key.as_bytes()));
+        self.crowding.as_ref().is_some_and(is_new) && live_owners(key, cx).is_none()
     }
 
     /// Starts a review or its next step, if that is due. `floor` is the durable write floor.
@@ -164,7 +166,8 @@ impl Upkeep {
 
         let (limit, count) = (limit.unwrap_or(usize::MAX), fulfilled.len() + open.len());
         let is_half_full = count >= limit.div_ceil(2);
-        self.is_crowded = open.len() >= limit.div_ceil(2);
+        let tokens = open.iter().map(|it| quorate_ring::token(it.key.as_bytes()));
+        self.crowding = (open.len() >= limit.div_ceil(2)).then(|| tokens.collect());
         // A floor above only a few promises would be close to the present, and would free little.
         if (is_half_full && fulfilled.len() >= limit / 4) || count >= limit {
             cleanup.floor = floor_above_older_half(fulfilled, limit, cx);

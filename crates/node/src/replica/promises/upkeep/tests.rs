@@ -171,3 +171,17 @@ fn a_blocking_promise_is_settled_after_a_second() {
         "it is being settled"
     );
 }
+
+#[test]
+fn a_crowded_table_rejects_only_further_keys_without_a_majority() {
+    let (mut upkeep, mut surroundings) = (Upkeep::default(), surroundings(3));
+    upkeep.reviewed(table(0..0, 0..16), &mut surroundings.context());
+    assert!(!upkeep.rejects(&key("new"), &surroundings.context()));
+    for peer in ["n2", "n3"] {
+        surroundings.mark_down(id(peer));
+    }
+    assert!(upkeep.rejects(&key("new"), &surroundings.context()));
+    assert!(!upkeep.rejects(&key("15"), &surroundings.context()), "it has an open promise");
+    upkeep.reviewed(table(0..0, 0..15), &mut surroundings.context());
+    assert!(!upkeep.rejects(&key("new"), &surroundings.context()));
+}
