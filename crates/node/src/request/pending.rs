@@ -41,8 +41,9 @@ pub(super) struct RetryState {
     pub(super) attempts: Vec<EarlierAttempt>,
     doubts: Doubts<Timestamp>,
     pub(super) was_taken_back: bool,
-    /// Why this node's own round has failed, if the clocks disagree. A later attempt may time out before it learns that.
-    pub(super) clock_refusal: Option<Refusal>,
+    /// Why a round has failed that the operation was in or waited for, if owners are overloaded or the clocks disagree. A later
+    /// attempt may time out before it learns that.
+    pub(super) earlier_refusal: Option<Refusal>,
 }
 
 impl RetryState {
@@ -166,9 +167,11 @@ impl PendingOperation {
         cx: &Context<'_>,
     ) -> Result<OperationOutcome, Refusal> {
         if let Ok(OperationOutcome::Failed { failure, .. }) = &mut outcome
-            && failure.reason.is_none()
+            && let Some(why) = &self.retry.earlier_refusal
+            && (failure.reason.is_none()
+                || (failure.is_contended() && matches!(failure.error, PutError::TimedOut { .. })))
         {
-            failure.reason.clone_from(&self.retry.clock_refusal);
+            failure.reason = Some(why.clone());
         }
         Ok(match outcome {
             Ok(OperationOutcome::Decided { mut result, acks, needed, n }) => {

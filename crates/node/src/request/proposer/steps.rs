@@ -184,6 +184,7 @@ impl Proposer {
     ) {
         if result.is_err() {
             self.note_failed_attempts(swapping);
+            self.pass_on_refusal(swapping);
         }
         let Purpose::Round(round) = &mut swapping.purpose else { return };
         let members = std::mem::take(&mut round.members);
@@ -222,13 +223,6 @@ impl Proposer {
                 self.requeue(members, cx);
             }
             Err(error) if round.gives_way && !matches!(error.error, PutError::TimedOut { .. }) => {
-                if let Some(why) = swapping.reason.as_ref().filter(|why| is_about_clocks(why)) {
-                    for id in &members {
-                        if let Some(pending) = self.queues.get_mut(*id) {
-                            pending.retry.clock_refusal = Some(why.clone());
-                        }
-                    }
-                }
                 self.requeue(members, cx);
                 self.give_way(&swapping.key, round.returns_copies, cx);
             }
@@ -247,6 +241,22 @@ impl Proposer {
             expects_more: true,
             may_leave: is_plain && has_applied_all,
         });
+    }
+
+    /// Lets the operations that a failed round has delayed remember its cause, in case they run out of time.
+    fn pass_on_refusal(&mut self, swapping: &RunningSwap) {
+        let is_lasting = |why: &&Refusal| **why == Refusal::Overloaded || is_about_clocks(why);
+        let (Some(why), Some(round)) =
+            (swapping.reason.as_ref().filter(is_lasting), swapping.round())
+        else {
+            return;
+        };
+        let delayed =
+            self.queues.open(&round.members).chain(self.queues.waiting_for(&swapping.key));
+        for id in delayed.map(|(id, _)| id).collect::<Vec<_>>() {
+            self.queues.get_mut(id).expect("it is queued").retry.earlier_refusal =
+                Some(why.clone());
+        }
     }
 
     fn requeue(&mut self, members: Vec<u64>, cx: &mut Context<'_>) {

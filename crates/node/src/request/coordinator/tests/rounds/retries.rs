@@ -167,6 +167,30 @@ fn a_round_that_is_rejected_for_its_clock_gives_way_at_once_and_its_error_names_
 }
 
 #[test]
+fn operations_that_overloaded_owners_have_delayed_name_the_overload_when_they_time_out() {
+    let mut case = Case::forwarding();
+    case.surroundings.enable_stored_results();
+    case.add(1);
+    case.add(2);
+    let swap = case.swap();
+    case.call(|it, cx| it.proposer.own_record_read(swap, None, cx));
+    let (overloaded, taken) =
+        (PeerResponse::Refused(Refusal::Overloaded), PeerResponse::Taken(past(5).timestamp));
+    for (from, response) in [("n3", overloaded), ("n2", taken)] {
+        let cx = &mut case.surroundings.context();
+        case.coordinator.promise_responded(swap, id(from), 1, Ok(response), cx);
+    }
+    case.surroundings.pass(TIMEOUT);
+    (0..2).for_each(|_| case.respond("n2", Err(Failure::Unknown)));
+    let reason = |(request, reply)| match reply {
+        Reply::WriteFailed { failure, .. } => (request, failure.reason),
+        other => panic!("{other:?}"),
+    };
+    let reasons: Vec<_> = case.surroundings.replies().into_iter().map(reason).collect();
+    assert_eq!(reasons, [1, 2].map(|request| (request, Some(Refusal::Overloaded))));
+}
+
+#[test]
 fn an_atomic_write_joins_the_queue_while_an_operation_of_its_key_is_forwarded() {
     let mut case = Case::distant();
     case.add(1);
