@@ -28,6 +28,9 @@ pub(crate) enum Command {
         /// Also fail if the seeds did not reach every fault, injection site and rare state of the profile.
         #[arg(long)]
         covering: bool,
+        /// Also fail if the invariant `available` has checked too few requests, or excused too many. Needs about 30 seeds.
+        #[arg(long)]
+        strict: bool,
     },
     /// Replay one seed and print every event.
     Replay {

@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorate_simulator::{Coverage, RunReport, Scenario};
+use quorate_simulator::{Coverage, RunReport, Scenario, internal::Tally};
 
 use crate::args::RunOptions;
 
@@ -26,6 +26,7 @@ pub(crate) struct Ended {
     pub(crate) missed: usize,
     /// Whether the checkers reached a verdict often enough.
     pub(crate) is_conclusive: bool,
+    pub(crate) availability: Tally,
 }
 
 /// Runs all seeds, and prints the failures and the coverage.
@@ -88,8 +89,15 @@ pub(crate) fn run(seeds: Range<u64>, jobs: usize, options: &RunOptions, terminal
         count as f64 / seconds,
         virtual_time.as_secs(),
     );
+    let availability = Tally::of(&coverage);
+    println!("available: {availability}");
     let missed = if options.liveness { 0 } else { show_missed(&coverage, count, options) };
-    Ended { failed, missed, is_conclusive: is_conclusive(&coverage) }
+    Ended { failed, missed, is_conclusive: is_conclusive(&coverage), availability }
+}
+
+/// Whether the invariant `available` has checked enough requests of a profile, and excused few enough; prints why if not.
+pub(crate) fn is_within_limits(availability: Tally, profile: &str) -> bool {
+    availability.check(profile).inspect_err(|what| println!("INCONCLUSIVE: {what}")).is_ok()
 }
 
 /// Whether the checkers reached a verdict often enough; prints why if not.

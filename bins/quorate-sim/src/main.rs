@@ -32,10 +32,13 @@ fn main() -> ExitCode {
 /// Runs a command. Returns whether all checks passed.
 fn dispatch(command: Command) -> Result<bool> {
     match command {
-        Command::Run { seeds, jobs, options, covering } => {
+        Command::Run { seeds, jobs, options, covering, strict } => {
             let terminal = std::io::stderr().is_terminal();
             let ended = campaign::run(seeds, jobs.get().into(), &options, terminal);
-            Ok(ended.failed == 0 && ended.is_conclusive && (ended.missed == 0 || !covering))
+            let is_conclusive = ended.is_conclusive
+                && (!strict
+                    || campaign::is_within_limits(ended.availability, options.profile.name));
+            Ok(ended.failed == 0 && is_conclusive && (ended.missed == 0 || !covering))
         }
         Command::Replay { seed, options, changes, brief } => {
             let scenario = changes.apply(Scenario::draw(seed, &options.profile));

@@ -388,6 +388,14 @@ bugs! {
         "A watch fails when one node has lost its log, although the other owners have the changes.";
     IssuerDropsExpiringValue, "issuer-drops-expiring-value",
         "A write with a context removes a sibling with a TTL that has not expired yet.";
+    OutbidWriteNotRetried, "outbid-write-not-retried",
+        "An operation whose record has lost a race ends as indeterminate, although the stored results show its outcome.";
+    OnlyOneFallback, "only-one-fallback",
+        "A sloppy write tries only the first node after the key's owners.";
+    ListNeedsAllNodes, "list-needs-all-nodes",
+        "A list is incomplete if any node is down, although a quorum of every key has responded.";
+    RelayPausesBetweenBatches, "relay-pauses-between-batches",
+        "A node pauses after each batch of published messages, so publishers give up on a healthy peer.";
     RelayedTwice, "relayed-twice",
         "A node delivers the messages of a batch again when it is sent again.";
     LateFailureClearsDoubt, "late-failure-clears-doubt",

@@ -2,11 +2,6 @@
 
 use std::collections::BTreeMap;
 
-/// The requests with a healthy quorum that the invariant `available` has checked.
-pub(crate) const CHECKED: &str = "available: requests checked";
-/// Those that it has skipped, because an injection site has made one of their replicas look faulty.
-pub(crate) const TOUCHED: &str = "available: requests that a site has touched";
-
 /// The rare states that a few thousand seeds of the default profile must reach.
 pub(crate) const RARE: &[&str] = &[
     "state: restart",

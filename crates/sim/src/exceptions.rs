@@ -1,121 +1,317 @@
-//! The failures that the invariant `available` accepts although the request had a healthy quorum.
+//! Everything that the invariant `available` lets pass although the nodes were healthy.
 //!
-//! A run counts each in its coverage instead of failing. Remove a known fault together with its cause, and do not widen an
-//! exception to silence a seed.
+//! A run counts each case in its coverage instead of failing, and [`Tally`] limits the sums. "Availability" in docs/guarantees.md
+//! states the same cases for users. Remove a known fault together with its cause, and do not widen an exception to silence a seed.
+
+mod tally;
 
 pub(crate) mod streams;
 
 use quorate_node::Refusal;
 
+pub use self::tally::Tally;
+
+/// The name under which [`Coverage`](crate::Coverage) counts the requests whose failure would need an [`Exception`].
+pub(crate) const CHECKED: &str = "available: requests checked";
+
+/// Why a request with a healthy quorum is not checked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Skip {
+    /// The run has several processes of one node, which shut each other out.
+    ExtraProcesses,
+    /// Its timeout is below the default, by which messages and syncs are judged.
+    ShortTimeout,
+    /// An injection site has made one of its replicas look faulty.
+    InjectedFault,
+    /// It was cancelled, needs an upgrade, would leave too many siblings, or has reached a node that is leaving the cluster.
+    NotExecuted,
+}
+
+impl Skip {
+    pub(crate) const PREFIX: &str = "skipped: ";
+
+    /// The name under which [`Coverage`](crate::Coverage) counts it.
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::ExtraProcesses => "skipped: run with extra processes",
+            Self::ShortTimeout => "skipped: short timeout",
+            Self::InjectedFault => "skipped: a site has touched the request",
+            Self::NotExecuted => "skipped: request cancelled or not allowed",
+        }
+    }
+}
+
+/// Why a checked request may fail, or a healthy node may not be ready.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Exception {
     // Known faults of the product.
     /// Below level 5, an atomic request races on a key with rounds, or depends on a faulty owner.
     BelowLevel5,
-    /// The coordinator of an operation fails while an atomic write replaces the record with its result.
+    /// A node fails during an operation, while an atomic write overwrites a key that has had no recent update (P13).
     FailureBesideWrite,
-    /// An owner responds after a write with a context has arrived, gets that write, and then has a fault. No other owner may get it.
+    /// An atomic write overwrites the record of a round, because an owner has forgotten that round (P13).
+    ForgottenRound,
+    /// An atomic write is retried during a failure or a layout change, and overwritten before it learns its version (P13).
+    OverwrittenWrite,
+    /// An atomic request races with a write that is not atomic (P13).
+    OrdinaryWrite,
+    /// An owner responds after a write with a context has arrived, gets that write, and then has a fault (P12).
     IssuerFailsAfterResponse,
+    /// A sloppy write waits for an unresponsive node, and then for another that stands in for it.
+    UnresponsiveFallback,
+    /// A stream of published messages waits for the timeout of a batch that a fault has lost.
+    LostBatch,
+    /// A node is saving an epoch that changes its role.
+    ChangingRole,
+    /// A node waits for the first call of a faulty peer.
+    NotReachedByFaultyPeer,
 
     // Stated limits, which many runs set far below those of a server.
-    /// Clocks have differed by more than half of `max_clock_skew_ms`.
-    ClockSkew,
-    /// A node on its own cannot judge an expiry while it waits for the clock of a peer (decision 40).
+    /// Versions are more than `max_clock_skew_ms` ahead of the client's node, or of a node that the quorum needs (P4).
+    VersionAhead,
+    /// A node cannot judge an expiry: it reaches no majority whose clocks agree, or its own clock has just been set (P3).
+    UnknownTime,
+    /// A node on its own cannot judge an expiry while it waits for the clock of a peer (P3).
     NoPeerClock,
+    /// The quorum needs a new owner that cannot get the promises of the earlier ones (decision 34).
+    NewOwnerCutOff,
     /// A write floor has overtaken a version of the key, because the grace period is shorter than a server would derive it.
     WriteFloor,
-    /// A slow script has held up the queue of its key.
+    /// Scripts of the request's key have run for more than half of its timeout.
     SlowScript,
     /// An owner has reached `max_promises`.
     FullPromiseTable,
     /// An owner that is cut off from the others rejects promises at half of `max_promises` (decision 39).
     CrowdedPromiseTable,
+    /// A fallback that the quorum needs has no room for hints (P9).
+    NoHintRoom,
+    /// A queue for requests is full (P8).
+    FullQueue,
+    /// A node has too many outstanding requests to a peer (P8).
+    FullPeerQueue,
 
     /// An injection site has made the request's node act as if it were overloaded.
     InjectedOverload,
+    /// An injection site has made a batch of published messages fail.
+    InjectedBatchFailure,
 }
 
 impl Exception {
+    pub(crate) const PREFIX: &str = "exception: ";
+
     /// The name under which [`Coverage`](crate::Coverage) counts it.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::BelowLevel5 => "exception: atomic request below level 5",
             Self::FailureBesideWrite => "exception: coordinator fails beside an atomic write",
+            Self::ForgottenRound => "exception: write overwrites a forgotten round",
+            Self::OverwrittenWrite => "exception: retried write is overwritten",
+            Self::OrdinaryWrite => "exception: race with an ordinary write",
             Self::IssuerFailsAfterResponse => "exception: issuer fails after it has responded",
-            Self::ClockSkew => "exception: clock skew",
+            Self::UnresponsiveFallback => "exception: unresponsive fallback",
+            Self::LostBatch => "exception: lost batch of published messages",
+            Self::ChangingRole => "exception: not ready while saving an epoch",
+            Self::NotReachedByFaultyPeer => "exception: not ready before a faulty peer has called",
+            Self::VersionAhead => "exception: versions too far ahead",
+            Self::UnknownTime => "exception: no majority of clocks agrees",
             Self::NoPeerClock => "exception: no clock of a peer",
+            Self::NewOwnerCutOff => "exception: new owner without promises",
             Self::WriteFloor => "exception: write floor within a short grace period",
             Self::SlowScript => "exception: slow script",
             Self::FullPromiseTable => "exception: full promise table",
             Self::CrowdedPromiseTable => "exception: crowded promise table of a cut-off owner",
+            Self::NoHintRoom => "exception: no room for hints",
+            Self::FullQueue => "exception: full queue of requests",
+            Self::FullPeerQueue => "exception: too many requests to a peer",
             Self::InjectedOverload => "exception: injected overload",
+            Self::InjectedBatchFailure => "exception: injected failure of published messages",
         }
     }
 }
 
-/// The circumstances of a request that has failed although it had a healthy quorum.
+/// How a request has failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Cause {
+    Refused(Refusal),
+    /// It has lost races until it ran out of attempts or of time, or a write floor has rejected it.
+    Contended,
+    /// A concurrent write has erased its result, so its outcome is unknown.
+    ResultErased,
+    /// It has been applied, but its version is unknown.
+    VersionErased,
+    /// The reply names no cause.
+    Unnamed,
+}
+
+/// The circumstances of a request that has failed although it had a healthy quorum. Its *nodes* are its own and the key's owners.
 #[derive(Debug)]
 pub(crate) struct FailedRequest {
-    pub(crate) refusal: Option<Refusal>,
+    pub(crate) cause: Cause,
+    pub(crate) has_timed_out: bool,
     pub(crate) is_atomic: bool,
+    pub(crate) is_below_level_5: bool,
+    pub(crate) races: Races,
+    pub(crate) faults: Faults,
+    pub(crate) clocks: Clocks,
+    pub(crate) limits: ReachedLimits,
+}
+
+/// The other requests for the key of a [`FailedRequest`].
+#[derive(Debug, Default)]
+pub(crate) struct Races {
+    /// Whether another request was open at the same time, and an owner has ever made a promise for the key.
+    pub(crate) has_raced_with_rounds: bool,
+    /// Whether an owner has received a write outside a round since the request's round began.
+    pub(crate) is_beside_write: bool,
+    /// Whether no update had been acknowledged shortly before such a write.
+    pub(crate) is_beside_write_of_idle_key: bool,
+    /// Whether such a write has followed a round that an owner may have forgotten.
+    pub(crate) is_beside_forgotten_round: bool,
+    /// Whether a write that is not atomic has been open since its round began.
+    pub(crate) is_beside_ordinary_write: bool,
+}
+
+/// The faults outside the healthy quorum of a [`FailedRequest`].
+#[derive(Debug, Default)]
+pub(crate) struct Faults {
+    /// Whether one of its nodes, or a link between them, has had a fault since shortly before it began.
+    pub(crate) has_faulty_node: bool,
+    /// Whether that fault has lasted into the request, and the node was not down long before. A site can simulate this.
+    pub(crate) has_failing_node: bool,
+    pub(crate) has_layout_change: bool,
     /// Whether it was sent to an issuer that had responded since it began, and that issuer or its link has had a fault since.
     pub(crate) has_lost_issuer: bool,
-    /// Whether an owner has ever made a promise for the key.
-    pub(crate) has_rounds: bool,
-    /// Whether another request for the key was open at the same time.
-    pub(crate) has_raced: bool,
-    /// Whether an owner has received the record of an atomic write since its round began.
-    pub(crate) is_beside_write: bool,
-    pub(crate) is_below_level_5: bool,
-    /// Whether one of the key's owners, or a link between them, had a fault.
-    pub(crate) has_faulty_owner: bool,
-    /// Whether owners that were made to forget a round, as in a restart, have just let a write replace its record.
-    pub(crate) has_overlooked_round: bool,
-    pub(crate) has_clock_skew: bool,
+    /// Whether it needs a fallback, and was sent to a faulty node after it had already waited.
+    pub(crate) has_late_faulty_fallback: bool,
+    /// Whether its quorum needs a new owner that has never served the key, and reaches too few of the earlier owners.
+    pub(crate) needs_cut_off_new_owner: bool,
+}
+
+/// The clocks during a [`FailedRequest`], and during the time that nodes need to notice a change.
+#[derive(Debug, Default)]
+pub(crate) struct Clocks {
+    /// Whether versions were too far ahead for its own node, or for one that its quorum needs.
+    pub(crate) are_versions_ahead: bool,
+    /// Whether its key has had an expiry or a Redis command.
+    pub(crate) needs_unix_time: bool,
+    /// Whether wall clocks have been wrong, and its node has reached no majority that agrees or has had its own clock set.
+    pub(crate) is_time_disputed: bool,
     /// Whether its node has had no healthy peer.
     pub(crate) is_alone: bool,
+}
+
+/// The limits that the nodes of a [`FailedRequest`] have reached.
+#[derive(Debug, Default)]
+pub(crate) struct ReachedLimits {
     /// Whether the grace period is short, and an owner has received a version of the key below its write floor.
     pub(crate) is_below_floor: bool,
-    /// Whether it has timed out, and the scripts of one node were delayed for more than half of its time.
+    /// Whether scripts of its key were running for more than half of its time.
     pub(crate) has_waited_for_scripts: bool,
     pub(crate) has_full_table: bool,
     pub(crate) has_crowded_table: bool,
+    /// Whether its quorum needs a fallback that has rejected a hint.
+    pub(crate) needs_full_fallback: bool,
+    pub(crate) has_full_queue: bool,
+    pub(crate) has_full_peer_queue: bool,
     /// Whether a site has rejected or queued a request at its node while it, or one that was open when it began, was open.
     pub(crate) has_injected_overload: bool,
 }
 
 impl FailedRequest {
     pub(crate) fn exception(&self) -> Option<Exception> {
-        use Refusal::{ClockAhead, Overloaded, TooFarAhead, TooLate};
-        Some(match self {
-            Self { refusal: Some(ClockAhead | TooFarAhead), has_clock_skew: true, .. } => {
-                Exception::ClockSkew
-            }
-            Self { refusal: Some(ClockAhead), is_alone: true, .. } => Exception::NoPeerClock,
-            Self { refusal: Some(TooLate), is_below_floor: true, .. } => Exception::WriteFloor,
-            Self { has_waited_for_scripts: true, is_atomic: true, .. } => Exception::SlowScript,
-            Self { refusal: Some(Overloaded), has_full_table: true, .. } => {
-                Exception::FullPromiseTable
-            }
-            Self {
-                refusal: Some(Overloaded), has_crowded_table: true, is_atomic: true, ..
-            } => Exception::CrowdedPromiseTable,
-            Self { refusal: Some(Overloaded), has_injected_overload: true, .. } => {
-                Exception::InjectedOverload
-            }
-            Self { has_lost_issuer: true, .. } => Exception::IssuerFailsAfterResponse,
-            Self { is_below_level_5: true, is_atomic: true, has_faulty_owner: true, .. }
-            | Self { is_below_level_5: true, has_rounds: true, has_raced: true, .. } => {
-                Exception::BelowLevel5
-            }
-            // This refusal stands for concurrent writes.
-            Self {
-                refusal: Some(TooLate), is_beside_write: true, has_faulty_owner: true, ..
-            }
-            | Self { refusal: Some(TooLate), has_overlooked_round: true, .. } => {
-                Exception::FailureBesideWrite
-            }
-            _ => return None,
-        })
+        use Cause::{Contended, Refused, ResultErased, VersionErased};
+        use Exception as E;
+        use Refusal::{ClockAhead, Overloaded, TooFarAhead};
+
+        let &Self { ref cause, has_timed_out, is_atomic, is_below_level_5, .. } = self;
+        let Self { races, faults, clocks, limits, .. } = self;
+        let is_outbid = matches!(cause, Contended | ResultErased | VersionErased);
+        let is_erased = matches!(cause, ResultErased | VersionErased);
+        let is_overloaded = *cause == Refused(Overloaded);
+        let lacks_time = *cause == Refused(ClockAhead) && clocks.needs_unix_time;
+        let cases = [
+            (
+                E::VersionAhead,
+                matches!(cause, Refused(ClockAhead | TooFarAhead)) && clocks.are_versions_ahead,
+            ),
+            (E::UnknownTime, lacks_time && clocks.is_time_disputed),
+            (E::NoPeerClock, lacks_time && clocks.is_alone),
+            (E::WriteFloor, is_outbid && limits.is_below_floor),
+            (E::SlowScript, has_timed_out && is_atomic && limits.has_waited_for_scripts),
+            (E::FullPromiseTable, is_overloaded && is_atomic && limits.has_full_table),
+            (E::CrowdedPromiseTable, is_overloaded && is_atomic && limits.has_crowded_table),
+            (E::InjectedOverload, is_overloaded && limits.has_injected_overload),
+            (E::FullQueue, (is_overloaded || has_timed_out) && limits.has_full_queue),
+            (E::FullPeerQueue, limits.has_full_peer_queue),
+            (E::NoHintRoom, limits.needs_full_fallback),
+            (E::UnresponsiveFallback, has_timed_out && faults.has_late_faulty_fallback),
+            (E::NewOwnerCutOff, faults.needs_cut_off_new_owner),
+            (E::IssuerFailsAfterResponse, faults.has_lost_issuer),
+            (
+                E::BelowLevel5,
+                is_below_level_5
+                    && (races.has_raced_with_rounds || (is_atomic && faults.has_faulty_node)),
+            ),
+            (
+                E::FailureBesideWrite,
+                *cause == ResultErased
+                    && races.is_beside_write_of_idle_key
+                    && faults.has_failing_node,
+            ),
+            (
+                E::OverwrittenWrite,
+                *cause == VersionErased
+                    && races.is_beside_write
+                    && (faults.has_faulty_node || faults.has_layout_change),
+            ),
+            (E::ForgottenRound, is_erased && races.is_beside_forgotten_round),
+            (E::OrdinaryWrite, is_erased && races.is_beside_ordinary_write),
+        ];
+        cases.into_iter().find_map(|(exception, applies)| applies.then_some(exception))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn failed(cause: Cause) -> FailedRequest {
+        FailedRequest {
+            cause,
+            has_timed_out: false,
+            is_atomic: true,
+            is_below_level_5: false,
+            races: Races::default(),
+            faults: Faults::default(),
+            clocks: Clocks::default(),
+            limits: ReachedLimits::default(),
+        }
+    }
+
+    #[test]
+    fn a_failure_beside_a_write_excuses_only_an_erased_result_of_an_idle_key() {
+        let beside_write = |cause, is_idle, has_failing_node| FailedRequest {
+            races: Races {
+                is_beside_write: true,
+                is_beside_write_of_idle_key: is_idle,
+                ..Races::default()
+            },
+            faults: Faults { has_faulty_node: true, has_failing_node, ..Faults::default() },
+            ..failed(cause)
+        };
+        let excused = beside_write(Cause::ResultErased, true, true);
+        assert_eq!(excused.exception(), Some(Exception::FailureBesideWrite));
+        assert_eq!(beside_write(Cause::ResultErased, false, true).exception(), None);
+        assert_eq!(beside_write(Cause::ResultErased, true, false).exception(), None);
+        assert_eq!(beside_write(Cause::Contended, true, true).exception(), None);
+    }
+
+    #[test]
+    fn disputed_clocks_excuse_only_a_request_that_needs_the_time() {
+        for (needs_unix_time, expected) in [(true, Some(Exception::UnknownTime)), (false, None)] {
+            let clocks = Clocks { needs_unix_time, is_time_disputed: true, ..Clocks::default() };
+            let request = FailedRequest { clocks, ..failed(Cause::Refused(Refusal::ClockAhead)) };
+            assert_eq!(request.exception(), expected);
+        }
     }
 }

@@ -101,6 +101,7 @@ pub mod internal {
     pub use crate::{
         bounded::run_steady_traffic,
         cost::{RECORDED_COSTS, cost_table, scaling_table},
+        exceptions::Tally,
     };
 }
 

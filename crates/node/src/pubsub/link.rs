@@ -209,6 +209,7 @@ impl Link {
             }
             _ => Sending::NotBefore(now + RETRY_AFTER),
         };
+        planted!(RelayPausesBetweenBatches, self.sending = Sending::NotBefore(now + 2 * PATIENCE));
         let Some(PeerResponse::Relayed(ack)) = response else { return };
         self.identify(ack.process, own, now);
         match ack.next {

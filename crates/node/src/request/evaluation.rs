@@ -109,6 +109,13 @@ impl EvaluationJob {
         )
     }
 
+    /// The key of the job's Redis commands.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn redis_key(&self) -> Option<&[u8]> {
+        self.operations.iter().find_map(|(_, it)| Some(it.redis()?.key().as_ref()))
+    }
+
     /// After this time, all operations of the job have timed out, and the driver may drop it.
     #[must_use]
     pub const fn deadline(&self) -> Instant {

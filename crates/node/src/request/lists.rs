@@ -432,8 +432,9 @@ impl List {
         let members = cx.active_members();
         let mut unreached: Vec<NodeId> = members.filter(|it| !pages.contains_key(it)).collect();
         unreached.sort_unstable();
-        let is_complete =
+        let mut is_complete =
             has_read_all && (unreached.is_empty() || covers(pages, query.replicas, cx));
+        planted!(ListNeedsAllNodes, is_complete &= unreached.is_empty());
         let is_overloaded = !has_read_all || (self.has_busy_node && !is_complete);
         KeyList { keys, next, is_complete, unreached, is_overloaded }
     }

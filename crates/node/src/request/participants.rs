@@ -76,6 +76,12 @@ fn preference(key: &Key, cx: &Context<'_>) -> Vec<NodeId> {
         if usable == 3 * owners {
             break;
         }
+        planted!(
+            OnlyOneFallback,
+            if nodes.len() > owners {
+                break;
+            }
+        );
         if nodes.len() >= owners && cx.is_suspended(node) {
             continue;
         }

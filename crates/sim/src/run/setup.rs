@@ -25,9 +25,7 @@ pub(super) fn world(scenario: &Scenario, settings: Settings, with_log: bool) -> 
     if scenario.of(Fault::Distance) > 0.0 {
         world.set_zones(&zone_delays(scenario));
     }
-    if !rejects_requests(scenario, settings) {
-        world.check_availability(&scenario.sites);
-    }
+    world.check_availability(&scenario.sites, scenario.has_extra_processes());
     world.set_defaults(options::default_quorum(scenario), scenario.timeout);
     world.set_level(settings.level);
     world.config.fast_path = settings.fast_path;
@@ -66,11 +64,6 @@ pub(super) fn world(scenario: &Scenario, settings: Settings, with_log: bool) -> 
         restore::write_kept_keys(&mut world);
     }
     world
-}
-
-/// Whether the run makes healthy nodes reject or delay requests on purpose, other than at injection sites.
-fn rejects_requests(scenario: &Scenario, settings: Settings) -> bool {
-    scenario.has_extra_processes() || settings.has_small_limits || settings.has_late_reads
 }
 
 /// Draws the one-way delays between zones.

@@ -25,7 +25,7 @@ pub(crate) const CATCH_UP: Duration = Duration::from_millis(MAX_LEAD_MS);
 /// A clock that is further off than this is wrong.
 const RIGHT_WITHIN_US: u64 = 30_000_000;
 /// How long nodes may take to notice that the clock of a peer was set, or that the peer is down.
-const NOTICED_WITHIN_US: u64 = 4_000_000;
+pub(super) const NOTICED_WITHIN_US: u64 = 4_000_000;
 
 impl World {
     /// The true time, in milliseconds since the Unix epoch.

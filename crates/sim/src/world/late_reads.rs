@@ -69,17 +69,18 @@ impl World {
     ) -> Option<StoreResult> {
         if self.late_reads.as_mut().is_some_and(|late| late.random.chance(late.trouble)) {
             self.coverage.count("fault: read rejected by a full queue");
+            self.note_node_fault(node, self.now_us);
             return Some(read.overloaded());
         }
         let life = self.machines[node].life;
-        self.plan_read_step(Happening::RunRead { node, life, id, read });
+        self.plan_read_step(node, Happening::RunRead { node, life, id, read });
         None
     }
 
     pub(super) fn run_read(&mut self, node: usize, life: u64, id: u64, read: Box<DiskRead>) {
         let Some(process) = self.process_of(node, life) else { return };
         let result = Box::new(read.run(&process.data_dir));
-        self.plan_read_step(Happening::FinishRead { node, life, id, read, result });
+        self.plan_read_step(node, Happening::FinishRead { node, life, id, read, result });
     }
 
     pub(super) fn finish_read(
@@ -99,9 +100,13 @@ impl World {
         }
     }
 
-    fn plan_read_step(&mut self, step: Happening) {
+    fn plan_read_step(&mut self, node: usize, step: Happening) {
         let delay_us = self.late_reads.as_mut().map_or(0, LateReads::delay_us);
-        self.plan(self.now_us + delay_us, step);
+        let at_us = self.now_us + delay_us;
+        if self.is_late(at_us) {
+            self.note_node_fault(node, at_us);
+        }
+        self.plan(at_us, step);
     }
 
     /// The process of a node, unless it has ended since `life`.

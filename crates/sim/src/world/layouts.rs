@@ -218,12 +218,17 @@ impl World {
         epoch: u64,
         key: &Key,
     ) -> impl Iterator<Item = (&Layout, impl Iterator<Item = usize>)> {
-        let Decided { epoch, placement } = self.decided(epoch);
         let token = quorate_ring::token(key.as_bytes());
-        let after = epoch.after.as_ref().zip(placement.after());
-        [(&epoch.before, placement.before())].into_iter().chain(after).map(move |(layout, ring)| {
+        self.rings_in(epoch).map(move |(layout, ring)| {
             (layout, ring.owners_of(token).filter_map(|id| self.number_of(*id)))
         })
+    }
+
+    /// The layouts of an adopted epoch with their rings, the earlier one first.
+    pub(super) fn rings_in(&self, epoch: u64) -> impl Iterator<Item = (&Layout, &Ring<NodeId>)> {
+        let Decided { epoch, placement } = self.decided(epoch);
+        let after = epoch.after.as_ref().zip(placement.after());
+        [(&epoch.before, placement.before())].into_iter().chain(after)
     }
 
     /// Whether a node owns a key in its current epoch, not counting keys that a change in progress is still moving to

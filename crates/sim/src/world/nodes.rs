@@ -9,7 +9,6 @@ use crate::{
     actors::updates::Scripts,
     network::{Way, micros},
     process::Process,
-    sites,
 };
 
 /// The lag of an event loop on a machine of normal speed.
@@ -65,15 +64,7 @@ impl World {
     /// Passes an input to a node whose outputs are being executed.
     pub(super) fn handle(&mut self, node: usize, process: &mut Process, input: Input) {
         self.count_variant(input.variant());
-        let now = self.now_at(node);
-        if self.availability.watches_sites() {
-            let (key, epoch) = (self.availability.key_of(&input), process.node.epoch());
-            let fired = sites::fired_during(|| process.node.handle_input(input, now));
-            let has_new_epoch = process.node.epoch() != epoch;
-            self.availability.note_sites(node, key.as_ref(), has_new_epoch, &fired, self.now_us);
-        } else {
-            process.node.handle_input(input, now);
-        }
+        self.handle_observed(node, &mut process.node, input);
         process.node.verify();
     }
 
@@ -103,9 +94,7 @@ impl World {
                 let longest_us = if self.disk.chance(0.1) { 300_000 } else { 2_000 };
                 let (at_us, life) =
                     (self.now_us + self.disk.below(longest_us), self.machines[node].life);
-                if self.is_late(at_us) {
-                    self.availability.note_slow_script(node, self.now_us..at_us);
-                }
+                self.availability.note_script(job.redis_key(), self.now_us..at_us);
                 self.plan(at_us, Happening::Evaluate { node, life, job });
             }
             Output::Reply { request, reply } => self.replied(node, request, *reply),

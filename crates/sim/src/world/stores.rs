@@ -54,12 +54,13 @@ impl World {
                 let at_us = self.now_us + micros(self.disk.span(4 * SCAN_TIME));
                 return self.plan(at_us, Happening::Stored { node, life, id, result });
             }
-            self.count_store_result(node, &result);
             self.machines[node].applying.remove(&id);
             if let Some((key, _)) = self.machines[node].promising.remove(&id)
                 && process.store().promises() >= process.store().max_promises()
             {
-                self.availability.note_full_table(key, self.now_us);
+                self.availability.note_full_table(&key, self.now_us);
+            } else {
+                self.count_store_result(node, &result);
             }
             self.handle(node, process, Input::Stored { id, result });
         } else if let Some(log) = log {
@@ -85,7 +86,7 @@ impl World {
 
     /// Passes a store operation to the invariant checks before it is executed.
     fn note_store_op(&mut self, node: usize, process: &Process, id: u64, op: &StoreOp) {
-        self.availability.note_floor(op, self.now_us);
+        self.availability.note_served(node, process.node.epoch(), op, self.now_us);
         match op {
             StoreOp::Write { key, record, floor, .. } => {
                 if !self.promised.contains(&record.version) {

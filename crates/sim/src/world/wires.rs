@@ -219,10 +219,10 @@ impl World {
         if arrives_once {
             passages[1..].fill(None);
         }
-        if let PeerMessage::Request { body: PeerRequest::Issue(write), .. } = &envelope.message
+        if let PeerMessage::Request { body, .. } = &envelope.message
             && let Some(connection) = self.network.connection(number)
         {
-            self.availability.note_issuer(connection.dialer, connection.acceptor, &write.key);
+            self.availability.note_sent(connection.dialer, connection.acceptor, body, self.now_us);
         }
         self.note_passage(number, passages[0]);
         self.meter_message(&envelope.message);

@@ -55,3 +55,11 @@ fn random_profiles_find_bugs_of_suspensions_and_local_quorums() {
         assert!(hunt_in_profile(bug, &profile, 0..seeds).is_some(), "{name} misses {bug}");
     }
 }
+
+#[test]
+fn available_alone_finds_an_indeterminate_race_within_the_seeds_of_ci() {
+    let found = ["updates", "redis", "counters"].into_iter().find_map(|name| {
+        hunt(Bug::OutbidWriteNotRetried, &Profile::named(name).expect("a profile"), 0..30)
+    });
+    assert_eq!(Vec::from_iter(found.expect("the bug is found").by), ["available"]);
+}

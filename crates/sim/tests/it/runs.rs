@@ -1,5 +1,6 @@
 use quorate_simulator::{
-    Coverage, Fault, Level, Profile, RunReport, Scenario, run, run_liveness_with, run_with,
+    Coverage, Fault, Level, Profile, RunReport, Scenario, internal::Tally, run, run_liveness_with,
+    run_with,
 };
 
 fn report_at(level: Option<Level>, profile: &str, seed: u64, liveness: bool) -> RunReport {
@@ -94,11 +95,6 @@ fn available_checks_most_requests_with_a_healthy_quorum_and_excuses_few() {
     for profile in ["updates", "redis", "conditions", "failover"] {
         let mut coverage = Coverage::default();
         (0..30).for_each(|seed| coverage.merge(&report(profile, seed).coverage));
-        let checked = coverage.of("available: requests checked");
-        let skipped = coverage.of("available: requests that a site has touched");
-        let exceptions = coverage.iter().filter(|(name, _)| name.starts_with("exception:"));
-        let excused: u64 = exceptions.map(|(_, count)| count).sum();
-        let counts = format!("{profile}: {checked} checked, {skipped} skipped, {excused} excused");
-        assert!(checked >= 300 && checked >= 4 * skipped && checked >= 20 * excused, "{counts}");
+        assert_eq!(Tally::of(&coverage).check(profile), Ok(()));
     }
 }

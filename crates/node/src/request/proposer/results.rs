@@ -1,5 +1,6 @@
 //! Checks the members of a round against the results in the key's record, and adds their own results.
 
+use quorate_planted::planted;
 use quorate_quorum::internal::{StoredResult, Verdict};
 use quorate_record::{NodeId, Timestamp};
 
@@ -36,6 +37,13 @@ impl Proposer {
             if ticket.needs_write() {
                 swapping.swap.write_in_any_case();
             }
+            planted!(
+                OutbidWriteNotRetried,
+                if pending.is_in_doubt() && !pending.retry.attempts.is_empty() {
+                    round.verdicts.push((id, Verdict::Unknown));
+                    continue;
+                }
+            );
             match results.judge(ticket, &applied, timestamp) {
                 Verdict::Apply => applied.push(ticket.id),
                 verdict => round.verdicts.push((id, verdict)),

@@ -1,0 +1,172 @@
+//! Collects the circumstances of a failed request, from which [`exceptions`](crate::exceptions) judges it.
+
+use quorate_node::{Refusal, Rejection, Reply};
+use quorate_quorum::{Outcome, PutError, Quorum};
+
+use super::{LEAD_US, Request, World, activity::KeyActivity, quorums::Reached};
+use crate::{
+    exceptions::{Cause, FailedRequest, Faults, Races, ReachedLimits},
+    network::micros,
+};
+
+/// How long a node uses a key's latest promise as the lower bound for the operations that it forwards.
+const HOLD_US: u64 = 1_000_000;
+
+impl World {
+    /// The circumstances of a failure; `None` if the request has succeeded.
+    pub(super) fn failure(
+        &self,
+        request: &Request,
+        reached: Reached,
+        reply: &Reply,
+    ) -> Option<FailedRequest> {
+        let cause = cause(request, reply)?;
+        let idle = KeyActivity::default();
+        let key = request.key.as_ref().and_then(|it| self.availability.keys.get(it));
+        Some(FailedRequest {
+            cause,
+            // Forwarded operations time out after seven eighths of their time, and queued requests after three quarters.
+            has_timed_out: self.now_us - request.start_us >= self.timeout_us() * 3 / 4,
+            is_atomic: request.is_atomic,
+            is_below_level_5: request.is_below_level_5,
+            races: self.races(request, key.unwrap_or(&idle)),
+            faults: self.faults(request, reached),
+            clocks: self.clocks_during(request),
+            limits: self.reached_limits(request, key.unwrap_or(&idle)),
+        })
+    }
+
+    fn timeout_us(&self) -> u64 {
+        micros(self.config.requests.timeout)
+    }
+
+    fn races(&self, request: &Request, key: &KeyActivity) -> Races {
+        let others = || self.availability.open.values().filter(|it| it.key == request.key);
+        let round_start_us = Some(request.round_start_us);
+        let write_since_us = request.round_start_us.saturating_sub(HOLD_US);
+        // An owner remembers a round for two timeouts and a second, and a write may take another timeout.
+        let round_since_us = write_since_us.saturating_sub(3 * self.timeout_us() + HOLD_US);
+        let may_have_forgotten = |node: usize| {
+            self.machines[node].started_us >= round_since_us
+                || self.availability.has_had(node, |it| it.forgetful_us, round_since_us)
+        };
+        Races {
+            has_raced_with_rounds: key.promise_us.is_some()
+                && (key.reply_us >= Some(request.start_us) || others().next().is_some()),
+            is_beside_write: key.write_us >= round_start_us,
+            is_beside_write_of_idle_key: key.idle_write_us >= round_start_us,
+            is_beside_forgotten_round: key.write_over_round_us >= Some(write_since_us)
+                && self.nodes_of(request).into_iter().any(may_have_forgotten),
+            is_beside_ordinary_write: key.ordinary_write_us >= round_start_us
+                || others().any(|it| it.is_write && !it.is_atomic),
+        }
+    }
+
+    fn faults(&self, request: &Request, reached: Reached) -> Faults {
+        let Request { node, start_us, epoch, .. } = *request;
+        let (nodes, since_us) = (self.nodes_of(request), request.since_us());
+        let has_run =
+            |it: &&usize| self.availability.has_had(**it, |it| Some(it.input_us), since_us);
+        let running: Vec<usize> = nodes.iter().filter(has_run).copied().collect();
+        let is_late_and_faulty = |(to, sent_us): (&usize, &u64)| {
+            *sent_us >= start_us + self.timeout_us() / 4 && !self.are_connected(node, *to, since_us)
+        };
+        let is_cut_off = |it| self.is_cut_off_new_owner(it, request);
+        Faults {
+            has_faulty_node: !self.are_all_connected(nodes.iter(), since_us),
+            has_failing_node: !self.are_all_connected(running.iter(), start_us)
+                || self.availability.was_hasty(request),
+            has_layout_change: self.latest_epoch() > epoch || self.epoch(epoch).is_changing(),
+            has_lost_issuer: request
+                .issuers
+                .iter()
+                .any(|it| !self.are_connected(node, *it, start_us)),
+            has_late_faulty_fallback: reached == Reached::WithFallbacks
+                && request.sent_us.iter().any(is_late_and_faulty),
+            needs_cut_off_new_owner: (request.is_write || request.is_atomic)
+                && self.healthy_quorum(request, &is_cut_off).is_none(),
+        }
+    }
+
+    fn are_all_connected<'a>(
+        &self,
+        nodes: impl Iterator<Item = &'a usize> + Clone,
+        since_us: u64,
+    ) -> bool {
+        nodes
+            .clone()
+            .all(|one| nodes.clone().all(|other| self.are_connected(*one, *other, since_us)))
+    }
+
+    fn reached_limits(&self, request: &Request, key: &KeyActivity) -> ReachedLimits {
+        let Request { node, start_us, round_start_us, queue_start_us, .. } = *request;
+        let (nodes, since_us, seen) =
+            (self.nodes_of(request), request.since_us(), &self.availability);
+        let is_crowded = |owner: &usize| {
+            // An owner reviews its table once a second, and needs time to notice that a peer is back.
+            let since_us = round_start_us.saturating_sub(LEAD_US);
+            let layouts = request.key.iter().flat_map(|key| {
+                self.epochs_from(request.epoch).flat_map(|it| self.owners_in(it, key))
+            });
+            seen.has_had(*owner, |it| it.crowded_table_us, since_us)
+                && layouts.into_iter().any(|(layout, owners)| {
+                    let reached = owners.filter(|it| self.are_connected(*owner, *it, since_us));
+                    reached.count() < Quorum::majority(layout.n())
+                })
+        };
+        let is_full_fallback = |it| {
+            seen.has_had(it, |it| it.rejected_hints.last_us, start_us)
+                && (it == node || !nodes.contains(&it))
+        };
+        let waits_since_us = round_start_us.min(queue_start_us).max(since_us);
+        ReachedLimits {
+            is_below_floor: self.options.node.write_grace < 2 * self.config.requests.timeout
+                && key.below_floor_us >= Some(start_us),
+            has_waited_for_scripts: key.script_time_us(start_us..self.now_us)
+                > (self.now_us - start_us) / 2,
+            has_full_table: key.full_table_us >= Some(round_start_us),
+            has_crowded_table: nodes.iter().any(is_crowded),
+            needs_full_fallback: self.healthy_quorum(request, &|_| false)
+                == Some(Reached::WithFallbacks)
+                && self.healthy_quorum(request, &is_full_fallback).is_none(),
+            has_full_queue: nodes
+                .iter()
+                .any(|it| seen.has_had(*it, |it| it.full_queue.last_us, waits_since_us)),
+            has_full_peer_queue: nodes
+                .iter()
+                .any(|it| seen.has_had(*it, |it| it.full_peer_queue.last_us, waits_since_us)),
+            has_injected_overload: seen.has_had(node, |it| it.injected_overload_us, queue_start_us),
+        }
+    }
+}
+
+/// How a request has failed; `None` if it has succeeded.
+fn cause(request: &Request, reply: &Reply) -> Option<Cause> {
+    let named = |reason: &Option<Refusal>| match reason {
+        Some(Refusal::TooLate) => Cause::Contended,
+        Some(refusal) => Cause::Refused(refusal.clone()),
+        None => Cause::Unnamed,
+    };
+    Some(match reply {
+        Reply::ReadFailed(failure) => named(&failure.reason),
+        Reply::WriteFailed { failure, .. } => match failure.error {
+            PutError::ClockTooFar { .. } => Cause::Refused(Refusal::TooFarAhead),
+            PutError::TooFewReplicas { needed, outcome: Outcome::Indeterminate, .. }
+                if failure.is_contended() && request.is_atomic =>
+            {
+                if needed == 0 {
+                    Cause::VersionErased
+                } else {
+                    Cause::ResultErased
+                }
+            }
+            _ => named(&failure.reason),
+        },
+        Reply::Rejected(Rejection::Refused(refusal)) => named(&Some(refusal.clone())),
+        Reply::Rejected(Rejection::TooManyPolls) => Cause::Refused(Refusal::Overloaded),
+        Reply::Listed(list) if list.is_overloaded => Cause::Refused(Refusal::Overloaded),
+        Reply::Listed(list) if !list.is_complete => Cause::Unnamed,
+        Reply::Rejected(_) => Cause::Unnamed,
+        _ => return None,
+    })
+}

@@ -1,0 +1,115 @@
+//! Finds the requests that an injection site has touched.
+
+use quorate_node::{Input, PeerMessage, PeerRequest};
+use quorate_record::Key;
+
+use super::{Availability, Request};
+use crate::Site;
+
+/// The sites that make a healthy node act like a faulty one, or treat a peer as one.
+pub(super) const WATCHED: [Site; 7] = [
+    Site::RefuseClient,
+    Site::QueueClient,
+    Site::RefusePeer,
+    Site::LooksDown,
+    Site::CallTimesOut,
+    Site::NoPatience,
+    Site::ForgetRounds,
+];
+
+/// What an input is about.
+#[derive(Debug, PartialEq)]
+pub(super) enum Subject {
+    Keys(Vec<Key>),
+    List,
+    PublishedMessages,
+    Unknown,
+}
+
+impl Availability {
+    pub(super) fn subject_of(&self, input: &Input) -> Subject {
+        let key = match input {
+            Input::Command { request, .. } => match self.open.get(request) {
+                Some(Request { key: Some(key), .. }) => key,
+                Some(_) => return Subject::List,
+                None => return Subject::Unknown,
+            },
+            Input::Reads { reads, .. } => {
+                return Subject::Keys(reads.iter().map(|it| it.1.clone()).collect());
+            }
+            Input::Received { message: PeerMessage::Request { body, .. }, .. } => match body {
+                PeerRequest::Get { key, .. }
+                | PeerRequest::Version { key }
+                | PeerRequest::VersionOrContended { key }
+                | PeerRequest::Announce { key, .. }
+                | PeerRequest::Put { key, .. }
+                | PeerRequest::PutAndPromise { key, .. }
+                | PeerRequest::Promise { key, .. }
+                | PeerRequest::PromiseToSettle { key, .. }
+                | PeerRequest::WriteBack { key, .. } => key,
+                PeerRequest::Merge { records } if records.len() == 1 => &records[0].0,
+                PeerRequest::Prepare(prepare) => &prepare.key,
+                PeerRequest::PutDelta(put) => &put.key,
+                PeerRequest::Issue(write) => &write.key,
+                PeerRequest::Forward(it) | PeerRequest::ForwardWithTicket(it, _) => &it.key,
+                PeerRequest::ReadBatch(all) => {
+                    return Subject::Keys(all.iter().map(|it| it.key.clone()).collect());
+                }
+                PeerRequest::ListKeys { .. } => return Subject::List,
+                PeerRequest::Relay(_) => return Subject::PublishedMessages,
+                _ => return Subject::Unknown,
+            },
+            _ => return Subject::Unknown,
+        };
+        Subject::Keys(vec![key.clone()])
+    }
+
+    /// Notes the sites that have fired while a node handled an input. An input that gives the node a new epoch also resumes the
+    /// peers' requests that have waited for it.
+    pub(super) fn note_sites(
+        &mut self,
+        node: usize,
+        subject: &Subject,
+        has_new_epoch: bool,
+        fired: &[Site],
+        now_us: u64,
+    ) {
+        let (activity, now) = (self.nodes.entry(node).or_default(), Some(now_us));
+        for site in fired {
+            match site {
+                Site::RefuseClient | Site::QueueClient => activity.injected_overload_us = now,
+                Site::NoPatience => activity.hasty_us = now,
+                Site::ForgetRounds => activity.forgetful_us = now,
+                Site::CallTimesOut => activity.failed_batch_us = now,
+                Site::RefusePeer if has_new_epoch || *subject == Subject::PublishedMessages => {
+                    activity.failed_batch_us = now;
+                }
+                _ => {}
+            }
+            for request in self.open.values_mut() {
+                let is_subject = match subject {
+                    Subject::Keys(keys) => Some(keys.iter().any(|it| request.is_for(it))),
+                    Subject::List => Some(request.key.is_none()),
+                    Subject::PublishedMessages | Subject::Unknown => None,
+                };
+                // A request that a site has queued can start during any input.
+                let may_be_queued = activity.injected_overload_us >= Some(request.queue_start_us);
+                let is_here = request.node == node && (may_be_queued || is_subject != Some(false));
+                request.has_injected_fault |= match site {
+                    // A write with a context begins with pings, which have no key.
+                    Site::RefusePeer => has_new_epoch || is_subject.unwrap_or(request.has_context),
+                    Site::LooksDown => is_here,
+                    // Of the calls that a client waits for, only write-backs, pages of keys and those to an issuer have a timeout
+                    // of their own.
+                    Site::CallTimesOut => is_here && (!request.is_write || request.has_context),
+                    _ => false,
+                };
+            }
+        }
+    }
+
+    /// Whether a site has made the node of a request give up on a peer since it began.
+    pub(super) fn was_hasty(&self, request: &Request) -> bool {
+        self.has_had(request.node, |it| it.hasty_us, request.start_us)
+    }
+}
