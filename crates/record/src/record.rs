@@ -76,11 +76,19 @@ impl Record {
         Self::tombstone(Version::buried(horizon))
     }
 
-    /// Whether this record marks the key as deleted: it is a tombstone, or a sibling set without
-    /// values.
+    /// Whether this record only marks the key as deleted, so that it can be purged: it is a
+    /// tombstone, or a sibling set without values.
+    ///
+    /// Use [`is_absent`](Self::is_absent) to decide what a client sees.
     #[must_use]
     pub fn is_tombstone(&self) -> bool {
         self.value.is_none() || is_flagged_as_deleted(self.version, self.expires_ms)
+    }
+
+    /// Whether clients see no value in this record. This does not check its expiry.
+    #[must_use]
+    pub fn is_absent(&self) -> bool {
+        self.is_tombstone()
     }
 
     /// Returns the greater of the two records (last write wins), or merges them as

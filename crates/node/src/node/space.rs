@@ -90,9 +90,7 @@ impl Node {
             self.shortages.held.remove(&request).expect("it waits for this read");
         self.environment.routing.delivery(request).waiter = None;
         let rejection = match reply {
-            Reply::Read(read)
-                if read.receipt.found.as_ref().is_some_and(|it| !it.is_tombstone()) =>
-            {
+            Reply::Read(read) if read.receipt.found.as_ref().is_some_and(|it| !it.is_absent()) => {
                 body.timeout = deadline.saturating_duration_since(now.instant);
                 self.submit(request, body, now);
                 return;

@@ -25,7 +25,7 @@ use crate::{
 /// Converts a record to the form that a conditional write inspects.
 pub(crate) fn found(record: Record) -> ReplicaRecord<Version, Record> {
     let attributes = record.attributes();
-    let mut name = (!record.is_tombstone()).then(|| attributes.name.unwrap_or(record.version));
+    let mut name = (!record.is_absent()).then(|| attributes.name.unwrap_or(record.version));
     if record.sibling_count() > 1 {
         // The key is present, but no client has this name, so `If-Match` never matches.
         name = Some(Version::buried(record.version.timestamp));

@@ -186,7 +186,7 @@ impl Poll {
     /// Whether the client already knows this result of a read.
     fn knows(&self, found: Option<&Record>) -> bool {
         let is_version_known = matches!(self.known, Condition::AnyOf(_));
-        let found = found.filter(|record| !record.is_tombstone() || is_version_known);
+        let found = found.filter(|record| !record.is_absent() || is_version_known);
         let name = found.map(|record| record.attributes().name.unwrap_or(record.version));
         self.known.holds(name.as_ref())
     }

@@ -175,7 +175,7 @@ impl ReadReply {
     #[must_use]
     pub fn watch(&self, since_ms: u64) -> Watch {
         match &self.receipt.found {
-            Some(record) if !record.is_tombstone() => Watch::Value(record.version),
+            Some(record) if !record.is_absent() => Watch::Value(record.version),
             found => {
                 let tombstone = found.as_ref().map(|it| it.version);
                 // The coordinator of a recent round may hold a promise, and write with that older version.
@@ -221,7 +221,7 @@ pub(crate) fn apply(
     environment: &Environment<'_>,
 ) -> (Completion, bool) {
     let has_siblings = record.as_ref().is_some_and(|it| it.sibling_count() > 1);
-    let newest = record.clone().map(Record::into_written).filter(|(it, _)| !it.is_tombstone());
+    let newest = record.clone().map(Record::into_written).filter(|(it, _)| !it.is_absent());
     let name = newest.as_ref().map(|(newest, _)| newest.version);
     if operation.watch.is_some_and(|watch| !is_unchanged(watch, name, latest)) {
         return (Completion::WatchFailed, false);

@@ -104,7 +104,7 @@ fn compared(owners: &[NodeId], replicas: &[Replica]) -> Value {
             Replica::Stored(record) => json!({
                 "state": if records().all(|other| record.includes(other)) { "current" } else { "stale" },
                 "version": record.name().to_string(),
-                "deleted": record.is_tombstone(),
+                "deleted": record.is_absent(),
                 "sibling_count": record.sibling_count(),
             }),
         };

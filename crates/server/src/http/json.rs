@@ -168,7 +168,7 @@ pub(super) fn shown_stamp(record: &Record) -> Map<String, Value> {
         ("writer_id", writer.node.as_str().into()),
         ("incarnation", writer.incarnation.into()),
         ("version", record.version.to_string().into()),
-        ("deleted", record.is_tombstone().into()),
+        ("deleted", record.is_absent().into()),
     ]
     .map(|(name, value)| (name.to_owned(), value))
     .into_iter()

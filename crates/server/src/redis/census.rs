@@ -141,7 +141,7 @@ fn sample(handle: &Handle) -> Option<Counts> {
         store.scan_keys(None, SAMPLE_KEYS, SAMPLE_BYTES).ok().filter(|_| share > 0.0)?;
     let (mut counts, mut ttls_ms) = (Counts::default(), [0; Database::COUNT as usize]);
     for (key, record) in
-        scanned.records.iter().filter(|(_, it)| !it.is_tombstone() && !it.has_expired(now_ms))
+        scanned.records.iter().filter(|(_, it)| !it.is_absent() && !it.has_expired(now_ms))
     {
         let Some((database, _)) =
             Database::of_stored(key).filter(|_| !key.as_bytes().starts_with(LEDGER_PREFIX))

@@ -63,7 +63,7 @@ async fn scan(
     let keys = stream::iter(found).map(|(key, stored)| async move {
         let Some(name) = &scan.type_name else { return Ok(Some(key)) };
         let read = store.read(stored).await?;
-        let is_live = read.receipt.found.is_some_and(|record| !record.is_tombstone());
+        let is_live = read.receipt.found.is_some_and(|record| !record.is_absent());
         let own_name = ValueType::of(read.media_type.as_ref()).name();
         Ok::<_, Reply>((is_live && name.eq_ignore_ascii_case(own_name.as_bytes())).then_some(key))
     });
