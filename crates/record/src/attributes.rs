@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use crate::{
     MAX_MEDIA_TYPE_BYTES, MAX_NODE_ID_BYTES, MAX_VALUE_BYTES, MediaType, Record, RecordView,
-    SiblingSet, Version, codec,
+    SiblingSet, Version, codec, lock,
     results::{self, MAX_RESULTS_BYTES},
     siblings,
     stripped::{STRIPPED_EXPIRY_MS, is_stripped},
@@ -132,7 +132,9 @@ impl Attributes {
 #[must_use]
 pub fn max_value_bytes(expires_ms: Option<u64>) -> usize {
     let has_attributes = expires_ms.is_some_and(|bits| bits & HAS_ATTRIBUTES != 0);
-    let results_bytes = if results::has_results(expires_ms) { 2 + MAX_RESULTS_BYTES } else { 0 };
+    // A journal has no results. It uses their room for the keys of its writes.
+    let has_room = results::has_results(expires_ms) || lock::is_journal(expires_ms);
+    let results_bytes = if has_room { 2 + MAX_RESULTS_BYTES } else { 0 };
     MAX_VALUE_BYTES + results_bytes + if has_attributes { MAX_ATTRIBUTE_BYTES } else { 0 }
 }
 
@@ -150,20 +152,34 @@ fn value_expiry_ms(expires_ms: Option<u64>) -> Option<u64> {
     if is_stripped(expires_ms) { Some(STRIPPED_EXPIRY_MS) } else { expiry_ms(expires_ms) }
 }
 
+/// The time after which a record may be removed. A locked one must stay.
+fn stored_expiry_ms(expires_ms: Option<u64>) -> Option<u64> {
+    value_expiry_ms(expires_ms).filter(|_| !lock::is_locked(expires_ms))
+}
+
 impl RecordView<'_> {
     /// The time at which the value expires, in milliseconds since the Unix epoch. Returns `None`
     /// for a tombstone or a value that never expires.
     #[must_use]
     pub fn expiry_ms(&self) -> Option<u64> {
-        self.value.and_then(|_| value_expiry_ms(self.expires_ms))
+        self.value.and_then(|_| stored_expiry_ms(self.expires_ms))
     }
 }
 
 impl Record {
     /// The time at which the value expires, in milliseconds since the Unix epoch. Readers treat an
     /// expired value as deleted. Returns `None` for a tombstone or a value that never expires.
+    ///
+    /// It is also `None` while a transaction has locked the record, which must then be kept. Use
+    /// [`visible_expiry_ms`](Self::visible_expiry_ms) to decide what a client sees.
     #[must_use]
     pub fn expiry_ms(&self) -> Option<u64> {
+        self.value.as_ref().and_then(|_| stored_expiry_ms(self.expires_ms))
+    }
+
+    /// Like [`expiry_ms`](Self::expiry_ms), but also for a locked record.
+    #[must_use]
+    pub fn visible_expiry_ms(&self) -> Option<u64> {
         self.value.as_ref().and_then(|_| value_expiry_ms(self.expires_ms))
     }
 
@@ -239,12 +255,13 @@ impl Record {
             let newest = siblings::decode_set(&self).map(SiblingSet::into_newest);
             return newest.unwrap_or(Self::tombstone(self.version)).into_written();
         }
-        if results::is_tombstone_with_results(self.expires_ms) {
-            return (Self::tombstone(self.version), None);
+        if results::is_tombstone_with_results(self.expires_ms) || lock::hides_value(self.expires_ms)
+        {
+            return (Self::tombstone(self.name()), None);
         }
         let Some((attributes, value)) = self.split() else { return (self, None) };
         let Attributes { name, media_type, .. } = attributes;
-        let (version, expires_ms) = (name.unwrap_or(self.version), self.expiry_ms());
+        let (version, expires_ms) = (name.unwrap_or(self.version), self.visible_expiry_ms());
         (Self { version, expires_ms, value: Some(value) }, media_type)
     }
 
@@ -254,7 +271,7 @@ impl Record {
         let (attributes, len) = Attributes::decode(value)?;
         let mut rest = &value[len..];
         if results::has_results(self.expires_ms) {
-            (_, rest) = results::split(rest)?;
+            (_, rest) = results::split(rest, self.expires_ms)?;
         }
         Some((attributes, value.slice_ref(rest)))
     }

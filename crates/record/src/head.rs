@@ -1,5 +1,5 @@
 use crate::{
-    Attributes, DecodeError, MAX_KEY_BYTES, Version, attributes, decode_version,
+    Attributes, DecodeError, MAX_KEY_BYTES, Version, attributes, decode_version, lock::hides_value,
     record::is_flagged_as_deleted,
 };
 
@@ -54,7 +54,9 @@ fn parse(bytes: &[u8]) -> Option<RecordHead<'_>> {
     };
     let (name, expiry_ms) = match rest.split_first()? {
         (0, []) => (None, None),
-        (1, _) if is_flagged_as_deleted(version, expires_ms) => (None, None),
+        (1, _) if is_flagged_as_deleted(version, expires_ms) || hides_value(expires_ms) => {
+            (None, None)
+        }
         (1, rest) => {
             let (_len, value) = rest.split_first_chunk::<4>()?;
             let attributes = Attributes::at_the_front_of(value, expires_ms);

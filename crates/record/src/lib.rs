@@ -46,6 +46,7 @@ mod head;
 mod hint;
 mod integer;
 mod key;
+mod lock;
 mod media_type;
 mod node_id;
 mod record;
@@ -87,6 +88,7 @@ struct Readme;
 pub mod internal {
     pub use crate::{
         delta::{Delta, MAX_PIECES, Piece},
+        lock::{JournalId, Lock, LockHolder},
         results::MAX_RESULTS_BYTES,
         stripped::STRIPPED_EXPIRY_MS,
     };

@@ -86,9 +86,12 @@ impl Record {
     }
 
     /// Whether clients see no value in this record. This does not check its expiry.
+    ///
+    /// Besides tombstones, it is true for an absent key that a transaction has locked. Such a record
+    /// must not be purged.
     #[must_use]
     pub fn is_absent(&self) -> bool {
-        self.is_tombstone()
+        self.is_tombstone() || crate::lock::hides_value(self.expires_ms)
     }
 
     /// Returns the greater of the two records (last write wins), or merges them as

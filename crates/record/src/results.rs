@@ -4,7 +4,11 @@
 
 use bytes::Bytes;
 
-use crate::{Attributes, Record, attributes::TIME_BITS};
+use crate::{
+    Attributes, Record,
+    attributes::TIME_BITS,
+    lock::{LOCKED, Lock, is_locked},
+};
 
 /// The maximum size of the results in a record, in bytes.
 pub const MAX_RESULTS_BYTES: usize = 56 << 10;
@@ -16,14 +20,18 @@ const TOMBSTONE: u64 = 0xb000 << 48;
 
 pub(crate) const fn has_results(expires_ms: Option<u64>) -> bool {
     matches!(expires_ms, Some(bits) if bits & !TIME_BITS == VALUE || bits == TOMBSTONE)
+        || is_locked(expires_ms)
 }
 
 pub(crate) const fn is_tombstone_with_results(expires_ms: Option<u64>) -> bool {
     matches!(expires_ms, Some(TOMBSTONE))
 }
 
-/// Splits the bytes after the attributes into the results and the value.
-pub(crate) fn split(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+/// Splits the bytes after the attributes into the results and the value. It skips a lock.
+pub(crate) fn split(mut bytes: &[u8], expires_ms: Option<u64>) -> Option<(&[u8], &[u8])> {
+    if is_locked(expires_ms) {
+        Lock::decode(&mut bytes)?;
+    }
     let (len, rest) = bytes.split_first_chunk()?;
     rest.split_at_checked(usize::from(u16::from_le_bytes(*len)))
 }
@@ -36,10 +44,23 @@ impl Record {
     #[doc(hidden)]
     #[must_use]
     pub fn with_results(self, attributes: &Attributes, results: &[u8]) -> Self {
+        self.with_lock_and_results(attributes, None, results)
+    }
+
+    /// Like [`with_results`](Self::with_results). A lock takes the room of [`Attributes::over`], which must then be empty.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_lock_and_results(
+        self,
+        attributes: &Attributes,
+        lock: Option<&Lock>,
+        results: &[u8],
+    ) -> Self {
         assert!(results.len() <= MAX_RESULTS_BYTES, "the results were not trimmed");
         let value = self.value.as_deref().unwrap_or_default();
         let mut bytes = Vec::new();
         attributes.encode(&mut bytes);
+        lock.into_iter().for_each(|lock| lock.encode(&mut bytes));
         bytes.reserve_exact(2 + results.len() + value.len());
         bytes.extend(u16::try_from(results.len()).expect("the limit fits").to_le_bytes());
         bytes.extend_from_slice(results);
@@ -48,6 +69,7 @@ impl Record {
             Some(_) => VALUE | self.expires_ms.unwrap_or(0) & TIME_BITS,
             None => TOMBSTONE,
         };
+        let bits = if lock.is_some() { bits | LOCKED } else { bits };
         Self { version: self.version, expires_ms: Some(bits), value: Some(bytes.into()) }
     }
 
@@ -56,7 +78,7 @@ impl Record {
     #[must_use]
     pub fn results(&self) -> Option<Bytes> {
         let bytes = self.value.as_ref().filter(|_| has_results(self.expires_ms))?;
-        let (results, _) = split(&bytes[Attributes::decode(bytes)?.1..])?;
+        let (results, _) = split(&bytes[Attributes::decode(bytes)?.1..], self.expires_ms)?;
         Some(bytes.slice_ref(results))
     }
 }

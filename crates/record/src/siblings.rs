@@ -97,7 +97,10 @@ impl From<&Record> for SiblingSet {
         codec::decode(record).unwrap_or_else(|| Self {
             version: record.version,
             history: History::up_to(record.version),
-            values: Vec::from_iter((!record.is_tombstone()).then(|| record.clone())),
+            values: Vec::from_iter((!record.is_absent()).then(|| match record.is_locked() {
+                true => record.rewritten(record.version, None),
+                false => record.clone(),
+            })),
         })
     }
 }
