@@ -434,6 +434,20 @@ impl Store {
         self.core.shards.has_expired(at_ms)
     }
 
+    /// The tokens and stamps of the locked records and of the journals with writes, in token order. This does no I/O.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn unfinished(&self) -> Vec<(u64, Stamp)> {
+        self.core.shards.unfinished()
+    }
+
+    /// Whether the durable record of a key is among the [`unfinished`](Self::unfinished) ones.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_unfinished(&self, key: &Key) -> bool {
+        self.core.shards.is_unfinished(self.core.position(key.as_bytes()))
+    }
+
     /// Counts the values that have expired by `at_ms` (milliseconds since the Unix epoch) and have not been
     /// [purged](Self::purge). It examines about `limit` expiry times, so the count is a lower bound if there are more.
     #[must_use]

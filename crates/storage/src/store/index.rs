@@ -15,7 +15,7 @@ mod writers;
 pub(crate) use self::leaf::VISITED;
 pub(crate) use self::{
     entry::{ENTRY_BYTES, Entry},
-    expiries::Expiry,
+    expiries::{Expiry, UNFINISHED, indexed_expiry},
     position::{BuildPositionHasher, Position, Secret},
     shard::{BUCKETS, Counts, Merged, SHARDS, Shard, shard_of},
     writers::{TooManyWriters, WriterId, Writers},

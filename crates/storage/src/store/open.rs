@@ -31,7 +31,9 @@ use crate::{
         segment::index,
         segments::SegmentInfo,
     },
-    store::index::{Entry, SHARDS, Secret, Shard, TooManyWriters, Writers, shard_of},
+    store::index::{
+        Entry, SHARDS, Secret, Shard, TooManyWriters, Writers, indexed_expiry, shard_of,
+    },
 };
 
 impl Core {
@@ -298,7 +300,8 @@ fn replay(frame: &Frame<'_>, token_of: fn(&[u8]) -> u64, shards: &Shards, replay
                 match shards.entry(token, record.key, &stamp, record.is_tombstone()) {
                     Ok(entry) => {
                         let entry = entry.at(frame.place, frame.bytes.into());
-                        replayed.records.add(entry, record.expiry_ms(), shards);
+                        let expiry_ms = indexed_expiry(record.expiry_ms(), record.is_unfinished());
+                        replayed.records.add(entry, expiry_ms, shards);
                     }
                     Err(error) => replayed.note(error),
                 }

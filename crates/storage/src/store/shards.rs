@@ -52,7 +52,8 @@ use crate::{
         queue::{LogAddress, LogError, Progress, Ticket},
     },
     store::index::{
-        Counts, Entry, Merged, Position, SHARDS, Secret, Shard, TooManyWriters, Writers, shard_of,
+        Counts, Entry, Merged, Position, SHARDS, Secret, Shard, TooManyWriters, Writers,
+        indexed_expiry, shard_of,
     },
 };
 
@@ -310,7 +311,8 @@ impl Shards {
         } else {
             // Submit under the lock, so that the result cannot arrive before the write is recorded.
             submit(number as u64)?;
-            part.record_submitted(Cause::Applied(id), key.as_bytes(), entry, record.expiry_ms());
+            let expiry_ms = indexed_expiry(record.expiry_ms(), record.is_unfinished());
+            part.record_submitted(Cause::Applied(id), key.as_bytes(), entry, expiry_ms);
         }
         Ok(Outcome::Accepted)
     }

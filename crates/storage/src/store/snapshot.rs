@@ -129,7 +129,7 @@ pub(crate) fn publish(
     let unfinished = unfinished_path(dir);
     let file = fs.create(&unfinished)?;
     let version = match shards.promise_count() {
-        _ if shards.expiring() > 0 => FORMAT_VERSION,
+        _ if shards.has_expiries() => FORMAT_VERSION,
         0 => WITHOUT_PROMISES,
         _ => WITHOUT_EXPIRIES,
     };

@@ -14,6 +14,15 @@ pub(crate) struct Expiry {
 
 const NEVER: u64 = u64::MAX;
 
+/// Stands in for the expiry time of a record in which a transaction has left work. Such a record has no expiry, so snapshots and
+/// recovery carry this mark in its place.
+pub(crate) const UNFINISHED: u64 = NEVER - 1;
+
+/// The time that the index keeps for a record.
+pub(crate) fn indexed_expiry(expiry_ms: Option<u64>, is_unfinished: bool) -> Option<u64> {
+    if is_unfinished { Some(UNFINISHED) } else { expiry_ms }
+}
+
 /// The array grows by this many times at once. Doubling would waste a third of it.
 const GROWTH: usize = 16;
 

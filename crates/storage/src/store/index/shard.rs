@@ -50,6 +50,8 @@ pub(crate) struct Shard {
     damaged: BTreeSet<Position>,
     /// The number of entries that have an expiry time.
     expiring: u64,
+    /// The positions of the locked records, and of the journals with writes.
+    unfinished: BTreeSet<Position>,
 }
 
 /// Totals over the entries of a shard.
@@ -103,6 +105,7 @@ impl Shard {
             sketches: Sketches::default(),
             damaged: BTreeSet::new(),
             expiring: 0,
+            unfinished: BTreeSet::new(),
         }
     }
 

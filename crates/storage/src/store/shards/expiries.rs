@@ -2,12 +2,12 @@
 
 use std::{collections::BTreeMap, ops::Bound, sync::MutexGuard};
 
-use quorate_record::internal::STRIPPED_EXPIRY_MS;
+use quorate_record::{Stamp, internal::STRIPPED_EXPIRY_MS};
 
 use super::{Shards, part::Part};
 use crate::store::{
     ExpiredValues,
-    index::{Entry, Expiry, Position, SHARDS},
+    index::{Entry, Expiry, Position, SHARDS, UNFINISHED, shard_of},
 };
 
 /// The typical size of the frame of a stripped record.
@@ -24,6 +24,24 @@ impl Shards {
     /// The number of values that have an expiry time.
     pub(crate) fn expiring(&self) -> u64 {
         self.parts_in_use().map(|part| part.index.expiring()).sum()
+    }
+
+    /// Whether a snapshot needs blocks with expiry times.
+    pub(crate) fn has_expiries(&self) -> bool {
+        self.parts_in_use().any(|part| part.index.has_expiries())
+    }
+
+    /// The tokens and stamps of the records in which a transaction has left work, in token order.
+    pub(crate) fn unfinished(&self) -> Vec<(u64, Stamp)> {
+        let mut found = Vec::new();
+        for part in self.parts_in_use() {
+            found.extend(part.index.unfinished().map(|it| (it.token(), it.stamp(&self.writers))));
+        }
+        found
+    }
+
+    pub(crate) fn is_unfinished(&self, position: Position) -> bool {
+        self.part(shard_of(position.token)).index.expiry_of(position) == Some(UNFINISHED)
     }
 
     /// Whether any value has expired by `at_ms` (milliseconds since the Unix epoch).
@@ -87,6 +105,6 @@ impl Shards {
                 content: it.content(),
             })
         };
-        if index.expiring() > 0 { batch.iter().filter_map(expiry).collect() } else { Vec::new() }
+        if index.has_expiries() { batch.iter().filter_map(expiry).collect() } else { Vec::new() }
     }
 }

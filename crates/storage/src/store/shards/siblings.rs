@@ -24,7 +24,7 @@ use crate::{
     },
     store::{
         Applied, Bounds,
-        index::{Entry, Position, shard_of},
+        index::{Entry, Position, indexed_expiry, shard_of},
         too_many_writers,
     },
 };
@@ -100,7 +100,8 @@ impl Shards {
             let write = is_changed.then(|| {
                 let entry = self.entry_at(position, &merged.stamp(), merged.is_tombstone())?;
                 submit(&key, merged, shard_of(position.token) as u64)?;
-                Ok(part.record_submitted(Cause::Merged, key.as_bytes(), entry, merged.expiry_ms()))
+                let expiry_ms = indexed_expiry(merged.expiry_ms(), merged.is_unfinished());
+                Ok(part.record_submitted(Cause::Merged, key.as_bytes(), entry, expiry_ms))
             });
             match write {
                 Some(Ok(write)) => answers.for_each(|(id, answer)| part.wait(write, id, answer)),

@@ -181,3 +181,27 @@ fn a_value_written_after_fast_clocks_were_corrected_is_not_stripped() {
     assert!(store.stats().compacted_segments > 0);
     assert!((0..200).all(|number| get(&store, number).as_ref() == Some(&record)));
 }
+
+#[test]
+fn a_locked_record_is_listed_and_never_purged_until_it_is_unlocked() {
+    use quorate_record::internal::{JournalId, Lock, LockHolder};
+
+    let (fs, store) = store();
+    let journal = JournalId { node: version(1).writer.node, number: 0 };
+    let holder = LockHolder { age: Timestamp::ZERO, journal, attempt: 1 };
+    let lock = Lock { version: version(ms(11)), holder };
+    let records = [expiring(10, 20), Record::tombstone(version(ms(10)))];
+    let locked = records.map(|it| it.rewritten(lock.version, Some(&lock)));
+    write(&store, 1, locked[0].clone());
+    store.snapshot().unwrap();
+    write(&store, 2, locked[1].clone());
+    drop(store);
+
+    let store = open(&fs);
+    assert_eq!((purge(&store, 50), store.unfinished().len()), (0, 2));
+    assert!(store.is_unfinished(&key(1)) && !store.has_expired(u64::MAX));
+    for (number, record) in (1..).zip(locked) {
+        write(&store, number, record.rewritten(version(ms(60)), None));
+    }
+    assert_eq!((store.unfinished(), purge(&store, 61)), (Vec::new(), 2));
+}

@@ -1,7 +1,7 @@
 //! The expiry times of a shard's entries.
 
 use super::Shard;
-use crate::store::index::{Entry, Expiry, Position};
+use crate::store::index::{Entry, Expiry, Position, UNFINISHED};
 
 impl Shard {
     /// The number of entries that have an expiry time.
@@ -9,7 +9,20 @@ impl Shard {
         self.expiring
     }
 
+    /// Whether any entry has an expiry time, or the mark [`UNFINISHED`].
+    pub(crate) fn has_expiries(&self) -> bool {
+        self.expiring > 0 || !self.unfinished.is_empty()
+    }
+
+    /// The entries with the mark [`UNFINISHED`].
+    pub(crate) fn unfinished(&self) -> impl Iterator<Item = &Entry> {
+        self.unfinished.iter().filter_map(|position| self.get(*position))
+    }
+
     pub(crate) fn expiry_of(&self, position: Position) -> Option<u64> {
+        if self.unfinished.contains(&position) {
+            return Some(UNFINISHED);
+        }
         let (leaf, found) = self.find(position);
         self.leaves[leaf].expiry(found.ok()?)
     }
@@ -41,6 +54,13 @@ impl Shard {
 
     pub(super) fn set_expiry_at(&mut self, leaf: usize, at: usize, ms: Option<u64>) {
         let leaf = &mut self.leaves[leaf];
+        if ms == Some(UNFINISHED) {
+            self.unfinished.insert(leaf.entry(at).position());
+            return;
+        }
+        if !self.unfinished.is_empty() {
+            self.unfinished.remove(&leaf.entry(at).position());
+        }
         self.expiring -= u64::from(leaf.set_expiry(at, ms).is_some());
         self.expiring += u64::from(leaf.expiry(at).is_some());
     }
