@@ -1,8 +1,10 @@
 #![doc = include_str!("../README.md")]
 
+mod attempt;
 mod doubts;
 mod error;
 mod get;
+mod journal;
 mod owners;
 mod put;
 mod quorum;
@@ -30,7 +32,9 @@ pub use swap::{
 #[doc(hidden)]
 pub mod internal {
     pub use crate::{
+        attempt::{Attempt, AttemptAction, AttemptEvent, Observation, RunVerdict},
         doubts::Doubts,
+        journal::{CommitOutcome, Journal},
         results::{ResultList, StoredResult, Verdict},
         ticket::{AtomicWrite, OperationId, Ticket, Tickets},
     };
