@@ -77,6 +77,10 @@ impl Local {
                 let (items, complete) = store.list(&ranges, limit);
                 StoreResult::Read(PeerResponse::Stamps { items, complete })
             }
+            StoreOp::ListUnfinished => StoreResult::Read(PeerResponse::Stamps {
+                items: store.unfinished(),
+                complete: true,
+            }),
             // Damaged records are no longer listed, so peers do not request them again.
             StoreOp::Fetch { tokens, max_bytes } => read(
                 store.records_at(&tokens, max_bytes).map(|it| PeerResponse::Fetched(it.records)),

@@ -74,6 +74,7 @@ impl DataDir {
             self.measure(&mut space);
         }
         let Shortage { disk, memory, .. } = space.usage.shortage;
+        let is_short = disk.max(memory) >= Fullness::Exhausted;
         let stored_bytes = || self.store().record_bytes(key);
         let grows = || stored_bytes() < Some(payload_bytes(key, record));
         // The peer protocol has no refusal for memory. A peer retries after `Overloaded`.
@@ -93,6 +94,13 @@ impl DataDir {
             // Purging waits until replicas agree on the keys that it is about to remove.
             StoreOp::Merge { .. }
                 if disk.max(memory) >= Fullness::Full && self.awaits_purge(key, record) =>
+            {
+                Ok(())
+            }
+            // A lock must be released even on a full node, and its journal must decide that.
+            _ if !space.is_disk_closed
+                && is_short
+                && (record.is_journal() || self.store().is_unfinished(key)) =>
             {
                 Ok(())
             }

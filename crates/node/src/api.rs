@@ -34,8 +34,10 @@ pub(crate) mod peer;
 pub(crate) mod pubsub;
 pub(crate) mod read_batch;
 mod reply;
+pub(crate) mod step;
 pub(crate) mod store;
 pub(crate) mod trace;
+mod transaction;
 
 pub(crate) use self::limits::TimesFull;
 pub use self::{
@@ -46,4 +48,5 @@ pub use self::{
     options::{Consistency, Replicas, RequestOptions},
     output::{Envelope, Output},
     reply::*,
+    transaction::*,
 };

@@ -75,6 +75,10 @@ pub mod internal {
                 Lookup, LookupResult, LookupResults, MAX_BATCHED_READS, MAX_BATCHED_RECORD_BYTES,
                 Wanted,
             },
+            step::{
+                JournalState, LockedWrite, Step, StepResult, decode_journal, encode_journal,
+                journal_of,
+            },
         },
         cluster::{
             founding::FOUNDER_REDIAL,

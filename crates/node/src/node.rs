@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `commands` | commands of clients and operators |
 //! | `space` | writes while an owner is short of disk or memory |
+//! | `transactions` | transactions, and the sweeps for what they have left |
 //! | `fast` | reads and writes on the fast path |
 //! | `serving` | messages of peers, and requests of the node to itself |
 //! | `responses` | responses of peers |
@@ -85,6 +86,7 @@ mod status;
 mod suspensions;
 #[cfg(test)]
 mod tests;
+mod transactions;
 
 /// One replica and coordinator. It makes all decisions of a Quorate node, and does no I/O.
 ///
@@ -352,6 +354,9 @@ impl Node {
         {
             self.log_reads.stored(key, context!(self, now));
         }
+        if let Some(key) = &changed {
+            self.note_stored(key, now);
+        }
         let watched = changed.filter(|key| self.waits.is_watched(key));
         if let Some(key) = &watched {
             self.waits.stored(key, context!(self, now));
@@ -382,6 +387,7 @@ impl Node {
             self.repair.run(context!(self, now));
             self.run_level(now);
             self.run_promises(now);
+            self.run_transactions(now);
             self.run_startup(now);
             self.pubsub.run(context!(self, now));
             if !self.environment.routing.has_internal() {
@@ -426,6 +432,11 @@ impl Node {
                 | Timer::BlockedRead(_)
                 | Timer::Forwards
                 | Timer::Holds
+                | Timer::Transaction(_)
+                | Timer::Attempts
+                | Timer::Step(_)
+                | Timer::LockCheck(_)
+                | Timer::Sweep
                 | Timer::StoredReplies => self.coordinate(now, |it, cx| it.timer_fired(timer, cx)),
                 Timer::DeltaBases => self.delta_bases.sweep(context!(self, now)),
                 Timer::Watch(id) => self.waits.end(id, context!(self, now)),

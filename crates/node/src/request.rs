@@ -21,6 +21,7 @@ mod rules;
 mod shared_reads;
 mod startup;
 pub(crate) mod stored_results;
+pub(crate) mod transaction;
 
 use std::time::{Duration, Instant};
 
@@ -57,13 +58,14 @@ impl KeyRequest {
     pub(crate) fn round_trips(&self) -> u32 {
         match self.action {
             Action::Read => u32::from(self.quorum.r() > 1),
+            Action::Transaction(_) => 5 * u32::from(self.quorum.w() > 1),
             _ => u32::from(self.quorum.w() > 1) + u32::from(self.atomic),
         }
     }
 
     /// Whether the request is a read, or a write that does not depend on the current value.
     pub(crate) fn is_plain(&self) -> bool {
-        !matches!(self.action, Action::Update(_))
+        !matches!(self.action, Action::Update(_) | Action::Transaction(_))
             && self.extras.as_ref().is_none_or(|it| it.condition.is_none() && it.context.is_none())
     }
 
@@ -77,6 +79,7 @@ impl KeyRequest {
             Action::Put(value) => KeyAction::Put { value, media_type },
             Action::Delete => KeyAction::Delete,
             Action::Update(update) => KeyAction::Update(update),
+            Action::Transaction(_) => unreachable!("it runs as steps"),
         };
         let expires_ms = expiry.map(|expiry| match expiry {
             Expiry::AtMs(ms) | Expiry::CopiedAtMs(ms) => ms,
@@ -98,6 +101,8 @@ pub(crate) enum Action {
     Delete,
     /// Computes the new value from the current one.
     Update(Update),
+    /// Runs a transaction, whose first key this is. It is admitted like any other request.
+    Transaction(Box<transaction::Program>),
 }
 
 impl From<Operation> for Action {

@@ -74,6 +74,9 @@ impl Principal {
             Scope::ReadKey(key) => self.allows_key(key.as_bytes(), false),
             Scope::ReadPrefix(prefix) => self.allows_key(prefix, false),
             Scope::WriteKey(key) => self.allows_key(key.as_bytes(), true),
+            Scope::Items(items) => {
+                items.iter().all(|item| self.allows_key(item.key.as_bytes(), item.is_write()))
+            }
             _ => self.role == Role::Operator,
         }
     }

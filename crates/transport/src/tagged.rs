@@ -13,6 +13,7 @@ mod redis;
 mod relay;
 mod rounds;
 mod siblings;
+mod steps;
 
 use std::time::Duration;
 
@@ -24,7 +25,7 @@ use quorate_node::{
 };
 use quorate_record::{
     Key, MAX_VALUE_BYTES, Record, Timestamp, Version, decode_version,
-    encode_version_with_length as put_version, max_value_bytes,
+    encode_version_with_length as put_version, internal::Lock, max_value_bytes,
 };
 
 use crate::{
@@ -71,6 +72,7 @@ mod request {
     pub(super) const LEAVE_ROUNDS: u16 = 23;
     pub(super) const READ_BATCH: u16 = 24;
     pub(super) const PUT_DELTA: u16 = 27;
+    pub(super) const CHECK_LOCK: u16 = 30;
 }
 
 mod response {
@@ -101,6 +103,7 @@ mod response {
     pub(super) const SCRIPTS_CHANGED: u16 = 24;
     pub(super) const READ_BATCH: u16 = 25;
     pub(super) const BASE_MISSING: u16 = 27;
+    pub(super) const LOCK_CHECKED: u16 = 30;
     pub(super) const REFUSED: u16 = 0xffff;
 }
 
@@ -228,6 +231,12 @@ fn encode_request(body: &PeerRequest, out: &mut Vec<u8>) {
             out.extend(request::READ_BATCH.to_le_bytes());
             read_batch::put_lookups(lookups, out);
         }
+        PeerRequest::CheckLock { key, lock, older_waits } => {
+            out.extend(request::CHECK_LOCK.to_le_bytes());
+            put_key(key, out);
+            lock.encode(out);
+            out.push(u8::from(*older_waits));
+        }
         PeerRequest::Relay(batch) => {
             out.extend(request::RELAY.to_le_bytes());
             relay::put_batch(batch, out);
@@ -328,6 +337,10 @@ fn encode_response(body: &PeerResponse, out: &mut Vec<u8>) {
         PeerResponse::ReadBatch(results) => {
             out.extend(response::READ_BATCH.to_le_bytes());
             read_batch::put_results(results, out);
+        }
+        PeerResponse::LockChecked { is_running } => {
+            out.extend(response::LOCK_CHECKED.to_le_bytes());
+            out.push(u8::from(*is_running));
         }
         PeerResponse::Relayed(ack) => {
             out.extend(response::RELAYED.to_le_bytes());
@@ -530,6 +543,11 @@ fn parse_request(input: &mut Cursor<'_>) -> Option<PeerMessage> {
             PeerRequest::Watch { key, above, timeout }
         }
         request::READ_BATCH => PeerRequest::ReadBatch(read_batch::read_lookups(input)?),
+        request::CHECK_LOCK => PeerRequest::CheckLock {
+            key: read_key(input)?,
+            lock: Box::new(Lock::decode(&mut input.rest)?),
+            older_waits: input.array()? != [0],
+        },
         request::RELAY => PeerRequest::Relay(Box::new(relay::read_batch(input)?)),
         request::REPORT => PeerRequest::Report { kind: input.array::<1>()?[0] },
         request::CHANGE_SCRIPTS => PeerRequest::ChangeScripts(redis::read_script_change(input)?),
@@ -588,6 +606,7 @@ fn parse_response_body(input: &mut Cursor<'_>, may_not_count: bool) -> Option<Pe
         }
         response::STORED => PeerResponse::Changed,
         response::READ_BATCH => PeerResponse::ReadBatch(read_batch::read_results(input)?),
+        response::LOCK_CHECKED => PeerResponse::LockChecked { is_running: input.array()? != [0] },
         response::RELAYED => PeerResponse::Relayed(relay::read_ack(input)?),
         response::REPORT => PeerResponse::Report(read_value(input)?),
         response::SCRIPTS_CHANGED => PeerResponse::ScriptsChanged,

@@ -7,7 +7,10 @@ use quorate_layout::LayoutChange;
 use quorate_quorum::Condition;
 use quorate_record::{CausalContext, Key, MediaType, NodeId, Version};
 
-use crate::{ChangeBatch, MAX_LISTED, PeerRequest, RequestOptions, WatchPosition};
+use crate::{
+    ChangeBatch, MAX_LISTED, PeerRequest, RequestOptions, TransactionCommand, TransactionItem,
+    WatchPosition,
+};
 
 /// A request from a client or an operator. Any command can end in [`Reply::Rejected`](crate::Reply::Rejected).
 #[non_exhaustive]
@@ -19,6 +22,8 @@ pub enum Command {
     Write(WriteCommand),
     /// Changes the value of a key atomically.
     Update(UpdateCommand),
+    /// Reads and writes several keys atomically.
+    Transaction(TransactionCommand),
     /// Reads a key as soon as it has changed.
     Poll(PollCommand),
     /// Lists keys by prefix.
@@ -86,7 +91,7 @@ pub enum Command {
 name_variants! {
     Command: Read, Write, Update, Poll, List, Watch, Replica, FinishUpgrade, ChangeLayout, ForceLayout, AbortLayoutChange,
     CollectUsage, CompareReplicas, DeclareGone, DeclareTime, InspectReplica, Suspend, PubSub, SetReport, CollectReports,
-    ChangeScripts,
+    ChangeScripts, Transaction,
 }
 
 /// A read. The reply is [`Reply::Read`](crate::Reply::Read) or [`Reply::ReadFailed`](crate::Reply::ReadFailed).
@@ -239,6 +244,7 @@ impl Command {
             Self::Read(read) | Self::Poll(PollCommand { read, .. }) => Some(&read.options),
             Self::Write(write) => Some(&write.options),
             Self::Update(update) => Some(&update.options),
+            Self::Transaction(transaction) => Some(&transaction.options),
             Self::List(list) => Some(&list.options),
             Self::Watch(watch) => Some(&watch.options),
             _ => None,
@@ -251,6 +257,7 @@ impl Command {
             Self::Read(read) | Self::Poll(PollCommand { read, .. }) => Some(&mut read.options),
             Self::Write(write) => Some(&mut write.options),
             Self::Update(update) => Some(&mut update.options),
+            Self::Transaction(transaction) => Some(&mut transaction.options),
             Self::List(list) => Some(&mut list.options),
             Self::Watch(watch) => Some(&mut watch.options),
             _ => None,
@@ -265,6 +272,7 @@ impl Command {
             Self::Read(read) | Self::Poll(PollCommand { read, .. }) => Scope::ReadKey(&read.key),
             Self::Write(write) => Scope::WriteKey(&write.key),
             Self::Update(update) => Scope::WriteKey(&update.key),
+            Self::Transaction(transaction) => Scope::Items(&transaction.items),
             Self::List(list) => Scope::ReadPrefix(&list.prefix),
             Self::Watch(watch) => Scope::ReadPrefix(&watch.prefix),
             _ => Scope::Cluster,
@@ -280,6 +288,8 @@ pub enum Scope<'a> {
     ReadKey(&'a Key),
     /// The command writes one key.
     WriteKey(&'a Key),
+    /// The command reads the keys of these items, and [writes](TransactionItem::is_write) some.
+    Items(&'a [TransactionItem]),
     /// The command reads all keys with this prefix.
     ReadPrefix(&'a [u8]),
     /// The command administers the cluster, or accesses a replica directly.

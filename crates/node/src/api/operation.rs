@@ -8,11 +8,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_quorum::{Condition, PutError};
 use quorate_record::{
-    Attributes, Key, MediaType, NodeId, Record, Timestamp, Version, parse_integer,
+    Attributes, Key, MediaType, NodeId, Record, Timestamp, Version, internal::Lock, parse_integer,
 };
 use quorate_redis::{Completion, Environment};
 
-use crate::{Level, RequestFailure, Update, UpdateError, api::peer::value_bytes};
+use crate::{
+    Level, RequestFailure, Update, UpdateError,
+    api::{
+        peer::value_bytes,
+        step::{Step, StepResult},
+    },
+};
 
 /// A linearizable operation on one key.
 #[non_exhaustive]
@@ -43,6 +49,9 @@ pub enum KeyAction {
     Delete,
     /// Changes the value.
     Update(Update),
+    /// A step of a transaction.
+    #[doc(hidden)]
+    Step(Box<Step>),
     /// An action or a Redis command from a later release. The node declines it.
     #[doc(hidden)]
     Unknown,
@@ -77,6 +86,9 @@ pub enum OperationResult {
         /// The version that it has written, if it has changed the key.
         written: Option<Version>,
     },
+    /// The result of a step of a transaction, and the version of the record if the step has changed it.
+    #[doc(hidden)]
+    Step { result: Box<StepResult>, written: Option<Version> },
     /// The operation has taken effect in an earlier attempt, whose result only its coordinator knows.
     #[doc(hidden)]
     AppliedIn { hop: u16, round: Timestamp },
@@ -195,7 +207,24 @@ impl KeyOperation {
     }
 
     pub(crate) fn is_read(&self) -> bool {
-        self.action == KeyAction::Read
+        self.action == KeyAction::Read || matches!(self.step(), Some(Step::Read))
+    }
+
+    pub(crate) fn step(&self) -> Option<&Step> {
+        match &self.action {
+            KeyAction::Step(step) => Some(step),
+            _ => None,
+        }
+    }
+
+    /// Whether applying the operation twice does no harm, so that it needs no ticket.
+    pub(crate) const fn is_repeatable(&self) -> bool {
+        matches!(self.action, KeyAction::Read | KeyAction::Step(_))
+    }
+
+    /// Whether the operation must wait until this lock is released. Its holder may have taken effect already.
+    pub(crate) fn waits_for(&self, lock: &Lock) -> bool {
+        self.step().is_none_or(|step| step.waits_for(lock))
     }
 
     /// The level from which every node can execute the operation if it is forwarded.
@@ -206,6 +235,7 @@ impl KeyOperation {
             | KeyAction::Delete
             | KeyAction::Update(Update::Add(_) | Update::Expire) => Level::FORWARDING,
             KeyAction::Update(Update::Redis(operation)) => Level::new(operation.level()),
+            KeyAction::Step(_) => Level::TRANSACTIONS,
             KeyAction::Unknown => Level::new(u32::MAX),
         }
     }
@@ -214,6 +244,7 @@ impl KeyOperation {
         match &self.action {
             KeyAction::Put { value, .. } => value.len(),
             KeyAction::Update(update) => update.size_bytes(),
+            KeyAction::Step(step) => step.value_bytes(),
             KeyAction::Read | KeyAction::Delete | KeyAction::Unknown => 0,
         }
     }
@@ -225,7 +256,7 @@ impl KeyOperation {
         }
     }
 
-    /// Applies an operation other than a [Redis client's](crate::request::redis::apply) to a record that has not expired. A new record gets `version`.
+    /// Applies an operation other than a step or a [Redis client's](crate::request::redis::apply) to a record that has not expired. A new record gets `version`.
     pub(crate) fn apply(&self, record: &mut Option<Record>, version: Version) -> OperationResult {
         let current = Current::of(record.as_ref());
         if self.condition.as_ref().is_some_and(|condition| !current.meets(condition)) {
@@ -241,6 +272,7 @@ impl KeyOperation {
                 Ok(updated) => updated,
                 Err(error) => return OperationResult::NotUpdated(error),
             },
+            KeyAction::Step(_) => unreachable!("it needs the key's last change"),
             KeyAction::Unknown => unreachable!("it is declined"),
         };
         OperationResult::Written { version, expires_ms: record.insert(new).expiry_ms(), value }
@@ -288,6 +320,7 @@ impl OperationResult {
     pub(crate) fn value_bytes(&self) -> usize {
         match self {
             Self::Read(Some(record)) => value_bytes(record),
+            Self::Step { result, .. } => result.value_bytes(),
             Self::Redis { completion: Completion::Applied(replies), .. } => {
                 replies.iter().map(quorate_redis::Reply::size_bytes).sum()
             }
@@ -299,7 +332,7 @@ impl OperationResult {
     pub(crate) const fn written(&self) -> Option<Version> {
         match self {
             Self::Written { version, .. } => Some(*version),
-            Self::Redis { written, .. } => *written,
+            Self::Redis { written, .. } | Self::Step { written, .. } => *written,
             _ => None,
         }
     }
@@ -309,9 +342,9 @@ impl OperationResult {
         match self {
             Self::Read(record) => record.as_mut().map(|record| &mut record.version),
             Self::Written { version, .. } => Some(version),
-            Self::ConditionFailed { current: version } | Self::Redis { written: version, .. } => {
-                version.as_mut()
-            }
+            Self::ConditionFailed { current: version }
+            | Self::Redis { written: version, .. }
+            | Self::Step { written: version, .. } => version.as_mut(),
             Self::NotUpdated(_) | Self::AppliedIn { .. } => None,
         }
     }

@@ -8,7 +8,10 @@ use bytes::Bytes;
 use quorate_antientropy::{GroupSketch, Overview};
 use quorate_layout::{EpochAnswer, Letter, Question};
 use quorate_quorum::{Condition, internal::Ticket};
-use quorate_record::{Digest, Key, NodeId, Record, Stamp, Timestamp, Version, internal::Delta};
+use quorate_record::{
+    Digest, Key, NodeId, Record, Stamp, Timestamp, Version,
+    internal::{Delta, Lock},
+};
 
 pub use self::standing::Standing;
 pub(crate) use self::standing::incarnations_digest;
@@ -274,6 +277,10 @@ pub enum PeerRequest {
     /// Reads up to [`MAX_BATCHED_READS`](crate::internal::MAX_BATCHED_READS) keys. The response is [`PeerResponse::ReadBatch`].
     #[doc(hidden)]
     ReadBatch(Vec<Lookup>),
+    /// Asks whether the attempt that holds the lock of a key is running. If `older_waits`, the attempt yields the lock while it waits
+    /// for others. The response is [`PeerResponse::LockChecked`].
+    #[doc(hidden)]
+    CheckLock { key: Key, lock: Box<Lock>, older_waits: bool },
     /// A request from a later release. The response is [`PeerResponse::Unsupported`].
     Unknown,
 }
@@ -419,6 +426,9 @@ pub enum PeerResponse {
     /// The results of a [`PeerRequest::ReadBatch`].
     #[doc(hidden)]
     ReadBatch(LookupResults),
+    /// The node has received a [`PeerRequest::CheckLock`].
+    #[doc(hidden)]
+    LockChecked { is_running: bool },
     /// The node rejected the request and will not execute it.
     Refused(Refusal),
     /// The node does not know the request.
@@ -526,6 +536,7 @@ impl PeerRequest {
                     | Self::WriteBack { .. }
                     | Self::Issue(_)
                     | Self::ListKeys { .. }
+                    | Self::CheckLock { .. }
                     | Self::VersionOrContended { .. }
             )
     }

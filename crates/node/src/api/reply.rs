@@ -8,7 +8,8 @@ use quorate_quorum::{GetError, GetReceipt, PutError, PutReceipt};
 use quorate_record::{CausalContext, Key, MediaType, NodeId, Record, Sibling, SiblingSet, Version};
 
 use crate::{
-    ChangeBatch, KeyList, Level, NoSpace, PeerResponse, Refusal, SiblingOverflow, UpgradeError,
+    ChangeBatch, ItemError, ItemResult, KeyList, Level, NoSpace, PeerResponse, Refusal,
+    SiblingOverflow, UpgradeError,
 };
 
 /// The reply to a [`Command`](crate::Command).
@@ -32,7 +33,7 @@ pub enum Reply {
         /// The version of the current value; `None` if the key is absent.
         current: Option<Version>,
     },
-    /// A write did not reach its quorum. [`PutError::outcome`] tells whether it may still have taken effect.
+    /// A write or a transaction did not reach its quorum. [`PutError::outcome`] tells whether it may still have taken effect.
     WriteFailed {
         /// What the coordinator observed.
         failure: RequestFailure<PutError>,
@@ -40,6 +41,15 @@ pub enum Reply {
         version: Option<Version>,
         /// Whether the write had a condition, or was an update.
         is_conditional: bool,
+    },
+    /// A transaction has succeeded. There is one result for each item.
+    Committed(Vec<ItemResult>),
+    /// An item has failed its transaction, and nothing was written.
+    ItemFailed {
+        /// The position of the item, from 0.
+        index: usize,
+        /// The cause.
+        error: ItemError,
     },
     /// A page of keys.
     Listed(KeyList),
@@ -254,6 +264,8 @@ pub enum Feature {
     Redis,
     /// Requests with [`Consistency::Local`](crate::Consistency::Local).
     LocalQuorums,
+    /// Transactions over several keys.
+    Transactions,
 }
 
 impl Feature {
@@ -265,6 +277,7 @@ impl Feature {
             Self::Expiry | Self::Lists | Self::Polls | Self::Watches | Self::Redis => Level::EXPIRY,
             Self::Siblings => Level::SIBLINGS,
             Self::LocalQuorums => Level::REGIONS,
+            Self::Transactions => Level::TRANSACTIONS,
         }
     }
 }
@@ -281,6 +294,7 @@ impl fmt::Display for Feature {
             Self::Updates => "atomic updates",
             Self::Redis => "Redis commands",
             Self::LocalQuorums => "local quorums",
+            Self::Transactions => "transactions",
         })
     }
 }
@@ -323,7 +337,8 @@ impl ReadReply {
         if let Some(stored) = self.receipt.found.take_if(|record| record.expires_ms.is_some()) {
             self.sibling_count = stored.sibling_count();
             let (written, media_type) = stored.into_written();
-            self.receipt.found = Some(written);
+            // A key that had no record keeps the purge horizon as its version while it is locked.
+            self.receipt.found = Some(written).filter(|it| !it.version.is_buried());
             self.media_type = media_type.or(self.media_type.take());
         }
     }

@@ -119,6 +119,9 @@ pub enum StoreOp {
         /// The maximum number of keys.
         limit: usize,
     },
+    /// Lists the locked records and the journals with writes. The result is [`PeerResponse::Stamps`].
+    #[doc(hidden)]
+    ListUnfinished,
     /// Reads a part of the log, for a prefix watch. The result is [`StoreResult::Log`].
     ReadLog {
         /// The prefix of the keys.

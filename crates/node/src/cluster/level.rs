@@ -97,6 +97,8 @@ impl Level {
     pub(crate) const DELTAS: Self = Self(6);
     /// The first level at which one message reads many keys.
     pub(crate) const BATCHED_READS: Self = Self(6);
+    /// The first level with transactions over several keys.
+    pub const TRANSACTIONS: Self = Self(6);
     /// The newest level that this release supports.
     pub const NEWEST: Self = Self(6);
 

@@ -174,6 +174,7 @@ impl Effect {
             Action::Update(Update::Redis(it)) if it.may_grow() => Self::Replaces,
             Action::Update(Update::Redis(_) | Update::Expire) | Action::Read => Self::Edits,
             Action::Delete => Self::Deletes,
+            Action::Transaction(_) => unreachable!("each of its writes is checked"),
             Action::Update(Update::Add(_)) | Action::Put(_) if needs_value => Self::Replaces,
             Action::Update(Update::Add(_)) | Action::Put(_) => Self::Creates,
         }

@@ -60,6 +60,7 @@ pub(crate) enum Waiter {
     Forward { id: u64 },
     Probe,
     Erasure { id: u64 },
+    LockCheck { id: u64 },
     Promises,
     Layout,
     List { id: u64 },
@@ -198,6 +199,8 @@ pub(crate) enum StoreWaiter {
         origin: Origin,
     },
     PromisesTended,
+    /// The list of the locked records and the journals with writes, or one of them.
+    Sweep,
     /// The read at the start of a watch.
     Watch {
         id: u64,
@@ -234,6 +237,11 @@ pub(crate) enum Timer {
     Holds,
     DeltaBases,
     StoredReplies,
+    Transaction(u64),
+    Attempts,
+    Step(u64),
+    LockCheck(u64),
+    Sweep,
     Watch(u64),
     QueuedList(u64),
     Clocks,

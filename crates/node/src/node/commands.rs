@@ -112,6 +112,7 @@ impl Node {
                 let body = rules.update(update, || self.unix_ms(now))?;
                 return self.submit_write(request, body, Fullness::Full, now);
             }
+            Command::Transaction(it) => return self.submit_transaction(request, it, now),
             Command::Poll(poll) => {
                 self.start_poll(request, poll, now)?;
                 None
@@ -302,7 +303,9 @@ impl Node {
         }
         let quorum = self.rules().quorum(options, false)?;
         let needed = match command {
-            Command::Update(_) | Command::Write(WriteCommand { condition: Some(_), .. }) => {
+            Command::Update(_)
+            | Command::Transaction(_)
+            | Command::Write(WriteCommand { condition: Some(_), .. }) => {
                 Quorum::majority(quorum.n())
             }
             _ if matches!(command.scope(), Scope::WriteKey(_)) => quorum.w(),

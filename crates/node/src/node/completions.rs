@@ -169,6 +169,11 @@ impl Node {
                 };
                 self.log_reads.page_read(id, page, bounds, cx);
             }
+            (StoreWaiter::Sweep, StoreResult::Read(response)) => {
+                self.coordinate(now, |it, cx| {
+                    it.transactions_mut().sweeper.store_read(response, cx)
+                });
+            }
             (StoreWaiter::Layout, StoreResult::Written(outcome)) => {
                 self.layout.persisted(outcome.into_result().is_ok(), now.instant);
             }

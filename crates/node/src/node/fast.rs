@@ -442,12 +442,15 @@ fn nearest_owners(key: &Key, environment: &Environment) -> (bool, [Option<NodeId
     (is_owner, [if_near(nearest), if_near(second)])
 }
 
-/// Whether a read can return this record as it is. An expired value has to be deleted, and a sibling set merged. The
+/// Whether a read can return this record as it is. An expired value has to be deleted, a sibling set merged, and a lock awaited. The
 /// implicit tombstone of a purge horizon, which a replica may have stored, is hidden from clients.
 fn is_final(own: Option<&Record>, quorum: Quorum, environment: &Environment, now: Now) -> bool {
     let Some(own) = own else { return true };
     if own.expires_ms.is_none() {
         return !own.version.is_buried();
+    }
+    if own.is_locked() {
+        return false;
     }
     planted!(FastReadIgnoresExpiry, return !own.is_sibling_set());
     let is_alive =

@@ -56,6 +56,7 @@ impl Node {
             | Waiter::Promise { .. }
             | Waiter::SwapWrite { .. }
             | Waiter::OwnRecord { .. }
+            | Waiter::LockCheck { .. }
             | Waiter::Erasure { .. } => {
                 self.coordinate(now, |it, cx| it.call_ended(waiter, (to, sent), outcome, cx));
             }

@@ -93,7 +93,7 @@ impl Node {
             || self.environment.peers.state(from).is_some()
     }
 
-    /// Whether a message is valid in any epoch, as those about layouts, levels, disk usage, pub/sub and scripts are. So is the request for a
+    /// Whether a message is valid in any epoch, as those about layouts, levels, disk usage, pub/sub, scripts and locks are. So is the request for a
     /// dot, which cannot be repeated in a new epoch and counts toward no quorum, and a forwarded operation, which the
     /// receiver coordinates in its own epoch.
     fn is_valid_in_any_epoch(&self, message: &PeerMessage) -> bool {
@@ -106,6 +106,7 @@ impl Node {
                     | PeerRequest::Relay(_)
                     | PeerRequest::ChangeScripts(_)
                     | PeerRequest::Issue(_)
+                    | PeerRequest::CheckLock { .. }
                     | PeerRequest::Forward(_)
                     | PeerRequest::ForwardWithTicket(..)
             ),
@@ -118,6 +119,7 @@ impl Node {
                         | Waiter::Relay
                         | Waiter::Scripts { .. }
                         | Waiter::Issue { .. }
+                        | Waiter::LockCheck { .. }
                         | Waiter::Forward { .. }
                 )
             ),
@@ -291,6 +293,11 @@ impl Node {
                     cx.respond(origin, PeerResponse::Unsupported);
                 }
             }
+            PeerRequest::CheckLock { key, lock, older_waits } => self.coordinate(now, |it, cx| {
+                let is_running =
+                    it.transactions_mut().runner.check_lock(&key, &lock, older_waits, cx);
+                cx.respond(origin, PeerResponse::LockChecked { is_running });
+            }),
             PeerRequest::Relay(batch) => self.pubsub.serve(origin, *batch, cx),
             PeerRequest::Report { kind } => cx.respond(origin, self.reports.response(kind)),
             PeerRequest::ChangeScripts(change) => {

@@ -105,7 +105,7 @@ impl Node {
         self.environment.routing.reply(request, rejection.into());
     }
 
-    fn no_space(&self, error: NoSpace) -> Rejection {
+    pub(super) fn no_space(&self, error: NoSpace) -> Rejection {
         Rejection::NoSpace(NoSpace { purge_waits_for: self.not_reporting().next(), ..error })
     }
 }

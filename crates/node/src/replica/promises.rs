@@ -137,7 +137,9 @@ pub(crate) fn condition_read(
     };
     let name = held.clone().and_then(|record| found(record).name);
     let condition = request.condition.as_ref();
-    if condition.is_none_or(|condition| condition.holds(name.as_ref())) {
+    // The holder of a lock may have replaced the value already.
+    let is_locked = held.as_ref().is_some_and(Record::is_locked);
+    if is_locked || condition.is_none_or(|condition| condition.holds(name.as_ref())) {
         submit(request, cx);
     } else if request.known.is_some() && request.known == held.as_ref().map(Record::stamp) {
         respond(&request, PeerResponse::Known { has_promised: false }, cx);

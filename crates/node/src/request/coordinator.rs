@@ -1,10 +1,11 @@
 //! Coordinates the client requests that the fast path does not handle.
 //!
-//! Three state machines do the work, and only this module knows all of them:
+//! Four state machines do the work, and only this module knows all of them:
 //!
 //! - [`Direct`] sends reads and unconditional writes to the replicas.
 //! - The [`Forwarder`] gets each other operation of this node's clients decided exactly once, here or at a peer.
 //! - The [`Proposer`] decides the queued operations of each key in rounds of CASPaxos.
+//! - [`Transactions`] runs each transaction as steps on single keys, which the other three execute.
 //!
 //! Calls go down, and events come up. [`Coordinator::pass_events`] delivers them once the call that caused them has returned, so
 //! nothing re-enters a request or a round that is running.
@@ -19,13 +20,14 @@ use quorate_record::{Key, MAX_EXPIRY_MS, NodeId, Timestamp, Version};
 
 use self::version_wait::{VersionWait, VersionWaits};
 use super::{
-    KeyRequest,
+    Action, KeyRequest,
     direct::{self, Direct, Entry, HedgePolicy},
     forwarder::{self, Earlier, Forwarder, may_join_round},
     header::ClientOperation,
     participants::exceeds_majority,
     proposer::{self, Proposer},
     report::Report,
+    transaction::{self, Transactions},
 };
 use crate::{
     Expiry, Forward, Limits, Refusal, RoundCounters,
@@ -42,6 +44,7 @@ pub(crate) struct Coordinator {
     direct: Direct,
     forwarder: Forwarder,
     proposer: Proposer,
+    transactions: Transactions,
     /// One queue for writes and rounds, so that they get their versions in the order of their arrival.
     version_waits: VersionWaits,
 }
@@ -54,6 +57,9 @@ impl Coordinator {
 
     /// Starts a request that was admitted.
     pub(crate) fn start(&mut self, request: u64, mut body: KeyRequest, cx: &mut Context<'_>) {
+        if let Action::Transaction(program) = body.action {
+            return self.transactions.runner.start(request, *program, body.timeout, cx);
+        }
         if let Err(why) = resolve_ttl(&mut body, cx) {
             cx.counters.refused_clock_ahead += 1;
             return self.direct.reject(request, why, cx);
@@ -102,6 +108,8 @@ impl Coordinator {
                 self.forwarder_event(event, cx);
             } else if let Some(event) = self.direct.poll_event() {
                 self.direct_event(event, cx);
+            } else if let Some(event) = self.transactions.poll_event() {
+                self.transaction_event(event, cx);
             } else if let Some(key) = self.proposer.poll_ready() {
                 let (preference, tickets) = self.forwarder.for_new_round();
                 self.proposer.start_round(key, preference, tickets, cx);
@@ -120,6 +128,9 @@ impl Coordinator {
                 self.forwarder.returned(pending, why, &mut self.proposer, cx);
             }
             proposer::Event::Yields { to } => self.forwarder.stop_avoiding(to),
+            proposer::Event::Blocked { key, lock, older_waits } => {
+                self.transactions.resolver.watch(key, lock, older_waits, cx);
+            }
             proposer::Event::NeedsVersions { swap } => {
                 self.version_waits.push(VersionWait::Swap { swap, since: cx.now.instant });
             }
@@ -131,6 +142,9 @@ impl Coordinator {
             forwarder::Event::Declined(write) => {
                 let entry = if cx.stores_results { Entry::LeftRounds } else { Entry::Declined };
                 self.start_write(*write, entry, cx);
+            }
+            forwarder::Event::StepEnded { id, outcome } => {
+                self.transactions.step_ended(id, *outcome, cx)
             }
             forwarder::Event::NeedsMoreOwners(write) => self.direct.wait_after_round(*write, cx),
         }
@@ -148,6 +162,9 @@ impl Coordinator {
             direct::Event::NeedsNextVersion { write } => {
                 self.version_waits.push(VersionWait::Next { write });
             }
+            direct::Event::StepEnded { id, outcome } => {
+                self.transactions.step_ended(id, *outcome, cx)
+            }
             direct::Event::Writes { key, version } => self.note_write(&key, version),
             direct::Event::OwnerLags { key, version } => {
                 self.proposer.settle_key(key, version, Vec::new(), cx);
@@ -155,10 +172,24 @@ impl Coordinator {
         }
     }
 
+    fn transaction_event(&mut self, event: transaction::Event, cx: &mut Context<'_>) {
+        match event {
+            transaction::Event::Step(step) if step.operation.is_read() => {
+                self.direct.start_step_read(step.header, cx);
+            }
+            transaction::Event::Step(step) => {
+                self.forwarder.submit(*step, Earlier::Nothing, &mut self.proposer, cx);
+            }
+            transaction::Event::Unlocked { key, lock } => self.proposer.unblock(&key, lock),
+            transaction::Event::Unresponsive(peer) => self.forwarder.avoid(peer, cx.now.instant),
+        }
+    }
+
     pub(crate) fn poll_report(&mut self) -> Option<Report> {
         (self.direct.poll_report())
             .or_else(|| self.forwarder.poll_report())
             .or_else(|| self.proposer.poll_report())
+            .or_else(|| self.transactions.runner.poll_report())
     }
 
     /// Queues an operation that a peer has forwarded, unless the peer is better placed to coordinate it.
@@ -212,6 +243,10 @@ impl Coordinator {
         &mut self.proposer
     }
 
+    pub(crate) const fn transactions_mut(&mut self) -> &mut Transactions {
+        &mut self.transactions
+    }
+
     /// The policy for hedged reads, which the fast path shares.
     pub(crate) const fn hedge(&mut self) -> &mut HedgePolicy {
         self.direct.hedge()
@@ -222,7 +257,20 @@ impl Coordinator {
 impl Coordinator {
     /// The number of open requests, including those that are still finishing after their reply.
     pub(crate) fn open_requests(&self) -> usize {
-        self.direct.len() + self.forwarder.len() + self.proposer.len() + self.version_waits.len()
+        self.direct.len()
+            + self.forwarder.len()
+            + self.proposer.len()
+            + self.version_waits.len()
+            + self.transactions.runner.requests().len()
+    }
+
+    pub(crate) const fn transactions(&self) -> &Transactions {
+        &self.transactions
+    }
+
+    /// Whether the operations of a key wait for its lock on this node.
+    pub(crate) fn waits_for_lock(&self, key: &Key) -> bool {
+        self.proposer.is_blocked(key)
     }
 
     pub(crate) fn round_counters(&self) -> RoundCounters {
@@ -255,9 +303,11 @@ impl Coordinator {
         self.direct.verify();
         self.forwarder.verify(&self.proposer);
         self.proposer.verify();
+        self.transactions.runner.verify();
         let queued = self.proposer.operations().chain(self.forwarder.operations());
         let mut requests: Vec<u64> = (self.direct.requests())
             .chain(self.version_waits.requests())
+            .chain(self.transactions.runner.requests())
             .chain(queued.filter_map(|it| it.client_request()))
             .collect();
         requests.sort_unstable();

@@ -25,6 +25,7 @@ use super::{
     forwarder::Earlier,
     header::ClientOperation,
     report::{Report, Reports},
+    transaction::StepOutcome,
 };
 use crate::{
     Limits, Refusal,
@@ -63,6 +64,8 @@ pub(super) enum Event {
     NeedsNextVersion { write: u64 },
     /// A record is being written outside the key's rounds.
     Writes { key: Key, version: Version },
+    /// A read for a transaction has ended.
+    StepEnded { id: u64, outcome: Box<StepOutcome> },
     /// An owner lacks the record of a round that a client waits for. The record should be stored again, above `version`.
     OwnerLags { key: Key, version: Version },
 }
@@ -96,7 +99,9 @@ impl Direct {
             Waiter::Issue { id } | Waiter::IssuerPing { id } => {
                 self.issues.get(&id).map(|it| it.write.header.request)
             }
-            Waiter::Read { id } => self.reads.get(&id).map(|it| it.header.request),
+            Waiter::Read { id } => {
+                self.reads.get(&id).filter(|it| !it.is_step).map(|it| it.header.request)
+            }
             _ => None,
         }
     }
@@ -104,7 +109,11 @@ impl Direct {
     /// The requests that will get their reply from this part, in no particular order.
     pub(super) fn requests(&self) -> impl Iterator<Item = u64> {
         let writes = self.writes.values().filter(|it| !it.has_replied).map(|it| it.header.request);
-        let reads = self.reads.values().filter(|it| !it.has_replied).map(|it| it.header.request);
+        let reads = self
+            .reads
+            .values()
+            .filter(|it| !it.has_replied && !it.is_step)
+            .map(|it| it.header.request);
         (writes.chain(reads))
             .chain(self.issues.values().map(|it| it.write.header.request))
             .chain(self.owners_waits.values().map(|it| it.request))

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use quorate_record::{NodeId, Record, Timestamp, Version};
+use quorate_record::{NodeId, Record, Timestamp, Version, internal::Lock};
 use quorate_redis::{
     Environment, ScriptEngine,
     internal::{ScriptClock, Workload},
@@ -72,6 +72,8 @@ pub(crate) struct Evaluation {
     pub(crate) version: Version,
     /// The record to store; `None` if nothing has changed.
     pub(crate) record: Option<Record>,
+    /// The lock that the key has afterward.
+    pub(crate) lock: Option<Box<Lock>>,
     /// The result of each operation that was applied, by id.
     pub(crate) results: Vec<(u64, Result<OperationResult, Refusal>)>,
 }
@@ -169,7 +171,7 @@ impl Attempt {
         (is_recent && writer.node != self.last.writer.node).then_some(writer.node)
     }
 
-    /// Applies operations in order. Those that are not quick need the interpreter and the clocks of a `worker`.
+    /// Applies operations in order, and skips those that wait for a lock or a later version. Those that are not quick need the interpreter and the clocks of a `worker`.
     pub(crate) fn evaluate<'a>(
         &self,
         operations: impl Iterator<Item = (u64, &'a KeyOperation)>,
@@ -200,15 +202,22 @@ impl Attempt {
             }
             let timestamp = Timestamp::from_bits(last.timestamp.bits() - before_last);
             let version = Version { timestamp, ..last };
-            let result = match operation.redis() {
-                Some(operation) => redis::check_time(operation, time.agreed_ms()).map(|()| {
+            let lock = record.as_ref().and_then(Record::lock);
+            if lock.is_some_and(|lock| operation.waits_for(&lock))
+                || operation.step().is_some_and(|step| timestamp <= step.above())
+            {
+                continue;
+            }
+            let result = match (operation.step(), operation.redis()) {
+                (Some(step), _) => Ok(step.apply(&mut record, latest, version)),
+                (_, Some(operation)) => redis::check_time(operation, time.agreed_ms()).map(|()| {
                     // Rounds of different keys can have the same timestamp.
                     environment.seed = timestamp.bits() ^ quorate_ring::token(operation.key());
                     let (completion, has_written) =
                         redis::apply(operation, &mut record, (version, latest), &environment);
                     OperationResult::Redis { completion, written: has_written.then_some(version) }
                 }),
-                None => Ok(operation.apply(&mut record, version)),
+                (None, None) => Ok(operation.apply(&mut record, version)),
             };
             if result.as_ref().is_ok_and(|result| result.written().is_some()) {
                 (is_changed, latest) = (true, Some(version));
@@ -221,13 +230,14 @@ impl Attempt {
                 break;
             }
         }
+        let lock = record.as_ref().and_then(Record::lock).map(Box::new);
         let record = is_changed.then(|| record.unwrap_or(Record::tombstone(last)));
         let record = record.map(|record| {
             let seen = results.iter_mut().filter_map(|(_, it)| it.as_mut().ok()?.version_mut());
             seen.filter(|version| **version == record.version).for_each(|version| *version = last);
             Record { version: last, ..record }
         });
-        Evaluation { version: last, record, results }
+        Evaluation { version: last, record, lock, results }
     }
 }
 

@@ -4,12 +4,17 @@
 
 use quorate_record::{Record, SiblingSet};
 
-/// The time at which a value in the record expires.
+/// The time at which a value in the record expires and may be deleted. A locked one may not.
 pub(crate) fn first_expiry_ms(record: &Record) -> Option<u64> {
     match record.is_sibling_set() {
         true => SiblingSet::from(record).first_expiry_ms(),
         false => record.expiry_ms(),
     }
+}
+
+/// The time from which reads no longer return a value of the record.
+pub(crate) fn first_visible_expiry_ms(record: &Record) -> Option<u64> {
+    if record.is_locked() { record.visible_expiry_ms() } else { first_expiry_ms(record) }
 }
 
 /// The rest of a sibling set whose expiring value has expired; `None` for an ordinary record.

@@ -24,7 +24,10 @@ use self::{
     level4::Contention,
     place::{Place, TakenBack},
 };
-pub(super) use self::{preference::Preference, take_back::PATIENCE};
+pub(super) use self::{
+    preference::Preference,
+    take_back::{PATIENCE, usual_rtt},
+};
 use super::{
     direct::{ExtraOwners, WrittenInRound},
     header::{ClientOperation, Header},
@@ -32,6 +35,7 @@ use super::{
     pending::{PendingOperation, RetryState, Route, Sender, indeterminate},
     proposer::{Proposer, Return, may_leave_rounds},
     report::{Report, Reports},
+    transaction::StepOutcome,
 };
 use crate::{
     Level, PeerResponse, Refusal,
@@ -58,12 +62,16 @@ pub(crate) struct Forwarder {
     reports: Reports,
 }
 
-/// A write that must continue outside the rounds of its key.
+/// An operation that continues in another part of the coordinator.
 #[derive(Debug)]
 pub(super) enum Event {
     /// Its key has no rounds, so it runs as an atomic write.
     Declined(Box<ClientOperation>),
     NeedsMoreOwners(Box<WrittenInRound>),
+    StepEnded {
+        id: u64,
+        outcome: Box<StepOutcome>,
+    },
 }
 
 /// What has happened to an operation before it needed a round.
@@ -87,7 +95,7 @@ impl Forwarder {
         Self { tickets: Tickets::new(seed), ..Self::default() }
     }
 
-    /// Takes over a client's operation.
+    /// Takes over a client's operation, or a step of a transaction.
     pub(super) fn submit(
         &mut self,
         new: ClientOperation,
@@ -102,7 +110,11 @@ impl Forwarder {
         {
             self.extra_owners.insert(request, extra);
         }
-        let (sender, retry) = (Sender::Client { request }, RetryState::default());
+        let sender = match operation.step() {
+            Some(_) => Sender::Step { id: request },
+            None => Sender::Client { request },
+        };
+        let retry = RetryState::default();
         let mut pending = PendingOperation { sender, key, operation, began, deadline, retry };
         self.ensure_ticket(&mut pending, cx);
         match earlier {
@@ -133,7 +145,8 @@ impl Forwarder {
             (Sender::Peer(_), Return::Undecided(refusal)) => {
                 self.hand_back(&pending, pending.undecided_response(refusal, cx), cx);
             }
-            (Sender::Client { .. }, Return::Undecided(refusal)) => {
+            (Sender::Step { .. }, Return::Declined) => unreachable!("only writes leave rounds"),
+            (Sender::Client { .. } | Sender::Step { .. }, Return::Undecided(refusal)) => {
                 self.finish(pending, Ok(indeterminate(refusal, cx)), proposer, cx);
             }
         }
@@ -275,6 +288,11 @@ impl Forwarder {
     /// Notes that another node runs a round for this key.
     pub(crate) fn note_contention(&mut self, key: &Key, cx: &Context<'_>) {
         self.contention.note(key, cx);
+    }
+
+    /// Passes over a peer that has not responded in time.
+    pub(super) fn avoid(&mut self, peer: NodeId, now: Instant) {
+        self.preference.avoid(peer, preference::AVOID_AFTER_REJECTION, now);
     }
 
     pub(super) fn stop_avoiding(&mut self, peer: NodeId) {

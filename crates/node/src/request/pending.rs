@@ -28,13 +28,15 @@ pub(super) struct PendingOperation {
 pub(super) enum Sender {
     /// A client of this node, whose request was admitted.
     Client { request: u64 },
+    /// A transaction of this node. Its steps are not admitted one by one.
+    Step { id: u64 },
     /// A peer that has forwarded the operation.
     Peer(Origin),
 }
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct RetryState {
-    /// `None` for a read, and below level 5.
+    /// `None` for a read, for a step of a transaction, and below level 5.
     pub(super) ticket: Option<Ticket<Timestamp, Version>>,
     pub(super) route: Route,
     /// This node's earlier attempts. The record lists the one that has taken effect, but not always with its result.
@@ -93,8 +95,13 @@ impl PendingOperation {
     pub(super) const fn client_request(&self) -> Option<u64> {
         match self.sender {
             Sender::Client { request } => Some(request),
-            Sender::Peer(_) => None,
+            Sender::Step { .. } | Sender::Peer(_) => None,
         }
+    }
+
+    /// Whether a peer has sent the operation.
+    pub(super) const fn is_from_peer(&self) -> bool {
+        matches!(self.sender, Sender::Peer(_))
     }
 
     /// Whether the operation needs no round of its own, so that nobody needs its result for long.
@@ -109,16 +116,16 @@ impl PendingOperation {
             && self.retry.ticket.is_some_and(|it| it.is_first_attempt())
     }
 
-    /// Gives the operation a ticket, unless it has one or is a read.
+    /// Gives the operation a ticket, unless it has one or needs none.
     pub(super) fn ensure_ticket(&mut self, tickets: &mut Tickets) {
-        if self.retry.ticket.is_none() && !self.operation.is_read() {
+        if self.retry.ticket.is_none() && !self.operation.is_repeatable() {
             self.retry.ticket = Some(tickets.issue(self.token()));
         }
     }
 
     /// Whether the operation can be sent to another coordinator although the first has not responded.
     pub(super) fn is_retryable(&self) -> bool {
-        self.retry.ticket.is_some() || self.operation.is_read()
+        self.retry.ticket.is_some() || self.operation.is_repeatable()
     }
 
     /// Whether this is a copy that its sender may retry elsewhere.
@@ -128,7 +135,7 @@ impl PendingOperation {
 
     /// Whether this node can pass the operation on to the preferred coordinator.
     pub(super) fn can_give_way(&self) -> bool {
-        matches!(self.sender, Sender::Client { .. }) && self.retry.route != Route::Local
+        !self.is_from_peer() && self.retry.route != Route::Local
     }
 
     pub(super) fn is_in_doubt(&self) -> bool {
@@ -137,7 +144,10 @@ impl PendingOperation {
 
     /// The lowest timestamp of a round that may apply the operation.
     pub(super) fn valid_from(&self) -> Timestamp {
-        self.retry.ticket.map_or(Timestamp::ZERO, |it| it.from)
+        match self.operation.step() {
+            Some(step) => step.above(),
+            None => self.retry.ticket.map_or(Timestamp::ZERO, |it| it.from),
+        }
     }
 
     /// Remembers the result of an attempt that has not reached a majority, if its record has listed the operation.

@@ -195,7 +195,7 @@ impl Poll {
     fn watch(&mut self, found: Option<&Record>, cx: &Context<'_>) -> PollStep {
         let now = cx.now.instant;
         (self.state, self.has_read) = (State::Watching { since: now }, true);
-        let mut expires_in = found.and_then(Record::expiry_ms).map(|expiry_ms| {
+        let mut expires_in = found.and_then(Record::visible_expiry_ms).map(|expiry_ms| {
             Duration::from_millis(expiry_ms.saturating_sub(cx.unix_ms())) + MIN_PAUSE
         });
         planted!(PollIgnoresExpiry, expires_in = None);

@@ -7,6 +7,7 @@ mod deltas;
 mod erasure;
 mod held_promises;
 mod leave;
+mod locks;
 mod queue;
 mod record;
 mod responses;
@@ -15,10 +16,10 @@ mod round;
 mod steps;
 mod swap;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use quorate_quorum::SwapEvent;
-use quorate_record::{Key, NodeId, Timestamp};
+use quorate_record::{Key, NodeId, Timestamp, internal::Lock};
 
 use self::{
     deltas::Misses, erasure::Erasures, held_promises::HeldPromises, queue::KeyQueues,
@@ -44,6 +45,8 @@ pub(crate) struct Proposer {
     queues: KeyQueues,
     /// The keys that have a queue but no running round.
     ready: VecDeque<ReadyKey>,
+    /// The keys whose operations all wait for a lock. They have a queue, but no round.
+    blocked: BTreeMap<Key, Lock>,
     /// The runs of CASPaxos, by id.
     swaps: IdMap<Box<RunningSwap>>,
     held_promises: HeldPromises,
@@ -62,6 +65,14 @@ pub(super) struct ReadyKey {
     expects_more: bool,
     /// Whether its last round has applied all its members, and those were only reads and unconditional writes.
     may_leave: bool,
+    /// The lock that its last round has found or granted.
+    lock: Option<Box<Lock>>,
+}
+
+impl ReadyKey {
+    const fn new(key: Key, expects_more: bool) -> Self {
+        Self { key, expects_more, may_leave: false, lock: None }
+    }
 }
 
 /// Something that another part of the coordinator must handle.
@@ -75,6 +86,8 @@ pub(super) enum Event {
     Yields { to: NodeId },
     /// A swap waits for [`Proposer::issue_versions`].
     NeedsVersions { swap: u64 },
+    /// All operations of a key wait for this lock, until [`Proposer::unblock`]. Some may belong to an older attempt than its holder.
+    Blocked { key: Key, lock: Lock, older_waits: bool },
 }
 
 /// Why an operation has left its queue without an outcome.
@@ -109,9 +122,9 @@ impl Proposer {
             Refusal::Overloaded
         } else {
             if !self.is_busy(&pending.key) {
-                let key = pending.key.clone();
-                self.ready.push_back(ReadyKey { key, expects_more, may_leave: false });
+                self.ready.push_back(ReadyKey::new(pending.key.clone(), expects_more));
             }
+            self.join_blocked(&pending);
             return Some(self.queues.insert(pending, cx));
         };
         self.events.push_back(Event::Ended(pending, Err(refusal)));
@@ -120,16 +133,20 @@ impl Proposer {
 
     /// Takes an operation out of its queue or its round. An attempt that has applied it may still succeed.
     pub(super) fn remove(&mut self, id: u64, cx: &mut Context<'_>) -> Option<PendingOperation> {
-        self.queues.remove(id, cx)
+        let pending = self.queues.remove(id, cx)?;
+        self.close_if_abandoned(&pending.key);
+        Some(pending)
     }
 
     /// Ends an operation, unless it has ended already.
     fn end(&mut self, id: u64, outcome: Result<OperationOutcome, Refusal>, cx: &mut Context<'_>) {
-        self.events.extend(self.queues.remove(id, cx).map(|it| Event::Ended(it, outcome)));
+        let pending = self.remove(id, cx);
+        self.events.extend(pending.map(|it| Event::Ended(it, outcome)));
     }
 
     fn give_back(&mut self, id: u64, why: Return, cx: &mut Context<'_>) {
-        self.events.extend(self.queues.remove(id, cx).map(|it| Event::Returned(it, why)));
+        let pending = self.remove(id, cx);
+        self.events.extend(pending.map(|it| Event::Returned(it, why)));
     }
 
     /// Fails an operation at its deadline. Its round continues for the other members.
@@ -196,7 +213,7 @@ impl Proposer {
 impl Proposer {
     /// The number of operations, plus the swaps that run for none.
     pub(super) fn len(&self) -> usize {
-        self.queues.len() + self.swaps.len().saturating_sub(self.queues.keys())
+        self.queues.len() + self.swaps.len().saturating_sub(self.queues.keys() - self.blocked.len())
     }
 
     pub(super) const fn counters(&self) -> RoundCounters {
@@ -219,14 +236,14 @@ impl Proposer {
 
     /// Whether a peer has sent any of the operations.
     pub(super) fn has_forwarded(&self) -> bool {
-        self.operations().any(|it| it.client_request().is_none())
+        self.operations().any(PendingOperation::is_from_peer)
     }
 
-    /// Checks that each queue has one running round, that each operation waits or is a member of it, and that the byte counts match.
+    /// Checks that each queue has one running round or is blocked, that each operation waits or is a member of it, and that the byte counts match.
     pub(super) fn verify(&self) {
         assert!(self.events.is_empty() && self.ready.is_empty(), "an event of a round is left");
         let running = self.swaps.values().filter(|it| it.round().is_some_and(|it| !it.has_ended));
-        let mut keys: Vec<&Key> = running.map(|it| &it.key).collect();
+        let mut keys: Vec<&Key> = running.map(|it| &it.key).chain(self.blocked.keys()).collect();
         keys.sort_unstable();
         self.queues.verify(&keys, |swap, id| {
             self.swaps

@@ -223,6 +223,9 @@ pub(crate) fn apply(
     let has_siblings = record.as_ref().is_some_and(|it| it.sibling_count() > 1);
     let newest = record.clone().map(Record::into_written).filter(|(it, _)| !it.is_absent());
     let name = newest.as_ref().map(|(newest, _)| newest.version);
+    // A lock that was released without a write has left the version of the last change in the tombstone.
+    let deleted = record.as_ref().filter(|it| operation.watch.is_some() && it.is_absent());
+    let latest = deleted.and_then(|it| it.attributes().name).or(latest);
     if operation.watch.is_some_and(|watch| !is_unchanged(watch, name, latest)) {
         return (Completion::WatchFailed, false);
     }

@@ -1,9 +1,11 @@
 //! Validates client commands and fills in their defaults.
 
+mod transactions;
+
 use std::time::Duration;
 
 use quorate_quorum::{Condition, Quorum, QuorumError};
-use quorate_record::{CausalContext, MAX_EXPIRY_MS, Version};
+use quorate_record::{CausalContext, Key, MAX_EXPIRY_MS, Version, internal::JournalId};
 
 use super::{Action, KeyRequest, WriteExtras};
 use crate::{
@@ -63,6 +65,7 @@ impl RequestRules {
         match command {
             Command::Write(write) => self.check_write(write, unix_ms).map(drop),
             Command::Update(update) => self.check_update(update, unix_ms).map(drop),
+            Command::Transaction(it) => self.check_transaction(it, unix_ms).map(drop),
             Command::Poll(poll) => self.check_poll(poll),
             Command::List(list) => self.check_list(list).map(drop),
             Command::Watch(watch) => self.check_watch(watch),
@@ -259,6 +262,7 @@ impl RequestRules {
         unix_ms: impl FnOnce() -> u64,
     ) -> Result<Quorum, Rejection> {
         let quorum = self.quorum(&write.options, write.condition.is_some())?;
+        check_writable(&write.key)?;
         let (bytes, limit_bytes) =
             (write.value.as_ref().map_or(0, |value| value.len()), self.settings.max_value_bytes);
         if bytes > limit_bytes {
@@ -291,6 +295,7 @@ impl RequestRules {
         unix_ms: impl FnOnce() -> u64,
     ) -> Result<Quorum, Rejection> {
         let quorum = self.quorum_of(&command.options, Some("an update"))?;
+        check_writable(&command.key)?;
         command.expiry.map(|expiry| check_expiry(expiry, true, unix_ms)).transpose()?;
         command.condition.as_ref().map(check_condition).transpose()?;
         if let Update::Redis(_) = command.update {
@@ -343,6 +348,15 @@ impl RequestRules {
         }
         self.require(Feature::Lists)?;
         Ok(quorum)
+    }
+}
+
+fn check_writable(key: &Key) -> Result<(), Rejection> {
+    match JournalId::is_key(key) {
+        true => {
+            Err(Rejection::invalid("key", "this key is reserved for the journals of transactions"))
+        }
+        false => Ok(()),
     }
 }
 

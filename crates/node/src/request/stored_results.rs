@@ -62,7 +62,7 @@ pub(crate) fn results_of(record: Option<&Record>, epoch_floor: Timestamp) -> Res
 /// Whether a round may have written this record. Below level 5, a tombstone does not show its origin.
 pub(crate) fn may_be_from_round(record: &Record) -> bool {
     !record.is_sibling_set()
-        && (record.is_tombstone()
+        && (record.is_absent()
             || record.results().is_some()
             || !record.attributes().over.is_empty())
 }
@@ -149,7 +149,9 @@ pub(crate) fn encode_reply(result: &OperationResult) -> Option<Bytes> {
             begin(if has_data { kind::REDIS_WITH_DATA } else { kind::REDIS }, written.as_ref());
             encode_completion(completion, &mut out);
         }
-        OperationResult::Read(_) | OperationResult::AppliedIn { .. } => return None,
+        OperationResult::Read(_)
+        | OperationResult::Step { .. }
+        | OperationResult::AppliedIn { .. } => return None,
     }
     (out.len() <= MAX_REPLY_BYTES).then(|| out.into())
 }

@@ -290,7 +290,10 @@ impl Stream {
         });
         // A merge can change a sibling set without changing its version.
         let is_known = |it: &Version| *it > version || (*it == version && !version.is_dot());
-        if reported.any(is_known) || hidden_prefix(&self.prefix, &key).is_some() {
+        if reported.any(is_known)
+            || hidden_prefix(&self.prefix, &key).is_some()
+            || quorate_record::internal::JournalId::is_key(&key)
+        {
             return;
         }
         if cx.is_full(Capacity::RecentChanges, self.recent[0].len()) {

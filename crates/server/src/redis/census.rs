@@ -140,8 +140,10 @@ fn sample(handle: &Handle) -> Option<Counts> {
     let (scanned, has_more) =
         store.scan_keys(None, SAMPLE_KEYS, SAMPLE_BYTES).ok().filter(|_| share > 0.0)?;
     let (mut counts, mut ttls_ms) = (Counts::default(), [0; Database::COUNT as usize]);
-    for (key, record) in
-        scanned.records.iter().filter(|(_, it)| !it.is_absent() && !it.has_expired(now_ms))
+    for (key, record) in scanned
+        .records
+        .iter()
+        .filter(|(_, it)| !it.is_absent() && it.visible_expiry_ms().is_none_or(|ms| ms > now_ms))
     {
         let Some((database, _)) =
             Database::of_stored(key).filter(|_| !key.as_bytes().starts_with(LEDGER_PREFIX))
@@ -150,8 +152,9 @@ fn sample(handle: &Handle) -> Option<Counts> {
         };
         let count = &mut counts[database.index()];
         count.keys += 1;
-        count.expiring += usize::from(record.expiry_ms().is_some());
-        ttls_ms[database.index()] += record.expiry_ms().map_or(0, |ms| ms.saturating_sub(now_ms));
+        count.expiring += usize::from(record.visible_expiry_ms().is_some());
+        ttls_ms[database.index()] +=
+            record.visible_expiry_ms().map_or(0, |ms| ms.saturating_sub(now_ms));
     }
     let per_sampled = if has_more {
         store.stats().keys as f64 / scanned.records.len().max(1) as f64

@@ -11,7 +11,7 @@ use quorate_record::{MAX_EXPIRY_MS, MediaType, NodeId};
 
 use super::{
     put_condition, put_key, put_option, put_record, put_sized, put_version, read_condition,
-    read_key, read_record, read_refusal, read_value, read_version, redis, rounds,
+    read_key, read_record, read_refusal, read_value, read_version, redis, rounds, steps,
 };
 use crate::{codec::refusal_code, cursor::Cursor};
 
@@ -50,6 +50,10 @@ pub(super) fn put_forward(forward: &Forward, out: &mut Vec<u8>) {
             out.push(5);
             redis::put_operation(operation, out);
         }
+        KeyAction::Step(step) => {
+            out.push(6);
+            steps::put_step(step, out);
+        }
         KeyAction::Unknown => out.push(UNKNOWN_ACTION),
         other => unreachable!("{other:?} has no bytes"),
     }
@@ -73,6 +77,7 @@ pub(super) fn read_forward(input: &mut Cursor<'_>) -> Option<Forward> {
             Some(operation) => KeyAction::Update(Update::Redis(operation.into())),
             None => KeyAction::Unknown,
         },
+        [6] => steps::read_step(input)?.map_or(KeyAction::Unknown, |it| KeyAction::Step(it.into())),
         _ => KeyAction::Unknown,
     });
     (operation.condition, operation.expires_ms) = (condition, expires_ms);
@@ -153,6 +158,11 @@ fn put_result(result: &OperationResult, out: &mut Vec<u8>) {
             quorate_redis::internal::encode_completion(completion, out);
             put_option(written.as_ref(), out, put_version);
         }
+        OperationResult::Step { result, written } => {
+            out.push(6);
+            steps::put_result(result, out);
+            put_option(written.as_ref(), out, put_version);
+        }
         other => unreachable!("{other:?} has no bytes"),
     }
 }
@@ -176,6 +186,10 @@ fn read_result(input: &mut Cursor<'_>) -> Option<OperationResult> {
         [5] => OperationResult::AppliedIn {
             hop: u16::from_le_bytes(input.array()?),
             round: rounds::read_timestamp(input)?,
+        },
+        [6] => OperationResult::Step {
+            result: Box::new(steps::read_result(input)?),
+            written: input.option(read_version)?,
         },
         _ => return None,
     })

@@ -24,7 +24,7 @@ impl Coordinator {
         outcome: Result<PeerResponse, Failure>,
         cx: &mut Context<'_>,
     ) {
-        let Self { direct, forwarder, proposer, .. } = self;
+        let Self { direct, forwarder, proposer, transactions, .. } = self;
         match waiter {
             Waiter::Write { id, phase } => direct.write_responded(id, from, phase, outcome, cx),
             Waiter::Issue { id } => direct.issuer_responded(id, outcome, cx),
@@ -45,12 +45,15 @@ impl Coordinator {
             }
             Waiter::OwnRecord { id } => proposer.own_record_read(id, outcome.ok(), cx),
             Waiter::Erasure { id } => proposer.erasable_record_read(id, outcome.ok(), cx),
+            Waiter::LockCheck { id } => {
+                transactions.resolver.holder_responded(id, from, outcome.ok(), cx)
+            }
             other => unreachable!("{other:?} is not a call of the coordinator"),
         }
     }
 
     pub(crate) fn timer_fired(&mut self, timer: Timer, cx: &mut Context<'_>) {
-        let Self { direct, forwarder, proposer, version_waits } = self;
+        let Self { direct, forwarder, proposer, transactions, version_waits } = self;
         match timer {
             Timer::Write(id) => direct.write_timer_fired(id, cx),
             Timer::Read(id) => direct.read_timer_fired(id, cx),
@@ -71,7 +74,7 @@ impl Coordinator {
                 let keys = idle.take(ERASURES_PER_TIMER).cloned().collect();
                 proposer.erase_stored_replies(keys, forwarder.preference(), cx);
             }
-            other => unreachable!("{other:?} is not a timer of the coordinator"),
+            other => transactions.timer_fired(other, (proposer, forwarder.preference()), cx),
         }
     }
 }

@@ -19,18 +19,20 @@ use super::{
 use crate::{
     Capacity, KeyAction, KeyOperation, PeerRequest, PeerResponse, PutOutcome, ReadReply, Refusal,
     Reply, RequestFailure,
+    api::step::Step,
     context::{
         Context,
         quorums::Resize,
         routing::{Timer, Waiter},
     },
     request::{
-        expiry::{first_expiry_ms, without_expired},
+        expiry::{first_visible_expiry_ms, without_expired},
         forwarder::Earlier,
         header::{ClientOperation, Header},
         participants::participants,
         report::Report,
         stored_results::may_be_from_round,
+        transaction::{StepFailure, StepReply, failed_read, refused_step},
     },
 };
 
@@ -43,6 +45,8 @@ const MIN_BLOCKED_WAIT: Duration = Duration::from_millis(10);
 pub(super) struct Read {
     pub(super) header: Header,
     get: Get<NodeId, Record>,
+    /// Whether this is a [`Step::Read`] of a transaction, and not a client's read.
+    pub(super) is_step: bool,
     /// The client has its reply, or will get it from the round that has taken over.
     pub(super) has_replied: bool,
     timer: Option<Instant>,
@@ -110,10 +114,19 @@ impl Own {
 impl Direct {
     /// Starts a read, or starts it again. Returns its id.
     pub(crate) fn start_read(&mut self, header: Header, cx: &mut Context<'_>) -> u64 {
+        self.start_any_read(header, false, cx)
+    }
+
+    /// Starts a [`Step::Read`]. The request in its header is the id of the step.
+    pub(crate) fn start_step_read(&mut self, header: Header, cx: &mut Context<'_>) {
+        self.start_any_read(header, true, cx);
+    }
+
+    fn start_any_read(&mut self, header: Header, is_step: bool, cx: &mut Context<'_>) -> u64 {
         let now = cx.now.instant;
         self.hedge.earn();
         let hedge_after = self.hedge.hedge_after(header.time_left(now));
-        let read = Read::new(header, now, hedge_after, cx);
+        let read = Read { is_step, ..Read::new(header, now, hedge_after, cx) };
         let id = cx.fresh_id();
         self.run_read(id, Box::new(read), cx);
         id
@@ -126,8 +139,9 @@ impl Direct {
             cx.clear_timer(at, Timer::Read(id));
         }
         if !read.has_replied {
-            let Read { header, kept, .. } = *read;
-            let id = self.start_read(Header { quorum: resize.quorum(header.quorum), ..header }, cx);
+            let Read { header, is_step, kept, .. } = *read;
+            let header = Header { quorum: resize.quorum(header.quorum), ..header };
+            let id = self.start_any_read(header, is_step, cx);
             planted!(
                 EarlierAnswersKept,
                 kept.into_iter().for_each(|event| self.read_event(id, event, cx))
@@ -401,6 +415,15 @@ impl Direct {
                 GetAction::Reply(Err(GetError::TooFewReplicas { .. })) if continues_as_swap => {
                     self.events.push_back(read.continue_in_round());
                 }
+                // The holder of a lock may have taken effect already. A step leaves the lock and the expiry to its transaction.
+                GetAction::Reply(Ok(GetReceipt { found: Some(found), .. }))
+                    if found.is_locked() && read.header.atomic =>
+                {
+                    self.events.push_back(match read.is_step {
+                        true => read.end_step(Ok(Some(found))),
+                        false => read.continue_in_round(),
+                    });
+                }
                 // Delete the expired value. Otherwise a coordinator whose clock is behind would return it again.
                 GetAction::Reply(Ok(receipt))
                     if deletes_expired
@@ -408,6 +431,16 @@ impl Direct {
                         && !receipt.found.as_ref().is_some_and(Record::is_sibling_set) =>
                 {
                     self.events.push_back(read.continue_in_round());
+                }
+                GetAction::Reply(result) if read.is_step => {
+                    let result = match result {
+                        Ok(receipt) if has_expired(&receipt, cx).is_none() => {
+                            Err(refused_step(Refusal::ClockAhead, cx))
+                        }
+                        Ok(receipt) => Ok(receipt.found),
+                        Err(error) => Err(failed_read(error, read.reason.clone())),
+                    };
+                    self.events.push_back(read.end_step(result));
                 }
                 GetAction::Reply(Ok(receipt)) if has_expired(&receipt, cx).is_none() => {
                     read.has_replied = true;
@@ -465,7 +498,7 @@ impl Direct {
 
 /// Whether a value that a read has found has expired; `None` if that depends on which clock is right.
 fn has_expired(receipt: &GetReceipt<NodeId, Record>, cx: &Context<'_>) -> Option<bool> {
-    match receipt.found.as_ref().and_then(first_expiry_ms) {
+    match receipt.found.as_ref().and_then(first_visible_expiry_ms) {
         None => Some(false),
         expiry_ms => cx.unix_time(receipt.r).has_expired(expiry_ms),
     }
@@ -475,9 +508,17 @@ impl Read {
     /// Passes this atomic read to a round, which determines the current value despite promises.
     fn continue_in_round(&mut self) -> Event {
         self.has_replied = true;
-        let (header, operation) = (self.header.clone(), KeyOperation::new(KeyAction::Read));
+        let action =
+            if self.is_step { KeyAction::Step(Box::new(Step::Read)) } else { KeyAction::Read };
+        let (header, operation) = (self.header.clone(), KeyOperation::new(action));
         let read = ClientOperation { header, operation, wait_for_owners: false };
         Event::NeedsRound(Box::new(read), Earlier::Nothing)
+    }
+
+    fn end_step(&mut self, result: Result<Option<Record>, StepFailure>) -> Event {
+        self.has_replied = true;
+        let outcome = Box::new(result.map(StepReply::Found));
+        Event::StepEnded { id: self.header.request, outcome }
     }
 
     /// A read whose current attempt started at `began`, and hedges after `hedge_after`.
@@ -509,6 +550,7 @@ impl Read {
         Self {
             header,
             get,
+            is_step: false,
             has_replied: false,
             timer: None,
             hedge_after,

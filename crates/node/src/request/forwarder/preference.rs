@@ -79,7 +79,7 @@ impl Preference {
         self.is_stopping
     }
 
-    pub(super) fn is_unresponsive(&self, peer: NodeId) -> bool {
+    pub(crate) fn is_unresponsive(&self, peer: NodeId) -> bool {
         self.probes.get(&peer) == Some(&Probe::Overdue)
     }
 

@@ -12,6 +12,7 @@ use crate::{
         pending::{PendingOperation, Sender},
         proposer::Proposer,
         report::Report,
+        transaction::outcome_of_round,
     },
 };
 
@@ -39,6 +40,10 @@ impl Forwarder {
         self.end_ticket(&pending);
         match pending.sender {
             Sender::Client { request } => self.reply(request, pending, outcome, cx),
+            Sender::Step { id } => {
+                let outcome = Box::new(outcome_of_round(outcome, cx));
+                self.events.push_back(Event::StepEnded { id, outcome });
+            }
             Sender::Peer(origin) => self.respond(origin, response_to(&pending, outcome), cx),
         }
     }
@@ -135,6 +140,7 @@ fn reply_to(pending: &PendingOperation, outcome: OperationOutcome, cx: &Context<
         OperationResult::AppliedIn { .. } => {
             unreachable!("only the sender of a copy gets this")
         }
+        OperationResult::Step { .. } => unreachable!("clients send no steps"),
         OperationResult::NotUpdated(error) => Reply::NotUpdated(error),
         OperationResult::Redis { completion, written } => {
             Reply::Redis(RedisReply { completion, written })

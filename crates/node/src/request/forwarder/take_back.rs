@@ -145,7 +145,7 @@ fn slow_round_at(coordinator: NodeId, cx: &Context<'_>) -> Duration {
 }
 
 /// The round trip to a peer while it is healthy. The recent average would give a peer that has just hung more time to hang again.
-fn usual_rtt(peer: NodeId, cx: &Context<'_>) -> Duration {
+pub(crate) fn usual_rtt(peer: NodeId, cx: &Context<'_>) -> Duration {
     let usual = cx.peers.evidence(peer, cx.now.instant).and_then(|it| it.usual_rtt);
     usual.min(cx.peers.rtt(peer)).unwrap_or_default()
 }

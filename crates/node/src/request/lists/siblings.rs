@@ -55,7 +55,8 @@ impl DisputedKey {
     pub(super) fn correct(self, pages: &mut BTreeMap<NodeId, Page>) -> bool {
         if let Some(merged) = self.merged {
             let name = (!merged.is_absent()).then(|| merged.name());
-            let entry = KeyListEntry::new(self.key, merged.version, name, merged.expiry_ms());
+            let entry =
+                KeyListEntry::new(self.key, merged.version, name, merged.visible_expiry_ms());
             for page in pages.values_mut() {
                 if let Ok(at) = page.keys.binary_search_by(|it| it.key.cmp(&entry.key)) {
                     page.keys[at] = entry.clone();

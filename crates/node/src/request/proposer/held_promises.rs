@@ -8,7 +8,7 @@ use std::{
 };
 
 use quorate_planted::planted;
-use quorate_record::{Key, NodeId, Record, Timestamp, Version};
+use quorate_record::{Key, NodeId, Record, Timestamp, Version, internal::Lock};
 
 use super::{Proposer, deltas::is_costly_to_fetch};
 use crate::{
@@ -60,6 +60,7 @@ impl HeldPromises {
             && !record.is_sibling_set()
             && (is_reused
                 || is_costly_to_fetch(key, record, cx)
+                || record.is_unfinished()
                 || cx.ring.owners_of(quorate_ring::token(key.as_bytes())).any(is_distant))
     }
 
@@ -99,6 +100,14 @@ impl HeldPromises {
         let newest =
             cx.recent_rounds.active_promise(key, now).map_or(from, |it| it.timestamp.max(from));
         (now < until && newest <= promise.timestamp).then_some((promise, record?))
+    }
+
+    /// The lock in the record of the previous round, unless another coordinator may have written since.
+    pub(super) fn lock(&self, key: &Key, cx: &Context<'_>) -> Option<Lock> {
+        let Hold { promise, record, until } = self.held.get(key)?;
+        let lock = record.as_ref()?.lock()?;
+        let newest = cx.recent_rounds.active_promise(key, cx.now.instant)?.timestamp;
+        (cx.now.instant < *until && newest <= promise.timestamp).then_some(lock)
     }
 
     /// Schedules the release of a promise that was taken, but under which no write was sent or will be.

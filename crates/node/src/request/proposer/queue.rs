@@ -7,8 +7,10 @@ use std::{
 
 use quorate_record::Key;
 
+use super::locks::Rank;
 use crate::{
     Capacity,
+    api::step::Step,
     context::{Context, ids::IdMap, routing::Timer},
     request::pending::PendingOperation,
 };
@@ -21,6 +23,8 @@ pub(super) struct KeyQueues {
     waiting: BTreeMap<Key, BTreeSet<u64>>,
     /// The size of the values of those operations.
     waiting_bytes: usize,
+    /// The number of steps of transactions among all operations.
+    steps: usize,
 }
 
 #[derive(Debug)]
@@ -81,8 +85,13 @@ impl KeyQueues {
     }
 
     /// Whether an operation may wait. The first one of a key never has to.
+    ///
+    /// Those that wait for a lock must not keep it from being released, so only a request for a lock can be rejected among the steps.
     pub(super) fn has_room_for(&self, pending: &PendingOperation, cx: &mut Context<'_>) -> bool {
         let Some(waiting) = self.waiting.get(&pending.key) else { return true };
+        if pending.operation.step().is_some_and(|it| !matches!(it, Step::Lock(_))) {
+            return true;
+        }
         let bytes = pending.operation.value_bytes();
         if bytes > 0 && self.waiting_bytes + bytes > cx.limits.queued_operation_bytes {
             cx.note_full(Capacity::QueuedOperationBytes);
@@ -97,20 +106,37 @@ impl KeyQueues {
         cx.set_timer(pending.deadline, Timer::Operation(id));
         self.waiting.entry(pending.key.clone()).or_default().insert(id);
         self.waiting_bytes += pending.operation.value_bytes();
+        self.steps += usize::from(pending.operation.step().is_some());
         self.operations.insert(id, QueuedOperation { pending, swap: None });
         id
     }
 
-    /// Moves the oldest `limit` operations that wait for a key into a round, and returns their ids.
+    /// Moves the oldest `limit` operations that wait for a key into a round, and returns their ids. Steps go before
+    /// all others.
     pub(super) fn take(&mut self, key: &Key, limit: usize, swap: u64) -> Vec<u64> {
         let Some(waiting) = self.waiting.get_mut(key) else { return Vec::new() };
-        let ids: Vec<u64> = std::iter::from_fn(|| waiting.pop_first()).take(limit).collect();
+        let mut ids = Vec::new();
+        if self.steps > 0 {
+            let pending = |id: &u64| &self.operations[id].pending;
+            ids.extend(waiting.iter().filter(|id| pending(id).operation.step().is_some()));
+            ids.sort_by_key(|id| Rank::of(pending(id)));
+            ids.truncate(limit);
+            ids.iter().for_each(|id| _ = waiting.remove(id));
+        }
+        ids.extend(std::iter::from_fn(|| waiting.pop_first()).take(limit - ids.len()));
         for id in &ids {
             let queued = self.operations.get_mut(id).expect("it is waiting");
             queued.swap = Some(swap);
             self.waiting_bytes -= queued.pending.operation.value_bytes();
         }
         ids
+    }
+
+    /// Sorts the members of a round into the order in which it applies them.
+    pub(super) fn sort(&self, members: &mut [u64]) {
+        if self.steps > 0 {
+            members.sort_by_key(|id| self.get(*id).map(Rank::of));
+        }
     }
 
     /// Returns an operation that its round has not applied to the queue, unless it has timed out. Returns whether it has.
@@ -128,6 +154,7 @@ impl KeyQueues {
     pub(super) fn remove(&mut self, id: u64, cx: &mut Context<'_>) -> Option<PendingOperation> {
         let QueuedOperation { pending, swap } = self.operations.remove(&id)?;
         cx.clear_timer(pending.deadline, Timer::Operation(id));
+        self.steps -= usize::from(pending.operation.step().is_some());
         if swap.is_none() {
             if let Some(waiting) = self.waiting.get_mut(&pending.key) {
                 waiting.remove(&id);

@@ -23,6 +23,9 @@ use crate::{
 /// Below level 5, a value lists the version that it replaced, and earlier versions up to this age.
 const REPLACED_WITHIN_MS: u64 = 10_000;
 
+/// Enough for the transactions of an attempt, and for the locks of its other keys that were granted in the same millisecond.
+const VERSIONS_PER_LOCK: usize = 1_024;
+
 /// The write of one attempt.
 #[derive(Debug)]
 pub(super) struct SentRecord {
@@ -67,8 +70,10 @@ impl Proposer {
                 && swapping.round().is_some_and(|it| {
                     self.held_promises.is_worthwhile(&key, &record, it.is_key_reused, cx)
                 });
-            let reserved =
-                asks_ahead.then(|| reserve_versions(cx.limits.round_operations, cx).ok()?);
+            // The versions of the transactions that hold a lock must fit below those of the round that releases it.
+            let room = if record.is_locked() { VERSIONS_PER_LOCK } else { 0 };
+            let count = cx.limits.round_operations + room;
+            let reserved = asks_ahead.then(|| reserve_versions(count, cx).ok()?);
             let next = reserved.flatten().map(|(_, last)| last);
             let (at, promised_by, delta_sent_to) = (cx.now.instant, Vec::new(), Vec::new());
             SentRecord { phase, record, at, next, promised_by, delta, delta_sent_to }
@@ -140,9 +145,16 @@ fn stored_form(
         }
         SwapRecord::Again { version, found: None } => (version, None, Vec::new()),
     };
+    if let Some(journal) = content.as_ref().filter(|it| it.is_journal()) {
+        return Record { version, ..journal.clone() };
+    }
+    // Locking and unlocking keep the version that clients see, even that of an absent key.
+    attributes.name = attributes.name.or_else(|| content.as_ref()?.attributes().name);
+    let lock = content.as_ref().and_then(Record::lock);
     let mut results = match &mut swapping.purpose {
-        Purpose::Round(round) => round.results.as_mut().map(|it| trim_and_encode(it, cx)),
-        Purpose::Settle { .. } => (swapping.stores_results)
+        Purpose::Round(Round { results: Some(results), .. }) => Some(trim_and_encode(results, cx)),
+        // A node that has not learned the cluster's level yet must keep a lock too.
+        _ => (swapping.stores_results || lock.is_some())
             .then(|| trim_and_encode(&mut results_of(content.as_ref(), cx.epoch.floor), cx)),
     };
     let (written, media_type) = content.unwrap_or(Record::tombstone(version)).into_written();
@@ -150,7 +162,7 @@ fn stored_form(
     attributes.media_type = media_type;
     planted!(TombstoneWithoutResults, results.take_if(|_| written.is_tombstone()));
     if let Some(results) = results {
-        return written.with_results(&attributes, &results);
+        return written.with_lock_and_results(&attributes, lock.as_ref(), &results);
     }
     // The owners have neither a record nor a purge horizon. Earlier owners have purged only below the epoch's floor.
     if over.is_empty() {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_quorum::{Condition, Outcome, SwapError, internal::Verdict};
-use quorate_record::{Record, Timestamp, Version};
+use quorate_record::{Record, Timestamp, Version, internal::Lock};
 
 use crate::{
     KeyOperation, OperationResult, Refusal,
@@ -81,6 +81,11 @@ impl Round {
     /// The record of the last evaluation.
     pub(super) fn record(&self) -> Option<&Record> {
         self.evaluations.last()?.record.as_ref()
+    }
+
+    /// The lock that the key has after the last evaluation.
+    pub(super) fn lock(&self) -> Option<Box<Lock>> {
+        self.evaluations.last()?.lock.clone()
     }
 
     /// Takes the results of the attempt with this version, or else those of the last one.

@@ -5,7 +5,7 @@ use quorate_quorum::{
     PutError, Quorum, ReplicaRecord, SwapError, SwapEvent, SwapOutcome, SwapReceipt,
     internal::Tickets,
 };
-use quorate_record::{Key, NodeId, Record, Version};
+use quorate_record::{Key, NodeId, Record, Timestamp, Version};
 
 use super::{
     Proposer, ReadyKey, Return,
@@ -28,12 +28,16 @@ impl Proposer {
     /// Starts a round with the operations that wait for a key, or removes its queue if there are none.
     pub(in crate::request) fn start_round(
         &mut self,
-        ReadyKey { key, expects_more, may_leave }: ReadyKey,
+        ReadyKey { key, expects_more, may_leave, lock }: ReadyKey,
         preference: &Preference,
         tickets: &mut Tickets,
         cx: &mut Context<'_>,
     ) {
-        if may_leave && self.try_to_leave_rounds(&key, cx) {
+        let lock = lock.map(|it| *it).or_else(|| self.held_promises.lock(&key, cx));
+        if lock.is_some_and(|lock| self.block(&key, lock)) {
+            return;
+        }
+        if may_leave && lock.is_none() && self.try_to_leave_rounds(&key, cx) {
             return;
         }
         let (id, limit) = (cx.fresh_id(), cx.limits.round_operations);
@@ -56,7 +60,11 @@ impl Proposer {
         let gives_way = cx.stores_results
             && open.clone().all(PendingOperation::can_give_way)
             && preference.preferred(&key, cx) != cx.id;
+        // An unlock gets the first of the reserved versions.
+        let first_above = open.clone().filter_map(|it| Some(it.operation.step()?.above())).max();
+        let last_above = first_above.map(|it| it.bits().saturating_add(limit as u64));
         let from = open.map(PendingOperation::valid_from).next().unwrap_or_default();
+        let from = from.max(last_above.map_or(Timestamp::ZERO, Timestamp::from_bits));
         let held = self.held_promises.take(&key, from, cx);
         let capacity = if expects_more || held.is_some() { limit } else { members.len() };
         let mut round = Round::new(members, capacity, condition);
@@ -81,6 +89,7 @@ impl Proposer {
         let late = self.queues.take(&swapping.key, room, id.0);
         self.counters.operations += late.len() as u64;
         round.members.extend(&late);
+        self.queues.sort(&mut round.members);
         round.attempt = Some(id.1);
         let record = found.as_ref().map(|found| &found.payload);
         let results = swapping.stores_results.then(|| results_of(record, cx.epoch.floor));
@@ -191,6 +200,7 @@ impl Proposer {
         round.has_ended = true;
         let is_plain = result.is_ok() && self.queues.open(&members).all(|(_, it)| it.is_plain());
         let has_applied_all = round.verdicts.is_empty();
+        let lock = round.lock().filter(|_| result.is_ok());
         match result {
             Ok(SwapReceipt { outcome, acks, needed, n }) => {
                 let results = match outcome {
@@ -219,7 +229,7 @@ impl Proposer {
                 };
                 self.end_decided(results, (&acks, needed, n), cx);
                 self.end_by_verdicts(round, (&acks, needed, n), cx);
-                // The remaining members need a later version, or they or the evaluation had run out of time.
+                // The remaining members wait for a lock or a later version, or they or the evaluation had run out of time.
                 self.requeue(members, cx);
             }
             Err(error) if round.gives_way && !matches!(error.error, PutError::TimedOut { .. }) => {
@@ -240,6 +250,7 @@ impl Proposer {
             key,
             expects_more: true,
             may_leave: is_plain && has_applied_all,
+            lock,
         });
     }
 
@@ -269,9 +280,9 @@ impl Proposer {
 
     /// Returns the waiting operations that can go to the preferred coordinator. With `returns_copies`, that includes those of peers.
     fn give_way(&mut self, key: &Key, returns_copies: bool, cx: &mut Context<'_>) {
-        let why = |(id, it): (u64, &PendingOperation)| match it.client_request() {
-            Some(_) => it.can_give_way().then_some((id, Return::GaveWay)),
-            None => (returns_copies && it.is_retryable())
+        let why = |(id, it): (u64, &PendingOperation)| match it.is_from_peer() {
+            false => it.can_give_way().then_some((id, Return::GaveWay)),
+            true => (returns_copies && it.is_retryable())
                 .then_some((id, Return::Undecided(Some(Refusal::NotOwner)))),
         };
         for (id, why) in self.queues.waiting_for(key).filter_map(why).collect::<Vec<_>>() {

@@ -197,7 +197,7 @@ fn a_locked_record_is_listed_and_never_purged_until_it_is_unlocked() {
     write(&store, 2, locked[1].clone());
     drop(store);
 
-    let store = open(&fs);
+    let (store, _) = open(&fs);
     assert_eq!((purge(&store, 50), store.unfinished().len()), (0, 2));
     assert!(store.is_unfinished(&key(1)) && !store.has_expired(u64::MAX));
     for (number, record) in (1..).zip(locked) {

@@ -1,0 +1,321 @@
+//! The steps of transactions. Each is an operation on one key, which can be repeated and can take effect late (decision 59).
+
+use bytes::{Buf, BufMut, Bytes};
+use quorate_quorum::internal::Journal;
+use quorate_record::{
+    Key, Record, Timestamp, Version, decode_record, decode_version, encode_record,
+    encode_version_with_length,
+    internal::{Lock, LockHolder},
+};
+
+use crate::{MAX_TRANSACTION_BYTES, OperationResult, api::peer::value_bytes};
+
+/// The most that a write takes in a journal, besides its key, value and media type.
+const WRITE_OVERHEAD_BYTES: usize = 128;
+const _: () = assert!(
+    MAX_TRANSACTION_BYTES + 64
+        < quorate_record::MAX_VALUE_BYTES + quorate_record::internal::MAX_RESULTS_BYTES
+);
+
+/// The content of a journal.
+pub type JournalState = Journal<Timestamp, LockedWrite>;
+
+/// A committed write, which takes effect when its lock is released.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LockedWrite {
+    /// The key.
+    pub key: Key,
+    /// The version of the lock.
+    pub lock: Version,
+    /// The value or the tombstone, with the version that clients see.
+    pub record: Record,
+}
+
+/// A step of a transaction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Reads the stored record, without waiting for a lock. An absent key is a tombstone at the purge horizon, if there is one.
+    Read,
+    /// Locks the key, after any other attempt has released it.
+    Lock(LockHolder),
+    /// Releases exactly this lock, and stores the write if there is one.
+    Unlock {
+        /// The version of the lock.
+        lock: Version,
+        /// The step needs a version above this.
+        above: Timestamp,
+        /// The [committed write](LockedWrite::record).
+        write: Option<Record>,
+    },
+    /// [Takes](Journal::take) a journal, and returns it.
+    Take,
+    /// Commits the attempt that this state of the journal describes.
+    Commit(JournalState),
+    /// Closes a journal to the holder of a lock, and returns the write for that lock if there is one.
+    Close {
+        /// The locked key.
+        key: Key,
+        /// Its lock.
+        lock: Lock,
+    },
+    /// [Clears](Journal::clear) the writes of this attempt.
+    Clear(u64),
+}
+
+/// The result of a [`Step`] other than a read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StepResult {
+    /// The attempt holds the lock with this version.
+    Locked(Version),
+    /// The key has a sibling set, and cannot be locked.
+    Siblings,
+    /// The key no longer has the lock.
+    Unlocked,
+    /// The journal after the step, with only the writes that the step has asked for.
+    Journal(JournalState),
+}
+
+impl LockedWrite {
+    /// The key, and the step that carries the write to it. `above` is the greatest timestamp of the commit.
+    pub(crate) fn into_unlock(self, above: Timestamp) -> (Key, Step) {
+        (self.key, Step::Unlock { lock: self.lock, above, write: Some(self.record) })
+    }
+
+    /// The size of a write for [`MAX_TRANSACTION_BYTES`]. `value_bytes` includes the media type.
+    pub(crate) fn size_bytes(key: &Key, value_bytes: usize) -> usize {
+        key.as_bytes().len() + value_bytes + WRITE_OVERHEAD_BYTES
+    }
+}
+
+impl Step {
+    /// Whether the step must wait until this lock is released.
+    pub(crate) fn waits_for(&self, lock: &Lock) -> bool {
+        matches!(self, Self::Lock(holder) if *holder != lock.holder)
+    }
+
+    /// The step is valid only under a version above this.
+    pub(crate) const fn above(&self) -> Timestamp {
+        match self {
+            Self::Unlock { above, .. } => *above,
+            _ => Timestamp::ZERO,
+        }
+    }
+
+    pub(crate) fn value_bytes(&self) -> usize {
+        match self {
+            Self::Unlock { write: Some(record), .. } => value_bytes(record),
+            Self::Commit(journal) => journal_bytes(journal),
+            _ => 0,
+        }
+    }
+
+    /// Applies a step that does not have to wait. `latest` is the version of the last change of a key without a record, and a new
+    /// record gets `version`.
+    pub(crate) fn apply(
+        &self,
+        record: &mut Option<Record>,
+        latest: Option<Version>,
+        version: Version,
+    ) -> OperationResult {
+        let held = record.as_ref().and_then(Record::lock);
+        let (result, new) = match self {
+            Self::Read => {
+                return OperationResult::Read(record.clone().or(latest.map(Record::tombstone)));
+            }
+            Self::Lock(_) if record.as_ref().is_some_and(Record::is_sibling_set) => {
+                (StepResult::Siblings, None)
+            }
+            Self::Lock(holder) => match held {
+                Some(own) => (StepResult::Locked(own.version), None),
+                None => {
+                    let absent =
+                        Record::tombstone(latest.unwrap_or(Version::buried(Timestamp::ZERO)));
+                    let lock = Lock { version, holder: *holder };
+                    let locked = record.as_ref().unwrap_or(&absent).rewritten(version, Some(&lock));
+                    (StepResult::Locked(version), Some(locked))
+                }
+            },
+            Self::Unlock { lock, write, .. } => {
+                let is_held = held.is_some_and(|it| it.version == *lock);
+                let content = write.as_ref().or(record.as_ref()).filter(|_| is_held);
+                (StepResult::Unlocked, content.map(|it| it.rewritten(version, None)))
+            }
+            _ => {
+                let (journal, new) = self.apply_to_journal(record.as_ref(), version);
+                (StepResult::Journal(journal), new)
+            }
+        };
+        let written = new.map(|new| record.insert(new).version);
+        OperationResult::Step { result: Box::new(result), written }
+    }
+
+    /// Returns the result, and the new record if the journal has changed.
+    fn apply_to_journal(
+        &self,
+        record: Option<&Record>,
+        version: Version,
+    ) -> (JournalState, Option<Record>) {
+        let mut journal = record.and_then(journal_of).unwrap_or_default();
+        let has_changed = match self {
+            Self::Take => journal.take(),
+            Self::Commit(new) => journal.commit(new.committed, new.greatest, new.writes.clone()),
+            Self::Close { lock, .. } => journal.close(lock.holder.attempt),
+            Self::Clear(attempt) => journal.clear(*attempt),
+            Self::Read | Self::Lock(_) | Self::Unlock { .. } => unreachable!("it is for a key"),
+        };
+        let new = has_changed.then(|| {
+            let mut content = Vec::with_capacity(32 + journal_bytes(&journal));
+            encode_journal(&journal, &mut content);
+            Record::journal(version, &content, !journal.writes.is_empty())
+        });
+        journal.writes.retain(|write| match self {
+            Self::Close { key, lock } => write.key == *key && write.lock == lock.version,
+            _ => *self == Self::Take,
+        });
+        (journal, new)
+    }
+}
+
+impl StepResult {
+    pub(crate) fn value_bytes(&self) -> usize {
+        match self {
+            Self::Journal(journal) => journal_bytes(journal),
+            _ => 0,
+        }
+    }
+}
+
+fn journal_bytes(journal: &JournalState) -> usize {
+    journal.writes.iter().map(|it| LockedWrite::size_bytes(&it.key, value_bytes(&it.record))).sum()
+}
+
+/// The journal in a record; `None` if it has none.
+#[must_use]
+pub fn journal_of(record: &Record) -> Option<JournalState> {
+    decode_journal(record.journal_content()?)
+}
+
+/// Appends the form of a journal in records and messages; see `docs/format.md`.
+///
+/// # Panics
+/// If a write has 4 GiB.
+pub fn encode_journal(journal: &JournalState, out: &mut Vec<u8>) {
+    out.put_u64_le(journal.closed);
+    out.put_u64_le(journal.committed);
+    out.put_u64_le(journal.greatest.bits());
+    for LockedWrite { key, lock, record } in &journal.writes {
+        encode_version_with_length(lock, out);
+        out.put_u32_le(0);
+        let start = out.len();
+        encode_record(key, record, out);
+        let length = u32::try_from(out.len() - start).expect("a record is below 4 GiB");
+        out[start - 4..start].copy_from_slice(&length.to_le_bytes());
+    }
+}
+
+/// Decodes the output of [`encode_journal`]. The writes share memory with `input`.
+#[must_use]
+pub fn decode_journal(mut input: Bytes) -> Option<JournalState> {
+    let take = |input: &mut Bytes, length| (length <= input.len()).then(|| input.split_to(length));
+    let (closed, committed) = (input.try_get_u64_le().ok()?, input.try_get_u64_le().ok()?);
+    let greatest = Timestamp::from_bits(input.try_get_u64_le().ok()?);
+    let mut writes = Vec::new();
+    while let Ok(length) = input.try_get_u8() {
+        let lock = decode_version(&take(&mut input, usize::from(length))?).ok()?;
+        let length = usize::try_from(input.try_get_u32_le().ok()?).ok()?;
+        let (key, record) = decode_record(&take(&mut input, length)?).ok()?;
+        writes.push(LockedWrite { key, lock, record });
+    }
+    Some(Journal { closed, committed, greatest, writes })
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use quorate_record::{Attributes, MAX_NODE_ID_BYTES, MediaType, NodeId, internal::JournalId};
+
+    use super::*;
+    use crate::testing::{id, key, record, version};
+
+    fn holder(attempt: u64) -> LockHolder {
+        let journal = JournalId { node: id("n2"), number: 0 };
+        LockHolder { age: Timestamp::ZERO, journal, attempt }
+    }
+
+    fn apply(step: &Step, record: &mut Option<Record>, ms: u64) -> StepResult {
+        match step.apply(record, None, version(ms)) {
+            OperationResult::Step { result, .. } => *result,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn unlock(lock_ms: u64, write: Option<Record>) -> Step {
+        Step::Unlock { lock: version(lock_ms), above: Timestamp::ZERO, write }
+    }
+
+    #[test]
+    fn a_repeated_lock_returns_the_first_and_an_unlock_affects_only_the_lock_that_it_names() {
+        let mut stored = Some(record(1));
+        for ms in [2, 3] {
+            assert_eq!(
+                apply(&Step::Lock(holder(1)), &mut stored, ms),
+                StepResult::Locked(version(2))
+            );
+        }
+        let (locked, new) = (stored.clone(), Record::live(version(4), "new"));
+        apply(&unlock(3, Some(new.clone())), &mut stored, 5);
+        assert_eq!(stored, locked);
+        for ms in [6, 7] {
+            apply(&unlock(2, Some(new.clone())), &mut stored, ms);
+        }
+        let stored = stored.unwrap();
+        assert_eq!((stored.version, stored.lock(), stored.as_written()), (version(6), None, new));
+    }
+
+    #[test]
+    fn closing_a_journal_returns_only_the_write_for_that_very_lock() {
+        let write = |name| LockedWrite { key: key(name), lock: version(2), record: record(3) };
+        let writes = vec![write("a"), write("b")];
+        let commit = Journal { closed: 1, committed: 1, greatest: version(3).timestamp, writes };
+        let mut stored = None;
+        apply(&Step::Commit(commit.clone()), &mut stored, 4);
+        for (lock_ms, writes) in [(2, vec![write("a")]), (5, Vec::new())] {
+            let lock = Lock { version: version(lock_ms), holder: holder(1) };
+            let result = apply(&Step::Close { key: key("a"), lock }, &mut stored, 6);
+            assert_eq!(result, StepResult::Journal(Journal { writes, ..commit.clone() }));
+        }
+        assert!(stored.as_ref().unwrap().is_unfinished());
+        apply(&Step::Clear(1), &mut stored, 7);
+        assert!(!stored.unwrap().is_unfinished());
+    }
+
+    #[test]
+    fn no_write_takes_more_room_than_it_is_counted_for() {
+        let mut lock = version(1);
+        lock.writer.node = NodeId::new(&"n".repeat(MAX_NODE_ID_BYTES)).unwrap();
+        let mut attributes = Attributes::default();
+        attributes.media_type = MediaType::new("a/b");
+        let record = Record::live(lock, "v").with_attributes(&attributes);
+        let writes = vec![LockedWrite { key: key("k"), lock, record }];
+        let mut bytes = Vec::new();
+        encode_journal(&Journal { writes, ..Journal::default() }, &mut bytes);
+        assert!(bytes.len() - 24 <= LockedWrite::size_bytes(&key("k"), "va/b".len()));
+    }
+
+    proptest! {
+        #[test]
+        fn a_changed_journal_is_rejected_or_survives_a_round_trip(at: prop::sample::Index, flip: u8) {
+            let writes = vec![LockedWrite { key: key("k"), lock: version(2), record: record(3) }];
+            let mut bytes = Vec::new();
+            encode_journal(&Journal { writes, ..Journal::default() }, &mut bytes);
+            *at.get_mut(&mut bytes) ^= flip;
+            if let Some(journal) = decode_journal(bytes.clone().into()) {
+                let mut again = Vec::new();
+                encode_journal(&journal, &mut again);
+                prop_assert_eq!(again, bytes);
+            } else {
+                prop_assert_ne!(flip, 0);
+            }
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! Holds the queue of a locked key back, so that waiting costs no rounds (decision 59).
+
+use quorate_record::{
+    Key, Version,
+    internal::{Lock, LockHolder},
+};
+
+use super::{Event, Proposer, ReadyKey};
+use crate::{api::step::Step, request::pending::PendingOperation};
+
+/// The place of an operation in a round. An unlock comes first, so that the others need not wait for it. Requests for the lock come
+/// last and by age, so that neither they nor the commands can starve.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Rank {
+    Unlock,
+    Other,
+    Lock(LockHolder),
+}
+
+impl Rank {
+    pub(super) fn of(pending: &PendingOperation) -> Self {
+        match pending.operation.step() {
+            Some(Step::Unlock { .. }) => Self::Unlock,
+            Some(Step::Lock(holder)) => Self::Lock(*holder),
+            _ => Self::Other,
+        }
+    }
+}
+
+impl Proposer {
+    /// Holds a queue back if all its operations wait for `lock`. Returns whether it has.
+    pub(super) fn block(&mut self, key: &Key, lock: Lock) -> bool {
+        let waiting = || self.queues.waiting_for(key).map(|(_, pending)| pending);
+        if waiting().next().is_none() || !waiting().all(|it| it.operation.waits_for(&lock)) {
+            return false;
+        }
+        let older_waits = waiting().any(|it| is_older(it, &lock));
+        self.blocked.insert(key.clone(), lock);
+        self.events.push_back(Event::Blocked { key: key.clone(), lock, older_waits });
+        true
+    }
+
+    /// Reacts to an operation that is about to join a queue, if that is held back.
+    pub(super) fn join_blocked(&mut self, pending: &PendingOperation) {
+        let Some(&lock) = self.blocked.get(&pending.key) else { return };
+        if !pending.operation.waits_for(&lock) {
+            self.resume(&pending.key);
+        } else if is_older(pending, &lock) {
+            let key = pending.key.clone();
+            self.events.push_back(Event::Blocked { key, lock, older_waits: true });
+        }
+    }
+
+    /// Continues the rounds of a key if they wait for this lock, which is gone.
+    pub(in crate::request) fn unblock(&mut self, key: &Key, lock: Version) {
+        if self.is_blocked_by(key, lock) {
+            // Another coordinator has written since.
+            self.held_promises.give_up(key);
+            self.resume(key);
+        }
+    }
+
+    fn resume(&mut self, key: &Key) {
+        self.blocked.remove(key);
+        self.ready.push_back(ReadyKey::new(key.clone(), true));
+    }
+
+    /// Whether the queue of a key is held back.
+    pub(in crate::request) fn is_blocked(&self, key: &Key) -> bool {
+        self.blocked.contains_key(key)
+    }
+
+    fn is_blocked_by(&self, key: &Key, lock: Version) -> bool {
+        self.blocked.get(key).is_some_and(|it| it.version == lock)
+    }
+
+    /// Whether operations may be waiting for this lock.
+    pub(in crate::request) fn may_wait_for(&self, key: &Key, lock: Version) -> bool {
+        self.blocked.get(key).map_or_else(|| self.is_busy(key), |it| it.version == lock)
+    }
+
+    /// Removes a queue that is held back, once its last operation has left.
+    pub(super) fn close_if_abandoned(&mut self, key: &Key) {
+        if self.blocked.contains_key(key) && self.queues.waiting_for(key).next().is_none() {
+            self.resume(key);
+        }
+    }
+}
+
+fn is_older(pending: &PendingOperation, lock: &Lock) -> bool {
+    matches!(Rank::of(pending), Rank::Lock(holder) if holder < lock.holder)
+}

@@ -1,0 +1,77 @@
+//! Validates transactions, before anything is locked.
+
+use std::cell::LazyCell;
+
+use quorate_quorum::Quorum;
+
+use super::{RequestRules, check_condition, check_expiry, check_writable};
+use crate::{
+    Feature, ItemAction, MAX_TRANSACTION_BYTES, MAX_TRANSACTION_ITEMS, Rejection,
+    TransactionCommand, TransactionItem,
+    request::{Action, KeyRequest, transaction::Program},
+};
+
+impl RequestRules {
+    /// Returns `None` if the transaction has no items.
+    pub(crate) fn transaction(
+        &self,
+        command: TransactionCommand,
+        unix_ms: impl FnOnce() -> u64,
+    ) -> Result<Option<KeyRequest>, Rejection> {
+        let quorum = self.check_transaction(&command, unix_ms)?;
+        let TransactionCommand { items, options } = command;
+        let Some(key) = items.first().map(|it| it.key.clone()) else { return Ok(None) };
+        Ok(Some(KeyRequest {
+            key,
+            action: Action::Transaction(Box::new(Program::new(items))),
+            quorum,
+            atomic: true,
+            wait_for_owners: false,
+            timeout: self.time_left(&options)?,
+            extras: None,
+        }))
+    }
+
+    pub(super) fn check_transaction(
+        &self,
+        command: &TransactionCommand,
+        unix_ms: impl FnOnce() -> u64,
+    ) -> Result<Quorum, Rejection> {
+        let quorum = self.quorum_of(&command.options, Some("a transaction"))?;
+        if command.items.len() > MAX_TRANSACTION_ITEMS {
+            let reason = format!("a transaction can have at most {MAX_TRANSACTION_ITEMS} items");
+            return Err(Rejection::invalid("items", reason));
+        }
+        let unix_ms = LazyCell::new(unix_ms);
+        command.items.iter().try_for_each(|item| self.check_item(item, || *unix_ms))?;
+        let bytes = Program::write_bytes(&command.items);
+        if bytes > MAX_TRANSACTION_BYTES {
+            return Err(Rejection::ValueTooLarge { bytes, limit_bytes: MAX_TRANSACTION_BYTES });
+        }
+        self.require(Feature::Transactions)?;
+        Ok(quorum)
+    }
+
+    fn check_item(
+        &self,
+        item: &TransactionItem,
+        unix_ms: impl FnOnce() -> u64,
+    ) -> Result<(), Rejection> {
+        check_writable(&item.key)?;
+        item.condition.as_ref().map(check_condition).transpose()?;
+        let limit_bytes = self.settings.max_value_bytes;
+        match (&item.action, item.expiry) {
+            (ItemAction::Put { value, .. }, _) if value.len() > limit_bytes => {
+                Err(Rejection::ValueTooLarge { bytes: value.len(), limit_bytes })
+            }
+            (ItemAction::Check, _) if item.condition.is_none() => {
+                Err(Rejection::invalid("if-match", "a check needs a condition"))
+            }
+            (ItemAction::Get | ItemAction::Check, Some(_)) => {
+                Err(Rejection::invalid("ttl_ms", "a get or a check cannot set an expiry"))
+            }
+            (action, Some(expiry)) => check_expiry(expiry, *action != ItemAction::Delete, unix_ms),
+            (_, None) => Ok(()),
+        }
+    }
+}

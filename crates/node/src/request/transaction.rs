@@ -1,0 +1,88 @@
+//! Transactions over several keys (decision 59).
+//!
+//! Each step of a transaction is an ordinary operation on one key, so this part is a client of the others. It has three parts of
+//! its own:
+//!
+//! - The [`Runner`] locks, reads, commits and unlocks for the transactions of this node's clients.
+//! - The [`Resolver`] watches the locks for which operations wait, and releases those whose holder is gone.
+//! - The [`Sweeper`] finds the locks and journals in this node's store that nobody has finished.
+
+mod journals;
+mod member;
+mod program;
+mod resolver;
+mod runner;
+mod steps;
+mod sweeper;
+mod values;
+mod waiting;
+
+use quorate_record::{Key, NodeId, Version};
+
+pub(crate) use self::program::Program;
+pub(super) use self::steps::{
+    StepFailure, StepOutcome, StepReply, failed_read, outcome_of_round, refused_step,
+};
+use self::{resolver::Resolver, runner::Runner, sweeper::Sweeper};
+use super::{forwarder::Preference, header::ClientOperation, proposer::Proposer};
+use crate::{
+    TransactionCounters,
+    context::{Context, routing::Timer},
+};
+
+/// This node's share of all transactions in the cluster.
+#[derive(Debug, Default)]
+pub(crate) struct Transactions {
+    pub(crate) runner: Runner,
+    pub(crate) resolver: Resolver,
+    pub(crate) sweeper: Sweeper,
+}
+
+/// Something that another part of the coordinator must handle.
+#[derive(Debug)]
+pub(super) enum Event {
+    /// A step must run. The request in its header is the id for [`Transactions::step_ended`].
+    Step(Box<ClientOperation>),
+    /// A key no longer has this lock.
+    Unlocked { key: Key, lock: Version },
+    /// The holder of a lock has not responded, so it should coordinate no steps.
+    Unresponsive(NodeId),
+}
+
+impl Transactions {
+    pub(super) fn poll_event(&mut self) -> Option<Event> {
+        (self.runner.poll_step().or_else(|| self.sweeper.poll_step()).map(Event::Step))
+            .or_else(|| self.resolver.poll_event())
+    }
+
+    pub(super) fn step_ended(&mut self, id: u64, outcome: StepOutcome, cx: &mut Context<'_>) {
+        if self.runner.has_step(id) {
+            self.runner.step_ended(id, outcome, cx);
+        } else if self.resolver.has_step(id) {
+            self.resolver.step_ended(id, outcome, cx);
+        } else if let Some((key, lock)) = self.sweeper.step_ended(id, outcome, cx) {
+            self.resolver.adopt(key, lock, cx);
+        }
+    }
+
+    pub(super) fn timer_fired(
+        &mut self,
+        timer: Timer,
+        (proposer, preference): (&Proposer, &Preference),
+        cx: &mut Context<'_>,
+    ) {
+        match timer {
+            Timer::Transaction(request) => self.runner.timed_out(request, cx),
+            Timer::Attempts => self.runner.review(cx),
+            Timer::Step(id) => self.runner.repeat_step(id, cx),
+            Timer::LockCheck(id) => self.resolver.timer_fired(id, proposer, preference, cx),
+            Timer::Sweep => self.sweeper.timer_fired(cx),
+            other => unreachable!("{other:?} is not a timer of transactions"),
+        }
+    }
+
+    pub(crate) fn counters(&self) -> TransactionCounters {
+        let (lock_waits, resolved_locks) = self.resolver.counts();
+        TransactionCounters { lock_waits, resolved_locks, ..self.runner.counters() }
+    }
+}

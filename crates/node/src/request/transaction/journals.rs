@@ -1,0 +1,155 @@
+//! The journals of this process: which are taken, which are in use, and which to use next.
+
+use std::{
+    cmp::Reverse,
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
+
+use quorate_record::{Key, internal::JournalId};
+
+use crate::{context::Context, request::participants::sees_majority};
+
+/// The numbers from which a node chooses its journals. It prefers those whose keys it owns.
+const NUMBERS: u16 = 256;
+/// The writes of a commit are dropped once its journal has been idle for this long. Otherwise the next commit replaces them.
+const CLEAR_AFTER: Duration = Duration::from_millis(500);
+/// If taking a journal lasts longer, another one is taken too.
+const TAKE_PATIENCE: Duration = Duration::from_millis(100);
+/// The number of journals that are being taken at once.
+const MAX_TAKING: usize = 4;
+
+#[derive(Debug, Default)]
+pub(super) struct Journals(BTreeMap<u16, Journal>);
+
+#[derive(Debug)]
+struct Journal {
+    key: Key,
+    state: State,
+    /// When it entered its state.
+    since: Instant,
+    last_attempt: u64,
+    /// The attempt whose writes it still has.
+    uncleared: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    /// It cannot be used until this many steps have succeeded: the take, and then the unlocks for an earlier process.
+    Taking {
+        open_steps: usize,
+    },
+    Idle,
+    Busy,
+}
+
+/// The journal for a new attempt.
+#[derive(Debug)]
+pub(super) enum Choice {
+    Ready {
+        number: u16,
+        attempt: u64,
+    },
+    /// This journal must be taken first.
+    Take {
+        number: u16,
+        key: Key,
+    },
+    /// A journal is being taken, or will become idle.
+    Wait,
+    /// No journal has a majority of its owners up.
+    Unavailable,
+}
+
+impl Journals {
+    pub(super) fn choose(&mut self, cx: &Context<'_>) -> Choice {
+        let now = cx.now.instant;
+        let down = |key: &Key| {
+            let owners = cx.ring.owners_of_key(key.as_bytes());
+            owners.filter(|it| **it != cx.id && !cx.peers.is_up(**it)).count()
+        };
+        let idle = self.0.iter_mut().filter(|(_, it)| it.state == State::Idle);
+        // The most recently used one still holds a promise.
+        let best = (idle.filter(|(_, it)| sees_majority(&it.key, cx)))
+            .min_by_key(|(_, it)| (down(&it.key), !cx.owns(cx.id, &it.key), Reverse(it.since)));
+        if let Some((&number, journal)) = best {
+            (journal.state, journal.since) = (State::Busy, now);
+            journal.last_attempt += 1;
+            return Choice::Ready { number, attempt: journal.last_attempt };
+        }
+        let taking = || {
+            let taking = self.0.values().filter(|it| matches!(it.state, State::Taking { .. }));
+            taking.filter(|it| sees_majority(&it.key, cx))
+        };
+        if taking().count() >= MAX_TAKING || taking().any(|it| now < it.since + TAKE_PATIENCE) {
+            return Choice::Wait;
+        }
+        let unused = || {
+            let numbers = (0..NUMBERS).filter(|number| !self.0.contains_key(number));
+            let journals = numbers.map(|number| (number, JournalId { node: cx.id, number }.key()));
+            journals.filter(|(_, key)| sees_majority(key, cx))
+        };
+        match unused().find(|(_, key)| cx.owns(cx.id, key)).or_else(|| unused().next()) {
+            Some((number, key)) => {
+                let state = State::Taking { open_steps: 1 };
+                let new = Journal {
+                    key: key.clone(),
+                    state,
+                    since: now,
+                    last_attempt: 0,
+                    uncleared: None,
+                };
+                self.0.insert(number, new);
+                Choice::Take { number, key }
+            }
+            None if self.0.values().any(|it| sees_majority(&it.key, cx)) => Choice::Wait,
+            None => Choice::Unavailable,
+        }
+    }
+
+    /// Notes the state in which a take has found a journal. `unlocks` steps must finish the writes of `committed`.
+    pub(super) fn taken(&mut self, number: u16, closed: u64, committed: u64, unlocks: usize) {
+        let Some(journal) = self.0.get_mut(&number) else { return };
+        journal.state = State::Taking { open_steps: 1 + unlocks };
+        (journal.last_attempt, journal.uncleared) = (closed, (unlocks > 0).then_some(committed));
+    }
+
+    /// Counts a step that taking a journal needs. Returns whether the journal can now be used.
+    pub(super) fn take_progressed(&mut self, number: u16, now: Instant) -> bool {
+        let Some(Journal { state: State::Taking { open_steps }, .. }) = self.0.get_mut(&number)
+        else {
+            return false;
+        };
+        *open_steps -= 1;
+        let is_ready = *open_steps == 0;
+        if is_ready {
+            self.release(number, None, now);
+        }
+        is_ready
+    }
+
+    /// Makes a journal available again. If the attempt has `committed`, all its writes must have reached their keys.
+    pub(super) fn release(&mut self, number: u16, committed: Option<u64>, now: Instant) {
+        if let Some(journal) = self.0.get_mut(&number) {
+            (journal.state, journal.since) = (State::Idle, now);
+            journal.uncleared = committed.or(journal.uncleared);
+        }
+    }
+
+    /// Forgets a journal that someone else has closed beyond this process's attempts. It must be taken again.
+    pub(super) fn forget(&mut self, number: u16) {
+        self.0.remove(&number);
+    }
+
+    /// The journals that are due to be cleared, each with the attempt whose writes it has.
+    pub(super) fn take_due(&mut self, now: Instant) -> Vec<(Key, u64)> {
+        let idle = self.0.values_mut().filter(|it| it.state == State::Idle);
+        let due = idle.filter(|it| it.since + CLEAR_AFTER <= now);
+        due.filter_map(|it| Some((it.key.clone(), it.uncleared.take()?))).collect()
+    }
+
+    /// Whether a journal will become due.
+    pub(super) fn has_uncleared(&self) -> bool {
+        self.0.values().any(|it| it.state == State::Idle && it.uncleared.is_some())
+    }
+}

@@ -1,0 +1,89 @@
+//! A transaction of one of this node's clients, from its admission to its reply.
+
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
+
+use quorate_quorum::{Outcome, PutError, Quorum};
+use quorate_record::{Key, Timestamp};
+
+use super::{
+    program::{KeyUse, Program},
+    steps::StepFailure,
+};
+use crate::{Refusal, Reply, RequestFailure, context::Context};
+
+/// A transaction whose client waits for the reply.
+#[derive(Debug)]
+pub(super) struct Member {
+    pub(super) program: Program,
+    pub(super) keys: BTreeMap<Key, KeyUse>,
+    /// Orders the transactions of the cluster by their arrival. It is unique on this node.
+    pub(super) age: Timestamp,
+    pub(super) timeout: Duration,
+    pub(super) deadline: Instant,
+    pub(super) place: Place,
+    /// Whether it locks the keys that it only reads too, because they change too often.
+    pub(super) locks_all: bool,
+    /// Whether it needs an attempt of its own, because a shared one has read too much.
+    pub(super) runs_alone: bool,
+    /// The last failure of a step that it needs.
+    pub(super) failure: Option<StepFailure>,
+}
+
+#[derive(Debug)]
+pub(super) enum Place {
+    Waiting,
+    /// Its attempt is locking or reading.
+    Running {
+        attempt: u64,
+    },
+    /// It has run, and this is its reply if the commit succeeds.
+    Committing(Reply),
+    Committed(Reply),
+}
+
+impl Member {
+    pub(super) fn new(program: Program, age: Timestamp, timeout: Duration, now: Instant) -> Self {
+        Self {
+            keys: program.keys(),
+            program,
+            age,
+            timeout,
+            deadline: now + timeout,
+            place: Place::Waiting,
+            locks_all: false,
+            runs_alone: false,
+            failure: None,
+        }
+    }
+
+    pub(super) fn needs_locks(&self) -> bool {
+        self.locks_all || self.keys.values().any(|it| it.writes)
+    }
+
+    /// The reply at the deadline.
+    pub(super) fn into_late_reply(self, cx: &Context<'_>) -> Reply {
+        let outcome = match self.place {
+            Place::Committed(reply) => return reply,
+            Place::Waiting if self.failure.is_none() => return Refusal::Overloaded.into(),
+            Place::Committing(Reply::Committed(_)) if self.keys.values().any(|it| it.writes) => {
+                Outcome::Indeterminate
+            }
+            _ => Outcome::Rejected,
+        };
+        let needed = Quorum::majority(cx.ring.owners());
+        let error = PutError::TimedOut { needed, acked: 0, outcome };
+        failure_reply(
+            RequestFailure::new(error, self.failure.and_then(|it| it.reason), false),
+            outcome,
+        )
+    }
+}
+
+/// The reply for a transaction that has failed with this `outcome`, whatever that of its step is.
+pub(super) fn failure_reply(mut failure: StepFailure, outcome: Outcome) -> Reply {
+    failure.error = failure.error.with_outcome(outcome);
+    Reply::WriteFailed { failure, version: None, is_conditional: true }
+}

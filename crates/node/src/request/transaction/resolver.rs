@@ -1,0 +1,269 @@
+//! Watches the locks for which operations wait on this node, and releases those whose holder is gone.
+//!
+//! Releasing a lock is safe at any time, because its journal is closed first. A wrong suspicion only makes an attempt run again.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    time::{Duration, Instant},
+};
+
+use quorate_record::{Key, NodeId, Record, Timestamp, internal::Lock};
+
+use super::{
+    Event,
+    steps::{StepOutcome, StepReply, Steps},
+};
+use crate::{
+    PeerRequest, PeerResponse, StuckLock,
+    api::step::{Step, StepResult},
+    context::{
+        Context,
+        ids::IdMap,
+        routing::{Timer, Waiter},
+    },
+    request::{
+        forwarder::{PATIENCE, Preference, usual_rtt},
+        proposer::Proposer,
+    },
+};
+
+/// For this long after a node has not responded, its other locks are released without asking it.
+const UNRESPONSIVE_FOR: Duration = Duration::from_millis(250);
+/// The pause after a failure, if no operation waits for the lock.
+const IDLE_RETRY: Duration = Duration::from_secs(1);
+/// A lock is reported to operators if releasing it has failed, and it is this old.
+const STUCK_AFTER: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Default)]
+pub(crate) struct Resolver {
+    checks: IdMap<Check>,
+    by_key: BTreeMap<Key, u64>,
+    /// The holders that have not responded, and until when that counts.
+    unresponsive: BTreeMap<NodeId, Instant>,
+    /// The purpose of a step is the id of its check.
+    steps: Steps<u64>,
+    events: VecDeque<Event>,
+    waits: u64,
+    resolved: u64,
+}
+
+/// The lock of one key.
+#[derive(Debug)]
+struct Check {
+    key: Key,
+    lock: Lock,
+    since: Instant,
+    /// When the holder is asked next.
+    ask_at: Instant,
+    /// Set if no request or step of this check is open.
+    timer: Option<Instant>,
+    older_waits: bool,
+    /// Whether a sweep has found the lock. It is then released even if nothing waits for it.
+    is_swept: bool,
+    /// Whether to release the lock if the open read finds it.
+    is_abandoned: bool,
+    has_failed: bool,
+}
+
+impl Resolver {
+    /// Watches a lock for which operations wait.
+    pub(crate) fn watch(&mut self, key: Key, lock: Lock, older_waits: bool, cx: &mut Context<'_>) {
+        let now = cx.now.instant;
+        let is_gone = self.is_gone(lock.holder.journal.node, cx);
+        let (id, check) = self.check_of(key, lock, cx);
+        if is_gone || (older_waits && !check.older_waits) {
+            check.ask_at = now;
+        }
+        check.older_waits |= older_waits;
+        if check.timer.is_some() {
+            check.pause(id, cx);
+        }
+    }
+
+    /// Releases a lock that a sweep has found, unless its holder is still running.
+    pub(super) fn adopt(&mut self, key: Key, lock: Lock, cx: &mut Context<'_>) {
+        self.check_of(key, lock, cx).1.is_swept = true;
+    }
+
+    /// The check of a lock. It replaces that of an earlier lock of the key.
+    fn check_of(&mut self, key: Key, lock: Lock, cx: &mut Context<'_>) -> (u64, &mut Check) {
+        let id = match self.by_key.get(&key).copied() {
+            Some(id) if self.checks[&id].lock == lock => id,
+            earlier => {
+                earlier.into_iter().for_each(|id| self.end(id, cx));
+                let (id, now) = (cx.fresh_id(), cx.now.instant);
+                let mut check = Check {
+                    key: key.clone(),
+                    lock,
+                    since: now,
+                    ask_at: now + PATIENCE,
+                    timer: None,
+                    older_waits: false,
+                    is_swept: false,
+                    is_abandoned: false,
+                    has_failed: false,
+                };
+                check.pause(id, cx);
+                self.by_key.insert(key, id);
+                self.checks.insert(id, check);
+                self.waits += 1;
+                id
+            }
+        };
+        (id, self.checks.get_mut(&id).expect("it exists"))
+    }
+
+    /// Ends a check. The rounds of its key find out for themselves whether the lock is still there.
+    fn end(&mut self, id: u64, cx: &mut Context<'_>) {
+        let Some(mut check) = self.checks.remove(&id) else { return };
+        check.stop_timer(id, cx);
+        self.by_key.remove(&check.key);
+        self.events.push_back(Event::Unlocked { key: check.key, lock: check.lock.version });
+    }
+
+    /// Reads a key whose record has changed on this replica. Its unlock may have gone through another coordinator.
+    pub(crate) fn key_changed(&mut self, key: &Key, cx: &mut Context<'_>) {
+        let Some(&id) = self.by_key.get(key) else { return };
+        if let Some(check) = self.checks.get_mut(&id).filter(|it| it.timer.is_some()) {
+            check.stop_timer(id, cx);
+            self.steps.send(key.clone(), Step::Read, id, cx);
+        }
+    }
+
+    pub(super) fn timer_fired(
+        &mut self,
+        id: u64,
+        proposer: &Proposer,
+        preference: &Preference,
+        cx: &mut Context<'_>,
+    ) {
+        let Some(check) = self.checks.get(&id) else { return };
+        let (now, holder) = (cx.now.instant, check.lock.holder.journal.node);
+        let is_awaited = proposer.may_wait_for(&check.key, check.lock.version);
+        if !is_awaited && !check.is_swept {
+            return self.end(id, cx);
+        }
+        let is_gone = self.is_gone(holder, cx) || preference.is_unresponsive(holder);
+        let check = self.checks.get_mut(&id).expect("it exists");
+        check.timer = None;
+        check.ask_at = now + if is_awaited { PATIENCE } else { IDLE_RETRY };
+        if is_gone || now >= check.since + cx.requests.timeout / 2 {
+            return self.release(id, cx);
+        }
+        let (key, lock, older_waits) = (check.key.clone(), Box::new(check.lock), check.older_waits);
+        let (body, within) = (
+            PeerRequest::CheckLock { key, lock, older_waits },
+            PATIENCE + 2 * usual_rtt(holder, cx),
+        );
+        cx.call_within(within, holder, body, Waiter::LockCheck { id });
+    }
+
+    /// Handles the response of a lock's holder, or its absence.
+    pub(crate) fn holder_responded(
+        &mut self,
+        id: u64,
+        holder: NodeId,
+        response: Option<PeerResponse>,
+        cx: &mut Context<'_>,
+    ) {
+        let now = cx.now.instant;
+        let Some(PeerResponse::LockChecked { is_running }) = response else {
+            self.unresponsive.retain(|_, until| now < *until);
+            self.unresponsive.insert(holder, now + UNRESPONSIVE_FOR);
+            self.events.push_back(Event::Unresponsive(holder));
+            return self.release(id, cx);
+        };
+        let Some(check) = self.checks.get_mut(&id) else { return };
+        if is_running && now < check.since + PATIENCE {
+            return check.pause(id, cx);
+        }
+        // An attempt that has ended has usually released its locks.
+        check.is_abandoned = !is_running;
+        self.steps.send(check.key.clone(), Step::Read, id, cx);
+    }
+
+    /// Closes the journal of a lock. After a failure, it first checks that the lock is still there.
+    fn release(&mut self, id: u64, cx: &mut Context<'_>) {
+        let Some(check) = self.checks.get_mut(&id) else { return };
+        check.is_abandoned = true;
+        let (key, step) =
+            if check.has_failed { (check.key.clone(), Step::Read) } else { check.close() };
+        self.steps.send(key, step, id, cx);
+    }
+
+    pub(super) fn step_ended(&mut self, step: u64, outcome: StepOutcome, cx: &mut Context<'_>) {
+        let Some(id) = self.steps.end(step).map(|it| it.purpose) else { return };
+        let Some(check) = self.checks.get_mut(&id) else { return };
+        let (key, step) = match outcome {
+            Ok(StepReply::Found(found))
+                if found.as_ref().and_then(Record::lock) != Some(check.lock) =>
+            {
+                return self.end(id, cx);
+            }
+            Ok(StepReply::Found(_)) if check.is_abandoned => check.close(),
+            Ok(StepReply::Found(_)) => return check.pause(id, cx),
+            Ok(StepReply::Applied(StepResult::Journal(mut journal))) => {
+                let has_committed = journal.committed == check.lock.holder.attempt;
+                let above = if has_committed { journal.greatest } else { Timestamp::ZERO };
+                let write = journal.writes.pop().map(|it| it.record);
+                (check.key.clone(), Step::Unlock { lock: check.lock.version, above, write })
+            }
+            Ok(StepReply::Applied(_)) => {
+                self.resolved += 1;
+                return self.end(id, cx);
+            }
+            Err(_) => {
+                check.has_failed = true;
+                return check.pause(id, cx);
+            }
+        };
+        self.steps.send(key, step, id, cx);
+    }
+
+    pub(super) fn poll_event(&mut self) -> Option<Event> {
+        self.events.pop_front().or_else(|| self.steps.poll().map(Event::Step))
+    }
+
+    pub(super) fn has_step(&self, id: u64) -> bool {
+        self.steps.contains(id)
+    }
+
+    /// Whether asking a node about its locks would be useless.
+    fn is_gone(&self, node: NodeId, cx: &Context<'_>) -> bool {
+        let is_unresponsive = self.unresponsive.get(&node).is_some_and(|it| cx.now.instant < *it);
+        node != cx.id
+            && (is_unresponsive || cx.is_marked_down(node) || cx.peers.state(node).is_none())
+    }
+
+    /// The number of locks that were watched, and of those that this node has released.
+    pub(super) const fn counts(&self) -> (u64, u64) {
+        (self.waits, self.resolved)
+    }
+
+    /// The locks that this node cannot release, in the order of their keys.
+    pub(crate) fn stuck(&self, now: Instant) -> impl Iterator<Item = StuckLock> {
+        let checks = self.by_key.values().map(|id| &self.checks[id]);
+        checks.filter(move |it| it.has_failed && it.since + STUCK_AFTER <= now).map(move |it| {
+            let journal = it.lock.holder.journal;
+            let (key, age) = (it.key.clone(), now - it.since);
+            StuckLock { key, holder: journal.node, journal: journal.key(), age }
+        })
+    }
+}
+
+impl Check {
+    /// Waits until the holder is asked next.
+    fn pause(&mut self, id: u64, cx: &mut Context<'_>) {
+        cx.replace_timer(&mut self.timer, self.ask_at, Timer::LockCheck(id));
+    }
+
+    fn stop_timer(&mut self, id: u64, cx: &mut Context<'_>) {
+        if let Some(at) = self.timer.take() {
+            cx.clear_timer(at, Timer::LockCheck(id));
+        }
+    }
+
+    fn close(&self) -> (Key, Step) {
+        (self.lock.holder.journal.key(), Step::Close { key: self.key.clone(), lock: self.lock })
+    }
+}

@@ -1,0 +1,270 @@
+//! Runs the transactions of this node's clients, in attempts that several of them share.
+
+mod attempt;
+mod commit;
+
+use std::{collections::BTreeMap, time::Duration};
+
+use quorate_quorum::Outcome;
+use quorate_record::{Key, Timestamp, internal::Lock};
+
+use self::{attempt::Running, commit::Finishing};
+use super::{
+    journals::{Choice, Journals},
+    member::{Member, Place, failure_reply},
+    program::Program,
+    steps::{OpenStep, StepOutcome, Steps, without_majority},
+    waiting::Waiting,
+};
+use crate::{
+    Reply, RequestFailure, TransactionCounters,
+    api::step::Step,
+    context::{Context, ids::IdMap, routing::Timer},
+    request::{
+        header::ClientOperation,
+        report::{Report, Reports},
+    },
+};
+
+/// The number of attempts with locks that run at once. Further transactions wait, and then share an attempt.
+const MAX_ATTEMPTS: usize = 16;
+/// The interval at which [`Runner::review`] runs while there is anything to review.
+const REVIEW_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The transactions of this node's clients.
+#[derive(Debug, Default)]
+pub(crate) struct Runner {
+    /// By the id of the request.
+    members: IdMap<Member>,
+    waiting: Waiting,
+    /// The attempts that are locking or reading.
+    running: IdMap<Running>,
+    /// The ids of those among them that have a journal, by its number.
+    locking: BTreeMap<u16, u64>,
+    /// The attempts that are committing or unlocking.
+    finishing: BTreeMap<u64, Finishing>,
+    journals: Journals,
+    steps: Steps<Purpose>,
+    last_age: Timestamp,
+    has_timer: bool,
+    counters: TransactionCounters,
+    reports: Reports,
+}
+
+/// What a step is for.
+#[derive(Clone, Copy, Debug)]
+enum Purpose {
+    /// It locks, reads or yields a key of the attempt with this id.
+    Prepare(u64),
+    /// It commits the attempt with this id, or unlocks one of its keys.
+    Finish(u64),
+    /// It takes the journal with this number, or finishes a write that was found there.
+    Take(u16),
+    /// Nothing waits for it, and a sweep does its work if it fails.
+    Cleanup,
+}
+
+impl Runner {
+    /// Starts a transaction that was admitted.
+    pub(crate) fn start(
+        &mut self,
+        request: u64,
+        program: Program,
+        timeout: Duration,
+        cx: &mut Context<'_>,
+    ) {
+        let age = self.last_age.next().max(Timestamp::from_wall_ms(cx.clock().agreed_ms(cx.now)));
+        self.last_age = age;
+        let member = Member::new(program, age, timeout, cx.now.instant);
+        cx.set_timer(member.deadline, Timer::Transaction(request));
+        let needs_locks = member.needs_locks();
+        self.members.insert(request, member);
+        if needs_locks {
+            self.wait(request, cx);
+            self.start_attempt(age, cx);
+        } else {
+            self.begin(vec![request], None, cx);
+        }
+    }
+
+    /// Adds a transaction to the queue, at the place of its age.
+    fn wait(&mut self, request: u64, cx: &mut Context<'_>) {
+        if let Some(member) = self.members.get_mut(&request) {
+            member.place = Place::Waiting;
+            self.waiting.insert(request, member);
+            self.schedule_review(cx);
+        }
+    }
+
+    /// Starts an attempt if one is possible, after keys or a journal have become free.
+    fn dispatch(&mut self, cx: &mut Context<'_>) {
+        let running = self.locking.values().flat_map(|id| self.running[id].keys.keys());
+        let committing = self.finishing.values().flat_map(Finishing::busy_keys);
+        self.waiting.reset(running.chain(committing));
+        self.start_attempt(Timestamp::ZERO, cx);
+    }
+
+    /// Starts an attempt for waiting transactions from the age `from` on.
+    fn start_attempt(&mut self, from: Timestamp, cx: &mut Context<'_>) {
+        let requests = self.waiting.next_attempt(from, &self.members);
+        // An attempt whose clients have timed out may be unable to finish, and must not use up the limit.
+        let is_awaited =
+            |it: &&Finishing| it.requests.iter().any(|it| self.members.contains_key(it));
+        if requests.is_empty()
+            || self.locking.len() + self.finishing.values().filter(is_awaited).count()
+                >= MAX_ATTEMPTS
+        {
+            return;
+        }
+        match self.journals.choose(cx) {
+            Choice::Ready { number, attempt } => {
+                requests.iter().for_each(|it| self.waiting.remove(&self.members[it]));
+                self.begin(requests, Some((number, attempt)), cx);
+            }
+            Choice::Take { number, key } => {
+                self.steps.send(key, Step::Take, Purpose::Take(number), cx)
+            }
+            Choice::Wait => {}
+            Choice::Unavailable => {
+                let failure = RequestFailure::new(without_majority(cx), None, false);
+                for request in self.waiting.requests().collect::<Vec<_>>() {
+                    self.end(request, failure_reply(failure.clone(), Outcome::Rejected), cx);
+                }
+            }
+        }
+    }
+
+    /// Replies to a transaction, unless it has timed out. The caller removes it from its attempt.
+    fn end(&mut self, request: u64, reply: Reply, cx: &mut Context<'_>) {
+        if self.remove(request, cx).is_some() {
+            self.reply(request, reply, cx);
+        }
+    }
+
+    fn remove(&mut self, request: u64, cx: &mut Context<'_>) -> Option<Member> {
+        let member = self.members.remove(&request)?;
+        cx.clear_timer(member.deadline, Timer::Transaction(request));
+        self.waiting.remove(&member);
+        Some(member)
+    }
+
+    /// The latency is not reported to the limiter, because waiting for a lock is not load.
+    fn reply(&mut self, request: u64, reply: Reply, cx: &mut Context<'_>) {
+        *match reply {
+            Reply::Committed(_) => &mut self.counters.committed,
+            Reply::ItemFailed { .. } => &mut self.counters.item_failed,
+            _ => &mut self.counters.failed,
+        } += 1;
+        self.reports.reply(request, reply, cx);
+    }
+
+    /// Replies to a transaction at its deadline. Its attempt continues without it, unless that has already run it.
+    pub(super) fn timed_out(&mut self, request: u64, cx: &mut Context<'_>) {
+        let Some(member) = self.remove(request, cx) else { return };
+        let attempt = match member.place {
+            Place::Running { attempt } => Some(attempt),
+            _ => None,
+        };
+        self.reply(request, member.into_late_reply(cx), cx);
+        if let Some(id) = attempt {
+            self.members_left(id, cx);
+        }
+    }
+
+    pub(super) fn step_ended(&mut self, id: u64, outcome: StepOutcome, cx: &mut Context<'_>) {
+        let Some(step) = self.steps.end(id) else { return };
+        match step.purpose {
+            Purpose::Prepare(attempt) => self.prepare_step_ended(attempt, step, outcome, cx),
+            Purpose::Finish(attempt) => self.finish_step_ended(attempt, step, outcome, cx),
+            Purpose::Take(number) => self.take_step_ended(number, step, outcome, cx),
+            Purpose::Cleanup => {}
+        }
+    }
+
+    /// Repeats a step that has failed. A node that has left the cluster leaves its work to the members.
+    fn repeat(&mut self, step: OpenStep<Purpose>, cx: &mut Context<'_>) {
+        if cx.epoch.is_member || !self.members.is_empty() {
+            self.steps.repeat(step, cx);
+        }
+    }
+
+    pub(super) fn repeat_step(&mut self, id: u64, cx: &Context<'_>) {
+        self.steps.start(id, cx);
+    }
+
+    /// Says whether the attempt that holds a lock is running. If an older attempt waits for the lock, the holder may yield it.
+    pub(crate) fn check_lock(
+        &mut self,
+        key: &Key,
+        lock: &Lock,
+        older_waits: bool,
+        cx: &mut Context<'_>,
+    ) -> bool {
+        let id = self.locking.get(&lock.holder.journal.number).copied();
+        let Some(id) = id.filter(|id| self.running[id].holder == Some(lock.holder)) else {
+            return self.finishing.values().any(|it| it.holder == lock.holder);
+        };
+        if older_waits {
+            self.demand(id, key, lock.version, cx);
+        }
+        true
+    }
+
+    fn schedule_review(&mut self, cx: &mut Context<'_>) {
+        if !std::mem::replace(&mut self.has_timer, true) {
+            cx.set_timer(cx.now.instant + REVIEW_INTERVAL, Timer::Attempts);
+        }
+    }
+
+    /// Clears idle journals, and keeps keys and journals that do not respond from holding other transactions back.
+    pub(super) fn review(&mut self, cx: &mut Context<'_>) {
+        self.has_timer = false;
+        for (key, attempt) in self.journals.take_due(cx.now.instant) {
+            self.steps.send(key, Step::Clear(attempt), Purpose::Cleanup, cx);
+        }
+        for id in self.locking.values().copied().collect::<Vec<_>>() {
+            self.leave_stuck_keys(id, cx);
+        }
+        self.dispatch(cx);
+        if !self.waiting.is_empty() || !self.locking.is_empty() || self.journals.has_uncleared() {
+            self.schedule_review(cx);
+        }
+    }
+
+    pub(super) fn poll_step(&mut self) -> Option<Box<ClientOperation>> {
+        self.steps.poll()
+    }
+
+    pub(crate) fn poll_report(&mut self) -> Option<Report> {
+        self.reports.poll()
+    }
+}
+
+/// Queries.
+impl Runner {
+    pub(super) fn has_step(&self, id: u64) -> bool {
+        self.steps.contains(id)
+    }
+
+    pub(super) const fn counters(&self) -> TransactionCounters {
+        self.counters
+    }
+
+    /// The ids of the open requests, in no particular order.
+    pub(crate) fn requests(&self) -> impl ExactSizeIterator<Item = u64> {
+        self.members.keys().copied()
+    }
+
+    /// Checks that each transaction is in the place that it names, and that each running attempt has one.
+    pub(crate) fn verify(&self) {
+        let is_in_place = |(request, member): (&u64, &Member)| match member.place {
+            Place::Waiting => self.waiting.requests().any(|it| it == *request),
+            Place::Running { attempt } => self.running[&attempt].requests.contains(request),
+            Place::Committing(_) | Place::Committed(_) => {
+                self.finishing.values().any(|it| it.requests.contains(request))
+            }
+        };
+        assert!(self.members.iter().all(is_in_place), "a transaction is not in its place");
+        assert!(self.running.values().all(|it| !it.requests.is_empty()), "an attempt is empty");
+    }
+}

@@ -1,0 +1,226 @@
+//! Commits the writes of an attempt to its journal, and carries them to their keys.
+
+use std::{collections::BTreeMap, mem, time::Duration};
+
+use quorate_quorum::{Outcome, internal::CommitOutcome};
+use quorate_record::{Key, Timestamp, Version, internal::LockHolder};
+
+use super::{Purpose, Runner, attempt::Run};
+use crate::{
+    RequestFailure,
+    api::step::{JournalState, LockedWrite, Step, StepResult},
+    context::Context,
+    request::transaction::{
+        member::{Place, failure_reply},
+        steps::{OpenStep, StepOutcome, StepReply, without_majority},
+    },
+};
+
+/// An attempt that is committing or unlocking.
+#[derive(Debug)]
+pub(super) struct Finishing {
+    /// The transactions that wait for it.
+    pub(super) requests: Vec<u64>,
+    pub(super) holder: LockHolder,
+    /// The locks whose unlocks have not been sent yet.
+    locks: BTreeMap<Key, Version>,
+    /// The number of open unlocks with a write. The journal is in use until they have succeeded.
+    open_writes: usize,
+    /// The number of all open unlocks.
+    open_unlocks: usize,
+    timeout: Duration,
+}
+
+impl Finishing {
+    /// The next attempt may ask for a key once its unlock is on the way. The two then often share a round.
+    pub(super) fn busy_keys(&self) -> impl Iterator<Item = &Key> {
+        self.locks.keys()
+    }
+}
+
+impl Runner {
+    /// Ends the locking and reading of an attempt, with a run that counts. A run without transactions gives the attempt up.
+    pub(super) fn finish(&mut self, id: u64, run: Run, cx: &mut Context<'_>) {
+        let Some(running) = self.running.remove(&id) else { return };
+        let Run { replies, deferred, writes, greatest } = run;
+        deferred.into_iter().for_each(|request| self.wait(request, cx));
+        let mut requests = Vec::new();
+        for (request, reply) in replies {
+            match self.members.get_mut(&request).filter(|_| !writes.is_empty()) {
+                Some(member) => {
+                    member.place = Place::Committing(reply);
+                    requests.push(request);
+                }
+                None => self.end(request, reply, cx),
+            }
+        }
+        let Some(holder) = running.holder else {
+            // It may have turned out to need locks.
+            return if running.requests.is_empty() {
+                self.dispatch(cx)
+            };
+        };
+        let (LockHolder { journal, attempt, .. }, timeout) = (holder, running.timeout);
+        self.locking.remove(&journal.number);
+        let locks: BTreeMap<Key, Version> =
+            running.machine.locks().map(|(key, lock)| (key.clone(), lock)).collect();
+        let with_lock = |(key, record)| LockedWrite { lock: locks[&key], key, record };
+        let writes: Vec<LockedWrite> = writes.into_iter().map(with_lock).collect();
+        let finishing =
+            Finishing { requests, holder, locks, open_writes: 0, open_unlocks: 0, timeout };
+        self.finishing.insert(id, finishing);
+        if writes.is_empty() {
+            self.release_journal(journal.number, None, cx);
+            return self.unlock(id, JournalState::default(), cx);
+        }
+        let commit = JournalState { closed: attempt, committed: attempt, greatest, writes };
+        self.steps.send_within(
+            timeout,
+            journal.key(),
+            Step::Commit(commit),
+            Purpose::Finish(id),
+            cx,
+        );
+    }
+
+    pub(super) fn finish_step_ended(
+        &mut self,
+        id: u64,
+        step: OpenStep<Purpose>,
+        outcome: StepOutcome,
+        cx: &mut Context<'_>,
+    ) {
+        match (outcome, &step.step) {
+            (Ok(StepReply::Applied(StepResult::Journal(journal))), Step::Commit(_)) => {
+                let Step::Commit(commit) = step.step else { unreachable!("it has matched") };
+                self.commit_ended(id, commit, &journal, cx);
+            }
+            (Ok(_), Step::Unlock { write, .. }) => self.unlock_ended(id, write.is_some(), cx),
+            // Anyone can release this lock without the journal's help.
+            (Err(_), Step::Unlock { write: None, .. }) if step.failures > 0 => {
+                self.unlock_ended(id, false, cx);
+            }
+            (outcome, _) => {
+                for request in self.finishing.get(&id).into_iter().flat_map(|it| &it.requests) {
+                    if let Some(member) = self.members.get_mut(request) {
+                        member.failure = outcome.as_ref().err().cloned();
+                    }
+                }
+                self.repeat(step, cx);
+            }
+        }
+    }
+
+    /// `journal` is the state after the commit.
+    fn commit_ended(
+        &mut self,
+        id: u64,
+        commit: JournalState,
+        journal: &JournalState,
+        cx: &mut Context<'_>,
+    ) {
+        let Some(finishing) = self.finishing.get_mut(&id) else { return };
+        let (number, attempt) = (finishing.holder.journal.number, finishing.holder.attempt);
+        let outcome = journal.outcome(attempt);
+        if outcome == CommitOutcome::Committed {
+            for request in &finishing.requests {
+                if let Some(member) = self.members.get_mut(request)
+                    && let Place::Committing(reply) =
+                        mem::replace(&mut member.place, Place::Waiting)
+                {
+                    member.place = Place::Committed(reply);
+                }
+            }
+            return self.unlock(id, commit, cx);
+        }
+        self.counters.aborted += 1;
+        for request in mem::take(&mut finishing.requests) {
+            if outcome == CommitOutcome::Aborted {
+                self.wait(request, cx);
+            } else {
+                let failure = RequestFailure::new(without_majority(cx), None, true);
+                self.end(request, failure_reply(failure, Outcome::Indeterminate), cx);
+            }
+        }
+        match journal.closed > attempt {
+            true => self.journals.forget(number),
+            false => self.release_journal(number, None, cx),
+        }
+        self.unlock(id, JournalState::default(), cx);
+    }
+
+    /// Releases all locks of an attempt, with the writes that it has committed.
+    fn unlock(&mut self, id: u64, commit: JournalState, cx: &mut Context<'_>) {
+        let Some(finishing) = self.finishing.get_mut(&id) else { return };
+        let above: Timestamp = commit.greatest;
+        let mut writes: BTreeMap<_, _> =
+            commit.writes.into_iter().map(|it| (it.key, it.record)).collect();
+        (finishing.open_writes, finishing.open_unlocks) = (writes.len(), finishing.locks.len());
+        for (key, lock) in mem::take(&mut finishing.locks) {
+            let unlock = Step::Unlock { lock, above, write: writes.remove(&key) };
+            self.steps.send_within(finishing.timeout, key, unlock, Purpose::Finish(id), cx);
+        }
+        if finishing.open_unlocks == 0 {
+            self.finishing.remove(&id);
+        }
+        self.dispatch(cx);
+    }
+
+    /// Replies once all writes have reached their keys, so that plain reads and lists see them.
+    fn unlock_ended(&mut self, id: u64, has_write: bool, cx: &mut Context<'_>) {
+        let Some(finishing) = self.finishing.get_mut(&id) else { return };
+        finishing.open_writes -= usize::from(has_write);
+        finishing.open_unlocks -= 1;
+        let LockHolder { journal, attempt, .. } = finishing.holder;
+        let requests =
+            (has_write && finishing.open_writes == 0).then(|| mem::take(&mut finishing.requests));
+        if finishing.open_unlocks == 0 {
+            self.finishing.remove(&id);
+        }
+        let Some(requests) = requests else { return };
+        for request in requests {
+            if let Some(Place::Committed(reply)) = self.remove(request, cx).map(|it| it.place) {
+                self.reply(request, reply, cx);
+            }
+        }
+        self.release_journal(journal.number, Some(attempt), cx);
+        self.dispatch(cx);
+    }
+
+    fn release_journal(&mut self, number: u16, committed: Option<u64>, cx: &mut Context<'_>) {
+        self.journals.release(number, committed, cx.now.instant);
+        self.schedule_review(cx);
+    }
+
+    /// Continues taking a journal. The next commit will replace the writes of an earlier process, so those are finished first.
+    pub(super) fn take_step_ended(
+        &mut self,
+        number: u16,
+        step: OpenStep<Purpose>,
+        outcome: StepOutcome,
+        cx: &mut Context<'_>,
+    ) {
+        match outcome {
+            Ok(StepReply::Applied(StepResult::Journal(journal))) => {
+                let JournalState { closed, committed, greatest, writes } = journal;
+                self.journals.taken(number, closed, committed, writes.len());
+                for write in writes {
+                    let (key, unlock) = write.into_unlock(greatest);
+                    self.steps.send(key, unlock, Purpose::Take(number), cx);
+                }
+            }
+            Ok(StepReply::Applied(StepResult::Unlocked)) => {}
+            outcome => {
+                for request in self.waiting.requests() {
+                    let member = self.members.get_mut(&request).expect("it is waiting");
+                    member.failure = outcome.as_ref().err().cloned();
+                }
+                return self.repeat(step, cx);
+            }
+        }
+        if self.journals.take_progressed(number, cx.now.instant) {
+            self.schedule_review(cx);
+            self.dispatch(cx);
+        }
+    }
+}

@@ -1,0 +1,144 @@
+//! The steps that a part has sent, and the form in which their outcomes come back.
+
+use std::{collections::VecDeque, time::Duration};
+
+use quorate_quorum::{GetError, Outcome, PutError, Quorum};
+use quorate_record::{Key, Record};
+
+use crate::{
+    KeyAction, KeyOperation, OperationOutcome, OperationResult, Refusal, RequestFailure,
+    api::step::{Step, StepResult},
+    context::{Context, ids::IdMap, routing::Timer},
+    request::{
+        header::{ClientOperation, Header},
+        participants::majorities,
+    },
+};
+
+/// A step that has failed is repeated after this time, which grows with each failure.
+const MIN_DELAY: Duration = Duration::from_millis(1);
+const MAX_DELAY: Duration = Duration::from_millis(200);
+
+/// A step that has failed may still take effect.
+pub(crate) type StepFailure = RequestFailure<PutError>;
+pub(crate) type StepOutcome = Result<StepReply, StepFailure>;
+
+/// The result of a step that has succeeded.
+#[derive(Debug)]
+pub(crate) enum StepReply {
+    /// The stored record, after a [`Step::Read`].
+    Found(Option<Record>),
+    Applied(StepResult),
+}
+
+/// The open steps of one part. `P` says what each is for.
+#[derive(Debug)]
+pub(super) struct Steps<P> {
+    open: IdMap<OpenStep<P>>,
+    ready: VecDeque<Box<ClientOperation>>,
+}
+
+#[derive(Debug)]
+pub(super) struct OpenStep<P> {
+    pub(super) key: Key,
+    pub(super) step: Step,
+    pub(super) purpose: P,
+    pub(super) failures: u32,
+    timeout: Duration,
+}
+
+impl<P> Default for Steps<P> {
+    fn default() -> Self {
+        Self { open: IdMap::default(), ready: VecDeque::new() }
+    }
+}
+
+impl<P> Steps<P> {
+    pub(super) fn send(&mut self, key: Key, step: Step, purpose: P, cx: &mut Context<'_>) {
+        self.send_within(Duration::ZERO, key, step, purpose, cx);
+    }
+
+    /// Sends a step with this timeout, or with the node's default if that is longer.
+    pub(super) fn send_within(
+        &mut self,
+        timeout: Duration,
+        key: Key,
+        step: Step,
+        purpose: P,
+        cx: &mut Context<'_>,
+    ) {
+        let (id, timeout) = (cx.fresh_id(), timeout.max(cx.requests.timeout));
+        self.open.insert(id, OpenStep { key, step, purpose, failures: 0, timeout });
+        self.start(id, cx);
+    }
+
+    /// Sends a failed step again after a pause. Call [`start`](Self::start) when its timer fires.
+    pub(super) fn repeat(&mut self, mut step: OpenStep<P>, cx: &mut Context<'_>) {
+        let delay = MAX_DELAY.min(MIN_DELAY * 4_u32.pow(step.failures.min(8)));
+        step.failures = step.failures.saturating_add(1);
+        let id = cx.fresh_id();
+        cx.set_timer(cx.now.instant + delay, Timer::Step(id));
+        self.open.insert(id, step);
+    }
+
+    pub(super) fn start(&mut self, id: u64, cx: &Context<'_>) {
+        let Some(OpenStep { key, step, timeout, .. }) = self.open.get(&id) else { return };
+        let (began, quorum) = (cx.now.instant, majorities(cx));
+        let (key, deadline) = (key.clone(), began + *timeout);
+        self.ready.push_back(Box::new(ClientOperation {
+            header: Header { request: id, key, quorum, atomic: true, began, deadline },
+            operation: KeyOperation::new(KeyAction::Step(Box::new(step.clone()))),
+            wait_for_owners: false,
+        }));
+    }
+
+    pub(super) fn poll(&mut self) -> Option<Box<ClientOperation>> {
+        self.ready.pop_front()
+    }
+
+    pub(super) fn contains(&self, id: u64) -> bool {
+        self.open.contains_key(&id)
+    }
+
+    pub(super) fn end(&mut self, id: u64) -> Option<OpenStep<P>> {
+        self.open.remove(&id)
+    }
+}
+
+/// The outcome of a step that has run in a round.
+pub(crate) fn outcome_of_round(
+    outcome: Result<OperationOutcome, Refusal>,
+    cx: &Context<'_>,
+) -> StepOutcome {
+    match outcome {
+        Ok(OperationOutcome::Decided { result, .. }) => match result {
+            OperationResult::Read(record) => Ok(StepReply::Found(record)),
+            OperationResult::Step { result, .. } => Ok(StepReply::Applied(*result)),
+            _ => Err(refused_step(Refusal::Malformed, cx)),
+        },
+        Ok(OperationOutcome::Failed { failure, .. }) => Err(failure),
+        Err(why) => Err(refused_step(why, cx)),
+    }
+}
+
+pub(crate) fn refused_step(why: Refusal, cx: &Context<'_>) -> StepFailure {
+    RequestFailure::new(without_majority(cx), Some(why), false)
+}
+
+pub(super) fn without_majority(cx: &Context<'_>) -> PutError {
+    let needed = Quorum::majority(cx.ring.owners());
+    PutError::TooFewReplicas { needed, acked: 0, outcome: Outcome::Rejected }
+}
+
+pub(crate) fn failed_read(error: GetError, reason: Option<Refusal>) -> StepFailure {
+    let outcome = Outcome::Rejected;
+    let error = match error {
+        GetError::TimedOut { needed, answered: acked } => {
+            PutError::TimedOut { needed, acked, outcome }
+        }
+        GetError::TooFewReplicas { needed, answered: acked } => {
+            PutError::TooFewReplicas { needed, acked, outcome }
+        }
+    };
+    RequestFailure::new(error, reason, false)
+}

@@ -1,0 +1,78 @@
+//! The transactions that wait for an attempt, and which of them can share the next one.
+//!
+//! A key passes from attempt to attempt only once in several round trips, so its throughput depends on the size of the attempts.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_record::{Key, Timestamp};
+
+use super::{member::Member, program::Program};
+use crate::{MAX_TRANSACTION_BYTES, MAX_TRANSACTION_ITEMS, context::ids::IdMap};
+
+/// The maximum number of transactions in an attempt.
+const MAX_MEMBERS: usize = 256;
+
+#[derive(Debug, Default)]
+pub(super) struct Waiting {
+    /// The ids of the requests, by age.
+    requests: BTreeMap<Timestamp, u64>,
+    /// The keys of the running attempts and of the waiting transactions. It can also have keys that have become free.
+    busy: BTreeSet<Key>,
+    /// Keys whose steps do not respond. Their transactions wait without holding others back.
+    pub(super) stuck: BTreeSet<Key>,
+}
+
+impl Waiting {
+    pub(super) fn insert(&mut self, request: u64, member: &Member) {
+        self.requests.insert(member.age, request);
+    }
+
+    pub(super) fn remove(&mut self, member: &Member) {
+        self.requests.remove(&member.age);
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.requests.is_empty()
+    }
+
+    /// The ids of the requests, oldest first.
+    pub(super) fn requests(&self) -> impl Iterator<Item = u64> {
+        self.requests.values().copied()
+    }
+
+    /// Forgets the keys that have become free, given those of the running attempts.
+    pub(super) fn reset<'a>(&mut self, running: impl Iterator<Item = &'a Key>) {
+        self.busy = running.cloned().collect();
+    }
+
+    /// The transactions from the age `from` on that can form an attempt. They stay in the queue.
+    ///
+    /// A transaction waits while it shares a key with a running attempt, or with an earlier transaction that waits.
+    pub(super) fn next_attempt(&mut self, from: Timestamp, members: &IdMap<Member>) -> Vec<u64> {
+        let (mut chosen, mut keys) = (Vec::new(), BTreeSet::new());
+        let (mut write_bytes, mut is_full) = (0, false);
+        for request in self.requests.range(from..).map(|(_, request)| *request) {
+            let member = &members[&request];
+            if member.keys.keys().any(|key| self.stuck.contains(key)) {
+                continue;
+            }
+            let bytes = Program::write_bytes(&member.program.items);
+            let new_keys = || member.keys.keys().filter(|key| !keys.contains(key)).count();
+            let fits = chosen.is_empty()
+                || (!is_full
+                    && !member.runs_alone
+                    && write_bytes + bytes <= MAX_TRANSACTION_BYTES
+                    && keys.len() + new_keys() <= MAX_TRANSACTION_ITEMS);
+            if fits && !member.keys.keys().any(|key| self.busy.contains(key)) {
+                chosen.push(request);
+                keys.extend(member.keys.keys());
+                write_bytes += bytes;
+                is_full = member.runs_alone || chosen.len() == MAX_MEMBERS;
+            } else {
+                self.busy.extend(member.keys.keys().cloned());
+            }
+        }
+        self.busy.extend(keys.into_iter().cloned());
+        chosen
+    }
+}
