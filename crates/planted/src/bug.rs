@@ -416,6 +416,60 @@ bugs! {
         "Atomic writes may overwrite a key although an update may still need its stored result.";
     DeltaOnWrongBase, "delta-on-wrong-base",
         "A replica applies a delta to whichever record it holds.";
+    LockPurged, "lock-purged",
+        "The store takes a locked record without a value for a tombstone.";
+    LockExpires, "lock-expires",
+        "A round deletes a locked record whose value has expired.";
+    RewriteDropsLock, "rewrite-drops-lock",
+        "A record loses its lock when it is stored again under a newer version.";
+    ReadIgnoresLock, "read-ignores-lock",
+        "An atomic read returns the value of a locked record.";
+    UpdateIgnoresLock, "update-ignores-lock",
+        "A round applies a client's write to a locked record.";
+    ConditionIgnoresLock, "condition-ignores-lock",
+        "A replica rejects a condition on a locked record.";
+    UnlockTakesAnyLock, "unlock-takes-any-lock",
+        "An unlock releases whichever lock the key has.";
+    WriteForAnyLock, "write-for-any-lock",
+        "Closing a journal returns its write for the key, even if that belongs to another lock.";
+    JournalDeleted, "journal-deleted",
+        "Clearing a journal deletes it.";
+    TakeLeavesJournalOpen, "take-leaves-journal-open",
+        "Taking a journal does not close it to the attempts of earlier processes.";
+    TakeDropsWrites, "take-drops-writes",
+        "A process uses a journal without finishing the writes that it has found there.";
+    PassTrustsLock, "pass-trusts-lock",
+        "A pass confirms a key whose lock was erased.";
+    PassAcceptsAnyLock, "pass-accepts-any-lock",
+        "A pass confirms a locked key if it has any lock.";
+    PassIgnoresChange, "pass-ignores-change",
+        "A pass confirms a key without a lock although it has changed.";
+    PassIgnoresLock, "pass-ignores-lock",
+        "A pass confirms a key that another attempt has locked.";
+    PassIgnoresHorizon, "pass-ignores-horizon",
+        "A pass confirms a key without a record although its purge horizon has risen.";
+    ExpiredLeftByCommit, "expired-left-by-commit",
+        "A transaction treats a locked value as expired, and leaves it as it is.";
+    LateCommitRejected, "late-commit-rejected",
+        "A transaction that times out during its commit is reported to have no effect.";
+    VersionIgnoresReads, "version-ignores-reads",
+        "The version of a transaction is not above those that it has read.";
+    UnlockBelowVersion, "unlock-below-version",
+        "An unlock may get a lower version than the transaction whose write it stores.";
+    CommitNotRepeated, "commit-not-repeated",
+        "A commit whose outcome is unknown counts as aborted.";
+    JournalReusedEarly, "journal-reused-early",
+        "A journal is used again although an unlock with a write has failed.";
+    JournalNotClosed, "journal-not-closed",
+        "A lock is released without closing its journal.";
+    YieldAfterPass, "yield-after-pass",
+        "An attempt yields a lock although its pass has begun.";
+    YieldNotAwaited, "yield-not-awaited",
+        "An attempt asks for a lock again although yielding it has failed.";
+    LocksNotSwept, "locks-not-swept",
+        "Nobody releases a lock for which no operation waits.";
+    JournalsNotSwept, "journals-not-swept",
+        "Nobody finishes the journal of a process that has ended.";
 }
 
 impl Bug {

@@ -95,6 +95,10 @@ sites! {
         "A node overlooks the recent rounds of a key, as after a restart, so that atomic writes race with them.";
     SmallDeltas, "delta for a small value", 0.9,
         "A coordinator sends the record of a round as a delta, although that saves nothing.";
+    StepIsLate, "step of a transaction is late", 0.1,
+        "A step of a transaction times out at once, and takes effect up to half a second later.";
+    HolderSuspected, "holder of a lock suspected", 0.2,
+        "A node takes the holder of a lock for down, so that it aborts attempts that are still running.";
 }
 
 impl fmt::Display for Site {

@@ -6,6 +6,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use quorate_planted::planted;
+
 /// After this many unconfirmed passes, an attempt locks the keys that it only reads.
 const OPTIMISTIC_PASSES: u32 = 2;
 
@@ -272,12 +274,17 @@ impl<K: Clone + Ord, L: Copy + Eq, S: Eq> Attempt<K, L, S> {
 impl<L: Copy + Eq, S: Eq> KeyState<L, S> {
     /// Notes the result of a read, and returns whether it confirms the key.
     fn confirm(&mut self, found: Observation<L, S>) -> bool {
-        let is_confirmed = match self.lock {
+        let is_unchanged = self.state.as_ref() == Some(&found.state);
+        let mut is_confirmed = match self.lock {
             // An unconditional write can erase a lock, and a late copy of the request can take it again.
             Some(own) => found.lock == Some(own),
             // The holder of another lock may have taken effect already.
-            None => found.lock.is_none() && self.state.as_ref() == Some(&found.state),
+            None => found.lock.is_none() && is_unchanged,
         };
+        planted!(PassTrustsLock, is_confirmed |= self.lock.is_some());
+        planted!(PassAcceptsAnyLock, is_confirmed |= self.lock.and(found.lock).is_some());
+        planted!(PassIgnoresChange, is_confirmed |= self.lock.or(found.lock).is_none());
+        planted!(PassIgnoresLock, is_confirmed |= self.lock.is_none() && is_unchanged);
         self.lock = self.lock.filter(|_| is_confirmed);
         self.state = Some(found.state);
         is_confirmed

@@ -3,6 +3,8 @@
 //! A node numbers its attempts, and runs one at a time per journal. One number therefore closes the journal to all earlier attempts,
 //! so an abort needs no record of its own. Every change can be repeated, and can arrive late.
 
+use quorate_planted::planted;
+
 /// Taking a journal closes it to all attempts that an earlier process can have begun.
 const TAKE_STEP: u64 = 1 << 32;
 
@@ -40,7 +42,8 @@ impl<T: Default, W> Default for Journal<T, W> {
 impl<T, W> Journal<T, W> {
     /// Closes the journal to all earlier processes. The new one numbers its attempts above [`closed`](Self::closed), once it has
     /// finished the writes.
-    pub const fn take(&mut self) -> bool {
+    pub fn take(&mut self) -> bool {
+        planted!(TakeLeavesJournalOpen, return false);
         self.closed = self.closed.saturating_add(TAKE_STEP);
         true
     }
@@ -56,6 +59,7 @@ impl<T, W> Journal<T, W> {
 
     /// Keeps an attempt from committing later.
     pub fn close(&mut self, attempt: u64) -> bool {
+        planted!(JournalNotClosed, return false);
         let was_open = attempt > self.closed;
         self.closed = self.closed.max(attempt);
         was_open

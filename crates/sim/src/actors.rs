@@ -11,14 +11,15 @@ pub(crate) mod plain;
 mod polls;
 mod pubsub;
 pub(crate) mod swaps;
+mod transactions;
 pub(crate) mod updates;
 pub(crate) mod watchers;
 pub(crate) mod workload;
 
 use self::{
     absences::Absences, audit::Audit, backups::Backups, carts::Carts, layout::LayoutOperator,
-    operator::Operator, plain::PlainClients, pubsub::PubSubClients, watchers::Watchers,
-    workload::Workload,
+    operator::Operator, plain::PlainClients, pubsub::PubSubClients, transactions::Transactions,
+    watchers::Watchers, workload::Workload,
 };
 use crate::{CommandResult, Scenario, Settings, World, faults::Nemesis};
 
@@ -50,6 +51,7 @@ pub(crate) struct Actors {
     pub(crate) audit: Audit,
     pub(crate) backups: Backups,
     pub(crate) pubsub: PubSubClients,
+    pub(crate) transactions: Transactions,
     layout: Option<LayoutOperator>,
     absences: Option<Absences>,
 }
@@ -74,6 +76,7 @@ impl Actors {
             audit: Audit::new(scenario, settings),
             backups: Backups::new(scenario, settings),
             pubsub: PubSubClients::new(seed, settings, world),
+            transactions: Transactions::new(scenario, settings),
             layout: settings
                 .layout_changes
                 .map(|mix| LayoutOperator::new(scenario, mix, settings.suspends)),
@@ -93,11 +96,22 @@ impl Actors {
             audit,
             backups,
             pubsub,
+            transactions,
             layout,
             absences,
         } = self;
-        let always: [&mut dyn Actor; 9] =
-            [nemesis, workload, operator, watchers, carts, plain, audit, backups, pubsub];
+        let always: [&mut dyn Actor; 10] = [
+            nemesis,
+            workload,
+            operator,
+            watchers,
+            carts,
+            plain,
+            audit,
+            backups,
+            pubsub,
+            transactions,
+        ];
         always
             .into_iter()
             .chain(layout.as_mut().map(|it| it as &mut dyn Actor))
@@ -106,6 +120,9 @@ impl Actors {
 
     /// Whether no request for a key is open.
     pub(crate) fn are_answered(&self) -> bool {
-        self.workload.are_answered() && self.plain.are_answered() && self.carts.are_answered()
+        self.workload.are_answered()
+            && self.plain.are_answered()
+            && self.carts.are_answered()
+            && self.transactions.are_answered()
     }
 }

@@ -13,7 +13,7 @@ use crate::{
     run_with,
     scripts::{
         self, Script, backups, changes, floors, machines, plain_writes, promises, purges, retries,
-        rounds, siblings, suspensions, votes,
+        rounds, siblings, suspensions, transactions, votes,
     },
 };
 
@@ -271,6 +271,40 @@ fn setting(bug: Bug) -> Setting {
         Bug::PurgeTimeForgotten => Setting::Script(scripts::space::restart_follows_a_purge),
         Bug::LocalQuorumOfOne | Bug::RebuiltFromOtherZones => {
             Setting::Script(scripts::regions::local_writes_outlast_a_disk)
+        }
+        Bug::LockExpires
+        | Bug::RewriteDropsLock
+        | Bug::ReadIgnoresLock
+        | Bug::UpdateIgnoresLock
+        | Bug::UnlockTakesAnyLock
+        | Bug::WriteForAnyLock
+        | Bug::JournalDeleted
+        | Bug::TakeLeavesJournalOpen
+        | Bug::PassTrustsLock
+        | Bug::PassAcceptsAnyLock
+        | Bug::PassIgnoresLock
+        | Bug::LateCommitRejected
+        | Bug::VersionIgnoresReads
+        | Bug::UnlockBelowVersion
+        | Bug::CommitNotRepeated
+        | Bug::YieldAfterPass
+        | Bug::YieldNotAwaited
+        | Bug::LocksNotSwept
+        | Bug::JournalsNotSwept => Setting::Profile("transactions"),
+        Bug::ConditionIgnoresLock => {
+            Setting::Script(transactions::condition_meets_a_committed_write)
+        }
+        Bug::JournalNotClosed => Setting::Script(transactions::commit_arrives_after_a_release),
+        Bug::ExpiredLeftByCommit => {
+            Setting::Script(transactions::expired_value_is_read_by_a_slow_clock)
+        }
+        Bug::TakeDropsWrites => Setting::Script(transactions::holder_restarts_between_unlocks),
+        Bug::LockPurged => Setting::Script(transactions::horizon_passes_a_lock),
+        Bug::JournalReusedEarly => {
+            Setting::Script(transactions::unlock_fails_before_the_next_commit)
+        }
+        Bug::PassIgnoresChange | Bug::PassIgnoresHorizon => {
+            Setting::Script(transactions::values_come_and_go_between_reads)
         }
         Bug::FastReadTrustsOneOwner => Setting::FastPath("atomic"),
         Bug::PurgesOnlyOnce | Bug::PurgeFallsBehind => Setting::SteadyTraffic,

@@ -83,6 +83,18 @@ pub(crate) fn describe_record(record: &Record) -> String {
             let values: Vec<_> = set.siblings().map(|sibling| sibling.value).collect();
             format!("{} {values:?}", record.version)
         }
+        Some(_) if record.is_journal() => {
+            let journal = quorate_node::internal::journal_of(record).unwrap_or_default();
+            let (closed, committed, writes) =
+                (journal.closed, journal.committed, journal.writes.len());
+            format!(
+                "{} (closed {closed:x}, committed {committed:x} with {writes} writes)",
+                record.version
+            )
+        }
+        Some(_) if record.is_locked() => {
+            format!("{} {:x?}", record.version, record.lock().map(|it| it.holder))
+        }
         Some(value) if !record.is_tombstone() => {
             format!("{} ({} bytes)", record.version, value.len())
         }

@@ -1,6 +1,7 @@
 //! Profiles: which faults a run can have, and how many.
 
 pub(crate) mod layouts;
+mod transactions;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -642,7 +643,7 @@ impl Profile {
                 ..Self::of_deployment("failover", "the requests of the profile sessions while nodes often hang or are killed", &[FAILOVER, SESSIONS])
             },
         ];
-        [with_fixed_layout, layouts::profiles()].concat()
+        [with_fixed_layout, layouts::profiles(), transactions::profiles()].concat()
     }
 
     /// The profile of this name.
@@ -673,7 +674,7 @@ impl Profile {
                 has_small_limits: true,
                 ..default
             },
-            name => layouts::settings(name),
+            name => transactions::settings(name).unwrap_or_else(|| layouts::settings(name)),
         }
     }
 
@@ -683,9 +684,10 @@ impl Profile {
     pub fn reaches(&self) -> BTreeSet<&'static str> {
         let faults = self.faults.iter().filter(|(_, (_, most))| *most > 0.0);
         let has_sites = cfg!(feature = "buggify") && self.sites > 0.0;
-        let is_reachable = |site: &Site| {
-            !matches!(site, Site::CoordinateLocally | Site::ForgetRounds | Site::SmallDeltas)
-                || self.atomic > 0.0
+        let is_reachable = |site: &Site| match site {
+            Site::CoordinateLocally | Site::ForgetRounds | Site::SmallDeltas => self.atomic > 0.0,
+            Site::StepIsLate | Site::HolderSuspected => self.settings().has_transactions,
+            _ => true,
         };
         let armed =
             |site: &&Site| has_sites && is_reachable(site) && !self.without_sites.contains(site);

@@ -5,6 +5,7 @@ mod layouts;
 mod recovery;
 mod restore;
 mod setup;
+mod transactions;
 mod verdict;
 
 use std::rc::Rc;
@@ -118,7 +119,7 @@ impl Run {
             None => LONGEST,
             Some(_) => self.world.now() + LONGEST_WITH_CHANGES,
         };
-        while !self.actors.workload.is_over()
+        while !(self.actors.workload.is_over() && self.actors.transactions.is_over())
             && self.world.now() < end + self.actors.nemesis.skipped
             && self.step(u64::MAX)
         {}

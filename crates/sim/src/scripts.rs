@@ -16,6 +16,7 @@ pub(crate) mod space;
 #[cfg(test)]
 mod subscribers;
 pub(crate) mod suspensions;
+pub(crate) mod transactions;
 #[cfg(test)]
 mod transcripts;
 pub(crate) mod votes;
@@ -288,6 +289,13 @@ mod tests {
         suspensions::second_node_fails,
         suspensions::second_node_fails_while_counting,
         suspensions::two_nodes_are_absent,
+        transactions::commit_arrives_after_a_release,
+        transactions::condition_meets_a_committed_write,
+        transactions::expired_value_is_read_by_a_slow_clock,
+        transactions::holder_restarts_between_unlocks,
+        transactions::horizon_passes_a_lock,
+        transactions::unlock_fails_before_the_next_commit,
+        transactions::values_come_and_go_between_reads,
         votes::owner_forgets_an_ack,
         votes::purge_during_a_vote,
         votes::second_disk_is_lost,

@@ -40,6 +40,8 @@ pub struct Settings {
     pub has_pubsub: bool,
     /// Whether the nodes have memory for only some of the keys, until the faults end.
     pub has_little_memory: bool,
+    /// Whether the clients send transactions, among atomic requests for the same keys.
+    pub has_transactions: bool,
 }
 
 /// Which nodes use the fast path for plain reads and writes.
@@ -73,6 +75,7 @@ impl Default for Settings {
             has_local_quorums: false,
             has_pubsub: false,
             has_little_memory: false,
+            has_transactions: false,
         }
     }
 }

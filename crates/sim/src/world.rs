@@ -2,6 +2,7 @@
 
 mod acknowledged;
 mod agenda;
+mod attempts;
 mod available;
 pub(crate) mod backups;
 mod clocks;
@@ -139,6 +140,7 @@ pub struct World {
     broken: Vec<String>,
     pub(crate) broken_keys: BTreeSet<Key>,
     purges: Purges,
+    attempts: attempts::Attempts,
     health: health::Health,
     availability: available::Availability,
     /// The work of requests; `None` while it is not being counted. Scripts take no time while it is.
@@ -214,6 +216,7 @@ impl World {
             broken: Vec::new(),
             broken_keys: BTreeSet::new(),
             purges: Purges::default(),
+            attempts: attempts::Attempts::default(),
             health: health::Health::default(),
             availability: available::Availability::default(),
             meter: None,

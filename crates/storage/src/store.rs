@@ -36,7 +36,7 @@ use std::{
 };
 
 use quorate_histogram::Histogram;
-use quorate_planted::buggify;
+use quorate_planted::{buggify, planted};
 use quorate_record::{Digest, Key, Record, Sketch, Stamp, Timestamp, Version, encode_record};
 
 pub(crate) use self::shards::{Notes, decode_promise};
@@ -303,8 +303,10 @@ impl Store {
         record: &Record,
     ) -> Result<(), LogError> {
         let (shards, token) = (&self.core.shards, self.token(key));
+        let mut is_tombstone = record.is_tombstone();
+        planted!(LockPurged, is_tombstone |= record.is_locked() && record.is_absent());
         let entry = shards
-            .entry(token, key.as_bytes(), &record.stamp(), record.is_tombstone())
+            .entry(token, key.as_bytes(), &record.stamp(), is_tombstone)
             .map_err(too_many_writers)?;
         let submit = |tag| self.core.submit_record(key, record, tag);
         if shards.apply(id, (key, record, entry), bounds, arrival, submit)? == Outcome::NeedsMerge {

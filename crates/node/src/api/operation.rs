@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_planted::planted;
 use quorate_quorum::{Condition, PutError};
 use quorate_record::{
     Attributes, Key, MediaType, NodeId, Record, Timestamp, Version, internal::Lock, parse_integer,
@@ -224,6 +225,12 @@ impl KeyOperation {
 
     /// Whether the operation must wait until this lock is released. Its holder may have taken effect already.
     pub(crate) fn waits_for(&self, lock: &Lock) -> bool {
+        planted!(
+            UpdateIgnoresLock,
+            if !self.is_repeatable() {
+                return false;
+            }
+        );
         self.step().is_none_or(|step| step.waits_for(lock))
     }
 

@@ -1,6 +1,7 @@
 //! The steps of transactions. Each is an operation on one key, which can be repeated and can take effect late (decision 59).
 
 use bytes::{Buf, BufMut, Bytes};
+use quorate_planted::planted;
 use quorate_quorum::internal::Journal;
 use quorate_record::{
     Key, Record, Timestamp, Version, decode_record, decode_version, encode_record,
@@ -94,7 +95,8 @@ impl Step {
     }
 
     /// The step is valid only under a version above this.
-    pub(crate) const fn above(&self) -> Timestamp {
+    pub(crate) fn above(&self) -> Timestamp {
+        planted!(UnlockBelowVersion, return Timestamp::ZERO);
         match self {
             Self::Unlock { above, .. } => *above,
             _ => Timestamp::ZERO,
@@ -136,7 +138,8 @@ impl Step {
                 }
             },
             Self::Unlock { lock, write, .. } => {
-                let is_held = held.is_some_and(|it| it.version == *lock);
+                let mut is_held = held.is_some_and(|it| it.version == *lock);
+                planted!(UnlockTakesAnyLock, is_held = held.is_some());
                 let content = write.as_ref().or(record.as_ref()).filter(|_| is_held);
                 (StepResult::Unlocked, content.map(|it| it.rewritten(version, None)))
             }
@@ -164,12 +167,21 @@ impl Step {
             Self::Read | Self::Lock(_) | Self::Unlock { .. } => unreachable!("it is for a key"),
         };
         let new = has_changed.then(|| {
+            planted!(
+                JournalDeleted,
+                if let Self::Clear(_) = self {
+                    return Record::tombstone(version);
+                }
+            );
             let mut content = Vec::with_capacity(32 + journal_bytes(&journal));
             encode_journal(&journal, &mut content);
             Record::journal(version, &content, !journal.writes.is_empty())
         });
         journal.writes.retain(|write| match self {
-            Self::Close { key, lock } => write.key == *key && write.lock == lock.version,
+            Self::Close { key, lock } => {
+                planted!(WriteForAnyLock, return write.key == *key);
+                write.key == *key && write.lock == lock.version
+            }
             _ => *self == Self::Take,
         });
         (journal, new)

@@ -7,6 +7,7 @@ pub(crate) mod adoption;
 pub(crate) mod ahead;
 mod upkeep;
 
+use quorate_planted::planted;
 use quorate_quorum::ReplicaRecord;
 use quorate_record::{Key, Record, Timestamp, Version};
 
@@ -138,7 +139,8 @@ pub(crate) fn condition_read(
     let name = held.clone().and_then(|record| found(record).name);
     let condition = request.condition.as_ref();
     // The holder of a lock may have replaced the value already.
-    let is_locked = held.as_ref().is_some_and(Record::is_locked);
+    let mut is_locked = held.as_ref().is_some_and(Record::is_locked);
+    planted!(ConditionIgnoresLock, is_locked = false);
     if is_locked || condition.is_none_or(|condition| condition.holds(name.as_ref())) {
         submit(request, cx);
     } else if request.known.is_some() && request.known == held.as_ref().map(Record::stamp) {

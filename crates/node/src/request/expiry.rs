@@ -2,10 +2,17 @@
 //!
 //! Only ordinary writes expire, and each replaces all earlier ones, so a set has at most one value that expires.
 
+use quorate_planted::planted;
 use quorate_record::{Record, SiblingSet};
 
 /// The time at which a value in the record expires and may be deleted. A locked one may not.
 pub(crate) fn first_expiry_ms(record: &Record) -> Option<u64> {
+    planted!(
+        LockExpires,
+        if record.is_locked() {
+            return record.visible_expiry_ms();
+        }
+    );
     match record.is_sibling_set() {
         true => SiblingSet::from(record).first_expiry_ms(),
         false => record.expiry_ms(),

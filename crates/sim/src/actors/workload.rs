@@ -168,7 +168,7 @@ impl Workload {
             random: Random::stream(scenario.seed, "workload"),
             stresses_polls: settings.stresses_polls,
             batch_chance: *Random::stream(scenario.seed, "batches").pick(&[0.0, 0.0, 0.05, 0.2]),
-            left: scenario.operations,
+            left: if settings.has_transactions { 0 } else { scenario.operations },
             due: (0..scenario.clients + pollers).map(|client| ((START_US, client), None)).collect(),
             rest_until_us: None,
             quiet_until_us: 0,

@@ -14,7 +14,7 @@ pub(crate) const MACHINES: usize = 6;
 type Faults = &'static [(Fault, f64, f64)];
 
 /// Frequent faults, most of which delay a change without stopping it.
-const BRIEF: Faults = &[
+pub(super) const BRIEF: Faults = &[
     (Fault::Delay, 1.0, 12.0),
     (Fault::Loss, 0.0, 0.002),
     (Fault::Duplication, 0.0, 0.01),
@@ -36,7 +36,7 @@ const BRIEF: Faults = &[
     (Fault::Offset, 0.0, 500.0),
 ];
 /// Faults that leave time for a suspension, which needs all other members.
-const RARE: Faults = &[
+pub(super) const RARE: Faults = &[
     (Fault::Delay, 1.0, 12.0),
     (Fault::Reordering, 0.0, 0.1),
     (Fault::Reset, 0.0, 0.0003),
@@ -50,7 +50,7 @@ const RARE: Faults = &[
     (Fault::Offset, 0.0, 500.0),
 ];
 const SWAPS: Faults = &[(Fault::Condition, 0.6, 0.6), (Fault::List, 0.1, 0.1)];
-const SOME_LOSS: Faults = &[(Fault::Wipe, 8.0, 20.0), (Fault::OldCopy, 0.0, 20.0)];
+pub(super) const SOME_LOSS: Faults = &[(Fault::Wipe, 8.0, 20.0), (Fault::OldCopy, 0.0, 20.0)];
 const MUCH_LOSS: Faults = &[(Fault::Wipe, 40.0, 80.0), (Fault::OldCopy, 0.0, 60.0)];
 const CLOCK_ERRORS: Faults =
     &[(Fault::Offset, 200.0, 1_000.0), (Fault::Drift, 0.0, 500.0), (Fault::Step, 0.0, 8.0)];
@@ -143,7 +143,12 @@ pub(crate) fn adapt_to_absences(scenario: &mut Scenario) {
 }
 
 /// A profile whose clients are busy for about eight seconds.
-fn profile(name: &'static str, about: &'static str, faults: &[Faults], mix: ElasticMix) -> Profile {
+pub(super) fn profile(
+    name: &'static str,
+    about: &'static str,
+    faults: &[Faults],
+    mix: ElasticMix,
+) -> Profile {
     let per_s = u64::from(mix.atomic_requests_per_s());
     Profile {
         nodes: &[MACHINES],

@@ -40,6 +40,7 @@ impl Run {
         self.end_faults();
         self.settle();
         self.check_unblocked();
+        self.finish_transactions();
         if self.settings.has_small_limits {
             self.run_for(UNTIL_CLEANUP);
         }

@@ -64,6 +64,9 @@ impl Run {
             self.world.run_for(self.actors.workload.patience());
         }
         self.world.declare_time_if_needed();
+        let before = self.world.now();
+        self.finish_transactions();
+        healed += self.world.now() - before;
         while !self.is_settled() {
             if self.world.now() - healed > limit
                 && self.scenario.node.anti_entropy_interval.is_none()

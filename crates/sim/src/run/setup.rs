@@ -42,7 +42,8 @@ pub(super) fn world(scenario: &Scenario, settings: Settings, with_log: bool) -> 
     if settings.has_little_memory {
         limits::shrink_memory(scenario, &mut world);
     }
-    let has_many_keys = settings.layout_changes.is_some() && scenario.of(Fault::Update) > 0.0;
+    let has_many_keys = (settings.layout_changes.is_some() && scenario.of(Fault::Update) > 0.0)
+        || (settings.has_transactions && !settings.has_small_limits);
     if scenario.has_conditions() && !has_many_keys {
         // In the end, a run whose layout changes requires a write of each key to succeed.
         let least = if settings.layout_changes.is_some() { scenario.keys + 1 } else { 2 };

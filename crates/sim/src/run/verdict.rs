@@ -37,6 +37,12 @@ impl Run {
             self.actors.workload.swaps.judge(&self.clocks, &outbid, self.world.coverage());
         violations.extend(swapped);
         tables.extend(swap_tables);
+        for (violation, table) in
+            self.actors.transactions.judge(&self.clocks, self.world.coverage())
+        {
+            violations.push(violation);
+            tables.push(table);
+        }
         self.report(violations, tables)
     }
 
@@ -120,14 +126,15 @@ impl Run {
         }
         let seen = self.world.broken().iter().cloned();
         let violations = seen.chain(violations).collect();
-        let (one, other) = (self.actors.workload.told, self.actors.plain.told);
+        let told =
+            [self.actors.workload.told, self.actors.plain.told, self.actors.transactions.told];
         let report = RunReport {
             hash: self.world.trace().hash(),
             events: self.world.trace().events(),
             took: self.world.now(),
             told: Told {
-                succeeded: one.succeeded + other.succeeded,
-                failed: one.failed + other.failed,
+                succeeded: told.iter().map(|it| it.succeeded).sum(),
+                failed: told.iter().map(|it| it.failed).sum(),
             },
             coverage: self.world.coverage().clone(),
             violations,

@@ -12,6 +12,7 @@ impl World {
         crate::limits::count_full(process, &mut self.coverage);
         let (counters, hints) = (process.node.counters(), process.node.hints().stats(0));
         let rounds = process.node.round_counters();
+        let transactions = process.node.transaction_counters();
         let exchanged = process.node.anti_entropy();
         let moved = exchanged.map_or(0, |stats| stats.total_pulled + stats.total_pushed);
         let aborted = exchanged.map_or(0, |stats| stats.total_errors);
@@ -33,6 +34,13 @@ impl World {
             ("state: record moved by anti-entropy", moved),
             ("state: exchange aborted", aborted),
             ("state: damaged record asked of other owners", counters.heals),
+            ("state: transaction committed", transactions.committed),
+            ("state: transaction failed by an item", transactions.item_failed),
+            ("state: transaction ended in an error", transactions.failed),
+            ("state: attempt aborted by another node", transactions.aborted),
+            ("state: lock given up for an older attempt", transactions.yields),
+            ("state: operation waited for a lock", transactions.lock_waits),
+            ("state: lock released for its holder", transactions.resolved_locks),
         ] {
             self.coverage.add(what, times);
         }

@@ -144,6 +144,7 @@ impl World {
         let epoch = self.adopted_by(node).unwrap_or_else(|| process.node.epoch());
         self.check_promised(epoch, key, record.version);
         self.check_floor(node, process, (key, record), floor);
+        self.check_attempt(key, record);
         self.excuse_purged(node, process, key);
         let machine = &mut self.machines[node];
         // The repair of an unreadable record stores the same version again.

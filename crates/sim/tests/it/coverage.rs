@@ -49,7 +49,17 @@ fn seeds_reach_every_input_and_command() {
     assert_eq!(
         missing(
             wanted.collect(),
-            &["polls", "upgrade", "queues", "watches", "updates", "redis", "suspensions", "pubsub"]
+            &[
+                "polls",
+                "upgrade",
+                "queues",
+                "watches",
+                "updates",
+                "redis",
+                "suspensions",
+                "pubsub",
+                "transactions"
+            ]
         ),
         [""; 0]
     );

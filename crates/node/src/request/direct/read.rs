@@ -356,6 +356,8 @@ impl Direct {
         }
         let mut deletes_expired = read.header.atomic && cx.has_promises;
         planted!(ExpiredLeftAsItIs, deletes_expired = false);
+        let mut minds_locks = read.header.atomic;
+        planted!(ReadIgnoresLock, minds_locks = read.is_step);
         while let Some(action) = read.get.poll_action() {
             match action {
                 GetAction::Send { to, .. } if read.is_passed_over && cx.is_marked_down(to) => {
@@ -417,7 +419,7 @@ impl Direct {
                 }
                 // The holder of a lock may have taken effect already. A step leaves the lock and the expiry to its transaction.
                 GetAction::Reply(Ok(GetReceipt { found: Some(found), .. }))
-                    if found.is_locked() && read.header.atomic =>
+                    if found.is_locked() && minds_locks =>
                 {
                     self.events.push_back(match read.is_step {
                         true => read.end_step(Ok(Some(found))),

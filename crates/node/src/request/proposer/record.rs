@@ -128,7 +128,8 @@ fn stored_form(
     record: SwapRecord<Version, Record>,
     cx: &Context<'_>,
 ) -> Record {
-    let mut attributes = Attributes::default();
+    let (mut attributes, is_rewrite) =
+        (Attributes::default(), matches!(record, SwapRecord::Again { .. }));
     let (version, content, mut over) = match record {
         SwapRecord::New { version, over } => {
             (version, swapping.round().and_then(Round::record).cloned(), over)
@@ -150,7 +151,8 @@ fn stored_form(
     }
     // Locking and unlocking keep the version that clients see, even that of an absent key.
     attributes.name = attributes.name.or_else(|| content.as_ref()?.attributes().name);
-    let lock = content.as_ref().and_then(Record::lock);
+    let mut lock = content.as_ref().and_then(Record::lock);
+    planted!(RewriteDropsLock, lock.take_if(|_| is_rewrite));
     let mut results = match &mut swapping.purpose {
         Purpose::Round(Round { results: Some(results), .. }) => Some(trim_and_encode(results, cx)),
         // A node that has not learned the cluster's level yet must keep a lock too.

@@ -5,6 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use quorate_planted::planted;
 use quorate_quorum::{Outcome, PutError, Quorum};
 use quorate_record::{Key, Timestamp};
 
@@ -65,7 +66,7 @@ impl Member {
 
     /// The reply at the deadline.
     pub(super) fn into_late_reply(self, cx: &Context<'_>) -> Reply {
-        let outcome = match self.place {
+        let mut outcome = match self.place {
             Place::Committed(reply) => return reply,
             Place::Waiting if self.failure.is_none() => return Refusal::Overloaded.into(),
             Place::Committing(Reply::Committed(_)) if self.keys.values().any(|it| it.writes) => {
@@ -73,6 +74,7 @@ impl Member {
             }
             _ => Outcome::Rejected,
         };
+        planted!(LateCommitRejected, outcome = Outcome::Rejected);
         let needed = Quorum::majority(cx.ring.owners());
         let error = PutError::TimedOut { needed, acked: 0, outcome };
         failure_reply(

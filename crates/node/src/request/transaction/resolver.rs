@@ -7,6 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use quorate_planted::buggify;
 use quorate_record::{Key, NodeId, Record, Timestamp, internal::Lock};
 
 use super::{
@@ -231,8 +232,8 @@ impl Resolver {
     /// Whether asking a node about its locks would be useless.
     fn is_gone(&self, node: NodeId, cx: &Context<'_>) -> bool {
         let is_unresponsive = self.unresponsive.get(&node).is_some_and(|it| cx.now.instant < *it);
-        node != cx.id
-            && (is_unresponsive || cx.is_marked_down(node) || cx.peers.state(node).is_none())
+        let is_down = is_unresponsive || cx.is_marked_down(node) || cx.peers.state(node).is_none();
+        (node != cx.id && is_down) || buggify!(HolderSuspected)
     }
 
     /// The number of locks that were watched, and of those that this node has released.

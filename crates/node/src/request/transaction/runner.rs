@@ -5,6 +5,7 @@ mod commit;
 
 use std::{collections::BTreeMap, time::Duration};
 
+use quorate_planted::{buggify, planted};
 use quorate_quorum::Outcome;
 use quorate_record::{Key, Timestamp, internal::Lock};
 
@@ -181,6 +182,21 @@ impl Runner {
         }
     }
 
+    /// Sends a step of an attempt.
+    fn send(
+        &mut self,
+        timeout: Duration,
+        key: Key,
+        step: Step,
+        purpose: Purpose,
+        cx: &mut Context<'_>,
+    ) {
+        self.steps.send_within(timeout, key, step, purpose, cx);
+        if buggify!(StepIsLate) {
+            self.steps.delay_last(Purpose::Cleanup, cx);
+        }
+    }
+
     /// Repeats a step that has failed. A node that has left the cluster leaves its work to the members.
     fn repeat(&mut self, step: OpenStep<Purpose>, cx: &mut Context<'_>) {
         if cx.epoch.is_member || !self.members.is_empty() {
@@ -200,6 +216,14 @@ impl Runner {
         older_waits: bool,
         cx: &mut Context<'_>,
     ) -> bool {
+        planted!(
+            YieldAfterPass,
+            if older_waits {
+                let unlock =
+                    Step::Unlock { lock: lock.version, above: Timestamp::ZERO, write: None };
+                self.steps.send(key.clone(), unlock, Purpose::Cleanup, cx);
+            }
+        );
         let id = self.locking.get(&lock.holder.journal.number).copied();
         let Some(id) = id.filter(|id| self.running[id].holder == Some(lock.holder)) else {
             return self.finishing.values().any(|it| it.holder == lock.holder);

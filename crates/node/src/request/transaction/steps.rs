@@ -72,6 +72,23 @@ impl<P> Steps<P> {
         self.start(id, cx);
     }
 
+    /// Makes the step that was sent last time out, and runs a copy of it for another `purpose` a little later.
+    pub(super) fn delay_last(&mut self, purpose: P, cx: &mut Context<'_>) {
+        let Some(sent) = self.ready.back_mut() else { return };
+        sent.header.deadline = sent.header.began;
+        let OpenStep { key, step, timeout, .. } = &self.open[&sent.header.request];
+        let copy = OpenStep {
+            key: key.clone(),
+            step: step.clone(),
+            purpose,
+            failures: 0,
+            timeout: *timeout,
+        };
+        let id = cx.fresh_id();
+        cx.set_timer(cx.now.instant + MIN_DELAY * (1 << (id % 10)), Timer::Step(id));
+        self.open.insert(id, copy);
+    }
+
     /// Sends a failed step again after a pause. Call [`start`](Self::start) when its timer fires.
     pub(super) fn repeat(&mut self, mut step: OpenStep<P>, cx: &mut Context<'_>) {
         let delay = MAX_DELAY.min(MIN_DELAY * 4_u32.pow(step.failures.min(8)));

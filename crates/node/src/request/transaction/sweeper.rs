@@ -4,6 +4,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use quorate_planted::planted;
 use quorate_record::{Key, Record, Stamp, internal::Lock};
 
 use super::steps::{StepOutcome, StepReply, Steps};
@@ -105,10 +106,12 @@ impl Sweeper {
         let sweep = self.open.get_mut(&swept)?;
         sweep.steps -= 1;
         sweep.clears = sweep.clears.filter(|_| outcome.is_ok());
-        let found = match outcome {
+        let mut found = match outcome {
             Ok(StepReply::Found(found)) => found.filter(Record::is_unfinished),
             _ => None,
         };
+        planted!(JournalsNotSwept, found.take_if(|it| it.is_journal()));
+        planted!(LocksNotSwept, found.take_if(|it| it.is_locked()));
         if let Some(journal) = found.as_ref().and_then(journal_of) {
             sweep.clears = Some(journal.committed);
             for write in journal.writes {

@@ -6,6 +6,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use quorate_planted::planted;
 use quorate_quorum::{
     Outcome, Quorum,
     internal::{Attempt, AttemptAction, AttemptEvent, Observation, RunVerdict},
@@ -133,7 +134,8 @@ impl Runner {
                     continue;
                 }
             };
-            self.steps.send_within(running.timeout, key, step, Purpose::Prepare(id), cx);
+            let timeout = running.timeout;
+            self.send(timeout, key, step, Purpose::Prepare(id), cx);
         }
     }
 
@@ -166,6 +168,12 @@ impl Runner {
         cx: &mut Context<'_>,
     ) {
         let key = step.key.clone();
+        planted!(
+            YieldNotAwaited,
+            if let Step::Unlock { .. } = step.step {
+                return self.handle(id, &key, AttemptEvent::Yielded, cx);
+            }
+        );
         let event = match outcome {
             Ok(StepReply::Applied(StepResult::Locked(lock))) => AttemptEvent::Locked(lock),
             Ok(StepReply::Applied(StepResult::Unlocked)) => AttemptEvent::Yielded,
@@ -200,9 +208,11 @@ impl Runner {
         found: Option<Record>,
         cx: &mut Context<'_>,
     ) -> Observation<Version, KeyState> {
+        let mut version = found.as_ref().map(Record::name);
+        planted!(PassIgnoresHorizon, version.take_if(|it| it.is_buried()));
         let observation = Observation {
             lock: found.as_ref().and_then(Record::lock).map(|it| it.version),
-            state: KeyState { version: found.as_ref().map(Record::name), epoch: cx.epoch.number },
+            state: KeyState { version, epoch: cx.epoch.number },
         };
         let Some(running) = self.running.get_mut(&id) else { return observation };
         running.keep(key, found);
@@ -336,6 +346,7 @@ impl Running {
         self.read_bytes -= self.values.remove(key).as_ref().map_or(0, value_bytes);
         let Some(mut record) = found else { return };
         self.greatest = self.greatest.max(record.version.timestamp);
+        planted!(VersionIgnoresReads, self.greatest = record.version.timestamp);
         let Some(usage) = self.keys.get(key).filter(|_| !record.is_absent()) else { return };
         if !usage.reads_value {
             record = Record { value: Some(Bytes::new()), ..record.as_written() };
@@ -356,7 +367,9 @@ impl Running {
         // Otherwise a node whose clock is behind would return the value again.
         let expired = self.keys.keys().filter(|key| has_expired(key) == Some(true));
         let deleted = Record::tombstone(values.next_version());
-        values.write(expired.map(|key| (key.clone(), deleted.clone())).collect());
+        let deletes: Writes = expired.map(|key| (key.clone(), deleted.clone())).collect();
+        let has_deleted = !deletes.is_empty();
+        values.write(deletes);
 
         let mut run = Run::default();
         for &request in &self.requests {
@@ -371,6 +384,7 @@ impl Running {
             }
         }
         (run.writes, run.greatest) = values.into_writes();
+        planted!(ExpiredLeftByCommit, run.writes.retain(|_, it| *it != deleted || !has_deleted));
         run
     }
 }

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, mem, time::Duration};
 
+use quorate_planted::planted;
 use quorate_quorum::{Outcome, internal::CommitOutcome};
 use quorate_record::{Key, Timestamp, Version, internal::LockHolder};
 
@@ -74,13 +75,7 @@ impl Runner {
             return self.unlock(id, JournalState::default(), cx);
         }
         let commit = JournalState { closed: attempt, committed: attempt, greatest, writes };
-        self.steps.send_within(
-            timeout,
-            journal.key(),
-            Step::Commit(commit),
-            Purpose::Finish(id),
-            cx,
-        );
+        self.send(timeout, journal.key(), Step::Commit(commit), Purpose::Finish(id), cx);
     }
 
     pub(super) fn finish_step_ended(
@@ -101,6 +96,18 @@ impl Runner {
                 self.unlock_ended(id, false, cx);
             }
             (outcome, _) => {
+                planted!(
+                    CommitNotRepeated,
+                    if let Step::Commit(commit) = step.step {
+                        return self.commit_ended(id, commit, &JournalState::default(), cx);
+                    }
+                );
+                planted!(
+                    JournalReusedEarly,
+                    if let Step::Unlock { write: Some(_), .. } = step.step {
+                        return self.unlock_ended(id, true, cx);
+                    }
+                );
                 for request in self.finishing.get(&id).into_iter().flat_map(|it| &it.requests) {
                     if let Some(member) = self.members.get_mut(request) {
                         member.failure = outcome.as_ref().err().cloned();
@@ -156,12 +163,13 @@ impl Runner {
         let mut writes: BTreeMap<_, _> =
             commit.writes.into_iter().map(|it| (it.key, it.record)).collect();
         (finishing.open_writes, finishing.open_unlocks) = (writes.len(), finishing.locks.len());
-        for (key, lock) in mem::take(&mut finishing.locks) {
-            let unlock = Step::Unlock { lock, above, write: writes.remove(&key) };
-            self.steps.send_within(finishing.timeout, key, unlock, Purpose::Finish(id), cx);
-        }
-        if finishing.open_unlocks == 0 {
+        let (locks, timeout) = (mem::take(&mut finishing.locks), finishing.timeout);
+        if locks.is_empty() {
             self.finishing.remove(&id);
+        }
+        for (key, lock) in locks {
+            let unlock = Step::Unlock { lock, above, write: writes.remove(&key) };
+            self.send(timeout, key, unlock, Purpose::Finish(id), cx);
         }
         self.dispatch(cx);
     }
@@ -202,7 +210,8 @@ impl Runner {
     ) {
         match outcome {
             Ok(StepReply::Applied(StepResult::Journal(journal))) => {
-                let JournalState { closed, committed, greatest, writes } = journal;
+                let JournalState { closed, committed, greatest, mut writes } = journal;
+                planted!(TakeDropsWrites, writes.clear());
                 self.journals.taken(number, closed, committed, writes.len());
                 for write in writes {
                     let (key, unlock) = write.into_unlock(greatest);

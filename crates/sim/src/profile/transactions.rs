@@ -1,0 +1,110 @@
+//! The profiles whose clients send transactions.
+
+use quorate_node::Level;
+
+use super::{
+    CLOCK, DEPLOYED, DISK, DISTANCE, FAILOVER, NETWORK, PARTITION, PROCESS, Profile, TTLS,
+    layouts::{self, BRIEF, RARE, SOME_LOSS},
+};
+use crate::{ElasticMix, Fault, Settings};
+
+type Faults = &'static [(Fault, f64, f64)];
+
+const CONDITIONS: Faults = &[(Fault::Condition, 0.05, 0.5)];
+const WIPES: Faults = &[(Fault::Wipe, 0.0, 6.0)];
+const EXPIRY: Faults = &[(Fault::Expiry, 0.05, 0.4)];
+
+pub(super) fn profiles() -> Vec<Profile> {
+    let with_all_faults = |name, about, clocks: Faults| Profile {
+        nodes: &[3, 3, 4, 5],
+        // The clients have their own keys. This number only sizes small promise tables.
+        keys: 8..=24,
+        operations: 150..=300,
+        atomic: 1.0,
+        sloppy: 0.0,
+        ..Profile::of(name, about, &[CONDITIONS, WIPES, NETWORK, PARTITION, PROCESS, DISK, clocks])
+    };
+    let deployed = |name, about, faults: Faults| Profile {
+        operations: 300..=500,
+        atomic: 1.0,
+        ..Profile::of_deployment(name, about, &[CONDITIONS, EXPIRY, faults])
+    };
+    let with_layouts = |name, about, faults| {
+        layouts::profile(
+            name,
+            about,
+            &[CONDITIONS, EXPIRY, faults, SOME_LOSS],
+            ElasticMix::Conditions,
+        )
+    };
+    vec![
+        with_all_faults(
+            "transactions",
+            "transactions among atomic requests and TTLs, under network, process and disk faults",
+            TTLS,
+        ),
+        Profile {
+            forgets: true,
+            ..with_all_faults(
+                "transaction-purges",
+                "the profile transactions with many deletes, which must be purged",
+                TTLS,
+            )
+        },
+        with_all_faults(
+            "transaction-limits",
+            "transactions without TTLs, with all clock faults and small limits",
+            CLOCK,
+        ),
+        with_all_faults(
+            "transaction-upgrade",
+            "the profile transactions while an upgrade from level 5 is finished",
+            TTLS,
+        ),
+        Profile {
+            nodes: &[3, 3, 5],
+            ..deployed(
+                "transaction-failover",
+                "transactions while nodes often hang or are killed",
+                FAILOVER,
+            )
+        },
+        deployed(
+            "transaction-outages",
+            "transactions on 3 to 12 nodes, of which up to two stay down",
+            DEPLOYED,
+        ),
+        Profile {
+            timeout: std::time::Duration::from_secs(20),
+            operations: 60..=120,
+            ..deployed(
+                "transaction-regions",
+                "transactions in zones that are up to 250 ms apart",
+                DISTANCE,
+            )
+        },
+        with_layouts(
+            "transaction-layouts",
+            "transactions during layout changes, with lost disks",
+            BRIEF,
+        ),
+        with_layouts(
+            "transaction-suspensions",
+            "transactions while absent members are suspended and return",
+            RARE,
+        ),
+    ]
+}
+
+/// The settings of the profile with this name; `None` if it is not one of these.
+pub(super) fn settings(name: &str) -> Option<Settings> {
+    let usual = Settings { has_transactions: true, ..Settings::default() };
+    let with_layouts = Settings { layout_changes: Some(ElasticMix::Conditions), ..usual };
+    Some(match name.strip_prefix("transaction")? {
+        "-limits" => Settings { has_small_limits: true, ..usual },
+        "-upgrade" => Settings { level: Level::STORED_RESULTS, finishes_upgrade: true, ..usual },
+        "-layouts" => with_layouts,
+        "-suspensions" => Settings { suspends: true, ..with_layouts },
+        _ => usual,
+    })
+}

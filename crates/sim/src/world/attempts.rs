@@ -1,0 +1,28 @@
+//! The invariants of the records that transactions write.
+
+use std::collections::BTreeMap;
+
+use quorate_record::{Key, Record, Timestamp, internal::JournalId};
+
+use super::World;
+
+/// The age of each attempt whose lock was on its way to a store, by its journal and its number.
+#[derive(Debug, Default)]
+pub(super) struct Attempts(BTreeMap<(JournalId, u64), Timestamp>);
+
+impl World {
+    /// Checks a record on its way to a store.
+    pub(super) fn check_attempt(&mut self, key: &Key, record: &Record) {
+        let (version, name) = (record.version, record.name());
+        // The order of the versions that clients see relies on this.
+        if !record.is_sibling_set() && name > version {
+            self.breaks_about(key, format!("[names] {key} {version} shows clients {name}"));
+        }
+        let Some(holder) = record.lock().map(|it| it.holder) else { return };
+        // A late commit of one would otherwise decide the other.
+        let age = self.attempts.0.insert((holder.journal, holder.attempt), holder.age);
+        if age.is_some_and(|it| it != holder.age) {
+            self.breaks_about(key, format!("[attempts] {holder:?} has the number of another"));
+        }
+    }
+}
