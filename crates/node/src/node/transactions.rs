@@ -17,6 +17,11 @@ impl Node {
         self.coordinator.transactions().counters()
     }
 
+    /// The keys of the latest few hundred [lock waits](TransactionCounters::lock_waits), newest first.
+    pub fn recent_lock_waits(&self) -> impl Iterator<Item = &Key> {
+        self.coordinator.transactions().resolver.recent_waits()
+    }
+
     /// The locks that this node has been unable to release for several seconds.
     pub fn stuck_locks(&self, now: Now) -> impl Iterator<Item = StuckLock> {
         self.coordinator.transactions().resolver.stuck(now.instant)

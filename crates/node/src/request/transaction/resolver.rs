@@ -34,6 +34,8 @@ const UNRESPONSIVE_FOR: Duration = Duration::from_millis(250);
 const IDLE_RETRY: Duration = Duration::from_secs(1);
 /// A lock is reported to operators if releasing it has failed, and it is this old.
 const STUCK_AFTER: Duration = Duration::from_secs(5);
+/// The number of the latest waits whose keys are kept for operators.
+const RECENT_WAITS: usize = 256;
 
 #[derive(Debug, Default)]
 pub(crate) struct Resolver {
@@ -45,6 +47,8 @@ pub(crate) struct Resolver {
     steps: Steps<u64>,
     events: VecDeque<Event>,
     waits: u64,
+    /// The keys of the latest waits, newest first.
+    recent_waits: VecDeque<Key>,
     resolved: u64,
 }
 
@@ -105,13 +109,20 @@ impl Resolver {
                     has_failed: false,
                 };
                 check.pause(id, cx);
+                self.count_wait(&key);
                 self.by_key.insert(key, id);
                 self.checks.insert(id, check);
-                self.waits += 1;
                 id
             }
         };
         (id, self.checks.get_mut(&id).expect("it exists"))
+    }
+
+    fn count_wait(&mut self, key: &Key) {
+        self.waits += 1;
+        self.recent_waits.truncate(RECENT_WAITS - 1);
+        // A copy, so that the buffer of the request is freed.
+        self.recent_waits.push_front(Key::new(key.as_bytes().to_vec()).expect("it is a key"));
     }
 
     /// Ends a check. The rounds of its key find out for themselves whether the lock is still there.
@@ -239,6 +250,10 @@ impl Resolver {
     /// The number of locks that were watched, and of those that this node has released.
     pub(super) const fn counts(&self) -> (u64, u64) {
         (self.waits, self.resolved)
+    }
+
+    pub(crate) fn recent_waits(&self) -> impl Iterator<Item = &Key> {
+        self.recent_waits.iter()
     }
 
     /// The locks that this node cannot release, in the order of their keys.
