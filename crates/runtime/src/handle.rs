@@ -9,14 +9,14 @@ use std::{
 
 use bytes::Bytes;
 use quorate_local::DataDir;
-use quorate_node::{Activity, Command, Input, Node, Rejection, Reply};
+use quorate_node::{Activity, Command, Input, ItemResult, Node, Rejection, Reply};
 use quorate_record::NodeId;
 use quorate_storage::{BackupError, BackupInfo, SnapshotError, SnapshotInfo};
 use quorate_transport::{Accepting, Address, Introduction, PeerLinks};
 use tokio::sync::oneshot;
 
 use crate::{
-    NodeAddresses, Principal, ScrubStatus, backups,
+    NodeAddresses, Principal, SMALL_VALUE_BYTES, ScrubStatus, backups,
     driver::{Driver, large_value},
     mailbox::ReplyTo,
 };
@@ -188,13 +188,29 @@ impl PendingReply {
         let received = ready!(Pin::new(&mut self.receiver).poll(cx));
         self.poll = None;
         let mut reply = received.map_err(|_| Stopped)?;
-        if self.is_detached
-            && let Reply::Read(read) = &mut *reply
-            && let Some(value) = read.receipt.found.as_mut().and_then(large_value)
-        {
-            *value = Bytes::copy_from_slice(value);
+        if self.is_detached {
+            copy_large_values(&mut reply);
         }
         Poll::Ready(Ok(reply))
+    }
+}
+
+fn copy_large_values(reply: &mut Reply) {
+    let copy = |value: &mut Bytes| *value = Bytes::copy_from_slice(value);
+    match reply {
+        Reply::Read(read) => {
+            read.receipt.found.iter_mut().filter_map(large_value).for_each(copy);
+        }
+        Reply::Committed(results) => {
+            for result in results {
+                if let ItemResult::Found { value, .. } = result
+                    && value.len() > SMALL_VALUE_BYTES
+                {
+                    copy(value);
+                }
+            }
+        }
+        _ => {}
     }
 }
 
