@@ -62,6 +62,7 @@ fn render(top: &Top, rows: usize) -> String {
     };
     let lists = [
         ("HOTTEST KEYS", &top.hot_keys, key, "REQUESTS/S", 1.0),
+        ("CONTENDED KEYS", &top.contended_keys, key, "WAITS/S", 1.0),
         ("LARGEST KEYS", &top.large_keys, key, "KB", 1e3),
         ("SLOWEST REQUESTS", &top.slow_requests, key, "MS", 1e3),
         (
@@ -86,11 +87,9 @@ fn render(top: &Top, rows: usize) -> String {
     {
         text += &format!("\n{title:width$}  {unit:>10}  {:12}  CLIENT\n", "COMMAND");
         for entry @ TopEntry { amount, command, client, .. } in entries.iter().take(rows) {
-            text += &format!(
-                "{:width$}  {:10.1}  {command:12}  {client}\n",
-                name(entry),
-                amount / divisor
-            );
+            let (name, amount) = (name(entry), amount / divisor);
+            text += format!("{name:width$}  {amount:10.1}  {command:12}  {client}").trim_end();
+            text.push('\n');
         }
     }
     text

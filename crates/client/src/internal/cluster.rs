@@ -132,6 +132,7 @@ pub struct Warning {
 pub enum WarningKind {
     DiskFull,
     MemoryFull,
+    StuckLock,
     PurgeStalled,
     DiskLow,
     MemoryLow,

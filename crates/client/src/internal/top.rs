@@ -14,6 +14,7 @@ pub struct Top {
     pub missing_nodes: Vec<String>,
     pub requests_per_s: f64,
     pub hot_keys: Vec<TopEntry>,
+    pub contended_keys: Vec<TopEntry>,
     pub large_keys: Vec<TopEntry>,
     pub slow_requests: Vec<TopEntry>,
     pub clients: Vec<TopEntry>,
@@ -24,7 +25,7 @@ pub struct Top {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TopEntry {
-    /// Bytes for a large key, microseconds for a slow request, and otherwise requests per second.
+    /// Bytes for a large key, microseconds for a slow request, lock waits per second for a contended key, and otherwise requests per second.
     pub amount: f64,
     /// `None` if there is no key, or if the caller may not see it.
     pub key: Option<String>,

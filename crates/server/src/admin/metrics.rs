@@ -96,6 +96,27 @@ fn counters(view: &View<'_>, registry: &mut Registry) {
         "Operations sent to the preferred coordinator of their key",
         rounds.forwarded,
     );
+    let transactions = view.node.transaction_counters();
+    for (name, help, value) in [
+        ("transactions_committed", "Transactions that have succeeded", transactions.committed),
+        (
+            "transactions_item_failed",
+            "Transactions that an item has failed, such as by its condition",
+            transactions.item_failed,
+        ),
+        ("transactions_failed", "Transactions that ended in another error", transactions.failed),
+        ("transaction_attempts", "Attempts, which transactions share", transactions.attempts),
+        ("transaction_aborts", "Attempts that another node has ended", transactions.aborted),
+        ("lock_yields", "Locks given up for an older attempt", transactions.yields),
+        ("lock_waits", "Locks for which operations have waited", transactions.lock_waits),
+        (
+            "locks_resolved",
+            "Locks released for an attempt that had ended or did not respond",
+            transactions.resolved_locks,
+        ),
+    ] {
+        add(name, help, value);
+    }
     add("layout_received_bytes", "Bytes received in layout changes", view.node.moved_bytes());
     add("hedges", "Reads hedged to an additional replica", done.hedges);
     add("read_repairs", "Records sent to stale replicas by read repair", done.read_repairs);
@@ -165,6 +186,8 @@ fn gauges(view: &View<'_>, registry: &mut Registry) {
         "Client requests waiting for admission",
         view.node.queued_requests() as u64,
     );
+    let stuck_locks = view.node.stuck_locks(view.now).count();
+    add("stuck_locks", "Locks that this node cannot release", stuck_locks as u64);
     add("open_watches", "Prefix watches that this node serves", view.node.open_watches() as u64);
     add(
         "admitted_requests",

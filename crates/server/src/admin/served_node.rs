@@ -28,7 +28,7 @@ use super::{
     overview::{Figures, Observed, RequestTimes, SAMPLE_EVERY, SetupReport},
     pages::{View, millis},
     reports::Report,
-    traffic::{self, Traffic},
+    traffic::{self, Contention, Traffic},
     warnings,
 };
 use crate::{
@@ -136,16 +136,22 @@ impl ServedNode {
     /// Samples the history that the web page shows.
     async fn keep_history(&self) {
         wire::Top::default().publish(&self.handle);
+        let mut contention = Contention::default();
         loop {
             self.view(|view| view.setup_report()).publish(&self.handle);
             self.report_activity();
             tokio::time::sleep(SAMPLE_EVERY).await;
             self.view(|view| view.sample());
             let store = self.handle.data_dir().store();
-            self.environment
-                .traffic
-                .end_period(|key| store.record_bytes(key))
-                .publish(&self.handle);
+            let mut top = self.environment.traffic.end_period(|key| store.record_bytes(key));
+            let (waits, keys): (_, Vec<_>) = self.handle.inspect(|node| {
+                (
+                    node.transaction_counters().lock_waits,
+                    node.recent_lock_waits().cloned().collect(),
+                )
+            });
+            top.contended_keys = contention.end_period(waits, &keys);
+            top.publish(&self.handle);
         }
     }
 

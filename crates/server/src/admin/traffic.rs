@@ -1,5 +1,6 @@
 //! Samples client requests for `quorate top`. Most requests only increment a counter, and take no lock.
 
+mod contention;
 mod ranking;
 
 use std::{
@@ -15,7 +16,7 @@ use quorate_client::internal::{Top, TopClient, TopEntry, split_database};
 use quorate_node::{RedisReply, Reply};
 use quorate_record::Key;
 
-pub(super) use self::ranking::merge;
+pub(super) use self::{contention::Contention, ranking::merge};
 use super::{overview::SAMPLE_EVERY, reports::Report};
 
 /// The sampling rate halves whenever a period has this many more samples.
@@ -194,16 +195,16 @@ impl Traffic {
 
 impl Request<'_> {
     fn entry(&self, client: TopClient) -> TopEntry {
-        let (db, name) =
-            self.key.map(|it| split_database(it.as_bytes()).unwrap_or((0, it.as_bytes()))).unzip();
-        TopEntry {
-            amount: 0.0,
-            key: name.map(escaped),
-            db: db.unwrap_or(0),
-            command: self.command.to_uppercase(),
-            client,
-        }
+        row(self.key, self.command, client)
     }
+}
+
+/// A row without an amount.
+fn row(key: Option<&Key>, command: &str, client: TopClient) -> TopEntry {
+    let (db, name) =
+        key.map(|it| split_database(it.as_bytes()).unwrap_or((0, it.as_bytes()))).unzip();
+    let (key, db) = (name.map(escaped), db.unwrap_or(0));
+    TopEntry { amount: 0.0, key, db, command: command.to_uppercase(), client }
 }
 
 /// The size of the value that a request has read, or `sent_bytes` if it has written.

@@ -74,8 +74,14 @@ pub(super) async fn top(service: &Service, parts: &Parts, query: &str) -> Result
     let is_operator = needs_credentials(Class::Operator, &access, has_tls)
         && admit(Class::Operator, None, parts, &access, has_tls).is_ok();
     if !is_operator && !service.client(parts).allows_key(b"", false) {
-        for entry in
-            [&mut top.hot_keys, &mut top.large_keys, &mut top.slow_requests].into_iter().flatten()
+        for entry in [
+            &mut top.hot_keys,
+            &mut top.large_keys,
+            &mut top.slow_requests,
+            &mut top.contended_keys,
+        ]
+        .into_iter()
+        .flatten()
         {
             entry.key = None;
         }

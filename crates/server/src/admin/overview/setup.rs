@@ -51,6 +51,7 @@ impl View<'_> {
         let has_peers = self.node.ring().nodes().iter().any(|node| node.id != own);
         let empty_start = self.environment.empty_start.warning(own, reload.lists_peers);
         let texts = [
+            (WarningKind::StuckLock, self.stuck_locks()),
             (WarningKind::CertificateExpiring, self.certificate_expiry(own)),
             (WarningKind::ClockOffset, self.clock_offset(own)),
             (WarningKind::ReloadFailed, reload.has_failed.then(failed)),

@@ -6,7 +6,7 @@ use quorate_node::Fullness;
 use quorate_record::NodeId;
 
 use super::share_with_fewer;
-use crate::admin::pages::View;
+use crate::admin::{layouts::listed, pages::View};
 
 /// A forwarded update that meets one conflict takes this many round trips.
 const ROUND_TRIPS_PER_TIMEOUT: u32 = 6;
@@ -82,6 +82,20 @@ impl View<'_> {
                 "raise max_memory_bytes",
             ),
         ]
+    }
+
+    /// The text of the warning about locks that this node cannot release. It names no key, because monitoring tokens can read it.
+    pub(super) fn stuck_locks(&self) -> Option<String> {
+        let locks: Vec<_> = self.node.stuck_locks(self.now).collect();
+        let oldest = locks.iter().max_by_key(|it| it.age)?;
+        let keys = if locks.len() == 1 { "1 key".into() } else { format!("{} keys", locks.len()) };
+        let owners = self.node.ring().owners_of_key(oldest.journal.as_bytes());
+        Some(format!(
+            "{} cannot release the transaction locks of {keys}, so atomic requests for them fail. The oldest is from {}, and needs a majority of {}. Start the nodes that are down.",
+            self.node.writer().node,
+            oldest.holder,
+            listed(owners.copied()),
+        ))
     }
 
     fn timeout_warning(&self) -> Option<Warning> {

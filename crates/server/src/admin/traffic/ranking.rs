@@ -12,6 +12,7 @@ pub(in crate::admin) fn merge(reports: &[Top]) -> Top {
     Top {
         requests_per_s: reports.iter().fold(0.0, |sum, it| sum + it.requests_per_s),
         hot_keys: rank(all(|it| &it.hot_keys), by_key, sum, SHOWN_ROWS),
+        contended_keys: rank(all(|it| &it.contended_keys), by_key, sum, SHOWN_ROWS),
         large_keys: rank(all(|it| &it.large_keys), by_key, f64::max, SHOWN_ROWS),
         slow_requests: slowest(all(|it| &it.slow_requests), SHOWN_ROWS),
         clients: rank(all(|it| &it.clients), by_client, sum, SHOWN_ROWS),
@@ -30,11 +31,21 @@ pub(super) fn rates<'a>(
     let of_client = |entry: TopEntry| TopEntry { key: None, db: 0, ..per_second(entry) };
     Top {
         requests_per_s: samples.clone().map(|it| it.amount).fold(0.0, sum) / seconds,
-        hot_keys: rank(samples.clone(), by_key, sum, rows).into_iter().map(per_second).collect(),
+        hot_keys: key_rates(samples.clone(), seconds, rows),
         clients: rank(samples.clone(), by_client, sum, rows).into_iter().map(of_client).collect(),
         tokens: rank(samples, by_token, sum, rows).into_iter().map(of_client).collect(),
         ..Top::default()
     }
+}
+
+/// The rate of each key, given the samples of this many seconds.
+pub(super) fn key_rates<'a>(
+    samples: impl Iterator<Item = &'a TopEntry>,
+    seconds: f64,
+    rows: usize,
+) -> Vec<TopEntry> {
+    let per_second = |entry: TopEntry| TopEntry { amount: entry.amount / seconds, ..entry };
+    rank(samples, by_key, sum, rows).into_iter().map(per_second).collect()
 }
 
 /// The slowest request of each command. A pause of the node would otherwise fill the list with the most frequent one.

@@ -21,6 +21,7 @@ const clientCell = ({ name, addr, token }) =>
 /** The field, title, first column, its cell, second column, and its format of each list. */
 const LISTS = [
   ['hot_keys', 'Hottest keys', 'Key', keyCell, 'Requests/s', rate],
+  ['contended_keys', 'Most contended keys', 'Key', keyCell, 'Lock waits/s', rate],
   ['large_keys', 'Largest keys in use', 'Key', keyCell, 'Size', size],
   ['slow_requests', 'Slowest request of each command', 'Key', keyCell, 'Time', latency],
   ['clients', 'Busiest clients', 'Name', ({ client }) => client.name ?? '(unnamed)', 'Requests/s', rate],
