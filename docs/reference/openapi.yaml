@@ -248,6 +248,49 @@ paths:
         "421": {$ref: "#/components/responses/OtherHost"}
         "431": {$ref: "#/components/responses/HeadTooLong"}
         "503": {$ref: "#/components/responses/Busy"}
+  /transaction:
+    post:
+      operationId: transaction
+      tags: [values]
+      summary: Read and write several keys atomically
+      description: The items run in order, and none may have a context. If one fails, nothing is written, and the error's `item` is its position.
+      security: [{clientToken: []}]
+      parameters:
+        - {$ref: "#/components/parameters/timeout_ms"}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [items]
+              additionalProperties: false
+              properties:
+                items: {type: array, maxItems: 1024, items: {$ref: "#/components/schemas/Item"}}
+      responses:
+        "200":
+          description: The transaction has committed. There is one result per item, in the same order.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [results]
+                properties:
+                  results: {type: array, items: {$ref: "#/components/schemas/Result"}}
+        "400": {$ref: "#/components/responses/BadRequest"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "404": {$ref: "#/components/responses/NoValue"}
+        "409": {$ref: "#/components/responses/NotUpdated"}
+        "412": {$ref: "#/components/responses/ConditionFailed"}
+        "413": {$ref: "#/components/responses/TooLarge"}
+        "414": {$ref: "#/components/responses/TooLong"}
+        "415": {$ref: "#/components/responses/Encoded"}
+        "421": {$ref: "#/components/responses/OtherHost"}
+        "431": {$ref: "#/components/responses/HeadTooLong"}
+        "503": {$ref: "#/components/responses/TooFewReplicas"}
+        "504": {$ref: "#/components/responses/TooLate"}
+        "507": {$ref: "#/components/responses/NoSpace"}
   /keys:
     get:
       operationId: listKeys
@@ -1174,6 +1217,7 @@ components:
         status: {type: integer}
         detail: {type: string}
         parameter: {type: string}
+        item: {type: integer, description: "The position of the item that has failed a transaction, from 0."}
         limit_bytes: {type: integer}
         needed: {type: integer}
         acked: {type: integer}
@@ -1184,12 +1228,12 @@ components:
         reason: {type: string, description: "`not_a_member` from a node that is not in the cluster, or why an update does not apply."}
         members: {type: array, items: {type: string}, description: Addresses to use instead of a node that is not in the cluster.}
     Item:
-      description: Requires `key` or `key_base64`. A put also requires `value`, and may have `content_type` and either `ttl_ms` or `expires_ms`. An add requires `by`. An expire requires `ttl_ms` or `expires_ms`, and only there `ttl_ms` may be `none`. Only writes may have conditions, and only a put or a delete may have a context.
+      description: Requires `key` or `key_base64`. A put also requires `value`, and may have `content_type` and either `ttl_ms` or `expires_ms`. An add requires `by`. An expire requires `ttl_ms` or `expires_ms`, and only there `ttl_ms` may be `none`. A check requires a condition, and is allowed only in a transaction. A get may have no condition, and only a put or a delete may have a context.
       type: object
       required: [op]
       additionalProperties: false
       properties:
-        op: {enum: [get, put, delete, add, expire]}
+        op: {enum: [get, put, delete, add, expire, check]}
         key: {type: string, minLength: 1, maxLength: 1024}
         key_base64: {type: string, contentEncoding: base64}
         value: {type: string, contentEncoding: base64}

@@ -246,6 +246,9 @@ fn a_proxy_forwards_the_largest_requests_conditions_and_long_polls() {
         let batch = proxy.call("POST", "/batch", &padded).expect_status(200);
         assert_eq!(batch.json()["results"][0]["status"], 204, "{kind:?}");
 
+        let padded = items.replace("dog", "cow") + &" ".repeat((12 << 20) - items.len());
+        proxy.call("POST", "/transaction?timeout_ms=20000", &padded).expect_status(200);
+
         let read = proxy.call("GET", "/kv/dog", "").expect_status(200);
         let with_etag = |method, path, header| {
             let header = format!("{header}: {}", read.header("etag"));

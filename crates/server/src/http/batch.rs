@@ -4,35 +4,30 @@
 //! A batch can be rejected as a whole only before its first item starts. From then on the response is `200`, because
 //! clients retry a rejected batch and would repeat its writes.
 
-use std::{collections::VecDeque, fmt, mem, sync::Arc, time::Duration};
+use std::{collections::VecDeque, mem, sync::Arc, time::Duration};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use hyper::{
-    Method, StatusCode,
-    header::{HeaderMap, HeaderValue, IF_MATCH, IF_NONE_MATCH},
-    http::request::Parts,
+use hyper::{Method, StatusCode, http::request::Parts};
+use quorate_node::{
+    Command, ItemAction, ReadCommand, ReadReply, Scope, TransactionItem, UpdateCommand,
+    UpdateReply, WriteCommand, WriteReply,
 };
-use quorate_node::{Command, ReadCommand, ReadReply, Scope, UpdateReply, WriteCommand, WriteReply};
 use quorate_runtime::{Budget, Held, Principal, Share};
-use serde::{
-    Deserialize, Deserializer, Serialize,
-    de::{self, IgnoredAny, SeqAccess, Visitor},
-};
+use serde::Serialize;
 use serde_json::{Map, Value};
 use tokio::time::Instant;
 
 use super::{
     Answer, answer,
     body::Upload,
-    conditions,
     failure::{self, Submitted, SuccessRef},
+    items::{self, Form, ItemForm},
     json,
-    params::{self, KeyParams},
+    params::KeyParams,
     problem::Problem,
     service::{FREE_ANSWER_BYTES, Service, no_room},
     siblings::{self, SiblingForm},
-    trace, update,
-    value::{self, Ttl},
+    update,
 };
 
 const MAX_ITEMS: usize = 256;
@@ -41,70 +36,6 @@ const MAX_BYTES: usize = 8 << 20;
 /// The maximum number of items that run concurrently.
 const MAX_RUNNING: usize = 32;
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Form {
-    #[serde(deserialize_with = "limited_items")]
-    items: Vec<ItemForm>,
-}
-
-/// Deserializes at most [`MAX_ITEMS`] items, and fails at the next one. A body can hold 600,000
-/// items, which would take ten times its size once parsed.
-fn limited_items<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<ItemForm>, D::Error> {
-    struct Items;
-
-    impl<'de> Visitor<'de> for Items {
-        type Value = Vec<ItemForm>;
-
-        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-            f.write_str("a sequence")
-        }
-
-        fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Self::Value, A::Error> {
-            let mut items = Vec::new();
-            while items.len() < MAX_ITEMS {
-                let Some(item) = seq.next_element()? else { return Ok(items) };
-                items.push(item);
-            }
-            match seq.next_element::<IgnoredAny>()? {
-                Some(_) => {
-                    Err(de::Error::custom(format!("too many `items`: more than {MAX_ITEMS}")))
-                }
-                None => Ok(items),
-            }
-        }
-    }
-
-    from.deserialize_seq(Items)
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct ItemForm {
-    op: Op,
-    key: Option<String>,
-    key_base64: Option<String>,
-    value: Option<String>,
-    if_match: Option<String>,
-    if_none_match: Option<String>,
-    by: Option<i64>,
-    ttl_ms: Option<Ttl>,
-    expires_ms: Option<u64>,
-    copied_expires_ms: Option<u64>,
-    content_type: Option<String>,
-    context: Option<String>,
-}
-
-#[derive(Clone, Copy, Deserialize, PartialEq, Eq)]
-#[serde(rename_all = "lowercase")]
-enum Op {
-    Get,
-    Put,
-    Delete,
-    Add,
-    Expire,
-}
-
 #[derive(Serialize)]
 struct Results {
     results: Vec<ItemResult>,
@@ -112,7 +43,7 @@ struct Results {
 
 #[derive(Serialize)]
 #[serde(untagged)]
-enum ItemResult {
+pub(super) enum ItemResult {
     Done {
         status: u16,
         #[serde(flatten)]
@@ -122,14 +53,14 @@ enum ItemResult {
 }
 
 #[derive(Default, Serialize)]
-struct RecordForm {
-    version: Option<String>,
+pub(super) struct RecordForm {
+    pub(super) version: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    value: Option<String>,
+    pub(super) value: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    expires_ms: Option<u64>,
+    pub(super) expires_ms: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    content_type: Option<String>,
+    pub(super) content_type: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     context: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -186,29 +117,18 @@ pub(super) async fn call(
     upload: &mut Upload,
 ) -> Result<Answer, Problem> {
     let came = Instant::now();
-    let mut params = params::of_key(parts.uri.query().unwrap_or_default())?;
-    params.options.trace = trace::of(&parts.headers);
+    let params = items::options(parts, "batch")?;
     service
         .node()
         .rules()
         .quorum(&params.options, false)
         .map_err(|why| failure::rejection(&why))?;
-    params.check_no_update()?;
-    if params.wait_for_owners {
-        return Err(Problem::bad("wait", "a batch cannot wait for all owners"));
-    }
-    if params.poll_wait.is_some() {
-        return Err(Problem::bad("wait_ms", "a batch cannot wait for changes"));
-    }
-    if let Some(expiry) = params.expiry {
-        return Err(Problem::bad(value::name_of(expiry), "set it on each put of the batch"));
-    }
 
     // The body is freed after parsing, but its memory reservation is kept to cover the parsed
     // items.
     let mut received = service.collect(upload, MAX_BYTES).await?;
-    let form: Form = json::parse(&mem::take(&mut received.bytes))?;
-    let items = form.items.into_iter().map(|item| item.command(service, &params));
+    let form: Form<MAX_ITEMS> = json::parse(&mem::take(&mut received.bytes))?;
+    let items = form.items.into_iter().map(|item| command(item, service, &params));
     let items: Vec<Command> = items.collect::<Result<_, _>>()?;
     let key = |item| match Command::scope(item) {
         Scope::ReadKey(key) | Scope::WriteKey(key) => Some(key),
@@ -234,103 +154,54 @@ pub(super) async fn call(
     while !running.is_empty() {
         results.extend(end(service, running.pop_front(), &mut memory).await);
     }
-    Ok(response(results, memory))
+    Ok(response(results, memory.encoded_bytes, memory.held))
 }
 
-/// Builds the response, which holds the `memory` reservation until it is written.
-fn response(results: Vec<ItemResult>, memory: ValueMemory) -> Answer {
+/// Builds the response, which keeps the reservation `held` until it is written. `encoded_bytes` is the length of its values.
+pub(super) fn response(results: Vec<ItemResult>, encoded_bytes: usize, held: Held) -> Answer {
     /// The buffer space to reserve for a typical result, excluding its value. Growing the buffer
     /// later would copy the values and double its size.
     const RESULT_BYTES: usize = 128;
-    let capacity = memory.encoded_bytes + (results.len() + 1) * RESULT_BYTES;
+    let capacity = encoded_bytes + (results.len() + 1) * RESULT_BYTES;
     let body = answer::json_line_with_capacity(&Results { results }, capacity);
     let mut response = answer::with_body(StatusCode::OK, Some("application/json"), body);
-    response.extensions_mut().insert(Arc::new(memory.held));
+    response.extensions_mut().insert(Arc::new(held));
     response
 }
 
-impl ItemForm {
-    fn command(self, service: &Service, params: &KeyParams) -> Result<Command, Problem> {
-        let Self {
-            op,
-            key,
-            key_base64,
-            value,
-            if_match,
-            if_none_match,
-            by,
-            ttl_ms,
-            expires_ms,
-            copied_expires_ms,
-            content_type,
-            context,
-        } = self;
-        let key = json::key(["key", "key_base64"], key, key_base64)?
-            .ok_or_else(|| Problem::bad("key", "missing"))?;
-        let value = match (op, value) {
-            (Op::Put, Some(value)) => Some(json::from_base64("value", &value)?.into()),
-            (Op::Put, None) => return Err(Problem::bad("value", "missing")),
-            (_, Some(_)) => return Err(Problem::bad("value", "allowed only in a put")),
-            (_, None) => None,
-        };
-        let mut headers = HeaderMap::new();
-        for (name, text) in [(IF_MATCH, if_match), (IF_NONE_MATCH, if_none_match)] {
-            let Some(text) = text else { continue };
-            if op == Op::Get {
-                return Err(Problem::bad(
-                    name.as_str(),
-                    "allowed only in a put or a delete, or in an add or an expire",
-                ));
-            }
-            let value = HeaderValue::try_from(text);
-            let value =
-                value.map_err(|_| Problem::bad(name.as_str(), "not a valid header value"))?;
-            headers.insert(name, value);
-        }
-        let (expiry, removes_expiry) = value::expiry(ttl_ms, expires_ms, copied_expires_ms)?;
-        if let Some(expiry) = expiry.filter(|_| matches!(op, Op::Get | Op::Delete)) {
-            return Err(Problem::bad(
-                value::name_of(expiry),
-                "allowed only in a put, an add or an expire",
-            ));
-        }
-        if removes_expiry && op != Op::Expire {
-            return Err(Problem::bad("ttl_ms", "`none` is allowed only in an expire"));
-        }
-        if content_type.is_some() && op != Op::Put {
-            return Err(Problem::bad("content_type", "allowed only in a put"));
-        }
-        if by.is_some() != (op == Op::Add) {
-            return Err(Problem::bad(
-                "by",
-                if by.is_some() { "allowed only in an add" } else { "missing" },
-            ));
-        }
-        if context.is_some() && !matches!(op, Op::Put | Op::Delete) {
-            return Err(Problem::bad("context", "allowed only in a put or a delete"));
-        }
-        if op == Op::Get {
+/// The single request for an item.
+fn command(mut form: ItemForm, service: &Service, params: &KeyParams) -> Result<Command, Problem> {
+    let TransactionItem { key, action, condition, expiry, .. } = form.parse(service)?;
+    let mut command = match action {
+        ItemAction::Get => {
             let mut read = ReadCommand::new(key);
             (read.options, read.siblings) = (params.options, params.siblings);
             return Ok(Command::Read(read));
         }
-
-        let command = if matches!(op, Op::Add | Op::Expire) {
-            let method = if op == Op::Add { Method::POST } else { Method::PATCH };
-            let params = KeyParams { expiry, removes_expiry, add: by, ..*params };
-            Command::Update(update::command(&method, key, params, &headers)?)
-        } else {
-            let mut write = WriteCommand::new(key, value);
-            (write.options, write.expiry) = (params.options, expiry);
-            write.context = context.map(|text| siblings::context("context", &text)).transpose()?;
-            write.media_type = value::media_type(content_type.as_deref(), service)?;
-            write.condition = conditions::of_write(&headers)?;
+        ItemAction::Put { value, media_type } => {
+            let mut write = WriteCommand::new(key, Some(value));
+            write.media_type = media_type;
             Command::Write(write)
-        };
-        match service.node().check(&command) {
-            Ok(()) => Ok(command),
-            Err(why) => Err(failure::not_started(failure::rejection(&why), &command, service)),
         }
+        ItemAction::Delete => Command::Write(WriteCommand::new(key, None)),
+        ItemAction::Add(by) => Command::Update(UpdateCommand::add(key, by)),
+        ItemAction::Expire => Command::Update(UpdateCommand::expire(key, None)),
+        _ => return Err(Problem::bad("op", "a check is allowed only in POST /transaction")),
+    };
+    match &mut command {
+        Command::Write(write) => {
+            (write.options, write.condition, write.expiry) = (params.options, condition, expiry);
+            let context = form.context.map(|text| siblings::context("context", &text));
+            write.context = context.transpose()?;
+        }
+        Command::Update(update) => {
+            (update.options, update.condition, update.expiry) = (params.options, condition, expiry);
+        }
+        _ => {}
+    }
+    match service.node().check(&command) {
+        Ok(()) => Ok(command),
+        Err(why) => Err(failure::not_started(failure::rejection(&why), &command, service)),
     }
 }
 

@@ -178,7 +178,7 @@ pub(super) fn with_acks(problem: Problem, needed: usize, acked: usize) -> Proble
     problem.field("needed", needed).field("acked", acked)
 }
 
-fn with_outcome(problem: Problem, outcome: Outcome) -> Problem {
+pub(super) fn with_outcome(problem: Problem, outcome: Outcome) -> Problem {
     let outcome = match outcome {
         Outcome::Rejected => "rejected",
         Outcome::Indeterminate => "indeterminate",
@@ -186,7 +186,7 @@ fn with_outcome(problem: Problem, outcome: Outcome) -> Problem {
     problem.field("outcome", outcome)
 }
 
-fn condition_failed(current: Option<Version>, needs_absence: bool) -> Problem {
+pub(super) fn condition_failed(current: Option<Version>, needs_absence: bool) -> Problem {
     let detail = match current {
         Some(_) if needs_absence => "the key already has a value",
         Some(_) => NO_MATCH,
@@ -197,7 +197,7 @@ fn condition_failed(current: Option<Version>, needs_absence: bool) -> Problem {
         .headers(current.iter().flat_map(receipt::version))
 }
 
-fn write_error(failure: &RequestFailure<PutError>) -> Problem {
+pub(super) fn write_error(failure: &RequestFailure<PutError>) -> Problem {
     let (has_timed_out, needed, acked) = match failure.error {
         PutError::TimedOut { needed, acked, .. } => (true, needed, acked),
         PutError::TooFewReplicas { needed, acked, .. }

@@ -11,6 +11,7 @@ This is a node of Quorate, a replicated key-value store.
 
 /kv/{key}      PUT, GET, HEAD and DELETE a value: curl -X PUT --data-binary meow HOST/kv/cat
                POST ?add=1 increments a counter, and PATCH ?ttl_ms=5000 changes the expiry
+/transaction   POST reads and writes of several keys, which take effect together
 /ready         whether this node is ready to serve requests
 /health        whether the process is running
 /metrics       metrics for Prometheus

@@ -10,6 +10,7 @@
 //! | `/health`, `/ready` | load balancers and supervisors | `operator` |
 //! | `/kv/{key}` | clients | `kv` |
 //! | `/batch` | clients | `batch` |
+//! | `/transaction` | clients | `transaction` |
 //! | `/cluster` | clients | `cluster` |
 //! | `/internal/…` | peers, and debugging with curl | `internal` |
 //! | `/debug/…`, `/admin/…` | operators | `operator` |
@@ -30,6 +31,7 @@ pub mod fuzzing;
 mod hosts;
 mod index;
 mod internal;
+mod items;
 mod json;
 mod key_path;
 mod kv;
@@ -52,6 +54,7 @@ mod stall;
 mod tests;
 mod throttle;
 mod trace;
+mod transaction;
 mod update;
 mod usual;
 mod value;

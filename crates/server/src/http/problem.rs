@@ -89,6 +89,13 @@ impl Problem {
         self.field("reason", "not_a_member").field("members", elsewhere.members)
     }
 
+    /// Names the item of a transaction that has caused the error. `index` counts from 0.
+    #[must_use]
+    pub(super) fn of_item(mut self, index: usize) -> Self {
+        self.detail = format!("item {index}: {}", self.detail).into();
+        self.field("item", index)
+    }
+
     #[must_use]
     pub(super) fn field(mut self, name: &'static str, value: impl Into<Value>) -> Self {
         self.fields.push((name, value.into()));

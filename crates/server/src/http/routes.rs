@@ -21,7 +21,7 @@ use super::{
     problem::Problem,
     revocation,
     service::{Service, status_of},
-    trace, watch,
+    trace, transaction, watch,
 };
 
 /// Information about a request that comes from its connection.
@@ -47,6 +47,7 @@ enum Route<'a> {
     Top,
     Kv { raw_key: &'a str },
     Batch,
+    Transaction,
     KeyList,
     Watch,
     Health,
@@ -72,7 +73,7 @@ enum Route<'a> {
 }
 
 /// Every path except `/kv/{key}` and `/ui/{file}`.
-static PATHS: [(&str, Route<'static>); 33] = [
+static PATHS: [(&str, Route<'static>); 34] = [
     ("/", Route::Index),
     ("/ui", Route::Ui),
     ("/cluster", Route::Cluster),
@@ -104,6 +105,7 @@ static PATHS: [(&str, Route<'static>); 33] = [
     ("/internal/join", Route::Join),
     ("/internal/node", Route::Node),
     ("/batch", Route::Batch),
+    ("/transaction", Route::Transaction),
     ("/keys", Route::KeyList),
     ("/watch", Route::Watch),
 ];
@@ -157,7 +159,7 @@ impl Service {
         }
         let raw_key = if let Route::Kv { raw_key } = route { Some(raw_key) } else { None };
         match route {
-            Route::Batch | Route::KeyList | Route::Watch | Route::Cluster => {
+            Route::Batch | Route::Transaction | Route::KeyList | Route::Watch | Route::Cluster => {
                 admit::admit_client(parts, &access)?;
             }
             _ => admit::admit(class, raw_key, parts, &access, has_tls)?,
@@ -193,6 +195,10 @@ impl Service {
             self.check_member()?;
             // The batch takes no request slot, because each of its items takes one.
             return batch::call(self, parts, upload).await;
+        }
+        if let Route::Transaction = route {
+            // Boxed to keep the futures of all other requests small.
+            return Box::pin(transaction::call(self, parts, upload, pace)).await;
         }
         let _share = match route.class() {
             Class::Client | Class::Peer | Class::Stream => Some(self.request_place()?),
@@ -252,7 +258,11 @@ impl Service {
             Route::Keys => internal::keys(self, upload).await,
             Route::Join => internal::join(self, query),
             Route::Node => internal::node(self, query),
-            Route::Kv { .. } | Route::Batch | Route::Stream | Route::Planned(_) => {
+            Route::Kv { .. }
+            | Route::Batch
+            | Route::Transaction
+            | Route::Stream
+            | Route::Planned(_) => {
                 unreachable!("handled earlier")
             }
         }
@@ -348,6 +358,7 @@ impl<'a> Route<'a> {
             }
             Self::Kv { .. }
             | Self::Batch
+            | Self::Transaction
             | Self::KeyList
             | Self::Cluster
             | Self::Watch
@@ -379,6 +390,7 @@ impl<'a> Route<'a> {
             Self::Kv { .. } => "GET, HEAD, PUT, DELETE, POST, PATCH",
             Self::Watch => "GET",
             Self::Batch
+            | Self::Transaction
             | Self::Put
             | Self::Get
             | Self::Keys

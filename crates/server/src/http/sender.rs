@@ -3,7 +3,7 @@
 use std::{net::SocketAddr, sync::Arc};
 
 use quorate_client::internal::TopClient;
-use quorate_node::{Command, Reply, WriteCommand};
+use quorate_node::{Command, Reply, TransactionCommand, WriteCommand};
 use quorate_record::Key;
 use quorate_runtime::Principal;
 use tokio::time::Instant;
@@ -11,14 +11,14 @@ use tokio::time::Instant;
 use super::service::Service;
 use crate::admin::traffic::{LAST_COMMAND, Request};
 
-const COMMANDS: [&str; 4] = ["HTTP GET", "HTTP PUT", "HTTP DELETE", "HTTP UPDATE"];
+const COMMANDS: [&str; 5] = ["HTTP GET", "HTTP PUT", "HTTP DELETE", "HTTP UPDATE", "HTTP TXN"];
 
 tokio::task_local! {
     /// The client of the connection that the task serves, which may be behind a proxy.
     pub(super) static ADDR: Option<SocketAddr>;
 }
 
-/// A running request for one key.
+/// A running request. A transaction counts for the first key that it writes, or else reads.
 pub(super) struct Observed {
     kind: usize,
     key: Key,
@@ -35,6 +35,9 @@ impl Observed {
             Command::Write(WriteCommand { key, value: Some(value), .. }) => (1, key, value.len()),
             Command::Write(delete) => (2, &delete.key, 0),
             Command::Update(update) => (3, &update.key, 0),
+            Command::Transaction(TransactionCommand { items, .. }) => {
+                (4, &items.iter().find(|it| it.is_write()).or(items.first())?.key, 0)
+            }
             _ => return None,
         };
         Some(Self {

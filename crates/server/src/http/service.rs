@@ -12,8 +12,8 @@ use hyper::{
     http::request::Parts,
 };
 use quorate_node::{Rejection, internal::ReadyFor};
-use quorate_runtime::{Budget, Principal, SMALL_VALUE_BYTES, Share};
-use tokio::time::{Instant, sleep_until};
+use quorate_runtime::{Budget, Held, Principal, SMALL_VALUE_BYTES, Share};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{
     Answer, HttpSettings, NodeApi, admit,
@@ -40,6 +40,8 @@ pub(super) struct Service {
     inspections: Budget,
     body_bytes: Budget,
     answer_bytes: Arc<Budget>,
+    /// Lets one response at a time wait for memory.
+    answer_queue: tokio::sync::Mutex<()>,
     log: Throttle,
     outage: Mutex<Outage>,
     started: Instant,
@@ -76,6 +78,7 @@ impl Service {
             inspections: Budget::new(MAX_INSPECTIONS),
             body_bytes: Budget::new(settings.limits.max_body_bytes_in_flight),
             answer_bytes: Arc::new(Budget::new(settings.limits.max_answer_bytes_in_flight)),
+            answer_queue: tokio::sync::Mutex::default(),
             log: Throttle::default(),
             outage: Mutex::default(),
             started: Instant::now(),
@@ -229,6 +232,21 @@ impl Service {
             answer.extensions_mut().insert(Arc::new(held));
         }
         Ok(answer)
+    }
+
+    /// Waits for memory for a response that must not fail. It takes what becomes free, so later requests cannot starve it, and
+    /// the shortage ends the responses that their clients do not read.
+    pub(super) async fn wait_for_room(&self, bytes: usize) -> Held {
+        const CHECK_EVERY: Duration = Duration::from_millis(5);
+        let _turn = self.answer_queue.lock().await;
+        let bytes = bytes.min(self.answer_bytes.limit());
+        let mut held = self.answer_bytes.hold(0).expect("an empty share always fits");
+        while held.amount() < bytes {
+            if !held.grow((bytes - held.amount()).min(FREE_ANSWER_BYTES)) {
+                sleep(CHECK_EVERY).await;
+            }
+        }
+        held
     }
 
     /// If this node is not a cluster member, adds the addresses of the members to a `503`.

@@ -41,17 +41,16 @@ pub(super) fn command(
         }
         (&Method::POST, Some(by)) => UpdateCommand::add(key, by),
         (_, Some(_)) => return Err(Problem::bad("add", "allowed only in POST /kv/{key}")),
-        (_, None) if expiry.is_none() && !removes_expiry => {
-            return Err(Problem::bad(
-                "ttl_ms",
-                "missing: set ttl_ms to a number or to none, or set expires_ms",
-            ));
-        }
+        (_, None) if expiry.is_none() && !removes_expiry => return Err(missing_expiry()),
         (_, None) => UpdateCommand::expire(key, None),
     };
     (command.expiry, command.options) = (expiry, options);
     command.condition = conditions::of_write(headers)?;
     Ok(command)
+}
+
+pub(super) fn missing_expiry() -> Problem {
+    Problem::bad("ttl_ms", "missing: set ttl_ms to a number or to none, or set expires_ms")
 }
 
 /// The method of the single request for this update.

@@ -9,6 +9,7 @@ pub(super) mod fake;
 mod heads;
 mod peers;
 mod tokens;
+mod transactions;
 mod usual;
 mod wire;
 

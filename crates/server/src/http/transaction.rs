@@ -1,0 +1,203 @@
+//! `POST /transaction`: the items of a batch, run in order and atomically.
+//!
+//! Once a transaction with writes has committed, nothing may fail: a client would retry it, and repeat its writes.
+
+use std::{mem, time::Duration};
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use hyper::{Method, StatusCode, http::request::Parts};
+use quorate_node::{
+    Command, Condition, ItemError, ItemResult, MAX_TRANSACTION_BYTES, MAX_TRANSACTION_ITEMS,
+    Rejection, Reply, RequestOptions, Scope, TransactionCommand, TransactionItem,
+};
+use quorate_quorum::Outcome;
+use quorate_runtime::{Principal, Stopped};
+
+use super::{
+    Answer,
+    batch::{self, RecordForm},
+    body::Upload,
+    connection::Pace,
+    failure::{self, with_outcome},
+    items::{self, Form, ItemForm},
+    json,
+    problem::Problem,
+    sender::Observed,
+    service::{FREE_ANSWER_BYTES, Service, no_room, status_of},
+    trace, update,
+};
+
+/// The maximum size of the request body. It has room for the largest writes in base64.
+const MAX_BODY_BYTES: usize = 12 << 20;
+const _: () = assert!(MAX_TRANSACTION_BYTES / 3 * 4 + (1 << 20) < MAX_BODY_BYTES);
+
+/// Executes a transaction, after waiting out any backoff on its connection.
+pub(super) async fn call(
+    service: &Service,
+    parts: &Parts,
+    upload: &mut Upload,
+    pace: &Pace,
+) -> Result<Answer, Problem> {
+    let params = items::options(parts, "transaction")?;
+    if params.siblings {
+        return Err(Problem::bad("siblings", "a transaction cannot read or write siblings"));
+    }
+    let timeout = params.options.timeout.unwrap_or(service.settings().timeout);
+    let (came, elapsed) = service.turn(timeout, pace).await;
+
+    let mut has_writes = true;
+    let result = async {
+        service.check_member().map_err(rejected)?;
+        let _slot = service.request_place().map_err(rejected)?;
+        // The body is freed after parsing, but its memory reservation is kept to cover the items.
+        let mut received = service.collect(upload, MAX_BODY_BYTES).await.map_err(rejected)?;
+        let form = json::parse(&mem::take(&mut received.bytes))?;
+        let command = command(service, form, params.options, elapsed)?;
+        has_writes = command.items.iter().any(TransactionItem::is_write);
+        let results = execute(service, &service.current_rights(parts)?, command).await?;
+        drop(received);
+        response(service, results, has_writes).await
+    }
+    .await;
+    let method = if has_writes { Method::POST } else { Method::GET };
+    let took = service.served(result.as_ref(), &method, came, pace);
+    trace::log(parts, status_of(result.as_ref()), took);
+    result
+}
+
+fn command(
+    service: &Service,
+    form: Form<MAX_TRANSACTION_ITEMS>,
+    options: RequestOptions,
+    elapsed: Duration,
+) -> Result<TransactionCommand, Problem> {
+    let parse = |(index, mut item): (usize, ItemForm)| {
+        if item.context.is_some() {
+            let detail = "a transaction cannot write siblings; use if_match instead of a context";
+            return Err(Problem::bad("context", detail).of_item(index));
+        }
+        item.parse(service).map_err(|problem| rejected(problem).of_item(index))
+    };
+    let items = form.items.into_iter().enumerate().map(parse).collect::<Result<_, _>>()?;
+    let mut command = TransactionCommand::new(items);
+    command.options = options;
+    command.options.elapsed = elapsed;
+    Ok(command)
+}
+
+async fn execute(
+    service: &Service,
+    principal: &Principal,
+    command: TransactionCommand,
+) -> Result<Vec<ItemResult>, Problem> {
+    let (items, command) = (command.items.clone(), Command::Transaction(command));
+    let observed = Observed::start(&command, principal);
+    let reply = service.node().execute(principal, command.into()).await;
+    if let (Some(observed), Ok(reply)) = (&observed, &reply) {
+        observed.end(reply, service);
+    }
+    Err(match reply {
+        Ok(Reply::Committed(results)) => return Ok(results),
+        Ok(Reply::ItemFailed { index, error }) => item_error(error, &items[index]).of_item(index),
+        Ok(Reply::WriteFailed { failure, .. }) => failure::write_error(&failure),
+        Ok(Reply::Rejected(why)) => rejection(service, principal, &why, items),
+        Ok(_) => failure::unexpected_reply(),
+        Err(Stopped) if items.iter().any(TransactionItem::is_write) => {
+            with_outcome(Problem::failed(Stopped.to_string()), Outcome::Indeterminate)
+        }
+        Err(Stopped) => rejected(Problem::unavailable(Stopped.to_string())),
+    })
+}
+
+/// The error response for a transaction that has not started. It names the item that would be rejected by itself, if there is one.
+fn rejection(
+    service: &Service,
+    principal: &Principal,
+    why: &Rejection,
+    items: Vec<TransactionItem>,
+) -> Problem {
+    let is_cause = |item: TransactionItem| match why {
+        Rejection::Forbidden => !principal.allows(Scope::Items(&[item])),
+        Rejection::Invalid { .. } | Rejection::ValueTooLarge { .. } => {
+            let alone = Command::Transaction(TransactionCommand::new(vec![item]));
+            service.node().check(&alone).is_err_and(|it| it == *why)
+        }
+        _ => false,
+    };
+    let index = items.into_iter().position(is_cause);
+    let problem = match why {
+        Rejection::ValueTooLarge { bytes, limit_bytes } if index.is_none() => too_large(
+            format!("the writes take {bytes} bytes, and the limit is {limit_bytes}"),
+            *limit_bytes,
+        ),
+        Rejection::ValueTooLarge { limit_bytes, .. } => too_large(why.to_string(), *limit_bytes),
+        _ => rejected(service.with_members(failure::rejection(why))),
+    };
+    index.into_iter().fold(problem, Problem::of_item)
+}
+
+/// The response that the single request for an item would get.
+fn item_error(error: ItemError, item: &TransactionItem) -> Problem {
+    let problem = match error {
+        ItemError::ConditionFailed { current } => {
+            failure::condition_failed(current, item.condition == Some(Condition::Absent))
+        }
+        ItemError::NotUpdated(error) => update::not_updated(error),
+        ItemError::TooLarge { limit_bytes } => too_large(error.to_string(), limit_bytes),
+        _ => Problem::new(StatusCode::CONFLICT, error.to_string())
+            .field("reason", (error == ItemError::Siblings).then_some("siblings")),
+    };
+    with_outcome(problem, Outcome::Rejected)
+}
+
+fn too_large(detail: String, limit_bytes: usize) -> Problem {
+    Problem::new(StatusCode::PAYLOAD_TOO_LARGE, detail).field("limit_bytes", limit_bytes)
+}
+
+/// Tells the client that nothing was written, if the status leaves that open.
+fn rejected(problem: Problem) -> Problem {
+    if problem.status().is_server_error() {
+        return with_outcome(problem, Outcome::Rejected);
+    }
+    problem
+}
+
+/// Reserves memory for the values, and only then encodes them.
+async fn response(
+    service: &Service,
+    results: Vec<ItemResult>,
+    has_writes: bool,
+) -> Result<Answer, Problem> {
+    let encoded = |result: &ItemResult| match result {
+        ItemResult::Found { value, .. } => value.len().div_ceil(3) * 4,
+        _ => 0,
+    };
+    let encoded_bytes: usize = results.iter().map(encoded).sum();
+    let counted_bytes = encoded_bytes.saturating_sub(FREE_ANSWER_BYTES);
+    let held = match service.answer_bytes().hold(counted_bytes) {
+        Some(held) => held,
+        None if has_writes => service.wait_for_room(counted_bytes).await,
+        None => return Err(rejected(no_room())),
+    };
+    Ok(batch::response(results.into_iter().map(shown).collect(), encoded_bytes, held))
+}
+
+fn shown(result: ItemResult) -> batch::ItemResult {
+    let mut record = RecordForm::default();
+    let status = match result {
+        ItemResult::Found { version, value, expires_ms, media_type } => {
+            (record.version, record.expires_ms) = (Some(version.to_string()), expires_ms);
+            record.value = Some(STANDARD.encode(value));
+            record.content_type = media_type.map(|it| it.as_str().to_owned());
+            StatusCode::OK
+        }
+        ItemResult::Written { version, expires_ms, value } => {
+            (record.version, record.expires_ms) = (Some(version.to_string()), expires_ms);
+            record.value = value.map(|value| STANDARD.encode(value));
+            if record.value.is_some() { StatusCode::OK } else { StatusCode::NO_CONTENT }
+        }
+        ItemResult::NotFound => StatusCode::NOT_FOUND,
+        _ => StatusCode::NO_CONTENT,
+    };
+    batch::ItemResult::Done { status: status.as_u16(), record }
+}
