@@ -6,19 +6,37 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use hyper::Method;
 use quorate_record::{CausalContext, MediaType, Sibling, Version};
-use serde_json::{Map, Value};
+use serde_json::{Value, json};
 
 use crate::{
     Client, ClientError, Content, Expires, PutOptions, answer::CallKind, client::check,
     content::Expiry, pool::HttpCall, siblings, target,
 };
 
-/// One operation in a [batch](Client::batch).
+/// One operation in a [batch](Client::batch) or a [transaction](Client::transaction).
 #[derive(Clone, Debug, PartialEq)]
-pub struct BatchItem {
-    key: Vec<u8>,
-    fields: Map<String, Value>,
-    is_write: bool,
+pub struct BatchItem(ItemParts);
+
+/// The contents of a [`BatchItem`].
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq)]
+pub struct ItemParts {
+    pub key: Vec<u8>,
+    pub operation: ItemOperation,
+    pub if_absent: bool,
+    pub if_match: Option<Version>,
+    pub context: Option<CausalContext>,
+}
+
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq)]
+pub enum ItemOperation {
+    Get,
+    Check,
+    Put(Content),
+    Delete,
+    Add(i64, Expires),
+    Expire(Expires),
 }
 
 /// The result of one [`BatchItem`].
@@ -55,75 +73,107 @@ impl BatchItem {
     /// Creates an operation that reads the value of `key`.
     #[must_use]
     pub fn get(key: &[u8]) -> Self {
-        Self::new("get", key)
+        Self::new(ItemOperation::Get, key)
+    }
+
+    /// Creates an item that only has a condition, which [`if_absent`](Self::if_absent) or [`if_match`](Self::if_match) must set. Only
+    /// a [transaction](Client::transaction) accepts it.
+    #[must_use]
+    pub fn check(key: &[u8]) -> Self {
+        Self::new(ItemOperation::Check, key)
     }
 
     /// Creates an operation that deletes `key`.
     #[must_use]
     pub fn delete(key: &[u8]) -> Self {
-        Self::new("delete", key)
+        Self::new(ItemOperation::Delete, key)
     }
 
     /// Creates an operation that writes `content` to `key`.
     pub fn put(key: &[u8], content: impl Into<Content>) -> Self {
-        let Content { value, expiry, media_type } = content.into();
-        let item = Self::new("put", key).with("value", STANDARD.encode(value)).with_expiry(expiry);
-        media_type.into_iter().fold(item, |item, text| item.with("content_type", text))
+        Self::new(ItemOperation::Put(content.into()), key)
     }
 
     /// Creates an operation that adds `by` to a counter, like [`Client::add`]. The new value is in
     /// [`BatchResult::counter`].
     #[must_use]
     pub fn add(key: &[u8], by: i64, expires: Expires) -> Self {
-        Self::new("add", key).with("by", by).with_expiry(expires.expiry())
+        Self::new(ItemOperation::Add(by, expires), key)
     }
 
     /// Creates an operation that changes when the value of `key` expires, like [`Client::expire`].
     #[must_use]
     pub fn expire(key: &[u8], expires: Expires) -> Self {
-        match expires.expiry() {
-            None => Self::new("expire", key).with("ttl_ms", "none"),
-            expiry => Self::new("expire", key).with_expiry(expiry),
-        }
+        Self::new(ItemOperation::Expire(expires), key)
     }
 
     /// Makes the write conditional: it takes effect only if the key has no value.
     #[must_use]
     pub fn if_absent(self) -> Self {
-        self.with("if_none_match", "*")
+        Self(ItemParts { if_absent: true, ..self.0 })
     }
 
     /// Makes the write conditional: it takes effect only if the key's current value has this
     /// version.
     #[must_use]
     pub fn if_match(self, version: &Version) -> Self {
-        self.with("if_match", version.to_string())
+        Self(ItemParts { if_match: Some(*version), ..self.0 })
     }
 
     /// Makes the write replace only the values that `context` has seen, as
     /// [`Client::put_with_context`] does.
     #[must_use]
     pub fn with_context(self, context: &CausalContext) -> Self {
-        self.with("context", context.to_string())
+        Self(ItemParts { context: Some(context.clone()), ..self.0 })
     }
 
-    fn new(op: &str, key: &[u8]) -> Self {
-        let item = Self { key: key.to_vec(), fields: Map::new(), is_write: op != "get" };
-        item.with("op", op).with("key_base64", STANDARD.encode(key))
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn parts(&self) -> &ItemParts {
+        &self.0
     }
 
-    fn with(mut self, name: &str, value: impl Into<Value>) -> Self {
-        self.fields.insert(name.to_owned(), value.into());
-        self
+    fn new(operation: ItemOperation, key: &[u8]) -> Self {
+        let key = key.to_vec();
+        Self(ItemParts { key, operation, if_absent: false, if_match: None, context: None })
     }
 
-    fn with_expiry(self, expiry: Option<Expiry>) -> Self {
-        let expiry = expiry.map(Expiry::parameter);
-        expiry.into_iter().fold(self, |item, (name, ms)| item.with(name, ms))
+    pub(crate) const fn is_write(&self) -> bool {
+        !matches!(self.0.operation, ItemOperation::Get | ItemOperation::Check)
     }
 
-    fn is_update(&self) -> bool {
-        matches!(self.fields["op"].as_str(), Some("add" | "expire"))
+    const fn is_update(&self) -> bool {
+        matches!(self.0.operation, ItemOperation::Add(..) | ItemOperation::Expire(_))
+    }
+
+    fn to_json(&self) -> Value {
+        let ItemParts { key, operation, if_absent, if_match, context } = &self.0;
+        let (mut item, expiry) = match operation {
+            ItemOperation::Get => (json!({"op": "get"}), None),
+            ItemOperation::Check => (json!({"op": "check"}), None),
+            ItemOperation::Put(Content { value, expiry, media_type }) => {
+                let mut item = json!({"op": "put"});
+                item["value"] = STANDARD.encode(value).into();
+                media_type.iter().for_each(|text| item["content_type"] = text.as_str().into());
+                (item, *expiry)
+            }
+            ItemOperation::Delete => (json!({"op": "delete"}), None),
+            ItemOperation::Add(by, expires) => (json!({"op": "add", "by": by}), expires.expiry()),
+            ItemOperation::Expire(Expires::Never) => {
+                (json!({"op": "expire", "ttl_ms": "none"}), None)
+            }
+            ItemOperation::Expire(expires) => (json!({"op": "expire"}), expires.expiry()),
+        };
+        item["key_base64"] = STANDARD.encode(key).into();
+        if let Some((name, ms)) = expiry.map(Expiry::parameter) {
+            item[name] = ms.into();
+        }
+        if *if_absent {
+            item["if_none_match"] = "*".into();
+        }
+        if_match.iter().for_each(|version| item["if_match"] = version.to_string().into());
+        context.iter().for_each(|context| item["context"] = context.to_string().into());
+        item
     }
 }
 
@@ -175,20 +225,26 @@ impl Client {
         items: Vec<BatchItem>,
         options: &PutOptions,
     ) -> Result<Vec<BatchResult>, ClientError> {
-        items.iter().try_for_each(|item| check(&item.key))?;
-        let is_write = items.iter().any(|item| item.is_write);
         let is_update = items.iter().any(BatchItem::is_update);
-        let count = items.len();
-        let items: Vec<Value> = items.into_iter().map(|item| item.fields.into()).collect();
-        let body =
-            serde_json::to_vec(&BTreeMap::from([("items", items)])).expect("all keys are text");
-        let call = HttpCall { is_update, ..self.client_call(Method::POST, target, body.into()) };
+        let call = HttpCall { is_update, ..self.client_call(Method::POST, target, body(&items)?) };
+        let is_write = items.iter().any(BatchItem::is_write);
         let kind = if is_write { CallKind::Write } else { CallKind::Read };
-        let answer = self.call(&call, kind, options.timeout).await?;
-        read(&answer.body).filter(|results| results.len() == count).ok_or_else(|| {
-            ClientError::BadAnswer { detail: "expected one result for each batch item".into() }
-        })
+        results(&self.call(&call, kind, options.timeout).await?.body, items.len())
     }
+}
+
+/// The request body of a batch or a transaction.
+pub(crate) fn body(items: &[BatchItem]) -> Result<Bytes, ClientError> {
+    items.iter().try_for_each(|item| check(&item.0.key))?;
+    let items: Vec<Value> = items.iter().map(BatchItem::to_json).collect();
+    Ok(serde_json::to_vec(&BTreeMap::from([("items", items)])).expect("all keys are text").into())
+}
+
+/// Parses the response to a batch or a transaction with `count` items.
+pub(crate) fn results(body: &[u8], count: usize) -> Result<Vec<BatchResult>, ClientError> {
+    read(body).filter(|results| results.len() == count).ok_or_else(|| ClientError::BadAnswer {
+        detail: "expected one result for each batch item".into(),
+    })
 }
 
 fn read(body: &[u8]) -> Option<Vec<BatchResult>> {
@@ -228,8 +284,6 @@ fn result(result: &Value) -> Option<BatchResult> {
 mod tests {
     use std::time::Duration;
 
-    use serde_json::json;
-
     use super::*;
 
     #[test]
@@ -248,7 +302,7 @@ mod tests {
                        "content_type": "text/plain", "if_none_match": "*"}),
             ),
         ] {
-            assert_eq!(Value::Object(item.fields), expected);
+            assert_eq!(item.to_json(), expected);
         }
     }
 

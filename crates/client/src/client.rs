@@ -21,7 +21,7 @@ use crate::{
     members::Members,
     node::Endpoint,
     pool::{HttpAnswer, HttpCall, Pool, SendState},
-    target, update, wait,
+    target, transaction, update, wait,
 };
 
 /// The timeout for finishing an upgrade. It must exceed the five seconds that the nodes have to
@@ -640,6 +640,7 @@ impl Client {
                 Ok(answer)
             }
             Ok(Ok(answer)) if update::found_no_value(call, &answer) => Ok(answer),
+            Ok(Ok(answer)) if transaction::may_name_item(call, &answer) => Ok(answer),
             Ok(Ok(answer)) => answer.into_success(kind, after),
             Ok(Err(broken)) => Err(CallFailure::broken(broken, kind, progress)),
             Err(_) => Err(CallFailure::timed_out(after, kind, progress)),

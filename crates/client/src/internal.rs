@@ -15,7 +15,12 @@ use serde_json::Value;
 
 pub use self::{cluster::*, layout::*, repair::*, status::*, top::*};
 use crate::{Client, ClientError};
-pub use crate::{answer::needs_upgrade, lock::LockQueues};
+pub use crate::{
+    answer::needs_upgrade,
+    batch::{ItemOperation, ItemParts},
+    lock::LockQueues,
+    transaction::{TransactionSource, transact},
+};
 
 /// The header of a rejection that lasts until an upgrade is finished. Its value is the feature level that the request needs.
 pub const REQUIRED_LEVEL_HEADER: &str = "quorate-required-level";

@@ -48,6 +48,7 @@ mod socket;
 mod target;
 #[cfg(feature = "tls")]
 mod tls;
+mod transaction;
 mod update;
 mod wait;
 mod watch;
@@ -67,6 +68,7 @@ pub use quorate_record::{CausalContext, Sibling};
 pub use siblings::Siblings;
 #[cfg(feature = "tls")]
 pub use tls::{ClientTls, ClientTlsError};
+pub use transaction::{ItemResult, Transaction, TransactionError, TransactionItem};
 pub use update::{Counter, Expires};
 pub use wait::Change;
 pub use watch::{

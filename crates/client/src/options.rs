@@ -12,7 +12,7 @@ pub struct ClientOptions {
     /// Whether to retry a write that may already have taken effect. Defaults to `false`, because
     /// the retry could overwrite another client's newer value. Enabling it is safe for keys that
     /// have a single writer or whose value never changes. It does not apply to
-    /// [`add`](crate::Client::add) and [`expire`](crate::Client::expire).
+    /// [`add`](crate::Client::add) and [`expire`](crate::Client::expire), nor to transactions.
     pub retry_indeterminate: bool,
     /// The maximum number of idle connections to keep per node. Defaults to 32.
     pub idle_connections: usize,

@@ -44,7 +44,7 @@ pub(crate) struct HttpCall {
     /// Path and query.
     pub(crate) target: String,
     pub(crate) body: Bytes,
-    /// Whether the request is an add or an expire, or a batch that contains one.
+    /// Whether the request is an add or an expire, a batch that contains one, or a transaction.
     pub(crate) is_update: bool,
     pub(crate) token: Option<Token>,
     /// The precondition header (`If-Match` or `If-None-Match`), if any.

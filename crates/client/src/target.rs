@@ -7,6 +7,8 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 
 use crate::{GetOptions, PutOptions, Quorums, content::Expiry};
 
+pub(crate) const TRANSACTION_PATH: &str = "/transaction";
+
 /// The maximum timeout that a node accepts.
 const MAX_TIMEOUT_MS: u128 = 60_000;
 
@@ -50,6 +52,13 @@ pub(crate) fn of_read(key: &[u8], options: &GetOptions, defaults: Quorums) -> St
 pub(crate) fn of_batch(options: &PutOptions, defaults: Quorums) -> String {
     let options = PutOptions { wait_for_owners: false, ..*options };
     of_write(b"x", &options, defaults, None).replacen("/kv/x", "/batch", 1)
+}
+
+/// The path and query of a transaction. It is always atomic, so the client's default quorums do not apply.
+pub(crate) fn of_transaction(options: &PutOptions) -> String {
+    // The node knows whether a transaction that has timed out can still commit, so its deadline comes first.
+    let options = PutOptions { timeout: options.timeout.map(|it| it - it / 10), ..*options };
+    of_write(b"x", &options, Quorums::default(), None).replacen("/kv/x", TRANSACTION_PATH, 1)
 }
 
 /// Appends a query parameter to `target`.

@@ -8,12 +8,12 @@ pub use bytes::Bytes;
 #[cfg(feature = "node")]
 pub use node::{
     Change, Conditional, Config, Counter, Found, FoundContent, KeyStream, Lock, LockError, Node,
-    NodeError, Siblings, StartError, WatchStream, Written,
+    NodeError, Siblings, StartError, Transaction, TransactionError, WatchStream, Written,
 };
 #[cfg(feature = "node")]
 pub use quorate_client::{
-    Consistency, Content, Expires, GetOptions, LeaseLost, ListedKey, LockOptions, Position,
-    PutOptions, Replicas, WatchError, WatchEvent,
+    Consistency, Content, Expires, GetOptions, ItemResult, LeaseLost, ListedKey, LockOptions,
+    Position, PutOptions, Replicas, TransactionItem, WatchError, WatchEvent,
 };
 #[cfg(feature = "node")]
 pub use quorate_node::UpdateError;

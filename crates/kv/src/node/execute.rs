@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_client::{Consistency, GetOptions, PutOptions, Replicas};
-use quorate_node::{Command, Rejection, Reply, RequestOptions, RequestRules, Scope};
+use quorate_node::{
+    Command, Rejection, Reply, RequestOptions, RequestRules, Scope, TransactionItem,
+};
 use quorate_quorum::Outcome;
 use quorate_record::Key;
 use quorate_runtime::Principal;
@@ -52,7 +54,10 @@ impl Node {
     }
 
     async fn attempt(&self, command: Command) -> Result<Reply, NodeError> {
-        let is_write = matches!(command.scope(), Scope::WriteKey(_));
+        let is_write = match command.scope() {
+            Scope::Items(items) => items.iter().any(TransactionItem::is_write),
+            scope => matches!(scope, Scope::WriteKey(_)),
+        };
         let pending = self.node.execute(&Principal::client(), command);
         match pending.ok_or_else(|| unavailable("the node is not running"))?.await {
             Ok(Reply::WriteFailed { failure, .. }) => {

@@ -95,19 +95,23 @@ impl Node {
             return Err(NodeError::BadRequest("an update cannot wait for all owners".to_owned()));
         }
         command.options = global(self.write_options(options));
-        command.expiry = match expires {
-            Expires::Never => None,
-            Expires::After(ttl) => {
-                Some(Expiry::AfterMs(u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)))
-            }
-            Expires::AtMs(unix_ms) => Some(Expiry::AtMs(unix_ms)),
-            other => return Err(NodeError::BadRequest(format!("{other:?} is not supported"))),
-        };
+        command.expiry = expiry(expires)?;
         match self.execute(Command::Update(command)).await? {
             Reply::NotUpdated(error) => Err(NodeError::NotUpdated(error)),
             reply => Ok(reply),
         }
     }
+}
+
+pub(super) fn expiry(expires: Expires) -> Result<Option<Expiry>, NodeError> {
+    Ok(match expires {
+        Expires::Never => None,
+        Expires::After(ttl) => {
+            Some(Expiry::AfterMs(u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)))
+        }
+        Expires::AtMs(unix_ms) => Some(Expiry::AtMs(unix_ms)),
+        other => return Err(NodeError::BadRequest(format!("{other:?} is not supported"))),
+    })
 }
 
 fn written(reply: &UpdateReply) -> Written {

@@ -12,6 +12,8 @@ mod requests;
 mod siblings;
 mod store;
 #[cfg(feature = "node")]
+mod transactions;
+#[cfg(feature = "node")]
 mod updates;
 #[cfg(feature = "node")]
 mod watch;
