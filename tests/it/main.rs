@@ -66,6 +66,7 @@ mod signals;
 mod status;
 mod suspension;
 mod tls;
+mod transactions;
 mod transfer;
 mod updates;
 mod upgrade;

@@ -11,6 +11,7 @@ mod key_syntax;
 mod membership;
 mod restore;
 mod serve;
+mod transaction;
 mod transfer;
 mod update;
 
@@ -21,7 +22,7 @@ use tracing_subscriber::filter::LevelFilter;
 
 pub(crate) use self::{
     bench::*, cluster::*, connection::*, data::*, health::*, membership::*, restore::*, serve::*,
-    transfer::*, update::*,
+    transaction::*, transfer::*, update::*,
 };
 
 /// Quorate, a leaderless replicated key-value store.
@@ -63,6 +64,12 @@ pub(crate) enum Command {
     Add(AddArgs),
     /// Change or remove the expiry time of a value. If the key has no value, exit with 1.
     Expire(ExpireArgs),
+    /// Read and write several keys atomically, as in: transaction add alice -10 add bob 10
+    ///
+    /// The items run in order. If one fails, nothing is written and the command exits with 1. A transaction with an unknown
+    /// outcome is not retried. Each get and add prints a line with its key, a tab and the value, or only the key if it is
+    /// absent.
+    Transaction(TransactionArgs),
     /// List the keys with a prefix, in byte order.
     ///
     /// Exits with 1 if too few nodes respond for a complete list.
@@ -74,7 +81,7 @@ pub(crate) enum Command {
     Watch(WatchArgs),
     /// Show the state of all nodes.
     Status(StatusArgs),
-    /// Show the hottest and largest keys, the slowest requests, and the busiest clients and tokens of the cluster.
+    /// Show the hottest, most contended and largest keys, the slowest requests, and the busiest clients and tokens of the cluster.
     ///
     /// On a terminal, the view is updated until you press Ctrl-C.
     Top(TopArgs),
@@ -169,6 +176,7 @@ pub(crate) mod tests {
         ("delete", "yes verbose NODE token if-match"),
         ("add", "verbose NODE token"),
         ("expire", "verbose NODE token"),
+        ("transaction", "NODE token"),
         ("list", "versions null NODE token"),
         ("watch", "versions null NODE token"),
         ("status", "json check OPERATOR"),

@@ -37,6 +37,7 @@ mod status;
 mod terminal;
 mod tls;
 mod top;
+mod transaction;
 mod transfer;
 mod update;
 mod upgrade;
@@ -97,6 +98,7 @@ fn run(cli: Cli, line: &[OsString]) -> Result<ExitCode> {
         },
         Command::Add(args) => update::add(&args),
         Command::Expire(args) => update::expire(&args),
+        Command::Transaction(args) => transaction::run(&args),
         Command::List(args) => keys::list(&args),
         Command::Watch(args) => watch::run(args),
         Command::Status(args) => status::run(&args),

@@ -62,7 +62,7 @@ pub(crate) struct ExpireArgs {
     pub(crate) client: ClientArgs,
 }
 
-fn expires(text: &str) -> Result<Expires, &'static str> {
+pub(super) fn expires(text: &str) -> Result<Expires, &'static str> {
     let expires = match text.strip_prefix('@') {
         Some(unix_ms) => unix_ms.parse().ok().map(Expires::AtMs),
         None if text == "none" => Some(Expires::Never),

@@ -1,0 +1,132 @@
+//! The options of `transaction`, and the syntax of its items.
+
+use std::{ffi::OsString, iter::Peekable, os::unix::ffi::OsStrExt, slice, time::Duration};
+
+use clap::Args;
+use quorate_client::{Content, Expires, TransactionItem};
+use quorate_record::Key;
+use quorate_server::config::parse_duration;
+
+use super::{ClientArgs, data::strong_etag, update::expires};
+use crate::{Usage, database::Database, escape};
+
+#[derive(Debug, Args)]
+pub(crate) struct TransactionArgs {
+    /// The items: `get KEY`, `put KEY VALUE`, `delete KEY`, `add KEY NUMBER`, `expire KEY WHEN` or `check KEY`.
+    ///
+    /// A put or an add can be followed by `ttl TIME`, and a put by `type MEDIA_TYPE`. Any item but a get can end with
+    /// `if-absent` or `if-match VERSION`, and a check must. If a key or a value begins with a dash, put `--` before the items.
+    #[arg(required = true, allow_negative_numbers = true, value_name = "ITEM")]
+    words: Vec<OsString>,
+    /// The request deadline, such as 10s. Default: 2s.
+    #[arg(long, env = "QUORATE_TRANSACTION_TIMEOUT", value_parser = parse_duration, value_name = "TIME")]
+    pub(crate) timeout: Option<Duration>,
+    /// Print a JSON line for each item, with its version.
+    #[arg(long, env = "QUORATE_TRANSACTION_JSON", value_parser = clap::builder::FalseyValueParser::new())]
+    pub(crate) json: bool,
+    /// Decode escapes such as \xff in keys and values, as this command prints them.
+    #[arg(long, env = "QUORATE_TRANSACTION_ESCAPED", value_parser = clap::builder::FalseyValueParser::new())]
+    escaped: bool,
+    /// Use this Redis database, from 0 to 15.
+    #[arg(long, env = "QUORATE_TRANSACTION_DB", value_name = "N")]
+    pub(crate) db: Option<Database>,
+    #[command(flatten)]
+    pub(crate) client: ClientArgs,
+}
+
+/// The words that have not been parsed yet.
+struct Words<'a> {
+    rest: Peekable<slice::Iter<'a, OsString>>,
+    args: &'a TransactionArgs,
+}
+
+impl TransactionArgs {
+    pub(crate) fn items(&self) -> Result<Vec<TransactionItem>, Usage> {
+        let (mut words, mut items) =
+            (Words { rest: self.words.iter().peekable(), args: self }, Vec::new());
+        while words.rest.peek().is_some() {
+            let item = words.item();
+            items.push(item.map_err(|reason| Usage(format!("item {}: {reason}", items.len())))?);
+        }
+        Ok(items)
+    }
+}
+
+impl<'a> Words<'a> {
+    fn item(&mut self) -> Result<TransactionItem, String> {
+        let operation = self.text("an operation")?;
+        let item = match operation {
+            "get" => return Ok(TransactionItem::get(&self.key()?)),
+            "check" => TransactionItem::check(&self.key()?),
+            "delete" => TransactionItem::delete(&self.key()?),
+            "put" => TransactionItem::put(&self.key()?, self.content()?),
+            "add" => {
+                let (key, number) = (self.key()?, self.text("NUMBER")?);
+                let by = number.parse().map_err(|_| "NUMBER must be a signed 64-bit integer")?;
+                TransactionItem::add(&key, by, self.ttl()?.map_or(Expires::Never, Expires::After))
+            }
+            "expire" => TransactionItem::expire(&self.key()?, expires(self.text("WHEN")?)?),
+            _ => {
+                return Err(format!(
+                    "expected get, put, delete, add, expire or check, not {operation:?}"
+                ));
+            }
+        };
+        if self.skip("if-absent") {
+            Ok(item.if_absent())
+        } else if self.skip("if-match") {
+            Ok(item.if_match(&strong_etag(self.text("VERSION")?)?))
+        } else if operation == "check" {
+            Err("a check needs if-absent or if-match VERSION".into())
+        } else {
+            Ok(item)
+        }
+    }
+
+    fn content(&mut self) -> Result<Content, String> {
+        let mut content = Content::new(self.bytes("VALUE")?);
+        loop {
+            if let Some(ttl) = self.ttl()? {
+                content = content.with_ttl(ttl);
+            } else if self.skip("type") {
+                content = content.with_type(self.text("MEDIA_TYPE")?);
+            } else {
+                return Ok(content);
+            }
+        }
+    }
+
+    fn ttl(&mut self) -> Result<Option<Duration>, String> {
+        if !self.skip("ttl") {
+            return Ok(None);
+        }
+        parse_duration(self.text("TIME")?).map(Some).map_err(|error| format!("ttl: {error}"))
+    }
+
+    fn key(&mut self) -> Result<Vec<u8>, String> {
+        let key = [self.args.db.unwrap_or_default().prefix(), self.bytes("KEY")?].concat();
+        Key::new(key.clone()).map_err(|error| format!("KEY: {error}"))?;
+        Ok(key)
+    }
+
+    fn bytes(&mut self, name: &str) -> Result<Vec<u8>, String> {
+        let word = self.next(name)?.as_bytes();
+        if !self.args.escaped {
+            return Ok(word.to_vec());
+        }
+        escape::decode(word)
+            .ok_or_else(|| format!(r"{name}: a backslash must start \xNN, \t, \n, \r or \\"))
+    }
+
+    fn text(&mut self, name: &str) -> Result<&'a str, String> {
+        self.next(name)?.to_str().ok_or_else(|| format!("{name} is not UTF-8"))
+    }
+
+    fn next(&mut self, name: &str) -> Result<&'a OsString, String> {
+        self.rest.next().ok_or_else(|| format!("{name} is missing"))
+    }
+
+    fn skip(&mut self, keyword: &str) -> bool {
+        self.rest.next_if(|word| *word == keyword).is_some()
+    }
+}

@@ -1,0 +1,180 @@
+//! Transactions through HTTP, the Rust client and the command line.
+
+use std::{sync::Arc, time::Duration};
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use quorate_client::{
+    Client, ClientOptions, Expires, PutOptions, TransactionError, TransactionItem,
+};
+use quorate_tests::{
+    Builder, Cluster, Node, PATIENCE, Reply, eventually, eventually_some, request_with, run,
+};
+use serde_json::{Value, json};
+
+/// Starts a cluster, and waits until its nodes have reached the newest level.
+fn start(builder: Builder) -> Cluster {
+    let cluster = builder.field("timeout_ms", 30_000).flag("--new-cluster").start();
+    for node in cluster.nodes() {
+        eventually("the level rises", PATIENCE, || {
+            let status = node.json("/admin/status");
+            status["level"] == status["newest_level"]
+        });
+    }
+    cluster
+}
+
+fn send(node: &Node, headers: &[&str], items: impl Into<Value>) -> Reply {
+    let body = json!({ "items": items.into() }).to_string();
+    request_with(node.addr(), "POST", "/transaction", headers, body.as_bytes()).unwrap()
+}
+
+fn put(key: &str, value: impl AsRef<[u8]>) -> Value {
+    json!({"op": "put", "key": key, "value": STANDARD.encode(value)})
+}
+
+fn add(key: &str, by: i64) -> Value {
+    json!({"op": "add", "key": key, "by": by})
+}
+
+fn get(key: &str) -> Value {
+    json!({"op": "get", "key": key})
+}
+
+#[test]
+fn items_run_in_order_and_a_failed_one_is_named_and_undoes_the_others() {
+    let cluster = start(Cluster::of(3));
+    let [n1, n2, n3] = cluster.nodes() else { unreachable!() };
+    let absent = json!({"op": "check", "key": "none", "if_none_match": "*"});
+    let items = [add("n", 5), add("n", 2), put("text", "a"), get("text"), get("none"), absent];
+    let results = send(n1, &[], items).expect_status(200).json()["results"].take();
+    let version = &results[0]["version"];
+    let expected = json!([
+        {"status": 200, "version": version, "value": "NQ=="},
+        {"status": 200, "version": version, "value": "Nw=="},
+        {"status": 204, "version": version},
+        {"status": 200, "version": version, "value": "YQ=="},
+        {"status": 404, "version": null},
+        {"status": 204, "version": null},
+    ]);
+    assert_eq!(results, expected);
+
+    request_with(n1.addr(), "PUT", "/kv/cart", &["Quorate-Context: none"], b"1").unwrap();
+    for (item, status, field, value) in [
+        (json!({"op": "delete", "key": "text", "if_none_match": "*"}), 412, "current", version),
+        (add("text", 1), 409, "reason", &json!("not_an_integer")),
+        (add("cart", 1), 409, "reason", &json!("siblings")),
+        (json!({"op": "expire", "key": "none", "ttl_ms": 1}), 404, "outcome", &json!("rejected")),
+    ] {
+        let problem = send(n2, &[], [add("n", 1), item]).expect_status(status).json();
+        assert_eq!((&problem["item"], &problem[field]), (&json!(1), value), "{problem}");
+    }
+    let read = n3.get("n");
+    assert_eq!((read.text(), &json!(read.header("quorate-version"))), ("7".into(), version));
+
+    // Clients see neither the journals nor the absent key that was locked.
+    let addr = n3.addr().to_string();
+    assert_eq!(run(&["list", "--node", &addr]).stdout, "cart\nn\ntext\n");
+    let export = run(&["export", "--node", &addr]);
+    assert_eq!((export.code, export.stdout.lines().count()), (Some(0), 3), "{export:?}");
+    let metrics = n2.request("GET", "/metrics", b"").text();
+    assert!(metrics.contains("quorate_transactions_item_failed_total 4\n"), "{metrics}");
+}
+
+#[test]
+fn a_token_must_allow_every_item() {
+    let tokens = json!([
+        {"token": "app", "key_prefix": "app/"},
+        {"token": "reader", "read_only": true},
+    ]);
+    let cluster =
+        start(Cluster::of(1).field("client_auth", "token").field("client_tokens", tokens));
+    let node = &cluster.nodes()[0];
+    let check = json!({"op": "check", "key": "other", "if_none_match": "*"});
+    let (app, reader) = (&["Authorization: Bearer app"], &["Authorization: Bearer reader"]);
+    send(node, &[], [get("app/n")]).expect_status(401);
+    for (token, items) in
+        [(app, [add("app/n", 1), check.clone()]), (reader, [check.clone(), add("app/n", 1)])]
+    {
+        assert_eq!(send(node, token, items).expect_status(403).json()["item"], 1);
+    }
+    assert_eq!(send(node, app, [add("app/n", 1)]).json()["results"][0]["value"], "MQ==");
+    send(node, reader, [get("app/n"), check]).expect_status(200);
+}
+
+#[test]
+fn transactions_work_up_to_their_limits_and_write_nothing_beyond_them() {
+    let cluster = start(Cluster::of(1).redis());
+    let node = &cluster.nodes()[0];
+    let adds = |count: usize| (0..count).map(|i| add(&i.to_string(), 1)).collect::<Vec<_>>();
+    assert_eq!(send(node, &[], adds(1_025)).expect_status(400).json()["parameter"], "items");
+    assert_eq!(send(node, &[], adds(1_024)).json()["results"][1_023]["value"], "MQ==");
+
+    let largest = vec![7; 8 << 20];
+    send(node, &[], [put("large", &largest), put("more", [7; 8 << 10])]).expect_status(413);
+    node.get("more").expect_status(404);
+    send(node, &[], [put("large", &largest)]).expect_status(200);
+    let problem = send(node, &[], [add("more", 1), get("large"), get("large")]).expect_status(413);
+    assert_eq!(problem.json()["item"], 2);
+    node.get("more").expect_status(404);
+    node.redis().expect("KEYS *[a-z]*", "*1 $large");
+}
+
+#[test]
+fn concurrent_transfers_keep_the_total_and_top_names_the_contended_key() {
+    let cluster = start(Cluster::of(3));
+    let options = ClientOptions { timeout: PATIENCE, ..ClientOptions::default() };
+    let client = |node: &Node| Arc::new(Client::fixed([node.addr()], options.clone()).unwrap());
+    let clients: Vec<_> = cluster.nodes().iter().map(client).collect();
+    let number = |value: Option<bytes::Bytes>| {
+        value.map_or(0, |it| str::from_utf8(&it).unwrap().parse::<i64>().unwrap())
+    };
+    let work = move |client: Arc<Client>| async move {
+        let add = |key: &[u8], by| TransactionItem::add(key, by, Expires::Never);
+        client.transaction([add(b"a", -3), add(b"b", 3)], &PutOptions::default()).await?;
+        let total = client.transact(Duration::MAX, |keys| async move {
+            let (a, b) = (number(keys.get("a").await?), number(keys.get("b").await?));
+            keys.put("a", (a + 1).to_string());
+            keys.put("b", (b - 1).to_string());
+            Ok::<_, TransactionError>(a + b)
+        });
+        total.await
+    };
+    let (runtime, mut rounds) = (tokio::runtime::Runtime::new().unwrap(), 0);
+    eventually_some("a key is contended", PATIENCE, || {
+        let tasks: Vec<_> = clients.iter().map(|it| runtime.spawn(work(Arc::clone(it)))).collect();
+        tasks.into_iter().for_each(|task| assert_eq!(runtime.block_on(task).unwrap(), Ok(0)));
+        rounds += 1;
+        let top = cluster.node("n1").json("/admin/top");
+        let key = &top["contended_keys"][0]["key"];
+        if key == "a" || key == "b" { Ok(()) } else { Err(top) }
+    });
+    assert_eq!(cluster.node("n2").get("b").text(), (rounds * 3 * 2).to_string());
+}
+
+#[test]
+fn the_command_prints_what_it_reads_and_names_the_item_that_fails() {
+    let cluster = start(Cluster::of(1));
+    let addr = cluster.nodes()[0].addr().to_string();
+    let transaction = |line: &str| {
+        let words = ["transaction", "--timeout", "30s", "--node", &addr];
+        run(&words.into_iter().chain(line.split(' ')).collect::<Vec<_>>())
+    };
+    let done = transaction(r"--escaped add n -5 put get a\tb ttl 600s if-absent get get get none");
+    assert_eq!(done.stdout, "n\t-5\nget\ta\\tb\nnone\n", "{done:?}");
+    let read: Value = serde_json::from_str(&transaction("--json get get").stdout).unwrap();
+    assert!(read["expires_ms"].is_u64(), "{read}");
+    let delete = format!("add n 1 delete get if-match {}", read["version"].as_str().unwrap());
+    assert_eq!(transaction(&delete).stdout, "n\t-4\n");
+    for (line, code, message) in [
+        (&*delete, 1, "nothing has changed: item 1 (get): the key has no value"),
+        ("add n 1 expire none 5s", 1, "item 1 (none): no value under this key"),
+        ("add n 1 check n", 2, "item 1: a check needs"),
+        ("add n 1 put n", 2, "item 1: VALUE is missing"),
+        ("set n 1", 2, "item 0: expected get"),
+    ] {
+        let failed = transaction(line);
+        assert!(failed.code == Some(code) && failed.stderr.contains(message), "{failed:?}");
+    }
+    assert_eq!(transaction("--db 1 get n").stdout, "n\n");
+    assert_eq!(transaction("get n").stdout, "n\t-4\n");
+}
