@@ -11,6 +11,8 @@ from quorate_kv import (
     AsyncWatch,
     Client,
     Counter,
+    Item,
+    ItemResult,
     ListedKey,
     Siblings,
     Value,
@@ -147,6 +149,10 @@ class Blocking:
     def expire(self, key: str, when: float | datetime | None, **options: Any) -> Written | None:  # noqa: ANN401
         """Change an expiry."""
         return self._loop.run_until_complete(self._client.expire(key, when, **options))
+
+    def transaction(self, items: list[Item], **options: float) -> list[ItemResult]:
+        """Run a transaction."""
+        return self._loop.run_until_complete(self._client.transaction(items, **options))
 
     def lock(self, key: str, **options: float) -> BlockingLock:
         """Create a lock."""

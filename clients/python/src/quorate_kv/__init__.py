@@ -26,15 +26,18 @@ from quorate_kv._errors import (
     TooManySiblingsError,
     UnavailableError,
 )
+from quorate_kv._items import Item, ItemResult
 from quorate_kv._keys import ListedKey
 from quorate_kv._lock import AsyncLock, Lock
 from quorate_kv._request import Consistency, Replicas
 from quorate_kv._siblings import Siblings
+from quorate_kv._transaction import AsyncTransaction, Transaction
 from quorate_kv._watch import AsyncWatch, Watch
 
 __all__ = [
     "AsyncClient",
     "AsyncLock",
+    "AsyncTransaction",
     "AsyncWatch",
     "BadAnswerError",
     "Client",
@@ -43,6 +46,8 @@ __all__ = [
     "Counter",
     "GoneError",
     "IndeterminateError",
+    "Item",
+    "ItemResult",
     "LackingError",
     "ListedKey",
     "Lock",
@@ -52,6 +57,7 @@ __all__ = [
     "Replicas",
     "Siblings",
     "TooManySiblingsError",
+    "Transaction",
     "UnavailableError",
     "Value",
     "Watch",

@@ -155,9 +155,10 @@ class Answer:
         detail = str(problem.get("detail") or problem.get("title") or self._text())
         kind = self.status // 100
         if kind == _CLIENT_ERROR:
-            error: QuorateError = RefusedError(f"{self.status}: {detail}", status=self.status)
+            item = _count(problem, "item")
+            error: QuorateError = RefusedError(f"{self.status}: {detail}", status=self.status, item=item)
             if self.status == HTTPStatus.PRECONDITION_FAILED and "current" in problem:
-                error = ConditionError(detail, current=problem["current"])
+                error = ConditionError(detail, current=problem["current"], item=item)
             elif self.status == HTTPStatus.CONFLICT and "Quorate-Context" in call.headers:
                 error = TooManySiblingsError(detail)
             return Failure(error, may_repeat=False, is_nodes=False)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import re
 from dataclasses import dataclass
-from numbers import Real
+from numbers import Integral, Real
 from typing import SupportsBytes
 
 _ADDRESS = re.compile(
@@ -42,6 +42,13 @@ def to_bytes(name: str, value: object) -> bytes:
     if isinstance(value, bytes | bytearray | memoryview | SupportsBytes):
         return bytes(value)
     raise TypeError(f"{name} must be str or bytes, not {type(value).__name__}")
+
+
+def to_int(name: str, value: object) -> int:
+    """Convert an integer of any type. A `bool` does not count as one."""
+    if isinstance(value, bool) or not isinstance(value, Integral):
+        raise TypeError(f"{name} must be int, not {type(value).__name__}")
+    return int(value)
 
 
 def header_value(name: str, value: str) -> str:

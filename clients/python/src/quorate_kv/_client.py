@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import time
-from typing import TYPE_CHECKING
+from functools import partial
+from typing import TYPE_CHECKING, TypeVar
 
 from quorate_kv._answer import Answer, Value, Written
 from quorate_kv._arguments import check_seconds, to_bytes
@@ -11,6 +12,7 @@ from quorate_kv._attempts import TRANSPORT_ERRORS, Attempts, Nodes
 from quorate_kv._counter import Counter, add_call, expire_call, read_counter, read_expired
 from quorate_kv._discovery import Discovery
 from quorate_kv._errors import ConditionError, TooManySiblingsError, UnavailableError
+from quorate_kv._items import Item, ItemResult, read_results, transaction_call
 from quorate_kv._keys import ListedKey, Pages
 from quorate_kv._lease import Lease
 from quorate_kv._lock import Lock
@@ -20,6 +22,7 @@ from quorate_kv._process import PerProcess
 from quorate_kv._queue import LockQueues
 from quorate_kv._request import Call, Consistency, Options, Replicas, headers_of_write, target
 from quorate_kv._siblings import Merge, Siblings, read_siblings
+from quorate_kv._transaction import Run, Transaction
 from quorate_kv._update import Conflicts, Update
 from quorate_kv._wait import Wait
 from quorate_kv._watch import Watch
@@ -27,11 +30,13 @@ from quorate_kv._watcher import Watcher
 
 if TYPE_CHECKING:
     import ssl
-    from collections.abc import Callable, Iterator, Sequence
+    from collections.abc import Callable, Iterable, Iterator, Sequence
     from datetime import datetime
     from types import TracebackType
 
     from typing_extensions import Self
+
+_T = TypeVar("_T")
 
 
 class Client:
@@ -289,6 +294,46 @@ class Client:
         call raises `ConditionError` unless the value has that version.
         """
         return read_expired(self._call(expire_call(key, when, if_match, timeout, self._timeout)))
+
+    def transaction(self, items: Iterable[Item], *, timeout: float | None = None) -> list[ItemResult]:
+        """Run up to 1,024 items in order and atomically, and return their results. A key may appear more than once.
+
+        If an item fails, nothing is written, and the `item` of the `ConditionError` or `RefusedError` is its index.
+        After `IndeterminateError`, either all of the writes take effect or none, and the call is never retried.
+        """
+        return read_results(self._call(transaction_call(list(items), timeout, self._timeout)))
+
+    def transact(self, function: Callable[[Transaction], _T], *, timeout: float = 10.0) -> _T:
+        """Run a function that reads and writes keys through its argument, commit its writes, and return its result.
+
+        If a key that it has read has changed, `function` runs again, so it should have no other effects. If there is no
+        time left for that, the call raises `ConditionError`. A commit with an unknown outcome raises
+        `IndeterminateError`.
+
+        A run can read values that never existed together. Its result or exception reaches the caller only if its reads
+        were consistent. An exception discards its writes.
+        """
+        conflicts = Conflicts(timeout, self._timeout)
+
+        def confirm(items: list[Item]) -> bool:
+            try:
+                if items:
+                    self.transaction(items)
+            except ConditionError as error:
+                time.sleep(conflicts.pause(error))
+                return False
+            return True
+
+        while True:
+            run = Run()
+            try:
+                result = function(Transaction(run, partial(self.get, consistency="atomic")))
+            except Exception:
+                if confirm(run.items(has_failed=True)):
+                    raise
+            else:
+                if confirm(run.items()):
+                    return result
 
     def lock(self, key: str | bytes, *, ttl: float = 30.0, timeout: float = 30.0) -> Lock:
         """Return a lock that its `with` block acquires, and that renews itself until the block exits.

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from datetime import datetime
 from http import HTTPStatus
-from numbers import Integral
 from typing import TYPE_CHECKING
 
+from quorate_kv._arguments import to_int
 from quorate_kv._errors import BadAnswerError
 from quorate_kv._request import Call, Options, headers_of_write, target
 
@@ -35,10 +35,8 @@ class Counter(int):
 
 def add_call(key: str | bytes, by: object, ttl: float | None, timeout: float | None, client_timeout: float) -> Call:
     """Return the call that adds `by` to a counter."""
-    if isinstance(by, bool) or not isinstance(by, Integral):
-        raise TypeError(f"by must be int, not {type(by).__name__}")
     path = target(key, Options(timeout=timeout, ttl=ttl))
-    return Call("POST", _with_parameter(path, b"add=%d" % int(by)), timeout or client_timeout)
+    return Call("POST", _with_parameter(path, b"add=%d" % to_int("by", by)), timeout or client_timeout)
 
 
 def expire_call(

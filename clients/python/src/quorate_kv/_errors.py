@@ -39,19 +39,21 @@ class LackingError(QuorateError):
 class ConditionError(QuorateError):
     """A conditional write was not applied, because its condition failed. `current` is the key's current version."""
 
-    def __init__(self, detail: str, *, current: str | None = None) -> None:
-        """Record the key's current version, or `None` if it has no value."""
+    def __init__(self, detail: str, *, current: str | None = None, item: int | None = None) -> None:
+        """Record the key's current version, or `None` if it has no value, and the index of a transaction's item."""
         super().__init__(detail)
         self.current = current
+        self.item = item
 
 
 class RefusedError(QuorateError):
     """The cluster rejected the request, and retrying will not help. `status` is the HTTP status code."""
 
-    def __init__(self, detail: str, *, status: int = 400) -> None:
-        """Record the HTTP status, such as 401 for a missing token or 413 for a value that is too large."""
+    def __init__(self, detail: str, *, status: int = 400, item: int | None = None) -> None:
+        """Record the HTTP status, such as 401 for a missing token, and the index of a transaction's item."""
         super().__init__(detail)
         self.status = status
+        self.item = item
 
 
 class TooManySiblingsError(QuorateError):

@@ -43,11 +43,13 @@ class Call:
     """Whether to retry a write after an unknown outcome."""
     is_cleanup: bool = False
     """Whether the call releases a lock, which must work even if the client was closed first."""
+    only_reads: bool = False
+    """Whether the call is a transaction without writes."""
 
     @property
     def is_write(self) -> bool:
         """Whether the call modifies data."""
-        return self.method != "GET"
+        return self.method != "GET" and not self.only_reads
 
 
 @dataclass(frozen=True)
@@ -100,14 +102,20 @@ class Options:
         return urlencode({name: value for name, value in given.items() if value is not None})
 
 
+def key_bytes(key: str | bytes) -> bytes:
+    """Encode a key, and check its length."""
+    raw = to_bytes("key", key)
+    if not 1 <= len(raw) <= MAX_KEY_BYTES:
+        raise ValueError(f"a key has 1 to {MAX_KEY_BYTES} bytes, not {len(raw)}")
+    return raw
+
+
 def target(key: str | bytes, options: Options) -> bytes:
     """Return the path and query string of a request for a key.
 
     Proxies normalize `.` and `..` path segments. If a key contains such a segment, its slashes are percent-encoded too.
     """
-    raw = to_bytes("key", key)
-    if not 1 <= len(raw) <= MAX_KEY_BYTES:
-        raise ValueError(f"a key has 1 to {MAX_KEY_BYTES} bytes, not {len(raw)}")
+    raw = key_bytes(key)
     has_dot_segment = any(segment in (b".", b"..") for segment in raw.split(b"/"))
     path = "/kv/" + quote(raw, safe="" if has_dot_segment else "/")
     query = options.query()

@@ -44,7 +44,7 @@ class Update:
 
 
 class Conflicts:
-    """The deadline and backoff of one update or merge that conflicts with other clients' writes."""
+    """The deadline and backoff of one update, merge or transaction that conflicts with other clients' writes."""
 
     def __init__(self, timeout: float, client_timeout: float) -> None:
         """Start the update's timeout. A `timeout` of 0 means a single attempt, using the client's timeout."""

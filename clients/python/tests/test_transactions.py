@@ -1,0 +1,84 @@
+"""Transactions, as lists of items and as functions."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING
+from uuid import uuid4
+
+import pytest
+
+from quorate_kv import AsyncClient, AsyncTransaction, Client, ConditionError, Item, RefusedError, Transaction
+
+if TYPE_CHECKING:
+    from blocking import MakeClient
+    from cluster import Cluster
+
+LONG_S = 30
+
+
+def test_items_run_in_order_and_a_failed_one_undoes_the_others(cluster: Cluster, make_client: MakeClient) -> None:
+    count, text, absent = (uuid4().hex for _ in range(3))
+    with make_client(cluster.addrs, timeout=LONG_S) as store:
+        put = Item.put(text, "a", ttl=600, content_type="text/plain", if_absent=True)
+        items = [Item.add(count, 2), Item.add(count), put, Item.get(text), Item.get(absent)]
+        results = store.transaction(items, timeout=LONG_S)
+        assert [it.value for it in results] == [b"2", b"3", None, b"a", None]
+        assert (results[3].content_type, results[3].expires_ms) == ("text/plain", results[2].expires_ms)
+
+        with pytest.raises(ConditionError) as failed:
+            store.transaction([Item.add(count), Item.check(text, if_absent=True)], timeout=LONG_S)
+        assert (failed.value.item, failed.value.current) == (1, results[2].version)
+        for item, status in [(Item.add(text), 409), (Item.expire(absent, None), 404)]:
+            with pytest.raises(RefusedError) as refused:
+                store.transaction([Item.add(count), item], timeout=LONG_S)
+            assert (refused.value.item, refused.value.status) == (1, status)
+        assert store.get(count) == b"3"
+
+
+@pytest.mark.parametrize("ending", ["write", "return", "raise"])
+def test_a_function_that_has_read_half_of_a_transfer_runs_again(cluster: Cluster, ending: str) -> None:
+    one, other, copy = (uuid4().hex for _ in range(3))
+    totals: list[int] = []
+    with Client(cluster.addrs, timeout=LONG_S) as store:
+
+        def audit(keys: Transaction) -> int:
+            first = int(keys.get(one) or 0)
+            if not totals:
+                store.transaction([Item.add(one, -5), Item.add(other, 5)], timeout=LONG_S)
+            totals.append(first + int(keys.get(other) or 0))
+            if ending != "return":
+                keys.put(copy, str(totals[-1]))
+                assert keys.get(copy) == str(totals[-1]).encode()
+            if ending == "raise":
+                raise LookupError(totals[-1])
+            return totals[-1]
+
+        if ending == "raise":
+            with pytest.raises(LookupError, match="0"):
+                store.transact(audit, timeout=2 * LONG_S)
+        else:
+            assert store.transact(audit, timeout=2 * LONG_S) == 0
+        assert (totals, store.get(copy)) == ([5, 0], b"0" if ending == "write" else None)
+
+
+def test_only_one_of_several_tasks_takes_a_name(cluster: Cluster) -> None:
+    name = uuid4().hex
+
+    async def register(store: AsyncClient, user: str) -> bool:
+        async def take(keys: AsyncTransaction) -> bool:
+            if await keys.get(name) is not None:
+                return False
+            keys.put(name, user)
+            keys.put(f"{name}/{user}", name)
+            return True
+
+        return await store.transact(take, timeout=2 * LONG_S)
+
+    async def race() -> None:
+        async with AsyncClient(cluster.addrs, timeout=LONG_S) as store:
+            has_won = await asyncio.gather(*(register(store, user) for user in "abc"))
+            assert sum(has_won) == 1
+            assert [await store.get(f"{name}/{user}") is not None for user in "abc"] == has_won
+
+    asyncio.run(race())
