@@ -61,6 +61,10 @@ demo-cart:
 demo-redis:
     scripts/demo-redis
 
+# Demo: transfers keep the total of all accounts while nodes are killed
+demo-bank:
+    scripts/demo-bank
+
 # Demo: local requests continue in a region that is cut off
 demo-regions:
     scripts/demo-regions

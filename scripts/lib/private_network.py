@@ -33,6 +33,7 @@ class Host:
         self.address = f"{SUBNET}.{number}"
         self._enter = ("nsenter", "--target", str(pid), "--net")
         self._processes: list[subprocess.Popen[bytes]] = []
+        self._last_start: tuple[Path, tuple[str, ...]] | None = None
         configure(
             f"link add name {self.name} type veth peer name eth0 netns {pid}", f"link set {self.name} master br0 up"
         )
@@ -47,6 +48,13 @@ class Host:
         with home.with_suffix(".log").open("a") as log:
             process = subprocess.Popen([*self._enter, *command], cwd=home, env=environment, stdout=log, stderr=log)
         self._processes.append(process)
+        self._last_start = directory, command
+
+    def restart(self) -> None:
+        """Kill all processes, and start the latest one again."""
+        assert self._last_start
+        self.reset()
+        self.start(self._last_start[0], *self._last_start[1])
 
     def send_signal(self, number: int) -> None:
         """Send a signal to all processes."""
