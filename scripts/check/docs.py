@@ -30,7 +30,13 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGES_WITH_EXAMPLES = ("README.md", "docs/getting-started.md", "docs/counters-and-locks.md", "docs/siblings.md")
+PAGES_WITH_EXAMPLES = (
+    "README.md",
+    "docs/getting-started.md",
+    "docs/counters-and-locks.md",
+    "docs/siblings.md",
+    "docs/transactions.md",
+)
 DOCUMENTED_PORTS = range(9001, 9005)
 TIMEOUT_SECONDS = 120
 

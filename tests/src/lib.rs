@@ -49,6 +49,11 @@ pub use wait::{PATIENCE, eventually, eventually_some, now, signal};
 #[doc = include_str!("../../docs/counters-and-locks.md")]
 pub struct CountersPage;
 
+/// Compiles the example in the page on transactions.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/transactions.md")]
+pub struct TransactionsPage;
+
 /// Runs the examples in the README as doctests.
 #[cfg(doctest)]
 #[doc = include_str!("../../README.md")]
