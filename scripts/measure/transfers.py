@@ -106,9 +106,7 @@ class Run:
             client.connection.close()
         for task in ended:
             task.result()
-        with self._connect(self._bank.store.hosts[0]) as connection:
-            for group in self._groups:
-                self._audit(group, await self._bank.balances(connection.post, group))
+        await wait_until(self._audit_all, self._bank.store.hosts[:1])
 
     async def _run_phases(self) -> None:
         await asyncio.sleep(SETTLE_SECONDS)
@@ -165,6 +163,12 @@ class Run:
         with self._connect(host) as connection:
             for group in self._groups:
                 await self._bank.open_accounts(connection.post, group)
+        return True
+
+    async def _audit_all(self, host: Host) -> bool:
+        with self._connect(host) as connection:
+            for group in self._groups:
+                self._audit(group, await self._bank.balances(connection.post, group))
         return True
 
     def _connect(self, host: Host) -> closing[HttpConnection]:
