@@ -79,7 +79,8 @@ class Load:
 @contextmanager
 def running(load: Load) -> Iterator[None]:
     """Run the load in the background, once the proxy serves."""
-    eventually("the proxy serves", lambda: load.client.redis("PING") == "+PONG")
+    eventually("the proxy serves Redis", lambda: load.client.redis("PING") == "+PONG")
+    eventually("the proxy serves HTTP", lambda: load.client.put() == HTTPStatus.NO_CONTENT)
     with ThreadPoolExecutor() as threads:
         result = threads.submit(load.run)
         try:

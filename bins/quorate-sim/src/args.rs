@@ -115,8 +115,8 @@ pub(crate) enum Command {
     Scaling,
     /// Check that stored data levels off under steady traffic of keys that expire or are deleted.
     Steady {
-        /// A half-open range of seeds, such as 0..8.
-        #[arg(long, value_parser = parse_seeds, default_value = "0..8")]
+        /// A half-open range of seeds, such as 0..16.
+        #[arg(long, value_parser = parse_seeds, default_value = "0..16")]
         seeds: Range<u64>,
     },
 }

@@ -3,7 +3,10 @@
 
 use std::time::Duration;
 
-use quorate_node::{Command, Condition, Expiry, Reply, WriteCommand};
+use quorate_node::{
+    Command, Condition, Expiry, ItemAction, Reply, TransactionCommand, TransactionItem,
+    WriteCommand,
+};
 use quorate_record::Key;
 
 use crate::{FileOptions, Loss, Random, World, WorldOptions, name};
@@ -73,8 +76,8 @@ const QUANTITIES: [Quantity; 6] = [
     },
 ];
 
-/// Runs steady traffic, and returns the world with its violations and coverage. Eight consecutive seeds have all combinations of
-/// expiry or deletes, three or five nodes, and a node that is down, and then suspended, or not.
+/// Runs steady traffic, and returns the world with its violations and coverage. Sixteen consecutive seeds have all combinations of
+/// expiry or deletes, three or five nodes, a node that is down, and then suspended, or not, and single writes or transactions.
 #[must_use]
 pub fn run_steady_traffic(seed: u64) -> World {
     let (has_expiry, nodes, has_node_down) =
@@ -102,7 +105,9 @@ pub fn run_steady_traffic(seed: u64) -> World {
         let mut write = WriteCommand::new(key(number), Some(VALUE.into()));
         write.expiry = has_expiry.then_some(Expiry::AfterMs(LIFETIME_S * 1_000));
         write.condition = random.chance(0.5).then_some(Condition::Absent);
-        world.submit(random.index(running), Command::Write(write));
+        let is_transaction = seed & 8 != 0 && write.condition.is_some();
+        let command = if is_transaction { counted(write) } else { Command::Write(write) };
+        world.submit(random.index(running), command);
         if let Some(old) = number.checked_sub(LIFETIME_S * KEYS_PER_S).filter(|_| !has_expiry) {
             world.submit(random.index(running), Command::Write(WriteCommand::new(key(old), None)));
         }
@@ -119,7 +124,9 @@ pub fn run_steady_traffic(seed: u64) -> World {
         }
     }
     let mut results = world.take_results().into_iter();
-    if let Some(failed) = results.find(|it| !matches!(it.reply, Ok(Reply::Written(_)))) {
+    if let Some(failed) =
+        results.find(|it| !matches!(it.reply, Ok(Reply::Written(_) | Reply::Committed(_))))
+    {
         world.breaks(format!("[bounded] a write fails: {failed:?}"));
     }
     for (node, samples) in samples.iter().enumerate() {
@@ -129,6 +136,15 @@ pub fn run_steady_traffic(seed: u64) -> World {
         }
     }
     world
+}
+
+/// A transaction that does a write, and counts it in another key.
+fn counted(write: WriteCommand) -> Command {
+    let mut put =
+        TransactionItem::new(write.key, ItemAction::Put { value: VALUE.into(), media_type: None });
+    (put.condition, put.expiry) = (write.condition, write.expiry);
+    let add = TransactionItem::new(Key::new("count").expect("a short key"), ItemAction::Add(1));
+    Command::Transaction(TransactionCommand::new(vec![put, add]))
 }
 
 impl Quantity {
@@ -146,8 +162,10 @@ impl Quantity {
 }
 
 fn oldest_record_ms(world: &World, node: usize) -> u64 {
-    let records = world.records(node).into_iter().map(|(_, record)| record.version);
-    let oldest_ms = records.map(|version| version.timestamp.wall_ms()).min();
+    // An empty journal stays, and a node has a limited number of them.
+    let records =
+        world.records(node).into_iter().filter(|(_, it)| !it.is_journal() || it.is_unfinished());
+    let oldest_ms = records.map(|(_, record)| record.version.timestamp.wall_ms()).min();
     oldest_ms.map_or(0, |it| world.true_ms().saturating_sub(it))
 }
 

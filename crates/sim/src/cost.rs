@@ -4,8 +4,8 @@ use std::{fmt::Write as _, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use quorate_node::{
-    Command, Condition, Consistency, NodeOptions, ReadCommand, RedisCall, Reply, RequestOptions,
-    UpdateCommand, WriteCommand,
+    Command, Condition, Consistency, ItemAction, NodeOptions, ReadCommand, RedisCall, Reply,
+    RequestOptions, TransactionCommand, TransactionItem, UpdateCommand, WriteCommand,
 };
 use quorate_record::{Key, MAX_VALUE_BYTES};
 
@@ -52,6 +52,9 @@ const KINDS: &[Kind] = &[
     ("script, first", &[get], script),
     ("script, repeated", &[script, script], script),
     ("script, read-only", &[put], |key| operation(key, &["EVAL_RO", "call", "1", KEY, "GET", KEY])),
+    ("transaction, 2 gets", &[put_both], |key| transaction(key, &ItemAction::Get)),
+    ("transaction, 2 puts", &[get], put_both),
+    ("the same, repeated", &[put_both, put_both], put_both),
 ];
 
 /// Kinds of requests for a contended key, each with the number that one node receives at once.
@@ -205,6 +208,18 @@ fn put(key: Key) -> Command {
 
 fn put_large(key: Key) -> Command {
     write(key, |it| it.value = Some(vec![b'x'; 100_000].into()))
+}
+
+fn put_both(key: Key) -> Command {
+    transaction(key, &ItemAction::Put { value: value(), media_type: None })
+}
+
+/// Does the same to a key and to a second one.
+fn transaction(key: Key, action: &ItemAction) -> Command {
+    let keys = [key, Key::new("other").expect("a short key")];
+    Command::Transaction(TransactionCommand::new(
+        keys.map(|it| TransactionItem::new(it, action.clone())).into(),
+    ))
 }
 
 fn create(key: Key) -> Command {

@@ -10,6 +10,7 @@ mod failures;
 mod pubsub;
 mod quorums;
 mod sites;
+mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -46,10 +47,10 @@ pub(super) struct Availability {
     pubsub: pubsub::Clients,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Request {
     node: usize,
-    /// `None` for a list, which needs a quorum for every key.
+    /// `None` for a list or a transaction, which needs a quorum for every key.
     key: Option<Key>,
     epoch: u64,
     quorum: Quorum,
@@ -62,6 +63,8 @@ struct Request {
     is_atomic: bool,
     /// Whether it is an update or a conditional write.
     is_update: bool,
+    /// Whether it is a transaction, or is atomic and has a key that transactions use.
+    meets_locks: bool,
     has_context: bool,
     has_short_timeout: bool,
     is_below_level_5: bool,
@@ -143,7 +146,7 @@ impl World {
         let Some(node) = self.node(number).filter(|_| self.availability.is_checked) else { return };
         let key = match (command, command.scope()) {
             (_, Scope::ReadKey(key) | Scope::WriteKey(key)) => Some(key),
-            (Command::List(_), _) => None,
+            (Command::List(_) | Command::Transaction(_), _) => None,
             (Command::PubSub { subscriber, command, .. }, _) => {
                 let epoch = node.epoch();
                 return self.note_pubsub(number, epoch, id, *subscriber, command);
@@ -153,13 +156,16 @@ impl World {
         let Some(options) = command.options() else { return };
         let (is_update, has_context) = match command {
             Command::Write(write) => (write.condition.is_some(), write.context.is_some()),
-            command => (matches!(command, Command::Update(_)), false),
+            command => (matches!(command, Command::Update(_) | Command::Transaction(_)), false),
         };
         // An invalid request has no quorum.
         let Ok(quorum) = node.rules().quorum(options, is_update) else { return };
         let mut nodes = (0..self.machines.len()).filter_map(|it| self.node(it));
         let earlier = self.availability.open.values().filter(|it| it.key.as_ref() == key);
         let at_node = self.availability.open.values().filter(|it| it.node == number);
+        let is_atomic = is_update || options.consistency == Some(Consistency::Atomic);
+        let has_transactions =
+            |key| self.availability.keys.get(key).is_some_and(|it| it.has_transactions);
         let request = Request {
             node: number,
             key: key.cloned(),
@@ -169,8 +175,9 @@ impl World {
             round_start_us: earlier.map(|it| it.start_us).fold(self.now_us, u64::min),
             queue_start_us: at_node.map(|it| it.start_us).fold(self.now_us, u64::min),
             is_write: matches!(command.scope(), Scope::WriteKey(_)),
-            is_atomic: is_update || options.consistency == Some(Consistency::Atomic),
+            is_atomic,
             is_update,
+            meets_locks: key.map_or(is_update, |key| is_atomic && has_transactions(key)),
             has_context,
             has_short_timeout: options.timeout.is_some_and(|it| it < self.config.requests.timeout),
             is_below_level_5: nodes.any(|it| it.level() < Level::STORED_RESULTS),
@@ -182,6 +189,9 @@ impl World {
         if let Some(key) = key {
             self.availability.key_mut(key).note_command(command);
         }
+        if let Command::Transaction(transaction) = command {
+            self.availability.note_transaction(transaction);
+        }
         self.availability.open.insert(id, request);
     }
 
@@ -189,7 +199,9 @@ impl World {
     pub(super) fn check_available(&mut self, id: u64, reply: Option<&Reply>) {
         self.check_pubsub(id, reply);
         let Some(request) = self.availability.open.remove(&id) else { return };
-        if let Some((reply, reached)) = reply.zip(self.healthy_quorum(&request, &|_| false)) {
+        let reached =
+            self.healthy_quorum(&request, &|_| false).filter(|_| self.reaches_journals(&request));
+        if let Some((reply, reached)) = reply.zip(reached) {
             match self.skip(&request, reached, reply) {
                 Some(skip) => self.coverage.count(skip.name()),
                 None => self.check_reply(id, &request, reached, reply),
@@ -226,13 +238,16 @@ impl World {
 
     fn check_reply(&mut self, id: u64, request: &Request, reached: Reached, reply: &Reply) {
         self.coverage.count(CHECKED);
-        if request.key.is_none() {
+        if request.key.is_none() && request.meets_locks {
+            self.coverage.count("available: transactions among them");
+        } else if request.key.is_none() {
             self.coverage.count("available: lists among them");
         } else if reached == Reached::WithFallbacks {
             self.coverage.count("available: writes among them that need a fallback");
         }
         let Some(failure) = self.failure(request, reached, reply) else { return };
-        self.excuse_or_break(failure.exception(), || {
+        let exception = failure.exception().or_else(|| self.exception_behind_locks(request, reply));
+        self.excuse_or_break(exception, || {
             let (node, reply) = (name(request.node), describe_reply(reply));
             format!("#{id} fails at {node} with a healthy quorum: {reply}; {failure:?}")
         });

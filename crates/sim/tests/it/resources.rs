@@ -10,7 +10,7 @@ fn requests_cost_what_the_table_records() {
 
 #[test]
 fn steady_traffic_levels_off() {
-    for seed in 0..8 {
+    for seed in 0..16 {
         assert_eq!(run_steady_traffic(seed).broken(), [""; 0], "seed {seed}");
     }
 }

@@ -46,6 +46,7 @@ pub(super) struct KeyActivity {
     /// An owner has received a version below its write floor.
     pub(super) below_floor_us: Option<u64>,
     pub(super) needs_unix_time: bool,
+    pub(super) has_transactions: bool,
     /// The times during which its scripts were running, by their start.
     scripts_us: Vec<Range<u64>>,
     /// The owners that have served writes or promises, with the epoch and the time of the first.

@@ -122,7 +122,7 @@ impl World {
         };
         let due = self.availability.pubsub.subscriptions.iter().filter(|(_, it)| is_due(it));
         due.filter(|(id, _)| {
-            !self.deliveries.get(id).is_some_and(|it| it.iter().rev().any(ends_wait))
+            !self.subscribers.deliveries.get(id).is_some_and(|it| it.iter().rev().any(ends_wait))
         })
         .map(|(_, it)| it.node)
         .collect()

@@ -7,7 +7,7 @@ use super::{Availability, Request};
 use crate::Site;
 
 /// The sites that make a healthy node act like a faulty one, or treat a peer as one.
-pub(super) const WATCHED: [Site; 7] = [
+pub(super) const WATCHED: [Site; 9] = [
     Site::RefuseClient,
     Site::QueueClient,
     Site::RefusePeer,
@@ -15,6 +15,8 @@ pub(super) const WATCHED: [Site; 7] = [
     Site::CallTimesOut,
     Site::NoPatience,
     Site::ForgetRounds,
+    Site::StepIsLate,
+    Site::HolderSuspected,
 ];
 
 /// What an input is about.
@@ -96,6 +98,16 @@ impl Availability {
                 let may_be_queued = activity.injected_overload_us >= Some(request.queue_start_us);
                 let is_here = request.node == node && (may_be_queued || is_subject != Some(false));
                 request.has_injected_fault |= match site {
+                    // It may wait for the steps of any node.
+                    Site::RefusePeer
+                    | Site::LooksDown
+                    | Site::CallTimesOut
+                    | Site::StepIsLate
+                    | Site::HolderSuspected
+                        if request.meets_locks =>
+                    {
+                        true
+                    }
                     // A write with a context begins with pings, which have no key.
                     Site::RefusePeer => has_new_epoch || is_subject.unwrap_or(request.has_context),
                     Site::LooksDown => is_here,
