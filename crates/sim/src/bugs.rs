@@ -281,23 +281,21 @@ fn setting(bug: Bug) -> Setting {
         | Bug::JournalDeleted
         | Bug::TakeLeavesJournalOpen
         | Bug::PassTrustsLock
-        | Bug::PassAcceptsAnyLock
         | Bug::PassIgnoresLock
         | Bug::LateCommitRejected
         | Bug::VersionIgnoresReads
         | Bug::UnlockBelowVersion
         | Bug::CommitNotRepeated
         | Bug::YieldAfterPass
-        | Bug::YieldNotAwaited
         | Bug::LocksNotSwept
         | Bug::JournalsNotSwept => Setting::Profile("transactions"),
         Bug::ConditionIgnoresLock => {
             Setting::Script(transactions::condition_meets_a_committed_write)
         }
         Bug::JournalNotClosed => Setting::Script(transactions::commit_arrives_after_a_release),
-        Bug::ExpiredLeftByCommit => {
-            Setting::Script(transactions::expired_value_is_read_by_a_slow_clock)
-        }
+        Bug::ExpiredLeftByCommit => Setting::Script(transactions::clocks_go_back_after_an_expiry),
+        Bug::PassAcceptsAnyLock => Setting::Script(transactions::erased_lock_is_replaced),
+        Bug::YieldNotAwaited => Setting::Script(transactions::yield_is_late),
         Bug::TakeDropsWrites => Setting::Script(transactions::holder_restarts_between_unlocks),
         Bug::LockPurged => Setting::Script(transactions::horizon_passes_a_lock),
         Bug::JournalReusedEarly => {

@@ -6,10 +6,11 @@ use quorate_node::{
     Command, Condition, Expiry, ItemAction, ItemResult, PeerRequest, ReadCommand, Reply,
     TransactionCommand, TransactionItem, WriteCommand,
 };
+use quorate_planted::{Armed, arm};
 use quorate_record::{Key, Record, internal::JournalId};
 
 use super::{Scripted, without_grace};
-use crate::{Loss, World, cost::atomic, name};
+use crate::{Loss, Site, World, cost::atomic, name};
 
 /// A process ends between two unlocks, and the next one commits to the same journal.
 pub(crate) fn holder_restarts_between_unlocks(cluster: &mut Scripted) {
@@ -18,7 +19,7 @@ pub(crate) fn holder_restarts_between_unlocks(cluster: &mut Scripted) {
     cluster.world.end(0, Loss::Process);
     cluster.world.holds_back = None;
     cluster.world.start_all([0]);
-    cluster.wait_ms(300);
+    wait_ms(cluster, 300);
     cluster.execute(0, transaction([put(&keys.other)]));
     check_whole(cluster, &keys);
 }
@@ -26,12 +27,14 @@ pub(crate) fn holder_restarts_between_unlocks(cluster: &mut Scripted) {
 /// An unlock fails, and its node then commits another transaction and ends.
 pub(crate) fn unlock_fails_before_the_next_commit(cluster: &mut Scripted) {
     let keys = begin(cluster);
-    commit_without_late_unlock(cluster, &keys);
-    cluster.part(&[0], &keys.bystanders);
-    cluster.wait_ms(300);
+    begin_commit(cluster, &keys);
+    let armed = fail_next_steps(2);
+    wait_ms(cluster, 60);
+    drop(armed);
     cluster.execute(0, transaction([put(&keys.other)]));
     cluster.world.end(0, Loss::Process);
     check_whole(cluster, &keys);
+    cluster.world.start_all([0]);
 }
 
 /// A conditional write meets a key that is locked and absent, although its value has been committed.
@@ -62,7 +65,7 @@ pub(crate) fn commit_arrives_after_a_release(cluster: &mut Scripted) {
     cluster.execute(0, transaction([put(&keys.other)]));
     hold(cluster, |from, _, request| from == 0 && is_for(request, b"\xff"));
     let request = cluster.world.submit(0, transaction([put(&keys.early), put(&keys.late)]));
-    cluster.wait_ms(50);
+    wait_ms(cluster, 50);
     cluster.execute(keys.bystanders[0], atomic(Command::Read(ReadCommand::new(keys.late.clone()))));
     cluster.world.holds_back = None;
     cluster.reply_to(request);
@@ -78,11 +81,11 @@ pub(crate) fn values_come_and_go_between_reads(cluster: &mut Scripted) {
     cluster.execute(1, write(&keys.late));
     hold(cluster, |from, _, request| from == 0 && is_for(request, b"late"));
     let request = cluster.world.submit(0, transaction([get(&keys.early), get(&keys.late)]));
-    cluster.wait_ms(50);
+    wait_ms(cluster, 50);
     cluster.execute(1, write(&keys.early));
     delete_and_purge(cluster, &keys.late);
     hold(cluster, |from, _, request| from == 0 && is_for(request, b"early"));
-    cluster.wait_ms(200);
+    wait_ms(cluster, 200);
     cluster.execute(1, write(&keys.late));
     delete_and_purge(cluster, &keys.early);
     cluster.world.holds_back = None;
@@ -91,22 +94,74 @@ pub(crate) fn values_come_and_go_between_reads(cluster: &mut Scripted) {
     }
 }
 
-/// A transaction finds a locked value expired, and does not write its key. A node whose clock is behind reads it next.
-pub(crate) fn expired_value_is_read_by_a_slow_clock(cluster: &mut Scripted) {
+/// A value expires while it is locked, and its transaction does not write the key. Then the clocks are set back.
+pub(crate) fn clocks_go_back_after_an_expiry(cluster: &mut Scripted) {
     let keys = begin(cluster);
-    cluster.world.set_clock_ahead(1, -150_000);
-    cluster.wait_ms(3_000);
     let mut expiring = put(&keys.early);
     expiring.expiry = Some(Expiry::AtMs(cluster.world.true_ms() + 200));
     cluster.execute(0, transaction([expiring]));
-    cluster.wait_ms(220);
+    hold(cluster, |_, _, request| matches!(request, PeerRequest::Get { .. }));
     let mut replace = put(&keys.early);
     replace.condition = Some(Condition::Present);
-    let reply = cluster.execute(0, transaction([replace]));
+    let request = cluster.world.submit(0, transaction([replace]));
+    wait_ms(cluster, 220);
+    cluster.world.holds_back = None;
+    let reply = cluster.reply_to(request);
     assert!(matches!(reply, Some(Reply::ItemFailed { .. })), "{reply:?}");
+    (0..5).for_each(|node| cluster.world.step_clock(node, -4_000_000));
+    wait_ms(cluster, 3_000);
     if found(cluster.execute(1, transaction([get(&keys.early)]))) == [true] {
         cluster.world.breaks("[serializable] an expired value returns".to_owned());
     }
+}
+
+/// An ordinary write erases a lock, and another attempt locks the key before the first one reads it.
+pub(crate) fn erased_lock_is_replaced(cluster: &mut Scripted) {
+    let keys = begin(cluster);
+    for node in [0, 2] {
+        cluster.execute(node, transaction([put(&keys.other)]));
+    }
+    hold(cluster, |from, _, request| match from {
+        0 => matches!(request, PeerRequest::Get { .. }),
+        _ => from == 2 && is_for(request, b"\xff"),
+    });
+    let first = cluster.world.submit(0, transaction([add(&keys.late)]));
+    wait_ms(cluster, 25);
+    cluster.execute(1, Command::Write(WriteCommand::new(keys.late.clone(), Some("0".into()))));
+    let second = cluster.world.submit(2, transaction([add(&keys.late)]));
+    wait_ms(cluster, 25);
+    hold(cluster, |from, _, request| from == 2 && is_for(request, b"\xff"));
+    wait_ms(cluster, 50);
+    check_both_adds(cluster, [first, second]);
+}
+
+/// Yielding a lock fails, and takes effect while its attempt commits.
+pub(crate) fn yield_is_late(cluster: &mut Scripted) {
+    let keys = begin(cluster);
+    cluster.execute(0, transaction([put(&keys.other)]));
+    // The delay of a late step depends on the number of earlier ones.
+    for _ in 0..cluster.scenario.seed % 10 {
+        cluster.execute(0, transaction([get(&keys.other)]));
+    }
+    // The older transaction waits for its journal.
+    hold(cluster, |from, _, request| is_for(request, if from == 0 { b"early" } else { b"\xff" }));
+    let older = cluster.world.submit(2, transaction([add(&keys.late)]));
+    wait_ms(cluster, 5);
+    let younger = cluster.world.submit(0, transaction([add(&keys.late), put(&keys.early)]));
+    wait_ms(cluster, 20);
+
+    // The older one's request for the lock comes first.
+    let armed = fail_next_steps(2);
+    hold(cluster, |from, _, request| from == 0 && is_for(request, b"early"));
+    cluster.wait_until("the lock is yielded", |world| {
+        world.node(0).is_some_and(|it| it.transaction_counters().yields > 0)
+    });
+    drop(armed);
+    hold(cluster, |from, _, request| from == 0 && is_for(request, b"late"));
+    wait_ms(cluster, 60);
+    hold(cluster, |from, _, request| from == 0 && is_for(request, b"\xff"));
+    wait_ms(cluster, 300);
+    check_both_adds(cluster, [older, younger]);
 }
 
 /// Keys that the first node does not own.
@@ -141,16 +196,30 @@ fn begin(cluster: &mut Scripted) -> Keys {
     Keys { bystanders, late, late_neighbor, early, other }
 }
 
-/// Runs a transaction that writes both keys, until only the late one is locked.
-fn commit_without_late_unlock(cluster: &mut Scripted, keys: &Keys) {
+/// Runs a transaction that writes both keys until its commit, and holds back all that its node then sends for the late key.
+fn begin_commit(cluster: &mut Scripted, keys: &Keys) {
+    cluster.execute(0, transaction([put(&keys.other)]));
+    hold(cluster, |from, _, request| from == 0 && is_for(request, b"\xff"));
     cluster.world.submit(0, transaction([put(&keys.early), put(&keys.late)]));
-    cluster.wait_until("the commit has begun", |world| {
-        world.records(0).iter().any(|(_, it)| it.is_journal() && it.is_unfinished())
-    });
+    wait_ms(cluster, 30);
     hold(cluster, |from, _, request| from == 0 && is_for(request, b"late"));
+}
+
+/// Runs that transaction until only the late key is locked.
+fn commit_without_late_unlock(cluster: &mut Scripted, keys: &Keys) {
+    begin_commit(cluster, keys);
     cluster.wait_until("the early key is unlocked", |world| {
         records(world, &keys.early).all(|it| it.is_some_and(|it| !it.is_absent()))
     });
+}
+
+/// Makes the next `count` steps of attempts time out, and take effect late.
+fn fail_next_steps(count: usize) -> Armed {
+    let fires = |seed: &u64| {
+        let _armed = arm([Site::StepIsLate], *seed);
+        (0..count).all(|_| quorate_planted::fires(Site::StepIsLate))
+    };
+    arm([Site::StepIsLate], (0..).find(fires).expect("some seed does"))
 }
 
 /// Checks that a transaction has written both keys or neither.
@@ -162,10 +231,30 @@ fn check_whole(cluster: &mut Scripted, keys: &Keys) {
     }
 }
 
+/// Checks that two transactions that have each added 1 to a key see different sums.
+fn check_both_adds(cluster: &mut Scripted, requests: [u64; 2]) {
+    cluster.world.holds_back = None;
+    let [one, other] = requests.map(|request| match cluster.reply_to(request) {
+        Some(Reply::Committed(results)) => match &results[0] {
+            ItemResult::Written { value, .. } => value.clone(),
+            other => panic!("an add returns {other:?}"),
+        },
+        other => panic!("an add fails: {other:?}"),
+    });
+    if one == other {
+        cluster.world.breaks("[serializable] an add is lost".to_owned());
+    }
+}
+
 fn delete_and_purge(cluster: &mut Scripted, key: &Key) {
     cluster.execute(1, atomic(Command::Write(WriteCommand::new(key.clone(), None))));
     cluster
         .wait_until("the tombstone is purged", |world| records(world, key).all(|it| it.is_none()));
+}
+
+/// Lets time pass, and keeps the replies that arrive.
+fn wait_ms(cluster: &mut Scripted, ms: u64) {
+    cluster.world.run_for(Duration::from_millis(ms));
 }
 
 fn records(world: &World, key: &Key) -> impl Iterator<Item = Option<Record>> {
@@ -197,6 +286,10 @@ fn transaction(items: impl Into<Vec<TransactionItem>>) -> Command {
 
 fn put(key: &Key) -> TransactionItem {
     TransactionItem::new(key.clone(), ItemAction::Put { value: "1".into(), media_type: None })
+}
+
+fn add(key: &Key) -> TransactionItem {
+    TransactionItem::new(key.clone(), ItemAction::Add(1))
 }
 
 fn get(key: &Key) -> TransactionItem {
