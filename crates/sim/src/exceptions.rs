@@ -23,7 +23,8 @@ pub(crate) enum Skip {
     ShortTimeout,
     /// An injection site has made one of its replicas look faulty.
     InjectedFault,
-    /// It was cancelled, needs an upgrade, would leave too many siblings, or has reached a node that is leaving the cluster.
+    /// It was cancelled, needs an upgrade or more space, would leave too many siblings, or has reached a node that is leaving the
+    /// cluster. Or it needs fallbacks, and has asked to be rejected until its node has seen a quorum of owners.
     NotExecuted,
 }
 
@@ -49,6 +50,8 @@ pub(crate) enum Exception {
     BelowLevel5,
     /// A node fails during an operation, while an atomic write overwrites a key that has had no recent update (P13).
     FailureBesideWrite,
+    /// A coordinator fails with an operation whose node has versions too far ahead for it, and so could give it no lower bound (P13).
+    FailureBehindClock,
     /// An atomic write overwrites the record of a round, because an owner has forgotten that round (P13).
     ForgottenRound,
     /// An atomic write is retried during a failure or a layout change, and overwritten before it learns its version (P13).
@@ -104,6 +107,7 @@ impl Exception {
         match self {
             Self::BelowLevel5 => "exception: atomic request below level 5",
             Self::FailureBesideWrite => "exception: coordinator fails beside an atomic write",
+            Self::FailureBehindClock => "exception: coordinator fails with a clock that is behind",
             Self::ForgottenRound => "exception: write overwrites a forgotten round",
             Self::OverwrittenWrite => "exception: retried write is overwritten",
             Self::OrdinaryWrite => "exception: race with an ordinary write",
@@ -263,6 +267,10 @@ impl FailedRequest {
                 *cause == VersionErased
                     && races.is_beside_write
                     && (faults.has_faulty_node || faults.has_layout_change),
+            ),
+            (
+                E::FailureBehindClock,
+                *cause == ResultErased && clocks.are_versions_ahead && faults.has_failing_node,
             ),
             (E::ForgottenRound, is_erased && races.is_beside_forgotten_round),
             (E::OrdinaryWrite, is_erased && races.is_beside_ordinary_write),

@@ -67,6 +67,7 @@ struct Request {
     meets_locks: bool,
     has_context: bool,
     has_short_timeout: bool,
+    needs_ready_cluster: bool,
     is_below_level_5: bool,
     /// The peers whose response to a ping has reached its node since it began.
     pinged: Vec<usize>,
@@ -179,6 +180,7 @@ impl World {
             is_update,
             meets_locks: key.map_or(is_update, |key| is_atomic && has_transactions(key)),
             has_context,
+            needs_ready_cluster: options.needs_ready_cluster,
             has_short_timeout: options.timeout.is_some_and(|it| it < self.config.requests.timeout),
             is_below_level_5: nodes.any(|it| it.level() < Level::STORED_RESULTS),
             pinged: Vec::new(),
@@ -215,10 +217,17 @@ impl World {
     fn skip(&self, request: &Request, reached: Reached, reply: &Reply) -> Option<Skip> {
         let is_executed = match reply {
             Reply::Rejected(
-                Rejection::NeedsUpgrade(_) | Rejection::TooManySiblings(_) | Rejection::Cancelled,
+                Rejection::NeedsUpgrade(_)
+                | Rejection::NoSpace(_)
+                | Rejection::TooManySiblings(_)
+                | Rejection::Cancelled,
             ) => false,
             Reply::Rejected(Rejection::NotAMember) => {
                 !self.has_left_since(request.node, request.epoch)
+            }
+            // It has asked for owners, and has only fallbacks.
+            Reply::Rejected(Rejection::NotReady { .. }) => {
+                !(request.needs_ready_cluster && reached == Reached::WithFallbacks)
             }
             _ => true,
         };

@@ -94,8 +94,7 @@ impl NodeActivity {
     pub(super) fn observe(&mut self, node: &Node, now_us: u64) {
         self.input_us = now_us;
         self.full_queue.observe(REQUEST_QUEUES.iter().map(|it| node.times_full(*it)).sum(), now_us);
-        let options = node.options();
-        if node.open_requests() >= options.max_in_flight.min(options.max_requests) {
+        if node.open_requests() >= node.admitted().min(node.options().max_requests) {
             self.full_queue.last_us = Some(now_us);
         }
         self.full_peer_queue.observe(node.counters().peer_overloads, now_us);

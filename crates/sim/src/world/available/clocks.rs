@@ -49,8 +49,12 @@ impl World {
 
     pub(super) fn clocks_during(&self, request: &Request) -> Clocks {
         let since_us = request.start_us.saturating_sub(NOTICED_WITHIN_US);
-        let versions = self.nodes_of(request).into_iter();
-        let versions = versions.filter_map(|it| self.range(it, |it| it.version_ms, since_us));
+        // A fallback can have a hint for the key.
+        let may_use_fallbacks = request.is_write && request.quorum.sloppy();
+        let nodes =
+            if may_use_fallbacks { (0..self.nodes()).collect() } else { self.nodes_of(request) };
+        let versions =
+            nodes.into_iter().filter_map(|it| self.range(it, |it| it.version_ms, since_us));
         let highest_ms = versions.map(|(_, most)| most).max().unwrap_or(i64::MIN);
         let rejects = |node| self.rejects_version(node, highest_ms, since_us);
         let mut peers = (0..self.nodes()).filter(|it| *it != request.node);
