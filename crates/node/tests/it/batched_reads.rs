@@ -113,13 +113,11 @@ fn a_large_value_is_read_alone_and_sent_at_most_once() {
 #[test]
 fn a_batch_hedges_with_one_message_when_its_peer_does_not_respond() {
     let (mut world, keys) = cluster(3);
-    world.get_all(id(1), &keys);
-    let (nearest, _) = take_requests(&mut world);
-    let other = if nearest == [id(2)] { id(3) } else { id(2) };
-    world.cut(nearest[0]);
+    world.cut(id(2));
     let replies = world.get_all(id(1), &keys);
-    assert_eq!(take_requests(&mut world), (vec![nearest[0], other], 0));
-    assert!(replies.iter().all(|reply| read(reply.clone()).from == [id(1), other]));
+    // Both peers are equally near, so each gets a part of the batch first.
+    assert_eq!(take_requests(&mut world), (vec![id(2), id(3), id(3)], 0));
+    assert!(replies.iter().all(|reply| read(reply.clone()).from == [id(1), id(3)]));
     assert_eq!((values(replies), world.node(id(1)).open_requests()), (filled_values(40), 0));
 }
 

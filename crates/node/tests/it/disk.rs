@@ -88,7 +88,12 @@ impl Disk {
                 StoreResult::Read(PeerResponse::ReadBatch(batch))
             }
             StoreOp::ListPromises { .. } => StoreResult::Promises(Vec::new()),
-            StoreOp::ReviewPromises { .. } => StoreResult::PromiseTable(Box::default()),
+            StoreOp::ReviewPromises { .. } | StoreOp::ReviewSomePromises { .. } => {
+                StoreResult::PromiseTable(Box::default())
+            }
+            StoreOp::ListUnfinished => {
+                StoreResult::Read(PeerResponse::Stamps { items: Vec::new(), complete: true })
+            }
             StoreOp::ReserveClock { ceiling } => {
                 self.ceiling = Some(ceiling);
                 StoreResult::Written(PutOutcome::Stored)

@@ -122,10 +122,14 @@ impl World {
     /// A settled cluster at this level whose driver supports batches of reads.
     pub(crate) fn with_batches(nodes: usize, level: Level, options: NodeOptions) -> Self {
         let levels = Some(Levels::new(level, level));
-        Self::settled(
-            Self { levels, sends_batches: true, ..Self::before_start(nodes, options) },
-            nodes,
-        )
+        let world = Self { levels, sends_batches: true, ..Self::before_start(nodes, options) };
+        let mut world = Self::settled(world, nodes);
+        // This driver reports no wall clocks, so a node holds commands for as long as it may. The next one ends its startup, and
+        // is invalid so that no counter includes it.
+        world.run(Duration::from_secs(10));
+        let reply = world.get(id(1), "key", Quorum::new(99, 99, 99, false).unwrap());
+        assert!(matches!(reply, Reply::Rejected(_)));
+        world
     }
 
     fn settled(mut world: Self, nodes: usize) -> Self {
@@ -510,6 +514,8 @@ impl World {
                 Output::Store { op: StoreOp::ForgetHint { target, key, version }, .. } => {
                     machine.disk.forget_hint(target, key, version);
                 }
+                // It only saves space.
+                Output::Store { op: StoreOp::StripExpired { .. }, .. } => {}
                 Output::Store { id, op } => {
                     let is_read = matches!(op, StoreOp::Get { .. } | StoreOp::Version { .. });
                     let completion = Input::Stored { id, result: machine.disk.execute(op) };

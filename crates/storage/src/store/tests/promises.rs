@@ -187,15 +187,18 @@ fn a_review_in_steps_covers_each_promise_once() {
     let (_, store) = promising();
     (0..300).for_each(|number| _ = promise(&store, number, 10));
     (0..100).for_each(|number| _ = write(&store, number, 10));
-    let (mut from, mut open) = (Some(0), Vec::new());
+    let (mut from, mut open, mut steps) = (Some(0), Vec::new(), 0);
     while let Some(token) = from {
         let before = store.promises();
         let review = store.review_promises(Timestamp::from_bits(11), token, 20);
         let reviewed = before - store.promises() + review.survey.open.len();
-        assert!(reviewed < 30 && (reviewed >= 20 || review.next.is_none()), "{reviewed}");
+        assert!(reviewed >= 20 || review.next.is_none(), "{reviewed}");
+        steps += 1;
         open.extend(review.survey.open.into_iter().map(|it| it.key));
         from = review.next;
     }
+    // A step takes whole shards, and the tokens of these keys crowd in a few of them.
+    assert!(steps >= 3, "{steps}");
     let mut expected: Vec<_> = (100..300).map(key).collect();
     open.sort();
     expected.sort();
