@@ -17,6 +17,8 @@ use crate::{Local, changes::read_log, read_batch::read_batch};
 
 /// A full promise table is reviewed in this many steps.
 const REVIEW_STEPS: usize = 16;
+/// Smaller steps would not shorten a pause noticeably, and a small table could fill up before its review has ended.
+const MIN_REVIEW_STEP: usize = 256;
 
 impl Local {
     /// Executes an operation on the store or the hint queue, and ignores any other. Returns `None`
@@ -105,7 +107,8 @@ impl Local {
             }
             StoreOp::ReviewPromises { floor } => review_promises(store, floor, 0, usize::MAX),
             StoreOp::ReviewSomePromises { floor, from } => {
-                review_promises(store, floor, from, store.max_promises().div_ceil(REVIEW_STEPS))
+                let count = store.max_promises().div_ceil(REVIEW_STEPS).max(MIN_REVIEW_STEP);
+                review_promises(store, floor, from, count)
             }
             StoreOp::CountPurgeable { at_ms } => {
                 let expired = u64::from(at_ms.is_some_and(|at_ms| store.has_expired(at_ms)));
