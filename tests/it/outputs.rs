@@ -51,6 +51,7 @@ fn no_command_panics_if_its_output_is_closed_or_on_a_full_disk() {
         &["delete", "dog", "--verbose"],
         &["add", "visits", "--verbose"],
         &["expire", "visits", "60s", "--verbose"],
+        &["transaction", "add", "visits", "1", "get", "cat"],
         &["list"],
         &["status"],
         &["status", "--json"],

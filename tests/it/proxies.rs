@@ -206,7 +206,7 @@ fn a_proxy_forwards_every_client_route_and_no_other() {
                 ("POST", "/kv/{key}") => ("?add=1&timeout_ms=20000", ""),
                 ("PATCH", "/kv/{key}") => ("?ttl_ms=60000&timeout_ms=20000", ""),
                 (_, "/kv/{key}") => ("?timeout_ms=20000", ""),
-                (_, "/batch") => ("?timeout_ms=20000", batch),
+                (_, "/batch" | "/transaction") => ("?timeout_ms=20000", batch),
                 (_, "/keys") => ("?prefix=c&limit=5", ""),
                 (_, "/cluster") => ("?key=cat", ""),
                 (_, "/health" | "/ready") => ("?", ""),
