@@ -274,7 +274,6 @@ fn setting(bug: Bug) -> Setting {
         }
         Bug::LockExpires
         | Bug::RewriteDropsLock
-        | Bug::ReadIgnoresLock
         | Bug::UpdateIgnoresLock
         | Bug::UnlockTakesAnyLock
         | Bug::WriteForAnyLock
@@ -296,6 +295,7 @@ fn setting(bug: Bug) -> Setting {
         Bug::ExpiredLeftByCommit => Setting::Script(transactions::clocks_go_back_after_an_expiry),
         Bug::PassAcceptsAnyLock => Setting::Script(transactions::erased_lock_is_replaced),
         Bug::YieldNotAwaited => Setting::Script(transactions::yield_is_late),
+        Bug::ReadIgnoresLock => Setting::Script(transactions::read_meets_a_committed_write),
         Bug::TakeDropsWrites => Setting::Script(transactions::holder_restarts_between_unlocks),
         Bug::LockPurged => Setting::Script(transactions::horizon_passes_a_lock),
         Bug::JournalReusedEarly => {

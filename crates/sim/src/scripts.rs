@@ -295,6 +295,7 @@ mod tests {
         transactions::erased_lock_is_replaced,
         transactions::holder_restarts_between_unlocks,
         transactions::horizon_passes_a_lock,
+        transactions::read_meets_a_committed_write,
         transactions::unlock_fails_before_the_next_commit,
         transactions::values_come_and_go_between_reads,
         transactions::yield_is_late,

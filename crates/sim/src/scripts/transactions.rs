@@ -49,6 +49,19 @@ pub(crate) fn condition_meets_a_committed_write(cluster: &mut Scripted) {
     }
 }
 
+/// An atomic read meets such a key.
+pub(crate) fn read_meets_a_committed_write(cluster: &mut Scripted) {
+    let keys = begin(cluster);
+    commit_without_late_unlock(cluster, &keys);
+    let read = atomic(Command::Read(ReadCommand::new(keys.late.clone())));
+    let Some(Reply::Read(read)) = cluster.execute(keys.bystanders[0], read) else {
+        panic!("the read fails")
+    };
+    if read.receipt.found.and_then(|it| it.value).is_none_or(|it| it != "1") {
+        cluster.world.breaks("[serializable] a read misses a committed write".to_owned());
+    }
+}
+
 /// The purge horizon passes the lock of an absent key whose value has been committed.
 pub(crate) fn horizon_passes_a_lock(cluster: &mut Scripted) {
     cluster.configure(&without_grace());
