@@ -79,8 +79,9 @@ impl Delta {
     /// The version alone does not show that, because an expired value keeps its stamp when its contents are stripped.
     #[must_use]
     pub fn apply(&self, base: &Record) -> Option<Record> {
-        let accepts_any = planted!(DeltaOnWrongBase);
-        let old = single_value(base).filter(|_| base.version == self.base || accepts_any)?;
+        let mut is_base = base.version == self.base;
+        planted!(DeltaOnWrongBase, is_base = true);
+        let old = single_value(base).filter(|_| is_base)?;
         let mut value = Vec::with_capacity(self.value_bytes());
         for piece in &self.pieces {
             value.extend_from_slice(match piece {
@@ -90,8 +91,8 @@ impl Delta {
         }
         let record =
             Record { expires_ms: self.expires_ms, ..Record::live(self.stamp.version, value) };
-        (single_value(&record).is_some() && record.stamp() == self.stamp || accepts_any)
-            .then_some(record)
+        planted!(DeltaOnWrongBase, return Some(record));
+        (single_value(&record).is_some() && record.stamp() == self.stamp).then_some(record)
     }
 }
 
