@@ -152,7 +152,7 @@ seeds:
 
 # Compare the instructions per request with their budget (--update: accept them)
 instructions *args:
-    scripts/check/instructions.py "$@"
+    scripts/check/instruction-budget.py "$@"
 
 # Update the table of round trips, syncs and peer bytes per request
 costs:

@@ -105,7 +105,7 @@ impl Traffic {
         }
     }
 
-    /// How often this runs depends on the request rate, so `scripts/check/instructions.py` excludes it by its name.
+    /// How often this runs depends on the request rate, so `scripts/check/instruction-budget.py` excludes it by its name.
     #[inline(never)]
     fn keep_request(
         &self,

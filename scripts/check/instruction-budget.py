@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""instructions.py [--update] [--profiles DIRECTORY]: compare the instructions per request with instructions.txt.
+"""instruction-budget.py [--update] [--profiles DIRECTORY]: compare the instructions per request with their budget.
 
 It uses QUORATE_BIN, or else a `release` build. One node runs under callgrind, and one connection sends a fixed sequence
 of requests, each after the previous response. There are no peers, hedges or batches that depend on timing. Only the
@@ -172,7 +172,7 @@ def compare(counts: dict[str, int]) -> bool:
 def main() -> None:
     """Check or update the budget."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--update", action="store_true", help="write the counts to instructions.txt")
+    parser.add_argument("--update", action="store_true", help="write the counts to the budget")
     parser.add_argument("--profiles", type=Path, help="keep the profiles here, for callgrind_annotate")
     arguments = parser.parse_args()
     if platform.machine() != "x86_64":
