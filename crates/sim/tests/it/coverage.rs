@@ -68,7 +68,7 @@ fn seeds_reach_every_input_and_command() {
 #[test]
 fn seeds_reach_every_capacity() {
     assert_eq!(
-        missing(capacity_names().collect(), &["queues", "tables", "watches", "carts"]),
+        missing(capacity_names().collect(), &["queues", "tables", "watches", "carts", "counters"]),
         [""; 0]
     );
 }
