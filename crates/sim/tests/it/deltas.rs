@@ -77,8 +77,8 @@ fn a_node_that_is_no_owner_fetches_the_value_once() {
 #[test]
 fn an_owner_that_reports_an_older_record_gets_the_whole_one_at_once() {
     let mut world = world(Level::NEWEST, 3);
-    world.cut(0, 2);
-    extend_expiry(&mut world, 0);
+    world.cut(1, 2);
+    extend_expiry(&mut world, 1);
     world.end(1, Loss::Process);
     world.join_all();
     extend_expiry(&mut world, 0);
