@@ -127,7 +127,8 @@ impl World {
         // This driver reports no wall clocks, so a node holds commands for as long as it may. The next one ends its startup, and
         // is invalid so that no counter includes it.
         world.run(Duration::from_secs(10));
-        let reply = world.get(id(1), "key", Quorum::new(99, 99, 99, false).unwrap());
+        let reply =
+            world.get(id(1), "key", Quorum::new(99, 99, 99, false).expect("it is consistent"));
         assert!(matches!(reply, Reply::Rejected(_)));
         world
     }
