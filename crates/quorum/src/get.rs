@@ -497,9 +497,11 @@ impl<I: Clone + Ord, P: Clone + Ord> Get<I, P> {
         };
         let stale = self.answers.iter().filter(holds_less).map(|(node, _)| node);
         let stale = stale.filter(|node| !self.repairs.contains_key(node)).cloned();
-        // All n replicas can be stale only if the payload came from a fallback. Hinted handoff then
-        // repairs the last replica.
-        stale.take(self.most_repairs.saturating_sub(self.repairs.len())).collect()
+        // If all n replicas are stale because the payload came from a fallback, hinted handoff repairs the last one. Nobody holds
+        // a merged payload, so the reply can need all n repairs.
+        let is_held = || self.answers.iter().any(|(_, found)| self.holds(found.as_ref(), payload));
+        let most = self.most_repairs + usize::from(!self.replied && !is_held());
+        stale.take(most.saturating_sub(self.repairs.len())).collect()
     }
 
     fn end_repair(&mut self, from: &I, state: RepairState) {

@@ -264,6 +264,22 @@ fn at_most_n_minus_one_replicas_are_repaired() {
 }
 
 #[test]
+fn a_blocking_read_of_all_replicas_repairs_each_if_none_has_the_merged_payload() {
+    let mut case = Case::new(&["a", "b", "c"], &[], false, Repair::Blocking);
+    let quorum = Quorum::new(3, 3, 2, false).unwrap();
+    let get = Get::start(&["a", "b", "c"], |_: &&str| false, quorum, case.get.options, case.start);
+    case.get = get.merging(|one, other| Some(one | other));
+    case.actions();
+    case.on(answer("a", 1));
+    case.on(answer("b", 2));
+    assert_eq!(case.on(answer("c", 4)), [mend("a", 7), mend("b", 7), mend("c", 7)]);
+    case.on(GetEvent::Repaired { from: "a" });
+    case.on(GetEvent::Repaired { from: "b" });
+    let receipt = GetReceipt { r: 3, ..receipt(7, &["a", "b", "c"], &["a", "b", "c"]) };
+    assert_eq!(case.on(GetEvent::Repaired { from: "c" }), [Reply(Ok(receipt))]);
+}
+
+#[test]
 fn no_node_is_replaced_after_the_reply() {
     let mut case = Case::sent(&["a", "b", "c", "f"], &[], true, Repair::Async);
     assert_eq!(case.fire_at(HEDGE), [send_hedge("c"), case.timer(PATIENCE)]);
