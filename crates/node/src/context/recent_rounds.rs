@@ -10,7 +10,7 @@ use std::{
 use quorate_planted::planted;
 use quorate_record::{Key, NodeId, Timestamp};
 
-use super::ids::IdMap;
+use super::{Context, ids::IdMap};
 
 /// For this long after a promise, its coordinator may use it, and other nodes leave the key to the preferred coordinator.
 pub(crate) const HOLD: Duration = Duration::from_secs(1);
@@ -57,10 +57,15 @@ impl RecentPromise {
         self.coordinator == hash(node)
     }
 
-    /// Whether its coordinator is `peer`, or unknown.
-    pub(crate) fn may_be_for(&self, peer: NodeId) -> bool {
-        self.coordinator == 0 || self.is_for(peer)
+    /// Whether `peer` may still use it for its next round.
+    pub(crate) fn may_be_held_by(&self, peer: NodeId, cx: &Context<'_>) -> bool {
+        (self.coordinator == 0 || self.is_for(peer)) && cx.now.instant < self.noted + hold_time(cx)
     }
+}
+
+/// How long a coordinator uses a promise. A write under an older version might arrive below the write floors.
+pub(crate) fn hold_time(cx: &Context<'_>) -> Duration {
+    HOLD.min(cx.options.write_grace / 2)
 }
 
 impl RecentRounds {

@@ -166,7 +166,7 @@ fn next_round_timestamp(key: &Key, coordinator: NodeId, cx: &Context<'_>) -> Tim
     let active = cx.recent_rounds.active_promise(key, cx.now.instant);
     let known = active
         .map_or(Timestamp::ZERO, |it| it.timestamp.max(cx.recent_rounds.latest_write(key).next()));
-    let may_hold_promise = active.is_some_and(|it| it.may_be_for(coordinator));
+    let may_hold_promise = active.is_some_and(|it| it.may_be_held_by(coordinator, cx));
     if may_hold_promise || cx.clock().is_refused_by(coordinator, cx.now) {
         return known;
     }

@@ -16,7 +16,7 @@ use crate::{
     api::peer::value_bytes,
     context::{
         Context,
-        recent_rounds::HOLD,
+        recent_rounds::{HOLD, hold_time},
         routing::{Timer, Waiter},
     },
     request::participants::sees_majority,
@@ -76,8 +76,7 @@ impl HeldPromises {
         self.remove(key);
         let record = Some(record).filter(|record| self.has_room(record));
         self.record_bytes += record.as_ref().map_or(0, value_bytes);
-        // A write under an older version might arrive below the write floors.
-        let until = issued + HOLD.min(cx.options.write_grace / 2);
+        let until = issued + hold_time(cx);
         self.held.insert(key.detached(), Hold { promise, record, until });
         self.set_timer(cx);
     }
