@@ -351,7 +351,8 @@ impl Direct {
         let mut continues_as_swap = read.is_passed_over;
         planted!(ReadGivesUpAtPromise, continues_as_swap = false);
         if continues_as_swap && read.blocked_until.is_none() {
-            let wait = MIN_BLOCKED_WAIT.max(now.saturating_duration_since(read.asked) / 2);
+            let owners = cx.ring.owners_of_key(read.header.key.as_bytes());
+            let wait = MIN_BLOCKED_WAIT.max(cx.distances.farthest(owners));
             cx.set_timer(*read.blocked_until.insert(now + wait), Timer::BlockedRead(id));
         }
         let mut deletes_expired = read.header.atomic && cx.has_promises;
