@@ -196,6 +196,8 @@ pub(crate) struct Faults {
 pub(crate) struct Clocks {
     /// Whether versions were too far ahead for its own node, or for one that its quorum needs.
     pub(crate) are_versions_ahead: bool,
+    /// Whether they were too far ahead for any of its nodes.
+    pub(crate) is_any_node_behind: bool,
     /// Whether its key has had an expiry or a Redis command.
     pub(crate) needs_unix_time: bool,
     /// Whether wall clocks have been wrong, and its node has reached no majority that agrees or has had its own clock set.
@@ -232,6 +234,9 @@ impl FailedRequest {
         let is_outbid = matches!(cause, Contended | ResultErased | VersionErased);
         let is_erased = matches!(cause, ResultErased | VersionErased);
         let is_overloaded = *cause == Refused(Overloaded);
+        // A reply names only the last refusal.
+        let needs_other_owner =
+            is_overloaded || (*cause == Refused(TooFarAhead) && clocks.is_any_node_behind);
         let lacks_time = *cause == Refused(ClockAhead) && clocks.needs_unix_time;
         let cases = [
             (
@@ -242,7 +247,7 @@ impl FailedRequest {
             (E::NoPeerClock, lacks_time && clocks.is_alone),
             (E::WriteFloor, is_outbid && limits.is_below_floor),
             (E::SlowScript, has_timed_out && is_atomic && limits.has_waited_for_scripts),
-            (E::FullPromiseTable, is_overloaded && is_atomic && limits.has_full_table),
+            (E::FullPromiseTable, needs_other_owner && is_atomic && limits.has_full_table),
             (E::CrowdedPromiseTable, is_overloaded && is_atomic && limits.has_crowded_table),
             (E::InjectedOverload, is_overloaded && limits.has_injected_overload),
             (E::FullQueue, (is_overloaded || has_timed_out) && limits.has_full_queue),

@@ -62,6 +62,7 @@ impl World {
         Clocks {
             are_versions_ahead: rejects(request.node)
                 || self.healthy_quorum(request, &rejects).is_none(),
+            is_any_node_behind: self.nodes_of(request).into_iter().any(rejects),
             needs_unix_time: activity.is_some_and(|it| it.needs_unix_time),
             is_time_disputed: self.has_had_clock_skew() && !self.knows_unix_time(request, since_us),
             is_alone: !peers.any(|it| self.are_connected(request.node, it, request.since_us())),
