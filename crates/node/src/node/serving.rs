@@ -294,9 +294,7 @@ impl Node {
                 }
             }
             PeerRequest::CheckLock { key, lock, older_waits } => self.coordinate(now, |it, cx| {
-                let is_running =
-                    it.transactions_mut().runner.check_lock(&key, &lock, older_waits, cx);
-                cx.respond(origin, PeerResponse::LockChecked { is_running });
+                it.check_lock(origin, (&key, &lock), older_waits, cx);
             }),
             PeerRequest::Relay(batch) => self.pubsub.serve(origin, *batch, cx),
             PeerRequest::Report { kind } => cx.respond(origin, self.reports.response(kind)),

@@ -16,7 +16,7 @@ mod version_wait;
 use std::time::Instant;
 
 use quorate_quorum::internal::Ticket;
-use quorate_record::{Key, MAX_EXPIRY_MS, NodeId, Timestamp, Version};
+use quorate_record::{Key, MAX_EXPIRY_MS, NodeId, Timestamp, Version, internal::Lock};
 
 use self::version_wait::{VersionWait, VersionWaits};
 use super::{
@@ -30,7 +30,7 @@ use super::{
     transaction::{self, Transactions},
 };
 use crate::{
-    Expiry, Forward, Limits, Refusal, RoundCounters,
+    Expiry, Forward, Limits, PeerResponse, Refusal, RoundCounters,
     context::{
         Context,
         quorums::Resize,
@@ -203,6 +203,22 @@ impl Coordinator {
     ) {
         let is_delayed = is_starting || self.version_waits.is_overdue(cx.now.instant);
         self.forwarder.serve(origin, (forward, ticket), is_delayed, &mut self.proposer, cx);
+    }
+
+    /// Tells a coordinator whether the attempt that holds a lock is running.
+    pub(crate) fn check_lock(
+        &mut self,
+        origin: Origin,
+        (key, lock): (&Key, &Lock),
+        older_waits: bool,
+        cx: &mut Context<'_>,
+    ) {
+        // Operations wait there, and would starve if this node took the next lock elsewhere.
+        if let Origin::Peer { node, .. } = origin {
+            self.forwarder.stop_avoiding(node);
+        }
+        let is_running = self.transactions.runner.check_lock(key, lock, older_waits, cx);
+        cx.respond(origin, PeerResponse::LockChecked { is_running });
     }
 
     /// Restarts the current phase of each open request with the new owners. Deadlines do not change.

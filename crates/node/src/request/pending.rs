@@ -43,6 +43,8 @@ pub(super) struct RetryState {
     pub(super) attempts: Vec<EarlierAttempt>,
     doubts: Doubts<Timestamp>,
     pub(super) was_taken_back: bool,
+    /// Whether it has moved to the coordinator at which the others wait for a lock.
+    pub(super) has_followed_lock: bool,
     /// Why a round has failed that the operation was in or waited for, if owners are overloaded or the clocks disagree. A later
     /// attempt may time out before it learns that.
     pub(super) earlier_refusal: Option<Refusal>,

@@ -3,6 +3,7 @@
 #[cfg(feature = "planted-bugs")]
 mod bugs;
 mod compat;
+mod contention;
 mod coverage;
 mod deltas;
 mod disasters;

@@ -47,11 +47,25 @@ impl Preference {
     ) -> NodeId {
         let is_avoided = |owner: NodeId| {
             let until = self.avoided.get(&owner).filter(|_| Some(owner) != peer);
-            until.is_some_and(|until| cx.now.instant < *until) || self.is_unresponsive(owner)
+            until.is_some_and(|until| cx.now.instant < *until)
         };
+        self.first_except(is_avoided, key, cx)
+    }
+
+    /// The coordinator that would be preferred if no peer were avoided.
+    pub(crate) fn first_responsive(&self, key: &Key, cx: &Context<'_>) -> NodeId {
+        self.first_except(|_| false, key, cx)
+    }
+
+    fn first_except(
+        &self,
+        is_avoided: impl Fn(NodeId) -> bool,
+        key: &Key,
+        cx: &Context<'_>,
+    ) -> NodeId {
         let is_fit = |owner| match owner == cx.id {
             true => !self.is_stopping,
-            false => cx.peers.is_up(owner) && !is_avoided(owner),
+            false => cx.peers.is_up(owner) && !is_avoided(owner) && !self.is_unresponsive(owner),
         };
         first_well_placed(key, is_fit, cx).unwrap_or(cx.id)
     }

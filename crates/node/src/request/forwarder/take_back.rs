@@ -36,6 +36,9 @@ impl Forwarder {
         let now = cx.now.instant;
         // If this node was stalled itself, responses may be waiting in its sockets.
         let stall = self.check_at.take().map_or(Duration::ZERO, |at| now - at.min(now));
+        if stall > PATIENCE {
+            self.sent.values_mut().for_each(|it| it.at = now.min(it.at + stall));
+        }
         planted!(SilentCoordinatorAwaited, return);
         let is_hasty = buggify!(NoPatience);
         let slow = self

@@ -5,8 +5,13 @@ use quorate_record::{
     internal::{Lock, LockHolder},
 };
 
-use super::{Event, Proposer, ReadyKey};
-use crate::{api::step::Step, request::pending::PendingOperation};
+use super::{Event, Proposer, ReadyKey, Return};
+use crate::{
+    Refusal,
+    api::step::Step,
+    context::Context,
+    request::{forwarder::Preference, pending::PendingOperation},
+};
 
 /// The place of an operation in a round. An unlock comes first, so that the others need not wait for it. Requests for the lock come
 /// last and by age, so that neither they nor the commands can starve.
@@ -28,6 +33,38 @@ impl Rank {
 }
 
 impl Proposer {
+    /// Sends the operations that wait for another coordinator's lock to the key's first choice, even if that was being passed over.
+    ///
+    /// Each coordinator grants a lock to the oldest of its own requests, so requests that wait at two of them can starve. An
+    /// operation moves only once, in case the first choice cannot serve it.
+    pub(super) fn gather(
+        &mut self,
+        key: &Key,
+        lock: &Lock,
+        preference: &Preference,
+        cx: &mut Context<'_>,
+    ) {
+        let to = preference.first_responsive(key, cx);
+        if to == cx.id || lock.version.writer.node == cx.id {
+            return;
+        }
+        let moves = |it: &PendingOperation| {
+            it.operation.waits_for(lock) && it.is_retryable() && !it.retry.has_followed_lock
+        };
+        let moving = self.queues.waiting_for(key).filter(|(_, it)| moves(it));
+        let moving: Vec<u64> = moving.map(|(id, _)| id).collect();
+        self.events.extend(moving.first().map(|_| Event::Yields { to }));
+        for id in moving {
+            let pending = self.queues.get_mut(id).expect("it is waiting");
+            pending.retry.has_followed_lock = true;
+            let why = match pending.is_from_peer() {
+                true => Return::Undecided(Some(Refusal::NotOwner)),
+                false => Return::GaveWay,
+            };
+            self.give_back(id, why, cx);
+        }
+    }
+
     /// Holds a queue back if all its operations wait for `lock`. Returns whether it has.
     pub(super) fn block(&mut self, key: &Key, lock: Lock) -> bool {
         let waiting = || self.queues.waiting_for(key).map(|(_, pending)| pending);

@@ -34,8 +34,11 @@ impl Proposer {
         cx: &mut Context<'_>,
     ) {
         let lock = lock.map(|it| *it).or_else(|| self.held_promises.lock(&key, cx));
-        if lock.is_some_and(|lock| self.block(&key, lock)) {
-            return;
+        if let Some(lock) = lock {
+            self.gather(&key, &lock, preference, cx);
+            if self.block(&key, lock) {
+                return;
+            }
         }
         if may_leave && lock.is_none() && self.try_to_leave_rounds(&key, cx) {
             return;

@@ -28,7 +28,7 @@ use crate::{
     },
 };
 
-/// For this long after a node has not responded, its other locks are released without asking it.
+/// For this long after a node has not responded, its other locks are released without asking it, unless it sends something.
 const UNRESPONSIVE_FOR: Duration = Duration::from_millis(250);
 /// The pause after a failure, if no operation waits for the lock.
 const IDLE_RETRY: Duration = Duration::from_secs(1);
@@ -41,7 +41,7 @@ const RECENT_WAITS: usize = 256;
 pub(crate) struct Resolver {
     checks: IdMap<Check>,
     by_key: BTreeMap<Key, u64>,
-    /// The holders that have not responded, and until when that counts.
+    /// The holders that have not responded, and when that was noticed.
     unresponsive: BTreeMap<NodeId, Instant>,
     /// The purpose of a step is the id of its check.
     steps: Steps<u64>,
@@ -75,6 +75,9 @@ impl Resolver {
     pub(crate) fn watch(&mut self, key: Key, lock: Lock, older_waits: bool, cx: &mut Context<'_>) {
         let now = cx.now.instant;
         let is_gone = self.is_gone(lock.holder.journal.node, cx);
+        if self.by_key.get(&key).is_none_or(|id| self.checks[id].lock != lock) {
+            self.count_wait(&key);
+        }
         let (id, check) = self.check_of(key, lock, cx);
         if is_gone || (older_waits && !check.older_waits) {
             check.ask_at = now;
@@ -109,7 +112,6 @@ impl Resolver {
                     has_failed: false,
                 };
                 check.pause(id, cx);
-                self.count_wait(&key);
                 self.by_key.insert(key, id);
                 self.checks.insert(id, check);
                 id
@@ -180,8 +182,8 @@ impl Resolver {
     ) {
         let now = cx.now.instant;
         let Some(PeerResponse::LockChecked { is_running }) = response else {
-            self.unresponsive.retain(|_, until| now < *until);
-            self.unresponsive.insert(holder, now + UNRESPONSIVE_FOR);
+            self.unresponsive.retain(|_, since| now < *since + UNRESPONSIVE_FOR);
+            self.unresponsive.insert(holder, now);
             self.events.push_back(Event::Unresponsive(holder));
             return self.release(id, cx);
         };
@@ -242,7 +244,11 @@ impl Resolver {
 
     /// Whether asking a node about its locks would be useless.
     fn is_gone(&self, node: NodeId, cx: &Context<'_>) -> bool {
-        let is_unresponsive = self.unresponsive.get(&node).is_some_and(|it| cx.now.instant < *it);
+        let now = cx.now.instant;
+        let is_unresponsive = self.unresponsive.get(&node).is_some_and(|since| {
+            let heard = cx.peers.evidence(node, now).and_then(|it| it.last_spoke);
+            now < *since + UNRESPONSIVE_FOR && heard <= Some(*since)
+        });
         let is_down = is_unresponsive || cx.is_marked_down(node) || cx.peers.state(node).is_none();
         (node != cx.id && is_down) || buggify!(HolderSuspected)
     }
