@@ -11,6 +11,8 @@ from base64 import b64decode
 from typing import TYPE_CHECKING
 
 from failover_stores import ETCD_PORT, QUORATE_PORT, Etcd, QuorateSet, Store, base64
+from grpc_calls import GrpcCodec, field, fields
+from http_connection import Codec, Http1Codec
 from resp import RequestError
 
 if TYPE_CHECKING:
@@ -21,6 +23,13 @@ if TYPE_CHECKING:
     Post = Callable[[bytes, bytes], Awaitable[bytes]]
 
 OPENING_BALANCE = 1000
+# Field numbers of etcd's rpc.proto and kv.proto.
+TXN_COMPARE, TXN_SUCCESS, TXN_FAILURE = 1, 2, 3
+TXN_SUCCEEDED, TXN_RESPONSES = 2, 3
+COMPARE_TARGET, COMPARE_KEY, COMPARE_MOD_REVISION, TARGET_MOD = 2, 3, 6, 2
+OP_RANGE, OP_PUT = 1, 2
+KEY, RANGE_END, PUT_VALUE = 1, 2, 2
+RANGE_KVS, KV_MOD_REVISION, KV_VALUE = 2, 3, 5
 
 
 class Bank(ABC):
@@ -29,6 +38,7 @@ class Bank(ABC):
     title: str
     store_type: type[Store]
     port: int
+    codec: type[Codec]
 
     def __init__(self, store: Store, binary: str) -> None:
         """Use a cluster that runs."""
@@ -58,6 +68,7 @@ class QuorateBank(Bank):
     title = "Quorate"
     store_type = QuorateSet
     port = QUORATE_PORT
+    codec = Http1Codec
     TRANSFER = '{"items":[{"op":"add","key":"%s","by":%d},{"op":"add","key":"%s","by":%d}]}'
 
     async def open_accounts(self, post: Post, group: list[str]) -> None:
@@ -92,38 +103,47 @@ class EtcdBank(Bank):
     title = "etcd"
     store_type = Etcd
     port = ETCD_PORT
+    codec = GrpcCodec
+    TXN, RANGE = b"/etcdserverpb.KV/Txn", b"/etcdserverpb.KV/Range"
 
     async def open_accounts(self, post: Post, group: list[str]) -> None:
         """Put all balances in one transaction."""
-        await post(b"/v3/kv/txn", json.dumps({"success": [_put(base64(it), OPENING_BALANCE) for it in group]}).encode())
+        await post(self.TXN, b"".join(_put_on_success(name.encode(), OPENING_BALANCE) for name in group))
 
     async def transfer(self, post: Post, source: str, target: str, amount: int) -> None:
         """Retry at once after a conflict, with the values that the failed transaction returns."""
-        reads = [{"request_range": {"key": base64(name)}} for name in (source, target)]
-        response = json.loads(await post(b"/v3/kv/txn", json.dumps({"success": reads}).encode()))
+        changes = {source.encode(): -amount, target.encode(): amount}
+        reads = [field(OP_RANGE, field(KEY, key)) for key in changes]
+        response = fields(await post(self.TXN, b"".join(field(TXN_SUCCESS, read) for read in reads)))
         while True:
-            found = [it["response_range"]["kvs"][0] for it in response["responses"]]
-            request = {
-                "compare": [{"key": it["key"], "target": "MOD", "mod_revision": it["mod_revision"]} for it in found],
-                "success": [
-                    _put(it["key"], int(b64decode(it["value"])) + change)
-                    for it, change in zip(found, (-amount, amount), strict=True)
-                ],
-                "failure": reads,
-            }
-            response = json.loads(await post(b"/v3/kv/txn", json.dumps(request).encode()))
-            if response.get("succeeded"):
+            request = b"".join(field(TXN_FAILURE, read) for read in reads)
+            for (key, change), result in zip(changes.items(), response[TXN_RESPONSES], strict=True):
+                [(revision, balance)] = _accounts(fields(result)[OP_RANGE][0])
+                request += _compare_revision(key, revision) + _put_on_success(key, balance + change)
+            response = fields(await post(self.TXN, request))
+            if TXN_SUCCEEDED in response:
                 return
 
     async def balances(self, post: Post, group: list[str]) -> list[int]:
         """Read the range of the group."""
-        request = json.dumps({"key": base64(group[0]), "range_end": base64(group[-1] + "\0")}).encode()
-        return [int(b64decode(it["value"])) for it in json.loads(await post(b"/v3/kv/range", request))["kvs"]]
+        request = field(KEY, group[0].encode()) + field(RANGE_END, group[-1].encode() + b"\0")
+        return [balance for _, balance in _accounts(await post(self.RANGE, request))]
 
     async def next_to_fail(self) -> Host:
         """Return the Raft leader."""
         return await self.store.leader()
 
 
-def _put(key_base64: str, balance: int) -> dict[str, object]:
-    return {"request_put": {"key": key_base64, "value": base64(str(balance))}}
+def _put_on_success(key: bytes, balance: int) -> bytes:
+    return field(TXN_SUCCESS, field(OP_PUT, field(KEY, key) + field(PUT_VALUE, b"%d" % balance)))
+
+
+def _compare_revision(key: bytes, revision: int) -> bytes:
+    compare = field(COMPARE_TARGET, TARGET_MOD) + field(COMPARE_KEY, key) + field(COMPARE_MOD_REVISION, revision)
+    return field(TXN_COMPARE, compare)
+
+
+def _accounts(range_response: bytes) -> list[tuple[int, int]]:
+    """Return the revision and the balance of each account."""
+    found = map(fields, fields(range_response).get(RANGE_KVS, []))
+    return [(it[KV_MOD_REVISION][0], int(it[KV_VALUE][0])) for it in found]

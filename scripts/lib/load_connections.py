@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import socket
-import struct
 from abc import ABC, abstractmethod
 
+from grpc_calls import GrpcCodec, field
 from resp import RequestError
 
 VALUE = "v" * 100
@@ -105,61 +105,31 @@ class ReplicatedRedisConnection(RespConnection):
 
 
 class EtcdConnection(LoadConnection):
-    """Unary gRPC calls over HTTP/2 (RFC 9113). etcd's JSON gateway would add a hop to every request."""
-
-    DATA, HEADERS, RST_STREAM, SETTINGS, PING, GOAWAY, WINDOW_UPDATE = 0, 1, 3, 4, 6, 7, 8
-    END_STREAM, ACK, END_HEADERS = 1, 1, 4
-    FRAME_HEADER = struct.Struct(">3sBBI")
+    """A gRPC connection to etcd. Its JSON gateway would add a hop to every request."""
 
     def __init__(self, address: str) -> None:
-        """Connect, and allow the server to send more than any measurement reads."""
+        """Connect."""
         super().__init__(address)
-        self._stream, self._received, self._has_message = -1, b"", False
-        window = self._frame(self.WINDOW_UPDATE, 0, 0, (1 << 30).to_bytes(4, "big"))
-        self._socket.sendall(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + self._frame(self.SETTINGS, 0, 0, b"") + window)
+        self._codec = GrpcCodec()
+        self._flush()
 
     def get(self, key: str) -> None:
         """Send a linearizable read."""
-        self._call("Range", key)
+        self._codec.request(b"/etcdserverpb.KV/Range", field(1, key.encode()))
+        self._flush()
 
     def set(self, key: str) -> None:
         """Send a put."""
-        self._call("Put", key, VALUE)
+        self._codec.request(b"/etcdserverpb.KV/Put", field(1, key.encode()) + field(2, VALUE.encode()))
+        self._flush()
 
     def receive(self) -> bool:
-        """Handle the frames that have arrived. A call that fails ends without a message."""
-        self._received += self._read()
-        is_complete, start = False, self.FRAME_HEADER.size
-        while len(self._received) >= start:
-            length, kind, flags, _ = self.FRAME_HEADER.unpack_from(self._received)
-            end = start + int.from_bytes(length, "big")
-            if len(self._received) < end:
-                break
-            payload, self._received = self._received[start:end], self._received[end:]
-            self._has_message |= kind == self.DATA
-            is_complete |= kind == self.HEADERS and bool(flags & self.END_STREAM)
-            if kind in (self.SETTINGS, self.PING) and not flags & self.ACK:
-                self._socket.sendall(self._frame(kind, self.ACK, 0, payload if kind == self.PING else b""))
-            if kind in (self.RST_STREAM, self.GOAWAY):
-                raise RequestError(f"etcd has aborted a call: {payload!r}")
-        self.rejected += is_complete and not self._has_message
-        return is_complete
+        """Handle the frames that have arrived. Raises RequestError if the call fails."""
+        response = self._codec.receive(self._read())
+        self._flush()
+        return response is not None
 
-    def _call(self, method: str, *fields: str) -> None:
-        """Send a message with the fields 1, 2 and so on. All strings are so short that their lengths take one byte."""
-
-        def counted(text: str) -> bytes:
-            return bytes([len(text)]) + text.encode()
-
-        self._stream, self._has_message = self._stream + 2, False
-        headers = {":method": "POST", ":scheme": "http", ":path": f"/etcdserverpb.KV/{method}", ":authority": "etcd"}
-        headers |= {"content-type": "application/grpc", "te": "trailers"}
-        literals = b"".join(b"\0" + counted(name) + counted(text) for name, text in headers.items())  # RFC 7541 §6.2.2
-        message = b"".join(bytes([number << 3 | 2]) + counted(text) for number, text in enumerate(fields, 1))
-        self._socket.sendall(
-            self._frame(self.HEADERS, self.END_HEADERS, self._stream, literals)
-            + self._frame(self.DATA, self.END_STREAM, self._stream, struct.pack(">BI", 0, len(message)) + message)
-        )
-
-    def _frame(self, kind: int, flags: int, stream: int, payload: bytes) -> bytes:
-        return self.FRAME_HEADER.pack(len(payload).to_bytes(3, "big"), kind, flags, stream) + payload
+    def _flush(self) -> None:
+        if self._codec.output:
+            self._socket.sendall(self._codec.output)
+            self._codec.output = b""

@@ -14,6 +14,8 @@ Result = TypeVar("Result")
 
 # Whether this run only checks that the script works.
 IS_SMALL = os.environ.get("MEASURE_SMALL") == "true"
+# The exit status of a measurement whose table is complete and valid, but shows a failure of Quorate.
+MISSED_LIMIT = 3
 
 
 def size(full: int, small: int) -> int:
@@ -36,6 +38,12 @@ def markdown_table(columns: Sequence[str], rows: Iterable[Sequence[str]]) -> str
 def print_table(columns: Sequence[str], rows: Iterable[Sequence[str]]) -> None:
     """Print a table, and an empty line."""
     sys.stdout.write(markdown_table(columns, rows) + "\n")
+
+
+def miss_limit(reason: str) -> None:
+    """Exit with MISSED_LIMIT."""
+    sys.stderr.write(f"{reason}\n")
+    sys.exit(MISSED_LIMIT)
 
 
 def take_turns(cases: Mapping[Name, Callable[[], Result]], rounds: int) -> dict[Name, list[Result]]:

@@ -22,7 +22,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from failover_stores import Etcd, QuorateIncr, QuorateSet, Store, Valkey
-from measurement import IS_SMALL, default_binary, size
+from measurement import IS_SMALL, default_binary, miss_limit, size
 from private_network import TOOLS, Host, private_network
 from resp import RequestError
 
@@ -203,7 +203,7 @@ def main() -> None:
         version = subprocess.check_output([binaries[program], "--version"], text=True).splitlines()[0]
         sys.stdout.write(f"- {version.partition(' sha=')[0]}: {text}\n")
     if quorate_lost:
-        sys.exit("Quorate lost acknowledged writes")
+        miss_limit("Quorate lost acknowledged writes")
 
 
 if __name__ == "__main__":

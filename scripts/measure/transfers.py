@@ -25,7 +25,7 @@ from pathlib import Path
 from banks import OPENING_BALANCE, Bank, EtcdBank, QuorateBank
 from failover_stores import SETUP_SECONDS, wait_until
 from http_connection import HttpConnection
-from measurement import IS_SMALL, default_binary, size
+from measurement import IS_SMALL, default_binary, miss_limit, size
 from private_network import Host, private_network
 from resp import RequestError
 
@@ -34,8 +34,13 @@ HOSTS = 3
 GROUP_SIZE = 100
 AUDIT_EVERY_SECONDS = 0.1
 BACKOFF_SECONDS = 0.1
-SETTLE_SECONDS = 1.0
-MIN_FAULT_SECONDS = 2.5
+WARM_UP_SECONDS = 1.0
+# Every third fault outlasts Quorate's failure detector (2 s at most), and the others end before requests time out.
+# Either way, they last until the clients of the other nodes have recovered.
+MIN_FAULT_SECONDS = (2.1, 0.4, 0.4)
+# After a node serves again, the fault goes on counting for longer than its requests can last (800 ms). The random part
+# lets the next fault come at any point between two heartbeats.
+AFTERMATH_SECONDS = (0.85, 1.05)
 COLUMNS = [
     "System",
     "Accounts",
@@ -64,10 +69,10 @@ class Results:
 class Client:
     """A connection to one node, and the longest time between two of its successful responses."""
 
-    def __init__(self, host: Host, port: int, timeout_seconds: float) -> None:
+    def __init__(self, host: Host, bank: Bank, timeout_seconds: float) -> None:
         """Prepare the connection."""
         self.host = host
-        self.connection = HttpConnection(host.address, port, timeout_seconds)
+        self.connection = HttpConnection(host.address, bank.port, timeout_seconds, bank.codec)
         self.last_success = time.monotonic()
         self.pause_seconds = 0.0
 
@@ -88,8 +93,8 @@ class Run:
         names = [f"account/{number:09}" for number in range(accounts)]
         count = -(-accounts // GROUP_SIZE)
         self._groups = [names[accounts * i // count : accounts * (i + 1) // count] for i in range(count)]
-        self._clients = [Client(hosts[i % HOSTS], bank.port, options.timeout_ms / 1000) for i in range(options.clients)]
-        self._auditors = [Client(host, bank.port, options.timeout_ms / 1000) for host in hosts]
+        self._clients = [Client(hosts[i % HOSTS], bank, options.timeout_ms / 1000) for i in range(options.clients)]
+        self._auditors = [Client(host, bank, options.timeout_ms / 1000) for host in hosts]
         self._failed_until = dict.fromkeys(hosts, 0.0)
         self._latencies: list[float] | None = None
         self.results = Results()
@@ -109,36 +114,48 @@ class Run:
         await wait_until(self._audit_all, self._bank.store.hosts[:1])
 
     async def _run_phases(self) -> None:
-        await asyncio.sleep(SETTLE_SECONDS)
+        await asyncio.sleep(WARM_UP_SECONDS)
         self._latencies = self.results.latencies
         await asyncio.sleep(self._options.seconds)
         self._latencies = None
-        for fault in ["kill"] * self._options.kills + ["hang"] * self._options.hangs:
-            await self._inject(fault)
+        for fault, count in ("kill", self._options.kills), ("hang", self._options.hangs):
+            for number in range(count):
+                await self._inject(fault, MIN_FAULT_SECONDS[number % len(MIN_FAULT_SECONDS)])
 
-    async def _inject(self, fault: str) -> None:
+    async def _inject(self, fault: str, seconds: float) -> None:
         failed = await self._bank.next_to_fail()
         others = [client for client in self._clients if client.host is not failed]
         for client in others:
             client.pause_seconds = 0
         self._failed_until[failed] = float("inf")
+        start, errors_before = time.monotonic(), self.results.errors.total()
         failed.send_signal(signal.SIGKILL if fault == "kill" else signal.SIGSTOP)
-        await asyncio.sleep(MIN_FAULT_SECONDS)
-        since = time.monotonic()
-
-        async def has_recovered(host: Host) -> bool:
-            return all(client.last_success > since for client in self._clients if client.host is host)
-
-        await wait_until(has_recovered, [host for host in self._bank.store.hosts if host is not failed])
-        self.results.pauses[fault].append(max(client.pause_seconds for client in others))
+        await asyncio.sleep(seconds)
+        await self._await_responses(others)
+        duration, errors_at_return = time.monotonic() - start, self.results.errors.total()
         if fault == "kill":
             failed.restart()
         else:
             failed.send_signal(signal.SIGCONT)
-        await wait_until(has_recovered, [failed])
-        # The next fault can come at any point between two heartbeats.
-        await asyncio.sleep(SETTLE_SECONDS + RANDOM.random())
+        await self._await_responses([client for client in self._clients if client.host is failed])
+        await asyncio.sleep(RANDOM.uniform(*AFTERMATH_SECONDS))
+        await self._await_responses(others)
+        self.results.pauses[fault].append(max(client.pause_seconds for client in others))
         self._failed_until[failed] = time.monotonic()
+        if self._options.verbose:
+            sys.stderr.write(
+                f"{fault} of {failed.name} for {duration:.1f} s: pause {self.results.pauses[fault][-1] * 1000:.0f} ms, "
+                f"{errors_at_return - errors_before} errors during it, "
+                f"{self.results.errors.total() - errors_at_return} after it\n"
+            )
+
+    async def _await_responses(self, clients: list[Client]) -> None:
+        since = time.monotonic()
+
+        async def has_responded(host: Host) -> bool:
+            return all(client.last_success > since for client in clients if client.host is host)
+
+        await wait_until(has_responded, self._bank.store.hosts)
 
     async def _work(self, client: Client) -> None:
         is_auditor = client in self._auditors
@@ -172,7 +189,7 @@ class Run:
         return True
 
     def _connect(self, host: Host) -> closing[HttpConnection]:
-        return closing(HttpConnection(host.address, self._bank.port, SETUP_SECONDS))
+        return closing(HttpConnection(host.address, self._bank.port, SETUP_SECONDS, self._bank.codec))
 
     def _audit(self, group: list[str], balances: list[int]) -> None:
         self.results.audits += 1
@@ -228,10 +245,11 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--systems", nargs="+", choices=SYSTEMS, default=list(SYSTEMS))
     parser.add_argument("--accounts", nargs="+", type=int, default=[10] if IS_SMALL else [10, 10_000])
     parser.add_argument("--clients", type=int, default=size(66, 6))
-    parser.add_argument("--seconds", type=float, default=size(10, 1), help="of the phase without faults")
+    parser.add_argument("--seconds", type=float, default=size(5, 1), help="of the phase without faults")
     parser.add_argument("--kills", type=int, default=size(3, 1))
     parser.add_argument("--hangs", type=int, default=size(3, 1))
     parser.add_argument("--timeout-ms", type=int, default=1000, help="the clients' time limit for a request")
+    parser.add_argument("--verbose", action="store_true", help="report each fault on stderr")
     options = parser.parse_args()
     if min(options.accounts) <= 1 or options.clients < HOSTS or min(options.seconds, options.timeout_ms) <= 0:
         parser.error(f"a run needs 2 accounts, {HOSTS} clients, and times above 0")
@@ -264,11 +282,11 @@ def main() -> None:
     sys.stdout.write(
         f"\n{options.clients} clients with a timeout of {options.timeout_ms} ms, {options.kills} kills and "
         f"{options.hangs} hangs. A pause is the longest time between two successful responses to one client of another "
-        "node, even if they report a conflict: median (maximum) of the faults. etcd's leader fails, and any Quorate "
-        "node. etcd is used through its JSON gateway.\n"
+        "node, even if they report a conflict, from the fault until after the node's return: median (maximum) of the "
+        "faults. etcd's leader fails, and any Quorate node. etcd is used through gRPC.\n"
     )
     if failures:
-        sys.exit("\n".join(failures))
+        miss_limit("\n".join(failures))
 
 
 if __name__ == "__main__":
