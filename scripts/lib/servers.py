@@ -41,9 +41,11 @@ def loopback(ports: Sequence[int]) -> list[str]:
 
 
 @contextmanager
-def quorate(binary: Path, count: int = COPIES, timeout_ms: int = 800) -> Iterator[tuple[Cluster, Cluster]]:
-    """Run a cluster. Return its nodes with their HTTP addresses, and with their Redis addresses."""
-    with local_cluster(binary, count, {"timeout_ms": timeout_ms}) as nodes:
+def quorate(
+    binary: Path, count: int = COPIES, timeout_ms: int = 800, **fields: object
+) -> Iterator[tuple[Cluster, Cluster]]:
+    """Run a cluster with these settings. Return its nodes with their HTTP addresses, and with their Redis addresses."""
+    with local_cluster(binary, count, {"timeout_ms": timeout_ms, **fields}) as nodes:
         addresses = []
         for node in nodes.ids:
             addresses += loopback([free_port()])

@@ -1,8 +1,8 @@
 """Measure the CPU time and the throughput of each kind of request, beside those of Redis and Valkey.
 
-Each store runs as three processes on loopback, and syncs every write. Quorate also runs on 6 and 12 nodes.
+Each store runs as three processes on loopback, and syncs every write.
 
-The cases take turns of one second. The output is two tables of docs/performance.md: medians of the turns, and the
+The cases take turns of one second. The output is a table of docs/performance.md: medians of the turns, and the
 median ratio to a base case in the same round. Needs Linux, wrk, and the servers that are named.
 """
 
@@ -11,6 +11,7 @@ from __future__ import annotations
 import argparse
 import json
 import os
+import signal
 import subprocess
 import sys
 from contextlib import ExitStack
@@ -21,7 +22,7 @@ from statistics import median
 from typing import TYPE_CHECKING
 
 from measurement import IS_SMALL, default_binary, median_ratio, print_table, size, take_turns
-from servers import COPIES, quorate, redis
+from servers import quorate, redis
 from wrk import Case, Cluster, Turn, drive, fill
 
 if TYPE_CHECKING:
@@ -33,24 +34,17 @@ TTL = Case(query="?ttl_ms=3600000")
 ATOMIC = Case(query="?consistency=atomic", get_query="?consistency=atomic")
 CREATE = Case(put_fields=("If-None-Match: *",))
 CLOCK_TICKS = 100
-SIZES = (3, 6) if IS_SMALL else (3, 6, 12)
-SCALING_KEYS = size(20_000, 1000)
 HTTP, RESP = "Quorate, HTTP", "Quorate, Redis protocol"
 
 
 @dataclass(frozen=True)
 class Row:
-    """A case of the first table, and the store and the request that it is compared with."""
+    """A case of the table, and the store and the request that it is compared with."""
 
     store: str
     request: str
     run: Callable[[], Turn]
     base: tuple[str, str] | None = None
-
-
-def connections(nodes: Cluster) -> int:
-    """Return the number of client connections, which is the same per node for any protocol and size."""
-    return PLAIN.connections * len(nodes.pids) // COPIES
 
 
 def build_load_generator() -> str:
@@ -62,44 +56,19 @@ def build_load_generator() -> str:
     return str(next(path for line in lines if (path := json.loads(line).get("executable"))))
 
 
-def drive_redis(generator: str, nodes: Cluster, mix: str, pipeline: int = 1, keys: int = PLAIN.keys) -> Turn:
+def drive_redis(generator: str, nodes: Cluster, mix: str, pipeline: int = 1) -> Turn:
     """Put servers under load through the Redis protocol."""
-    command = [generator, ",".join(nodes.addresses), mix, *map(str, (connections(nodes), pipeline, keys, 1))]
+    command = [generator, ",".join(nodes.addresses), mix, *map(str, (PLAIN.connections, pipeline, PLAIN.keys, 1))]
     before = nodes.cpu_ticks()
     output = subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout
     requests, microseconds, failed = map(int, output.split()[1:])
     return Turn(requests, failed, requests / microseconds, (nodes.cpu_ticks() - before) / requests)
 
 
-def fill_redis(load: Callable[..., Turn], nodes: Cluster, keys: int) -> None:
+def fill_redis(load: Callable[..., Turn], nodes: Cluster) -> None:
     """Write all keys, with shorter pipelines if the nodes reject some as overload."""
-    if all(load(nodes, "load", pipeline, keys).failed for pipeline in (4, 2, 1)):
+    if all(load(nodes, "load", pipeline).failed for pipeline in (4, 2, 1)):
         sys.exit("cannot write all keys")
-
-
-def drive_bench(binary: Path, nodes: Cluster, mix: str, options: list[str]) -> Turn:
-    """Put nodes under load with `quorate bench`."""
-    command = [str(binary), "bench", "--nodes", ",".join(nodes.addresses), "--mix", mix, "--keys", str(SCALING_KEYS)]
-    command += ["--connections", str(connections(nodes)), "--value-bytes", str(PLAIN.value_bytes)]
-    command += ["--distribution", "uniform", "--warm-up", "0s", "--secs", "1", "--json", *options]
-    before = nodes.cpu_ticks()
-    total = json.loads(subprocess.run(command, check=True, stdout=subprocess.PIPE).stdout)["total"]
-    return Turn(total["done"], total["failed"], total["per_second"] / 1e6, (nodes.cpu_ticks() - before) / total["done"])
-
-
-def start_sizes(stack: ExitStack, binary: Path, load: Callable[..., Turn]) -> dict[tuple[str, int], Callable[[], Turn]]:
-    """Start and fill clusters of several sizes, and return their cases by request and size."""
-    cases: dict[tuple[str, int], Callable[[], Turn]] = {}
-    for count in SIZES:
-        http, resp = stack.enter_context(quorate(binary, count))
-        drive_bench(binary, http, "get", ["--load"])
-        fill_redis(load, resp, SCALING_KEYS)
-        for mix in ("get", "put"):
-            cases[f"{mix.upper()} at any node", count] = partial(drive_bench, binary, http, mix, [])
-            cases[f"{mix.upper()} at an owner", count] = partial(drive_bench, binary, http, mix, ["--route-to-owners"])
-        for mix in ("get", "set"):
-            cases[f"Redis `{mix.upper()}`", count] = partial(load, resp, mix, 1, SCALING_KEYS)
-    return cases
 
 
 def start_stores(stack: ExitStack, binary: Path, load: Callable[..., Turn], others: list[str]) -> list[Row]:
@@ -122,7 +91,7 @@ def start_stores(stack: ExitStack, binary: Path, load: Callable[..., Turn], othe
     names = [Path(other).name.removesuffix("-server").capitalize() for other in others]
     stores = [(name, stack.enter_context(redis(other)), "set-wait") for name, other in zip(names, others, strict=True)]
     for name, nodes, write in [(RESP, resp, "set"), *stores]:
-        fill_redis(load, nodes, PLAIN.keys)
+        fill_redis(load, nodes)
         for request, mix, pipeline in [("`GET`", "get", 1), ("`GET`, pipelines of 16", "get", 16), ("`SET`", write, 1)]:
             base = (names[0], request) if names and name != names[0] else None
             rows.append(Row(name, request, partial(load, nodes, mix, pipeline), base))
@@ -135,7 +104,7 @@ def cpu_cell(turns: list[Turn]) -> str:
 
 
 def print_stores(rows: list[Row], results: dict[tuple[str, str], list[Turn]]) -> None:
-    """Print the first table."""
+    """Print the table."""
 
     def cells(row: Row) -> list[str]:
         turns, ratio = results[row.store, row.request], ""
@@ -149,7 +118,7 @@ def print_stores(rows: list[Row], results: dict[tuple[str, str], list[Turn]]) ->
 
 
 def main() -> None:
-    """Print the tables."""
+    """Print the table."""
     parser = argparse.ArgumentParser(description=__doc__)
     others = ["redis-server"] if IS_SMALL else []
     parser.add_argument(
@@ -157,20 +126,13 @@ def main() -> None:
     )
     parser.add_argument("--turns", type=int, default=size(7, 1), help="of each case; default: 7")
     options = parser.parse_args()
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
     binary, load = default_binary(), partial(drive_redis, build_load_generator())
     with ExitStack() as stack:
         rows = start_stores(stack, binary, load, options.others)
         by_store = take_turns({(row.store, row.request): row.run for row in rows}, options.turns)
     print_stores(rows, by_store)
-    with ExitStack() as stack:
-        by_size = take_turns(start_sizes(stack, binary, load), options.turns)
-    requests = dict.fromkeys(request for request, _ in by_size)
-    print_table(
-        ["Request", *(f"{count} nodes" for count in SIZES)],
-        ([request, *(cpu_cell(by_size[request, count]) for count in SIZES)] for request in requests),
-    )
-    results = [*by_store.items(), *by_size.items()]
-    if failed := [case for case, turns in results if any(turn.failed for turn in turns)]:
+    if failed := [case for case, turns in by_store.items() if any(turn.failed for turn in turns)]:
         sys.exit(f"requests have failed, so these figures are invalid: {failed}")
 
 

@@ -1,0 +1,131 @@
+"""Measure the CPU time of Redis requests on several keys, as transactions and with `redis_split_transactions`.
+
+Two clusters of three nodes take turns. A turn is a fixed number of requests, all on keys that exist, and no two writes
+share a key. Figures are medians of the turns. Needs Linux.
+"""
+
+from __future__ import annotations
+
+import argparse
+import random
+import select
+import signal
+import sys
+import time
+from contextlib import ExitStack, closing
+from functools import partial
+from statistics import median
+from typing import TYPE_CHECKING
+
+from cpu_quota import cpu_seconds
+from load_connections import VALUE, RespConnection, encode
+from measurement import IS_SMALL, default_binary, median_ratio, print_table, size, take_turns
+from servers import quorate
+
+if TYPE_CHECKING:
+    from wrk import Cluster
+
+    # The encoded commands, and the number of replies, in which an array and each of its elements count as one.
+    Request = tuple[bytes, int]
+
+CONNECTIONS = 66
+KEYS = [f"k{number:07}" for number in range(size(9000, 900))]
+REPLY_WITHIN_SECONDS = 20
+# Nodes release locks and update the third replica after the reply.
+TRAILING_WORK_SECONDS = 0.1
+DELETE = "`DEL` of 3 keys"
+
+
+def workloads() -> dict[str, list[Request]]:
+    """Return the requests of a turn, by the name of the row."""
+    shuffled = random.sample(KEYS, len(KEYS))
+    triples = [shuffled[first : first + 3] for first in range(0, len(KEYS), 3)]
+    sets = [RespConnection.pipeline("SET", keys)[0] for keys in triples]
+    return {
+        "`MGET` of 3 keys": [(encode("MGET", *keys), 4) for keys in triples],
+        "`MGET` of 100 keys": [(encode("MGET", *random.sample(KEYS, 100)), 101) for _ in triples[::5]],
+        "`EXISTS` of 3 keys": [(encode("EXISTS", *keys), 1) for keys in triples],
+        "`MSET` of 3 keys": [(encode("MSET", *(it for key in keys for it in (key, VALUE))), 1) for keys in triples],
+        DELETE: [(encode("DEL", *keys), 1) for keys in triples],
+        "`MULTI` of 3 `SET`s": [(encode("MULTI") + commands + encode("EXEC"), 8) for commands in sets],
+    }
+
+
+def send_all(nodes: Cluster, requests: list[Request], connections: int = CONNECTIONS) -> None:
+    """Send each request once, with one in progress per connection. Fails after an error reply."""
+    upcoming, busy = list(requests), {}
+    with ExitStack() as stack:
+        poll = stack.enter_context(select.epoll())
+        for number in range(min(connections, len(upcoming))):
+            connection = stack.enter_context(closing(RespConnection(nodes.addresses[number % len(nodes.addresses)])))
+            busy[connection.fileno()] = connection
+            poll.register(connection, select.EPOLLIN)
+            connection.send(*upcoming.pop())
+        while busy:
+            for descriptor, _ in poll.poll(REPLY_WITHIN_SECONDS) or sys.exit(f"no reply for {REPLY_WITHIN_SECONDS} s"):
+                connection = busy[descriptor]
+                is_complete = connection.receive()
+                if connection.rejected:
+                    sys.exit(f"a request like {requests[0][0][:40]!r} has failed, so the figures would be invalid")
+                if is_complete and upcoming:
+                    connection.send(*upcoming.pop())
+                elif is_complete:
+                    del busy[descriptor]
+    time.sleep(TRAILING_WORK_SECONDS)
+
+
+def fill(nodes: Cluster) -> None:
+    """Write all keys."""
+    send_all(nodes, [RespConnection.pipeline("SET", KEYS[it : it + 50]) for it in range(0, len(KEYS), 50)], 3)
+
+
+def take_turn(nodes: Cluster, requests: list[Request], *, deletes: bool) -> float:
+    """Return the CPU microseconds of all nodes per request."""
+    before = sum(map(cpu_seconds, nodes.pids))
+    send_all(nodes, requests)
+    used = sum(map(cpu_seconds, nodes.pids)) - before
+    if deletes:
+        fill(nodes)
+    return used / len(requests) * 1e6
+
+
+def has_transactions(nodes: Cluster) -> bool:
+    """Try a command that cannot run key by key."""
+    with closing(RespConnection(nodes.addresses[0])) as connection:
+        connection.send(encode("MSETNX", "a", "1", "b", "1"), 1)
+        connection.finish()
+        return not connection.rejected
+
+
+def main() -> None:
+    """Print the table."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--turns", type=int, default=size(3, 1), help="of each case; default: 3")
+    options = parser.parse_args()
+    if options.turns < 1:
+        parser.error("--turns must be positive")
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    binary, rows = default_binary(), workloads()
+    with ExitStack() as stack:
+        clusters = {}
+        for splits in (False, True):
+            _, clusters[splits] = stack.enter_context(quorate(binary, redis_split_transactions=splits))
+            fill(clusters[splits])
+        if not has_transactions(clusters[False]) and not IS_SMALL:
+            sys.exit("this binary does not run Redis commands as transactions")
+        cases = {
+            (name, splits): partial(take_turn, nodes, requests, deletes=name == DELETE)
+            for name, requests in rows.items()
+            for splits, nodes in clusters.items()
+        }
+        results = take_turns(cases, options.turns)
+
+    def row(name: str) -> list[str]:
+        atomic, split = results[name, False], results[name, True]
+        return [name, f"{median(atomic):,.0f}", f"{median(split):,.0f}", f"{median_ratio(atomic, split):.1f}"]
+
+    print_table(["Request", "As a transaction, CPU µs", "Key by key, CPU µs", "Ratio"], map(row, rows))
+
+
+if __name__ == "__main__":
+    main()
