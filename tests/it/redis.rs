@@ -14,6 +14,7 @@ mod pubsub;
 mod random;
 mod scripts;
 pub(crate) mod top;
+mod transactions;
 
 use quorate_tests::{Builder, Cluster, Node};
 

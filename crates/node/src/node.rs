@@ -262,7 +262,7 @@ impl Node {
             }
             Input::Stored { id, result } => concerns_one_request = self.completed(id, result, now),
             Input::Evaluated(evaluated) => {
-                self.coordinate(now, |it, cx| it.proposer().evaluated(*evaluated, cx))
+                self.coordinate(now, |it, cx| it.evaluated(*evaluated, cx))
             }
             Input::Facts { from, facts } => return self.receive_facts(from, facts, now),
             Input::Unsent { to, id } => {
@@ -390,6 +390,7 @@ impl Node {
             self.run_transactions(now);
             self.run_startup(now);
             self.pubsub.run(context!(self, now));
+            self.begin_step_reads(now);
             if !self.environment.routing.has_internal() {
                 self.parts_have_work = false;
                 return;

@@ -470,6 +470,12 @@ bugs! {
         "Nobody releases a lock for which no operation waits.";
     JournalsNotSwept, "journals-not-swept",
         "Nobody finishes the journal of a process that has ended.";
+    TransactionIgnoresWatch, "transaction-ignores-watch",
+        "A transaction runs although a key that its Redis client has watched has changed";
+    FoundKeyNotRead, "found-key-not-read",
+        "A script's run counts although it has taken a key that was never read for absent";
+    TimedOutTransactionCommitted, "timed-out-transaction-committed",
+        "A transaction is committed although it timed out while its script was running";
 }
 
 impl Bug {

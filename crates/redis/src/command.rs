@@ -1,10 +1,13 @@
 //! Requests that name a supported command.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
+use quorate_record::Key;
 
 use crate::{
-    CommandSpec, Reply, error,
-    family::{script, string},
+    CommandSpec, Database, Family, Reply, error,
+    family::{moves, script, string},
     integer,
     table::Keys,
     unsupported,
@@ -50,30 +53,33 @@ impl Command {
             return Err(error::subcommand(spec.name(), &rest[0], &["usage"]));
         }
         let command = Self { spec, args, token: None };
-        if spec.needs_one_key {
-            command.check_one_key()?;
+        if spec.keys_handler.is_some() && command.repeats_keys_too_often() {
+            return Err(error::formatted(format!(
+                "ERR a command can repeat its keys at most {MAX_REPEATED_KEYS} times"
+            )));
         }
         Ok(command)
     }
 
-    /// A command whose only argument is a key.
-    pub(crate) fn with_key(spec: &'static CommandSpec, key: Bytes) -> Self {
-        Self { spec, args: vec![Bytes::from_static(spec.name().as_bytes()), key], token: None }
+    /// A command with valid arguments, which follow its name.
+    pub(crate) fn with_args<const N: usize>(spec: &'static CommandSpec, args: [Bytes; N]) -> Self {
+        let name = Bytes::from_static(spec.name().as_bytes());
+        Self { spec, args: [name].into_iter().chain(args).collect(), token: None }
     }
 
-    fn check_one_key(&self) -> Result<(), Reply> {
-        let (name, first) = (self.spec.name(), self.keys().next());
-        if self.named_keys().any(|key| Some(key) != first) {
-            return Err(error::formatted(format!(
-                "CROSSSLOT '{name}' would not be atomic, and works only if all its keys are the same"
-            )));
-        }
-        match self.named_keys().nth(MAX_REPEATED_KEYS) {
-            Some(_) => Err(error::formatted(format!(
-                "ERR '{name}' can name its key at most {MAX_REPEATED_KEYS} times"
-            ))),
-            None => Ok(()),
-        }
+    fn repeats_keys_too_often(&self) -> bool {
+        let count = self.named_keys().count();
+        count > MAX_REPEATED_KEYS
+            && count - self.named_keys().collect::<BTreeSet<_>>().len() >= MAX_REPEATED_KEYS
+    }
+
+    /// The error for a command that [needs a transaction](Self::needs_transaction) where there are none.
+    pub(crate) fn not_atomic(&self) -> Reply {
+        error::formatted(format!(
+            "CROSSSLOT '{}' would not be atomic, and works only if all its keys are the same until \
+             `quorate upgrade finish`",
+            self.spec.name()
+        ))
     }
 
     /// The command's entry in the command table.
@@ -90,7 +96,19 @@ impl Command {
 
     /// The keys, in order and with repetitions. A script with an invalid number of keys has none.
     pub fn keys(&self) -> impl Iterator<Item = &Bytes> {
-        self.named_keys().take(if self.spec.needs_one_key { 1 } else { usize::MAX })
+        let is_one = self.spec.keys_handler.is_some() && !self.has_different_keys();
+        self.named_keys().take(if is_one { 1 } else { usize::MAX })
+    }
+
+    /// The stored keys for a client of `database`, including the destination in another database.
+    pub(crate) fn stored_keys(
+        &self,
+        database: Database,
+    ) -> impl Iterator<Item = Result<Key, Reply>> {
+        let other = self.spec.keys_handler.and_then(|_| moves::key_in_database(self));
+        let named = self.keys().take(if other.is_some() { 1 } else { usize::MAX });
+        let named = named.map(move |name| (database, name)).chain(other);
+        named.map(|(database, name)| database.stored_key(name))
     }
 
     fn named_keys(&self) -> impl Iterator<Item = &Bytes> {
@@ -123,9 +141,70 @@ impl Command {
 
     /// Whether an [`Operation`](crate::Operation) executes this command.
     pub(crate) fn is_for_keys(&self) -> bool {
-        self.spec.handler.is_some()
+        self.spec.has_handler()
             || matches!(self.spec.name(), "eval" | "eval_ro")
                 && matches!(script::key_of(self), Ok(Some(_)))
+    }
+
+    /// Whether only a [`MultiOperation`](crate::internal::MultiOperation) can execute this command.
+    pub(crate) fn needs_transaction(&self) -> bool {
+        match self.spec.keys_handler {
+            Some(_) => self.has_different_keys() || moves::key_in_database(self).is_some(),
+            None => self.is_script() && !self.is_for_keys(),
+        }
+    }
+
+    /// Whether it is a script with its text.
+    pub(crate) fn is_script(&self) -> bool {
+        self.spec.family() == Family::Script && matches!(self.spec.name(), "eval" | "eval_ro")
+    }
+
+    /// Whether it repeats a command for each of several keys, as `DEL` and `MSET` do.
+    pub(crate) fn is_divisible(&self) -> bool {
+        matches!(self.spec.keys, Keys::All | Keys::Pairs)
+            && self.spec.keys_handler.is_none()
+            && self.args.len() > 2
+    }
+
+    pub(crate) fn has_different_keys(&self) -> bool {
+        let mut keys = self.named_keys();
+        keys.next().is_some_and(|first| keys.any(|key| key != first))
+    }
+
+    /// Whether it has more than `limit` different keys.
+    pub(crate) fn has_more_keys_than(&self, limit: usize) -> bool {
+        let mut keys = BTreeSet::new();
+        self.args.len() > limit
+            && self.named_keys().any(|key| keys.insert(key) && keys.len() > limit)
+    }
+
+    /// Whether it may make the value of its key larger.
+    pub(crate) fn may_grow(&self) -> bool {
+        self.spec.may_create || matches!(self.spec.name(), "lset" | "linsert" | "lpushx" | "rpushx")
+    }
+
+    /// Whether the outcome may depend on the time, apart from whether a value has expired.
+    pub(crate) fn uses_time(&self) -> bool {
+        match self.spec.name() {
+            "set" => string::has_expiry(&self.args[2..]),
+            "setex" | "psetex" | "getex" | "ttl" | "pttl" | "restore" => true,
+            "expire" | "pexpire" | "expireat" | "pexpireat" => true,
+            _ => self.spec.family() == Family::Script,
+        }
+    }
+
+    /// Whether it takes time in proportion to the size of a value. `None` if the sizes of its values and its arguments do not bound
+    /// the time.
+    pub(crate) fn passes_over_value(&self) -> Option<usize> {
+        match (self.spec.family(), self.spec.name()) {
+            (Family::Script, _) | (_, "setrange" | "hscan" | "sscan" | "zscan") => None,
+            (_, "setbit" | "bitfield" | "restore") => None,
+            (_, "srandmember" | "hrandfield" | "zrandmember") if self.args.len() > 2 => None,
+            (_, "append" | "bitcount" | "bitpos" | "bitfield_ro" | "dump" | "pfadd") => Some(1),
+            (_, "bitop" | "pfcount" | "pfmerge") => Some(self.named_keys().count()),
+            (Family::String | Family::Key | Family::Keyspace, _) => Some(0),
+            _ => Some(self.named_keys().count()),
+        }
     }
 
     /// Whether the command has the same outcome for every value, as a plain `SET` has.
@@ -138,12 +217,10 @@ impl Command {
 
     /// Divides a command into equivalent commands with one key each.
     pub(crate) fn split_by_key(self) -> Result<Vec<Self>, Reply> {
-        let args_per_key = match self.spec.keys {
-            _ if self.spec.needs_one_key || self.args.len() == 2 => return Ok(vec![self]),
-            Keys::All => 1,
-            Keys::Pairs => 2,
-            _ => return Ok(vec![self]),
-        };
+        if !self.is_divisible() {
+            return Ok(vec![self]);
+        }
+        let args_per_key = if self.spec.keys == Keys::Pairs { 2 } else { 1 };
         let (name, groups) = (&self.args[..1], self.args[1..].chunks_exact(args_per_key));
         if !groups.remainder().is_empty() {
             return Err(error::wrong_arity(self.spec.name()));

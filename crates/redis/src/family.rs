@@ -5,9 +5,11 @@ pub(crate) mod combine;
 mod decoded;
 pub(crate) mod hash;
 pub(crate) mod hyperloglog;
-mod journal;
+pub(crate) mod journal;
 pub(crate) mod key;
+pub(crate) mod keys;
 pub(crate) mod list;
+pub(crate) mod moves;
 pub(crate) mod random;
 mod range;
 mod scan;
@@ -19,11 +21,10 @@ pub(crate) mod zset;
 use bytes::Bytes;
 use quorate_record::MAX_EXPIRY_MS;
 
-use crate::{Change, Command, Environment, Family, Reply, Value, ValueType, error};
+use crate::{Change, Command, CommandSpec, Environment, Family, Reply, Value, ValueType, error};
 
-/// Executes a command, given its arguments after the key, or all of them if it could have several keys.
-/// Their number matches the arity in the
-/// table. A handler that returns an error has not changed the state.
+/// Executes a command, given its arguments after the key. Their number matches the arity in the table. A
+/// handler that returns an error has not changed the state.
 pub(crate) type Handler = fn(&mut KeyState, &[Bytes]) -> Result<Reply, Reply>;
 
 /// A key while the commands of an operation are applied to it.
@@ -72,8 +73,9 @@ impl KeyState {
         }
     }
 
+    /// Executes a command that has this as its only key.
     pub(crate) fn execute(&mut self, command: &Command) -> Reply {
-        let handler = command.spec().handler.expect("an operation has only commands for one key");
+        let handler = command.spec().handler.expect("it is a command for one key");
         self.command_name = command.spec().name();
         let spec = command.spec();
         if spec.is_write() {
@@ -81,8 +83,7 @@ impl KeyState {
         }
         let may_overflow = spec.is_write() && self.may_overflow(command);
         let (before, old_bytes) = (may_overflow.then(|| self.checkpoint()), self.stored_bytes());
-        let mut reply = handler(self, &command.args()[if spec.needs_one_key { 1 } else { 2 }..])
-            .unwrap_or_else(|error| error);
+        let mut reply = handler(self, &command.args()[2..]).unwrap_or_else(|error| error);
         reply.release_value(old_bytes);
         let Some(before) = before else { return reply };
         let error = match (self.try_encode(), self.stored_bytes()) {
@@ -96,6 +97,30 @@ impl KeyState {
         error
     }
 
+    /// Executes a part of a command with several keys. `args` begin with this key.
+    fn call<const N: usize>(&mut self, name: &str, args: [&Bytes; N]) -> Result<Reply, Reply> {
+        let spec = CommandSpec::find(name.as_bytes()).expect("it is in the table");
+        match self.execute(&Command::with_args(spec, args.map(Bytes::clone))) {
+            error @ Reply::Error(_) => Err(error),
+            reply => Ok(reply),
+        }
+    }
+
+    /// Replaces the value and its expiry, for a command with several keys.
+    fn store(&mut self, value: Option<Value>) -> Result<(), Reply> {
+        self.check_growth(self.stored_bytes(), value.as_ref().map_or(0, |it| it.bytes.len()))?;
+        if value.is_some() || self.value.is_some() {
+            self.record_replacement(value.as_ref());
+            self.replace(value);
+        }
+        Ok(())
+    }
+
+    /// The approximate size of the value, with the changes that are not encoded yet.
+    pub(crate) fn size_bytes(&self) -> usize {
+        self.stored_bytes() + self.reserved_bytes
+    }
+
     /// Whether a write may have to be undone, because its result turns out to be too large. The checkpoint for that takes time in
     /// proportion to the value.
     fn may_overflow(&mut self, command: &Command) -> bool {
@@ -103,10 +128,10 @@ impl KeyState {
         match (spec.family(), spec.name()) {
             // These check the size before they edit the string.
             (_, "append" | "setrange" | "setbit" | "bitfield") => false,
-            (_, "pfadd" | "pfmerge") => self.max_value_bytes < hyperloglog::MAX_BYTES,
+            (_, "pfadd") => self.max_value_bytes < hyperloglog::MAX_BYTES,
             (Family::Key, _) => spec.may_create,
             (Family::String, _) => true,
-            _ => spec.needs_one_key && !is_rotation_or_pop(spec.name()) || !self.reserve(command),
+            _ => !self.reserve(command),
         }
     }
 
@@ -176,18 +201,13 @@ impl KeyState {
     }
 
     /// A pseudorandom number from the SplitMix64 generator.
-    fn random(&mut self) -> u64 {
+    pub(crate) fn random(&mut self) -> u64 {
         self.random_state = self.random_state.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut bits = self.random_state;
         bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         bits ^ (bits >> 31)
     }
-}
-
-/// Whether a command that could have several keys only moves or removes elements.
-fn is_rotation_or_pop(name: &str) -> bool {
-    matches!(name, "rpoplpush" | "lmove" | "smove" | "lmpop" | "zmpop")
 }
 
 /// An argument in lower case, for matching it against the names of options. An argument that is too

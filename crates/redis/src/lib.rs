@@ -10,6 +10,9 @@
 //!    makes reading and storing the value atomic.
 //! 5. [`Plan::reply`] combines the replies, and [`Reply::encode`] writes RESP2 or RESP3.
 //!
+//! Operations are atomic for one key each. The Quorate server runs a request on several keys as one transaction instead, through an
+//! interface that is not public. Without it, such a request runs key by key or fails with `CROSSSLOT`.
+//!
 //! ```
 //! use quorate_redis::{Change, Command, Environment, Plan, Protocol, RequestLimits, RequestParser};
 //!
@@ -38,6 +41,7 @@ mod float;
 mod glob;
 mod inline;
 mod integer;
+mod multi_operation;
 mod operation;
 mod pipeline;
 mod plan;
@@ -75,7 +79,11 @@ pub mod internal {
         collection::{MAX_COLLECTION_BYTES, element_count},
         completion_codec::{decode_completion, encode_completion},
         dump::{deserialize as from_dump, sealed as seal_dump, serialize as to_dump},
-        pipeline::reads::{KeyRead, PlainRead},
+        multi_operation::{KeyAccess, MAX_TRANSACTION_KEYS, MultiOperation, MultiOutcome, Rights},
+        pipeline::{
+            reads::{KeyRead, PlainRead},
+            transactions::{ScriptHistory, TransactionBatch},
+        },
         pubsub::{Deferred, MAX_CHANNEL_BYTES, Message, PubSubCommand, TopicKind},
         rename::{Rename, RenameAction, RenameEvent, RenameTime, VersionedValue},
         script_clock::ScriptClock,

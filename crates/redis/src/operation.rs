@@ -8,7 +8,11 @@ use smallvec::SmallVec;
 
 use crate::{
     Command, Family, Reply, ScriptEngine, Value, error,
-    family::{KeyState, script, string},
+    family::{
+        KeyState, keys,
+        script::{self, OneKey, UNDECLARED_KEY},
+        string,
+    },
     table::LEVEL_4,
     workload::TokenId,
 };
@@ -74,6 +78,9 @@ pub struct Environment<'a> {
     /// Whether scripts may publish. Their replies are then [`Reply::Deferred`].
     #[doc(hidden)]
     pub has_pubsub: bool,
+    /// Whether a script that uses another key aborts its whole operation, so that this can run again as a transaction.
+    #[doc(hidden)]
+    pub aborts_at_other_key: bool,
 }
 
 /// The result of applying an [`Operation`].
@@ -134,6 +141,7 @@ impl Environment<'_> {
             elapsed,
             clock_us: None,
             has_pubsub: false,
+            aborts_at_other_key: false,
         }
     }
 }
@@ -151,7 +159,7 @@ impl Operation {
             }
             let has_only_key = match command.spec().family() {
                 Family::Script => script::key_of(command)? == Some(&key),
-                _ => command.keys().eq([&key]),
+                _ => command.keys().eq([&key]) && !command.needs_transaction(),
             };
             if !has_only_key {
                 return Err(error::fixed("CROSSSLOT an atomic operation can access only one key"));
@@ -219,8 +227,7 @@ impl Operation {
     #[doc(hidden)]
     #[must_use]
     pub fn may_grow(&self) -> bool {
-        let adds_to_value = |name| matches!(name, "set" | "lset" | "linsert" | "lpushx" | "rpushx");
-        self.commands.iter().any(|it| it.spec().may_create || adds_to_value(it.spec().name()))
+        self.commands.iter().any(Command::may_grow)
     }
 
     /// If the operation consists only of unconditional `SET`s, returns the last value and its time to live in milliseconds.
@@ -282,31 +289,14 @@ impl Operation {
     /// Whether the outcome may depend on the time, apart from whether the value has expired.
     #[must_use]
     pub fn uses_time(&self) -> bool {
-        self.commands.iter().any(|command| match command.spec().name() {
-            "set" => string::has_expiry(&command.args()[2..]),
-            "setex" | "psetex" | "getex" | "ttl" | "pttl" | "restore" => true,
-            "expire" | "pexpire" | "expireat" | "pexpireat" => true,
-            _ => command.spec().family() == Family::Script,
-        })
+        self.commands.iter().any(Command::uses_time)
     }
 
     /// How many commands take time in proportion to the size of the value, as those on collections
     /// do. `None` if the sizes of the value and of the operation do not bound the time.
     #[must_use]
     pub fn passes_over_value(&self) -> Option<usize> {
-        let passes = |command: &Command| match (command.spec().family(), command.spec().name()) {
-            (Family::Script, _) | (_, "setrange" | "hscan" | "sscan" | "zscan") => None,
-            (_, "setbit" | "bitfield" | "restore") => None,
-            (_, "srandmember" | "hrandfield" | "zrandmember") if command.args().len() > 2 => None,
-            (
-                _,
-                "append" | "bitcount" | "bitpos" | "bitfield_ro" | "bitop" | "dump" | "pfadd"
-                | "pfcount" | "pfmerge",
-            ) => Some(1),
-            (Family::String | Family::Key, _) => Some(0),
-            _ => Some(1),
-        };
-        self.commands.iter().map(passes).sum()
+        self.commands.iter().map(Command::passes_over_value).sum()
     }
 
     /// Applies the commands to the current value of the key. A command that fails changes nothing,
@@ -321,29 +311,45 @@ impl Operation {
         environment: &Environment<'_>,
     ) -> Result<Outcome, Reply> {
         let mut state = KeyState::new(current, environment);
-        let (mut replies, mut reply_bytes) = (Vec::with_capacity(self.commands.len()), 0);
-        let mut started = None;
-        for command in &self.commands {
-            if self.commands.len() > 1 {
-                let now = (environment.elapsed)();
-                if now.saturating_sub(*started.get_or_insert(now)) > MAX_DURATION {
-                    return Err(TOO_SLOW);
-                }
+        let limit = (MAX_REPLY_BYTES, REPLY_TOO_LARGE);
+        let replies = run_commands(&self.commands, limit, environment, |command| {
+            if command.spec().family() != Family::Script {
+                return Ok(keys::execute(&mut state, command));
             }
-            let reply = match command.spec().family() {
-                Family::Script => {
-                    script::eval(&mut state, command, self.forbids_writes, environment)
-                }
-                _ => state.execute(command),
-            };
-            reply_bytes += reply.size_bytes();
-            if reply_bytes > MAX_REPLY_BYTES {
-                return Err(REPLY_TOO_LARGE);
+            let mut key = OneKey::new(command, &mut state, self.forbids_writes);
+            match script::eval(&mut key, command, environment) {
+                reply if environment.aborts_at_other_key && reply == UNDECLARED_KEY => Err(reply),
+                reply => Ok(reply),
             }
-            replies.push(reply);
-        }
+        })?;
         Ok(Outcome { change: state.into_change(), replies })
     }
+}
+
+/// Executes commands in order. Fails if they take too long, or with `too_large` if their replies exceed `max_bytes`.
+pub(crate) fn run_commands(
+    commands: &[Command],
+    (max_bytes, too_large): (usize, Reply),
+    environment: &Environment<'_>,
+    mut execute: impl FnMut(&Command) -> Result<Reply, Reply>,
+) -> Result<Vec<Reply>, Reply> {
+    let (mut replies, mut reply_bytes) = (Vec::with_capacity(commands.len()), 0);
+    let mut started = None;
+    for command in commands {
+        if commands.len() > 1 {
+            let now = (environment.elapsed)();
+            if now.saturating_sub(*started.get_or_insert(now)) > MAX_DURATION {
+                return Err(TOO_SLOW);
+            }
+        }
+        let reply = execute(command)?;
+        reply_bytes += reply.size_bytes();
+        if reply_bytes > max_bytes {
+            return Err(too_large);
+        }
+        replies.push(reply);
+    }
+    Ok(replies)
 }
 
 pub(crate) fn not_for_one_key(command: &Command) -> Reply {

@@ -4,6 +4,7 @@ mod lanes;
 mod progress;
 pub(crate) mod reads;
 mod resend;
+pub(crate) mod transactions;
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -20,9 +21,12 @@ use self::{
     progress::Progress,
     reads::KeyRead,
     resend::Delivery,
+    transactions::Transactions,
 };
 use crate::{
-    Command, Completion, Database, Operation, Plan, Protocol, Reply, plan::MAX_TOTAL_REPLY_BYTES,
+    Command, Completion, Database, Operation, Plan, Protocol, Reply,
+    multi_operation::{MultiOperation, Scope},
+    plan::{AcrossKeys, MAX_TOTAL_REPLY_BYTES},
 };
 
 /// The number of keys that have an operation running.
@@ -51,6 +55,8 @@ pub struct Pipeline<T> {
     running: usize,
     /// For each transaction by its slot, the stages that wait for the running one.
     stages: BTreeMap<u64, Stages>,
+    transactions: Transactions,
+    split_count: u64,
     bytes: usize,
     /// Whether any slot may [have attached replies](Progress::has_attached_replies).
     has_attached_replies: bool,
@@ -127,6 +133,8 @@ impl<T> Pipeline<T> {
             ready: VecDeque::new(),
             running: 0,
             stages: BTreeMap::new(),
+            transactions: Transactions::default(),
+            split_count: 0,
             bytes: 0,
             has_attached_replies: false,
             is_ordered,
@@ -172,7 +180,10 @@ impl<T> Pipeline<T> {
     /// Whether another command may be added.
     #[must_use]
     pub fn has_room(&self) -> bool {
-        self.slots.len() < MAX_COMMANDS && self.bytes < MAX_BYTES && self.stages.is_empty()
+        self.slots.len() < MAX_COMMANDS
+            && self.bytes < MAX_BYTES
+            && self.stages.is_empty()
+            && !self.transactions.holds_commands()
     }
 
     /// The approximate size of the commands and replies.
@@ -197,32 +208,68 @@ impl<T> Pipeline<T> {
 
     /// Adds the plan of an [`Action::Run`](crate::Action::Run).
     pub fn push_plan(&mut self, database: Database, mut plan: Plan, protocol: Protocol, label: T) {
-        let slot = self.next_slot();
+        let (slot, mut is_barrier) = (self.next_slot(), false);
         let (operations, stages) = (mem::take(&mut plan.operations), mem::take(&mut plan.stages));
-        let mut progress = Progress::new(plan, &operations);
-        if self.discards_replies {
-            progress.discard_replies();
+        let stored = |it: &Operation| database.stored_key(it.key()).expect("it was checked");
+        let transaction = match &plan.across_keys {
+            None => None,
+            Some(AcrossKeys::Atomic { operation, may_split }) => {
+                Some((operation.clone(), *may_split))
+            }
+            Some(AcrossKeys::OnDemand(scope)) => {
+                let (scope, only) = (Scope::clone(scope), &operations[0]);
+                let is_needed = self.script_needs_transaction(only);
+                is_barrier = is_needed.is_none();
+                (is_needed == Some(true)).then(|| {
+                    (MultiOperation::of_operation(scope, &stored(only), only).into(), false)
+                })
+            }
+        };
+        if let Some((operation, may_split)) = transaction {
+            let progress = Progress::of_transaction(plan, &operation, self.discards_replies);
+            self.last_key = None;
+            self.push_transaction(operation, may_split);
+            return self.push(State::Running(progress), protocol, label);
         }
+        let progress = Progress::new(plan, &operations, self.discards_replies);
         self.last_key = match &operations[..] {
             [only] if self.is_ordered => Some(only.key().clone()),
             _ => None,
         };
+        let is_held = !self.transactions.is_idle() && self.must_hold(operations.iter().map(stored));
+        if is_barrier {
+            self.set_barrier(slot);
+        }
+        self.start_plan(slot, database, (operations, stages), is_held);
+        self.push(State::Running(progress), protocol, label);
+    }
+
+    /// Queues the first stage of a plan, and keeps the others.
+    fn start_plan(
+        &mut self,
+        slot: u64,
+        database: Database,
+        (operations, stages): (Vec<Operation>, Vec<usize>),
+        is_held: bool,
+    ) {
+        self.split_count += u64::from(operations.len() > 1);
         let (first_stage, mut later) = (stages.iter().min(), Vec::new());
         for (index, operation) in operations.into_iter().enumerate() {
             let key = database.stored_key(operation.key()).expect("the session has checked it");
             let may_merge = operation.watch.is_none() && !operation.forbids_writes;
             let part = Part { slot, index, operation: Arc::new(operation), may_merge };
-            if stages.get(index) == first_stage {
-                self.enqueue(key, part);
-            } else {
+            if stages.get(index) != first_stage {
                 later.push((stages[index], key, part));
+            } else if is_held {
+                self.transactions.hold(key, part);
+            } else {
+                self.enqueue(key, part);
             }
         }
         if !later.is_empty() {
             later.sort_by_key(|(stage, ..)| *stage);
             self.stages.insert(slot, later.into());
         }
-        self.push(State::Running(progress), protocol, label);
     }
 
     /// The next operation to start, if there is one that may.
@@ -256,6 +303,11 @@ impl<T> Pipeline<T> {
     pub fn complete(&mut self, Batch { key, hash, parts, .. }: Batch, completion: Completion) {
         let lane = Lane { hash, key };
         self.running -= 1;
+        let lane = match &parts[..] {
+            [only] => self.note_script(only, lane, &completion),
+            _ => Some(lane),
+        };
+        let Some(lane) = lane else { return };
         let is_worth_splitting = match &completion {
             Completion::Aborted(_) => true,
             Completion::Rejected(reply) => reply.has_code("OOM"),
@@ -380,7 +432,8 @@ impl<T> Pipeline<T> {
 
     /// Records the end of an operation; `None` if it was not started.
     fn finish(&mut self, part: &Part, completion: Option<Completion>) {
-        self.update(part.slot, |progress| progress.finish(part, completion));
+        let is_write = !part.operation.is_read_only();
+        self.update(part.slot, |progress| progress.finish(part.index, is_write, completion));
     }
 
     /// Lets `finish` record the end of one of a command's operations.
@@ -397,6 +450,9 @@ impl<T> Pipeline<T> {
         self.bytes = self.bytes - old_bytes + new_bytes;
         if self.stages.get(&slot).is_some_and(|later| later.len() == remaining) {
             self.start_next_stage(slot);
+        }
+        if remaining == 0 && !self.transactions.is_idle() {
+            self.release_held();
         }
     }
 

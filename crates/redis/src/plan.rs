@@ -1,11 +1,16 @@
 //! Dividing commands into one operation per key, and combining the replies.
 
-use std::{collections::BTreeMap, mem};
+use std::{collections::BTreeMap, mem, sync::Arc};
 
 use bytes::Bytes;
+use quorate_record::Key;
 use smallvec::SmallVec;
 
-use crate::{Command, Operation, Reply, error, operation::not_for_one_key};
+use crate::{
+    Command, Operation, Reply, Watch, error,
+    multi_operation::{MultiOperation, Scope},
+    operation::not_for_one_key,
+};
 
 /// The maximum size of the reply to a transaction, or to a command with several keys.
 pub(crate) const MAX_TOTAL_REPLY_BYTES: usize = 64 << 20;
@@ -30,6 +35,16 @@ pub struct Plan {
     /// of one stage run concurrently. Empty for a single command with one key.
     pub(crate) stages: Vec<usize>,
     is_transaction: bool,
+    pub(crate) across_keys: Option<AcrossKeys>,
+}
+
+/// How a plan uses a store that has transactions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum AcrossKeys {
+    /// This takes the place of the operations. If it is aborted and `may_split`, the commands run key by key.
+    Atomic { operation: Arc<MultiOperation>, may_split: bool },
+    /// The only operation has a script, and becomes a transaction if that uses another key.
+    OnDemand(Box<Scope>),
 }
 
 /// The effect of a command on its key. A key's stage is its last command with the strongest effect, so `GET lock` does not move
@@ -72,6 +87,9 @@ impl Plan {
         if !command.is_for_keys() {
             return Err(not_for_one_key(&command));
         }
+        if command.spec().keys_handler.is_some() && command.needs_transaction() {
+            return Err(command.not_atomic());
+        }
         if command.keys().nth(1).is_none() && command.spec().name() != "mset" {
             // Most commands have one key, and need no index of the keys.
             let mut operation =
@@ -82,6 +100,7 @@ impl Plan {
                 steps: Vec::new(),
                 stages: Vec::new(),
                 is_transaction: false,
+                across_keys: None,
             });
         }
         Ok(Self { is_transaction: false, ..Self::transaction(vec![Ok(command)], &[]) })
@@ -119,7 +138,44 @@ impl Plan {
         });
         let steps = steps.collect();
         let stages = effects.into_iter().map(|(_, position)| position).collect();
-        Self { operations, steps, stages, is_transaction: true }
+        Self { operations, steps, stages, is_transaction: true, across_keys: None }
+    }
+
+    /// Plans one command or a transaction as a single [`MultiOperation`].
+    pub(crate) fn atomic(
+        scope: Scope,
+        (commands, is_transaction): (Vec<Result<Command, Reply>>, bool),
+        watches: Vec<(Key, Watch)>,
+        may_split: bool,
+    ) -> Self {
+        let mut applied = Vec::new();
+        let steps = commands.into_iter().map(|command| match command {
+            Ok(command) if command.spec().has_handler() || command.is_script() => {
+                applied.push(command);
+                Step::Keys(vec![0])
+            }
+            command => command.map_or_else(Step::Done, Step::External),
+        });
+        let steps = steps.collect();
+        let operation =
+            MultiOperation::new((scope.database, scope.rights), applied, watches).into();
+        let across_keys = Some(AcrossKeys::Atomic { operation, may_split });
+        Self { operations: Vec::new(), steps, stages: Vec::new(), is_transaction, across_keys }
+    }
+
+    /// Turns an [atomic](Self::atomic) plan into one that runs key by key. `operation` is the one that it had.
+    pub(crate) fn split(&mut self, operation: &MultiOperation) -> Self {
+        let mut applied = operation.commands().iter().cloned();
+        let commands = mem::take(&mut self.steps).into_iter().map(|step| match step {
+            Step::Keys(_) => Ok(applied.next().expect("one command per step")),
+            Step::External(command) => Ok(command),
+            Step::Done(reply) => Err(reply),
+        });
+        let mut plan = Self::transaction(commands.collect(), &[]);
+        plan.operations
+            .iter_mut()
+            .for_each(|it| it.forbids_writes = !operation.scope.rights.may_write);
+        Self { is_transaction: self.is_transaction, ..plan }
     }
 
     /// The size of the commands and replies that belong to no operation.

@@ -6,17 +6,19 @@ mod keyspace;
 mod pubsub;
 mod scripts;
 mod server;
+mod transactions;
 
 use bytes::Bytes;
 use quorate_record::Key;
 
+use self::transactions::Watches;
 pub use self::{
     keyspace::{KeyspaceCommand, Scan},
     scripts::{Eval, ScriptCommand},
     server::ServerInfo,
 };
 use crate::{
-    Command, Database, Family, Plan, Protocol, Reply, Transaction, Watch, error,
+    Command, Database, Family, Plan, Protocol, Reply, Transaction, error, multi_operation::Rights,
     pipeline::reads::PlainRead,
 };
 
@@ -63,6 +65,12 @@ pub trait Host {
     /// Whether any transaction with several keys runs key by key.
     fn splits_transactions(&self) -> bool;
 
+    /// The client's rights, if the caller executes [`Pipeline::next_transaction`](crate::Pipeline::next_transaction).
+    #[doc(hidden)]
+    fn transaction_rights(&self) -> Option<Rights> {
+        None
+    }
+
     /// The facts that `INFO`, `TIME` and similar commands report.
     fn info(&self) -> ServerInfo;
 
@@ -81,18 +89,8 @@ pub struct Session {
     name: Option<Bytes>,
     database: Database,
     transaction: Option<Transaction>,
-    watched: Option<Watched>,
+    watches: Watches,
     is_subscribed: bool,
-}
-
-/// The first key that `WATCH` has named. A transaction can use no other.
-#[derive(Debug)]
-struct Watched {
-    database: Database,
-    key: Bytes,
-    /// `None` if the key could not be read.
-    state: Option<Watch>,
-    has_others: bool,
 }
 
 /// What the caller does for a request.
@@ -123,7 +121,7 @@ impl Session {
             name: None,
             database,
             transaction: None,
-            watched: None,
+            watches: Watches::default(),
             is_subscribed: false,
         }
     }
@@ -163,11 +161,21 @@ impl Session {
         }
     }
 
+    /// Like [`must_wait`](Self::must_wait), except for an `EXEC` that the pipeline orders itself, and can merge with the next.
+    #[doc(hidden)]
+    pub fn must_wait_at(&self, command: &Command, host: &impl Host) -> bool {
+        self.must_wait(command)
+            && (command.spec().name() != "exec" || self.scope_of_exec(host).is_none())
+    }
+
     /// Accepts a command for [`Pipeline::push_read`](crate::Pipeline::push_read), which is then used instead of
     /// [`handle`](Self::handle).
     #[doc(hidden)]
     pub fn plain_read(&self, command: &Command, host: &impl Host) -> Option<(Database, PlainRead)> {
         let kind = PlainRead::of(command).filter(|_| self.transaction.is_none())?;
+        if command.args().len() > 2 && !Self::reads_key_by_key(command, host) {
+            return None;
+        }
         self.check(command, host).ok().map(|()| (self.database, kind))
     }
 
@@ -176,7 +184,7 @@ impl Session {
         let ends_transaction = |it: &Command| matches!(it.spec().name(), "exec" | "discard");
         if command.as_ref().is_ok_and(ends_transaction) && !host.is_authenticated() {
             // The token may have been revoked since `MULTI`, and a client cannot send another one inside a transaction.
-            (self.transaction, self.watched) = (None, None);
+            (self.transaction, self.watches) = (None, Watches::default());
         }
         let command = command.and_then(|command| self.check(&command, host).map(|()| command));
         let name = command.as_ref().map_or("", |command| command.spec().name());
@@ -187,19 +195,17 @@ impl Session {
             && !matches!(name, "exec" | "discard" | "quit" | "reset")
             && !queues_itself
         {
-            return Action::Reply(transaction.queue(command));
+            return Action::Reply(match command {
+                Ok(it)
+                    if it.spec().keys_handler.is_some() && host.transaction_rights().is_some() =>
+                {
+                    transaction.queue_for_any_keys(it)
+                }
+                command => transaction.queue(command),
+            });
         }
         let action = command.and_then(|command| self.execute(command, host));
         action.unwrap_or_else(Action::Reply)
-    }
-
-    /// Completes an [`Action::Watch`], and returns the reply. After an error, `EXEC` fails as if the
-    /// key had changed.
-    pub fn watch(&mut self, state: Result<Watch, Reply>) -> Reply {
-        if let Some(watched) = &mut self.watched {
-            watched.state = state.as_ref().ok().copied();
-        }
-        state.map_or_else(|error| error, |_| Reply::OK)
     }
 
     /// Completes an [`Action::Script`]. In a transaction, its reply is kept for `EXEC`, unless the script cache was
@@ -215,8 +221,11 @@ impl Session {
     /// Continues a [`ScriptCommand::Eval`] with the command from [`Eval::with_body`], if that has a key.
     pub fn run_script(&mut self, command: Command, host: &impl Host) -> Action {
         match &mut self.transaction {
+            Some(transaction) if command.is_script() && host.transaction_rights().is_some() => {
+                Action::Reply(transaction.queue_for_any_keys(command))
+            }
             Some(transaction) => Action::Reply(transaction.queue(Ok(command))),
-            None => Plan::new(command).map_or_else(Action::Reply, |plan| self.run(plan, host)),
+            None => self.run_command(command, host).unwrap_or_else(Action::Reply),
         }
     }
 
@@ -249,14 +258,14 @@ impl Session {
         let reply = match (command.spec().family(), command.spec().name()) {
             (_, "quit") => return Ok(Action::Close(Reply::OK)),
             (_, "exec") => return self.exec(host),
-            (_, "watch") => return self.start_watch(&command),
+            (_, "watch") => return self.start_watch(&command, host),
             (_, "multi") => {
                 self.transaction = Some(Transaction::default());
                 Reply::OK
             }
             (_, "discard") => {
                 self.transaction.take().ok_or(error::fixed("ERR DISCARD without MULTI"))?;
-                self.watched = None;
+                self.watches = Watches::default();
                 Reply::OK
             }
             (Family::Connection | Family::Transaction, _) => self.execute_local(&command, host),
@@ -268,7 +277,7 @@ impl Session {
                 Ok(command) => return Ok(Action::Script(command)),
                 Err(error) => self.fail_script(error),
             },
-            _ => return Ok(self.run(Plan::new(command)?, host)),
+            _ => return self.run_command(command, host),
         };
         Ok(Action::Reply(reply))
     }
@@ -279,43 +288,5 @@ impl Session {
             Some(transaction) if !error.has_code("ERR") => transaction.queue(Err(error)),
             _ => self.reply_or_queue(error),
         }
-    }
-
-    fn start_watch(&mut self, command: &Command) -> Result<Action, Reply> {
-        let (database, key, is_first) = (self.database, &command.args()[1], self.watched.is_none());
-        let first = Watched { database, key: key.clone(), state: None, has_others: false };
-        let watched = self.watched.get_or_insert(first);
-        watched.has_others |=
-            watched.database != database || command.keys().any(|key| *key != watched.key);
-        Ok(if is_first {
-            Action::Watch(database.stored_key(key)?)
-        } else {
-            Action::Reply(Reply::OK)
-        })
-    }
-
-    fn exec(&mut self, host: &impl Host) -> Result<Action, Reply> {
-        let transaction = self.transaction.take().ok_or(error::fixed("ERR EXEC without MULTI"))?;
-        let watched = self.watched.take();
-        // The token's rights may have been reduced since the commands were queued.
-        transaction.commands().try_for_each(|command| self.check(command, host))?;
-        let Some(watched) = watched else {
-            return Ok(self.run(transaction.plan(&[], host.splits_transactions())?, host));
-        };
-        let mut plan = transaction.plan(&[watched.key], false)?;
-        let has_commands = !plan.operations[0].commands.is_empty();
-        if watched.has_others || (has_commands && watched.database != self.database) {
-            return Err(error::WATCH_OF_ANOTHER_KEY);
-        }
-        plan.operations[0].watch = Some(watched.state.ok_or(Reply::NullArray)?);
-        plan.operations[0].forbids_writes = !host.allows(plan.operations[0].key(), true);
-        Ok(Action::Run(watched.database, plan))
-    }
-
-    fn run(&self, mut plan: Plan, host: &impl Host) -> Action {
-        for operation in &mut plan.operations {
-            operation.forbids_writes = !host.allows(operation.key(), true);
-        }
-        Action::Run(self.database, plan)
     }
 }

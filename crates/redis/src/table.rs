@@ -3,7 +3,8 @@
 use std::{fmt, sync::LazyLock};
 
 use crate::family::{
-    Handler, bitmap, combine, hash, hyperloglog, key, list, random, set, string, zset,
+    Handler, bitmap, combine, hash, hyperloglog, key, keys::KeysHandler, list, moves, random, set,
+    string, zset,
 };
 
 /// A group of related commands.
@@ -85,6 +86,7 @@ pub(crate) enum Keys {
 pub(crate) const LEVEL_4: u32 = 4;
 
 const LEVEL_5: u32 = 5;
+const LEVEL_6: u32 = 6;
 
 /// An entry of the command table.
 pub struct CommandSpec {
@@ -95,10 +97,10 @@ pub struct CommandSpec {
     /// Whether the command may write a key that is absent.
     pub(crate) may_create: bool,
     pub(crate) keys: Keys,
-    /// Whether the command cannot be divided by key, so that all its keys must be the same.
-    pub(crate) needs_one_key: bool,
-    /// Executes the command for one key. `None` if the caller executes the command.
+    /// Executes the command for one key.
     pub(crate) handler: Option<Handler>,
+    /// Executes a command that cannot be divided by key. The caller executes one that has neither handler.
+    pub(crate) keys_handler: Option<KeysHandler>,
     /// The level of a cluster from which every node knows the command and all of its options. Below
     /// it, the command is not forwarded. A new command, or one with a new option, needs a level that
     /// no earlier release has.
@@ -203,8 +205,13 @@ impl CommandSpec {
         Self { keys, ..self }
     }
 
-    const fn same_keys(self, keys: Keys) -> Self {
-        Self { keys, needs_one_key: true, ..self }
+    pub(crate) const fn has_handler(&self) -> bool {
+        self.handler.is_some() || self.keys_handler.is_some()
+    }
+
+    /// Makes it a write that does nothing if all its keys are absent.
+    const fn edits(self) -> Self {
+        Self { is_write: true, ..self }
     }
 
     const fn writes(self) -> Self {
@@ -240,8 +247,8 @@ const fn external(name: &'static str, arity: i64, family: Family) -> CommandSpec
         family,
         is_write: false,
         keys: Keys::None,
-        needs_one_key: false,
         handler: None,
+        keys_handler: None,
         may_create: false,
         level: LEVEL_4,
     }
@@ -287,6 +294,17 @@ const fn edit(
     CommandSpec { may_create: false, ..write(name, arity, family, handler, level) }
 }
 
+/// A command that cannot be divided by key.
+const fn joint(
+    name: &'static str,
+    arity: i64,
+    family: Family,
+    (keys, handler): (Keys, KeysHandler),
+    level: u32,
+) -> CommandSpec {
+    CommandSpec { keys, keys_handler: Some(handler), level, ..external(name, arity, family) }
+}
+
 static TABLE: &[CommandSpec] = &[
     external("hello", -1, Family::Connection),
     external("auth", -2, Family::Connection),
@@ -307,7 +325,7 @@ static TABLE: &[CommandSpec] = &[
     external("dbsize", 1, Family::Keyspace),
     external("scan", -2, Family::Keyspace),
     external("keys", 2, Family::Keyspace),
-    external("rename", 3, Family::Keyspace).keys(Keys::All).writes(),
+    joint("rename", 3, Family::Keyspace, (Keys::FirstTwo, moves::rename), LEVEL_6).edits(),
     external("flushdb", -1, Family::Keyspace).writes(),
     external("flushall", -1, Family::Keyspace).writes(),
     external("multi", 1, Family::Transaction),
@@ -349,17 +367,17 @@ static TABLE: &[CommandSpec] = &[
     write("append", 3, Family::String, string::append, LEVEL_4),
     write("setrange", 4, Family::String, string::setrange, LEVEL_4),
     read("substr", 4, Family::String, string::getrange, LEVEL_5),
-    write("msetnx", -3, Family::String, string::msetnx, LEVEL_5).same_keys(Keys::Pairs),
+    joint("msetnx", -3, Family::String, (Keys::Pairs, string::msetnx), LEVEL_5).writes(),
     read("getbit", 3, Family::String, bitmap::getbit, LEVEL_5),
     read("bitcount", -2, Family::String, bitmap::bitcount, LEVEL_5),
     read("bitpos", -3, Family::String, bitmap::bitpos, LEVEL_5),
     read("bitfield_ro", -2, Family::String, bitmap::bitfield, LEVEL_5),
     write("setbit", 4, Family::String, bitmap::setbit, LEVEL_5),
     write("bitfield", -2, Family::String, bitmap::bitfield, LEVEL_5),
-    edit("bitop", -4, Family::String, bitmap::bitop, LEVEL_5).same_keys(Keys::AfterOperator),
-    read("pfcount", -2, Family::String, hyperloglog::pfcount, LEVEL_5).same_keys(Keys::All),
+    joint("bitop", -4, Family::String, (Keys::AfterOperator, bitmap::bitop), LEVEL_5).edits(),
+    joint("pfcount", -2, Family::String, (Keys::All, hyperloglog::pfcount), LEVEL_5),
     write("pfadd", -2, Family::String, hyperloglog::pfadd, LEVEL_5),
-    write("pfmerge", -2, Family::String, hyperloglog::pfmerge, LEVEL_5).same_keys(Keys::All),
+    joint("pfmerge", -2, Family::String, (Keys::All, hyperloglog::pfmerge), LEVEL_5).writes(),
     read("exists", -2, Family::Key, key::exists, LEVEL_4).keys(Keys::All),
     read("touch", -2, Family::Key, key::exists, LEVEL_4).keys(Keys::All),
     read("type", 2, Family::Key, key::type_name, LEVEL_4),
@@ -377,6 +395,9 @@ static TABLE: &[CommandSpec] = &[
     edit("persist", 2, Family::Key, key::persist, LEVEL_4),
     read("dump", 2, Family::Key, key::dump, LEVEL_5),
     write("restore", -4, Family::Key, key::restore, LEVEL_5),
+    joint("renamenx", 3, Family::Key, (Keys::FirstTwo, moves::rename), LEVEL_6).edits(),
+    joint("copy", -3, Family::Key, (Keys::FirstTwo, moves::copy), LEVEL_6).edits(),
+    joint("move", 3, Family::Key, (Keys::First, moves::move_key), LEVEL_6).edits(),
     read("hget", 3, Family::Hash, hash::hget, LEVEL_4),
     read("hmget", -3, Family::Hash, hash::hmget, LEVEL_4),
     read("hgetall", 2, Family::Hash, hash::hgetall, LEVEL_4),
@@ -402,14 +423,14 @@ static TABLE: &[CommandSpec] = &[
     edit("srem", -3, Family::Set, set::srem, LEVEL_4),
     edit("spop", -2, Family::Set, set::spop, LEVEL_4),
     read("srandmember", -2, Family::Set, random::srandmember, LEVEL_5),
-    read("sunion", -2, Family::Set, set::smembers, LEVEL_5).same_keys(Keys::All),
-    read("sinter", -2, Family::Set, set::smembers, LEVEL_5).same_keys(Keys::All),
-    read("sdiff", -2, Family::Set, combine::sdiff, LEVEL_5).same_keys(Keys::All),
-    read("sintercard", -3, Family::Set, combine::sintercard, LEVEL_5).same_keys(Keys::CountedFirst),
-    edit("smove", 4, Family::Set, combine::smove, LEVEL_5).same_keys(Keys::FirstTwo),
-    edit("sunionstore", -3, Family::Set, combine::store_sets, LEVEL_5).same_keys(Keys::All),
-    edit("sinterstore", -3, Family::Set, combine::store_sets, LEVEL_5).same_keys(Keys::All),
-    edit("sdiffstore", -3, Family::Set, combine::store_sets, LEVEL_5).same_keys(Keys::All),
+    joint("sunion", -2, Family::Set, (Keys::All, combine::sets), LEVEL_5),
+    joint("sinter", -2, Family::Set, (Keys::All, combine::sets), LEVEL_5),
+    joint("sdiff", -2, Family::Set, (Keys::All, combine::sets), LEVEL_5),
+    joint("sintercard", -3, Family::Set, (Keys::CountedFirst, combine::sintercard), LEVEL_5),
+    joint("smove", 4, Family::Set, (Keys::FirstTwo, moves::smove), LEVEL_5).edits(),
+    joint("sunionstore", -3, Family::Set, (Keys::All, combine::sets), LEVEL_5).edits(),
+    joint("sinterstore", -3, Family::Set, (Keys::All, combine::sets), LEVEL_5).edits(),
+    joint("sdiffstore", -3, Family::Set, (Keys::All, combine::sets), LEVEL_5).edits(),
     read("llen", 2, Family::List, list::llen, LEVEL_4),
     read("lindex", 3, Family::List, list::lindex, LEVEL_4),
     read("lrange", 4, Family::List, list::lrange, LEVEL_4),
@@ -424,9 +445,9 @@ static TABLE: &[CommandSpec] = &[
     edit("linsert", 5, Family::List, list::linsert, LEVEL_5),
     edit("lpushx", -3, Family::List, list::lpushx, LEVEL_5),
     edit("rpushx", -3, Family::List, list::rpushx, LEVEL_5),
-    edit("rpoplpush", 3, Family::List, list::rpoplpush, LEVEL_5).same_keys(Keys::FirstTwo),
-    edit("lmove", 5, Family::List, list::lmove, LEVEL_5).same_keys(Keys::FirstTwo),
-    edit("lmpop", -4, Family::List, list::lmpop, LEVEL_5).same_keys(Keys::CountedFirst),
+    joint("rpoplpush", 3, Family::List, (Keys::FirstTwo, moves::lmove), LEVEL_5).edits(),
+    joint("lmove", 5, Family::List, (Keys::FirstTwo, moves::lmove), LEVEL_5).edits(),
+    joint("lmpop", -4, Family::List, (Keys::CountedFirst, moves::lmpop), LEVEL_5).edits(),
     read("zscore", 3, Family::SortedSet, zset::zscore, LEVEL_4),
     read("zcard", 2, Family::SortedSet, zset::zcard, LEVEL_4),
     read("zcount", 4, Family::SortedSet, zset::zcount, LEVEL_4),
@@ -450,23 +471,37 @@ static TABLE: &[CommandSpec] = &[
     read("zrevrangebylex", -4, Family::SortedSet, zset::zrevrangebylex, LEVEL_5),
     read("zrandmember", -2, Family::SortedSet, random::zrandmember, LEVEL_5),
     edit("zremrangebylex", 4, Family::SortedSet, zset::zremrangebylex, LEVEL_5),
-    edit("zmpop", -4, Family::SortedSet, zset::zmpop, LEVEL_5).same_keys(Keys::CountedFirst),
-    edit("zrangestore", -5, Family::SortedSet, zset::zrangestore, LEVEL_5)
-        .same_keys(Keys::FirstTwo),
-    read("zintercard", -3, Family::SortedSet, combine::zintercard, LEVEL_5)
-        .same_keys(Keys::CountedFirst),
-    read("zunion", -3, Family::SortedSet, combine::sorted_sets, LEVEL_5)
-        .same_keys(Keys::CountedFirst),
-    edit("zunionstore", -4, Family::SortedSet, combine::sorted_sets, LEVEL_5)
-        .same_keys(Keys::FirstAndCounted),
-    read("zinter", -3, Family::SortedSet, combine::sorted_sets, LEVEL_5)
-        .same_keys(Keys::CountedFirst),
-    edit("zinterstore", -4, Family::SortedSet, combine::sorted_sets, LEVEL_5)
-        .same_keys(Keys::FirstAndCounted),
-    read("zdiff", -3, Family::SortedSet, combine::sorted_sets, LEVEL_5)
-        .same_keys(Keys::CountedFirst),
-    edit("zdiffstore", -4, Family::SortedSet, combine::sorted_sets, LEVEL_5)
-        .same_keys(Keys::FirstAndCounted),
+    joint("zmpop", -4, Family::SortedSet, (Keys::CountedFirst, moves::zmpop), LEVEL_5).edits(),
+    joint("zrangestore", -5, Family::SortedSet, (Keys::FirstTwo, zset::zrangestore), LEVEL_5)
+        .edits(),
+    joint("zintercard", -3, Family::SortedSet, (Keys::CountedFirst, combine::zintercard), LEVEL_5),
+    joint("zunion", -3, Family::SortedSet, (Keys::CountedFirst, combine::sorted_sets), LEVEL_5),
+    joint(
+        "zunionstore",
+        -4,
+        Family::SortedSet,
+        (Keys::FirstAndCounted, combine::sorted_sets),
+        LEVEL_5,
+    )
+    .edits(),
+    joint("zinter", -3, Family::SortedSet, (Keys::CountedFirst, combine::sorted_sets), LEVEL_5),
+    joint(
+        "zinterstore",
+        -4,
+        Family::SortedSet,
+        (Keys::FirstAndCounted, combine::sorted_sets),
+        LEVEL_5,
+    )
+    .edits(),
+    joint("zdiff", -3, Family::SortedSet, (Keys::CountedFirst, combine::sorted_sets), LEVEL_5),
+    joint(
+        "zdiffstore",
+        -4,
+        Family::SortedSet,
+        (Keys::FirstAndCounted, combine::sorted_sets),
+        LEVEL_5,
+    )
+    .edits(),
 ];
 
 #[cfg(test)]

@@ -1,13 +1,14 @@
 //! The commands between `MULTI` and `EXEC`, and the rules for transactions with several keys.
 
 use bytes::Bytes;
+use quorate_record::Key;
 
-use crate::{Command, Family, Plan, Reply, error, family::string};
+use crate::{Command, Family, Plan, Reply, Watch, error, family::string, multi_operation::Scope};
 
 const ABORTED: Reply = error::fixed("EXECABORT Transaction discarded because of previous errors.");
 const NOT_ATOMIC: Reply = error::fixed(
-    "CROSSSLOT this transaction would not be atomic across its keys; use one key, or set \
-     redis_split_transactions to run it key by key",
+    "CROSSSLOT this transaction would not be atomic across its keys; run `quorate upgrade finish`, or \
+     set redis_split_transactions to run it key by key",
 );
 
 const TOO_LARGE: Reply = error::fixed("ERR a transaction can have at most 16 MiB of commands");
@@ -39,11 +40,15 @@ impl Transaction {
         };
         let (name, family) = (command.spec().name(), command.spec().family());
         let is_allowed = match name {
+            "rename" => false,
             "multi" => return error::fixed("ERR MULTI calls can not be nested"),
             "watch" => return error::fixed("ERR WATCH inside MULTI is not allowed"),
             "exec" | "discard" | "quit" | "reset" => false,
             // These would change the database or the permissions of commands that are planned together.
             "select" | "auth" | "hello" => false,
+            _ if command.spec().keys_handler.is_some() && command.needs_transaction() => {
+                return self.abort(command.not_atomic());
+            }
             _ => {
                 command.is_for_keys()
                     || !matches!(family, Family::Keyspace | Family::Script | Family::PubSub)
@@ -53,6 +58,11 @@ impl Transaction {
             let text = format!("ERR '{name}' is not allowed inside a transaction");
             return self.abort(error::formatted(text));
         }
+        self.push(command.size_bytes(), Ok(command))
+    }
+
+    /// Queues a command with keys or a script, for a store that has transactions.
+    pub(crate) fn queue_for_any_keys(&mut self, command: Command) -> Reply {
         self.push(command.size_bytes(), Ok(command))
     }
 
@@ -111,6 +121,29 @@ impl Transaction {
             2.. if !may_split => Err(NOT_ATOMIC),
             _ => Ok(plan),
         }
+    }
+
+    /// Whether the commands and `watched` use more than one key, or may do so.
+    pub(crate) fn spans_keys<'a>(&'a self, watched: impl Iterator<Item = &'a Bytes>) -> bool {
+        let mut keys = watched.chain(self.commands().flat_map(Command::keys));
+        self.commands().any(Command::needs_transaction)
+            || keys.next().is_some_and(|first| keys.any(|key| key != first))
+    }
+
+    /// Whether each command can be divided by key.
+    pub(crate) fn is_divisible(&self) -> bool {
+        !self.commands().any(Command::needs_transaction)
+    }
+
+    /// Like [`plan`](Self::plan), for a store that has transactions. It must not be aborted.
+    pub(crate) fn plan_atomic(self, scope: Scope, watches: Vec<(Key, Watch)>) -> Plan {
+        let may_split =
+            watches.is_empty() && self.is_divisible() && self.commands().all(is_safe_to_split);
+        Plan::atomic(scope, (self.commands, true), watches, may_split)
+    }
+
+    pub(crate) const fn is_aborted(&self) -> bool {
+        self.is_aborted
     }
 
     fn abort(&mut self, reply: Reply) -> Reply {

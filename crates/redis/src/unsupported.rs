@@ -53,12 +53,14 @@ pub(crate) fn reply(name: &[u8]) -> Option<Reply> {
 
 /// Whether a command has failed at a size limit that is lower than in Redis.
 pub(crate) fn is_size_limit(reply: &Reply) -> bool {
-    const PREFIXES: [&str; 6] = [
+    const PREFIXES: [&str; 8] = [
+        "ERR a command can repeat",
         "ERR channel is longer",
         "ERR message exceeds",
         "ERR collection would exceed",
         "ERR pattern is longer",
         "ERR string exceeds",
+        "ERR the key has",
         "ERR the value would have",
     ];
     matches!(reply, Reply::Error(text) if PREFIXES.iter().any(|it| text.starts_with(it.as_bytes())))

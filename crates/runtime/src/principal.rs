@@ -60,6 +60,13 @@ impl Principal {
         self.token_name.as_ref()
     }
 
+    /// The start of the keys that this sender may access.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn key_prefix(&self) -> &Bytes {
+        &self.key_prefix
+    }
+
     /// Whether this sender has no rights at all.
     #[doc(hidden)]
     #[must_use]
@@ -77,6 +84,7 @@ impl Principal {
             Scope::Items(items) => {
                 items.iter().all(|item| self.allows_key(item.key.as_bytes(), item.is_write()))
             }
+            Scope::AnyKey => self.allows_key(b"", true),
             _ => self.role == Role::Operator,
         }
     }

@@ -25,7 +25,7 @@ use std::{
 
 use prometheus_client::metrics::counter::Counter;
 use quorate_record::NodeId;
-use quorate_redis::{CommandSpec, Family, Reply};
+use quorate_redis::{CommandSpec, Family, Reply, internal::ScriptHistory};
 use quorate_runtime::{Handle, now};
 use quorate_transport::Tls;
 
@@ -52,6 +52,7 @@ const OUTCOMES: [&str; 4] = ["ok", "error", "unavailable", "indeterminate"];
 pub(crate) struct Service {
     store: Store,
     scripts: Arc<ScriptCache>,
+    script_history: Arc<ScriptHistory>,
     access: LiveAccess,
     tls: Option<Tls>,
     limits: HttpLimits,
@@ -99,6 +100,7 @@ impl Service {
         Self {
             node: store.handle.inspect(|node| node.writer().node),
             scripts: ScriptCache::new(store.clone()),
+            script_history: Arc::default(),
             store,
             access: environment.access.clone(),
             tls: http.tls.clone(),

@@ -11,7 +11,7 @@ pub(crate) mod plain;
 mod polls;
 mod pubsub;
 pub(crate) mod swaps;
-mod transactions;
+pub(crate) mod transactions;
 pub(crate) mod updates;
 pub(crate) mod watchers;
 pub(crate) mod workload;

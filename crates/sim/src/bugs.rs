@@ -287,6 +287,9 @@ fn setting(bug: Bug) -> Setting {
         | Bug::CommitNotRepeated
         | Bug::YieldAfterPass
         | Bug::LocksNotSwept
+        | Bug::TransactionIgnoresWatch
+        | Bug::FoundKeyNotRead
+        | Bug::TimedOutTransactionCommitted
         | Bug::JournalsNotSwept => Setting::Profile("transactions"),
         Bug::ConditionIgnoresLock => {
             Setting::Script(transactions::condition_meets_a_committed_write)

@@ -5,6 +5,28 @@ use quorate_node::{
 };
 use quorate_record::{Key, Record, SiblingSet};
 
+/// The keys of a message that belongs to the requests of clients.
+pub(crate) fn keys_of_request(request: &PeerRequest) -> Vec<&Key> {
+    vec![match request {
+        PeerRequest::Get { key, .. }
+        | PeerRequest::Version { key }
+        | PeerRequest::VersionOrContended { key }
+        | PeerRequest::Announce { key, .. }
+        | PeerRequest::Put { key, .. }
+        | PeerRequest::PutAndPromise { key, .. }
+        | PeerRequest::Promise { key, .. }
+        | PeerRequest::PromiseToSettle { key, .. }
+        | PeerRequest::WriteBack { key, .. } => key,
+        PeerRequest::Merge { records } if records.len() == 1 => &records[0].0,
+        PeerRequest::Prepare(prepare) => &prepare.key,
+        PeerRequest::PutDelta(put) => &put.key,
+        PeerRequest::Issue(write) => &write.key,
+        PeerRequest::Forward(it) | PeerRequest::ForwardWithTicket(it, _) => &it.key,
+        PeerRequest::ReadBatch(all) => return all.iter().map(|it| &it.key).collect(),
+        _ => return Vec::new(),
+    }]
+}
+
 pub(crate) fn describe_command(command: &Command) -> String {
     let action = match command {
         Command::Read(read) => format!("get {}", describe_key(&read.key)),

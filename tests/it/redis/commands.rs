@@ -19,7 +19,7 @@ fn all_nodes_serve_the_same_keys_cursors_and_scripts() {
     a_scan_continues_on_another_node(&cluster);
     a_script_is_known_on_every_node(&cluster);
     watch_sees_every_change(&cluster);
-    only_safe_transactions_may_have_several_keys(&cluster);
+    a_transaction_may_have_several_keys(&cluster);
     a_joined_node_serves_once_it_is_a_member(&mut cluster);
 }
 
@@ -144,7 +144,7 @@ fn a_script_is_known_on_every_node(cluster: &Cluster) {
     let digest = str::from_utf8(&digest.text).unwrap();
     second.expect(&format!("EVALSHA {digest} 1 sum 5"), ":5");
     third.expect(&format!("MULTI; EVALSHA {digest} 1 sum 2; GET sum; EXEC"), "*2 :7 $7");
-    third.expect(&format!("EVALSHA {digest} 2 sum other 1"), "-CROSSSLOT");
+    third.expect(&format!("EVALSHA {digest} 2 sum other 1"), ":8");
     third.expect(&format!("SCRIPT EXISTS{}", " 0".repeat(1025)), "-ERR SCRIPT EXISTS can have");
     first.expect("SCRIPT FLUSH", "+OK");
     first.expect(&format!("EVALSHA {digest} 1 sum 1"), "-NOSCRIPT");
@@ -159,6 +159,10 @@ fn watch_sees_every_change(cluster: &Cluster) {
         ("SET KEY 1", "SET KEY 1", true),
         ("SET KEY 1", "SET KEY 2 NX", false),
         ("SET KEY 1", "DEL KEY", true),
+        ("SET KEY 1", "MSET KEY 1 other 1", true),
+        ("SET KEY 1", "MSETNX KEY 1 other 1", false),
+        ("PING", "MSETNX KEY 1 other 1", false),
+        ("PING", "MSET KEY 1 other 1; DEL KEY other", true),
         ("SET KEY 1", "EXPIRE KEY 1000", true),
         ("SET KEY 1", "PEXPIRE KEY 1", true),
         ("PING", "GET KEY", false),
@@ -169,7 +173,9 @@ fn watch_sees_every_change(cluster: &Cluster) {
         ("SET KEY 1 PX 1", "GET KEY", false),
         ("SET KEY 1 PX 1", "SET KEY 1 PX 1", true),
     ];
-    for (number, (before, between, is_change)) in cases.into_iter().enumerate() {
+    // With a second key, `EXEC` is a transaction.
+    let cases = ["", "quiet"].into_iter().flat_map(|others| cases.map(|case| (case, others)));
+    for (number, ((before, between, is_change), others)) in cases.enumerate() {
         let key = format!("watched:{number}");
         let mut run = |lines: &str| {
             for line in lines.replace("KEY", &key).split("; ") {
@@ -180,7 +186,7 @@ fn watch_sees_every_change(cluster: &Cluster) {
             }
         };
         run(before);
-        watcher.expect(&format!("WATCH {key}"), "+OK");
+        watcher.expect(format!("WATCH {key} {others}").trim_end(), "+OK");
         run(between);
         let expected = if is_change { "*-1" } else { "*1 +OK" };
         watcher.expect(&format!("MULTI; SET {key} mine; EXEC"), expected);
@@ -188,12 +194,12 @@ fn watch_sees_every_change(cluster: &Cluster) {
     }
 }
 
-fn only_safe_transactions_may_have_several_keys(cluster: &Cluster) {
+fn a_transaction_may_have_several_keys(cluster: &Cluster) {
     let mut redis = cluster.node("n3").redis();
     redis.expect("MULTI; SET a 1; SET b 2; EXPIRE a 1000; EXEC", "*3 +OK +OK :1");
-    redis.expect("MULTI; DECR a; INCR b; EXEC", "-CROSSSLOT");
-    redis.expect("WATCH a; MULTI; SET b 3; EXEC", "-CROSSSLOT");
-    redis.expect("MGET a b", "*2 $1 $2");
+    redis.expect("MULTI; DECR a; INCR b; EXEC", "*2 :0 :3");
+    redis.expect("WATCH a; MULTI; SET b 2; EXEC", "*1 +OK");
+    redis.expect("MGET a b", "*2 $0 $2");
 }
 
 fn a_joined_node_serves_once_it_is_a_member(cluster: &mut Cluster) {

@@ -31,6 +31,18 @@ use super::cluster_of;
 const STEPS: &[&str] = &[
     "RENAME a b",
     "RENAME a b; TYPE b; PEXPIRETIME b; EXISTS a",
+    "MOVE a 1",
+    "MOVE a 0; MOVE a 16; MOVE a x",
+    "COPY a b DB 1 REPLACE; COPY a a DB 0; COPY a b DB 16; COPY a b DB",
+    "MULTI; RENAME a b; MOVE b 1; MGET a b; EXEC",
+    "WATCH a b; MULTI; APPEND a 1; EXEC",
+    "WATCH a; WATCH b; SET b 2; MULTI; DEL a; EXEC",
+    "WATCH a; SELECT 1; SET a 3; MULTI; GET a; EXEC",
+    "EVAL return{redis.pcall('INCR',KEYS[1]),redis.pcall('RENAME',KEYS[1],KEYS[2])} 2 a b",
+    "EVAL return(redis.pcall('APPEND',ARGV[1],'1')) 0 a; GET a",
+    "EVAL_RO return(redis.call('MGET',KEYS[1],ARGV[1])) 1 a b",
+    "EVAL return(redis.pcall('LMOVE',KEYS[1],ARGV[1],'LEFT','RIGHT')) 1 a b",
+    "SET a b; EVAL return(redis.pcall('TYPE',redis.call('GET',KEYS[1]))) 1 a",
     "KEYS *",
     "KEYS ?*",
     "KEYS a",
@@ -109,23 +121,35 @@ fn is_deterministic(request: &Request) -> bool {
         && (cfg!(target_arch = "x86_64") || !request[0].ends_with(b"FLOAT"))
 }
 
+/// Makes a script call the command, and find its keys. Scripts return sets in any order, and Redis names the script in errors.
+fn move_into_script(request: &mut Request) {
+    const SCRIPT: &str = "local reply = redis.pcall(unpack(ARGV)) return type(reply) == 'table' and reply.err and 'error' or reply";
+    let names = "SET MGET MSET DEL RENAME COPY BITOP RPUSH LMOVE LMPOP SMOVE SUNIONSTORE ZADD ZUNIONSTORE ZMPOP";
+    if names.split(' ').any(|name| request[0] == name) {
+        request.splice(..0, ["EVAL", SCRIPT, "0"].map(Bytes::from));
+    }
+}
+
 fn requests() -> impl Strategy<Value = Vec<Request>> {
-    (generate::sequence(&generate::TEMPLATES), vec((any::<Index>(), step()), 0..30)).prop_map(
-        |(mut steps, more)| {
-            steps.iter_mut().for_each(|step| step.retain(is_deterministic));
-            for (position, step) in more {
-                steps.insert(position.index(steps.len() + 1), step);
-            }
-            steps.concat()
-        },
-    )
+    let generated = prop_oneof![
+        generate::sequence(&generate::TEMPLATES),
+        generate::sequence(&generate::SEVERAL_KEYS)
+    ];
+    (generated, vec((any::<Index>(), step()), 0..30)).prop_map(|(mut steps, more)| {
+        steps.iter_mut().for_each(|step| step.retain(is_deterministic));
+        steps.iter_mut().flatten().step_by(3).for_each(move_into_script);
+        for (position, step) in more {
+            steps.insert(position.index(steps.len() + 1), step);
+        }
+        steps.concat()
+    })
 }
 
 /// Removes the order of keys and members, and the server's version and connection id.
 fn normalize(requests: &[Request], replies: &mut [Frame]) {
     fn normalize_one(request: &Request, reply: &mut Frame) {
         match (&request[0][..], reply.kind) {
-            (b"SMEMBERS" | b"KEYS", _) => reply.items.sort(),
+            (b"SMEMBERS" | b"SUNION" | b"SINTER" | b"SDIFF" | b"KEYS", _) => reply.items.sort(),
             (b"SSCAN" | b"SCAN", b'*') => reply.items[1].items.sort(),
             (b"HELLO", b'*' | b'%') => {
                 [3, 7].into_iter().for_each(|at| reply.items[at].text.clear())
@@ -148,8 +172,7 @@ fn normalize(requests: &[Request], replies: &mut [Frame]) {
 #[test]
 fn pipelines_get_the_same_replies_as_from_redis_in_both_protocol_versions() {
     let Some(server) = Server::start().map(RefCell::new) else { return };
-    let builder = cluster_of(3).field("redis_allow_flush", true);
-    let cluster = builder.field("redis_split_transactions", true).start();
+    let cluster = cluster_of(3).field("redis_allow_flush", true).start();
     let default_cases = Config::default().cases.div_ceil(16);
     let cases =
         env::var("QUORATE_REDIS_CASES").map_or(default_cases, |cases| cases.parse().unwrap());

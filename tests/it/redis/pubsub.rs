@@ -96,7 +96,7 @@ fn transactions_and_scripts_publish_once_and_only_if_they_are_applied() {
         (0..60).map(|_| subscriber.reply().items.remove(2).text).collect();
     assert_eq!(counts.len(), 60);
     redis.expect("WATCH n; INCR n; MULTI; PUBLISH c failed; EXEC", "*-1");
-    redis.expect(&format!("{SCRIPT}redis.call('GET','other') 1 n"), "-CROSSSLOT");
+    redis.expect(&format!("{SCRIPT}redis.call('SORT','other') 1 n"), "-ERR");
     redis.expect("MULTI; PUBLISH c applied; INCR n; EXEC", "*2 :1 :62");
     expect_message(&mut subscriber, "applied");
 

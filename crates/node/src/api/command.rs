@@ -86,12 +86,26 @@ pub enum Command {
     /// Changes the scripts in the memory of all nodes. The reply is [`Reply::ScriptsChanged`](crate::Reply::ScriptsChanged).
     #[doc(hidden)]
     ChangeScripts(crate::internal::ScriptChange),
+    /// Runs the commands of a Redis client as a transaction. The reply is [`Reply::Redis`](crate::Reply::Redis), or that of a failed
+    /// [`Transaction`](Self::Transaction).
+    #[doc(hidden)]
+    RedisTransaction(RedisTransaction),
 }
 
 name_variants! {
     Command: Read, Write, Update, Poll, List, Watch, Replica, FinishUpgrade, ChangeLayout, ForceLayout, AbortLayoutChange,
     CollectUsage, CompareReplicas, DeclareGone, DeclareTime, InspectReplica, Suspend, PubSub, SetReport, CollectReports,
-    ChangeScripts, Transaction,
+    ChangeScripts, Transaction, RedisTransaction,
+}
+
+/// See [`Command::RedisTransaction`].
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RedisTransaction {
+    /// The commands. The sender has checked the client's rights for the keys that they name.
+    pub operation: std::sync::Arc<quorate_redis::internal::MultiOperation>,
+    /// The timeout. The consistency is always atomic.
+    pub options: RequestOptions,
 }
 
 /// A read. The reply is [`Reply::Read`](crate::Reply::Read) or [`Reply::ReadFailed`](crate::Reply::ReadFailed).
@@ -245,6 +259,7 @@ impl Command {
             Self::Write(write) => Some(&write.options),
             Self::Update(update) => Some(&update.options),
             Self::Transaction(transaction) => Some(&transaction.options),
+            Self::RedisTransaction(transaction) => Some(&transaction.options),
             Self::List(list) => Some(&list.options),
             Self::Watch(watch) => Some(&watch.options),
             _ => None,
@@ -258,6 +273,7 @@ impl Command {
             Self::Write(write) => Some(&mut write.options),
             Self::Update(update) => Some(&mut update.options),
             Self::Transaction(transaction) => Some(&mut transaction.options),
+            Self::RedisTransaction(transaction) => Some(&mut transaction.options),
             Self::List(list) => Some(&mut list.options),
             Self::Watch(watch) => Some(&mut watch.options),
             _ => None,
@@ -273,6 +289,7 @@ impl Command {
             Self::Write(write) => Scope::WriteKey(&write.key),
             Self::Update(update) => Scope::WriteKey(&update.key),
             Self::Transaction(transaction) => Scope::Items(&transaction.items),
+            Self::RedisTransaction(_) => Scope::AnyKey,
             Self::List(list) => Scope::ReadPrefix(&list.prefix),
             Self::Watch(watch) => Scope::ReadPrefix(&watch.prefix),
             _ => Scope::Cluster,
@@ -290,6 +307,9 @@ pub enum Scope<'a> {
     WriteKey(&'a Key),
     /// The command reads the keys of these items, and [writes](TransactionItem::is_write) some.
     Items(&'a [TransactionItem]),
+    /// The command may read and write any key.
+    #[doc(hidden)]
+    AnyKey,
     /// The command reads all keys with this prefix.
     ReadPrefix(&'a [u8]),
     /// The command administers the cluster, or accesses a replica directly.

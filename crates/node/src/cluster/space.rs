@@ -4,10 +4,11 @@
 
 use std::{collections::BTreeMap, fmt, time::Instant};
 
-use quorate_record::NodeId;
+use quorate_quorum::Quorum;
+use quorate_record::{Key, NodeId};
 
 use crate::{
-    Update,
+    ItemAction, TransactionItem, Update,
     context::{Context, ids::IdMap},
     request::{Action, KeyRequest},
 };
@@ -118,21 +119,44 @@ impl Shortages {
     /// One full disk does not stop a write, because its node can reject what it has no room for and still serve. One node without
     /// memory does: it frees memory only by purging, and for that it must first receive every key.
     pub(crate) fn fit(&self, write: &KeyRequest, limit: Fullness, cx: &Context<'_>) -> Fit {
-        let mut owners = cx.owners(quorate_ring::token(write.key.as_bytes()));
+        self.fit_effect(&write.key, (Effect::of(write), write.quorum), limit, cx)
+    }
+
+    /// The shortage that may keep a new key from being written, whichever key that is.
+    pub(crate) fn of_any_key(&self, quorum: Quorum, cx: &Context<'_>) -> Option<NoSpace> {
+        let up = || self.nodes.iter().filter(|(node, _)| !cx.is_marked_down(**node));
+        let error = |(node, _): (&NodeId, _), is_memory| NoSpace {
+            node: *node,
+            is_memory,
+            purge_waits_for: None,
+        };
+        let memory = up().find(|(_, it)| it.memory >= Fullness::Full).map(|it| error(it, true));
+        let mut disks = up().filter(|(_, it)| it.disk >= Fullness::Full);
+        memory.or_else(|| disks.nth(quorum.n() - quorum.w()).map(|it| error(it, false)))
+    }
+
+    /// Like [`fit`](Self::fit), for a write with this effect and quorum.
+    pub(crate) fn fit_effect(
+        &self,
+        key: &Key,
+        (effect, quorum): (Effect, Quorum),
+        limit: Fullness,
+        cx: &Context<'_>,
+    ) -> Fit {
+        let mut owners = cx.owners(quorate_ring::token(key.as_bytes()));
         owners.retain(|owner| !cx.is_marked_down(*owner));
         let error = |node, is_memory| NoSpace { node, is_memory, purge_waits_for: None };
         let has_disk = |node: &NodeId| self.of(*node).disk < limit;
-        let effect = Effect::of(write);
         if let Some(&full) = owners.iter().find(|it| !has_disk(it)) {
             let mut usable = owners.iter().copied().filter(has_disk).count();
-            if write.quorum.sloppy() && usable > 0 {
+            if quorum.sloppy() && usable > 0 {
                 usable = cx
                     .active_members()
                     .filter(|it| has_disk(it) && !cx.is_marked_down(*it))
                     .count();
             }
             match effect {
-                _ if usable >= write.quorum.w() => {}
+                _ if usable >= quorum.w() => {}
                 Effect::Creates | Effect::Replaces => return Fit::No(error(full, false)),
                 Effect::Script => return Fit::IfKeyExists(error(full, false)),
                 Effect::Deletes | Effect::Edits => {}
@@ -150,7 +174,7 @@ impl Shortages {
 
 /// What a write may do to the size of the store.
 #[derive(Clone, Copy, Debug)]
-enum Effect {
+pub(crate) enum Effect {
     /// It stores a value, even if the key is absent.
     Creates,
     /// It stores a value only over another one.
@@ -164,6 +188,18 @@ enum Effect {
 }
 
 impl Effect {
+    /// `None` if the item does not write.
+    pub(crate) fn of_item(item: &TransactionItem) -> Option<Self> {
+        let needs_value = item.condition.as_ref().is_some_and(|it| !it.holds(None));
+        match item.action {
+            ItemAction::Get | ItemAction::Check => None,
+            ItemAction::Put { .. } | ItemAction::Add(_) if needs_value => Some(Self::Replaces),
+            ItemAction::Put { .. } | ItemAction::Add(_) => Some(Self::Creates),
+            ItemAction::Delete => Some(Self::Deletes),
+            ItemAction::Expire => Some(Self::Edits),
+        }
+    }
+
     fn of(write: &KeyRequest) -> Self {
         let extras = write.extras.as_deref();
         let needs_value =

@@ -113,6 +113,9 @@ impl Node {
                 return self.submit_write(request, body, Fullness::Full, now);
             }
             Command::Transaction(it) => return self.submit_transaction(request, it, now),
+            Command::RedisTransaction(it) => {
+                return self.submit_redis_transaction(request, it, now);
+            }
             Command::Poll(poll) => {
                 self.start_poll(request, poll, now)?;
                 None
@@ -305,6 +308,7 @@ impl Node {
         let needed = match command {
             Command::Update(_)
             | Command::Transaction(_)
+            | Command::RedisTransaction(_)
             | Command::Write(WriteCommand { condition: Some(_), .. }) => {
                 Quorum::majority(quorum.n())
             }

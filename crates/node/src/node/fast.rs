@@ -3,6 +3,7 @@
 mod hand_over;
 mod reads;
 mod remote;
+mod steps;
 
 use std::{
     iter,
@@ -54,7 +55,8 @@ impl Node {
             _ if !qualifies => Some(body),
             (true, _) => {
                 let KeyRequest { key, quorum, atomic, timeout, .. } = body;
-                let terms = ReadTerms { quorum, atomic, began: now.instant, timeout };
+                let terms =
+                    ReadTerms { quorum, atomic, is_step: false, began: now.instant, timeout };
                 return self.begin_reads(iter::once((request, key)), terms, now);
             }
             (false, false) => self.begin_write(request, body, None, now.instant, now),
@@ -442,18 +444,18 @@ fn nearest_owners(key: &Key, environment: &Environment) -> (bool, [Option<NodeId
     (is_owner, [if_near(nearest), if_near(second)])
 }
 
-/// Whether a read can return this record as it is. An expired value has to be deleted, a sibling set merged, and a lock awaited. The
+/// Whether a read can return this record as it is. An expired value has to be deleted, a sibling set merged, and a client must await a lock. The
 /// implicit tombstone of a purge horizon, which a replica may have stored, is hidden from clients.
-fn is_final(own: Option<&Record>, quorum: Quorum, environment: &Environment, now: Now) -> bool {
-    let Some(own) = own else { return true };
+fn is_final(own: &Record, terms: &ReadTerms, environment: &Environment, now: Now) -> bool {
     if own.expires_ms.is_none() {
         return !own.version.is_buried();
     }
     if own.is_locked() {
-        return false;
+        return terms.is_step;
     }
     planted!(FastReadIgnoresExpiry, return !own.is_sibling_set());
-    let is_alive =
-        |ms| environment.clock.unix_time(quorum.r(), now).has_expired(Some(ms)) == Some(false);
+    let is_alive = |ms| {
+        environment.clock.unix_time(terms.quorum.r(), now).has_expired(Some(ms)) == Some(false)
+    };
     !own.is_sibling_set() && own.expiry_ms().is_none_or(is_alive)
 }

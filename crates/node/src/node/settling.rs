@@ -57,6 +57,7 @@ impl Node {
     /// A cheaper [`settle`](Self::settle) for events that concern only one request. It runs the other parts only if the event may
     /// have given them work; otherwise they run on their own timers and events.
     pub(crate) fn settle_request(&mut self, now: Now) {
+        self.begin_step_reads(now);
         while let Some(next) = self.environment.routing.next_internal() {
             let concerns_one_request = match next {
                 Internal::Request { body, .. } => concerns_one_request(body),
@@ -68,6 +69,7 @@ impl Node {
             }
             let next = self.environment.routing.poll_internal().expect("there is one");
             self.handle_internal(next, now);
+            self.begin_step_reads(now);
         }
         let Environment { peers, epoch, .. } = &self.environment;
         let is_quiet = !self.parts_have_work

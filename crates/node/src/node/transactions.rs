@@ -1,14 +1,20 @@
 //! Connects transactions to admission, to the shortages of space and to the local store.
 
 use quorate_record::Key;
+use quorate_redis::internal::{MAX_TRANSACTION_KEYS, MultiOperation};
 
 use super::Node;
 use crate::{
-    Feature, Fullness, ItemAction, Level, Now, Rejection, Reply, StuckLock, TransactionCommand,
-    TransactionCounters, TransactionItem, Update,
-    cluster::space::Fit,
-    request::{Action, KeyRequest, WriteExtras},
+    Feature, Fullness, Level, MAX_TRANSACTION_BYTES, MAX_TRANSACTION_ITEMS, Now, RedisTransaction,
+    Rejection, Reply, StuckLock, TransactionCommand, TransactionCounters,
+    cluster::space::{Effect, Fit},
+    request::{
+        Action, KeyRequest,
+        transaction::program::{Body, redis},
+    },
 };
+
+const _: () = assert!(MAX_TRANSACTION_KEYS == MAX_TRANSACTION_ITEMS);
 
 impl Node {
     /// The counts of transactions and locks since the start.
@@ -35,17 +41,51 @@ impl Node {
         now: Now,
     ) -> Result<bool, Rejection> {
         let body = self.rules().transaction(command, || self.unix_ms(now))?;
-        if !self.has_transactions() {
-            return Err(Rejection::NeedsUpgrade(Feature::Transactions));
-        }
-        let Some(mut body) = body else {
+        let Some(body) = body else {
             self.environment.routing.reply(request, Reply::Committed(Vec::new()));
             return Ok(false);
         };
+        self.submit_program(request, body, now)
+    }
+
+    /// Like [`submit_transaction`](Self::submit_transaction).
+    pub(super) fn submit_redis_transaction(
+        &mut self,
+        request: u64,
+        command: RedisTransaction,
+        now: Now,
+    ) -> Result<bool, Rejection> {
+        let operation = &command.operation;
+        if operation.keys().len() > MAX_TRANSACTION_KEYS
+            || redis::write_bytes(operation) > MAX_TRANSACTION_BYTES
+        {
+            self.environment.routing.reply(request, redis::aborted(MultiOperation::TOO_LARGE));
+            return Ok(false);
+        }
+        self.submit_program(request, self.rules().redis_transaction(command)?, now)
+    }
+
+    fn submit_program(
+        &mut self,
+        request: u64,
+        mut body: KeyRequest,
+        now: Now,
+    ) -> Result<bool, Rejection> {
+        if !self.has_transactions() {
+            return Err(Rejection::NeedsUpgrade(Feature::Transactions));
+        }
         if !self.shortages.is_empty() {
             self.check_space(&mut body, now)?;
         }
         Ok(self.submit(request, body, now))
+    }
+
+    /// Whether a transaction that is submitted now can run. A node that starts holds it until the level has been saved.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn accepts_transactions(&self) -> bool {
+        let is_rising = self.startup.is_holding() && self.level.heard() >= Level::TRANSACTIONS;
+        self.has_transactions() || (is_rising && self.environment.supports_stored_results)
     }
 
     /// Whether the cluster's level and this node's driver support transactions.
@@ -55,21 +95,27 @@ impl Node {
 
     /// Applies the rules for a single write to each write of a transaction.
     fn check_space(&mut self, body: &mut KeyRequest, now: Now) -> Result<(), Rejection> {
-        let Action::Transaction(program) = &mut body.action else { return Ok(()) };
-        for TransactionItem { key, action, condition, .. } in &program.items {
-            let action = match action {
-                ItemAction::Get | ItemAction::Check => continue,
-                ItemAction::Put { value, .. } => Action::Put(value.clone()),
-                ItemAction::Delete => Action::Delete,
-                ItemAction::Add(by) => Action::Update(Update::Add(*by)),
-                ItemAction::Expire => Action::Update(Update::Expire),
-            };
-            let extras = WriteExtras { condition: condition.clone(), ..WriteExtras::default() };
-            let write = KeyRequest { key: key.clone(), action, extras: extras.boxed(), ..*body };
-            match self.shortages.fit(&write, Fullness::Full, &*context!(self, now)) {
+        let (Action::Transaction(program), cx) = (&mut body.action, &*context!(self, now)) else {
+            return Ok(());
+        };
+        let effects: Vec<(&Key, Effect)> = match &program.body {
+            Body::Items(items) => {
+                items.iter().filter_map(|it| Some((&it.key, Effect::of_item(it)?))).collect()
+            }
+            Body::Redis(operation) => {
+                let other = if operation.has_script() { Effect::Script } else { Effect::Edits };
+                program.others_must_exist = self.shortages.of_any_key(body.quorum, cx);
+                let keys = operation.keys().iter();
+                keys.map(|(key, it)| (key, if it.may_grow { Effect::Creates } else { other }))
+                    .collect()
+            }
+        };
+        for (key, effect) in effects {
+            let must_exist = program.must_exist.entry(key.clone()).or_default();
+            match self.shortages.fit_effect(key, (effect, body.quorum), Fullness::Full, cx) {
                 Fit::Yes => {}
                 Fit::No(error) => return Err(self.no_space(error)),
-                Fit::IfKeyExists(error) => _ = program.must_exist.insert(key.clone(), error),
+                Fit::IfKeyExists(error) => *must_exist = Some(error),
             }
         }
         Ok(())

@@ -22,15 +22,16 @@ use self::version_wait::{VersionWait, VersionWaits};
 use super::{
     Action, KeyRequest,
     direct::{self, Direct, Entry, HedgePolicy},
+    evaluation::WorkResult,
     forwarder::{self, Earlier, Forwarder, may_join_round},
-    header::ClientOperation,
+    header::{ClientOperation, Header},
     participants::exceeds_majority,
     proposer::{self, Proposer},
     report::Report,
     transaction::{self, Transactions},
 };
 use crate::{
-    Expiry, Forward, Limits, PeerResponse, Refusal, RoundCounters,
+    Evaluated, Expiry, Forward, Limits, PeerResponse, Refusal, RoundCounters,
     context::{
         Context,
         quorums::Resize,
@@ -45,6 +46,8 @@ pub(crate) struct Coordinator {
     forwarder: Forwarder,
     proposer: Proposer,
     transactions: Transactions,
+    /// The reads of transactions that the node has not started yet. They share batches on the fast path.
+    step_reads: Vec<Header>,
     /// One queue for writes and rounds, so that they get their versions in the order of their arrival.
     version_waits: VersionWaits,
 }
@@ -175,7 +178,7 @@ impl Coordinator {
     fn transaction_event(&mut self, event: transaction::Event, cx: &mut Context<'_>) {
         match event {
             transaction::Event::Step(step) if step.operation.is_read() => {
-                self.direct.start_step_read(step.header, cx);
+                self.step_reads.push(step.header)
             }
             transaction::Event::Step(step) => {
                 self.forwarder.submit(*step, Earlier::Nothing, &mut self.proposer, cx);
@@ -183,6 +186,19 @@ impl Coordinator {
             transaction::Event::Unlocked { key, lock } => self.proposer.unblock(&key, lock),
             transaction::Event::Unresponsive(peer) => self.forwarder.avoid(peer, cx.now.instant),
         }
+    }
+
+    /// Continues a round or a transaction with the result of its job.
+    pub(crate) fn evaluated(&mut self, evaluated: Evaluated, cx: &mut Context<'_>) {
+        match evaluated.0 {
+            WorkResult::Round(attempt, it) => self.proposer.evaluated(*attempt, it, cx),
+            WorkResult::Transactions(run) => self.transactions.runner.evaluated(run, cx),
+        }
+    }
+
+    /// The reads that transactions need. The request in each header is the id of a step.
+    pub(crate) fn take_step_reads(&mut self) -> Option<Vec<Header>> {
+        (!self.step_reads.is_empty()).then(|| std::mem::take(&mut self.step_reads))
     }
 
     pub(crate) fn poll_report(&mut self) -> Option<Report> {
@@ -316,6 +332,7 @@ impl Coordinator {
     /// # Panics
     /// If a request is in two places, or if the state of a part is inconsistent.
     pub(crate) fn verify(&self) {
+        assert!(self.step_reads.is_empty(), "a read of a transaction has not started");
         self.direct.verify();
         self.forwarder.verify(&self.proposer);
         self.proposer.verify();

@@ -1,4 +1,5 @@
-//! Applies the operations of a round to the record of their key. The driver does this on another thread if it may take long.
+//! Applies the operations of a round to the record of their key. The driver does this on another thread if it may take long, as it
+//! does for the [transactions of a pass](Pass).
 
 use std::time::{Duration, Instant};
 
@@ -15,16 +16,17 @@ use crate::{
     request::{
         expiry::{first_expiry_ms, without_expired},
         redis,
+        transaction::{Pass, Run},
     },
 };
 
 /// After this time, the remaining operations wait for the next round. Otherwise a round of slow operations would outlast all of
 /// them.
-const ROUND_DURATION: Duration = Duration::from_millis(50);
+pub(super) const ROUND_DURATION: Duration = Duration::from_millis(50);
 
 /// Once the Redis replies of a round have this size, the remaining operations wait for the next round. Unlike an operation that
 /// has been applied, they can still be rejected if there is no room to send their replies.
-const ROUND_REPLY_BYTES: usize = 32 << 20;
+pub(super) const ROUND_REPLY_BYTES: usize = 32 << 20;
 
 /// The limit of [`EvaluationJob::delay`]. Nodes whose clocks differ by more follow the majority's clock.
 const MAX_DELAY_MS: u64 = 50;
@@ -34,17 +36,25 @@ const RECENT_MS: u64 = 5_000;
 /// The work of an [`Output::Evaluate`](crate::Output::Evaluate).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EvaluationJob {
-    pub(crate) attempt: Attempt,
-    pub(crate) operations: Vec<(u64, KeyOperation)>,
+    pub(crate) work: Work,
     pub(crate) deadline: Instant,
     delay: Duration,
 }
 
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Work {
+    Round { attempt: Box<Attempt>, operations: Vec<(u64, KeyOperation)> },
+    Transactions(Box<Pass>),
+}
+
 /// The result of an [`EvaluationJob`], for [`Input::Evaluated`](crate::Input::Evaluated).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Evaluated {
-    pub(crate) attempt: Attempt,
-    pub(crate) evaluation: Evaluation,
+pub struct Evaluated(pub(crate) WorkResult);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum WorkResult {
+    Round(Box<Attempt>, Evaluation),
+    Transactions(Run),
 }
 
 /// An attempt of a round for which a majority has promised.
@@ -91,7 +101,19 @@ impl EvaluationJob {
         let delay_ms = previous.map_or(0, |node| {
             clock.offset_ms(node).map_or(MAX_DELAY_MS, |ms| ms.unsigned_abs() + 2).min(MAX_DELAY_MS)
         });
-        Self { attempt, operations, deadline, delay: Duration::from_millis(delay_ms) }
+        let work = Work::Round { attempt: Box::new(attempt), operations };
+        Self { work, deadline, delay: Duration::from_millis(delay_ms) }
+    }
+
+    pub(crate) fn of_pass(pass: Pass, deadline: Instant, clock: &NodeClock) -> Self {
+        // Any node may have run the previous transaction of these keys.
+        let calls_time = pass.redis_operations().any(|it| it.calls_time());
+        let delay_ms = if calls_time { clock.max_offset_ms().min(MAX_DELAY_MS) } else { 0 };
+        Self {
+            work: Work::Transactions(Box::new(pass)),
+            deadline,
+            delay: Duration::from_millis(delay_ms),
+        }
     }
 
     /// How long the driver waits before it runs the job. When the coordinator of a key changes, this lets the new one's clock
@@ -106,16 +128,22 @@ impl EvaluationJob {
     #[doc(hidden)]
     #[must_use]
     pub fn workload(&self) -> Workload {
-        Workload::of(
-            self.operations.iter().filter_map(|(_, it)| it.redis()).flat_map(|it| it.commands()),
-        )
+        match &self.work {
+            Work::Round { operations, .. } => Workload::of(
+                operations.iter().filter_map(|(_, it)| it.redis()).flat_map(|it| it.commands()),
+            ),
+            Work::Transactions(pass) => {
+                Workload::of(pass.redis_operations().flat_map(|it| it.commands()))
+            }
+        }
     }
 
-    /// The key of the job's Redis commands.
+    /// The key of the job's Redis commands; `None` if they are transactions.
     #[doc(hidden)]
     #[must_use]
     pub fn redis_key(&self) -> Option<&[u8]> {
-        self.operations.iter().find_map(|(_, it)| Some(it.redis()?.key().as_ref()))
+        let Work::Round { operations, .. } = &self.work else { return None };
+        operations.iter().find_map(|(_, it)| Some(it.redis()?.key().as_ref()))
     }
 
     /// After this time, all operations of the job have timed out, and the driver may drop it.
@@ -131,8 +159,11 @@ impl EvaluationJob {
         scripts: Option<&dyn ScriptEngine>,
         elapsed: &dyn Fn() -> Duration,
     ) -> Evaluated {
-        let (clock, now_us) =
-            (ScriptClock::default(), self.attempt.time.earliest_ms().saturating_mul(1000));
+        let time = match &self.work {
+            Work::Round { attempt, .. } => attempt.time,
+            Work::Transactions(pass) => pass.time,
+        };
+        let (clock, now_us) = (ScriptClock::default(), time.earliest_ms().saturating_mul(1000));
         let clock_us = || clock.next_us(now_us);
         let mut environment = Environment::new(0, 0);
         (environment.scripts, environment.elapsed) = (scripts, elapsed);
@@ -144,9 +175,14 @@ impl EvaluationJob {
     #[doc(hidden)]
     #[must_use]
     pub fn run_in(self, environment: &Environment<'_>) -> Evaluated {
-        let operations = self.operations.iter().map(|(id, operation)| (*id, operation));
-        let evaluation = self.attempt.evaluate(operations, Some(environment));
-        Evaluated { attempt: self.attempt, evaluation }
+        Evaluated(match self.work {
+            Work::Round { attempt, operations } => {
+                let operations = operations.iter().map(|(id, operation)| (*id, operation));
+                let evaluation = attempt.evaluate(operations, Some(environment));
+                WorkResult::Round(attempt, evaluation)
+            }
+            Work::Transactions(pass) => WorkResult::Transactions(pass.run(Some(environment))),
+        })
     }
 }
 
@@ -154,7 +190,10 @@ impl Evaluated {
     /// The size of the replies, and the value that the round will store. The round keeps that value until it ends.
     #[doc(hidden)]
     pub fn contents_mut(&mut self) -> (usize, Option<&mut Bytes>) {
-        let Evaluation { record, results, .. } = &mut self.evaluation;
+        let Evaluation { record, results, .. } = match &mut self.0 {
+            WorkResult::Round(_, evaluation) => evaluation,
+            WorkResult::Transactions(run) => return run.contents_mut(),
+        };
         let results = results.iter().filter_map(|(_, it)| it.as_ref().ok());
         (
             results.map(OperationResult::value_bytes).sum(),
@@ -178,9 +217,7 @@ impl Attempt {
         worker: Option<&Environment<'_>>,
     ) -> Evaluation {
         let (last, time) = (self.last, self.time);
-        let mut environment = worker.copied().unwrap_or(Environment::new(0, 0));
-        environment.now_ms = time.earliest_ms();
-        environment.max_value_bytes = self.max_value_bytes;
+        let mut environment = redis_environment(worker, time, self.max_value_bytes);
         environment.has_pubsub = self.has_pubsub;
         let (mut record, mut latest) = (self.found.clone(), self.latest);
         let (mut is_changed, mut results) = (false, Vec::new());
@@ -210,13 +247,17 @@ impl Attempt {
             }
             let result = match (operation.step(), operation.redis()) {
                 (Some(step), _) => Ok(step.apply(&mut record, latest, version)),
-                (_, Some(operation)) => redis::check_time(operation, time.agreed_ms()).map(|()| {
-                    // Rounds of different keys can have the same timestamp.
-                    environment.seed = timestamp.bits() ^ quorate_ring::token(operation.key());
-                    let (completion, has_written) =
-                        redis::apply(operation, &mut record, (version, latest), &environment);
-                    OperationResult::Redis { completion, written: has_written.then_some(version) }
-                }),
+                (_, Some(operation)) => redis::check_time(operation.uses_time(), time.agreed_ms())
+                    .map(|()| {
+                        // Rounds of different keys can have the same timestamp.
+                        environment.seed = timestamp.bits() ^ quorate_ring::token(operation.key());
+                        let (completion, has_written) =
+                            redis::apply(operation, &mut record, (version, latest), &environment);
+                        OperationResult::Redis {
+                            completion,
+                            written: has_written.then_some(version),
+                        }
+                    }),
                 (None, None) => Ok(operation.apply(&mut record, version)),
             };
             if result.as_ref().is_ok_and(|result| result.written().is_some()) {
@@ -239,6 +280,18 @@ impl Attempt {
         });
         Evaluation { version: last, record, lock, results }
     }
+}
+
+/// The environment of Redis commands, with the interpreter and the clocks of a `worker`.
+pub(super) fn redis_environment<'a>(
+    worker: Option<&Environment<'a>>,
+    time: UnixTime,
+    max_value_bytes: usize,
+) -> Environment<'a> {
+    let mut environment = worker.copied().unwrap_or(Environment::new(0, 0));
+    (environment.now_ms, environment.max_value_bytes) = (time.earliest_ms(), max_value_bytes);
+    (environment.has_pubsub, environment.aborts_at_other_key) = (true, true);
+    environment
 }
 
 impl Evaluation {
@@ -310,7 +363,8 @@ mod tests {
     #[test]
     fn the_time_advances_within_a_round() {
         let evaluated = job("", None).run(Some(&Microseconds), &Duration::default);
-        let times = evaluated.evaluation.results.into_iter().flat_map(|(_, result)| match result {
+        let WorkResult::Round(_, evaluation) = evaluated.0 else { panic!("{evaluated:?}") };
+        let times = evaluation.results.into_iter().flat_map(|(_, result)| match result {
             Ok(OperationResult::Redis { completion: Completion::Applied(it), .. }) => it,
             other => panic!("{other:?}"),
         });

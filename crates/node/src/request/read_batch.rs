@@ -24,6 +24,8 @@ use crate::{
 pub(crate) struct ReadTerms {
     pub(crate) quorum: Quorum,
     pub(crate) atomic: bool,
+    /// Whether they are steps of transactions. The id of each request is then that of its step.
+    pub(crate) is_step: bool,
     pub(crate) began: Instant,
     /// Counted from `began`.
     pub(crate) timeout: Duration,
@@ -95,7 +97,7 @@ pub(crate) enum Progress {
 
 impl ReadTerms {
     pub(crate) fn header(&self, request: u64, key: Key) -> Header {
-        let Self { quorum, atomic, began, timeout } = *self;
+        let Self { quorum, atomic, began, timeout, .. } = *self;
         Header { request, key, quorum, atomic, began, deadline: began + timeout }
     }
 

@@ -11,13 +11,13 @@ use quorate_redis::{
 };
 
 use crate::{
-    Command, Consistency, Expiry, NoSpace, ReadCommand, ReadReply, Refusal, Rejection, Reply,
-    RequestOptions, Update, UpdateCommand, WriteCommand, api::operation::live,
+    Command, Consistency, Expiry, NoSpace, ReadCommand, ReadReply, RedisTransaction, Refusal,
+    Rejection, Reply, RequestOptions, Update, UpdateCommand, WriteCommand, api::operation::live,
     context::recent_rounds::HOLD, request::MAX_TTL_MS,
 };
 
 /// Operations that pass over more bytes than this are not applied on the event loop. It is about 2 ms of work on a collection.
-const MAX_INLINE_BYTES: usize = 128 << 10;
+pub(super) const MAX_INLINE_BYTES: usize = 128 << 10;
 
 /// An operation of a Redis client on a stored key.
 ///
@@ -107,6 +107,7 @@ impl RedisCall {
                 // The read has decided that the value is alive, and a later one may do so again.
                 let last_ms = value.as_ref().and_then(|it| it.expires_ms?.checked_sub(1));
                 let mut environment = *environment;
+                environment.aborts_at_other_key = true;
                 environment.now_ms = environment.now_ms.min(last_ms.unwrap_or(u64::MAX));
                 match (self.operation.apply(value, &environment), &self.no_space) {
                     (Ok(outcome), Some(cause)) if outcome.change != Change::Keep => {
@@ -163,6 +164,28 @@ impl RedisCall {
                 _ => RedisReply::error("ERR", why),
             },
             _ => RedisReply::indeterminate("the node returned an unexpected reply"),
+        }
+    }
+}
+
+impl RedisTransaction {
+    /// How the operation has ended, given the reply to the command.
+    #[must_use]
+    pub fn completion(reply: Reply) -> Completion {
+        match reply {
+            Reply::Redis(reply) => reply.completion,
+            Reply::WriteFailed { failure, .. }
+                if failure.error.outcome() == Outcome::Indeterminate =>
+            {
+                Completion::Unknown(failure.to_string())
+            }
+            Reply::WriteFailed { failure, .. } if failure.reason == Some(Refusal::DiskFull) => {
+                Completion::Rejected(RedisReply::error("OOM", failure))
+            }
+            Reply::Rejected(Rejection::NeedsUpgrade(_)) => {
+                Completion::Aborted(RedisCall::error(&reply))
+            }
+            failure => Completion::Rejected(RedisCall::error(&failure)),
         }
     }
 }
@@ -248,12 +271,12 @@ pub(crate) fn apply(
 }
 
 /// Rejects an operation that needs the time while the nodes' clocks disagree.
-pub(crate) fn check_time(operation: &Operation, agreed_ms: Option<u64>) -> Result<(), Refusal> {
-    if agreed_ms.is_none() && operation.uses_time() { Err(Refusal::ClockAhead) } else { Ok(()) }
+pub(crate) const fn check_time(uses_time: bool, agreed_ms: Option<u64>) -> Result<(), Refusal> {
+    if agreed_ms.is_none() && uses_time { Err(Refusal::ClockAhead) } else { Ok(()) }
 }
 
 /// `name` is the client-visible version of the current value.
-fn is_unchanged(watch: Watch, name: Option<Version>, latest: Option<Version>) -> bool {
+pub(super) fn is_unchanged(watch: Watch, name: Option<Version>, latest: Option<Version>) -> bool {
     match watch {
         Watch::Value(version) => name == Some(version),
         Watch::Absent { tombstone, since_ms } => {
@@ -265,7 +288,7 @@ fn is_unchanged(watch: Watch, name: Option<Version>, latest: Option<Version>) ->
 }
 
 /// The value of a record in its client-visible form.
-fn value(record: Record, media_type: Option<MediaType>) -> Option<Value> {
+pub(super) fn value(record: Record, media_type: Option<MediaType>) -> Option<Value> {
     Some(Value::new(record.value?, media_type, record.expires_ms))
 }
 

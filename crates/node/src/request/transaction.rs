@@ -9,7 +9,8 @@
 
 mod journals;
 mod member;
-mod program;
+mod pass;
+pub(crate) mod program;
 mod resolver;
 mod runner;
 mod steps;
@@ -19,9 +20,13 @@ mod waiting;
 
 use quorate_record::{Key, NodeId, Version};
 
-pub(crate) use self::program::Program;
 pub(super) use self::steps::{
-    StepFailure, StepOutcome, StepReply, failed_read, outcome_of_round, refused_step,
+    StepFailure, StepOutcome, failed_read, outcome_of_round, refused_step,
+};
+pub(crate) use self::{
+    pass::{Pass, Run},
+    program::Program,
+    steps::StepReply,
 };
 use self::{resolver::Resolver, runner::Runner, sweeper::Sweeper};
 use super::{forwarder::Preference, header::ClientOperation, proposer::Proposer};
@@ -55,7 +60,7 @@ impl Transactions {
             .or_else(|| self.resolver.poll_event())
     }
 
-    pub(super) fn step_ended(&mut self, id: u64, outcome: StepOutcome, cx: &mut Context<'_>) {
+    pub(crate) fn step_ended(&mut self, id: u64, outcome: StepOutcome, cx: &mut Context<'_>) {
         if self.runner.has_step(id) {
             self.runner.step_ended(id, outcome, cx);
         } else if self.resolver.has_step(id) {

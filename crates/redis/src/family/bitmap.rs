@@ -5,10 +5,12 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::{
-    KeyState, either, keyword,
+    KeyState, either,
+    keys::KeySet,
+    keyword,
     string::{edit_in_place, load},
 };
-use crate::{Reply, Value, error, integer};
+use crate::{Command, Reply, Value, error, integer};
 
 const BAD_OFFSET: Reply = error::fixed("ERR bit offset is not an integer or out of range");
 const BAD_TYPE: Reply = error::fixed(
@@ -164,23 +166,33 @@ pub(crate) fn bitfield(state: &mut KeyState, mut args: &[Bytes]) -> Result<Reply
     access(state, &accesses).map(Reply::Array)
 }
 
-/// `BITOP` with the same key as its destination and all sources.
-pub(crate) fn bitop(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
-    let operator: fn(u8) -> u8 = match (&keyword(&args[0])[..], args.len() - 2) {
-        (b"xor", sources) if sources % 2 == 0 => |_| 0,
-        (b"and" | b"or" | b"xor", _) => |byte| byte,
-        (b"not", 1) => |byte| !byte,
+pub(crate) fn bitop(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, Reply> {
+    let [_, name, destination, sources @ ..] = command.args() else {
+        unreachable!("see its arity")
+    };
+    let (is_not, operator): (bool, fn(u8, u8) -> u8) = match (&keyword(name)[..], sources) {
+        (b"and", _) => (false, |a, b| a & b),
+        (b"or", _) => (false, |a, b| a | b),
+        (b"xor", _) => (false, |a, b| a ^ b),
+        (b"not", [_]) => (true, |a, _| a),
         (b"not", _) => {
             return Err(error::fixed("ERR BITOP NOT must be called with a single source key."));
         }
         _ => return Err(error::SYNTAX),
     };
-    let Some(string) = load(state)? else { return Ok(Reply::count(0)) };
-    state.replace(
-        (!string.is_empty())
-            .then(|| Value::new(string.iter().copied().map(operator).collect(), None, None)),
-    );
-    Ok(Reply::count(string.len()))
+    let strings = sources.iter().map(|it| Ok(load(keys.key(it))?.unwrap_or_default()));
+    let strings: Vec<Bytes> = strings.collect::<Result<_, Reply>>()?;
+    let mut result: Vec<u8> = strings[0].iter().map(|it| if is_not { !it } else { *it }).collect();
+    let len = strings.iter().map(Bytes::len).max().unwrap_or(0);
+    // A missing byte counts as 0. Only `AND` is affected by it, and its result then ends early.
+    for string in &strings[1..] {
+        let is_and = operator(1, 0) == 0;
+        result.resize(if is_and { result.len().min(string.len()) } else { len }, 0);
+        result.iter_mut().zip(string).for_each(|(byte, other)| *byte = operator(*byte, *other));
+    }
+    result.resize(len, 0);
+    keys.key(destination).store((len > 0).then(|| Value::new(result.into(), None, None)))?;
+    Ok(Reply::count(len))
 }
 
 fn access(

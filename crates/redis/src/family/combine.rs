@@ -1,106 +1,100 @@
-//! The commands that combine sets or sorted sets, for the case that all their keys are the same.
+//! The commands that combine sets or sorted sets.
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use super::{KeyState, either, keyword, set, zset};
+use super::{KeyState, keys::KeySet, keyword, zset};
 use crate::{
-    Reply, ValueType,
+    Command, Reply, ValueType,
     collection::{Collection, Set, SortedSet},
     error, float, integer,
 };
 
-const NO_KEYS: &str = "ERR numkeys should be greater than 0";
+pub(super) const NO_KEYS: &str = "ERR numkeys should be greater than 0";
 const NEGATIVE_LIMIT: &str = "ERR LIMIT can't be negative";
 
-/// The arguments of `LMPOP` and `ZMPOP`.
-pub(super) struct MultiPop {
-    key: Bytes,
-    pub(super) is_from_end: bool,
-    pub(super) count: usize,
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Operator {
+    Union,
+    Intersection,
+    Difference,
 }
 
-impl MultiPop {
-    pub(super) fn parse(args: &[Bytes], ends: [&str; 2]) -> Result<Self, Reply> {
-        let Some([end, options @ ..]) = args[1..].get(integer::at_least(1, &args[0], NO_KEYS)?..)
-        else {
-            return Err(error::SYNTAX);
-        };
-        let is_from_end = either(end, ends)?;
-        let count = match options {
-            [] => 1,
-            [name, count] if keyword(name) == b"count" => {
-                integer::at_least(1, count, "ERR count should be greater than 0")?
-            }
-            _ => return Err(error::SYNTAX),
-        };
-        Ok(Self { key: args[1].clone(), is_from_end, count })
-    }
-
-    pub(super) fn reply(self, popped: Vec<Reply>) -> Reply {
-        if popped.is_empty() {
-            Reply::NullArray
-        } else {
-            Reply::Array(vec![Reply::Bulk(self.key), Reply::Array(popped)])
+impl Operator {
+    fn of(command: &Command) -> Self {
+        match &command.spec().name()[1..5] {
+            "unio" => Self::Union,
+            "inte" => Self::Intersection,
+            _ => Self::Difference,
         }
     }
 }
 
-pub(crate) fn sdiff(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
-    set::smembers(state, &[]).map(|all| if args.len() == 1 { all } else { Reply::Set(Vec::new()) })
+/// A key that is combined. The members of a plain set have the score 1.
+struct Input<'a> {
+    name: &'a Bytes,
+    len: usize,
+    weight: f64,
 }
 
-pub(crate) fn smove(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
-    set::sismember(state, &args[2..])
-}
+type Aggregate = fn(f64, f64) -> f64;
 
-/// `SUNIONSTORE`, `SINTERSTORE` and `SDIFFSTORE`.
-pub(crate) fn store_sets(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
-    let cancels_out = state.command_name == "sdiffstore" && args.len() > 2;
-    let set = state.load::<Set>()?;
-    let result = if cancels_out { Set::default() } else { set.clone() };
-    state.overwrite(&result)
-}
-
-pub(crate) fn sintercard(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
-    let options = args[1..].get(integer::at_least(1, &args[0], NO_KEYS)?..);
-    let limit = limit(
-        options.ok_or(error::fixed("ERR Number of keys can't be greater than number of args"))?,
-    )?;
-    Ok(Reply::count(state.load::<Set>()?.len().min(limit)))
-}
-
-pub(crate) fn zintercard(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
-    let count = input_count(state, args)?;
-    let len = match state.bytes(ValueType::Set) {
-        Ok(_) => state.load::<Set>()?.len(),
-        Err(_) => state.load::<SortedSet>()?.len(),
+/// `SUNION`, `SINTER`, `SDIFF` and their `STORE` forms.
+pub(crate) fn sets(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, Reply> {
+    let stores = command.spec().is_write();
+    let inputs = inputs(keys, &command.args()[1 + usize::from(stores)..], set_len)?;
+    let members: Vec<Bytes> = match Operator::of(command) {
+        Operator::Union => {
+            let mut all = BTreeSet::new();
+            for input in &inputs {
+                all.extend(keys.key(input.name).load::<Set>()?.iter().cloned());
+            }
+            all.into_iter().collect()
+        }
+        operator => combine(keys, operator, inputs, f64::max)?.into_iter().map(|it| it.1).collect(),
     };
-    Ok(Reply::count(len.min(limit(&args[1 + count..])?)))
+    match stores {
+        true => keys.key(&command.args()[1]).overwrite(&Set::from_sorted(members)),
+        false => Ok(Reply::Set(members.into_iter().map(Reply::Bulk).collect())),
+    }
+}
+
+pub(crate) fn sintercard(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, Reply> {
+    let count = integer::at_least(1, &command.args()[1], NO_KEYS)?;
+    let (names, options) = (command.args()[2..].split_at_checked(count))
+        .ok_or(error::fixed("ERR Number of keys can't be greater than number of args"))?;
+    let (limit, inputs) = (limit(options)?, inputs(keys, names, set_len)?);
+    Ok(Reply::count(intersection_len(keys, inputs)?.min(limit)))
+}
+
+pub(crate) fn zintercard(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, Reply> {
+    let (names, options) = counted(command, &command.args()[1..])?;
+    let (inputs, limit) = (inputs(keys, names, any_len)?, limit(options)?);
+    Ok(Reply::count(intersection_len(keys, inputs)?.min(limit)))
 }
 
 /// `ZUNION`, `ZINTER`, `ZDIFF` and their `STORE` forms.
-pub(crate) fn sorted_sets(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
-    let name = state.command_name;
-    let (stores, is_difference) = (name.ends_with("store"), name.starts_with("zdiff"));
-    let args = &args[usize::from(stores)..];
-    let (count, input) = (input_count(state, args)?, input(state)?);
-    let sum: fn(f64, f64) -> f64 = |a, b| or_zero(a + b);
-    let (mut weights, mut aggregate, mut with_scores) = (vec![1.0; count], sum, false);
-    let mut options = &args[1 + count..];
+pub(crate) fn sorted_sets(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, Reply> {
+    let (stores, operator) = (command.spec().is_write(), Operator::of(command));
+    let (names, mut options) = counted(command, &command.args()[1 + usize::from(stores)..])?;
+    let mut inputs = inputs(keys, names, any_len)?;
+    let sum: Aggregate = |a, b| or_zero(a + b);
+    let (mut aggregate, mut with_scores) = (sum, false);
     while let Some(option) = options.split_off_first() {
         match &keyword(option)[..] {
-            b"weights" if !is_difference => {
-                let texts = options.split_off(..count).ok_or(error::SYNTAX)?.iter();
-                weights = texts
-                    .map(|it| float::parse_score(it))
-                    .collect::<Option<_>>()
-                    .ok_or(error::fixed("ERR weight value is not a float"))?;
+            b"weights" if operator != Operator::Difference => {
+                let texts = options.split_off(..names.len()).ok_or(error::SYNTAX)?;
+                for (input, text) in inputs.iter_mut().zip(texts) {
+                    input.weight = float::parse_score(text)
+                        .ok_or(error::fixed("ERR weight value is not a float"))?;
+                }
             }
-            b"aggregate" if !is_difference => {
+            b"aggregate" if operator != Operator::Difference => {
                 aggregate = match &keyword(options.split_off_first().ok_or(error::SYNTAX)?)[..] {
                     b"sum" => sum,
-                    b"min" => f64::min,
-                    b"max" => f64::max,
+                    b"min" => |total, score| if score < total { score } else { total },
+                    b"max" => |total, score| if score > total { score } else { total },
                     _ => return Err(error::SYNTAX),
                 };
             }
@@ -108,42 +102,104 @@ pub(crate) fn sorted_sets(state: &mut KeyState, args: &[Bytes]) -> Result<Reply,
             _ => return Err(error::SYNTAX),
         }
     }
-    let combined = |score: f64| {
-        // Only a union replaces each product that is not a number.
-        let products = weights[1..]
-            .iter()
-            .map(|it| if name.starts_with("zunion") { or_zero(it * score) } else { it * score });
-        products.fold(or_zero(weights[0] * score), aggregate)
-    };
-    let kept = input.iter(false).filter(|_| !is_difference || count == 1);
-    let result: SortedSet = kept.map(|(score, member)| (combined(score), member)).collect();
-    if stores {
-        state.overwrite(&result)
-    } else {
-        Ok(zset::listed(result.iter(false), with_scores))
+    let mut elements = combine(keys, operator, inputs, aggregate)?;
+    elements.sort_unstable_by(|a, b| a.partial_cmp(b).expect("each score is a number"));
+    let elements = elements.iter().map(|(score, member)| (*score, member));
+    match stores {
+        true => keys.key(&command.args()[1]).overwrite(&elements.collect::<SortedSet>()),
+        false => Ok(zset::listed(elements, with_scores)),
     }
 }
 
-/// How often the key is named.
-fn input_count(state: &KeyState, args: &[Bytes]) -> Result<usize, Reply> {
-    let count = match integer::argument(&args[0])? {
-        ..=0 => {
-            return Err(error::formatted(format!(
-                "ERR at least 1 input key is needed for '{}' command",
-                state.command_name
-            )));
-        }
-        count => integer::magnitude(count),
-    };
-    if count < args.len() { Ok(count) } else { Err(error::SYNTAX) }
+fn intersection_len(keys: &mut dyn KeySet, inputs: Vec<Input<'_>>) -> Result<usize, Reply> {
+    match &inputs[..] {
+        [only] => Ok(only.len),
+        _ => Ok(combine(keys, Operator::Intersection, inputs, f64::max)?.len()),
+    }
 }
 
-/// The elements of the key. Those of a plain set have the score 1.
-fn input(state: &mut KeyState) -> Result<SortedSet, Reply> {
-    Ok(match state.bytes(ValueType::Set) {
-        Ok(_) => state.load::<Set>()?.iter().map(|member| (1.0, member)).collect(),
-        Err(_) => state.load::<SortedSet>()?.iter(false).collect(),
+/// Returns the scores and the members. Those of plain sets are sorted.
+fn combine(
+    keys: &mut dyn KeySet,
+    operator: Operator,
+    mut inputs: Vec<Input<'_>>,
+    aggregate: Aggregate,
+) -> Result<Vec<(f64, Bytes)>, Reply> {
+    // Redis starts with the smallest input too, which decides how sums are rounded.
+    if operator != Operator::Difference {
+        inputs.sort_by_key(|input| input.len);
+    }
+    if operator == Operator::Union {
+        let mut all = BTreeMap::new();
+        for input in &inputs {
+            for (score, member) in weighted(keys, input)? {
+                all.entry(member).and_modify(|it| *it = aggregate(*it, score)).or_insert(score);
+            }
+        }
+        return Ok(all.into_iter().map(|(member, score)| (score, member)).collect());
+    }
+    let mut kept = weighted(keys, &inputs[0])?;
+    for input in &inputs[1..] {
+        let state = keys.key(input.name);
+        let mut filter = |score_of: &dyn Fn(&Bytes) -> Option<f64>| {
+            kept.retain_mut(|(total, member)| match (score_of(member), operator) {
+                (Some(score), Operator::Intersection) => {
+                    *total = aggregate(*total, score * input.weight);
+                    true
+                }
+                (score, _) => score.is_none() && operator == Operator::Difference,
+            });
+        };
+        if is_plain_set(state) {
+            let set = state.load::<Set>()?;
+            filter(&|member| set.contains(member).then_some(1.0));
+        } else {
+            let set = state.load::<SortedSet>()?;
+            filter(&|member| set.score(member));
+        }
+    }
+    Ok(kept)
+}
+
+fn weighted(keys: &mut dyn KeySet, input: &Input<'_>) -> Result<Vec<(f64, Bytes)>, Reply> {
+    let weigh = |(score, member): (f64, &Bytes)| (or_zero(score * input.weight), member.clone());
+    let state = keys.key(input.name);
+    Ok(match is_plain_set(state) {
+        true => state.load::<Set>()?.iter().map(|member| weigh((1.0, member))).collect(),
+        false => state.load::<SortedSet>()?.iter(false).map(weigh).collect(),
     })
+}
+
+/// Checks the type of each key.
+fn inputs<'a>(
+    keys: &mut dyn KeySet,
+    names: &'a [Bytes],
+    len: fn(&mut KeyState) -> Result<usize, Reply>,
+) -> Result<Vec<Input<'a>>, Reply> {
+    names.iter().map(|name| Ok(Input { name, len: len(keys.key(name))?, weight: 1.0 })).collect()
+}
+
+fn set_len(state: &mut KeyState) -> Result<usize, Reply> {
+    Ok(state.load::<Set>()?.len())
+}
+
+fn any_len(state: &mut KeyState) -> Result<usize, Reply> {
+    if is_plain_set(state) { set_len(state) } else { Ok(state.load::<SortedSet>()?.len()) }
+}
+
+fn is_plain_set(state: &KeyState) -> bool {
+    state.bytes(ValueType::Set).is_ok()
+}
+
+/// Divides arguments that begin with a number of keys into those keys and the options.
+fn counted<'a>(command: &Command, args: &'a [Bytes]) -> Result<(&'a [Bytes], &'a [Bytes]), Reply> {
+    match integer::argument(&args[0])? {
+        ..=0 => Err(error::formatted(format!(
+            "ERR at least 1 input key is needed for '{}' command",
+            command.spec().name()
+        ))),
+        count => args[1..].split_at_checked(integer::magnitude(count)).ok_or(error::SYNTAX),
+    }
 }
 
 fn limit(options: &[Bytes]) -> Result<usize, Reply> {

@@ -76,9 +76,7 @@ impl KeyState {
     /// Replaces any value and its expiry with the result of a `STORE` command, and replies with its size.
     pub(super) fn overwrite<C: Collection>(&mut self, result: &C) -> Result<Reply, Reply> {
         let bytes = (result.len() > 0).then(|| result.encode()).transpose()?;
-        if bytes.is_some() || self.value.is_some() {
-            self.replace(bytes.map(|bytes| Value::new(bytes, C::TYPE.media_type(), None)));
-        }
+        self.store(bytes.map(|bytes| Value::new(bytes, C::TYPE.media_type(), None)))?;
         Ok(Reply::count(result.len()))
     }
 

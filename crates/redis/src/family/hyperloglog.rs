@@ -7,8 +7,8 @@ use std::f64::consts::LN_2;
 
 use bytes::Bytes;
 
-use super::{KeyState, decoded::Decoded, string::load};
-use crate::{Reply, ValueType, error};
+use super::{KeyState, decoded::Decoded, keys::KeySet, string::load};
+use crate::{Command, Reply, Value, ValueType, error};
 
 const INDEX_BITS: u32 = 14;
 const REGISTERS: usize = 1 << INDEX_BITS;
@@ -42,15 +42,28 @@ pub(crate) fn pfadd(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply
     Ok(Reply::flag(is_changed))
 }
 
-pub(crate) fn pfcount(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
-    Ok(Reply::Integer(state.load_with(Registers::decode)?.estimate()))
+pub(crate) fn pfcount(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, Reply> {
+    Ok(Reply::Integer(match &command.args()[1..] {
+        [name] => keys.key(name).load_with(Registers::decode)?.estimate(),
+        names => union(keys, names)?.estimate(),
+    }))
 }
 
-/// Merging a key with itself only creates it.
-pub(crate) fn pfmerge(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
-    state.load_with(Registers::decode)?;
-    state.commit();
+pub(crate) fn pfmerge(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, Reply> {
+    let bytes = union(keys, &command.args()[1..])?.encode();
+    let state = keys.key(&command.args()[1]);
+    let media_type = state.value.as_ref().and_then(|it| it.media_type.clone());
+    state.store(Some(Value::new(bytes, media_type, state.expires_ms())))?;
     Ok(Reply::OK)
+}
+
+fn union(keys: &mut dyn KeySet, names: &[Bytes]) -> Result<Registers, Reply> {
+    let mut ranks = vec![0; REGISTERS];
+    for name in names {
+        let others = &keys.key(name).load_with(Registers::decode)?.ranks;
+        ranks.iter_mut().zip(others).for_each(|(rank, other)| *rank = (*rank).max(*other));
+    }
+    Ok(Registers::new(ranks))
 }
 
 impl Decoded for Registers {

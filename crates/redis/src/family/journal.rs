@@ -2,8 +2,8 @@
 //!
 //! Few scripts are undone. A checkpoint before each would encode or copy the whole value, so the scripts of an operation share one.
 
-use super::{Checkpoint, KeyState};
-use crate::Command;
+use super::{Checkpoint, KeyState, keys};
+use crate::{Command, Value};
 
 /// The size of the writes after which the next script gets a new checkpoint.
 const MAX_BYTES: usize = 256 << 10;
@@ -11,18 +11,23 @@ const MAX_BYTES: usize = 256 << 10;
 /// A checkpoint, and the writes since.
 pub(super) struct Journal {
     start: Checkpoint,
-    /// Each write, with the state of the random generator before it.
-    writes: Vec<(Command, u64)>,
+    writes: Vec<Write>,
     /// The size of all writes. Those beyond [`MAX_BYTES`] are not recorded.
     bytes: usize,
 }
 
+enum Write {
+    /// A command, with the state of the random generator before it.
+    Command(Command, u64),
+    Replacement(Option<Value>),
+}
+
 /// The number of writes in the journal when a script began.
 #[derive(Clone, Copy)]
-pub(super) struct ScriptStart(usize);
+pub(crate) struct ScriptStart(usize);
 
 impl KeyState {
-    pub(super) fn begin_script(&mut self) -> ScriptStart {
+    pub(crate) fn begin_script(&mut self) -> ScriptStart {
         if let Some(journal) = self.journal.as_ref().filter(|it| it.bytes <= MAX_BYTES) {
             return ScriptStart(journal.writes.len());
         }
@@ -35,18 +40,32 @@ impl KeyState {
         let Some(journal) = &mut self.journal else { return };
         journal.bytes += command.size_bytes();
         if journal.bytes <= MAX_BYTES {
-            journal.writes.push((command.clone(), self.random_state));
+            journal.writes.push(Write::Command(command.clone(), self.random_state));
+        }
+    }
+
+    /// Like [`record_write`](Self::record_write), for a value that comes from other keys.
+    pub(super) fn record_replacement(&mut self, value: Option<&Value>) {
+        let Some(journal) = &mut self.journal else { return };
+        journal.bytes += size_of::<Write>() + value.map_or(0, |it| it.bytes.len());
+        if journal.bytes <= MAX_BYTES {
+            journal.writes.push(Write::Replacement(value.cloned()));
         }
     }
 
     /// Returns to the state in which the latest script began.
-    pub(super) fn undo_script(&mut self, ScriptStart(count): ScriptStart) {
+    pub(crate) fn undo_script(&mut self, ScriptStart(count): ScriptStart) {
         let Journal { start, writes, .. } = self.journal.take().expect("a script has begun");
         let random_state = self.random_state;
         self.roll_back(start);
-        for (command, random_state) in &writes[..count] {
-            self.random_state = *random_state;
-            self.execute(command);
+        for write in writes.into_iter().take(count) {
+            match write {
+                Write::Command(command, random_state) => {
+                    self.random_state = random_state;
+                    keys::execute(self, &command);
+                }
+                Write::Replacement(value) => self.replace(value),
+            }
         }
         self.random_state = random_state;
     }

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::{KeyState, combine::MultiPop, either, keyword};
+use super::{KeyState, either, keyword};
 use crate::{Reply, collection::List, error, integer};
 
 pub(crate) fn llen(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
@@ -126,33 +126,6 @@ pub(crate) fn lpos(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply>
         Some(count) => Reply::Array(matches.take(limit(count)).collect()),
         None => matches.next().unwrap_or(Reply::Null),
     })
-}
-
-pub(crate) fn rpoplpush(state: &mut KeyState, _: &[Bytes]) -> Result<Reply, Reply> {
-    rotate(state, true, false)
-}
-
-pub(crate) fn lmove(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
-    rotate(state, either(&args[2], ["left", "right"])?, either(&args[3], ["left", "right"])?)
-}
-
-pub(crate) fn lmpop(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
-    let request = MultiPop::parse(args, ["left", "right"])?;
-    let (list, pop_one) =
-        (state.load::<List>()?, if request.is_from_end { List::pop_back } else { List::pop_front });
-    let popped: Vec<_> = (0..request.count).map_while(|_| pop_one(list)).map(Reply::Bulk).collect();
-    state.commit_count(popped.len());
-    Ok(request.reply(popped))
-}
-
-fn rotate(state: &mut KeyState, from_right: bool, to_right: bool) -> Result<Reply, Reply> {
-    let list = state.load::<List>()?;
-    let Some(element) = (if from_right { list.pop_back() } else { list.pop_front() }) else {
-        return Ok(Reply::Null);
-    };
-    list.insert(if to_right { list.len() } else { 0 }, element.clone());
-    state.commit();
-    Ok(Reply::Bulk(element))
 }
 
 fn element<'a>(list: &'a mut List, index: &[u8]) -> Result<Option<&'a mut Bytes>, Reply> {

@@ -2,17 +2,17 @@
 
 use bytes::Bytes;
 
-use super::KeyState;
+use super::{KeyState, journal::ScriptStart, keys};
 use crate::{
     Command, CommandSpec, Environment, Family, Reply, Script, error, integer,
-    plan::combine,
     pubsub::{Deferred, MAX_MESSAGE_BYTES, Message},
     session::connection,
     unsupported,
 };
 
-const SEVERAL_KEYS: Reply = error::fixed("CROSSSLOT a script can have only one key");
-const UNDECLARED_KEY: Reply = error::fixed(
+const SEVERAL_KEYS: Reply =
+    error::fixed("CROSSSLOT a script can have only one key until `quorate upgrade finish`");
+pub(crate) const UNDECLARED_KEY: Reply = error::fixed(
     "CROSSSLOT a script can access only the key that it was given in KEYS; nothing was written",
 );
 const UNKNOWN: Reply = error::fixed("ERR Unknown Redis command called from script");
@@ -23,14 +23,68 @@ const TOO_MANY_MESSAGES: Reply =
 const TOO_DEEP: Reply =
     error::fixed("ERR the script's result is nested too deeply; nothing was written");
 
+/// The keys that a script can use.
+pub(crate) trait ScriptKeys {
+    /// Notes the state to which [`undo_script`](Self::undo_script) returns. The result is a random seed.
+    fn begin_script(&mut self) -> u64;
+
+    /// Checks that the script may call a command.
+    fn check(&mut self, command: &Command) -> Result<(), Reply>;
+
+    fn execute(&mut self, command: &Command) -> Reply;
+
+    fn undo_script(&mut self);
+}
+
+/// The key of an operation, while it runs a script.
+pub(crate) struct OneKey<'a> {
+    /// `None` if the script has no key.
+    name: Option<&'a Bytes>,
+    state: &'a mut KeyState,
+    forbids_writes: bool,
+    start: Option<ScriptStart>,
+}
+
+impl<'a> OneKey<'a> {
+    pub(crate) fn new(script: &'a Command, state: &'a mut KeyState, forbids_writes: bool) -> Self {
+        Self { name: script.keys().next(), state, forbids_writes, start: None }
+    }
+}
+
+impl ScriptKeys for OneKey<'_> {
+    fn begin_script(&mut self) -> u64 {
+        let seed = self.state.random();
+        self.start = Some(self.state.begin_script());
+        seed
+    }
+
+    fn check(&mut self, command: &Command) -> Result<(), Reply> {
+        if command.needs_transaction() || command.keys().any(|key| Some(key) != self.name) {
+            return Err(UNDECLARED_KEY);
+        }
+        match command.spec().is_write() && self.forbids_writes {
+            true => Err(error::no_permission(command.spec().name())),
+            false => Ok(()),
+        }
+    }
+
+    fn execute(&mut self, command: &Command) -> Reply {
+        keys::execute(self.state, command)
+    }
+
+    fn undo_script(&mut self) {
+        self.state.undo_script(self.start.take().expect("a script has begun"));
+    }
+}
+
 /// Whether a script has failed because it called a command that this release does not have.
 pub(crate) fn is_unknown_command(reply: &Reply) -> bool {
     // The interpreter appends the position in the script.
     matches!((reply, UNKNOWN), (Reply::Error(text), Reply::Error(start)) if text.starts_with(&start))
 }
 
-/// The key of an `EVAL` or an `EVALSHA`, which may be given several times.
-pub(crate) fn key_of(command: &Command) -> Result<Option<&Bytes>, Reply> {
+/// Checks the number of keys of an `EVAL` or an `EVALSHA`.
+pub(crate) fn check_key_count(command: &Command) -> Result<(), Reply> {
     let count = integer::argument(&command.args()[2])?;
     if count < 0 {
         return Err(error::fixed("ERR Number of keys can't be negative"));
@@ -38,6 +92,12 @@ pub(crate) fn key_of(command: &Command) -> Result<Option<&Bytes>, Reply> {
     if integer::magnitude(count) > command.args().len() - 3 {
         return Err(error::fixed("ERR Number of keys can't be greater than number of args"));
     }
+    Ok(())
+}
+
+/// The only key of an `EVAL` or an `EVALSHA`, which may be given several times.
+pub(crate) fn key_of(command: &Command) -> Result<Option<&Bytes>, Reply> {
+    check_key_count(command)?;
     let key = command.keys().next();
     if command.keys().all(|other| Some(other) == key) { Ok(key) } else { Err(SEVERAL_KEYS) }
 }
@@ -55,21 +115,20 @@ pub(crate) fn level(command: &Command) -> u32 {
     words.filter_map(CommandSpec::find).map(|spec| spec.level).max().unwrap_or(0)
 }
 
-/// Runs a script. Its writes are undone if it accesses another key, or if it stops where Redis would
+/// Runs a script. Its writes are undone if it accesses a key that it cannot have, or if it stops where Redis would
 /// continue: at a limit, or at something that Quorate leaves out.
 pub(crate) fn eval(
-    state: &mut KeyState,
+    state: &mut impl ScriptKeys,
     command: &Command,
-    forbids_writes: bool,
     environment: &Environment<'_>,
 ) -> Reply {
     let Some(engine) = environment.scripts else { return error::NO_SCRIPTING };
     let (keys, args) = command.args()[3..].split_at(command.keys().count());
-    let script = Script { body: &command.args()[1], keys, args, seed: state.random() };
-    let (before, mut has_other_key) = (state.begin_script(), false);
+    let script = Script { body: &command.args()[1], keys, args, seed: state.begin_script() };
+    let mut has_other_key = false;
     let (mut messages, mut message_bytes) = (Vec::new(), 0);
     let mut call = |args: Vec<Bytes>| {
-        let called = parse(args).inspect_err(|error| has_other_key |= *error == UNDECLARED_KEY)?;
+        let called = parse(args)?;
         let spec = called.spec();
         if spec.family() == Family::PubSub && spec.has_effect() {
             let message = Message::parse(&called)?;
@@ -78,24 +137,17 @@ pub(crate) fn eval(
             messages.push(message);
             return Ok(Reply::Integer(0)); // the subscribers are counted only when it is sent
         }
-        if spec.handler.is_none() {
+        if !spec.has_handler() {
             let now_us = environment
                 .clock_us
                 .map_or(environment.now_ms.saturating_mul(1000), |clock| clock());
             return connection::stateless(&called, now_us).ok_or(NOT_ALLOWED);
         }
-        if called.keys().any(|key| Some(key) != keys.first()) {
-            has_other_key = true;
-            return Err(UNDECLARED_KEY);
-        }
-        if spec.is_write() && forbids_writes {
-            return Err(error::no_permission(spec.name()));
-        }
+        state.check(&called).inspect_err(|error| has_other_key |= *error == UNDECLARED_KEY)?;
         if spec.is_write() && !command.spec().is_write() {
             return Err(READ_ONLY);
         }
-        let replies = called.split_by_key()?.into_iter().map(|part| state.execute(&part));
-        Ok(replies.reduce(combine).expect("the command has a key"))
+        Ok(state.execute(&called))
     };
     // A script that goes on to another command has handled the error.
     let mut is_last_unsupported = false;
@@ -117,7 +169,7 @@ pub(crate) fn eval(
         result => result,
     };
     result.unwrap_or_else(|error| {
-        state.undo_script(before);
+        state.undo_script();
         error
     })
 }
@@ -140,11 +192,11 @@ fn check_publishing(
 }
 
 fn parse(args: Vec<Bytes>) -> Result<Command, Reply> {
-    Command::new(args).map_err(|error| match error {
+    Command::new(args).map_err(|error| match &error {
         Reply::Error(text) if text.starts_with(b"ERR wrong number of arguments") => {
             error::fixed("ERR Wrong number of args calling Redis command from script")
         }
-        _ if error.has_code("CROSSSLOT") => UNDECLARED_KEY,
+        Reply::Error(text) if text.starts_with(b"ERR a command can repeat") => error,
         _ => UNKNOWN,
     })
 }

@@ -3,7 +3,12 @@
 use bytes::{Bytes, BytesMut};
 use quorate_record::MAX_VALUE_BYTES;
 
-use super::{KeyState, key::TimeFormat, keyword};
+use super::{
+    KeyState,
+    key::TimeFormat,
+    keys::{KeySet, check_strings},
+    keyword,
+};
 use crate::{Command, Reply, Value, ValueType, error, float::Extended, integer};
 
 /// The options of `SET` and `GETEX`.
@@ -128,11 +133,19 @@ pub(crate) fn setnx(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply
     Ok(Reply::flag(set_with(state, &args[0], &options)? == Reply::OK))
 }
 
-pub(crate) fn msetnx(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn msetnx(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, Reply> {
+    let args = &command.args()[1..];
     if !args.len().is_multiple_of(2) {
         return Err(error::wrong_arity("msetnx"));
     }
-    setnx(state, &args[args.len() - 1..])
+    if args.iter().step_by(2).any(|name| keys.key(name).value.is_some()) {
+        return Ok(Reply::flag(false));
+    }
+    check_strings(keys, args)?;
+    for pair in args.chunks_exact(2) {
+        keys.key(&pair[0]).store(Some(Value::new(pair[1].clone(), None, None)))?;
+    }
+    Ok(Reply::flag(true))
 }
 
 pub(crate) fn setex(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
@@ -277,7 +290,7 @@ pub(super) fn edit(state: &mut KeyState, bytes: Bytes) {
     state.replace(Some(Value::new(bytes, media_type, state.expires_ms())));
 }
 
-fn check_length(len: usize) -> Result<usize, Reply> {
+pub(super) fn check_length(len: usize) -> Result<usize, Reply> {
     let too_long = error::fixed("ERR string exceeds maximum allowed size (proto-max-bulk-len)");
     if len <= MAX_VALUE_BYTES { Ok(len) } else { Err(too_long) }
 }

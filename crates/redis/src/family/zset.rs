@@ -4,13 +4,13 @@ use bytes::Bytes;
 
 use super::{
     KeyState,
-    combine::MultiPop,
+    keys::KeySet,
     keyword,
     range::{By, Order, Query, Range},
     scan::scan,
 };
 use crate::{
-    Reply,
+    Command, Reply,
     collection::{Collection, SortedSet},
     error, float, integer,
 };
@@ -156,12 +156,6 @@ pub(crate) fn zpopmax(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Rep
     pop(state, args, true)
 }
 
-pub(crate) fn zmpop(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
-    let request = MultiPop::parse(args, ["min", "max"])?;
-    let popped = take(state, request.count, request.is_from_end)?.into_iter();
-    Ok(request.reply(popped.map(|(member, score)| Reply::Array(vec![member, score])).collect()))
-}
-
 pub(crate) fn zmscore(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
     let set = state.load::<SortedSet>()?;
     Ok(Reply::Array(
@@ -182,13 +176,14 @@ pub(crate) fn zrevrangebylex(state: &mut KeyState, args: &[Bytes]) -> Result<Rep
     query(state, args, Some(Order { by: By::Lex, is_reversed: true }))
 }
 
-pub(crate) fn zrangestore(state: &mut KeyState, args: &[Bytes]) -> Result<Reply, Reply> {
+pub(crate) fn zrangestore(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, Reply> {
+    let args = &command.args()[1..];
     if args[4..].iter().any(|option| option.eq_ignore_ascii_case(b"withscores")) {
         return Err(error::SYNTAX);
     }
     let result: SortedSet =
-        Query::parse(&args[2..], None)?.select(state.load::<SortedSet>()?).collect();
-    state.overwrite(&result)
+        Query::parse(&args[2..], None)?.select(keys.key(&args[1]).load::<SortedSet>()?).collect();
+    keys.key(&args[0]).overwrite(&result)
 }
 
 fn query(state: &mut KeyState, args: &[Bytes], implied: Option<Order>) -> Result<Reply, Reply> {

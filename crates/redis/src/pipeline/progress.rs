@@ -2,10 +2,11 @@
 
 use smallvec::SmallVec;
 
-use super::{Part, reads::PlainRead};
+use super::reads::PlainRead;
 use crate::{
     Command, Completion, Operation, Plan, Reply, error,
-    plan::{MAX_TOTAL_REPLY_BYTES, Replies},
+    multi_operation::{MultiOperation, Scope},
+    plan::{AcrossKeys, MAX_TOTAL_REPLY_BYTES, Replies},
 };
 
 const TOO_LARGE: Reply = error::fixed("ERR the reply exceeds 64 MiB; read fewer keys at once");
@@ -42,14 +43,49 @@ enum Form {
 
 impl Progress {
     /// `operations` are those that were taken out of `plan`.
-    pub(super) fn new(plan: Plan, operations: &[Operation]) -> Self {
+    pub(super) fn new(plan: Plan, operations: &[Operation], discards_replies: bool) -> Self {
         let operation_bytes: usize = operations.iter().map(Operation::size_bytes).sum();
         let command_bytes = plan.keyless_bytes() + operation_bytes;
         let may_publish = plan.publishes() || operations.iter().any(Operation::has_script);
         let mut progress = Self::with_form(Form::Plan(plan), operations.len(), command_bytes);
         progress.remaining_writes = operations.iter().filter(|it| !it.is_read_only()).count();
         progress.may_publish = may_publish;
+        if discards_replies {
+            progress.discard_replies();
+        }
         progress
+    }
+
+    /// The transaction counts as one operation.
+    pub(super) fn of_transaction(
+        plan: Plan,
+        operation: &MultiOperation,
+        discards_replies: bool,
+    ) -> Self {
+        let may_publish = plan.publishes() || operation.has_script();
+        let command_bytes = plan.keyless_bytes() + operation.size_bytes();
+        let mut progress = Self::with_form(Form::Plan(plan), 1, command_bytes);
+        (progress.remaining_writes, progress.may_publish) =
+            (usize::from(!operation.is_read_only()), may_publish);
+        if discards_replies {
+            progress.discard_replies();
+        }
+        progress
+    }
+
+    pub(super) fn plan(&mut self) -> &mut Plan {
+        match &mut self.form {
+            Form::Plan(plan) => plan,
+            Form::Read(_) => unreachable!("a transaction has a plan"),
+        }
+    }
+
+    /// The scope with which the only operation can become a transaction.
+    pub(super) fn scope(&self) -> Option<&Scope> {
+        match &self.form {
+            Form::Plan(Plan { across_keys: Some(AcrossKeys::OnDemand(scope)), .. }) => Some(scope),
+            _ => None,
+        }
     }
 
     pub(super) fn of_read(kind: PlainRead, keys: usize, command_bytes: usize) -> Self {
@@ -115,15 +151,14 @@ impl Progress {
     }
 
     /// Records the end of an operation; `None` if it was not started.
-    pub(super) fn finish(&mut self, part: &Part, completion: Option<Completion>) {
-        let is_write = !part.operation.is_read_only();
+    pub(super) fn finish(&mut self, index: usize, is_write: bool, completion: Option<Completion>) {
         self.remaining -= 1;
         self.remaining_writes -= usize::from(is_write);
         let Some(completion) = completion else { return };
         let failure = match completion {
             Completion::Applied(replies) => {
                 self.may_have_written |= is_write;
-                return self.keep(part.index, Replies::from_vec(replies));
+                return self.keep(index, Replies::from_vec(replies));
             }
             Completion::WatchFailed => Reply::NullArray,
             Completion::Aborted(reply) | Completion::Rejected(reply) => reply,

@@ -83,7 +83,7 @@ impl Source {
     /// The equivalent operation. `name` is the key as the client has sent it.
     fn part(self, name: Bytes) -> Part {
         let mut operation = Operation::empty(name.clone());
-        operation.commands = smallvec![Command::with_key(self.spec, name)];
+        operation.commands = smallvec![Command::with_args(self.spec, [name])];
         Part { slot: self.slot, index: self.index, operation: Arc::new(operation), may_merge: true }
     }
 }
@@ -125,10 +125,15 @@ impl<T> Pipeline<T> {
             progress.discard_replies();
         }
         self.last_key = (self.is_ordered && count == 1).then(|| command.args()[1].clone());
-        for (index, name) in command.args()[1..].iter().enumerate() {
-            let key = database.stored_key(name).expect("the session has checked it");
-            let source = Source { slot, index, kind, spec };
-            if let Some(lane) = self.lanes.open(key, || source.part(name.clone())) {
+        self.split_count += u64::from(count > 1 && command.has_different_keys());
+        let stored = |name| database.stored_key(name).expect("the session has checked it");
+        let names = &command.args()[1..];
+        let is_held = !self.transactions.is_idle() && self.must_hold(names.iter().map(stored));
+        for (index, name) in names.iter().enumerate() {
+            let (key, source) = (stored(name), Source { slot, index, kind, spec });
+            if is_held {
+                self.transactions.hold(key, source.part(name.clone()));
+            } else if let Some(lane) = self.lanes.open(key, || source.part(name.clone())) {
                 self.ready.push_back(Ready::Read(KeyRead { lane, source }));
             }
         }

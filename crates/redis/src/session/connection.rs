@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{Host, Session, admin, pubsub::deferred, server};
+use super::{Host, Session, Watches, admin, pubsub::deferred, server};
 use crate::{
     Command, Database, Protocol, Reply, error, family::keyword, integer, pubsub::PubSubCommand,
 };
@@ -39,7 +39,7 @@ impl Session {
                 Reply::OK
             }),
             "unwatch" => {
-                self.watched = None;
+                self.watches = Watches::default();
                 Ok(Reply::OK)
             }
             "reset" => {

@@ -5,7 +5,10 @@ use bytes::Bytes;
 use super::{Host, keyspace::is_flush_mode};
 use crate::{
     Command, Environment, Reply, error,
-    family::{KeyState, keyword, script},
+    family::{
+        KeyState, keyword,
+        script::{self, OneKey},
+    },
     workload::TokenId,
 };
 
@@ -37,7 +40,10 @@ impl ScriptCommand {
             ));
         }
         if command.spec().name() != "script" {
-            script::key_of(&command)?;
+            script::check_key_count(&command)?;
+            if host.transaction_rights().is_none() {
+                script::key_of(&command)?;
+            }
             return Ok(Self::Eval(Eval(command)));
         }
         let args = &command.args()[1..];
@@ -95,6 +101,7 @@ impl Eval {
     /// Runs a command from [`with_body`](Self::with_body) that has no key.
     #[must_use]
     pub fn run_without_key(command: &Command, environment: &Environment<'_>) -> Reply {
-        script::eval(&mut KeyState::new(None, environment), command, false, environment)
+        let mut state = KeyState::new(None, environment);
+        script::eval(&mut OneKey::new(command, &mut state, false), command, environment)
     }
 }

@@ -62,7 +62,7 @@ const RELEASED_AT_LEVEL_4: &str = "\
 
 #[test]
 fn a_new_command_has_a_new_level() {
-    for spec in TABLE.iter().filter(|spec| spec.handler.is_some() && spec.level <= LEVEL_4) {
+    for spec in TABLE.iter().filter(|spec| spec.has_handler() && spec.level <= LEVEL_4) {
         let entry = format!("{}/{}", spec.name, spec.arity);
         assert!(RELEASED_AT_LEVEL_4.split(' ').any(|it| it == entry), "{entry} needs a new level");
     }
@@ -70,7 +70,7 @@ fn a_new_command_has_a_new_level() {
 
 #[test]
 fn the_table_knows_which_commands_create_a_key() {
-    for spec in TABLE.iter().filter(|spec| spec.handler.is_some() && spec.is_write) {
+    for spec in TABLE.iter().filter(|it| it.has_handler() && it.is_write && it.name != "move") {
         let mut args = vec![spec.name.into()];
         args.resize(integer::magnitude(spec.arity), "1".into());
         match spec.name {

@@ -4,6 +4,7 @@ mod generate;
 mod one_key;
 mod random;
 mod server;
+mod several_keys;
 
 use std::{
     cell::{Cell, RefCell},
@@ -160,6 +161,17 @@ impl Pair<'_> {
 
 /// Runs the steps on both sides, starting without keys, and then compares the final values.
 fn compare(server: &mut Server, protocol: Protocol, steps: &[Vec<Request>]) -> TestCaseResult {
+    let mut store = Store::default();
+    store.split_any = true;
+    compare_with(&store, server, protocol, steps)
+}
+
+fn compare_with(
+    store: &Store,
+    server: &mut Server,
+    protocol: Protocol,
+    steps: &[Vec<Request>],
+) -> TestCaseResult {
     let reads = [("GET", 0), ("HGETALL", 0), ("SMEMBERS", 0), ("LRANGE", 2), ("ZRANGE", 3)];
     let final_reads = KEYS.map(|key| {
         let rest = |len| words("0 -1 WITHSCORES").into_iter().take(len);
@@ -172,8 +184,7 @@ fn compare(server: &mut Server, protocol: Protocol, steps: &[Vec<Request>]) -> T
     loop {
         server.run(if protocol == Protocol::Resp3 { "HELLO 3" } else { "HELLO 2" });
         server.run("FLUSHALL");
-        let mut pair = Pair { server, store: Store::default(), protocol };
-        pair.store.split_any = true;
+        let mut pair = Pair { server, store: store.clone(), protocol };
         match steps
             .iter()
             .filter(is_comparable)
@@ -271,7 +282,8 @@ fn every_command_of_the_crate_has_a_template() {
         let mut words = TEMPLATES
             .iter()
             .chain(&one_key::TEMPLATES)
-            .chain(&[one_key::COMPARED_SEPARATELY])
+            .chain(&generate::SEVERAL_KEYS)
+            .chain(&[one_key::COMPARED_SEPARATELY, several_keys::COMPARED_IN_A_CLUSTER])
             .flat_map(|family| family.split([' ', '!']));
         // The two stores need different amounts of space.
         let is_comparable = !is_external && spec.name() != "memory";

@@ -15,3 +15,4 @@ mod scripts;
 mod sessions;
 mod shared_work;
 mod store;
+mod transactions;

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_redis::{
-    Change, Command, Environment, Operation, Plan, Protocol, Reply, Transaction, Value,
+    Change, Command, Database, Environment, Operation, Plan, Protocol, Reply, Transaction, Value,
+    internal::{MultiOperation, Rights},
 };
 
 use crate::frame::{Frame, words};
@@ -17,7 +18,11 @@ pub(crate) struct Store {
     pub(crate) split_any: bool,
     /// The number of operations that have changed their key.
     pub(crate) writes: usize,
+    /// Whether it executes every request as a [`MultiOperation`].
+    pub(crate) has_transactions: bool,
     transaction: Option<Transaction>,
+    /// The requests since `MULTI`, if it has transactions.
+    queued: Option<Vec<Result<Command, Reply>>>,
 }
 
 impl Store {
@@ -28,6 +33,9 @@ impl Store {
 
     pub(crate) fn execute(&mut self, request: Vec<Bytes>) -> Reply {
         let command = Command::new(request);
+        if self.has_transactions {
+            return self.execute_atomically(command);
+        }
         let name = command.as_ref().map_or("", |command| command.spec().name());
         let plan = match (name, self.transaction.take()) {
             ("multi", None) => {
@@ -49,6 +57,75 @@ impl Store {
             assert_eq!(command.spec().name(), "echo");
             Reply::Bulk(command.args()[1].clone())
         })
+    }
+
+    fn execute_atomically(&mut self, command: Result<Command, Reply>) -> Reply {
+        let name = command.as_ref().map_or("", |command| command.spec().name());
+        match (name, &mut self.queued) {
+            ("multi", None) => self.queued = Some(Vec::new()),
+            ("discard", Some(_)) => self.queued = None,
+            ("multi" | "watch", Some(_)) => return Transaction::default().queue(command),
+            ("exec", Some(_)) => {
+                let Ok(commands) =
+                    self.queued.take().unwrap().into_iter().collect::<Result<Vec<_>, _>>()
+                else {
+                    return Reply::error(
+                        "EXECABORT",
+                        "Transaction discarded because of previous errors.",
+                    );
+                };
+                let is_echo = |command: &Command| command.spec().name() == "echo";
+                let mut replies = self
+                    .apply_all(commands.iter().filter(|it| !is_echo(it)).cloned().collect())
+                    .into_iter();
+                let reply = |it: &Command| {
+                    if is_echo(it) {
+                        Reply::Bulk(it.args()[1].clone())
+                    } else {
+                        replies.next().unwrap()
+                    }
+                };
+                return Reply::Array(commands.iter().map(reply).collect());
+            }
+            (_, Some(queued)) => {
+                queued.push(command.clone());
+                return command.map_or_else(|error| error, |_| Reply::Status("QUEUED".into()));
+            }
+            (_, None) => {
+                return command.map_or_else(|error| error, |it| self.apply_all(vec![it]).remove(0));
+            }
+        }
+        Reply::OK
+    }
+
+    /// Applies a transaction, and checks the promises that it makes about its keys.
+    fn apply_all(&mut self, commands: Vec<Command>) -> Vec<Reply> {
+        let scope = (Database::default(), Rights { prefix: Bytes::new(), may_write: true });
+        let operation = MultiOperation::new(scope, commands, Vec::new());
+        let name = |key: &_| Bytes::copy_from_slice(Database::of_stored(key).unwrap().1);
+        let access = |key: &_| operation.keys().iter().find(|it| it.0 == *key).unwrap().1;
+        let current = |key: &_| {
+            let value = self.values.get(&name(key)).cloned()?;
+            Some(if access(key).reads_value {
+                value
+            } else {
+                Value::new(Bytes::new(), None, value.expires_ms)
+            })
+        };
+        let outcome = operation.apply(&current, &Environment::new(self.now_ms, self.seed));
+        for (key, change) in outcome.keys {
+            self.writes += 1;
+            match change {
+                Change::Put(value) => {
+                    let is_new = self.values.insert(name(&key), value).is_none();
+                    assert!(access(&key).expects_write || !is_new, "{operation:?}");
+                    assert!(access(&key).may_grow || !is_new, "{operation:?}");
+                }
+                Change::Delete => drop(self.values.remove(&name(&key))),
+                Change::Keep => panic!("only a script finds keys"),
+            }
+        }
+        outcome.replies.unwrap()
     }
 
     /// Applies an operation, and checks the promises that it makes about itself.

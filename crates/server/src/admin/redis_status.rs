@@ -15,6 +15,7 @@ pub(crate) struct RedisStatus {
     pub(crate) connections: Gauge,
     pub(crate) commands: Family<CommandLabels, Counter>,
     pub(crate) disconnects: Counter,
+    pub(crate) split_requests: Counter,
 }
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
@@ -29,5 +30,7 @@ impl RedisStatus {
         registry.register("redis_commands", "Replies to Redis commands", self.commands.clone());
         let help = "Redis connections closed for exceeding a limit";
         registry.register("redis_disconnects", help, self.disconnects.clone());
+        let help = "Redis requests with several keys that have run key by key";
+        registry.register("redis_split_requests", help, self.split_requests.clone());
     }
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorate_quorum::Quorum;
 use quorate_redis::{
     Host, Reply, ServerInfo,
-    internal::{AdminCommand, ClientFilter},
+    internal::{AdminCommand, ClientFilter, Rights},
 };
 use quorate_runtime::{Access, Principal, now};
 
@@ -155,6 +155,12 @@ impl Host for Client<'_> {
 
     fn splits_transactions(&self) -> bool {
         self.service.splits_transactions
+    }
+
+    fn transaction_rights(&self) -> Option<Rights> {
+        let prefix = self.principal.key_prefix();
+        let rights = || Rights { prefix: prefix.clone(), may_write: self.allows(prefix, true) };
+        self.service.store.has_transactions().then(rights)
     }
 
     fn statistics(&self) -> Vec<(&'static str, String)> {

@@ -108,7 +108,7 @@ struct Connection<'a> {
 /// The result of an exclusive command.
 enum Finished {
     Reply(Reply),
-    Watch(Result<Watch, Reply>),
+    Watch(Result<Vec<Watch>, Reply>),
     Script(Resolved),
     Counted(Result<Command, Reply>),
 }
@@ -149,7 +149,8 @@ pub(super) async fn serve(
         held: None,
         exclusive: None,
         pubsub: None,
-        pipeline: Pipeline::new(service.orders_pipelines),
+        pipeline: Pipeline::new(service.orders_pipelines)
+            .with_scripts(Arc::clone(&service.script_history)),
         operations: Operations::new(&service.store),
         output: Output::default(),
         memory: Holding::default(),
@@ -394,7 +395,8 @@ impl<'a> Connection<'a> {
             && !command.spec().changes_subscriptions();
         if awaits_change
             || (!self.pipeline.is_empty()
-                && (self.session.must_wait(&command) || self.pipeline.must_wait(&command)))
+                && (self.session.must_wait_at(&command, &self.client)
+                    || self.pipeline.must_wait(&command)))
         {
             self.held = Some(command);
             return None;
@@ -435,7 +437,9 @@ impl<'a> Connection<'a> {
             Action::Run(database, plan) => {
                 return self.pipeline.push_plan(database, plan, protocol, call);
             }
-            Action::Watch(key) => store.watch(key).map(Finished::Watch).boxed(),
+            Action::Watch(_) => {
+                store.watch_all(self.session.unread_watches()).map(Finished::Watch).boxed()
+            }
             // Nobody would get the result of these scans.
             Action::Keyspace(
                 KeyspaceCommand::Scan(..) | KeyspaceCommand::Keys(..) | KeyspaceCommand::Count(_),
@@ -455,7 +459,7 @@ impl<'a> Connection<'a> {
         let action = match finished {
             Finished::Reply(reply) => Action::Reply(reply),
             Finished::Counted(info) => self.session.handle(info, &mut self.client),
-            Finished::Watch(state) => Action::Reply(self.session.watch(state)),
+            Finished::Watch(states) => Action::Reply(self.session.watch_all(states)),
             Finished::Script(Resolved::Reply(reply)) => {
                 Action::Reply(self.session.reply_or_queue(reply))
             }

@@ -1,4 +1,4 @@
-//! The commands that list keys, and `RENAME`. Each is a sequence of the node's commands, and is not atomic.
+//! The commands that list keys. Each is a sequence of the node's commands, and is not atomic.
 
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
@@ -31,7 +31,7 @@ pub(super) async fn execute(command: KeyspaceCommand, service: &Service) -> Repl
         }
         KeyspaceCommand::Keys(database, pattern) => keys(database, &pattern, store).await,
         KeyspaceCommand::Count(database) => count(database, store, census).await.map(Reply::count),
-        KeyspaceCommand::Rename { from, to } => Ok(rename::execute(from, to, store).await),
+        KeyspaceCommand::Rename { from, to } => Ok(rename::execute(from, to, service).await),
         KeyspaceCommand::Flush(databases) => {
             let ranges = databases.into_iter().flat_map(|database| database.ranges(b""));
             delete_all(ranges.map(|range| range.prefix().clone()).collect(), store).await

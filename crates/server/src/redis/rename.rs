@@ -1,21 +1,40 @@
-//! Executes the steps of a [`Rename`] as commands of the node.
+//! Executes `RENAME` as a transaction, or else as the steps of a [`Rename`].
 
 use quorate_node::{
-    Command, Condition, Expiry, ReadCommand, RedisCall, RedisReply, Reply as NodeReply,
-    RequestOptions, WriteCommand,
+    Command, Condition, Expiry, ReadCommand, RedisCall, RedisReply, RedisTransaction,
+    Reply as NodeReply, RequestOptions, WriteCommand,
 };
 use quorate_record::{Key, MAX_VALUE_BYTES, Version};
 use quorate_redis::{
     Completion, Operation, Reply, Value, Watch,
-    internal::{Rename, RenameAction, RenameEvent, RenameTime, VersionedValue},
+    internal::{MultiOperation, Rename, RenameAction, RenameEvent, RenameTime, VersionedValue},
 };
 use quorate_runtime::now;
 use ring::rand::{SystemRandom, generate};
 use tokio::time::{Instant, sleep};
 
-use super::store::Store;
+use super::{Service, store::Store};
 
-pub(super) async fn execute(from: Key, to: Key, store: &Store) -> Reply {
+pub(super) async fn execute(from: Key, to: Key, service: &Service) -> Reply {
+    let store = &service.store;
+    if store.has_transactions() && !service.splits_transactions {
+        let (operation, options) =
+            (MultiOperation::rename(&from, &to).into(), RequestOptions::default());
+        let command = Command::RedisTransaction(RedisTransaction { operation, options });
+        match store.run_atomic(command).await.map(RedisTransaction::completion) {
+            Ok(Completion::Applied(mut replies)) => return replies.remove(0),
+            Ok(Completion::Unknown(cause)) => return Reply::indeterminate(cause),
+            // The steps can replace siblings, and use the space that is reserved.
+            Ok(Completion::Rejected(error)) if error.has_code("OOM") => {}
+            Ok(Completion::Aborted(_) | Completion::WatchFailed) => {}
+            Ok(Completion::Rejected(error)) | Err(error) => return error,
+        }
+    }
+    service.status.split_requests.inc();
+    step_by_step(from, to, store).await
+}
+
+async fn step_by_step(from: Key, to: Key, store: &Store) -> Reply {
     let mut resumed = Instant::now();
     let deadline = resumed + store.handle.inspect(|node| node.rules().settings().timeout);
     let mut rename = Rename::new(from, to);

@@ -60,7 +60,7 @@ pub(super) enum Resolved {
     Reply(Reply),
     /// Reject the command, and with it its transaction.
     Reject(Reply),
-    /// Run this `EVAL` on its key.
+    /// Run this `EVAL` on its keys.
     Run(Command),
 }
 
@@ -127,7 +127,7 @@ impl ScriptCache {
             },
         };
         let command = eval.with_body_and_token(body, caller.token);
-        if command.keys().next().is_some() {
+        if command.keys().next().is_some() || self.store.has_transactions() {
             return Resolved::Run(command);
         }
         Resolved::Reply(self.store.handle.run_script(command).await)

@@ -1,10 +1,14 @@
 //! The node's commands, with their failures as Redis errors.
 
-use std::sync::Arc;
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
+};
 
 use bytes::Bytes;
+use futures_util::stream::{self, StreamExt, TryStreamExt};
 use quorate_node::{
-    Command, Consistency, KeyList, ListCommand, ReadCommand, ReadReply, RedisCall,
+    Command, Consistency, KeyList, ListCommand, Node, ReadCommand, ReadReply, RedisCall,
     Reply as NodeReply, RequestOptions, WriteCommand,
 };
 use quorate_record::{Key, RESERVED_PREFIX};
@@ -13,21 +17,40 @@ use quorate_runtime::{Handle, Principal, Stopped, now};
 
 use crate::admin::RequestTimes;
 
+/// The number of watched keys that are read at a time.
+const WATCHES_AT_ONCE: usize = 64;
+
 /// Executes commands with full rights, after the session has checked the client's.
 #[derive(Clone)]
 pub(super) struct Store {
     pub(super) handle: Handle,
     pub(super) times: Arc<RequestTimes>,
     pub(super) max_value_bytes: usize,
+    /// Set once the cluster has been seen to have transactions.
+    has_transactions: Arc<AtomicBool>,
 }
 
 impl Store {
     pub(super) fn new(handle: Handle, times: Arc<RequestTimes>) -> Self {
         let max_value_bytes = handle.inspect(|node| node.rules().settings().max_value_bytes);
-        Self { handle, times, max_value_bytes }
+        Self { handle, times, max_value_bytes, has_transactions: Arc::default() }
     }
 
-    pub(super) async fn watch(&self, key: Key) -> Result<Watch, Reply> {
+    pub(super) fn has_transactions(&self) -> bool {
+        if !self.has_transactions.load(Ordering::Relaxed)
+            && self.handle.inspect(Node::accepts_transactions)
+        {
+            self.has_transactions.store(true, Ordering::Relaxed);
+        }
+        self.has_transactions.load(Ordering::Relaxed)
+    }
+
+    /// Reads the states of keys for `WATCH`, in order.
+    pub(super) async fn watch_all(&self, keys: Vec<Key>) -> Result<Vec<Watch>, Reply> {
+        stream::iter(keys).map(|key| self.watch(key)).buffered(WATCHES_AT_ONCE).try_collect().await
+    }
+
+    async fn watch(&self, key: Key) -> Result<Watch, Reply> {
         let since_ms = self.handle.inspect(|node| node.oldest_new_version_ms(now()));
         let mut read = self.read(key.clone()).await?;
         if read.receipt.found.is_none() {

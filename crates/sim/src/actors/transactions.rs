@@ -4,6 +4,7 @@
 //! the history of a group is as long as a [search](search) can take, its clients move on to a new group.
 
 mod history;
+pub(crate) mod redis;
 mod search;
 
 use std::{
@@ -62,6 +63,10 @@ struct Group {
     singles: f64,
     /// The chance that a request only reads.
     reads: f64,
+    /// The chance that a transaction comes from a Redis client.
+    redis: f64,
+    /// Whether values are copied between the keys. A number then no longer identifies a write.
+    has_copies: bool,
     ops: Vec<Op>,
     adds: [u32; KEYS],
     /// The value of each key that a client has seen last.
@@ -93,7 +98,7 @@ impl Actor for Transactions {
         let group = &mut self.groups[group];
         let op = &mut group.ops[index];
         op.end_us = micros(result.at);
-        op.told = told(&result.reply).unwrap_or_else(|| {
+        op.told = told(&result.reply, &op.items).unwrap_or_else(|| {
             world.breaks(format!("[answers] {op} ends in {:?}", result.reply));
             Told::Unknown
         });
@@ -166,6 +171,8 @@ impl Transactions {
                 size: *self.random.pick(&[2, 3, KEYS]),
                 singles: *self.random.pick(&[0.0, 0.2, 0.5, 0.8]),
                 reads: *self.random.pick(&[0.2, 0.2, 0.5]),
+                redis: *self.random.pick(&[0.0, 0.5, 0.9]),
+                has_copies: self.random.chance(0.25),
                 ops: Vec::new(),
                 adds: [0; KEYS],
                 last: [None; KEYS],
@@ -188,9 +195,12 @@ impl Transactions {
         // A transaction with a short timeout leaves its attempt before the others.
         let is_short = client.is_some() && self.random.chance(0.05);
         let timeout: Duration = self.scenario.timeout / if is_short { 16 } else { 1 };
+        let is_redis = items.iter().any(|it| matches!(it.call, Call::Copy { .. }))
+            || (redis::can_express(&items) && self.random.chance(group.redis));
         let mut sent = items.iter().map(|item| group.transaction_item(item));
         let mut command = match is_single {
             true => single_request(sent.next().expect("it has an item")),
+            false if is_redis => redis::command(&items, &group.keys, &mut self.random),
             false => Command::Transaction(TransactionCommand::new(sent.collect())),
         };
         *command.options_mut().expect("it is a client's") =
@@ -214,10 +224,10 @@ impl Transactions {
         coverage: &mut Coverage,
     ) -> Vec<(String, String)> {
         let mut violations = Vec::new();
-        for (number, Group { ops, .. }) in self.groups.iter().enumerate() {
+        for (number, Group { ops, has_copies, .. }) in self.groups.iter().enumerate() {
             coverage.count(SEARCHES);
             let violation = match search::serialize(ops, clocks, MAX_STEPS) {
-                Verdict::Linearizable => history::check_versions(ops).err(),
+                Verdict::Linearizable => history::check_versions(ops).err().filter(|_| !has_copies),
                 Verdict::Broken(what) => Some(what),
                 Verdict::Abandoned => {
                     coverage.count(SEARCHES_ABANDONED);
@@ -264,6 +274,10 @@ impl Group {
             let call = match random.below(10) {
                 _ if only_reads => Call::Get,
                 0..3 if !is_single => Call::Get,
+                3 if !is_single && self.has_copies => {
+                    let to = (key + 1 + random.index(self.size - 1)) % self.size;
+                    Call::Copy { to, moves: random.chance(0.7) }
+                }
                 3 if !is_single => Call::Check,
                 4..7 => {
                     self.adds[key] += 1;
@@ -278,13 +292,19 @@ impl Group {
                 },
             };
             let is_conditional = call == Call::Check
-                || (call != Call::Get && random.chance(scenario.of(Fault::Condition) / 2.0));
+                || (call != Call::Get
+                    && !self.has_copies
+                    && random.chance(scenario.of(Fault::Condition) / 2.0));
             let expected = is_conditional.then(|| match self.last[key] {
                 _ if random.chance(0.3) => Expected::Present,
                 Some((number, version)) => Expected::Value { number, version },
                 None => Expected::Absent,
             });
             items.push(Item { key, call, expected });
+            // The value that is copied may have an expiry.
+            if matches!(call, Call::Copy { .. }) {
+                break;
+            }
         }
         items
     }
@@ -298,6 +318,7 @@ impl Group {
             }
             Call::Delete => ItemAction::Delete,
             Call::Add { by } => ItemAction::Add(by),
+            Call::Copy { .. } => unreachable!("only Redis clients copy"),
         };
         let mut sent = TransactionItem::new(self.keys[item.key].clone(), action);
         sent.expiry = item.call.expires_ms().map(Expiry::AtMs);
@@ -330,7 +351,7 @@ fn single_request(
 }
 
 /// What a reply tells the client; `None` if no request of these clients can get it.
-fn told(reply: &Result<Reply, NoReply>) -> Option<Told> {
+fn told(reply: &Result<Reply, NoReply>, items: &[Item]) -> Option<Told> {
     let seen = |value: Option<&[u8]>, version| match value.map(parse_integer) {
         Some(None) => None,
         number => Some(Seen { number: number.flatten(), version }),
@@ -345,6 +366,7 @@ fn told(reply: &Result<Reply, NoReply>) -> Option<Told> {
         Ok(Reply::Committed(results)) => {
             results.iter().map(of_item).collect::<Option<_>>().map(Told::Done)
         }
+        Ok(Reply::Redis(reply)) => redis::told(reply, items),
         Ok(Reply::Read(read)) => match &read.receipt.found {
             Some(found) if found.value.is_some() => {
                 single(seen(found.value.as_deref(), Some(found.version)))

@@ -4,7 +4,7 @@
 //! keeps the [search](search) for a linearization short. When a key has no bit left, its clients move on to a new key.
 
 mod history;
-mod redis;
+pub(crate) mod redis;
 mod search;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -10,7 +10,7 @@ use quorate_planted::{Armed, arm};
 use quorate_record::{Key, Record, internal::JournalId};
 
 use super::{Scripted, without_grace};
-use crate::{Loss, Site, World, cost::atomic, name};
+use crate::{Loss, Site, World, cost::atomic, describe::keys_of_request, name};
 
 /// A process ends between two unlocks, and the next one commits to the same journal.
 pub(crate) fn holder_restarts_between_unlocks(cluster: &mut Scripted) {
@@ -113,7 +113,7 @@ pub(crate) fn clocks_go_back_after_an_expiry(cluster: &mut Scripted) {
     let mut expiring = put(&keys.early);
     expiring.expiry = Some(Expiry::AtMs(cluster.world.true_ms() + 200));
     cluster.execute(0, transaction([expiring]));
-    hold(cluster, |_, _, request| matches!(request, PeerRequest::Get { .. }));
+    hold(cluster, |_, _, request| is_read(request));
     let mut replace = put(&keys.early);
     replace.condition = Some(Condition::Present);
     let request = cluster.world.submit(0, transaction([replace]));
@@ -135,7 +135,7 @@ pub(crate) fn erased_lock_is_replaced(cluster: &mut Scripted) {
         cluster.execute(node, transaction([put(&keys.other)]));
     }
     hold(cluster, |from, _, request| match from {
-        0 => matches!(request, PeerRequest::Get { .. }),
+        0 => is_read(request),
         _ => from == 2 && is_for(request, b"\xff"),
     });
     let first = cluster.world.submit(0, transaction([add(&keys.late)]));
@@ -175,6 +175,48 @@ pub(crate) fn yield_is_late(cluster: &mut Scripted) {
     hold(cluster, |from, _, request| from == 0 && is_for(request, b"\xff"));
     wait_ms(cluster, 300);
     check_both_adds(cluster, [older, younger]);
+}
+
+/// The journal of a committed lock loses its majority. Its key's owners report that, and finish the write once they can.
+#[cfg(test)]
+pub(crate) fn journal_is_lost_for_a_while(cluster: &mut Scripted) {
+    let keys = begin(cluster);
+    commit_without_late_unlock(cluster, &keys);
+    let owners = cluster.world.owners_of(&keys.late);
+    let down: Vec<usize> = (0..5).filter(|node| !owners.contains(node)).collect();
+    down.iter().for_each(|node| cluster.world.end(*node, Loss::Process));
+    cluster.world.holds_back = None;
+    let stuck = |world: &World| {
+        let of =
+            |node: &usize| world.node(*node).expect("it runs").stuck_locks(world.now_at(*node));
+        owners.iter().flat_map(of).map(|it| (it.key, it.holder)).collect::<Vec<_>>()
+    };
+    cluster
+        .wait_until("the lock is reported", |it| stuck(it).contains(&(keys.late.clone(), name(0))));
+    cluster.world.start_all(down);
+    cluster.wait_until("the lock is released", |world| stuck(world).is_empty());
+    assert_eq!(
+        found(cluster.execute(1, transaction([get(&keys.early), get(&keys.late)]))),
+        [true; 2]
+    );
+}
+
+/// With one node down, another gets more transactions on unrelated keys than it runs attempts at once.
+#[cfg(test)]
+pub(crate) fn attempts_are_used_up(cluster: &mut Scripted) {
+    cluster.begin(3, 0);
+    cluster.world.end(2, Loss::Process);
+    let keys: Vec<Key> = super::plain_keys().take(600).collect();
+    let submit = |pair: &[Key]| {
+        // Each starts its own attempt while one is free.
+        cluster.world.run_for(Duration::from_micros(100));
+        cluster.world.submit(0, transaction([put(&pair[0]), put(&pair[1])]))
+    };
+    for request in keys.chunks(2).map(submit).collect::<Vec<_>>() {
+        let reply = cluster.reply_to(request);
+        assert!(matches!(reply, Some(Reply::Committed(_))), "{reply:?}");
+    }
+    cluster.world.start_all([2]);
 }
 
 /// Keys that the first node does not own.
@@ -279,16 +321,14 @@ fn hold(cluster: &mut Scripted, filter: fn(usize, usize, &PeerRequest) -> bool) 
 }
 
 fn is_for(request: &PeerRequest, prefix: &[u8]) -> bool {
-    let key = match request {
-        PeerRequest::Get { key, .. }
-        | PeerRequest::Put { key, .. }
-        | PeerRequest::PutAndPromise { key, .. }
-        | PeerRequest::WriteBack { key, .. } => key,
-        PeerRequest::Prepare(prepare) => &prepare.key,
-        PeerRequest::Forward(it) | PeerRequest::ForwardWithTicket(it, _) => &it.key,
-        _ => return false,
-    };
-    key.as_bytes().starts_with(prefix)
+    keys_of_request(request).iter().any(|key| key.as_bytes().starts_with(prefix))
+}
+
+const fn is_read(request: &PeerRequest) -> bool {
+    matches!(
+        request,
+        PeerRequest::Get { .. } | PeerRequest::Version { .. } | PeerRequest::ReadBatch(_)
+    )
 }
 
 fn transaction(items: impl Into<Vec<TransactionItem>>) -> Command {

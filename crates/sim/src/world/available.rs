@@ -147,7 +147,7 @@ impl World {
         let Some(node) = self.node(number).filter(|_| self.availability.is_checked) else { return };
         let key = match (command, command.scope()) {
             (_, Scope::ReadKey(key) | Scope::WriteKey(key)) => Some(key),
-            (Command::List(_) | Command::Transaction(_), _) => None,
+            (Command::List(_) | Command::Transaction(_) | Command::RedisTransaction(_), _) => None,
             (Command::PubSub { subscriber, command, .. }, _) => {
                 let epoch = node.epoch();
                 return self.note_pubsub(number, epoch, id, *subscriber, command);
@@ -157,7 +157,13 @@ impl World {
         let Some(options) = command.options() else { return };
         let (is_update, has_context) = match command {
             Command::Write(write) => (write.condition.is_some(), write.context.is_some()),
-            command => (matches!(command, Command::Update(_) | Command::Transaction(_)), false),
+            command => (
+                matches!(
+                    command,
+                    Command::Update(_) | Command::Transaction(_) | Command::RedisTransaction(_)
+                ),
+                false,
+            ),
         };
         // An invalid request has no quorum.
         let Ok(quorum) = node.rules().quorum(options, is_update) else { return };
@@ -191,9 +197,7 @@ impl World {
         if let Some(key) = key {
             self.availability.key_mut(key).note_command(command);
         }
-        if let Command::Transaction(transaction) = command {
-            self.availability.note_transaction(transaction);
-        }
+        self.availability.note_transaction(command);
         self.availability.open.insert(id, request);
     }
 

@@ -91,7 +91,9 @@ impl World {
                 self.plan(self.now_us, Happening::Evaluate { node, life, job });
             }
             Output::Evaluate(job) => {
-                let longest_us = if self.disk.chance(0.1) { 300_000 } else { 2_000 };
+                // A transaction can run several times, and keeps other keys locked meanwhile.
+                let slow_us = if job.redis_key().is_some() { 300_000 } else { 60_000 };
+                let longest_us = if self.disk.chance(0.1) { slow_us } else { 2_000 };
                 let (at_us, life) =
                     (self.now_us + self.disk.below(longest_us), self.machines[node].life);
                 self.availability.note_script(job.redis_key(), self.now_us..at_us);

@@ -62,7 +62,13 @@ impl Node {
             && (!options.needs_ready_cluster || self.startup.has_had_quorum(quorum.r()))
             && self.is_usual(quorum)
             && !self.is_fast_path_full();
-        qualifies.then_some(ReadTerms { quorum, atomic, began: now.instant, timeout })
+        qualifies.then_some(ReadTerms {
+            quorum,
+            atomic,
+            is_step: false,
+            began: now.instant,
+            timeout,
+        })
     }
 
     /// Starts admitted reads, on the fast path if their replicas qualify.
@@ -81,7 +87,7 @@ impl Node {
     }
 
     /// Returns the reads that do not qualify.
-    fn begin_batch(
+    pub(super) fn begin_batch(
         &mut self,
         reads: impl ExactSizeIterator<Item = (u64, Key)>,
         terms: ReadTerms,
@@ -193,19 +199,24 @@ impl Node {
             results_of(response.unwrap_or(PeerResponse::Unsupported), parts.len());
         let (mut results, took) =
             (results.into_iter(), now.instant.saturating_duration_since(terms.began));
+        let mut steps = Vec::new();
         for part in parts {
-            let Some(batch) = self.fast.batch(id) else { return };
-            let is_final = |it: &Record| is_final(Some(it), terms.quorum, &self.environment, now);
+            let Some(batch) = self.fast.batch(id) else { break };
+            let is_final = |it: &Record| is_final(it, &terms, &self.environment, now);
             let progress = batch.receive(part, from, results.next(), horizon, is_final);
             if progress == Progress::Pending {
                 continue;
             }
             let Some(read) = self.fast.remove_read(id, part.index) else { continue };
             match progress {
+                Progress::Agreed if terms.is_step => steps.push(read),
                 Progress::Agreed => self.reply_with_record(read, terms.quorum, took, now),
                 Progress::Skipped => self.read_alone(read, terms, now),
                 _ => self.restart_read(read.request, read.key, &terms, now),
             }
+        }
+        if !steps.is_empty() {
+            self.end_step_reads(steps, now);
         }
     }
 
@@ -232,8 +243,11 @@ impl Node {
         }
     }
 
-    fn restart_read(&mut self, request: u64, key: Key, terms: &ReadTerms, now: Now) {
-        self.coordinate(now, |it, cx| _ = it.direct().start_read(terms.header(request, key), cx));
+    pub(super) fn restart_read(&mut self, request: u64, key: Key, terms: &ReadTerms, now: Now) {
+        self.coordinate(now, |it, cx| match terms.is_step {
+            true => it.direct().start_step_read(terms.header(request, key), cx),
+            false => _ = it.direct().start_read(terms.header(request, key), cx),
+        });
     }
 }
 
@@ -292,7 +306,8 @@ impl Node {
             routing.adopt_call(call, to, Waiter::Read { id }, 0, asked);
             let header = batch.terms.header(read.request, read.key.clone());
             let (own, hedge_after) = (record.clone(), batch.hedge_after);
-            let taken = HandedOverRead { header, own, asked, hedge_after, to, call };
+            let is_step = batch.terms.is_step;
+            let taken = HandedOverRead { header, own, asked, hedge_after, to, call, is_step };
             return self.coordinate(now, |it, cx| it.direct().take_over_read(id, taken, cx));
         }
         for (_, peer, _) in batch.pending_calls().filter(|(_, to, _)| to != own) {

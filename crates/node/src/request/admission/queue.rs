@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Instant};
 
 use crate::{
     context::quorums::Resize,
-    request::{Action, KeyRequest, transaction::Program},
+    request::{Action, KeyRequest},
 };
 
 /// Requests in the order of arrival.
@@ -30,7 +30,7 @@ impl Queued {
         match &self.body.action {
             Action::Update(update) => update.size_bytes(),
             Action::Put(value) => value.len(),
-            Action::Transaction(program) => Program::write_bytes(&program.items),
+            Action::Transaction(program) => program.write_bytes(),
             Action::Read | Action::Delete => 0,
         }
     }

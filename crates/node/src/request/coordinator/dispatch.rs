@@ -53,7 +53,7 @@ impl Coordinator {
     }
 
     pub(crate) fn timer_fired(&mut self, timer: Timer, cx: &mut Context<'_>) {
-        let Self { direct, forwarder, proposer, transactions, version_waits } = self;
+        let Self { direct, forwarder, proposer, transactions, version_waits, .. } = self;
         match timer {
             Timer::Write(id) => direct.write_timer_fired(id, cx),
             Timer::Read(id) => direct.read_timer_fired(id, cx),

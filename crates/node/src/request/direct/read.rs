@@ -83,6 +83,7 @@ pub(crate) struct HandedOverRead {
     pub(crate) asked: Instant,
     pub(crate) call: u64,
     pub(crate) hedge_after: Duration,
+    pub(crate) is_step: bool,
 }
 
 /// The local record of the key that is read.
@@ -151,9 +152,9 @@ impl Direct {
 
     /// Continues a read from the fast path. Its pending call must already be registered for this `id`.
     pub(crate) fn take_over_read(&mut self, id: u64, taken: HandedOverRead, cx: &mut Context<'_>) {
-        let HandedOverRead { header, own, to, asked, call, hedge_after } = taken;
+        let HandedOverRead { header, own, to, asked, call, hedge_after, is_step } = taken;
         let began = header.began;
-        let mut read = Read::new(header, began, hedge_after, cx);
+        let mut read = Read { is_step, ..Read::new(header, began, hedge_after, cx) };
         read.asked = asked;
         read.calls.push(call);
         read.already_sent = vec![cx.id, to];

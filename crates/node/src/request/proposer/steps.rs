@@ -13,7 +13,7 @@ use super::{
     swap::{Purpose, RunningSwap, is_about_clocks},
 };
 use crate::{
-    Capacity, Evaluated, EvaluationJob, OperationOutcome, OperationResult, Refusal,
+    Capacity, EvaluationJob, OperationOutcome, OperationResult, Refusal,
     context::Context,
     request::{
         evaluation::{Attempt, Evaluation},
@@ -141,8 +141,12 @@ impl Proposer {
     }
 
     /// Continues a round with the result of its job.
-    pub(crate) fn evaluated(&mut self, evaluated: Evaluated, cx: &mut Context<'_>) {
-        let Evaluated { attempt, evaluation } = evaluated;
+    pub(crate) fn evaluated(
+        &mut self,
+        attempt: Attempt,
+        evaluation: Evaluation,
+        cx: &mut Context<'_>,
+    ) {
         let (id, number) = attempt.id;
         let Some(mut swapping) = self.swaps.remove(&id) else { return };
         if matches!(&swapping.purpose, Purpose::Round(round) if round.attempt == Some(number)) {

@@ -3,12 +3,19 @@
 use std::cell::LazyCell;
 
 use quorate_quorum::Quorum;
+use quorate_record::Key;
 
 use super::{RequestRules, check_condition, check_expiry, check_writable};
 use crate::{
-    Feature, ItemAction, MAX_TRANSACTION_BYTES, MAX_TRANSACTION_ITEMS, Rejection,
-    TransactionCommand, TransactionItem,
-    request::{Action, KeyRequest, transaction::Program},
+    Feature, ItemAction, MAX_TRANSACTION_BYTES, MAX_TRANSACTION_ITEMS, RedisTransaction, Rejection,
+    RequestOptions, TransactionCommand, TransactionItem,
+    request::{
+        Action, KeyRequest,
+        transaction::{
+            Program,
+            program::{Body, items},
+        },
+    },
 };
 
 impl RequestRules {
@@ -21,15 +28,38 @@ impl RequestRules {
         let quorum = self.check_transaction(&command, unix_ms)?;
         let TransactionCommand { items, options } = command;
         let Some(key) = items.first().map(|it| it.key.clone()) else { return Ok(None) };
-        Ok(Some(KeyRequest {
+        self.request_of(key, Body::Items(items), quorum, &options).map(Some)
+    }
+
+    pub(crate) fn redis_transaction(
+        &self,
+        command: RedisTransaction,
+    ) -> Result<KeyRequest, Rejection> {
+        let RedisTransaction { operation, options } = command;
+        let quorum = self.quorum_of(&options, Some("a transaction"))?;
+        self.require(Feature::Transactions)?;
+        // A script may name no key.
+        let first = operation.keys().first().map(|(key, _)| key.clone());
+        let key = first.unwrap_or_else(|| Key::new("script").expect("it is short"));
+        self.request_of(key, Body::Redis(operation), quorum, &options)
+    }
+
+    fn request_of(
+        &self,
+        key: Key,
+        body: Body,
+        quorum: Quorum,
+        options: &RequestOptions,
+    ) -> Result<KeyRequest, Rejection> {
+        Ok(KeyRequest {
             key,
-            action: Action::Transaction(Box::new(Program::new(items))),
+            action: Action::Transaction(Box::new(Program::new(body))),
             quorum,
             atomic: true,
             wait_for_owners: false,
-            timeout: self.time_left(&options)?,
+            timeout: self.time_left(options)?,
             extras: None,
-        }))
+        })
     }
 
     pub(super) fn check_transaction(
@@ -44,7 +74,7 @@ impl RequestRules {
         }
         let unix_ms = LazyCell::new(unix_ms);
         command.items.iter().try_for_each(|item| self.check_item(item, || *unix_ms))?;
-        let bytes = Program::write_bytes(&command.items);
+        let bytes = items::write_bytes(&command.items);
         if bytes > MAX_TRANSACTION_BYTES {
             return Err(Rejection::ValueTooLarge { bytes, limit_bytes: MAX_TRANSACTION_BYTES });
         }

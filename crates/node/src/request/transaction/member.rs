@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeMap,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -13,12 +14,13 @@ use super::{
     program::{KeyUse, Program},
     steps::StepFailure,
 };
-use crate::{Refusal, Reply, RequestFailure, context::Context};
+use crate::{MAX_TRANSACTION_ITEMS, Refusal, Reply, RequestFailure, context::Context};
 
 /// A transaction whose client waits for the reply.
 #[derive(Debug)]
 pub(super) struct Member {
-    pub(super) program: Program,
+    pub(super) program: Arc<Program>,
+    /// The keys that it has declared, or has used in a run.
     pub(super) keys: BTreeMap<Key, KeyUse>,
     /// Orders the transactions of the cluster by their arrival. It is unique on this node.
     pub(super) age: Timestamp,
@@ -36,12 +38,17 @@ pub(super) struct Member {
 #[derive(Debug)]
 pub(super) enum Place {
     Waiting,
+    /// It only reads, and waits until fewer keys are being read.
+    Queued,
     /// Its attempt is locking or reading.
     Running {
         attempt: u64,
     },
     /// It has run, and this is its reply if the commit succeeds.
-    Committing(Reply),
+    Committing {
+        reply: Reply,
+        has_written: bool,
+    },
     Committed(Reply),
 }
 
@@ -49,7 +56,7 @@ impl Member {
     pub(super) fn new(program: Program, age: Timestamp, timeout: Duration, now: Instant) -> Self {
         Self {
             keys: program.keys(),
-            program,
+            program: Arc::new(program),
             age,
             timeout,
             deadline: now + timeout,
@@ -64,14 +71,36 @@ impl Member {
         self.locks_all || self.keys.values().any(|it| it.writes)
     }
 
+    /// Notes the keys that a run has used, and whether it has written each. Returns whether that is news.
+    pub(super) fn note_used(&mut self, used: &[(Key, bool)]) -> bool {
+        let new_keys = used.iter().filter(|(key, _)| !self.keys.contains_key(key)).count();
+        // Some keys were used only by runs that were discarded.
+        if self.keys.len() + new_keys > MAX_TRANSACTION_ITEMS {
+            self.keys = self.program.keys();
+        }
+        let mut is_news = false;
+        for (key, writes) in used {
+            planted!(
+                FoundKeyNotRead,
+                if !writes && !self.keys.contains_key(key) {
+                    continue;
+                }
+            );
+            let usage = self.keys.entry(key.clone()).or_default();
+            is_news |= *writes && !usage.writes;
+            usage.writes |= writes;
+        }
+        is_news || new_keys > 0
+    }
+
     /// The reply at the deadline.
     pub(super) fn into_late_reply(self, cx: &Context<'_>) -> Reply {
         let mut outcome = match self.place {
             Place::Committed(reply) => return reply,
-            Place::Waiting if self.failure.is_none() => return Refusal::Overloaded.into(),
-            Place::Committing(Reply::Committed(_)) if self.keys.values().any(|it| it.writes) => {
-                Outcome::Indeterminate
+            Place::Waiting | Place::Queued if self.failure.is_none() => {
+                return Refusal::Overloaded.into();
             }
+            Place::Committing { has_written: true, .. } => Outcome::Indeterminate,
             _ => Outcome::Rejected,
         };
         planted!(LateCommitRejected, outcome = Outcome::Rejected);

@@ -1,22 +1,30 @@
 //! The meaning of a transaction, as a pure function of the values of its keys.
 
-use std::collections::BTreeMap;
+pub(crate) mod items;
+pub(crate) mod redis;
 
-use quorate_record::{Key, MAX_EXPIRY_MS, Record, Version};
+use std::{collections::BTreeMap, sync::Arc};
 
-use super::values::{Values, Writes, size_bytes};
-use crate::{
-    Expiry, ItemAction, ItemError, ItemResult, KeyAction, KeyOperation, MAX_TRANSACTION_BYTES,
-    NoSpace, OperationResult, Refusal, Rejection, Reply, TransactionItem, Update,
-    api::step::LockedWrite,
-};
+use quorate_record::{Key, Record};
+use quorate_redis::{Environment, internal::MultiOperation};
+
+use super::values::{Values, Writes};
+use crate::{ItemError, NoSpace, Rejection, Reply, TransactionItem};
 
 /// A transaction that has been validated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Program {
-    pub(crate) items: Vec<TransactionItem>,
-    /// The keys that may be written only if they have a value, because an owner has no room for new keys.
-    pub(crate) must_exist: BTreeMap<Key, NoSpace>,
+    pub(crate) body: Body,
+    /// For each key that was checked while space is short, why it may be written only if it has a value.
+    pub(crate) must_exist: BTreeMap<Key, Option<NoSpace>>,
+    /// The same for the keys that a script finds.
+    pub(crate) others_must_exist: Option<NoSpace>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Body {
+    Items(Vec<TransactionItem>),
+    Redis(Arc<MultiOperation>),
 }
 
 /// How a transaction uses a key.
@@ -27,6 +35,16 @@ pub(super) struct KeyUse {
     pub(super) reads_value: bool,
 }
 
+/// The result of running a transaction.
+#[derive(Debug)]
+pub(super) struct Effect {
+    pub(super) reply: Reply,
+    /// These must be committed before the reply is sent.
+    pub(super) writes: Writes,
+    /// The keys that it may have used in another way than it has declared, and whether it has written each.
+    pub(super) used: Vec<(Key, bool)>,
+}
+
 impl KeyUse {
     pub(super) const fn add(&mut self, other: Self) {
         self.writes |= other.writes;
@@ -34,126 +52,91 @@ impl KeyUse {
     }
 }
 
+impl Effect {
+    pub(super) const fn none(reply: Reply) -> Self {
+        Self { reply, writes: Writes::new(), used: Vec::new() }
+    }
+
+    /// A failure depends on the keys that were used, but needs no locks.
+    pub(super) fn without_writes(mut self) -> Self {
+        self.writes.clear();
+        self.used.iter_mut().for_each(|(_, is_written)| *is_written = false);
+        self
+    }
+}
+
 impl Program {
-    pub(crate) const fn new(items: Vec<TransactionItem>) -> Self {
-        Self { items, must_exist: BTreeMap::new() }
+    pub(crate) const fn new(body: Body) -> Self {
+        Self { body, must_exist: BTreeMap::new(), others_must_exist: None }
+    }
+
+    pub(super) fn redis(&self) -> Option<&MultiOperation> {
+        match &self.body {
+            Body::Items(_) => None,
+            Body::Redis(operation) => Some(operation),
+        }
     }
 
     /// The size of the writes that is known before the transaction runs.
-    pub(crate) fn write_bytes(items: &[TransactionItem]) -> usize {
-        let bytes = |item: &TransactionItem| match &item.action {
-            ItemAction::Put { value, media_type } => {
-                value.len() + media_type.as_ref().map_or(0, |it| 2 + it.as_str().len())
-            }
-            _ => 0,
-        };
-        let writes = items.iter().filter(|it| it.is_write());
-        writes.map(|it| LockedWrite::size_bytes(&it.key, bytes(it))).sum()
+    pub(crate) fn write_bytes(&self) -> usize {
+        match &self.body {
+            Body::Items(items) => items::write_bytes(items),
+            Body::Redis(operation) => redis::write_bytes(operation),
+        }
     }
 
     /// The keys that the transaction declares.
     pub(super) fn keys(&self) -> BTreeMap<Key, KeyUse> {
-        let mut keys = BTreeMap::<Key, KeyUse>::new();
-        for item in &self.items {
-            let reads_value =
-                matches!(item.action, ItemAction::Get | ItemAction::Add(_) | ItemAction::Expire);
-            let usage = KeyUse { writes: item.is_write(), reads_value };
-            keys.entry(item.key.clone()).or_default().add(usage);
+        match &self.body {
+            Body::Items(items) => {
+                let mut keys = BTreeMap::<Key, KeyUse>::new();
+                for (key, usage) in items.iter().map(items::key_use) {
+                    keys.entry(key.clone()).or_default().add(usage);
+                }
+                keys
+            }
+            Body::Redis(operation) => {
+                let usage = |writes, reads_value| KeyUse { writes, reads_value };
+                let keys = operation.keys().iter();
+                keys.map(|(key, it)| (key.clone(), usage(it.expects_write, it.reads_value)))
+                    .collect()
+            }
         }
-        keys
     }
 
     /// The reply if the transaction fails because of one of its keys.
     pub(super) fn failure_at(&self, key: &Key, error: ItemError) -> Reply {
-        let index = self.items.iter().position(|it| it.key == *key).unwrap_or(0);
-        Reply::ItemFailed { index, error }
+        match &self.body {
+            Body::Items(items) => {
+                let index = items.iter().position(|it| it.key == *key).unwrap_or(0);
+                Reply::ItemFailed { index, error }
+            }
+            Body::Redis(_) if error == ItemError::Siblings => {
+                redis::aborted(MultiOperation::SIBLINGS)
+            }
+            Body::Redis(_) => redis::aborted(MultiOperation::TOO_LARGE),
+        }
     }
 
-    /// Returns the reply, and the writes that must be committed before it is sent.
-    pub(super) fn run(&self, values: &Values<'_>) -> (Reply, Writes) {
-        let mut writes = Writes::new();
-        match self.run_items(values, &mut writes) {
-            Ok(results) => (Reply::Committed(results), writes),
-            Err(failure) => (*failure, Writes::new()),
+    /// A key that `values` does not have counts as absent.
+    pub(super) fn run(&self, values: &Values<'_>, environment: &Environment<'_>) -> Effect {
+        let effect = match &self.body {
+            Body::Items(items) => match items::run(items, values) {
+                Ok((reply, writes)) => Effect { reply, writes, used: Vec::new() },
+                Err(failure) => Effect::none(*failure),
+            },
+            Body::Redis(operation) => redis::run(operation, values, environment),
+        };
+        let lacks_space = |(key, record): (&Key, &Record)| {
+            let why = self.must_exist.get(key).unwrap_or(&self.others_must_exist).as_ref()?;
+            (!record.is_absent() && values.get(key).is_none_or(Record::is_absent))
+                .then(|| why.clone())
+        };
+        match effect.writes.iter().find_map(lacks_space) {
+            Some(why) => {
+                Effect { reply: Rejection::NoSpace(why).into(), ..effect }.without_writes()
+            }
+            None => effect,
         }
     }
-
-    fn run_items(
-        &self,
-        values: &Values<'_>,
-        writes: &mut Writes,
-    ) -> Result<Vec<ItemResult>, Box<Reply>> {
-        let (version, mut results) = (values.next_version(), Vec::with_capacity(self.items.len()));
-        let (mut read_bytes, mut write_bytes) = (0, 0);
-        for (index, item) in self.items.iter().enumerate() {
-            let failed = |error| Box::new(Reply::ItemFailed { index, error });
-            let key = &item.key;
-            let mut record = writes.get(key).or_else(|| values.get(key)).cloned();
-            let is_new = values.get(key).is_none_or(Record::is_absent);
-            let result = apply(item, &mut record, version, values)?.map_err(failed)?;
-            match (&result, record) {
-                (ItemResult::Written { .. }, Some(mut record)) => {
-                    if values.time.has_expired(record.expiry_ms()) == Some(true) {
-                        record = Record::tombstone(version);
-                    }
-                    if let Some(why) = self.must_exist.get(key).filter(|_| is_new)
-                        && !record.is_absent()
-                    {
-                        return Err(Box::new(Rejection::NoSpace(why.clone()).into()));
-                    }
-                    write_bytes += size_bytes([(key, &record)].into_iter());
-                    let replaced = writes.insert(key.clone(), record);
-                    write_bytes -= size_bytes(replaced.iter().map(|it| (key, it)));
-                }
-                (ItemResult::Found { value, .. }, _) => read_bytes += value.len(),
-                _ => {}
-            }
-            if read_bytes.max(write_bytes) > MAX_TRANSACTION_BYTES {
-                return Err(failed(ItemError::TooLarge { limit_bytes: MAX_TRANSACTION_BYTES }));
-            }
-            results.push(result);
-        }
-        Ok(results)
-    }
-}
-
-/// Applies one item. The outer error is the reply if this node cannot tell the time.
-fn apply(
-    item: &TransactionItem,
-    record: &mut Option<Record>,
-    version: Version,
-    values: &Values<'_>,
-) -> Result<Result<ItemResult, ItemError>, Box<Reply>> {
-    let expires_ms = match item.expiry {
-        None => None,
-        Some(Expiry::AtMs(ms) | Expiry::CopiedAtMs(ms)) => Some(ms),
-        Some(Expiry::AfterMs(ttl_ms)) => {
-            let now_ms =
-                values.time.agreed_ms().ok_or_else(|| Box::new(Refusal::ClockAhead.into()))?;
-            Some(now_ms.saturating_add(ttl_ms).min(MAX_EXPIRY_MS))
-        }
-    };
-    let action = match item.action.clone() {
-        ItemAction::Get | ItemAction::Check => KeyAction::Read,
-        ItemAction::Put { value, media_type } => KeyAction::Put { value, media_type },
-        ItemAction::Delete => KeyAction::Delete,
-        ItemAction::Add(by) => KeyAction::Update(Update::Add(by)),
-        ItemAction::Expire => KeyAction::Update(Update::Expire),
-    };
-    let operation = KeyOperation { action, condition: item.condition.clone(), expires_ms };
-    Ok(match operation.apply(record, version) {
-        OperationResult::Read(_) if item.action == ItemAction::Check => Ok(ItemResult::Checked),
-        OperationResult::Read(found) => Ok(match found.map(Record::into_written) {
-            Some((Record { version, expires_ms, value: Some(value) }, media_type)) => {
-                ItemResult::Found { version, value, expires_ms, media_type }
-            }
-            _ => ItemResult::NotFound,
-        }),
-        OperationResult::Written { version, expires_ms, value } => {
-            Ok(ItemResult::Written { version, expires_ms, value })
-        }
-        OperationResult::ConditionFailed { current } => Err(ItemError::ConditionFailed { current }),
-        OperationResult::NotUpdated(error) => Err(ItemError::NotUpdated(error)),
-        other => unreachable!("{other:?} is not the result of an item"),
-    })
 }

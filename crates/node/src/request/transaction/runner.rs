@@ -2,12 +2,17 @@
 
 mod attempt;
 mod commit;
+mod run;
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    time::Duration,
+};
 
 use quorate_planted::{buggify, planted};
 use quorate_quorum::Outcome;
 use quorate_record::{Key, Timestamp, internal::Lock};
+use quorate_redis::Completion;
 
 use self::{attempt::Running, commit::Finishing};
 use super::{
@@ -18,7 +23,7 @@ use super::{
     waiting::Waiting,
 };
 use crate::{
-    Reply, RequestFailure, TransactionCounters,
+    RedisReply, Reply, RequestFailure, TransactionCounters,
     api::step::Step,
     context::{Context, ids::IdMap, routing::Timer},
     request::{
@@ -29,6 +34,8 @@ use crate::{
 
 /// The number of attempts with locks that run at once. Further transactions wait, and then share an attempt.
 const MAX_ATTEMPTS: usize = 16;
+/// The number of keys above which further transactions that only read wait. Under overload, the others then still end in time.
+const MAX_READ_KEYS: usize = 4_096;
 /// The interval at which [`Runner::review`] runs while there is anything to review.
 const REVIEW_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -38,6 +45,10 @@ pub(crate) struct Runner {
     /// By the id of the request.
     members: IdMap<Member>,
     waiting: Waiting,
+    /// The transactions that only read and have not started, oldest first. Some may have timed out.
+    readers: VecDeque<u64>,
+    /// The number of keys with which the attempts without a journal have started.
+    read_keys: usize,
     /// The attempts that are locking or reading.
     running: IdMap<Running>,
     /// The ids of those among them that have a journal, by its number.
@@ -76,15 +87,27 @@ impl Runner {
     ) {
         let age = self.last_age.next().max(Timestamp::from_wall_ms(cx.clock().agreed_ms(cx.now)));
         self.last_age = age;
-        let member = Member::new(program, age, timeout, cx.now.instant);
+        let mut member = Member::new(program, age, timeout, cx.now.instant);
         cx.set_timer(member.deadline, Timer::Transaction(request));
         let needs_locks = member.needs_locks();
+        member.place = Place::Queued;
         self.members.insert(request, member);
         if needs_locks {
             self.wait(request, cx);
             self.start_attempt(age, cx);
         } else {
-            self.begin(vec![request], None, cx);
+            self.readers.push_back(request);
+            self.start_readers(cx);
+        }
+    }
+
+    fn start_readers(&mut self, cx: &mut Context<'_>) {
+        while self.read_keys < MAX_READ_KEYS
+            && let Some(request) = self.readers.pop_front()
+        {
+            if self.members.contains_key(&request) {
+                self.begin(vec![request], None, cx);
+            }
         }
     }
 
@@ -152,8 +175,11 @@ impl Runner {
     /// The latency is not reported to the limiter, because waiting for a lock is not load.
     fn reply(&mut self, request: u64, reply: Reply, cx: &mut Context<'_>) {
         *match reply {
-            Reply::Committed(_) => &mut self.counters.committed,
-            Reply::ItemFailed { .. } => &mut self.counters.item_failed,
+            Reply::Committed(_)
+            | Reply::Redis(RedisReply { completion: Completion::Applied(_), .. }) => {
+                &mut self.counters.committed
+            }
+            Reply::ItemFailed { .. } | Reply::Redis(_) => &mut self.counters.item_failed,
             _ => &mut self.counters.failed,
         } += 1;
         self.reports.reply(request, reply, cx);
@@ -283,8 +309,9 @@ impl Runner {
     pub(crate) fn verify(&self) {
         let is_in_place = |(request, member): (&u64, &Member)| match member.place {
             Place::Waiting => self.waiting.requests().any(|it| it == *request),
+            Place::Queued => self.readers.contains(request),
             Place::Running { attempt } => self.running[&attempt].requests.contains(request),
-            Place::Committing(_) | Place::Committed(_) => {
+            Place::Committing { .. } | Place::Committed(_) => {
                 self.finishing.values().any(|it| it.requests.contains(request))
             }
         };

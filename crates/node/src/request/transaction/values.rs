@@ -16,7 +16,7 @@ pub(super) type Writes = BTreeMap<Key, Record>;
 /// The state of the keys after the transactions that have run so far.
 #[derive(Debug)]
 pub(super) struct Values<'a> {
-    /// The result of the pass. An absent key has no entry.
+    /// The result of the pass. An absent key has a tombstone.
     read: &'a BTreeMap<Key, Record>,
     writes: Writes,
     /// The size of `writes` in a journal.

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_record::{Key, Timestamp};
 
-use super::{member::Member, program::Program};
+use super::member::Member;
 use crate::{MAX_TRANSACTION_BYTES, MAX_TRANSACTION_ITEMS, context::ids::IdMap};
 
 /// The maximum number of transactions in an attempt.
@@ -56,7 +56,7 @@ impl Waiting {
             if member.keys.keys().any(|key| self.stuck.contains(key)) {
                 continue;
             }
-            let bytes = Program::write_bytes(&member.program.items);
+            let bytes = member.program.write_bytes();
             let new_keys = || member.keys.keys().filter(|key| !keys.contains(key)).count();
             let fits = chosen.is_empty()
                 || (!is_full

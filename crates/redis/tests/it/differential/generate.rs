@@ -38,6 +38,21 @@ pub(super) const TEMPLATES: [&str; 6] = [
      !ZRANGE LEX l l BYLEX ? r ? LIMIT i i",
 ];
 
+/// The templates of the commands with several keys, and of some that fill those keys. `x` is any key.
+pub(super) const SEVERAL_KEYS: [&str; 4] = [
+    "SET x v; SET x n; !PEXPIREAT x 4102444800000; DEL x ? x; UNLINK x x; MGET x x ? x; MSET x v x v ? x; EXISTS x x x; \
+     TOUCH x x; !MSETNX x v ? x v ? x; !RENAME x x; !RENAMENX x x; !COPY x x ? REPLACE ? o; !BITOP AND x x x ? x; \
+     !BITOP OR x x ? x; !BITOP XOR x x x ? x; !BITOP NOT x x ? x; !BITOP m x x; APPEND x v",
+    "RPUSH x v v; RPUSH x v; !RPOPLPUSH x x; !LMOVE x x d d; !LMPOP 2 x x d ? COUNT j; !LMPOP 3 x x x d; LRANGE x 0 -1; \
+     !RENAME x x; !COPY x x REPLACE; DEL x",
+    "SADD x v v v; SADD x v; !SUNION x x ? x; !SINTER x x ? x; !SDIFF x x ? x; !SINTERCARD 2 x x ? LIMIT j; !SMOVE x x v; \
+     !SUNIONSTORE x x ? x; !SINTERSTORE x x x; !SDIFFSTORE x x x ? x; !PEXPIREAT x 4102444800000; DEL x",
+    "!ZADD x j v j v j v; !ZADD x q v; SADD x v v; !ZMPOP 2 x x m ? COUNT j; !ZRANGESTORE x x j j ? r; \
+     !ZRANGESTORE x x b b BYSCORE ? LIMIT j j; !ZINTERCARD 2 x x ? LIMIT j; !ZUNION 2 x x WITHSCORES ? WEIGHTS q q ? AGGREGATE m; \
+     !ZINTER 2 x x WITHSCORES ? WEIGHTS q q ? AGGREGATE m; !ZDIFF 2 x x ? r; !ZUNIONSTORE x 3 x x x ? WEIGHTS j j j; \
+     !ZINTERSTORE x 2 x x ? AGGREGATE m; !ZDIFFSTORE x 2 x x ? r; !ZUNION 3 x x; DEL x",
+];
+
 /// The values of a placeholder, separated by `|`.
 fn choices(placeholder: &str) -> Option<&'static str> {
     Some(match placeholder {
@@ -59,6 +74,7 @@ fn choices(placeholder: &str) -> Option<&'static str> {
         "l" => "-|+|-|+|[A|(A|[B|(ab|[|(|A|+a",
         "g" => "*|**|?|a*|*b*|[A-B]|[^A]*|\\*|a?c|[|",
         "s" => "k",
+        "q" => "0|1|2|-1|0.5|inf|-inf",
         "j" => "0|1|2|3|7|8|9|17|100|-1|-2|-9|-100",
         "y" => "u1|u4|u8|i5|i8|i16|u63|i64|u64|i0",
         "p" => "0|3|8|#1|#2|-1",
@@ -93,6 +109,7 @@ impl Dice {
             Some(choices) => self.pick(choices.split('|')).into(),
             // Most commands use one key, so that its value grows.
             None if word == "k" => KEYS[self.below(8).saturating_sub(5)].into(),
+            None if word == "x" => KEYS[self.below(KEYS.len())].into(),
             None => word.into(),
         }
     }

@@ -11,9 +11,12 @@ use futures_util::{
     future::BoxFuture,
     stream::{FuturesUnordered, StreamExt},
 };
-use quorate_node::{Command, Consistency, RedisCall, Reply as NodeReply};
+use quorate_node::{Command, Consistency, RedisCall, RedisTransaction, Reply as NodeReply};
 use quorate_record::Key;
-use quorate_redis::{Batch, Completion, Family, Reply, Value, internal::KeyRead};
+use quorate_redis::{
+    Batch, Command as RedisCommand, Completion, Family, Reply, Value,
+    internal::{KeyRead, TransactionBatch},
+};
 use quorate_runtime::{
     Principal, Stopped,
     internal::{Mailbox, TaggedReply},
@@ -46,6 +49,7 @@ pub(super) struct Operations<'a> {
 enum Started {
     Read(KeyRead),
     Batch(Batch, RedisCall, Operation),
+    Transaction(TransactionBatch),
 }
 
 /// An operation that the node has replied to.
@@ -104,6 +108,14 @@ impl Connection<'_> {
     /// Starts everything that the pipeline has ready.
     pub(super) fn start_operations(&mut self, now: impl Fn() -> Instant) {
         let (operations, options) = (&mut self.operations, options(Consistency::Atomic));
+        if let Some(batch) = self.pipeline.next_transaction() {
+            let transaction = RedisTransaction { operation: batch.operation.clone(), options };
+            let tag = operations.insert(Started::Transaction(batch), now());
+            operations.mailbox.execute(tag, Box::new(Command::RedisTransaction(transaction)));
+        }
+        if let count @ 1.. = self.pipeline.take_split_count() {
+            self.service.status.split_requests.inc_by(count);
+        }
         loop {
             if let Some(read) = self.pipeline.next_read() {
                 let key = read.key().clone();
@@ -142,6 +154,9 @@ impl Connection<'_> {
                         last = (began, now - began);
                     }
                     self.complete_read(read, reply, last.1);
+                }
+                (Started::Transaction(batch), began) => {
+                    self.complete_transaction(batch, reply, now - began)
                 }
                 (Started::Batch(batch, call, kind), began) => {
                     let args =
@@ -198,16 +213,37 @@ impl Connection<'_> {
 
     fn complete_batch(&mut self, executed: Executed, completion: Completion, now: Instant) {
         let Executed { batch, kind, began, value_bytes: bytes } = executed;
-        let (commands, took) = (batch.operation.commands(), now - began);
+        let took = now - began;
         self.service.store.times.of(kind, outcome_of(&completion)).add(took);
-        // An operation is described by its script, or else by its first command.
+        self.record(batch.operation.commands(), Some(&batch.key), bytes, took);
+        self.pipeline.complete(batch, completion);
+    }
+
+    fn complete_transaction(
+        &mut self,
+        batch: TransactionBatch,
+        reply: Result<Box<NodeReply>, Stopped>,
+        took: Duration,
+    ) {
+        let completion = match reply {
+            Ok(reply) => RedisTransaction::completion(*reply),
+            Err(Stopped) => Completion::Unknown(Stopped.to_string()),
+        };
+        let (operation, keys) = (&batch.operation, batch.operation.keys());
+        let kind = if operation.is_read_only() { Operation::Get } else { Operation::Update };
+        self.service.store.times.of(kind, outcome_of(&completion)).add(took);
+        let named = keys.iter().find(|(_, it)| it.expects_write).or(keys.first());
+        self.record(operation.commands(), named.map(|(key, _)| key), 0, took);
+        self.pipeline.complete_transaction(batch, completion);
+    }
+
+    /// An operation is described by its script, or else by its first command.
+    fn record(&self, commands: &[RedisCommand], key: Option<&Key>, bytes: usize, took: Duration) {
         let script = commands.iter().find(|it| it.spec().family() == Family::Script);
-        if let Some(spec) = script.or(commands.first()).map(|it| it.spec()) {
-            let (command_number, command) = (spec.index(), spec.name());
-            let (key, count) = (Some(&batch.key), commands.len());
+        if let Some(spec) = script.or(commands.first()).map(RedisCommand::spec) {
+            let (command_number, command, count) = (spec.index(), spec.name(), commands.len());
             self.client.record(&Request { command_number, command, key, count, bytes, took });
         }
-        self.pipeline.complete(batch, completion);
     }
 }
 

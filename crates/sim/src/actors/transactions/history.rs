@@ -34,9 +34,19 @@ pub(super) struct Item {
 pub(super) enum Call {
     Get,
     Check,
-    Put { number: i64, expires_ms: Option<u64> },
+    Put {
+        number: i64,
+        expires_ms: Option<u64>,
+    },
     Delete,
-    Add { by: i64 },
+    Add {
+        by: i64,
+    },
+    /// `COPY` with `REPLACE`, or `RENAME` if it `moves`. It sees the number 1 if the key has a value.
+    Copy {
+        to: usize,
+        moves: bool,
+    },
 }
 
 /// A condition.
@@ -106,6 +116,7 @@ impl Item {
     pub(super) const fn number_after(&self, seen: &Seen) -> Option<i64> {
         match self.call {
             Call::Put { number, .. } => Some(number),
+            Call::Copy { .. } => None,
             _ => seen.number,
         }
     }
@@ -141,6 +152,15 @@ impl Op {
                 Call::Delete => *value = None,
                 Call::Add { by } => {
                     value.get_or_insert(Value { number: 0, expires_ms: None }).number += by
+                }
+                Call::Copy { to, moves } => {
+                    let found = if moves { value.take() } else { *value };
+                    state[to] = found.or(state[to]);
+                    if matches!(&self.told, Told::Done(it) if it[index].number.is_some() != found.is_some())
+                    {
+                        return None;
+                    }
+                    continue;
                 }
             }
             if let (Told::Done(results), Call::Get | Call::Add { .. }) = (&self.told, call)

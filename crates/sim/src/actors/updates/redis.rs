@@ -12,8 +12,8 @@ use quorate_redis::{
 use super::history::{Call, Told, Value};
 use crate::Random;
 
-/// An interpreter for two scripts. `add` increments a counter and sets the expiry of a new one, and `call` runs its arguments
-/// as a command.
+/// An interpreter for three scripts. `add` increments a counter and sets the expiry of a new one, `call` runs its arguments as a
+/// command, and `lines` runs each argument as one.
 #[derive(Debug)]
 pub(crate) struct Scripts;
 
@@ -123,6 +123,10 @@ impl ScriptEngine for Scripts {
         if script.body == b"call" {
             return Ok(call(script.args.to_vec()));
         }
+        if script.body == b"lines" {
+            let lines = script.args.iter().map(|it| str::from_utf8(it).expect("it is text"));
+            return Ok(RedisReply::Array(lines.map(|line| call(words(line))).collect()));
+        }
         let mut run = |name: &str, args: &[Bytes]| call([&words(name), script.keys, args].concat());
         let (by, expiry) = script.args.split_at(1);
         let (mut expires_ms, sum) = (run("PEXPIRETIME", &[]), run("INCRBY", by));
@@ -134,6 +138,6 @@ impl ScriptEngine for Scripts {
     }
 }
 
-fn words(line: &str) -> Vec<Bytes> {
+pub(crate) fn words(line: &str) -> Vec<Bytes> {
     line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect()
 }

@@ -4,7 +4,7 @@ use quorate_node::{Input, PeerMessage, PeerRequest};
 use quorate_record::Key;
 
 use super::{Availability, Request};
-use crate::Site;
+use crate::{Site, describe::keys_of_request};
 
 /// The sites that make a healthy node act like a faulty one, or treat a peer as one.
 pub(super) const WATCHED: [Site; 9] = [
@@ -40,26 +40,12 @@ impl Availability {
                 return Subject::Keys(reads.iter().map(|it| it.1.clone()).collect());
             }
             Input::Received { message: PeerMessage::Request { body, .. }, .. } => match body {
-                PeerRequest::Get { key, .. }
-                | PeerRequest::Version { key }
-                | PeerRequest::VersionOrContended { key }
-                | PeerRequest::Announce { key, .. }
-                | PeerRequest::Put { key, .. }
-                | PeerRequest::PutAndPromise { key, .. }
-                | PeerRequest::Promise { key, .. }
-                | PeerRequest::PromiseToSettle { key, .. }
-                | PeerRequest::WriteBack { key, .. } => key,
-                PeerRequest::Merge { records } if records.len() == 1 => &records[0].0,
-                PeerRequest::Prepare(prepare) => &prepare.key,
-                PeerRequest::PutDelta(put) => &put.key,
-                PeerRequest::Issue(write) => &write.key,
-                PeerRequest::Forward(it) | PeerRequest::ForwardWithTicket(it, _) => &it.key,
-                PeerRequest::ReadBatch(all) => {
-                    return Subject::Keys(all.iter().map(|it| it.key.clone()).collect());
-                }
                 PeerRequest::ListKeys { .. } => return Subject::List,
                 PeerRequest::Relay(_) => return Subject::PublishedMessages,
-                _ => return Subject::Unknown,
+                other => {
+                    let keys: Vec<Key> = keys_of_request(other).into_iter().cloned().collect();
+                    return if keys.is_empty() { Subject::Unknown } else { Subject::Keys(keys) };
+                }
             },
             _ => return Subject::Unknown,
         };

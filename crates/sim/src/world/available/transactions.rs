@@ -2,21 +2,42 @@
 //!
 //! Such a request depends on the journal of any lock that it meets, and on the other keys of that lock's attempt.
 
-use quorate_node::{ItemAction, Refusal, Reply, TransactionCommand};
+use quorate_node::{
+    Command, ItemAction, RedisTransaction, Refusal, Reply, TransactionCommand, TransactionItem,
+};
 use quorate_record::{Key, internal::JournalId};
 
 use super::{Availability, Request, World, quorums::Reached};
-use crate::exceptions::{Cause, Exception, FailedRequest};
+use crate::{
+    actors::transactions::redis::keys_of,
+    exceptions::{Cause, Exception, FailedRequest},
+};
 
 impl Availability {
-    pub(super) fn note_transaction(&mut self, transaction: &TransactionCommand) {
-        for item in &transaction.items {
-            let activity = self.key_mut(&item.key);
+    /// Does nothing unless the command is a transaction.
+    pub(super) fn note_transaction(&mut self, command: &Command) {
+        let keys: Vec<(Key, bool)> = match command {
+            Command::Transaction(TransactionCommand { items, .. }) => {
+                let uses_time =
+                    |it: &TransactionItem| it.expiry.is_some() || it.action == ItemAction::Expire;
+                items.iter().map(|it| (it.key.clone(), uses_time(it))).collect()
+            }
+            Command::RedisTransaction(RedisTransaction { operation, .. }) => {
+                // A value takes its expiry along to another key.
+                let keys = keys_of(operation);
+                let mut activities = keys.iter().filter_map(|key| self.keys.get(key));
+                let uses_time = operation.uses_time() || activities.any(|it| it.needs_unix_time);
+                keys.into_iter().map(|key| (key, uses_time)).collect()
+            }
+            _ => return,
+        };
+        for (key, uses_time) in &keys {
+            let activity = self.key_mut(key);
             activity.has_transactions = true;
-            activity.needs_unix_time |= item.expiry.is_some() || item.action == ItemAction::Expire;
+            activity.needs_unix_time |= uses_time;
         }
         for request in self.open.values_mut().filter(|it| it.is_atomic) {
-            request.meets_locks |= transaction.items.iter().any(|it| request.is_for(&it.key));
+            request.meets_locks |= keys.iter().any(|(key, _)| request.is_for(key));
         }
     }
 }

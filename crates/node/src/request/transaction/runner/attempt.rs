@@ -1,15 +1,16 @@
-//! Locks and reads the keys of an attempt, and runs its transactions.
+//! Locks and reads the keys of an attempt.
 
 use std::{
     collections::BTreeMap,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use bytes::Bytes;
 use quorate_planted::planted;
 use quorate_quorum::{
-    Outcome, Quorum,
-    internal::{Attempt, AttemptAction, AttemptEvent, Observation, RunVerdict},
+    Outcome,
+    internal::{Attempt, AttemptAction, AttemptEvent, Observation},
 };
 use quorate_record::{
     Key, Record, Timestamp, Version,
@@ -23,14 +24,14 @@ use crate::{
         peer::value_bytes,
         step::{Step, StepResult},
     },
-    context::Context,
+    context::{Context, ids::IdMap},
     request::{
         participants::sees_majority,
         transaction::{
             member::{Member, Place, failure_reply},
+            pass::Run,
             program::KeyUse,
             steps::{OpenStep, StepFailure, StepOutcome, StepReply},
-            values::{Values, Writes},
         },
     },
 };
@@ -49,10 +50,12 @@ pub(super) struct Running {
     pub(super) keys: BTreeMap<Key, KeyUse>,
     pub(super) machine: Attempt<Key, Version, KeyState>,
     /// The values that were read last.
-    values: BTreeMap<Key, Record>,
+    pub(super) values: Arc<BTreeMap<Key, Record>>,
     read_bytes: usize,
     /// The timestamp of the newest record that it has read.
-    greatest: Timestamp,
+    pub(super) greatest: Timestamp,
+    /// Its part of [`Runner::read_keys`].
+    pub(super) read_keys: usize,
     began: Instant,
     /// The longest timeout of its transactions.
     pub(super) timeout: Duration,
@@ -65,16 +68,6 @@ pub(super) struct KeyState {
     version: Option<Version>,
     /// New owners have horizons of their own.
     epoch: u64,
-}
-
-/// The result of running the transactions of an attempt.
-#[derive(Debug, Default)]
-pub(super) struct Run {
-    pub(super) replies: Vec<(u64, Reply)>,
-    /// The transactions for whose writes the journal has no room.
-    pub(super) deferred: Vec<u64>,
-    pub(super) writes: Writes,
-    pub(super) greatest: Timestamp,
 }
 
 impl Runner {
@@ -99,7 +92,8 @@ impl Runner {
             holder,
             keys: keys_of(members()),
             machine: Attempt::start(declared, holder.is_some()),
-            values: BTreeMap::new(),
+            values: Arc::default(),
+            read_keys: if holder.is_some() { 0 } else { members().map(|it| it.keys.len()).sum() },
             read_bytes: 0,
             greatest: Timestamp::ZERO,
             began: cx.now.instant,
@@ -110,13 +104,14 @@ impl Runner {
             self.members.get_mut(request).expect("it is open").place =
                 Place::Running { attempt: id };
         }
+        self.read_keys += running.read_keys;
         self.running.insert(id, running);
         self.locking.extend(journal.map(|(number, _)| (number, id)));
         self.counters.attempts += 1;
         self.carry_out_actions(id, cx);
     }
 
-    fn carry_out_actions(&mut self, id: u64, cx: &mut Context<'_>) {
+    pub(super) fn carry_out_actions(&mut self, id: u64, cx: &mut Context<'_>) {
         while let Some(running) = self.running.get_mut(&id)
             && let Some(action) = running.machine.poll_action()
         {
@@ -224,12 +219,17 @@ impl Runner {
             self.fail_users(id, key, |it| it.program.failure_at(key, error), cx);
             return observation;
         }
-        for request in running.requests.clone() {
-            self.members.get_mut(&request).expect("it is open").runs_alone = true;
+        self.requeue(id, |member| member.runs_alone = true, cx);
+        observation
+    }
+
+    /// Gives an attempt up, and returns its transactions to the queue after a `change` of each.
+    pub(super) fn requeue(&mut self, id: u64, change: impl Fn(&mut Member), cx: &mut Context<'_>) {
+        for request in self.running[&id].requests.clone() {
+            change(self.members.get_mut(&request).expect("it is open"));
             self.wait(request, cx);
         }
         self.members_left(id, cx);
-        observation
     }
 
     /// Whether a transaction still needs a step that has failed. Those that need it fail now if another try would not help.
@@ -293,8 +293,7 @@ impl Runner {
         if running.requests.is_empty() {
             return self.finish(id, Run::default(), cx);
         }
-        running.keys = keys_of(running.requests.iter().map(|it| &self.members[it]));
-        running.machine.retain(|key| running.keys.contains_key(key));
+        running.update_keys(&self.members);
         self.carry_out_actions(id, cx);
     }
 
@@ -320,79 +319,39 @@ impl Runner {
         }
         self.members_left(id, cx);
     }
-
-    /// Runs the transactions after a pass, and commits them if it has confirmed all keys.
-    fn run(&mut self, id: u64, cx: &mut Context<'_>) {
-        let Some(running) = self.running.get_mut(&id) else { return };
-        let run = running.run(|request| &self.members[&request], cx);
-        let used = running.keys.keys().map(|key| (key.clone(), run.writes.contains_key(key)));
-        match running.machine.ran(used) {
-            RunVerdict::Valid => self.finish(id, run, cx),
-            RunVerdict::Again => {}
-            RunVerdict::NeedsLocks => {
-                let locks_all = running.machine.locks_all_keys();
-                for request in running.requests.clone() {
-                    self.members.get_mut(&request).expect("it is open").locks_all |= locks_all;
-                    self.wait(request, cx);
-                }
-                self.members_left(id, cx);
-            }
-        }
-    }
 }
 
 impl Running {
     fn keep(&mut self, key: &Key, found: Option<Record>) {
-        self.read_bytes -= self.values.remove(key).as_ref().map_or(0, value_bytes);
-        let Some(mut record) = found else { return };
+        let mut record = found.unwrap_or(Record::tombstone(Version::buried(Timestamp::ZERO)));
         self.greatest = self.greatest.max(record.version.timestamp);
         planted!(VersionIgnoresReads, self.greatest = record.version.timestamp);
-        let Some(usage) = self.keys.get(key).filter(|_| !record.is_absent()) else { return };
-        if !usage.reads_value {
+        if record.is_absent() {
+            record = Record::tombstone(record.name());
+        } else if !self.keys.get(key).is_some_and(|it| it.reads_value) {
             record = Record { value: Some(Bytes::new()), ..record.as_written() };
         }
         self.read_bytes += value_bytes(&record);
-        self.values.insert(key.clone(), record);
+        let replaced = Arc::make_mut(&mut self.values).insert(key.clone(), record);
+        self.read_bytes -= replaced.as_ref().map_or(0, value_bytes);
     }
 
-    /// Runs the transactions in order, on the values of the last pass.
-    fn run<'a>(&self, member: impl Fn(u64) -> &'a Member, cx: &Context<'_>) -> Run {
-        let time = cx.unix_time(Quorum::majority(cx.ring.owners()));
-        let mut values = Values::new(&self.values, self.greatest, cx.clock().writer(), time);
-        // The atomic read has judged the expiry of a key without a lock.
-        let has_expired = |key: &Key| {
-            let locked = self.values.get(key).filter(|_| self.machine.lock(key).is_some());
-            time.has_expired(locked.and_then(Record::visible_expiry_ms))
-        };
-        // Otherwise a node whose clock is behind would return the value again.
-        let expired = self.keys.keys().filter(|key| has_expired(key) == Some(true));
-        let deleted = Record::tombstone(values.next_version());
-        let deletes: Writes = expired.map(|key| (key.clone(), deleted.clone())).collect();
-        let has_deleted = !deletes.is_empty();
-        values.write(deletes);
-
-        let mut run = Run::default();
-        for &request in &self.requests {
-            let Member { program, keys, .. } = member(request);
-            let (reply, writes) = match keys.keys().all(|key| has_expired(key).is_some()) {
-                true => program.run(&values),
-                false => (Refusal::ClockAhead.into(), Writes::new()),
-            };
-            match values.write(writes) {
-                true => run.replies.push((request, reply)),
-                false => run.deferred.push(request),
-            }
-        }
-        (run.writes, run.greatest) = values.into_writes();
-        planted!(ExpiredLeftByCommit, run.writes.retain(|_, it| *it != deleted || !has_deleted));
-        run
+    /// Stops using the keys that its transactions no longer need, and adds those that they have found.
+    pub(super) fn update_keys(&mut self, members: &IdMap<Member>) {
+        self.keys = keys_of(self.requests.iter().map(|it| &members[it]));
+        self.machine.retain(|key| self.keys.contains_key(key));
+        Arc::make_mut(&mut self.values).retain(|key, _| self.keys.contains_key(key));
+        self.read_bytes = self.values.values().map(value_bytes).sum();
     }
 }
 
-fn keys_of<'a>(members: impl Iterator<Item = &'a Member>) -> BTreeMap<Key, KeyUse> {
-    let mut keys = BTreeMap::<Key, KeyUse>::new();
+fn keys_of<'a>(mut members: impl Iterator<Item = &'a Member> + Clone) -> BTreeMap<Key, KeyUse> {
+    let has_script = members.clone().any(|it| it.program.redis().is_some_and(|it| it.has_script()));
+    let mut keys = members.next().map(|it| it.keys.clone()).unwrap_or_default();
     for (key, usage) in members.flat_map(|it| &it.keys) {
         keys.entry(key.clone()).or_default().add(*usage);
     }
+    // A script can read any key of the attempt.
+    keys.values_mut().for_each(|it| it.reads_value |= has_script);
     keys
 }

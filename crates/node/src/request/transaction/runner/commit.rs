@@ -6,13 +6,14 @@ use quorate_planted::planted;
 use quorate_quorum::{Outcome, internal::CommitOutcome};
 use quorate_record::{Key, Timestamp, Version, internal::LockHolder};
 
-use super::{Purpose, Runner, attempt::Run};
+use super::{Purpose, Runner};
 use crate::{
     RequestFailure,
     api::step::{JournalState, LockedWrite, Step, StepResult},
     context::Context,
     request::transaction::{
         member::{Place, failure_reply},
+        pass::{MemberResult, Run},
         steps::{OpenStep, StepOutcome, StepReply, without_majority},
     },
 };
@@ -43,23 +44,25 @@ impl Runner {
     /// Ends the locking and reading of an attempt, with a run that counts. A run without transactions gives the attempt up.
     pub(super) fn finish(&mut self, id: u64, run: Run, cx: &mut Context<'_>) {
         let Some(running) = self.running.remove(&id) else { return };
-        let Run { replies, deferred, writes, greatest } = run;
+        let Run { results, deferred, writes, greatest, .. } = run;
         deferred.into_iter().for_each(|request| self.wait(request, cx));
         let mut requests = Vec::new();
-        for (request, reply) in replies {
+        for MemberResult { request, reply, has_written, .. } in results {
             match self.members.get_mut(&request).filter(|_| !writes.is_empty()) {
                 Some(member) => {
-                    member.place = Place::Committing(reply);
+                    member.place = Place::Committing { reply, has_written };
                     requests.push(request);
                 }
                 None => self.end(request, reply, cx),
             }
         }
         let Some(holder) = running.holder else {
+            self.read_keys -= running.read_keys;
             // It may have turned out to need locks.
-            return if running.requests.is_empty() {
-                self.dispatch(cx)
-            };
+            if running.requests.is_empty() {
+                self.dispatch(cx);
+            }
+            return self.start_readers(cx);
         };
         let (LockHolder { journal, attempt, .. }, timeout) = (holder, running.timeout);
         self.locking.remove(&journal.number);
@@ -132,7 +135,7 @@ impl Runner {
         if outcome == CommitOutcome::Committed {
             for request in &finishing.requests {
                 if let Some(member) = self.members.get_mut(request)
-                    && let Place::Committing(reply) =
+                    && let Place::Committing { reply, .. } =
                         mem::replace(&mut member.place, Place::Waiting)
                 {
                     member.place = Place::Committed(reply);

@@ -1,0 +1,157 @@
+//! Runs the transactions of an attempt on the values of a pass. The driver does this on another thread if it may take long.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use bytes::Bytes;
+use quorate_planted::planted;
+use quorate_record::{Key, Record, Timestamp, Writer};
+use quorate_redis::{Environment, internal::MultiOperation};
+
+use super::{
+    program::{Effect, Program},
+    values::{Values, Writes},
+};
+use crate::{
+    Refusal, Reply,
+    api::peer::value_bytes,
+    context::clock::UnixTime,
+    request::{
+        evaluation::{ROUND_DURATION, ROUND_REPLY_BYTES, redis_environment},
+        redis::MAX_INLINE_BYTES,
+    },
+};
+
+/// Even a command on a small value takes about as long as a pass over this many bytes.
+const COMMAND_BYTES: usize = 128;
+
+/// The result of a pass, and the transactions that run on it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Pass {
+    pub(super) attempt: u64,
+    /// With the ids of their requests, in order.
+    pub(super) programs: Vec<(u64, Arc<Program>)>,
+    /// An absent key has a tombstone with the version of its last change.
+    pub(super) values: Arc<BTreeMap<Key, Record>>,
+    /// The locked keys whose values have an expiry time. The atomic read has judged that of the other keys.
+    pub(super) expiring: Vec<Key>,
+    /// The timestamp of the newest record that the attempt has read.
+    pub(super) greatest: Timestamp,
+    pub(super) writer: Writer,
+    pub(crate) time: UnixTime,
+    pub(super) max_value_bytes: usize,
+}
+
+/// The result of running the transactions of an attempt.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Run {
+    pub(super) attempt: u64,
+    pub(super) results: Vec<MemberResult>,
+    /// The transactions for which the journal has no room, or the run no time.
+    pub(super) deferred: Vec<u64>,
+    pub(super) writes: Writes,
+    pub(super) greatest: Timestamp,
+}
+
+// No reply to a transaction has a float that differs from itself.
+impl Eq for Run {}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct MemberResult {
+    pub(super) request: u64,
+    pub(super) reply: Reply,
+    pub(super) has_written: bool,
+    /// See [`Effect::used`].
+    pub(super) used: Vec<(Key, bool)>,
+}
+
+impl Pass {
+    pub(crate) fn redis_operations(&self) -> impl Iterator<Item = &MultiOperation> {
+        self.programs.iter().filter_map(|(_, program)| program.redis())
+    }
+
+    /// Whether [`run`](Self::run) is quick enough for the event loop.
+    pub(super) fn is_quick(&self) -> bool {
+        let (mut passes, mut bytes) = (0_usize, 0);
+        for operation in self.redis_operations() {
+            let Some(more) = operation.passes_over_values() else { return false };
+            passes += more;
+            bytes += COMMAND_BYTES * operation.commands().len();
+            bytes += if more > 0 { operation.size_bytes() } else { 0 };
+        }
+        let largest = || self.values.values().map(value_bytes).max().unwrap_or(0);
+        let pass_bytes = if passes > 0 { passes.saturating_mul(largest()) } else { 0 };
+        pass_bytes.saturating_add(bytes) <= MAX_INLINE_BYTES
+    }
+
+    /// Runs the transactions in order. Those that are not quick need the interpreter and the clocks of a `worker`.
+    pub(crate) fn run(&self, worker: Option<&Environment<'_>>) -> Run {
+        let mut values = Values::new(&self.values, self.greatest, self.writer, self.time);
+        let expiring = |has_expired| {
+            let expiry_ms = |key: &Key| self.values[key].visible_expiry_ms();
+            self.expiring
+                .iter()
+                .filter(move |key| self.time.has_expired(expiry_ms(key)) == has_expired)
+        };
+        // Otherwise a node whose clock is behind would return the value again.
+        let deleted = Record::tombstone(values.next_version());
+        let deletes: Writes =
+            expiring(Some(true)).map(|key| (key.clone(), deleted.clone())).collect();
+        let (has_deleted, disputed) = (!deletes.is_empty(), Vec::from_iter(expiring(None)));
+        values.write(deletes);
+
+        let mut environment = redis_environment(worker, self.time, self.max_value_bytes);
+        // A value that a read has found alive must not expire before the commands run.
+        let alive = self.values.keys().filter_map(|key| values.get(key)?.visible_expiry_ms());
+        environment.now_ms =
+            alive.map(|ms| ms.saturating_sub(1)).fold(environment.now_ms, u64::min);
+        let (mut run, mut reply_bytes) = (Run { attempt: self.attempt, ..Run::default() }, 0);
+        let started = (environment.elapsed)();
+        for (request, program) in &self.programs {
+            let is_over = reply_bytes >= ROUND_REPLY_BYTES
+                || (environment.elapsed)().saturating_sub(started) > ROUND_DURATION;
+            if is_over && !run.results.is_empty() {
+                run.deferred.push(*request);
+                continue;
+            }
+            environment.seed = self.greatest.bits() ^ quorate_ring::token(&request.to_le_bytes());
+            let mut effect = program.run(&values, &environment);
+            let is_used = |key: &&Key| {
+                program.keys().contains_key(key) || effect.used.iter().any(|it| it.0 == **key)
+            };
+            if disputed.iter().any(is_used) {
+                effect = Effect { reply: Refusal::ClockAhead.into(), ..effect }.without_writes();
+            }
+            let (Effect { reply, writes, used }, request) = (effect, *request);
+            let has_written = !writes.is_empty();
+            reply_bytes += redis_bytes(&reply);
+            match values.write(writes) {
+                true => run.results.push(MemberResult { request, reply, has_written, used }),
+                false => run.deferred.push(request),
+            }
+        }
+        (run.writes, run.greatest) = values.into_writes();
+        planted!(ExpiredLeftByCommit, run.writes.retain(|_, it| *it != deleted || !has_deleted));
+        run
+    }
+}
+
+impl Run {
+    /// The largest value that it writes, after the size of the other values and of the replies.
+    pub(crate) fn contents_mut(&mut self) -> (usize, Option<&mut Bytes>) {
+        let replies = self.results.iter().map(|it| redis_bytes(&it.reply));
+        let bytes: usize = replies.chain(self.writes.values().map(value_bytes)).sum();
+        let largest =
+            self.writes.values_mut().filter_map(|it| it.value.as_mut()).max_by_key(|it| it.len());
+        (bytes.saturating_sub(largest.as_ref().map_or(0, |it| it.len())), largest)
+    }
+}
+
+fn redis_bytes(reply: &Reply) -> usize {
+    match reply {
+        Reply::Redis(crate::RedisReply {
+            completion: quorate_redis::Completion::Applied(it),
+            ..
+        }) => it.iter().map(quorate_redis::Reply::size_bytes).sum(),
+        _ => 0,
+    }
+}

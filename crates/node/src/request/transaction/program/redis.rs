@@ -1,0 +1,75 @@
+//! The commands of a Redis client, as a transaction (decision 60).
+
+use quorate_planted::planted;
+use quorate_record::{Key, Record};
+use quorate_redis::{
+    Change, Completion, Environment, Reply as RedisError, Watch, internal::MultiOperation,
+};
+
+use super::Effect;
+use crate::{
+    MAX_TRANSACTION_BYTES, RedisReply, Reply,
+    api::{operation::live, step::LockedWrite},
+    request::{
+        redis::{check_time, is_unchanged, value},
+        transaction::values::{Values, Writes, size_bytes},
+    },
+};
+
+/// The size of the writes that is known before the operation runs.
+pub(crate) fn write_bytes(operation: &MultiOperation) -> usize {
+    let written = operation.keys().iter().filter(|(_, access)| access.expects_write);
+    written.map(|(key, access)| LockedWrite::size_bytes(key, access.set_bytes)).sum()
+}
+
+/// The reply for an operation that has written nothing.
+pub(crate) const fn aborted(error: RedisError) -> Reply {
+    Reply::Redis(RedisReply { completion: Completion::Aborted(error), written: None })
+}
+
+pub(super) fn run(
+    operation: &MultiOperation,
+    values: &Values<'_>,
+    environment: &Environment<'_>,
+) -> Effect {
+    if let Err(why) = check_time(operation.uses_time(), values.time.agreed_ms()) {
+        return Effect::none(why.into());
+    }
+    let has_changed = |(key, watch): &(Key, Watch)| {
+        planted!(TransactionIgnoresWatch, return false);
+        let latest = values.get(key);
+        let name = latest.filter(|it| !it.is_absent()).map(Record::name);
+        !is_unchanged(*watch, name, latest.map(Record::name))
+    };
+    if operation.watches().iter().any(has_changed) {
+        let completion = Completion::WatchFailed;
+        return Effect::none(Reply::Redis(RedisReply { completion, written: None }));
+    }
+    let current = |key: &Key| {
+        let (record, media_type) = values.get(key)?.clone().into_written();
+        value(record, media_type)
+    };
+    let (outcome, version) = (operation.apply(&current, environment), values.next_version());
+    let mut used = Vec::with_capacity(outcome.keys.len());
+    let mut writes = Writes::new();
+    for (key, change) in outcome.keys {
+        used.push((key.clone(), change != Change::Keep));
+        let record = match change {
+            Change::Keep => continue,
+            Change::Put(new) => live(version, new.bytes, new.expires_ms, new.media_type),
+            Change::Delete => Record::tombstone(version),
+        };
+        writes.insert(key, record);
+    }
+    let fits = size_bytes(writes.iter()) <= MAX_TRANSACTION_BYTES;
+    match outcome.replies.and_then(|it| if fits { Ok(it) } else { Err(MultiOperation::TOO_LARGE) })
+    {
+        Ok(replies) => {
+            let written = (!writes.is_empty()).then_some(version);
+            let reply =
+                Reply::Redis(RedisReply { completion: Completion::Applied(replies), written });
+            Effect { reply, writes, used }
+        }
+        Err(error) => Effect { used, ..Effect::none(aborted(error)) }.without_writes(),
+    }
+}

@@ -1,0 +1,85 @@
+//! Runs the transactions of an attempt after each pass, and decides whether that run counts.
+
+use std::sync::Arc;
+
+use quorate_planted::planted;
+use quorate_quorum::{Quorum, internal::RunVerdict};
+
+use super::Runner;
+use crate::{
+    EvaluationJob, MAX_TRANSACTION_ITEMS,
+    context::Context,
+    request::transaction::pass::{MemberResult, Pass, Run},
+};
+
+impl Runner {
+    /// Runs the transactions after a pass, or passes them to the driver if that may take long.
+    pub(super) fn run(&mut self, id: u64, cx: &mut Context<'_>) {
+        let Some(running) = self.running.get(&id) else { return };
+        let members = || running.requests.iter().map(|request| (*request, &self.members[request]));
+        let locked = running.machine.locks().map(|(key, _)| key);
+        let expires =
+            |key: &&_| running.values.get(*key).is_some_and(|it| it.visible_expiry_ms().is_some());
+        let pass = Pass {
+            attempt: id,
+            programs: members().map(|(request, it)| (request, Arc::clone(&it.program))).collect(),
+            values: Arc::clone(&running.values),
+            expiring: locked.filter(expires).cloned().collect(),
+            greatest: running.greatest,
+            writer: cx.clock().writer(),
+            time: cx.unix_time(Quorum::majority(cx.ring.owners())),
+            max_value_bytes: cx.requests.max_value_bytes,
+        };
+        if pass.is_quick() {
+            let run = pass.run(None);
+            drop(pass); // otherwise the values would be copied when they change
+            return self.judge(run, cx);
+        }
+        let deadline = members().map(|(_, it)| it.deadline).max().unwrap_or(cx.now.instant);
+        cx.evaluate(EvaluationJob::of_pass(pass, deadline, cx.clock()));
+    }
+
+    /// Continues an attempt with the result of its job.
+    pub(crate) fn evaluated(&mut self, mut run: Run, cx: &mut Context<'_>) {
+        let (id, Some(running)) = (run.attempt, self.running.get(&run.attempt)) else { return };
+        let is_member = |request: &u64| running.requests.contains(request);
+        // A transaction that has timed out meanwhile was reported to have no effect.
+        let mut is_outdated =
+            run.results.iter().any(|it| it.has_written && !is_member(&it.request));
+        planted!(TimedOutTransactionCommitted, is_outdated = false);
+        if is_outdated {
+            self.run(id, cx);
+        } else {
+            run.results.retain(|it| is_member(&it.request));
+            run.deferred.retain(is_member);
+            self.judge(run, cx);
+        }
+        self.carry_out_actions(id, cx);
+    }
+
+    /// Commits a run if the pass has confirmed all keys that it has used.
+    fn judge(&mut self, run: Run, cx: &mut Context<'_>) {
+        let id = run.attempt;
+        let Some(running) = self.running.get_mut(&id) else { return };
+        let mut has_news = false;
+        for MemberResult { request, used, .. } in &run.results {
+            has_news |= self.members.get_mut(request).expect("it is open").note_used(used);
+        }
+        if has_news {
+            running.update_keys(&self.members);
+        }
+        if running.keys.len() > MAX_TRANSACTION_ITEMS {
+            // The queue forms smaller attempts.
+            return self.requeue(id, |_| {}, cx);
+        }
+        let used = running.keys.keys().map(|key| (key.clone(), run.writes.contains_key(key)));
+        match running.machine.ran(used) {
+            RunVerdict::Valid => self.finish(id, run, cx),
+            RunVerdict::Again => {}
+            RunVerdict::NeedsLocks => {
+                let locks_all = running.machine.locks_all_keys();
+                self.requeue(id, |member| member.locks_all |= locks_all, cx);
+            }
+        }
+    }
+}

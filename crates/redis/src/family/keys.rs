@@ -1,0 +1,74 @@
+//! Executes a command on the keys that it names.
+//!
+//! A command with several keys uses one [`KeyState`] at a time, so the same code serves an [operation](crate::Operation), in which all
+//! names are one key, and a [transaction](crate::internal::MultiOperation).
+
+use bytes::Bytes;
+
+use super::KeyState;
+use crate::{Command, Database, Reply, plan::combine};
+
+/// Executes a command that cannot be divided by key. A handler that returns an error has changed no key.
+pub(crate) type KeysHandler = fn(&mut dyn KeySet, &Command) -> Result<Reply, Reply>;
+
+/// The keys that a command can use.
+pub(crate) trait KeySet {
+    /// A key that the command names.
+    fn key(&mut self, name: &Bytes) -> &mut KeyState;
+
+    /// A key of the database that `MOVE` or `COPY` names.
+    fn key_in(&mut self, database: Database, name: &Bytes) -> Result<&mut KeyState, Reply>;
+
+    /// The client's database, if it is known.
+    fn database(&self) -> Option<Database>;
+}
+
+impl KeySet for KeyState {
+    fn key(&mut self, _: &Bytes) -> &mut KeyState {
+        self
+    }
+
+    fn key_in(&mut self, _: Database, _: &Bytes) -> Result<&mut KeyState, Reply> {
+        unreachable!("an operation has no command that names a database")
+    }
+
+    fn database(&self) -> Option<Database> {
+        None
+    }
+}
+
+/// Executes any command that has a handler.
+pub(crate) fn execute(keys: &mut dyn KeySet, command: &Command) -> Reply {
+    let (spec, mut names) = (command.spec(), command.keys());
+    let result = match spec.keys_handler {
+        Some(handler) => handler(keys, command),
+        None if !command.is_divisible() => {
+            Ok(keys.key(names.next().expect("the command has a key")).execute(command))
+        }
+        // These handlers ignore their arguments.
+        None if !spec.is_write() => Ok(combined(names.map(|it| keys.key(it).execute(command)))),
+        None => write_each(keys, command),
+    };
+    result.unwrap_or_else(|error| error)
+}
+
+/// `DEL`, `UNLINK` and `MSET`.
+fn write_each(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, Reply> {
+    let parts = command.clone().split_by_key()?;
+    if command.spec().name() == "mset" {
+        check_strings(keys, &command.args()[1..])?;
+    }
+    Ok(combined(parts.iter().map(|part| keys.key(&part.args()[1]).execute(part))))
+}
+
+/// Checks that each key can be set to the string after it.
+pub(super) fn check_strings(keys: &mut dyn KeySet, pairs: &[Bytes]) -> Result<(), Reply> {
+    pairs.chunks_exact(2).try_for_each(|pair| {
+        let state = keys.key(&pair[0]);
+        state.check_growth(state.stored_bytes(), super::string::check_length(pair[1].len())?)
+    })
+}
+
+fn combined(replies: impl Iterator<Item = Reply>) -> Reply {
+    replies.reduce(combine).expect("the command has a key")
+}

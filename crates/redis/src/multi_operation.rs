@@ -1,0 +1,260 @@
+//! Commands for any keys, and their effect on those keys (decision 60).
+
+mod all_keys;
+
+use bytes::Bytes;
+use quorate_record::Key;
+
+use self::all_keys::AllKeys;
+use crate::{
+    Change, Command, CommandSpec, Database, Environment, Family, MAX_REPLY_BYTES, Operation, Reply,
+    Value, Watch, error,
+    family::script::{self, ScriptKeys},
+    operation::run_commands,
+    workload::Workload,
+};
+
+/// The maximum number of keys of a [`MultiOperation`], including those that it watches and those that its scripts find.
+pub const MAX_TRANSACTION_KEYS: usize = 1_024;
+
+/// Commands that apply to any keys, in order and as one atomic step.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MultiOperation {
+    pub(crate) scope: Scope,
+    pub(crate) commands: Vec<Command>,
+    watches: Vec<(Key, Watch)>,
+    /// Sorted, and distinct.
+    keys: Vec<(Key, KeyAccess)>,
+}
+
+/// The keys that a client may use.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Rights {
+    /// The start of their names, in any database.
+    pub prefix: Bytes,
+    /// Whether it may write them.
+    pub may_write: bool,
+}
+
+/// What the names of keys refer to, and which of them a script may use.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Scope {
+    pub(crate) database: Database,
+    pub(crate) rights: Rights,
+}
+
+/// How commands use a key that they name.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct KeyAccess {
+    /// Whether they will probably write it.
+    pub expects_write: bool,
+    /// Whether they may create it, or make its value larger. That does not include scripts.
+    pub may_grow: bool,
+    /// Whether they depend on its value, and not only on whether it has one.
+    pub reads_value: bool,
+    /// The size of the last string to which one of them sets it.
+    pub set_bytes: usize,
+}
+
+/// The result of applying a [`MultiOperation`].
+#[derive(Debug)]
+pub struct MultiOutcome {
+    /// One reply for each command, or the error for all of them.
+    pub replies: Result<Vec<Reply>, Reply>,
+    /// The keys that were changed, or that only a script has named. After an error, the changes must not be stored.
+    pub keys: Vec<(Key, Change)>,
+}
+
+impl MultiOperation {
+    /// The error if a limit on keys or on their size is exceeded.
+    pub const TOO_LARGE: Reply = error::fixed(
+        "ERR a transaction can use at most 1024 keys, read 16 MiB and write 8 MiB; nothing was written",
+    );
+
+    /// The error if a key has been written with a context.
+    pub const SIBLINGS: Reply = error::fixed(
+        "ERR a key has been written with a context over HTTP; replace it with SET before a \
+         transaction uses it; nothing was written",
+    );
+
+    /// The caller has checked that the client may use the keys that `commands` name, and that those are not too long.
+    ///
+    /// # Panics
+    /// If a command has no handler and is not a script.
+    #[must_use]
+    pub fn new(
+        (database, rights): (Database, Rights),
+        commands: Vec<Command>,
+        watches: Vec<(Key, Watch)>,
+    ) -> Self {
+        assert!(commands.iter().all(|it| it.spec().has_handler() || it.is_script()));
+        let scope = Scope { database, rights };
+        let mut keys: Vec<_> =
+            watches.iter().map(|(key, _)| (key.clone(), KeyAccess::default())).collect();
+        commands.iter().for_each(|command| scope.add_keys(command, &mut keys));
+        keys.sort_by(|a, b| a.0.cmp(&b.0));
+        keys.dedup_by(|(key, later), (first, access)| {
+            if key == first {
+                access.add(*later);
+            }
+            key == first
+        });
+        Self { scope, commands, watches, keys }
+    }
+
+    /// The `RENAME` of a [`KeyspaceCommand`](crate::KeyspaceCommand).
+    ///
+    /// # Panics
+    /// If the keys do not belong to a database.
+    #[must_use]
+    pub fn rename(from: &Key, to: &Key) -> Self {
+        let [(database, from), (_, to)] =
+            [from, to].map(|it| Database::of_stored(it).expect("a client has named the key"));
+        let spec = CommandSpec::find(b"rename").expect("it is in the table");
+        let command = Command::with_args(spec, [from, to].map(Bytes::copy_from_slice));
+        let rights = Rights { prefix: Bytes::new(), may_write: true };
+        Self::new((database, rights), vec![command], Vec::new())
+    }
+
+    /// The equivalent of an operation whose script may use other keys.
+    pub(crate) fn of_operation(scope: Scope, key: &Key, operation: &Operation) -> Self {
+        let watches = operation.watch.map(|watch| (key.clone(), watch)).into_iter().collect();
+        Self::new((scope.database, scope.rights), operation.commands().to_vec(), watches)
+    }
+
+    /// Whether the commands of `next` can run in the same step.
+    pub(crate) fn may_merge(&self, next: &Self) -> bool {
+        self.scope == next.scope && self.watches.is_empty() && next.watches.is_empty()
+    }
+
+    /// The commands.
+    #[must_use]
+    pub fn commands(&self) -> &[Command] {
+        &self.commands
+    }
+
+    /// The caller applies the operation only if these keys are still in these states.
+    #[must_use]
+    pub fn watches(&self) -> &[(Key, Watch)] {
+        &self.watches
+    }
+
+    /// The stored keys that the commands name or that are watched, in order.
+    #[must_use]
+    pub fn keys(&self) -> &[(Key, KeyAccess)] {
+        &self.keys
+    }
+
+    pub(crate) fn names(&self, key: &Key) -> bool {
+        self.keys.binary_search_by(|it| it.0.cmp(key)).is_ok()
+    }
+
+    /// The approximate size in memory.
+    #[must_use]
+    pub fn size_bytes(&self) -> usize {
+        self.commands.iter().map(Command::size_bytes).sum::<usize>() + size_of_val(&self.keys[..])
+    }
+
+    /// Whether it changes no key, whatever their values are.
+    #[must_use]
+    pub fn is_read_only(&self) -> bool {
+        !self.scope.rights.may_write || !self.commands.iter().any(|it| it.spec().is_write())
+    }
+
+    /// Whether it runs a script, which can use any key.
+    #[must_use]
+    pub fn has_script(&self) -> bool {
+        self.commands.iter().any(Command::is_script)
+    }
+
+    /// See [`Operation::calls_time`].
+    #[must_use]
+    pub fn calls_time(&self) -> bool {
+        self.commands.iter().any(script::calls_time)
+    }
+
+    /// See [`Operation::uses_time`].
+    #[must_use]
+    pub fn uses_time(&self) -> bool {
+        self.commands.iter().any(Command::uses_time)
+    }
+
+    /// See [`Operation::passes_over_value`].
+    #[must_use]
+    pub fn passes_over_values(&self) -> Option<usize> {
+        self.commands.iter().map(Command::passes_over_value).sum()
+    }
+
+    /// The client and the script whose share of the workers it uses.
+    #[must_use]
+    pub fn workload(&self) -> Workload {
+        Workload::of(&self.commands)
+    }
+
+    /// Applies the commands to the keys, whose values `current` returns. A command that fails changes nothing, and the later ones still
+    /// run. This does not check the [watches](Self::watches).
+    #[must_use]
+    pub fn apply(
+        &self,
+        current: &dyn Fn(&Key) -> Option<Value>,
+        environment: &Environment<'_>,
+    ) -> MultiOutcome {
+        let mut keys = AllKeys::new(self, current, environment);
+        let limit = (2 * MAX_REPLY_BYTES, Self::TOO_LARGE);
+        let replies = run_commands(&self.commands, limit, environment, |command| {
+            let reply = match command.spec().family() {
+                Family::Script => script::eval(&mut keys, command, environment),
+                _ => keys.execute(command),
+            };
+            if keys.is_too_large() { Err(Self::TOO_LARGE) } else { Ok(reply) }
+        });
+        MultiOutcome { replies, keys: keys.into_changes() }
+    }
+}
+
+impl Scope {
+    /// Adds the keys that a command names.
+    fn add_keys(&self, command: &Command, keys: &mut Vec<(Key, KeyAccess)>) {
+        let (spec, name) = (command.spec(), command.spec().name());
+        let may_write = spec.is_write() && self.rights.may_write;
+        let is_about_presence = matches!(name, "exists" | "touch" | "del" | "unlink" | "msetnx");
+        let reads_value = !is_about_presence && !command.is_blind_write();
+        for (index, key) in command.stored_keys(self.database).enumerate() {
+            // Each of the keys that a `DEL` or a pop names is often absent, and is then not written.
+            let (expects_write, may_grow) = match name {
+                "del" | "unlink" | "lmpop" | "zmpop" => (false, false),
+                "eval" => (true, false),
+                "copy" => (index == 1, index == 1),
+                "rename" | "renamenx" | "move" | "smove" | "lmove" | "rpoplpush" => {
+                    (true, index == 1)
+                }
+                _ if spec.keys_handler.is_some() && name != "msetnx" => (index == 0, index == 0),
+                _ => (true, command.may_grow()),
+            };
+            let string = match name {
+                "mset" | "msetnx" => command.args().get(2 + 2 * index),
+                "set" => command.args().get(2),
+                "setex" | "psetex" => command.args().get(3),
+                _ => None,
+            };
+            let access = KeyAccess {
+                expects_write: may_write && expects_write,
+                may_grow: may_write && may_grow,
+                reads_value,
+                set_bytes: string.map_or(0, Bytes::len),
+            };
+            keys.extend(key.ok().map(|key| (key, access)));
+        }
+    }
+}
+
+impl KeyAccess {
+    const fn add(&mut self, later: Self) {
+        self.expects_write |= later.expects_write;
+        self.may_grow |= later.may_grow;
+        self.reads_value |= later.reads_value;
+        if later.set_bytes > 0 {
+            self.set_bytes = later.set_bytes;
+        }
+    }
+}

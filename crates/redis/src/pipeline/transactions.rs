@@ -1,0 +1,289 @@
+//! Orders the transactions of a connection among its other commands (decision 60).
+//!
+//! A transaction starts when all earlier commands have completed, and those that are then ready are merged into one. A later command
+//! waits only if it may share a key with one of them.
+
+use std::{
+    collections::{HashMap, VecDeque},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use quorate_record::Key;
+
+use super::{Part, Pipeline, State, lanes::Lane, progress::Progress};
+use crate::{
+    Completion, Operation,
+    family::script::UNDECLARED_KEY,
+    multi_operation::{MAX_TRANSACTION_KEYS, MultiOperation},
+    workload::Workload,
+};
+
+/// The size of the transactions that are merged.
+const MAX_BATCH_BYTES: usize = 256 << 10;
+/// The number of scripts that are remembered.
+const MAX_SCRIPTS: usize = 8_192;
+
+#[derive(Debug, Default)]
+pub(super) struct Transactions {
+    /// In the order of their slots.
+    waiting: VecDeque<Waiting>,
+    running: Option<Arc<MultiOperation>>,
+    /// The operations that wait for all commands before theirs, in order.
+    held: VecDeque<(Key, Part)>,
+    /// The slot of a command whose keys are not known to the lanes. All later commands wait for it.
+    barrier: Option<u64>,
+    scripts: Arc<ScriptHistory>,
+}
+
+/// Remembers for each script with one key whether it has used other keys.
+#[derive(Debug, Default)]
+pub struct ScriptHistory(Mutex<HashMap<u64, bool>>);
+
+#[derive(Debug)]
+struct Waiting {
+    slot: u64,
+    operation: Arc<MultiOperation>,
+    may_merge: bool,
+    may_split: bool,
+    /// The lane in which it has begun as an operation on one key. That stays closed to later commands.
+    lane: Option<Lane>,
+}
+
+/// A transaction that the caller executes, and then passes to [`Pipeline::complete_transaction`].
+#[derive(Debug)]
+pub struct TransactionBatch {
+    /// The commands.
+    pub operation: Arc<MultiOperation>,
+    parts: Vec<Waiting>,
+}
+
+impl ScriptHistory {
+    /// Whether a script of the operation has used other keys; `None` if one has never run.
+    fn needs_transaction(&self, operation: &Operation) -> Option<bool> {
+        let known = self.lock();
+        let mut result = Some(false);
+        for script in scripts_of(operation) {
+            match known.get(&script) {
+                Some(true) => return Some(true),
+                Some(false) => {}
+                None => result = None,
+            }
+        }
+        result
+    }
+
+    fn note(&self, operation: &Operation, has_used_others: bool) {
+        let mut known = self.lock();
+        if known.len() >= MAX_SCRIPTS {
+            known.clear();
+        }
+        scripts_of(operation).for_each(|it| *known.entry(it).or_default() |= has_used_others);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashMap<u64, bool>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn scripts_of(operation: &Operation) -> impl Iterator<Item = u64> {
+    operation.commands().iter().filter_map(|command| Workload::of([command]).script)
+}
+
+impl Transactions {
+    /// Whether no command has to wait for anything but its lane.
+    pub(super) fn is_idle(&self) -> bool {
+        self.waiting.is_empty()
+            && self.running.is_none()
+            && self.barrier.is_none()
+            && self.held.is_empty()
+    }
+
+    pub(super) fn holds_commands(&self) -> bool {
+        !self.held.is_empty()
+    }
+
+    pub(super) fn hold(&mut self, key: Key, part: Part) {
+        self.held.push_back((key, part));
+    }
+}
+
+impl<T> Pipeline<T> {
+    /// Shares what is known about scripts with other connections.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_scripts(mut self, scripts: Arc<ScriptHistory>) -> Self {
+        self.transactions.scripts = scripts;
+        self
+    }
+
+    /// The number of requests with several keys that have run key by key since the last call.
+    #[doc(hidden)]
+    pub const fn take_split_count(&mut self) -> u64 {
+        std::mem::replace(&mut self.split_count, 0)
+    }
+
+    /// The next transaction to start, if there is one that may.
+    #[doc(hidden)]
+    pub fn next_transaction(&mut self) -> Option<TransactionBatch> {
+        if self.transactions.waiting.is_empty() || self.transactions.running.is_some() {
+            return None;
+        }
+        let (mut parts, mut from) = (Vec::<Waiting>::new(), self.first);
+        let (mut bytes, mut keys) = (0, 0);
+        while let Some(next) = self.transactions.waiting.front()
+            && self.first_incomplete(from) == next.slot
+        {
+            bytes += next.operation.size_bytes();
+            keys += next.operation.keys().len();
+            let may_merge = |last: &Waiting| {
+                (last.may_merge && next.may_merge && last.operation.may_merge(&next.operation))
+                    && (bytes <= MAX_BATCH_BYTES && keys <= MAX_TRANSACTION_KEYS)
+            };
+            if !parts.last().is_none_or(may_merge) {
+                break;
+            }
+            let next = self.transactions.waiting.pop_front()?;
+            from = next.slot + 1;
+            match self.progress(next.slot).needs(!next.operation.is_read_only()) {
+                true => parts.push(next),
+                false => self.end_transaction(next, None),
+            }
+        }
+        let operation = match &parts[..] {
+            [] => return None,
+            [only] => Arc::clone(&only.operation),
+            [first, ..] => {
+                let commands = parts.iter().flat_map(|it| it.operation.commands()).cloned();
+                let scope = first.operation.scope.clone();
+                let scope = (scope.database, scope.rights);
+                Arc::new(MultiOperation::new(scope, commands.collect(), Vec::new()))
+            }
+        };
+        self.transactions.running = Some(Arc::clone(&operation));
+        Some(TransactionBatch { operation, parts })
+    }
+
+    /// Records how a transaction has ended.
+    #[doc(hidden)]
+    pub fn complete_transaction(&mut self, batch: TransactionBatch, completion: Completion) {
+        let TransactionBatch { operation, mut parts } = batch;
+        self.transactions.running = None;
+        let is_aborted = matches!(completion, Completion::Aborted(_));
+        let lacks_space = matches!(&completion, Completion::Rejected(it) if it.has_code("OOM"));
+        // A lock needs space, but deleting a key alone does not.
+        let only_frees = || operation.keys().iter().all(|(_, it)| !it.may_grow);
+        match completion {
+            Completion::Applied(replies) => {
+                let mut replies = replies.into_iter();
+                for part in parts {
+                    let own = replies.by_ref().take(part.operation.commands().len()).collect();
+                    self.end_transaction(part, Some(Completion::Applied(own)));
+                }
+            }
+            // Each may succeed on its own.
+            _ if parts.len() > 1 && (is_aborted || lacks_space) => {
+                parts.into_iter().for_each(|it| self.wait(Waiting { may_merge: false, ..it }));
+            }
+            _ if parts[0].may_split && (is_aborted || (lacks_space && only_frees())) => {
+                self.split(parts.remove(0));
+            }
+            completion => {
+                parts.into_iter().for_each(|it| self.end_transaction(it, Some(completion.clone())));
+            }
+        }
+        self.detach_waiting_replies();
+    }
+
+    /// Queues the transaction of the next slot.
+    pub(super) fn push_transaction(&mut self, operation: Arc<MultiOperation>, may_split: bool) {
+        let slot = self.next_slot();
+        self.wait(Waiting { slot, operation, may_merge: true, may_split, lane: None });
+    }
+
+    /// Whether an operation with a script should be a transaction from the start; `None` if it has to find that out first.
+    pub(super) fn script_needs_transaction(&self, operation: &Operation) -> Option<bool> {
+        self.transactions.scripts.needs_transaction(operation)
+    }
+
+    /// Makes all commands after this slot wait for it.
+    pub(super) fn set_barrier(&mut self, slot: u64) {
+        self.transactions.barrier = self.transactions.barrier.max(Some(slot));
+    }
+
+    /// Whether a new command for these keys must wait for all earlier commands.
+    pub(super) fn must_hold(&self, mut keys: impl Iterator<Item = Key>) -> bool {
+        let Transactions { waiting, running, held, barrier, .. } = &self.transactions;
+        let open = || running.iter().chain(waiting.iter().map(|it| &it.operation));
+        barrier.is_some()
+            || !held.is_empty()
+            || open().any(|it| self.is_ordered || it.has_script())
+            || keys.any(|key| open().any(|it| it.names(&key)))
+    }
+
+    /// Starts the operations that were held, once the commands before them have completed.
+    pub(super) fn release_held(&mut self) {
+        let first = self.first_incomplete(self.first);
+        self.transactions.barrier.take_if(|slot| *slot < first);
+        let held = &mut self.transactions.held;
+        let count = held.partition_point(|(_, part)| part.slot <= first);
+        for (key, part) in held.drain(..count).collect::<Vec<_>>() {
+            self.enqueue(key, part);
+        }
+    }
+
+    /// Learns from the end of an operation with one part. Returns its lane unless the operation continues as a transaction.
+    pub(super) fn note_script(
+        &mut self,
+        part: &Part,
+        lane: Lane,
+        completion: &Completion,
+    ) -> Option<Lane> {
+        let uses_other_key = matches!(completion, Completion::Aborted(it) if *it == UNDECLARED_KEY);
+        let is_first_run =
+            self.transactions.barrier.is_some() && matches!(completion, Completion::Applied(_));
+        let scope = (uses_other_key || is_first_run).then(|| self.progress(part.slot).scope());
+        let Some(scope) = scope.flatten() else { return Some(lane) };
+        self.transactions.scripts.note(&part.operation, uses_other_key);
+        if !uses_other_key {
+            return Some(lane);
+        }
+        let operation =
+            MultiOperation::of_operation(scope.clone(), &lane.key, &part.operation).into();
+        let (slot, lane) = (part.slot, Some(lane));
+        self.wait(Waiting { slot, operation, may_merge: false, may_split: false, lane });
+        None
+    }
+
+    fn wait(&mut self, transaction: Waiting) {
+        let waiting = &mut self.transactions.waiting;
+        waiting.insert(waiting.partition_point(|it| it.slot < transaction.slot), transaction);
+    }
+
+    /// `None` means that it was not started.
+    fn end_transaction(&mut self, transaction: Waiting, completion: Option<Completion>) {
+        let is_write = !transaction.operation.is_read_only();
+        self.update(transaction.slot, |progress| progress.finish(0, is_write, completion));
+        transaction.lane.into_iter().for_each(|lane| self.release(lane));
+    }
+
+    /// Runs the commands of a transaction key by key.
+    fn split(&mut self, Waiting { slot, operation, .. }: Waiting) {
+        let index = self.index_of(slot);
+        let State::Running(progress) = &mut self.slots[index].state else {
+            unreachable!("a transaction is running");
+        };
+        let mut plan = progress.plan().split(&operation);
+        let (operations, stages) =
+            (std::mem::take(&mut plan.operations), std::mem::take(&mut plan.stages));
+        *progress = Progress::new(plan, &operations, self.discards_replies);
+        self.set_barrier(slot);
+        self.start_plan(slot, operation.scope.database, (operations, stages), false);
+        self.update(slot, |_| {});
+    }
+
+    /// The first slot from this one on whose command has not completed.
+    fn first_incomplete(&self, from: u64) -> u64 {
+        let is_complete = |slot: &&super::Slot<T>| !matches!(&slot.state, State::Running(progress) if progress.remaining > 0);
+        from + self.slots.range(self.index_of(from)..).take_while(is_complete).count() as u64
+    }
+}

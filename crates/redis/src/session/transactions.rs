@@ -1,0 +1,158 @@
+//! `WATCH` and `EXEC`, and the choice between a transaction and one operation per key.
+
+use bytes::Bytes;
+use quorate_record::Key;
+
+use super::{Action, Host, Session};
+use crate::{
+    Command, Database, Plan, Reply, Watch, error,
+    multi_operation::{MAX_TRANSACTION_KEYS, MultiOperation, Scope},
+    plan::AcrossKeys,
+};
+
+/// The keys that `WATCH` has named.
+#[derive(Debug, Default)]
+pub(super) struct Watches {
+    /// At most one more than a transaction can have.
+    keys: Vec<Watched>,
+    /// The number of those at the start that have been read, or were not worth reading.
+    settled: usize,
+}
+
+#[derive(Debug)]
+struct Watched {
+    database: Database,
+    name: Bytes,
+    key: Key,
+    /// `None` if the key could not be read.
+    state: Option<Watch>,
+}
+
+impl Session {
+    /// The keys that an [`Action::Watch`] must read, of which it names only the first.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn unread_watches(&self) -> Vec<Key> {
+        self.watches.keys[self.watches.settled..].iter().map(|it| it.key.clone()).collect()
+    }
+
+    /// Completes an [`Action::Watch`], and returns the reply. After an error, `EXEC` fails as if the
+    /// key had changed.
+    pub fn watch(&mut self, state: Result<Watch, Reply>) -> Reply {
+        self.watch_all(state.map(|it| vec![it]))
+    }
+
+    /// Like [`watch`](Self::watch), with the states of all [unread keys](Self::unread_watches).
+    #[doc(hidden)]
+    pub fn watch_all(&mut self, states: Result<Vec<Watch>, Reply>) -> Reply {
+        let Watches { keys, settled } = &mut self.watches;
+        let first = std::mem::replace(settled, keys.len());
+        let unread = keys[first..].iter_mut().zip(states.iter().flatten());
+        unread.for_each(|(watched, state)| watched.state = Some(*state));
+        states.map_or_else(|error| error, |_| Reply::OK)
+    }
+
+    pub(super) fn start_watch(
+        &mut self,
+        command: &Command,
+        host: &impl Host,
+    ) -> Result<Action, Reply> {
+        let (database, Watches { keys, settled }) = (self.database, &mut self.watches);
+        for name in command.keys() {
+            if keys.len() > MAX_TRANSACTION_KEYS {
+                break;
+            }
+            let key = database.stored_key(name)?;
+            if keys.iter().all(|it| it.key != key) {
+                keys.push(Watched { database, name: name.clone(), key, state: None });
+            }
+        }
+        let has_transactions = keys.len() > 1 && host.transaction_rights().is_some();
+        if has_transactions && keys.len() > MAX_TRANSACTION_KEYS {
+            *settled = keys.len();
+            return Err(MultiOperation::TOO_LARGE);
+        }
+        // Without transactions, `EXEC` will fail anyway.
+        if *settled > 0 && !has_transactions {
+            *settled = keys.len();
+        }
+        Ok(keys.get(*settled).map_or(Action::Reply(Reply::OK), |it| Action::Watch(it.key.clone())))
+    }
+
+    pub(super) fn exec(&mut self, host: &impl Host) -> Result<Action, Reply> {
+        let scope = self.scope_of_exec(host);
+        let transaction = self.transaction.take().ok_or(error::fixed("ERR EXEC without MULTI"))?;
+        let watched = std::mem::take(&mut self.watches).keys;
+        // The token's rights may have been reduced since the commands were queued.
+        transaction.commands().try_for_each(|command| self.check(command, host))?;
+        if let Some(scope) = scope {
+            if watched.len() > MAX_TRANSACTION_KEYS {
+                return Err(MultiOperation::TOO_LARGE);
+            }
+            let watches = watched.into_iter().map(|it| Some((it.key, it.state?)));
+            let watches = watches.collect::<Option<_>>().ok_or(Reply::NullArray)?;
+            return Ok(Action::Run(self.database, transaction.plan_atomic(scope, watches)));
+        }
+        let Some((first, others)) = watched.split_first() else {
+            let plan = transaction.plan(&[], host.splits_transactions())?;
+            return Ok(self.run(self.database, plan, host));
+        };
+        let mut plan = transaction.plan(std::slice::from_ref(&first.name), false)?;
+        let has_commands = !plan.operations[0].commands.is_empty();
+        if !others.is_empty() || (has_commands && first.database != self.database) {
+            return Err(error::WATCH_OF_ANOTHER_KEY);
+        }
+        plan.operations[0].watch = Some(first.state.ok_or(Reply::NullArray)?);
+        Ok(self.run(first.database, plan, host))
+    }
+
+    /// Returns `None` unless `EXEC` would now run a transaction of the store.
+    pub(super) fn scope_of_exec(&self, host: &impl Host) -> Option<Scope> {
+        let (transaction, watched) = (self.transaction.as_ref()?, &self.watches.keys);
+        let spans_keys = transaction.spans_keys(watched.iter().map(|it| &it.name))
+            || watched.iter().any(|it| it.database != self.database);
+        let is_split =
+            || host.splits_transactions() && watched.is_empty() && transaction.is_divisible();
+        (spans_keys && !transaction.is_aborted() && !is_split()).then(|| self.scope(host))?
+    }
+
+    /// Plans a command with keys or a script, outside `MULTI`.
+    pub(super) fn run_command(&self, command: Command, host: &impl Host) -> Result<Action, Reply> {
+        let is_divisible = command.is_divisible();
+        let spans_keys = match is_divisible {
+            true => command.has_different_keys() && !host.splits_transactions(),
+            false => command.needs_transaction(),
+        };
+        match spans_keys.then(|| self.scope(host)).flatten() {
+            Some(scope) => {
+                let plan =
+                    Plan::atomic(scope, (vec![Ok(command)], false), Vec::new(), is_divisible);
+                Ok(Action::Run(self.database, plan))
+            }
+            None => Ok(self.run(self.database, Plan::new(command)?, host)),
+        }
+    }
+
+    /// Whether a read of several keys is cheapest key by key, and may run so.
+    pub(super) fn reads_key_by_key(command: &Command, host: &impl Host) -> bool {
+        !command.has_different_keys()
+            || host.splits_transactions()
+            || host.transaction_rights().is_none()
+            || command.has_more_keys_than(MAX_TRANSACTION_KEYS)
+    }
+
+    fn run(&self, database: Database, mut plan: Plan, host: &impl Host) -> Action {
+        for operation in &mut plan.operations {
+            operation.forbids_writes = !host.allows(operation.key(), true);
+        }
+        if matches!(&plan.operations[..], [only] if only.has_script()) {
+            plan.across_keys = self.scope(host).map(|scope| AcrossKeys::OnDemand(Box::new(scope)));
+        }
+        Action::Run(database, plan)
+    }
+
+    /// `None` if the store has no transactions.
+    fn scope(&self, host: &impl Host) -> Option<Scope> {
+        host.transaction_rights().map(|rights| Scope { database: self.database, rights })
+    }
+}

@@ -1,0 +1,71 @@
+//! Requests with several keys.
+
+use quorate_tests::{Cluster, request_with, resp::words};
+
+use super::{cluster_of, metric};
+
+const SPLIT: &str = "quorate_redis_split_requests_total";
+
+#[test]
+fn requests_with_several_keys_are_transactions() {
+    let mut cluster = cluster_of(3).field("timeout_ms", 30_000).start();
+    a_script_takes_effect_once_however_late_it_finds_its_keys(&cluster);
+    readers_never_see_a_part_of_a_write(&cluster);
+    assert_eq!(metric(cluster.node("n1"), SPLIT), 0);
+    a_request_beyond_the_limits_runs_key_by_key_if_it_is_safe_to(&cluster);
+    cluster.kill("n3");
+    a_script_takes_effect_once_however_late_it_finds_its_keys(&cluster);
+}
+
+fn a_script_takes_effect_once_however_late_it_finds_its_keys(cluster: &Cluster) {
+    const FOLLOW: &str = "redis.call('INCR',KEYS[1])redis.call('PUBLISH','news','ran')\
+        return(redis.call('INCR',redis.call('GET',redis.call('GET','first'))))";
+    let (mut redis, mut subscriber) = (cluster.node("n1").redis(), cluster.node("n2").redis());
+    subscriber.run("SUBSCRIBE news");
+    redis.expect("MSET runs 0 first second second third third 5", "+OK");
+    redis.expect(&format!("EVAL {FOLLOW} 1 runs; MGET runs third"), "*2 $1 $6");
+    redis.expect("PUBLISH news end", ":1");
+    assert_eq!([(); 2].map(|()| subscriber.reply().items.remove(2).text), ["ran", "end"]);
+    subscriber.run("UNSUBSCRIBE");
+}
+
+fn readers_never_see_a_part_of_a_write(cluster: &Cluster) {
+    std::thread::scope(|scope| {
+        let writers = ["n1", "n2"].map(|id| {
+            let mut redis = cluster.node(id).redis();
+            scope.spawn(move || {
+                for round in 0..15 {
+                    redis.expect(&format!("MSET x {round}{id} y {round}{id}"), "+OK");
+                    redis.expect("MULTI; APPEND y z; APPEND x z; EXEC; UNLINK x y; PING", "+PONG");
+                }
+            })
+        });
+        let mut redis = cluster.node("n3").redis();
+        while !writers.iter().all(|it| it.is_finished()) {
+            let values = redis.run("MGET x y").items;
+            assert_eq!(values[0], values[1]);
+        }
+    });
+}
+
+fn a_request_beyond_the_limits_runs_key_by_key_if_it_is_safe_to(cluster: &Cluster) {
+    let (node, keys) =
+        (cluster.node("n1"), (0..1_025).map(|it| format!(" k{it} k{it}")).collect::<String>());
+    let mut redis = node.redis();
+    redis.expect(&format!("MSETNX{keys}"), "-ERR a transaction can use at most 1024 keys");
+    redis.expect(
+        &format!("WATCH{keys}; MULTI; EXEC"),
+        "-ERR a transaction can use at most 1024 keys",
+    );
+    redis.expect(&format!("MSET{keys}"), "+OK");
+    assert_eq!(redis.call(&words(&format!("MGET{keys}"))).items[2_049].text, "k1024");
+
+    request_with(node.addr(), "PUT", "/kv/cart", &["Quorate-Context: none"], b"1").unwrap();
+    redis.expect(
+        "MULTI; INCR counter; INCR cart; EXEC",
+        "-ERR a key has been written with a context",
+    );
+    redis.expect("MGET counter cart", "*2 nil $1");
+    redis.expect("RENAME k1 cart; MGET k1 cart", "*2 nil $k1");
+    assert_eq!(metric(node, SPLIT), 4);
+}
