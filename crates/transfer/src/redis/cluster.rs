@@ -3,6 +3,7 @@
 mod content;
 mod decision;
 mod earlier;
+mod level;
 mod listing;
 mod marker;
 mod markers;
@@ -12,6 +13,7 @@ mod writer;
 
 pub(super) use self::{
     decision::{Policy, Verdict, Wanted},
+    level::has_transactions,
     listing::Listing,
     markers::Markers,
     state::read_currents,
