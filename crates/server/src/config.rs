@@ -130,8 +130,8 @@ pub struct ClusterConfig {
     /// Whether Redis clients may delete all keys with `FLUSHALL`, or with `FLUSHDB` in database 0, which is the key
     /// space of the HTTP API.
     pub redis_allow_flush: bool,
-    /// Whether any Redis `MULTI` over several keys runs key by key, which is not atomic. Otherwise only one that
-    /// consists of reads and unconditional writes does, and others are rejected.
+    /// Whether Redis requests on several keys run key by key where they can, which is cheaper but not atomic. That covers `MGET`,
+    /// `MSET`, `DEL`, `UNLINK`, `EXISTS`, `TOUCH`, `RENAME`, and a `MULTI` without `WATCH` whose commands can be divided by key.
     pub redis_split_transactions: bool,
     /// Whether the commands of a Redis connection run strictly in order. Otherwise commands on different keys run concurrently.
     pub redis_ordered_pipelines: bool,
