@@ -8,7 +8,8 @@
 //! The simulator's checkers ([`quorate_simulator::check`]) then check the history. A few hot keys also receive
 //! conditional writes (`registers.rs`), and a linearizability search checks their histories (`order.rs`).
 //!
-//! [`RedisHistory`] is a separate run, in which Redis and HTTP clients share hot keys.
+//! [`RedisHistory`] is a separate run, in which Redis and HTTP clients share hot keys, and other Redis clients run
+//! transactions on groups of keys.
 //!
 //! `scripts/check/torture` runs it for minutes, `cargo test` for seconds.
 

@@ -1,5 +1,8 @@
 //! Redis commands and atomic HTTP requests on the same hot keys, under faults and a layout change.
+//!
+//! Other clients send requests on several keys at the same time (`groups.rs`).
 
+mod groups;
 mod model;
 
 use std::{
@@ -17,7 +20,10 @@ use quorate_record::NodeId;
 use quorate_simulator::Random;
 use quorate_tests::{Cluster, eventually, now, request, resp::Connection, talk};
 
-use self::model::{Call, Op, Reply};
+use self::{
+    groups::{CLIENTS_PER_GROUP, Groups},
+    model::{Call, Op, Reply},
+};
 use crate::{
     HotKeyReport, Kind,
     nemesis::Nemesis,
@@ -48,6 +54,7 @@ const DELETE_IF: &str =
 #[derive(Debug)]
 pub struct RedisHistory {
     keys: BTreeMap<u64, Vec<Op>>,
+    groups: Groups,
     /// The number of faults by name.
     pub faults: BTreeMap<&'static str, u64>,
     /// The nodes that exited unexpectedly or did not start.
@@ -69,11 +76,11 @@ struct Workload {
 }
 
 impl RedisHistory {
-    /// Runs clients against five nodes under kills, pauses and partitions, until `operations` have succeeded. One node is
-    /// removed from the layout on the way.
+    /// Runs clients against five nodes under kills, pauses and partitions, until `operations` on single keys have
+    /// succeeded, and a quarter as many on groups of keys. One node is removed from the layout on the way.
     ///
     /// # Panics
-    /// If the cluster does not start, or the layout change does not complete after the faults.
+    /// If the cluster does not start, or if after the faults the layout change does not complete or a group is unreadable.
     #[must_use]
     pub fn record(operations: u64, seed: u64) -> Self {
         let builder = Cluster::of(NODES).redis().field("n", OWNERS).field("vnodes", VNODES);
@@ -92,6 +99,8 @@ impl RedisHistory {
             succeeded: AtomicU64::new(0),
             keys: Mutex::default(),
         };
+        let addrs = workload.addrs.iter().map(|&(_, redis)| redis).collect();
+        let groups = Groups::new(addrs, workload.hot_keys, operations / 4);
         let epoch = cluster.node("n1").json("/admin/layout")["epoch"].as_u64().expect("a number");
         let (plan, random) = (Kind::Short.plan(), Random::stream(seed, "nemesis"));
         let mut nemesis =
@@ -102,8 +111,15 @@ impl RedisHistory {
                 let random = Random::stream(seed, &format!("client {client}"));
                 scope.spawn(move || workload.run_client(operations, random));
             }
+            for client in 0..CLIENTS_PER_GROUP * workload.hot_keys {
+                let (groups, random) =
+                    (&groups, Random::stream(seed, &format!("group client {client}")));
+                scope.spawn(move || groups.run_client(&workload.stop, random));
+            }
             let change = scope.spawn(move || workload.remove_node(epoch, operations / 2));
-            while !workload.has_succeeded(operations) || now() < workload.start + MIN_FAULT_DURATION
+            while !workload.has_succeeded(operations)
+                || !groups.has_enough_replies()
+                || now() < workload.start + MIN_FAULT_DURATION
             {
                 nemesis.act();
                 thread::sleep(TICK);
@@ -111,9 +127,10 @@ impl RedisHistory {
             nemesis.end_all_faults();
             eventually("the layout change completes", LAYOUT_TIMEOUT, || change.is_finished());
         });
+        groups.audit_all(NODES - 1);
         let report = nemesis.into_report(workload.start);
         let keys = std::mem::take(&mut *workload.lock());
-        Self { keys, faults: report.counts, crashes: report.violations }
+        Self { keys, groups, faults: report.counts, crashes: report.violations }
     }
 
     /// Checks the history of each key for linearizability.
@@ -135,10 +152,16 @@ impl RedisHistory {
         report
     }
 
+    /// Checks the history of each group of keys for strict serializability.
+    #[must_use]
+    pub fn judge_groups(&self) -> HotKeyReport {
+        self.groups.judge()
+    }
+
     /// The number of operations with an unknown outcome.
     #[must_use]
     pub fn unknown(&self) -> usize {
-        self.keys.values().flatten().filter(|op| op.reply.is_none()).count()
+        self.keys.values().flatten().filter(|op| op.reply.is_none()).count() + self.groups.unknown()
     }
 
     /// Returns a history in which one increment has returned a wrong number, to show that [`judge`](Self::judge) rejects it.

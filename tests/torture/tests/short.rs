@@ -27,20 +27,23 @@ fn no_guarantee_is_violated_by_kills_pauses_and_partitions() {
 
 /// `QUORATE_REDIS_OPERATIONS` sets the number of successful operations.
 #[test]
-fn redis_commands_and_atomic_http_requests_are_linearizable() {
+fn redis_commands_transactions_and_atomic_http_requests_are_linearizable() {
     let operations = env::var("QUORATE_REDIS_OPERATIONS");
     let operations = operations.map_or(500, |text| text.parse().expect("a number"));
     let history = RedisHistory::record(operations, 1);
-    let report = history.judge();
+    let (report, groups) = (history.judge(), history.judge_groups());
     println!(
-        "{} operations are linearizable, {} undecided; {} have an unknown outcome; faults: {:?}",
+        "{} operations on one key and {} on groups are linearizable, {} undecided; \
+         {} have an unknown outcome; faults: {:?}",
         report.in_order,
-        report.undecided,
+        groups.in_order,
+        report.undecided + groups.undecided,
         history.unknown(),
         history.faults
     );
     assert!(report.violations.is_empty(), "{}", report.tables.join("\n"));
+    assert!(groups.violations.is_empty(), "{:?}\n{}", groups.violations, groups.tables.join("\n"));
     assert!(history.crashes.is_empty(), "{:?}", history.crashes);
-    assert_eq!(report.undecided, 0, "a history was too large to check");
+    assert_eq!(report.undecided + groups.undecided, 0, "a history was too large to check");
     assert!(!history.corrupted().judge().violations.is_empty(), "a wrong reply was accepted");
 }
