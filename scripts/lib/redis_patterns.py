@@ -7,10 +7,13 @@ import itertools
 import random
 import time
 from collections import Counter, defaultdict
-from contextlib import suppress
-from typing import Any
+from contextlib import contextmanager, suppress
+from typing import TYPE_CHECKING, Any
 
 from resp import Connection, RequestError
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Iterator, Sequence
 
 TIMEOUT_SECONDS = 5
 POLL_SECONDS = 0.005
@@ -18,6 +21,7 @@ POLL_SECONDS = 0.005
 HOT_KEYS = 4
 WARM_KEYS = 200
 SESSION_REQUESTS = 4
+GROUP_KEYS = 3
 RACE_SECONDS = 0.005
 VALUE = "x" * 100
 UNLOCK = "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) end return 0"
@@ -50,12 +54,34 @@ class Pool:
 
     async def call(self, *command: str) -> Any:  # noqa: ANN401 - the type depends on the command
         """Send a command once, and return its reply. Raises RequestError."""
+        with self._connection() as connection:
+            return await connection.call(*command)
+
+    async def transaction(self, *commands: Sequence[str]) -> list[object]:
+        """Send commands once between MULTI and EXEC, and return their replies. Raises RequestError if any fails."""
+        with self._connection() as connection:
+            await connection.call("MULTI")
+            try:
+                for command in commands:
+                    await connection.call(*command)
+            except RequestError:
+                with suppress(RequestError):
+                    await connection.call("DISCARD")
+                raise
+            replies: list[object] = await connection.call("EXEC")
+        for reply in replies:
+            if isinstance(reply, RequestError):
+                raise reply
+        return replies
+
+    @contextmanager
+    def _connection(self) -> Iterator[Connection]:
         port = rng.choice(self._ports)
         idle = self._idle[port]
         connection = idle.pop() if idle else Connection("127.0.0.1", port, TIMEOUT_SECONDS)
         self._in_progress[port] += 1
         try:
-            return await connection.call(*command)
+            yield connection
         finally:
             self._in_progress[port] -= 1
             idle.append(connection)
@@ -91,11 +117,14 @@ class Pattern:
 
     async def _call(self, *command: str) -> object:
         """Send a command and record its outcome. Return the reply or the error."""
+        return await self._record(command[0], self._pool.call(*command))
+
+    async def _record(self, name: str, request: Awaitable[object]) -> object:
         start = time.monotonic()
         try:
-            return await self._pool.call(*command)
+            return await request
         except RequestError as error:
-            self.errors[f"{command[0]}: {error}"] += 1
+            self.errors[f"{name}: {error}"] += 1
             return error
         finally:
             self.commands += 1
@@ -153,6 +182,27 @@ class Cache(Pattern):
     async def _call_soon(self, *command: str) -> None:
         await asyncio.sleep(rng.uniform(0, RACE_SECONDS))
         await self._call(*command)
+
+
+class SeveralKeys(Pattern):
+    """A group of cache entries that are written, read, replaced and deleted together.
+
+    These are the requests on several keys that work at every level: key by key below level 6, and then as transactions.
+    """
+
+    name = "several keys"
+
+    async def _use(self, key: str) -> None:
+        keys = [f"{key}:{index}" for index in range(GROUP_KEYS)]
+        await self._call("MSET", *(word for it in keys for word in (it, VALUE)))
+        await self._call("MGET", *keys)
+        await self._record("MULTI", self._pool.transaction(*(("SET", it, VALUE) for it in keys)))
+        await self._call("EXISTS", *keys)
+        # No other client uses the source, so "no such key" is an error too.
+        source = f"{key}:new{next(unique_numbers)}"
+        if await self._call("SET", source, VALUE) == "OK":
+            await self._call("RENAME", source, rng.choice(keys))
+        await self._call("DEL", *keys)
 
 
 class Counters(Pattern):

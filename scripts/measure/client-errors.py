@@ -3,6 +3,9 @@
 Clients run web sessions, locks, rate limiters, caches and counters on three nodes, and never retry. They leave a node
 just before it is stopped. A pause is the longest wait for a reply. The script fails if a counter is wrong. A full run
 also fails if a counter is not exact, or if there is an error in the phases healthy, restart or join.
+
+With --from, the only phase is a rolling upgrade and `upgrade finish`, under counters and requests on several keys:
+MSET, MGET, EXISTS, DEL, RENAME and MULTI. Any error fails a full run.
 """
 
 from __future__ import annotations
@@ -20,7 +23,7 @@ from pathlib import Path
 
 from local_nodes import READY_WITHIN_SECONDS, LocalCluster
 from measurement import IS_SMALL, default_binary, size
-from redis_patterns import Cache, Counters, Lock, Pattern, Pool, RateLimiter, Session
+from redis_patterns import Cache, Counters, Lock, Pattern, Pool, RateLimiter, Session, SeveralKeys
 
 PLANNED_PHASES = ["healthy", "restart", "join"]
 FAULT_PHASES = ["kill", "hang"]
@@ -92,8 +95,8 @@ class Phase:
         self._name, self._cluster, self._pool, self._arguments = name, cluster, pool, arguments
         self._min_commands = -(-arguments.commands // len(PLANNED_PHASES))
         self._counters = Counters(pool)
-        others = [] if name == "upgrade" else [Session(pool), Lock(pool), RateLimiter(pool), Cache(pool)]
-        self._patterns: list[Pattern] = [*others, self._counters]
+        others: list[type[Pattern]] = [SeveralKeys] if name == "upgrade" else [Session, Lock, RateLimiter, Cache]
+        self._patterns = [*(pattern(pool) for pattern in others), self._counters]
 
     async def run(self) -> bool:
         """Run the phase and print its results. Return whether it passed."""
@@ -112,7 +115,7 @@ class Phase:
         say(f"  {'total':<12} {self._commands():>9,} commands {errors:>6,} errors in {time.monotonic() - start:.0f} s")
         verdicts = await self._counters.verify()
         say("  counters: {exact:,} exact, {uncertain} with an unacknowledged INCR, {wrong} wrong".format_map(verdicts))
-        meets_limits = not verdicts["uncertain"] and not (errors and self._name in PLANNED_PHASES)
+        meets_limits = not verdicts["uncertain"] and not (errors and self._name not in FAULT_PHASES)
         return not verdicts["wrong"] and (meets_limits or IS_SMALL)
 
     async def _operate(self) -> None:
@@ -129,6 +132,7 @@ class Phase:
             elif self._name == "upgrade":
                 await self._restart_nodes()
                 say(f"  {await asyncio.to_thread(self._cluster.run, 'upgrade', 'finish')}")
+                say(f"  the upgrade finished after {self._commands():,} commands")
             await self._wait_for_load()
             await self._wait_for_commands(self._min_commands)
         for pattern in self._patterns:
@@ -211,7 +215,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     mode = parser.add_mutually_exclusive_group()
     mode.add_argument("--phases", nargs="+", choices=phases, default=phases)
-    mode.add_argument("--from", dest="old_binary", type=Path, help="run a rolling upgrade from it, under INCR load")
+    mode.add_argument("--from", dest="old_binary", type=Path, help="run a rolling upgrade from this binary")
     parser.add_argument(
         "--commands",
         type=int,
