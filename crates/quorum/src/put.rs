@@ -536,6 +536,7 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
                 if possible < quorum.w() && !self.replied {
                     self.send_to_skipped(layout, quorum.w() - possible, now);
                 }
+                self.replace_recovering(layout, quorum.w().saturating_sub(answered), now);
             }
         }
     }
@@ -554,7 +555,10 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
     /// yet. Fails the write if there are not enough such nodes.
     fn send_to_skipped(&mut self, layout: InLayout, missing: usize, now: Instant) {
         let skipped = self.skipped(layout);
-        let fallbacks = self.without_vote(layout);
+        let is_pending = |at: &usize| self.waiting.iter().any(|waiting| waiting.replica == *at);
+        let fallbacks = self.without_vote(layout).filter(|at| !is_pending(at));
+        let fallbacks: Vec<usize> =
+            fallbacks.filter(|at| !skipped.contains(at)).take(self.fallbacks.len()).collect();
         // Replicas that are down are a last resort when other nodes fail. A write that lost a race
         // does not wait for them.
         let is_lost_race = self.atomic && self.is_contended();
@@ -578,6 +582,30 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
         }
     }
 
+    /// Sends the record to fallbacks for replicas [without a vote](Self::without_vote), until
+    /// `missing` responses can be expected. Requests that are overdue, or went to a replica that is
+    /// down, may still succeed, but waiting for them alone could cost the whole timeout.
+    fn replace_recovering(&mut self, layout: InLayout, missing: usize, now: Instant) {
+        if self.without_vote(layout).next().is_none() {
+            return;
+        }
+        let is_expected = |at: &usize| {
+            let replica = &self.replicas[*at];
+            let mut requests = self.waiting.iter().filter(|waiting| waiting.replica == *at);
+            replica.layouts.has(layout)
+                && replica.counted(true).is_none()
+                && requests
+                    .any(|it| it.late_at.is_some() && !(replica.is_down && it.node == replica.id))
+        };
+        let expected = (0..self.replicas.len()).filter(is_expected).count();
+        let open = self.without_vote(layout).filter(|at| !is_expected(at));
+        for replica in open.take(missing.saturating_sub(expected)).collect::<Vec<_>>() {
+            if let Some(fallback) = self.fallbacks.pop_front() {
+                self.send(fallback, replica, now);
+            }
+        }
+    }
+
     /// Whether the write may start another phase with a newer version.
     fn may_restamp(&self) -> bool {
         planted!(AtomicHasManyVersions, return !self.is_last_round());
@@ -592,19 +620,20 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
         self.clock_stuck || self.round.next().is_none() || is_final
     }
 
-    /// The indices of recovering replicas that stored the record but do not count toward the
-    /// quorum, and for which a fallback can supply an ack instead.
-    fn without_vote(&self, layout: InLayout) -> Vec<usize> {
-        let fallbacks = if self.quorums.sloppy() && self.round != Round::Asking {
-            self.fallbacks.len()
-        } else {
-            0
-        };
-        let awaited = |index| self.waiting.iter().any(|waiting| waiting.replica == index);
-        let replicas = self.replicas.iter().enumerate();
-        let owners = replicas.filter(|(_, replica)| replica.layouts.has(layout));
-        let open = owners.filter(|&(i, replica)| replica.lacks_fallback() && !awaited(i));
-        open.map(|(i, _)| i).take(fallbacks).collect()
+    /// The indices of the replicas for which only recovering nodes have stored the record, and for
+    /// which a fallback can supply an ack instead.
+    fn without_vote(&self, layout: InLayout) -> impl Iterator<Item = usize> {
+        let is_open =
+            move |replica: &Replica<I>| replica.layouts.has(layout) && self.may_get_vote(replica);
+        (0..self.replicas.len()).filter(move |at| is_open(&self.replicas[*at]))
+    }
+
+    fn may_get_vote(&self, replica: &Replica<I>) -> bool {
+        replica.lacks_vote()
+            && self.quorums.sloppy()
+            && self.round != Round::Asking
+            && !self.replied
+            && !self.fallbacks.is_empty()
     }
 
     /// Asks the coordinator to store a hint for each replica that neither has the record nor has a
@@ -638,7 +667,8 @@ impl<I: Clone + Ord, V: Clone + Ord> Put<I, V> {
         }
         let replaceable = |waiting: &&Waiting<I>| {
             let replica = &self.replicas[waiting.replica];
-            !replica.is_covered() && (!self.fallbacks.is_empty() || !replica.is_asked)
+            self.may_get_vote(replica)
+                || (!replica.is_covered() && (!self.fallbacks.is_empty() || !replica.is_asked))
         };
         let late = self.waiting.iter().filter(replaceable).filter_map(|w| w.late_at).min();
         let deadline = (!self.replied).then_some(self.deadline);

@@ -81,7 +81,7 @@ impl<I: Clone + Ord> Replica<I> {
     pub(super) fn answered(&mut self, node: I, answer: Answer) {
         if node == self.id {
             self.own = Some(answer);
-        } else if self.fallback.is_none() {
+        } else if self.fallback.as_ref().is_none_or(|(_, it)| *it == Answer::Uncounted) {
             self.fallback = Some((node, answer));
         }
     }
@@ -106,10 +106,9 @@ impl<I: Clone + Ord> Replica<I> {
         own || fallback
     }
 
-    /// Whether the replica is recovering, so that its ack does not count, and no fallback has been
-    /// tried for it.
-    pub(super) fn lacks_fallback(&self) -> bool {
-        self.own == Some(Answer::Uncounted) && self.members.iter().all(|it| *it == self.id)
+    /// Whether only recovering nodes have responded for this replica, so that no ack counts.
+    pub(super) fn lacks_vote(&self) -> bool {
+        (self.own.is_some() || self.fallback.is_some()) && self.counted(true).is_none()
     }
 
     /// Whether there is nothing left to do for this replica: it holds the record or a newer one, a

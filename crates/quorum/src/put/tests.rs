@@ -793,6 +793,41 @@ fn a_fallback_replaces_a_recovering_replica_if_its_ack_is_needed() {
     assert!(receipt.sloppy);
 }
 
+fn uncounted(from: &'static str) -> Event {
+    PutEvent::Uncounted { from, round: First }
+}
+
+#[test]
+fn a_recovering_fallback_is_replaced_if_its_ack_is_needed() {
+    let mut case = Case::sent(&["a", "b", "c", "d", "e"], &[], 3, true);
+    assert_eq!(case.on(refused("a")), [send_hint("d", "a", First)]);
+    assert_eq!(case.on(uncounted("d")), [send_hint("e", "a", First)]);
+    assert_eq!([case.on(stored("b")), case.on(stored("c"))], [[], []]);
+    let [Reply(Ok(receipt))] = &case.on(stored("e"))[..] else { panic!("e counts") };
+    assert_eq!(receipt.acks, ["e", "b", "c"]);
+}
+
+#[test]
+fn a_write_that_lacks_votes_does_not_rely_on_a_replica_that_is_down() {
+    let mut case = Case::sent(&["a", "b", "c", "d", "e"], &["c"], 2, true);
+    assert_eq!([case.on(stored("a")), case.on(uncounted("b"))], [[], []]);
+    assert_eq!(case.on(uncounted("d")), [send("c", First), send_hint("e", "b", First)]);
+    let [Reply(Ok(receipt))] = &case.on(stored("e"))[..] else { panic!("e counts") };
+    assert_eq!(receipt.acks, ["a", "e"]);
+}
+
+#[test]
+fn an_unresponsive_fallback_for_a_recovering_replica_is_replaced() {
+    let mut case = Case::sent(&["a", "b", "c", "d", "e"], &[], 3, true);
+    assert_eq!([case.on(stored("b")), case.on(stored("c"))], [[], []]);
+    case.now += PATIENCE / 2;
+    assert_eq!(case.on(uncounted("a")), [send_hint("d", "a", First)]);
+    let late = PATIENCE + PATIENCE / 2;
+    assert_eq!(case.fire_at(PATIENCE), [case.timer(late)]);
+    assert_eq!(case.fire_at(late), [send_hint("e", "a", First), case.timer(TIMEOUT)]);
+    assert!(matches!(case.on(stored("e"))[..], [Reply(Ok(_))]));
+}
+
 #[test]
 fn answers_of_a_replica_before_its_loss_of_data_do_not_count() {
     let mut case = Case::sent(&["a", "b", "c"], &[], 2, false);
