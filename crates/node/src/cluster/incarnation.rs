@@ -25,7 +25,7 @@ pub use self::recovery::Recovery;
 pub use self::recovery::RecoveryStatus;
 use self::{persisted::PersistedState, recovery::Progress};
 use crate::{
-    Notes, Output, PeerRequest, PeerResponse, Standing, StoreOp,
+    Notes, Output, PeerRequest, PeerResponse, Refusal, Standing, StoreOp,
     context::{
         Context, SavedFor,
         by_node::ByNode,
@@ -374,6 +374,13 @@ impl Incarnations {
         self.peers.value(peer).is_status_requested = false;
     }
 
+    /// Repeats a status request that has reached the peer too late, if open calls wait for it.
+    pub(crate) fn repeat_status_request(&mut self, peer: NodeId, cx: &mut Context<'_>) {
+        if self.peers.value(peer).held.iter().any(|(call, ..)| cx.unanswered(*call).is_some()) {
+            self.request_status(peer, cx);
+        }
+    }
+
     /// Handles a peer's status. The caller must then [learn](Self::learn) the incarnations in it.
     pub(crate) fn status_received(
         &mut self,
@@ -440,10 +447,14 @@ impl Incarnations {
         cx: &mut Context<'_>,
     ) -> Option<PeerResponse> {
         let known = self.peers.value(from);
-        // Messages about epochs carry the incarnations that their sender knows, so they need no fence.
+        // Messages about epochs carry the incarnations that their sender knows, so they need no fence. A rejection counts
+        // toward nothing, and that of a status request would wait for itself.
         let is_exempt = matches!(
             response,
-            PeerResponse::Status { .. } | PeerResponse::Pong { .. } | PeerResponse::Layout(_)
+            PeerResponse::Status { .. }
+                | PeerResponse::Pong { .. }
+                | PeerResponse::Layout(_)
+                | PeerResponse::Refused(Refusal::TooLate)
         );
         planted!(NoFence, return Some(response));
         if fence <= known.fence || is_exempt {

@@ -8,7 +8,7 @@ use quorate_record::{NodeId, Timestamp};
 
 use super::Node;
 use crate::{
-    Now, PeerResponse, Standing,
+    Now, PeerResponse, Refusal, Standing,
     context::{
         Environment,
         routing::{Call, Waiter},
@@ -121,6 +121,7 @@ impl Node {
         outcome: Result<PeerResponse, Failure>,
         now: Now,
     ) {
+        let was_late = matches!(outcome, Ok(PeerResponse::Refused(Refusal::TooLate)));
         let (wall_ms, status) = match outcome {
             Ok(PeerResponse::Status { wall_ms, standing }) => (Some(wall_ms), Some(*standing)),
             Ok(PeerResponse::Pong { wall_ms }) => (Some(wall_ms), None),
@@ -137,6 +138,9 @@ impl Node {
         match status {
             Some(status) => self.status_received(peer, &status, sent, now),
             None => self.incarnations.status_missed(peer),
+        }
+        if was_late {
+            self.incarnations.repeat_status_request(peer, context!(self, now));
         }
     }
 

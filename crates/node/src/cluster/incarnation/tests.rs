@@ -49,6 +49,24 @@ fn an_answer_counts_once_a_status_with_its_fence_has_come() {
 }
 
 #[test]
+fn a_rejected_status_request_is_not_held_and_is_repeated_while_a_response_waits() {
+    let (mut incarnations, mut surroundings) = (voting(), Surroundings::new(3));
+    let _ = connect(&mut incarnations, "n2", &mut surroundings);
+    let cx = &mut surroundings.context();
+    let call = cx.call(Duration::ZERO, id("n2"), PeerRequest::RaiseFloor, Waiter::Nothing);
+    assert_eq!(incarnations.check_fence(id("n2"), call, 2, PeerResponse::Found(None), cx), None);
+    let rejection = PeerResponse::Refused(Refusal::TooLate);
+    assert_eq!(incarnations.check_fence(id("n2"), 99, 2, rejection.clone(), cx), Some(rejection));
+    surroundings.store_requests();
+
+    incarnations.repeat_status_request(id("n2"), &mut surroundings.context());
+    assert!(matches!(surroundings.store_requests()[..], [StoreOp::LastSequence]));
+    surroundings.context().drop_call(call);
+    incarnations.repeat_status_request(id("n2"), &mut surroundings.context());
+    assert!(surroundings.store_requests().is_empty());
+}
+
+#[test]
 fn a_status_is_told_once_the_incarnation_of_the_peer_is_durable() {
     let (mut incarnations, mut surroundings) = (voting(), Surroundings::new(3));
     let origin = Origin::Peer { node: id("n2"), via: 1, id: 1, format: crate::WireFormat::Base };
