@@ -48,6 +48,8 @@ impl SentOperation {
                 && cx.now.instant < *deadline
                 && (!cx.stores_results || (may_leave_rounds(cx) && is_first)),
             has_waited: cx.now.instant >= *began + cx.options.target_latency,
+            has_time_left: deadline.saturating_duration_since(cx.now.instant)
+                > deadline.saturating_duration_since(*began) / 4,
             stores_results: cx.stores_results,
         }
     }

@@ -35,6 +35,8 @@ pub(super) struct Attempt {
     pub(super) can_be_direct: bool,
     /// Whether it has waited long enough that a timeout says something about the coordinator.
     pub(super) has_waited: bool,
+    /// Whether more time is left than a timeout at the coordinator should leave. A jump of its clock shortens that timeout.
+    pub(super) has_time_left: bool,
     /// Whether the cluster has reached level 5.
     pub(super) stores_results: bool,
 }
@@ -134,7 +136,7 @@ pub(super) fn next_step(
 fn retry_after(failure: &RequestFailure<PutError>, attempt: Attempt) -> Option<Next> {
     let is_rejected = failure.error.outcome() == Outcome::Rejected;
     match failure.error {
-        PutError::TimedOut { .. } => None,
+        PutError::TimedOut { .. } if !attempt.has_time_left => None,
         _ if failure.is_contended() || !(is_rejected || attempt.is_retryable) => None,
         _ if failure.reason == Some(Refusal::NotOwner) && attempt.stores_results => {
             Some(Next::FirstChoice)
@@ -152,6 +154,7 @@ mod tests {
         is_retryable: true,
         can_be_direct: false,
         has_waited: true,
+        has_time_left: false,
         stores_results: true,
     };
     const AT_LEVEL_4: Attempt =
@@ -205,6 +208,17 @@ mod tests {
             let reply = Next::Reply(Ok(outcome.clone()));
             assert_eq!(step(reported(&outcome), attempt), (reply, true, avoid));
         }
+    }
+
+    #[test]
+    fn an_early_timeout_is_retried_if_that_is_safe() {
+        let timeout =
+            |outcome| failed(PutError::TimedOut { needed: 2, acked: 1, outcome }, None, false);
+        let (rejected, unknown) = (timeout(Outcome::Rejected), timeout(Outcome::Indeterminate));
+        let early = |attempt| Attempt { has_time_left: true, ..attempt };
+        assert_eq!(step(reported(&rejected), early(AT_LEVEL_4)), (Next::Local, false, BRIEFLY));
+        assert_eq!(step(reported(&unknown), early(WITH_TICKET)), (Next::Preferred, true, BRIEFLY));
+        assert_eq!(step(reported(&unknown), early(AT_LEVEL_4)).0, Next::Reply(Ok(unknown)));
     }
 
     #[test]
