@@ -62,6 +62,10 @@ pub(crate) enum Exception {
     IssuerFailsAfterResponse,
     /// A sloppy write waits for an unresponsive node, and then for another that stands in for it.
     UnresponsiveFallback,
+    /// The steps that release or take a lock are forwarded, one after another, to an owner that responds but reaches no majority.
+    CutOffCoordinator,
+    /// A peer that has not reached a restarted node yet still reports its previous process, so the node is disputed (decision 27).
+    DisputedAfterRestart,
     /// A stream of published messages waits for the timeout of a batch that a fault has lost.
     LostBatch,
     /// A node is saving an epoch that changes its role.
@@ -113,6 +117,8 @@ impl Exception {
             Self::OrdinaryWrite => "exception: race with an ordinary write",
             Self::IssuerFailsAfterResponse => "exception: issuer fails after it has responded",
             Self::UnresponsiveFallback => "exception: unresponsive fallback",
+            Self::CutOffCoordinator => "exception: steps wait for a cut-off coordinator",
+            Self::DisputedAfterRestart => "exception: previous process is still reported",
             Self::LostBatch => "exception: lost batch of published messages",
             Self::ChangingRole => "exception: not ready while saving an epoch",
             Self::NotReachedByFaultyPeer => "exception: not ready before a faulty peer has called",
@@ -189,6 +195,10 @@ pub(crate) struct Faults {
     pub(crate) has_late_faulty_fallback: bool,
     /// Whether its quorum needs a new owner that has never served the key, and reaches too few of the earlier owners.
     pub(crate) needs_cut_off_new_owner: bool,
+    /// Whether it can meet locks, and an owner has been connected to its node but not to a majority of the key's owners.
+    pub(crate) has_cut_off_coordinator: bool,
+    /// Whether its own node, or one that its quorum needs, is disputed and has not been connected to all running nodes.
+    pub(crate) needs_disputed_node: bool,
 }
 
 /// The clocks during a [`FailedRequest`], and during the time that nodes need to notice a change.
@@ -254,6 +264,8 @@ impl FailedRequest {
             (E::FullPeerQueue, limits.has_full_peer_queue),
             (E::NoHintRoom, limits.needs_full_fallback),
             (E::UnresponsiveFallback, has_timed_out && faults.has_late_faulty_fallback),
+            (E::CutOffCoordinator, has_timed_out && faults.has_cut_off_coordinator),
+            (E::DisputedAfterRestart, *cause == Cause::Unnamed && faults.needs_disputed_node),
             (E::NewOwnerCutOff, faults.needs_cut_off_new_owner),
             (E::IssuerFailsAfterResponse, faults.has_lost_issuer),
             (

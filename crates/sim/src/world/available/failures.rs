@@ -72,6 +72,7 @@ impl World {
             *sent_us >= start_us + self.timeout_us() / 4 && !self.are_connected(node, *to, since_us)
         };
         let is_cut_off = |it| self.is_cut_off_new_owner(it, request);
+        let is_disputed = |it| self.is_disputed_by_cut_off_peer(it, since_us);
         Faults {
             has_faulty_node: !self.are_all_connected(nodes.iter(), since_us),
             has_failing_node: !self.are_all_connected(running.iter(), start_us)
@@ -85,7 +86,18 @@ impl World {
                 && request.sent_us.iter().any(is_late_and_faulty),
             needs_cut_off_new_owner: (request.is_write || request.is_atomic)
                 && self.healthy_quorum(request, &is_cut_off).is_none(),
+            has_cut_off_coordinator: request.meets_locks && self.has_cut_off_owner(request),
+            needs_disputed_node: is_disputed(node)
+                || (nodes.iter().any(|it| is_disputed(*it))
+                    && self.healthy_quorum(request, &is_disputed).is_none()),
         }
+    }
+
+    /// Whether a node is disputed, and some peer may not have learned of its restart because of a fault between them.
+    fn is_disputed_by_cut_off_peer(&self, node: usize, since_us: u64) -> bool {
+        let running = || (0..self.machines.len()).filter_map(|it| Some((it, self.node(it)?)));
+        running().any(|(_, it)| it.is_disputed(self.machines[node].id))
+            && running().any(|(peer, _)| !self.are_connected(node, peer, since_us))
     }
 
     fn are_all_connected<'a>(
