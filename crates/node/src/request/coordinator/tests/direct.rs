@@ -368,6 +368,7 @@ fn a_read_from_the_fast_path_goes_on_whichever_replica_it_has_contacted() {
             asked: now,
             call: 100,
             hedge_after: 10 * MS,
+            is_step: false,
         };
         coordinator.direct.take_over_read(101, read, &mut surroundings.context());
         let mut pending = vec![contacted];
