@@ -140,8 +140,12 @@ fn a_stuck_operation_goes_to_the_next_owner_only_if_there_is_time_to_take_it_bac
     for (timeout, is_local) in [(2_000 * MS, false), (600 * MS, true)] {
         let mut case = Case::distant();
         case.start(1, add(), None, timeout);
-        case.surroundings.pass(timeout / 2);
-        case.coordinator.fire(Timer::Forwards, &mut case.surroundings.context());
+        // In one step, the time would count as a stall of this node.
+        for _ in 0..50 {
+            case.surroundings.pass(timeout / 100);
+            case.coordinator.fire(Timer::Forwards, &mut case.surroundings.context());
+            case.coordinator.forwarder.probe_ended(id("n2"));
+        }
         assert_eq!(case.coordinator.proposer.len(), usize::from(is_local));
     }
 }
