@@ -476,6 +476,10 @@ bugs! {
         "A script's run counts although it has taken a key that was never read for absent";
     TimedOutTransactionCommitted, "timed-out-transaction-committed",
         "A transaction is committed although it timed out while its script was running";
+    SnapshotIgnoresChange, "snapshot-ignores-change",
+        "A transaction that only reads does not notice that a key has changed since its first read";
+    SnapshotIgnoresLock, "snapshot-ignores-lock",
+        "A transaction that only reads returns the value under a lock";
 }
 
 impl Bug {

@@ -70,11 +70,14 @@ impl Command {
     fn repeats_keys_too_often(&self) -> bool {
         let count = self.named_keys().count();
         count > MAX_REPEATED_KEYS
-            && count - self.named_keys().collect::<BTreeSet<_>>().len() >= MAX_REPEATED_KEYS
+            && count - self.named_keys().collect::<BTreeSet<_>>().len() > MAX_REPEATED_KEYS
     }
 
     /// The error for a command that [needs a transaction](Self::needs_transaction) where there are none.
     pub(crate) fn not_atomic(&self) -> Reply {
+        if self.spec.name() == "move" {
+            return error::fixed("CROSSSLOT 'move' works only after `quorate upgrade finish`");
+        }
         error::formatted(format!(
             "CROSSSLOT '{}' would not be atomic, and works only if all its keys are the same until \
              `quorate upgrade finish`",

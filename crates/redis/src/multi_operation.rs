@@ -11,6 +11,7 @@ use crate::{
     Value, Watch, error,
     family::script::{self, ScriptKeys},
     operation::run_commands,
+    unsupported,
     workload::Workload,
 };
 
@@ -25,6 +26,7 @@ pub struct MultiOperation {
     watches: Vec<(Key, Watch)>,
     /// Sorted, and distinct.
     keys: Vec<(Key, KeyAccess)>,
+    pub(crate) may_split: bool,
 }
 
 /// The keys that a client may use.
@@ -99,7 +101,7 @@ impl MultiOperation {
             }
             key == first
         });
-        Self { scope, commands, watches, keys }
+        Self { scope, commands, watches, keys, may_split: false }
     }
 
     /// The `RENAME` of a [`KeyspaceCommand`](crate::KeyspaceCommand).
@@ -125,6 +127,18 @@ impl MultiOperation {
     /// Whether the commands of `next` can run in the same step.
     pub(crate) fn may_merge(&self, next: &Self) -> bool {
         self.scope == next.scope && self.watches.is_empty() && next.watches.is_empty()
+    }
+
+    /// Whether its commands, or some of them, run key by key if it is aborted.
+    #[must_use]
+    pub const fn may_split(&self) -> bool {
+        self.may_split
+    }
+
+    /// Whether it also runs key by key if there is no space for its locks, because it then needs none.
+    #[must_use]
+    pub fn may_split_for_space(&self) -> bool {
+        self.may_split && !self.is_read_only() && self.keys.iter().all(|(_, it)| !it.may_grow)
     }
 
     /// The commands.
@@ -192,7 +206,7 @@ impl MultiOperation {
     }
 
     /// Applies the commands to the keys, whose values `current` returns. A command that fails changes nothing, and the later ones still
-    /// run. This does not check the [watches](Self::watches).
+    /// run, unless it has failed at a size limit that Redis does not have. This does not check the [watches](Self::watches).
     #[must_use]
     pub fn apply(
         &self,
@@ -206,7 +220,12 @@ impl MultiOperation {
                 Family::Script => script::eval(&mut keys, command, environment),
                 _ => keys.execute(command),
             };
-            if keys.is_too_large() { Err(Self::TOO_LARGE) } else { Ok(reply) }
+            match reply {
+                _ if keys.is_too_large() => Err(Self::TOO_LARGE),
+                // Redis would have run the command, so the others may depend on it.
+                _ if self.commands.len() > 1 && unsupported::is_size_limit(&reply) => Err(reply),
+                reply => Ok(reply),
+            }
         });
         MultiOutcome { replies, keys: keys.into_changes() }
     }

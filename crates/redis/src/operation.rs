@@ -144,6 +144,13 @@ impl Environment<'_> {
             aborts_at_other_key: false,
         }
     }
+
+    /// Reads the clock of `TIME`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn time_us(&self) -> u64 {
+        self.clock_us.map_or(self.now_ms.saturating_mul(1000), |clock| clock())
+    }
 }
 
 impl Operation {

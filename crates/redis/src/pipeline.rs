@@ -213,22 +213,19 @@ impl<T> Pipeline<T> {
         let stored = |it: &Operation| database.stored_key(it.key()).expect("it was checked");
         let transaction = match &plan.across_keys {
             None => None,
-            Some(AcrossKeys::Atomic { operation, may_split }) => {
-                Some((operation.clone(), *may_split))
-            }
+            Some(AcrossKeys::Atomic(operation)) => Some(operation.clone()),
             Some(AcrossKeys::OnDemand(scope)) => {
                 let (scope, only) = (Scope::clone(scope), &operations[0]);
                 let is_needed = self.script_needs_transaction(only);
                 is_barrier = is_needed.is_none();
-                (is_needed == Some(true)).then(|| {
-                    (MultiOperation::of_operation(scope, &stored(only), only).into(), false)
-                })
+                (is_needed == Some(true))
+                    .then(|| MultiOperation::of_operation(scope, &stored(only), only).into())
             }
         };
-        if let Some((operation, may_split)) = transaction {
+        if let Some(operation) = transaction {
             let progress = Progress::of_transaction(plan, &operation, self.discards_replies);
             self.last_key = None;
-            self.push_transaction(operation, may_split);
+            self.push_transaction(operation);
             return self.push(State::Running(progress), protocol, label);
         }
         let progress = Progress::new(plan, &operations, self.discards_replies);

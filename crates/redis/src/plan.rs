@@ -41,8 +41,8 @@ pub struct Plan {
 /// How a plan uses a store that has transactions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum AcrossKeys {
-    /// This takes the place of the operations. If it is aborted and `may_split`, the commands run key by key.
-    Atomic { operation: Arc<MultiOperation>, may_split: bool },
+    /// This takes the place of the operations.
+    Atomic(Arc<MultiOperation>),
     /// The only operation has a script, and becomes a transaction if that uses another key.
     OnDemand(Box<Scope>),
 }
@@ -157,9 +157,9 @@ impl Plan {
             command => command.map_or_else(Step::Done, Step::External),
         });
         let steps = steps.collect();
-        let operation =
-            MultiOperation::new((scope.database, scope.rights), applied, watches).into();
-        let across_keys = Some(AcrossKeys::Atomic { operation, may_split });
+        let mut operation = MultiOperation::new((scope.database, scope.rights), applied, watches);
+        operation.may_split = may_split;
+        let across_keys = Some(AcrossKeys::Atomic(operation.into()));
         Self { operations: Vec::new(), steps, stages: Vec::new(), is_transaction, across_keys }
     }
 

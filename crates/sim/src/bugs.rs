@@ -289,6 +289,8 @@ fn setting(bug: Bug) -> Setting {
         | Bug::LocksNotSwept
         | Bug::TransactionIgnoresWatch
         | Bug::FoundKeyNotRead
+        | Bug::SnapshotIgnoresChange
+        | Bug::SnapshotIgnoresLock
         | Bug::TimedOutTransactionCommitted
         | Bug::JournalsNotSwept => Setting::Profile("transactions"),
         Bug::ConditionIgnoresLock => {

@@ -10,6 +10,7 @@ const SPLIT: &str = "quorate_redis_split_requests_total";
 fn requests_with_several_keys_are_transactions() {
     let mut cluster = cluster_of(3).field("timeout_ms", 30_000).start();
     a_script_takes_effect_once_however_late_it_finds_its_keys(&cluster);
+    a_script_may_name_keys_after_the_time_or_at_random(&cluster);
     readers_never_see_a_part_of_a_write(&cluster);
     assert_eq!(metric(cluster.node("n1"), SPLIT), 0);
     a_request_beyond_the_limits_runs_key_by_key_if_it_is_safe_to(&cluster);
@@ -27,6 +28,21 @@ fn a_script_takes_effect_once_however_late_it_finds_its_keys(cluster: &Cluster) 
     redis.expect("PUBLISH news end", ":1");
     assert_eq!([(); 2].map(|()| subscriber.reply().items.remove(2).text), ["ran", "end"]);
     subscriber.run("UNSUBSCRIBE");
+}
+
+fn a_script_may_name_keys_after_the_time_or_at_random(cluster: &Cluster) {
+    let mut redis = cluster.node("n1").redis();
+    let members: String = (0..5_000).map(|it| format!(" {it}")).collect();
+    redis.expect(&format!("SADD pool{members}"), ":5000");
+    for name in [
+        "redis.call('TIME')[2]",
+        "math.random(1e9)",
+        "table.concat(redis.call('SPOP','pool',5),':')",
+    ] {
+        redis.expect(&format!("EVAL return(redis.call('INCR','job:'..{name})) 0"), ":1");
+    }
+    redis.expect("SCARD pool", ":4995");
+    assert_eq!(redis.run("KEYS job:*").items.len(), 3);
 }
 
 fn readers_never_see_a_part_of_a_write(cluster: &Cluster) {

@@ -108,6 +108,16 @@ pub struct RedisTransaction {
     pub options: RequestOptions,
 }
 
+impl RedisTransaction {
+    /// The reply if a limit on keys or on their size is exceeded.
+    #[must_use]
+    pub const fn too_large() -> crate::Reply {
+        crate::request::transaction::program::redis::aborted(
+            quorate_redis::internal::MultiOperation::TOO_LARGE,
+        )
+    }
+}
+
 /// A read. The reply is [`Reply::Read`](crate::Reply::Read) or [`Reply::ReadFailed`](crate::Reply::ReadFailed).
 #[non_exhaustive]
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -15,6 +15,10 @@ pub const MAX_TRANSACTION_ITEMS: usize = 1_024;
 /// type and 128 bytes. This is enough to move the largest value from one key to another.
 pub const MAX_TRANSACTION_BYTES: usize = MAX_VALUE_BYTES + (4 << 10);
 
+/// The maximum size of the values that a transaction keeps in memory.
+#[doc(hidden)]
+pub const MAX_TRANSACTION_READ_BYTES: usize = 2 * MAX_TRANSACTION_BYTES;
+
 /// Reads and writes of any keys, which take effect together or not at all.
 ///
 /// Transactions are strictly serializable together with atomic requests. A conflict makes a transaction wait, not fail. The reply is

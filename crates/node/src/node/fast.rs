@@ -31,7 +31,7 @@ use crate::{
             place_of,
         },
         header::ClientOperation,
-        read_batch::ReadTerms,
+        read_batch::{Purpose, ReadTerms},
         record_of,
         stored_results::marked_as_write,
     },
@@ -55,8 +55,13 @@ impl Node {
             _ if !qualifies => Some(body),
             (true, _) => {
                 let KeyRequest { key, quorum, atomic, timeout, .. } = body;
-                let terms =
-                    ReadTerms { quorum, atomic, is_step: false, began: now.instant, timeout };
+                let terms = ReadTerms {
+                    quorum,
+                    atomic,
+                    purpose: Purpose::Clients,
+                    began: now.instant,
+                    timeout,
+                };
                 return self.begin_reads(iter::once((request, key)), terms, now);
             }
             (false, false) => self.begin_write(request, body, None, now.instant, now),
@@ -451,7 +456,7 @@ fn is_final(own: &Record, terms: &ReadTerms, environment: &Environment, now: Now
         return !own.version.is_buried();
     }
     if own.is_locked() {
-        return terms.is_step;
+        return terms.is_step();
     }
     planted!(FastReadIgnoresExpiry, return !own.is_sibling_set());
     let is_alive = |ms| {

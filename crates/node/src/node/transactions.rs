@@ -1,7 +1,7 @@
 //! Connects transactions to admission, to the shortages of space and to the local store.
 
 use quorate_record::Key;
-use quorate_redis::internal::{MAX_TRANSACTION_KEYS, MultiOperation};
+use quorate_redis::internal::MAX_TRANSACTION_KEYS;
 
 use super::Node;
 use crate::{
@@ -59,7 +59,7 @@ impl Node {
         if operation.keys().len() > MAX_TRANSACTION_KEYS
             || redis::write_bytes(operation) > MAX_TRANSACTION_BYTES
         {
-            self.environment.routing.reply(request, redis::aborted(MultiOperation::TOO_LARGE));
+            self.environment.routing.reply(request, RedisTransaction::too_large());
             return Ok(false);
         }
         self.submit_program(request, self.rules().redis_transaction(command)?, now)
@@ -103,7 +103,12 @@ impl Node {
                 items.iter().filter_map(|it| Some((&it.key, Effect::of_item(it)?))).collect()
             }
             Body::Redis(operation) => {
-                let other = if operation.has_script() { Effect::Script } else { Effect::Edits };
+                let other = match operation.has_script() {
+                    true => Effect::Script,
+                    // Locks store values, and may be left behind on a disk that is completely full.
+                    false if operation.may_split_for_space() => Effect::Replaces,
+                    false => Effect::Edits,
+                };
                 program.others_must_exist = self.shortages.of_any_key(body.quorum, cx);
                 let keys = operation.keys().iter();
                 keys.map(|(key, it)| (key, if it.may_grow { Effect::Creates } else { other }))

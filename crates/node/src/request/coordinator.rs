@@ -24,11 +24,11 @@ use super::{
     direct::{self, Direct, Entry, HedgePolicy},
     evaluation::WorkResult,
     forwarder::{self, Earlier, Forwarder, may_join_round},
-    header::{ClientOperation, Header},
+    header::ClientOperation,
     participants::exceeds_majority,
     proposer::{self, Proposer},
     report::Report,
-    transaction::{self, Transactions},
+    transaction::{self, StepReads, Transactions},
 };
 use crate::{
     Evaluated, Expiry, Forward, Limits, PeerResponse, Refusal, RoundCounters,
@@ -47,7 +47,7 @@ pub(crate) struct Coordinator {
     proposer: Proposer,
     transactions: Transactions,
     /// The reads of transactions that the node has not started yet. They share batches on the fast path.
-    step_reads: Vec<Header>,
+    step_reads: Vec<StepReads>,
     /// One queue for writes and rounds, so that they get their versions in the order of their arrival.
     version_waits: VersionWaits,
 }
@@ -178,8 +178,14 @@ impl Coordinator {
     fn transaction_event(&mut self, event: transaction::Event, cx: &mut Context<'_>) {
         match event {
             transaction::Event::Step(step) if step.operation.is_read() => {
-                self.step_reads.push(step.header)
+                match self.step_reads.last_mut().filter(|it| !it.needs_only_versions) {
+                    Some(reads) => reads.headers.push(step.header),
+                    None => self
+                        .step_reads
+                        .push(StepReads { headers: vec![step.header], needs_only_versions: false }),
+                }
             }
+            transaction::Event::Reads(reads) => self.step_reads.push(reads),
             transaction::Event::Step(step) => {
                 self.forwarder.submit(*step, Earlier::Nothing, &mut self.proposer, cx);
             }
@@ -196,9 +202,8 @@ impl Coordinator {
         }
     }
 
-    /// The reads that transactions need. The request in each header is the id of a step.
-    pub(crate) fn take_step_reads(&mut self) -> Option<Vec<Header>> {
-        (!self.step_reads.is_empty()).then(|| std::mem::take(&mut self.step_reads))
+    pub(crate) fn poll_step_reads(&mut self) -> Option<StepReads> {
+        self.step_reads.pop()
     }
 
     pub(crate) fn poll_report(&mut self) -> Option<Report> {

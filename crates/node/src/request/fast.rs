@@ -239,7 +239,7 @@ impl FastPath {
     pub(crate) fn client_request_of(&self, call: u64) -> Option<u64> {
         let slot = self.slots.get(slot_of(call)).filter(|slot| slot.id == call_id(call, 0))?;
         match slot.request.as_ref()? {
-            FastRequest::Reads(batch) if batch.terms.is_step => None,
+            FastRequest::Reads(batch) if batch.terms.is_step() => None,
             FastRequest::Reads(batch) => batch.single().map(|read| read.request),
             FastRequest::Query(query) => Some(query.request),
             FastRequest::Remote(query) => Some(query.request),
@@ -333,13 +333,19 @@ fn slot_of(id: u64) -> usize {
 mod tests {
     use super::*;
     use crate::{
-        request::read_batch::ReadTerms,
+        request::read_batch::{Purpose, ReadTerms},
         testing::{MS, key, origin},
     };
 
     fn query(request: u64) -> FastRequest {
         let (quorum, began) = (quorate_quorum::Quorum::new(3, 2, 2, true).unwrap(), origin());
-        let terms = ReadTerms { quorum, atomic: false, is_step: false, began, timeout: MS * 800 };
+        let terms = ReadTerms {
+            quorum,
+            atomic: false,
+            purpose: Purpose::Clients,
+            began,
+            timeout: MS * 800,
+        };
         let write = terms.request(key("cat"));
         FastRequest::Query(FastQuery { request, write, began, nearest: None, compared: None })
     }

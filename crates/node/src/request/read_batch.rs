@@ -24,11 +24,20 @@ use crate::{
 pub(crate) struct ReadTerms {
     pub(crate) quorum: Quorum,
     pub(crate) atomic: bool,
-    /// Whether they are steps of transactions. The id of each request is then that of its step.
-    pub(crate) is_step: bool,
+    pub(crate) purpose: Purpose,
     pub(crate) began: Instant,
     /// Counted from `began`.
     pub(crate) timeout: Duration,
+}
+
+/// Who waits for the reads of a batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    Clients,
+    /// The id of each request is that of a transaction's step.
+    Steps,
+    /// Such steps, for which a tombstone with the version of a record stands in for it.
+    Versions,
 }
 
 #[derive(Debug)]
@@ -96,6 +105,10 @@ pub(crate) enum Progress {
 }
 
 impl ReadTerms {
+    pub(crate) fn is_step(&self) -> bool {
+        self.purpose != Purpose::Clients
+    }
+
     pub(crate) fn header(&self, request: u64, key: Key) -> Header {
         let Self { quorum, atomic, began, timeout, .. } = *self;
         Header { request, key, quorum, atomic, began, deadline: began + timeout }
@@ -219,10 +232,14 @@ impl ReadBatch {
     }
 
     fn lookups(&mut self, call: usize) -> Vec<Lookup> {
-        let (parts, reads) = (&mut self.calls[call].parts, &self.reads);
+        let (parts, reads, purpose) =
+            (&mut self.calls[call].parts, &self.reads, self.terms.purpose);
         let mut lookups = Vec::with_capacity(parts.len());
         parts.retain(|part| {
-            lookups.extend(reads[part.index].as_ref().map(|read| read.lookup(part.role)));
+            lookups.extend(reads[part.index].as_ref().map(|read| match purpose {
+                Purpose::Versions => Lookup { key: read.key.clone(), wanted: Wanted::Version },
+                _ => read.lookup(part.role),
+            }));
             reads[part.index].is_some()
         });
         lookups
@@ -269,6 +286,11 @@ impl ReadBatch {
             (_, Some(LookupResult::Skipped)) => return Progress::Skipped,
             (Role::Source, Some(LookupResult::Absent)) => read.record = Some(None),
             (Role::Source, Some(LookupResult::Record(it))) => read.record = Some(Some(it)),
+            (Role::Source, Some(LookupResult::Version(it)))
+                if self.terms.purpose == Purpose::Versions =>
+            {
+                read.record = Some(Some(Record::tombstone(it)));
+            }
             (Role::Witness, Some(LookupResult::Absent)) => read.version = Some(None),
             (Role::Witness, Some(LookupResult::Version(it))) => read.version = Some(Some(it)),
             (Role::Witness, Some(LookupResult::Same)) if read.record.is_some() => {

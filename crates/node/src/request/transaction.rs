@@ -29,7 +29,11 @@ pub(crate) use self::{
     steps::StepReply,
 };
 use self::{resolver::Resolver, runner::Runner, sweeper::Sweeper};
-use super::{forwarder::Preference, header::ClientOperation, proposer::Proposer};
+use super::{
+    forwarder::Preference,
+    header::{ClientOperation, Header},
+    proposer::Proposer,
+};
 use crate::{
     TransactionCounters,
     context::{Context, routing::Timer},
@@ -43,11 +47,21 @@ pub(crate) struct Transactions {
     pub(crate) sweeper: Sweeper,
 }
 
+/// Atomic reads that do not wait for locks. The request in each header is the id of a step.
+#[derive(Debug)]
+pub(crate) struct StepReads {
+    pub(crate) headers: Vec<Header>,
+    /// Whether a tombstone with the version of a record can stand in for it.
+    pub(crate) needs_only_versions: bool,
+}
+
 /// Something that another part of the coordinator must handle.
 #[derive(Debug)]
 pub(super) enum Event {
     /// A step must run. The request in its header is the id for [`Transactions::step_ended`].
     Step(Box<ClientOperation>),
+    /// The reads of a snapshot must run.
+    Reads(StepReads),
     /// A key no longer has this lock.
     Unlocked { key: Key, lock: Version },
     /// The holder of a lock has not responded, so it should coordinate no steps.
@@ -57,10 +71,12 @@ pub(super) enum Event {
 impl Transactions {
     pub(super) fn poll_event(&mut self) -> Option<Event> {
         (self.runner.poll_step().or_else(|| self.sweeper.poll_step()).map(Event::Step))
+            .or_else(|| self.runner.poll_reads().map(Event::Reads))
             .or_else(|| self.resolver.poll_event())
     }
 
     pub(crate) fn step_ended(&mut self, id: u64, outcome: StepOutcome, cx: &mut Context<'_>) {
+        let Some(outcome) = self.runner.snapshot_step_ended(id, outcome, cx) else { return };
         if self.runner.has_step(id) {
             self.runner.step_ended(id, outcome, cx);
         } else if self.resolver.has_step(id) {

@@ -138,10 +138,7 @@ pub(crate) fn eval(
             return Ok(Reply::Integer(0)); // the subscribers are counted only when it is sent
         }
         if !spec.has_handler() {
-            let now_us = environment
-                .clock_us
-                .map_or(environment.now_ms.saturating_mul(1000), |clock| clock());
-            return connection::stateless(&called, now_us).ok_or(NOT_ALLOWED);
+            return connection::stateless(&called, environment.time_us()).ok_or(NOT_ALLOWED);
         }
         state.check(&called).inspect_err(|error| has_other_key |= *error == UNDECLARED_KEY)?;
         if spec.is_write() && !command.spec().is_write() {

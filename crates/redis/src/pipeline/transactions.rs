@@ -44,7 +44,6 @@ struct Waiting {
     slot: u64,
     operation: Arc<MultiOperation>,
     may_merge: bool,
-    may_split: bool,
     /// The lane in which it has begun as an operation on one key. That stays closed to later commands.
     lane: Option<Lane>,
 }
@@ -156,7 +155,9 @@ impl<T> Pipeline<T> {
                 let commands = parts.iter().flat_map(|it| it.operation.commands()).cloned();
                 let scope = first.operation.scope.clone();
                 let scope = (scope.database, scope.rights);
-                Arc::new(MultiOperation::new(scope, commands.collect(), Vec::new()))
+                let mut merged = MultiOperation::new(scope, commands.collect(), Vec::new());
+                merged.may_split = parts.iter().any(|it| it.operation.may_split);
+                Arc::new(merged)
             }
         };
         self.transactions.running = Some(Arc::clone(&operation));
@@ -169,9 +170,9 @@ impl<T> Pipeline<T> {
         let TransactionBatch { operation, mut parts } = batch;
         self.transactions.running = None;
         let is_aborted = matches!(completion, Completion::Aborted(_));
-        let lacks_space = matches!(&completion, Completion::Rejected(it) if it.has_code("OOM"));
-        // A lock needs space, but deleting a key alone does not.
-        let only_frees = || operation.keys().iter().all(|(_, it)| !it.may_grow);
+        let is_rejected =
+            |code| matches!(&completion, Completion::Rejected(it) if it.has_code(code));
+        let (lacks_space, lacks_majority) = (is_rejected("OOM"), is_rejected("CLUSTERDOWN"));
         match completion {
             Completion::Applied(replies) => {
                 let mut replies = replies.into_iter();
@@ -181,10 +182,12 @@ impl<T> Pipeline<T> {
                 }
             }
             // Each may succeed on its own.
-            _ if parts.len() > 1 && (is_aborted || lacks_space) => {
+            _ if parts.len() > 1 && (is_aborted || lacks_space || lacks_majority) => {
                 parts.into_iter().for_each(|it| self.wait(Waiting { may_merge: false, ..it }));
             }
-            _ if parts[0].may_split && (is_aborted || (lacks_space && only_frees())) => {
+            _ if (is_aborted && operation.may_split)
+                || (lacks_space && operation.may_split_for_space()) =>
+            {
                 self.split(parts.remove(0));
             }
             completion => {
@@ -195,9 +198,9 @@ impl<T> Pipeline<T> {
     }
 
     /// Queues the transaction of the next slot.
-    pub(super) fn push_transaction(&mut self, operation: Arc<MultiOperation>, may_split: bool) {
+    pub(super) fn push_transaction(&mut self, operation: Arc<MultiOperation>) {
         let slot = self.next_slot();
-        self.wait(Waiting { slot, operation, may_merge: true, may_split, lane: None });
+        self.wait(Waiting { slot, operation, may_merge: true, lane: None });
     }
 
     /// Whether an operation with a script should be a transaction from the start; `None` if it has to find that out first.
@@ -250,7 +253,7 @@ impl<T> Pipeline<T> {
         let operation =
             MultiOperation::of_operation(scope.clone(), &lane.key, &part.operation).into();
         let (slot, lane) = (part.slot, Some(lane));
-        self.wait(Waiting { slot, operation, may_merge: false, may_split: false, lane });
+        self.wait(Waiting { slot, operation, may_merge: false, lane });
         None
     }
 

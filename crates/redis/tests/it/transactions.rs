@@ -293,3 +293,13 @@ fn a_transaction_beyond_a_limit_writes_nothing() {
     }
     assert!(server.values.is_empty());
 }
+
+#[test]
+fn a_command_that_fails_at_a_size_limit_aborts_its_transaction() {
+    let mut server = Server::default();
+    let half = "x".repeat(600_000);
+    server.run(&format!("SET todo 1; RPUSH done {half}"));
+    let reply = server.run(&format!("MULTI; DEL todo; RPUSH done {half}; EXEC"));
+    assert!(reply.contains("collection would exceed"), "{reply}");
+    assert_eq!(server.text("todo"), Some("1"));
+}

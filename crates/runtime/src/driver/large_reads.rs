@@ -10,8 +10,8 @@ use std::{
 };
 
 use quorate_node::{
-    Command, Now, PeerResponse, ReadCommand, Reader, Refusal, Scope, StoreOp, StoreResult,
-    UpdateCommand,
+    Command, MAX_TRANSACTION_READ_BYTES, Now, PeerResponse, ReadCommand, Reader, RedisTransaction,
+    Refusal, Scope, StoreOp, StoreResult, UpdateCommand,
 };
 use quorate_record::Key;
 
@@ -45,11 +45,11 @@ pub(super) struct LargeReads {
     admitted: VecDeque<Admitted>,
 }
 
-/// A command that reads a large value.
+/// A command that reads large values.
 struct LargeRead {
     arrived: Arrived,
-    key: Key,
-    bytes: usize,
+    /// Their keys and sizes. A transaction gets memory for all at once, because several that each had a part would block each other.
+    values: Vec<(Key, usize)>,
     time_left: Duration,
 }
 
@@ -73,13 +73,19 @@ enum Turn {
     Reject { request: u64 },
 }
 
+impl LargeRead {
+    fn bytes(&self) -> usize {
+        self.values.iter().map(|(_, bytes)| bytes).sum()
+    }
+}
+
 impl LargeReads {
     /// Starts, rejects or queues a read. Returns `None` if it was queued for [`next`](Self::next).
     fn admit(&mut self, read: LargeRead, memory: &ValueMemory, now: Instant) -> Option<Turn> {
         if self.waiting.is_empty()
-            && let Some(reservation) = self.reserve(read.bytes, memory)
+            && let Some(reservations) = self.reserve(&read, memory)
         {
-            return Some(self.start(read, reservation));
+            return Some(self.start(read, reservations));
         }
         if self.waiting.len() >= MAX_WAITING {
             return Some(Turn::Reject { request: read.arrived.request });
@@ -103,21 +109,20 @@ impl LargeReads {
     /// Starts the oldest waiting read if there is memory for it. The time it has waited counts
     /// against its timeout.
     fn next(&mut self, memory: &ValueMemory, now: Instant) -> Option<Turn> {
-        let reservation = self.reserve(self.waiting.front()?.read.bytes, memory)?;
+        let reservations = self.reserve(&self.waiting.front()?.read, memory)?;
         let Waiting { mut read, since, .. } = self.waiting.pop_front()?;
         if let Some(options) = read.arrived.command.options_mut() {
             options.elapsed += now - since;
         }
-        Some(self.start(read, reservation))
+        Some(self.start(read, reservations))
     }
 
-    fn reserve(&mut self, bytes: usize, memory: &ValueMemory) -> Option<Reservation> {
-        if self.is_round_over() {
+    fn reserve(&self, read: &LargeRead, memory: &ValueMemory) -> Option<Vec<Reservation>> {
+        // Taking and releasing a part would wake the waiting reads again and again.
+        if self.is_round_over() || !memory.can_reserve(read.bytes()) {
             return None;
         }
-        let reservation = memory.reserve(bytes)?;
-        self.round_bytes += bytes;
-        Some(reservation)
+        read.values.iter().map(|(_, bytes)| memory.reserve(*bytes)).collect()
     }
 
     fn begin_round(&mut self) {
@@ -128,9 +133,12 @@ impl LargeReads {
         self.round_bytes >= ROUND_BYTES
     }
 
-    fn start(&mut self, read: LargeRead, reservation: Reservation) -> Turn {
-        let (request, key) = (read.arrived.request, read.key);
-        self.admitted.push_back(Admitted { request, key, _reservation: reservation });
+    fn start(&mut self, read: LargeRead, reservations: Vec<Reservation>) -> Turn {
+        let request = read.arrived.request;
+        self.round_bytes += read.bytes();
+        for ((key, _), reservation) in read.values.into_iter().zip(reservations) {
+            self.admitted.push_back(Admitted { request, key, _reservation: reservation });
+        }
         Turn::Start(read.arrived)
     }
 
@@ -148,9 +156,11 @@ impl LargeReads {
         self.is_active |= bytes > SMALL_VALUE_BYTES;
     }
 
-    /// Releases the reservation of a request that ended before it read the store.
+    /// Releases the reservations of a request that ended before it read the store.
     pub(super) fn end(&mut self, request: u64) {
-        self.release(|admitted| admitted.request == request);
+        if !self.admitted.is_empty() {
+            self.admitted.retain(|admitted| admitted.request != request);
+        }
     }
 
     fn release(&mut self, matches: impl Fn(&Admitted) -> bool) {
@@ -164,6 +174,9 @@ impl Driver {
     /// Starts a client's request, unless it reads a large value and has to wait for memory.
     pub(super) fn begin_or_defer(&self, state: &mut State, arrived: Arrived, now: Now) {
         let key = match (&*arrived.command, arrived.command.scope()) {
+            (Command::Transaction(_) | Command::RedisTransaction(_), _) => {
+                return self.begin_or_defer_transaction(state, arrived, now);
+            }
             (_, Scope::ReadKey(key)) => Some(key),
             // The updates of a key share a round, which reads the value once.
             (Command::Update(UpdateCommand { key, .. }), _) => {
@@ -171,14 +184,51 @@ impl Driver {
             }
             _ => None,
         };
-        let large = key.zip(arrived.command.options()).and_then(|(key, options)| {
-            let bytes = self.large_record_bytes(state, key)?;
-            let rules = state.node.rules();
-            rules.quorum(options, false).ok()?; // the node rejects it without a read
-            Some((key.clone(), bytes, rules.time_left(options).ok()?))
+        match key.and_then(|key| self.large_value_of(state, key)) {
+            Some(value) => self.admit(state, arrived, vec![value], now),
+            None => self.begin(state, arrived, now),
+        }
+    }
+
+    fn begin_or_defer_transaction(&self, state: &mut State, arrived: Arrived, now: Now) {
+        self.expect_stored_values(state);
+        let large = |key| self.large_value_of(state, key);
+        let (mut values, may_split): (Vec<_>, _) = match &*arrived.command {
+            _ if !state.large_reads.is_active => (Vec::new(), false),
+            Command::Transaction(it) => {
+                (it.items.iter().filter_map(|it| large(&it.key)).collect(), false)
+            }
+            Command::RedisTransaction(RedisTransaction { operation, .. }) => (
+                operation.keys().iter().filter_map(|(key, _)| large(key)).collect(),
+                operation.may_split(),
+            ),
+            _ => unreachable!("it is a transaction"),
+        };
+        values.sort_unstable();
+        values.dedup();
+        let mut total_bytes = 0;
+        values.retain(|(_, bytes)| {
+            total_bytes += bytes;
+            total_bytes <= MAX_TRANSACTION_READ_BYTES
         });
-        let Some((key, bytes, time_left)) = large else { return self.begin(state, arrived, now) };
-        let read = LargeRead { arrived, key, bytes, time_left };
+        if may_split && total_bytes > MAX_TRANSACTION_READ_BYTES {
+            // The node would find that out only by reading the values.
+            return state.reply(arrived.request, Box::new(RedisTransaction::too_large()));
+        }
+        match values.is_empty() {
+            true => self.begin(state, arrived, now),
+            false => self.admit(state, arrived, values, now),
+        }
+    }
+
+    fn admit(&self, state: &mut State, arrived: Arrived, values: Vec<(Key, usize)>, now: Now) {
+        let rules = state.node.rules();
+        let time_left = arrived.command.options().and_then(|options| {
+            rules.quorum(options, false).ok()?; // the node rejects it without a read
+            rules.time_left(options).ok()
+        });
+        let Some(time_left) = time_left else { return self.begin(state, arrived, now) };
+        let read = LargeRead { arrived, values, time_left };
         match state.large_reads.admit(read, &self.value_memory, now.instant) {
             Some(turn) => self.take_turn(state, turn, now),
             None => self.read_deferred.notify_one(),
@@ -187,10 +237,8 @@ impl Driver {
 
     /// Takes the reads of large values out of a group, and [starts or defers](Self::begin_or_defer) them one by one.
     pub(super) fn separate_large_reads(&self, state: &mut State, group: &mut ReadGroup, now: Now) {
-        // The first large value that the store returns would come too late for the other reads of its group.
-        if !state.large_reads.is_active && group.reads.len() > 1 {
-            let bytes = self.data_dir.store().largest_record_bytes();
-            state.large_reads.is_active = bytes > SMALL_VALUE_BYTES as u64;
+        if group.reads.len() > 1 {
+            self.expect_stored_values(state);
         }
         if !state.large_reads.is_active {
             return;
@@ -205,6 +253,14 @@ impl Driver {
             }
             is_small
         });
+    }
+
+    /// Precedes several reads at once. The first large value that the store returns would come too late for the others.
+    fn expect_stored_values(&self, state: &mut State) {
+        if !state.large_reads.is_active {
+            let bytes = self.data_dir.store().largest_record_bytes();
+            state.large_reads.is_active = bytes > SMALL_VALUE_BYTES as u64;
+        }
     }
 
     /// Starts waiting reads when memory is released, and rejects them at their deadlines.
@@ -298,6 +354,10 @@ impl Driver {
         }
     }
 
+    fn large_value_of(&self, state: &State, key: &Key) -> Option<(Key, usize)> {
+        self.large_record_bytes(state, key).map(|bytes| (key.clone(), bytes))
+    }
+
     /// The size of the record of a key, if it is large.
     fn large_record_bytes(&self, state: &State, key: &Key) -> Option<usize> {
         let bytes =
@@ -319,7 +379,7 @@ mod tests {
         let key = Key::new("cat").unwrap();
         let arrived =
             Arrived { request, command: Command::Read(ReadCommand::new(key.clone())).into() };
-        LargeRead { arrived, key, bytes, time_left: MS * 800 }
+        LargeRead { arrived, values: vec![(key, bytes)], time_left: MS * 800 }
     }
 
     fn started(turn: Option<Turn>) -> Option<(u64, Duration)> {
@@ -343,6 +403,22 @@ mod tests {
         assert_eq!(started(reads.next(&memory, now + MS * 10)), None, "other tasks run first");
         reads.begin_round();
         assert_eq!(started(reads.next(&memory, now + MS * 10)), Some((3, MS * 790)));
+    }
+
+    #[test]
+    fn a_transaction_gets_memory_for_all_its_values_or_for_none() {
+        let (mut reads, memory, now) =
+            (LargeReads::default(), ValueMemory::default(), now().instant);
+        let of_two_keys = |request| {
+            let values = ["a", "b"].map(|key| (Key::new(key).unwrap(), 40 << 20)).into();
+            LargeRead { values, ..read(request, 0) }
+        };
+        assert!(started(reads.admit(of_two_keys(1), &memory, now)).is_some());
+        reads.begin_round();
+        assert_eq!(started(reads.admit(of_two_keys(2), &memory, now)), None);
+        assert!(memory.can_reserve(40 << 20), "it holds nothing while it waits");
+        reads.end(1);
+        assert_eq!(started(reads.next(&memory, now)), Some((2, MS * 800)));
     }
 
     #[test]

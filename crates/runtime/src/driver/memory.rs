@@ -68,12 +68,16 @@ impl ValueMemory {
 
     /// Whether a read of the largest value would have to wait.
     pub(super) fn is_short(&self) -> bool {
-        !self.has(MAX_VALUE_BYTES + self.budget.limit() / HEADROOM_PARTS)
+        !self.can_reserve(MAX_VALUE_BYTES)
+    }
+
+    pub(super) fn can_reserve(&self, bytes: usize) -> bool {
+        self.has(bytes + self.budget.limit() / HEADROOM_PARTS)
     }
 
     /// Reserves memory for a read that has not started; `None` if it has to wait.
     pub(super) fn reserve(&self, bytes: usize) -> Option<Reservation> {
-        self.has(bytes + self.budget.limit() / HEADROOM_PARTS).then(|| self.take(bytes)).flatten()
+        self.can_reserve(bytes).then(|| self.take(bytes)).flatten()
     }
 
     /// Completes when memory was released since the last call.

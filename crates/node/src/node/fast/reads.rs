@@ -16,7 +16,7 @@ use crate::{
     request::{
         direct::{HandedOverRead, is_hanging, max_wait_for_node},
         fast::{MAX_DISTANCE, call_id, place_of},
-        read_batch::{Progress, Read, ReadBatch, ReadTerms, results_of},
+        read_batch::{Progress, Purpose, Read, ReadBatch, ReadTerms, results_of},
     },
 };
 
@@ -65,7 +65,7 @@ impl Node {
         qualifies.then_some(ReadTerms {
             quorum,
             atomic,
-            is_step: false,
+            purpose: Purpose::Clients,
             began: now.instant,
             timeout,
         })
@@ -209,7 +209,7 @@ impl Node {
             }
             let Some(read) = self.fast.remove_read(id, part.index) else { continue };
             match progress {
-                Progress::Agreed if terms.is_step => steps.push(read),
+                Progress::Agreed if terms.is_step() => steps.push(read),
                 Progress::Agreed => self.reply_with_record(read, terms.quorum, took, now),
                 Progress::Skipped => self.read_alone(read, terms, now),
                 _ => self.restart_read(read.request, read.key, &terms, now),
@@ -244,7 +244,7 @@ impl Node {
     }
 
     pub(super) fn restart_read(&mut self, request: u64, key: Key, terms: &ReadTerms, now: Now) {
-        self.coordinate(now, |it, cx| match terms.is_step {
+        self.coordinate(now, |it, cx| match terms.is_step() {
             true => it.direct().start_step_read(terms.header(request, key), cx),
             false => _ = it.direct().start_read(terms.header(request, key), cx),
         });
@@ -306,7 +306,7 @@ impl Node {
             routing.adopt_call(call, to, Waiter::Read { id }, 0, asked);
             let header = batch.terms.header(read.request, read.key.clone());
             let (own, hedge_after) = (record.clone(), batch.hedge_after);
-            let is_step = batch.terms.is_step;
+            let is_step = batch.terms.is_step();
             let taken = HandedOverRead { header, own, asked, hedge_after, to, call, is_step };
             return self.coordinate(now, |it, cx| it.direct().take_over_read(id, taken, cx));
         }

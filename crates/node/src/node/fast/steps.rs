@@ -8,8 +8,8 @@ use crate::{
     api::read_batch::MAX_BATCHED_READS,
     request::{
         header::Header,
-        read_batch::{Read, ReadTerms},
-        transaction::StepReply,
+        read_batch::{Purpose, Read, ReadTerms},
+        transaction::{StepReads, StepReply},
     },
 };
 
@@ -17,18 +17,20 @@ impl Node {
     /// Starts the reads that transactions have asked for.
     #[inline]
     pub(in crate::node) fn begin_step_reads(&mut self, now: Now) {
-        while let Some(reads) = self.coordinator.take_step_reads() {
-            let alike = reads.chunk_by(|a, b| (a.deadline, a.quorum) == (b.deadline, b.quorum));
+        while let Some(StepReads { headers, needs_only_versions }) =
+            self.coordinator.poll_step_reads()
+        {
+            let purpose = if needs_only_versions { Purpose::Versions } else { Purpose::Steps };
+            let alike = headers.chunk_by(|a, b| (a.deadline, a.quorum) == (b.deadline, b.quorum));
             alike
                 .flat_map(|it| it.chunks(MAX_BATCHED_READS))
-                .for_each(|it| self.begin_steps(it, now));
+                .for_each(|it| self.begin_steps(it, purpose, now));
         }
     }
 
-    fn begin_steps(&mut self, headers: &[Header], now: Now) {
+    fn begin_steps(&mut self, headers: &[Header], purpose: Purpose, now: Now) {
         let Header { quorum, began, deadline, .. } = headers[0];
-        let terms =
-            ReadTerms { quorum, atomic: true, is_step: true, began, timeout: deadline - began };
+        let terms = ReadTerms { quorum, atomic: true, purpose, began, timeout: deadline - began };
         let reads = headers.iter().map(|it| (it.request, it.key.clone()));
         let declined = match self.is_usual(quorum) && !self.is_fast_path_full() {
             true => self.begin_batch(reads, terms, now),

@@ -14,7 +14,14 @@ use super::{
     program::{KeyUse, Program},
     steps::StepFailure,
 };
-use crate::{MAX_TRANSACTION_ITEMS, Refusal, Reply, RequestFailure, context::Context};
+use crate::{
+    MAX_TRANSACTION_ITEMS, Refusal, Reply, RequestFailure, context::Context,
+    request::participants::sees_majority,
+};
+
+/// A script that finds new keys in so many runs may derive them from the time. Stopping that at once would let it go backward between
+/// ordinary scripts that write the same key.
+const DISCOVERIES_UNTIL_TIME_STOPS: u32 = 3;
 
 /// A transaction whose client waits for the reply.
 #[derive(Debug)]
@@ -33,6 +40,8 @@ pub(super) struct Member {
     pub(super) runs_alone: bool,
     /// The last failure of a step that it needs.
     pub(super) failure: Option<StepFailure>,
+    /// The number of its runs that have found new keys.
+    discoveries: u32,
 }
 
 #[derive(Debug)]
@@ -40,6 +49,10 @@ pub(super) enum Place {
     Waiting,
     /// It only reads, and waits until fewer keys are being read.
     Queued,
+    /// It reads its keys as a snapshot, with the steps from this id on.
+    Reading {
+        first_step: u64,
+    },
     /// Its attempt is locking or reading.
     Running {
         attempt: u64,
@@ -64,11 +77,20 @@ impl Member {
             locks_all: false,
             runs_alone: false,
             failure: None,
+            discoveries: 0,
         }
     }
 
     pub(super) fn needs_locks(&self) -> bool {
         self.locks_all || self.keys.values().any(|it| it.writes)
+    }
+
+    /// Notes a run that has found new keys, and the results of `TIME` in it.
+    pub(super) fn note_discovery(&mut self, times_us: &[u64]) {
+        self.discoveries += 1;
+        if self.discoveries >= DISCOVERIES_UNTIL_TIME_STOPS && !times_us.is_empty() {
+            Arc::make_mut(&mut self.program).fixed_times_us = times_us.to_vec();
+        }
     }
 
     /// Notes the keys that a run has used, and whether it has written each. Returns whether that is news.
@@ -95,6 +117,10 @@ impl Member {
 
     /// The reply at the deadline.
     pub(super) fn into_late_reply(self, cx: &Context<'_>) -> Reply {
+        // With enough replicas and no other cause, it has waited for a lock or for its keys to stop changing.
+        let is_contended = matches!(self.place, Place::Running { .. })
+            && self.failure.as_ref().is_none_or(RequestFailure::is_contended)
+            && self.keys.keys().all(|key| sees_majority(key, cx));
         let mut outcome = match self.place {
             Place::Committed(reply) => return reply,
             Place::Waiting | Place::Queued if self.failure.is_none() => {
@@ -106,10 +132,8 @@ impl Member {
         planted!(LateCommitRejected, outcome = Outcome::Rejected);
         let needed = Quorum::majority(cx.ring.owners());
         let error = PutError::TimedOut { needed, acked: 0, outcome };
-        failure_reply(
-            RequestFailure::new(error, self.failure.and_then(|it| it.reason), false),
-            outcome,
-        )
+        let reason = self.failure.and_then(|it| it.reason);
+        failure_reply(RequestFailure::new(error, reason, is_contended), outcome)
     }
 }
 

@@ -1,9 +1,10 @@
 //! Runs the transactions of an attempt on the values of a pass. The driver does this on another thread if it may take long.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{cell::RefCell, collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use quorate_planted::planted;
+use quorate_quorum::Quorum;
 use quorate_record::{Key, Record, Timestamp, Writer};
 use quorate_redis::{Environment, internal::MultiOperation};
 
@@ -12,9 +13,9 @@ use super::{
     values::{Values, Writes},
 };
 use crate::{
-    Refusal, Reply,
+    MAX_TRANSACTION_ITEMS, Refusal, Reply,
     api::peer::value_bytes,
-    context::clock::UnixTime,
+    context::{Context, clock::UnixTime},
     request::{
         evaluation::{ROUND_DURATION, ROUND_REPLY_BYTES, redis_environment},
         redis::MAX_INLINE_BYTES,
@@ -62,9 +63,30 @@ pub(super) struct MemberResult {
     pub(super) has_written: bool,
     /// See [`Effect::used`].
     pub(super) used: Vec<(Key, bool)>,
+    /// The first results of `TIME`.
+    pub(super) times_us: Vec<u64>,
 }
 
 impl Pass {
+    /// A pass without locks, whose transactions write nothing.
+    pub(super) fn new(
+        attempt: u64,
+        programs: Vec<(u64, Arc<Program>)>,
+        values: Arc<BTreeMap<Key, Record>>,
+        cx: &Context<'_>,
+    ) -> Self {
+        Self {
+            attempt,
+            programs,
+            values,
+            expiring: Vec::new(),
+            greatest: Timestamp::ZERO,
+            writer: cx.clock().writer(),
+            time: cx.unix_time(Quorum::majority(cx.ring.owners())),
+            max_value_bytes: cx.requests.max_value_bytes,
+        }
+    }
+
     pub(crate) fn redis_operations(&self) -> impl Iterator<Item = &MultiOperation> {
         self.programs.iter().filter_map(|(_, program)| program.redis())
     }
@@ -101,7 +123,9 @@ impl Pass {
 
         let mut environment = redis_environment(worker, self.time, self.max_value_bytes);
         // A value that a read has found alive must not expire before the commands run.
-        let alive = self.values.keys().filter_map(|key| values.get(key)?.visible_expiry_ms());
+        let alive = self.values.iter().filter_map(|(key, it)| {
+            it.visible_expiry_ms().and_then(|_| values.get(key)?.visible_expiry_ms())
+        });
         environment.now_ms =
             alive.map(|ms| ms.saturating_sub(1)).fold(environment.now_ms, u64::min);
         let (mut run, mut reply_bytes) = (Run { attempt: self.attempt, ..Run::default() }, 0);
@@ -113,8 +137,7 @@ impl Pass {
                 run.deferred.push(*request);
                 continue;
             }
-            environment.seed = self.greatest.bits() ^ quorate_ring::token(&request.to_le_bytes());
-            let mut effect = program.run(&values, &environment);
+            let (mut effect, times_us) = self.run_one(*request, program, &values, &environment);
             let is_used = |key: &&Key| {
                 program.keys().contains_key(key) || effect.used.iter().any(|it| it.0 == **key)
             };
@@ -125,13 +148,42 @@ impl Pass {
             let has_written = !writes.is_empty();
             reply_bytes += redis_bytes(&reply);
             match values.write(writes) {
-                true => run.results.push(MemberResult { request, reply, has_written, used }),
+                true => {
+                    run.results.push(MemberResult { request, reply, has_written, used, times_us })
+                }
                 false => run.deferred.push(request),
             }
         }
         (run.writes, run.greatest) = values.into_writes();
         planted!(ExpiredLeftByCommit, run.writes.retain(|_, it| *it != deleted || !has_deleted));
         run
+    }
+
+    /// Also returns the first results of `TIME`.
+    fn run_one(
+        &self,
+        request: u64,
+        program: &Program,
+        values: &Values<'_>,
+        shared: &Environment<'_>,
+    ) -> (Effect, Vec<u64>) {
+        let times_us = RefCell::new(Vec::new());
+        let clock_us = || {
+            let mut times_us = times_us.borrow_mut();
+            let fixed_us = program.fixed_times_us.get(times_us.len()).copied();
+            let time_us = fixed_us.unwrap_or_else(|| shared.time_us());
+            if times_us.len() < MAX_TRANSACTION_ITEMS {
+                times_us.push(time_us);
+            }
+            time_us
+        };
+        let mut environment = *shared;
+        environment.clock_us = Some(&clock_us);
+        // Every run of a request has the same seed, so that it chooses the same keys.
+        let node = quorate_ring::token(self.writer.node.as_str().as_bytes());
+        environment.seed =
+            quorate_ring::token(&(node ^ request).to_le_bytes()) ^ self.writer.incarnation;
+        (program.run(values, &environment), times_us.take())
     }
 }
 

@@ -19,6 +19,8 @@ pub(crate) struct Program {
     pub(crate) must_exist: BTreeMap<Key, Option<NoSpace>>,
     /// The same for the keys that a script finds.
     pub(crate) others_must_exist: Option<NoSpace>,
+    /// The first results of `TIME`, once its scripts keep finding new keys.
+    pub(super) fixed_times_us: Vec<u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,7 +69,12 @@ impl Effect {
 
 impl Program {
     pub(crate) const fn new(body: Body) -> Self {
-        Self { body, must_exist: BTreeMap::new(), others_must_exist: None }
+        Self {
+            body,
+            must_exist: BTreeMap::new(),
+            others_must_exist: None,
+            fixed_times_us: Vec::new(),
+        }
     }
 
     pub(super) fn redis(&self) -> Option<&MultiOperation> {
@@ -96,7 +103,11 @@ impl Program {
                 keys
             }
             Body::Redis(operation) => {
-                let usage = |writes, reads_value| KeyUse { writes, reads_value };
+                // A lock stores the value again. Values that are too large for that are better handled key by key.
+                let usage = |writes, reads: bool| KeyUse {
+                    writes,
+                    reads_value: reads || operation.may_split(),
+                };
                 let keys = operation.keys().iter();
                 keys.map(|(key, it)| (key.clone(), usage(it.expects_write, it.reads_value)))
                     .collect()

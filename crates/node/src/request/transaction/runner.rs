@@ -3,6 +3,7 @@
 mod attempt;
 mod commit;
 mod run;
+mod snapshot;
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -14,8 +15,9 @@ use quorate_quorum::Outcome;
 use quorate_record::{Key, Timestamp, internal::Lock};
 use quorate_redis::Completion;
 
-use self::{attempt::Running, commit::Finishing};
+use self::{attempt::Running, commit::Finishing, snapshot::Snapshot};
 use super::{
+    StepReads,
     journals::{Choice, Journals},
     member::{Member, Place, failure_reply},
     program::Program,
@@ -47,8 +49,12 @@ pub(crate) struct Runner {
     waiting: Waiting,
     /// The transactions that only read and have not started, oldest first. Some may have timed out.
     readers: VecDeque<u64>,
-    /// The number of keys with which the attempts without a journal have started.
+    /// The number of keys with which the snapshots and the attempts without a journal have started.
     read_keys: usize,
+    /// By the id of their first step.
+    snapshots: BTreeMap<u64, Snapshot>,
+    /// Their reads that have not started.
+    reads: Vec<StepReads>,
     /// The attempts that are locking or reading.
     running: IdMap<Running>,
     /// The ids of those among them that have a journal, by its number.
@@ -106,7 +112,7 @@ impl Runner {
             && let Some(request) = self.readers.pop_front()
         {
             if self.members.contains_key(&request) {
-                self.begin(vec![request], None, cx);
+                self.begin_reading(request, cx);
             }
         }
     }
@@ -188,14 +194,12 @@ impl Runner {
     /// Replies to a transaction at its deadline. Its attempt continues without it, unless that has already run it.
     pub(super) fn timed_out(&mut self, request: u64, cx: &mut Context<'_>) {
         let Some(member) = self.remove(request, cx) else { return };
-        let attempt = match member.place {
-            Place::Running { attempt } => Some(attempt),
-            _ => None,
-        };
-        self.reply(request, member.into_late_reply(cx), cx);
-        if let Some(id) = attempt {
-            self.members_left(id, cx);
+        match member.place {
+            Place::Running { attempt } => self.members_left(attempt, cx),
+            Place::Reading { first_step } => self.drop_snapshot(first_step, cx),
+            _ => {}
         }
+        self.reply(request, member.into_late_reply(cx), cx);
     }
 
     pub(super) fn step_ended(&mut self, id: u64, outcome: StepOutcome, cx: &mut Context<'_>) {
@@ -285,6 +289,10 @@ impl Runner {
         self.steps.poll()
     }
 
+    pub(super) fn poll_reads(&mut self) -> Option<StepReads> {
+        self.reads.pop()
+    }
+
     pub(crate) fn poll_report(&mut self) -> Option<Report> {
         self.reports.poll()
     }
@@ -309,6 +317,7 @@ impl Runner {
     pub(crate) fn verify(&self) {
         let is_in_place = |(request, member): (&u64, &Member)| match member.place {
             Place::Waiting => self.waiting.requests().any(|it| it == *request),
+            Place::Reading { first_step } => self.snapshots.contains_key(&first_step),
             Place::Queued => self.readers.contains(request),
             Place::Running { attempt } => self.running[&attempt].requests.contains(request),
             Place::Committing { .. } | Place::Committed(_) => {

@@ -17,9 +17,9 @@ use quorate_record::{
     internal::{JournalId, LockHolder},
 };
 
-use super::{Purpose, Runner};
+use super::{Purpose, Runner, snapshot::never_written};
 use crate::{
-    ItemError, MAX_TRANSACTION_BYTES, Refusal, Reply,
+    ItemError, MAX_TRANSACTION_READ_BYTES, Refusal, Reply,
     api::{
         peer::value_bytes,
         step::{Step, StepResult},
@@ -35,9 +35,6 @@ use crate::{
         },
     },
 };
-
-/// The size of the values that an attempt keeps in memory.
-const MAX_READ_BYTES: usize = 2 * MAX_TRANSACTION_BYTES;
 
 /// An attempt that is locking or reading.
 #[derive(Debug)]
@@ -211,11 +208,11 @@ impl Runner {
         };
         let Some(running) = self.running.get_mut(&id) else { return observation };
         running.keep(key, found);
-        if running.read_bytes <= MAX_READ_BYTES {
+        if running.read_bytes <= MAX_TRANSACTION_READ_BYTES {
             return observation;
         }
         if let [_] = running.requests[..] {
-            let error = ItemError::TooLarge { limit_bytes: MAX_READ_BYTES };
+            let error = ItemError::TooLarge { limit_bytes: MAX_TRANSACTION_READ_BYTES };
             self.fail_users(id, key, |it| it.program.failure_at(key, error), cx);
             return observation;
         }
@@ -323,7 +320,7 @@ impl Runner {
 
 impl Running {
     fn keep(&mut self, key: &Key, found: Option<Record>) {
-        let mut record = found.unwrap_or(Record::tombstone(Version::buried(Timestamp::ZERO)));
+        let mut record = found.unwrap_or_else(never_written);
         self.greatest = self.greatest.max(record.version.timestamp);
         planted!(VersionIgnoresReads, self.greatest = record.version.timestamp);
         if record.is_absent() {

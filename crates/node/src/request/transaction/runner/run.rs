@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use quorate_planted::planted;
-use quorate_quorum::{Quorum, internal::RunVerdict};
+use quorate_quorum::internal::RunVerdict;
 
 use super::Runner;
 use crate::{
@@ -20,15 +20,11 @@ impl Runner {
         let locked = running.machine.locks().map(|(key, _)| key);
         let expires =
             |key: &&_| running.values.get(*key).is_some_and(|it| it.visible_expiry_ms().is_some());
+        let programs = members().map(|(request, it)| (request, Arc::clone(&it.program))).collect();
         let pass = Pass {
-            attempt: id,
-            programs: members().map(|(request, it)| (request, Arc::clone(&it.program))).collect(),
-            values: Arc::clone(&running.values),
             expiring: locked.filter(expires).cloned().collect(),
             greatest: running.greatest,
-            writer: cx.clock().writer(),
-            time: cx.unix_time(Quorum::majority(cx.ring.owners())),
-            max_value_bytes: cx.requests.max_value_bytes,
+            ..Pass::new(id, programs, Arc::clone(&running.values), cx)
         };
         if pass.is_quick() {
             let run = pass.run(None);
@@ -62,8 +58,12 @@ impl Runner {
         let id = run.attempt;
         let Some(running) = self.running.get_mut(&id) else { return };
         let mut has_news = false;
-        for MemberResult { request, used, .. } in &run.results {
-            has_news |= self.members.get_mut(request).expect("it is open").note_used(used);
+        for MemberResult { request, used, times_us, .. } in &run.results {
+            let member = self.members.get_mut(request).expect("it is open");
+            if member.note_used(used) {
+                member.note_discovery(times_us);
+                has_news = true;
+            }
         }
         if has_news {
             running.update_keys(&self.members);

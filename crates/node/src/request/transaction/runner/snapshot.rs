@@ -1,0 +1,162 @@
+//! The usual course of a transaction that only reads: it reads its keys, and then finds their versions unchanged.
+//!
+//! This is an [attempt](super::attempt) without the state that each key needs for locks and retries, which would cost more than the
+//! reads. After a lock, a change or a failure, the transaction starts again as an attempt.
+
+use std::sync::Arc;
+
+use quorate_planted::planted;
+use quorate_record::{Key, Record, Timestamp, Version};
+
+use super::Runner;
+use crate::{
+    MAX_TRANSACTION_READ_BYTES,
+    api::peer::value_bytes,
+    context::Context,
+    request::{
+        header::Header,
+        participants::majorities,
+        transaction::{
+            StepReads,
+            member::Place,
+            pass::Pass,
+            steps::{StepOutcome, StepReply},
+        },
+    },
+};
+
+#[derive(Debug)]
+pub(super) struct Snapshot {
+    request: u64,
+    /// In the order of the keys. Each has the result of its first read once that has ended.
+    reads: Vec<(Key, Record)>,
+    /// The number of steps without a result. Their ids are consecutive.
+    open: usize,
+    is_confirming: bool,
+    read_bytes: usize,
+    epoch: u64,
+}
+
+impl Runner {
+    /// Starts a transaction that needs no locks yet.
+    pub(super) fn begin_reading(&mut self, request: u64, cx: &mut Context<'_>) {
+        let member = &self.members[&request];
+        if member.keys.is_empty()
+            || member.program.redis().is_some_and(|it| it.has_script() || !it.is_read_only())
+        {
+            return self.begin(vec![request], None, cx);
+        }
+        let reads: Vec<_> = member.keys.keys().map(|key| (key.clone(), never_written())).collect();
+        self.read_keys += reads.len();
+        self.counters.attempts += 1;
+        let (open, epoch) = (0, cx.epoch.number);
+        self.read_all(
+            Snapshot { request, reads, open, is_confirming: false, read_bytes: 0, epoch },
+            cx,
+        );
+    }
+
+    fn read_all(&mut self, mut snapshot: Snapshot, cx: &mut Context<'_>) {
+        let member = self.members.get_mut(&snapshot.request).expect("it is open");
+        let (quorum, began, deadline) = (majorities(cx), cx.now.instant, member.deadline);
+        let header = |(key, _): &(Key, Record)| Header {
+            request: cx.fresh_id(),
+            key: key.clone(),
+            quorum,
+            atomic: true,
+            began,
+            deadline,
+        };
+        let headers: Vec<Header> = snapshot.reads.iter().map(header).collect();
+        let first_step = headers[0].request;
+        (snapshot.open, member.place) = (headers.len(), Place::Reading { first_step });
+        self.reads.push(StepReads { headers, needs_only_versions: snapshot.is_confirming });
+        self.snapshots.insert(first_step, snapshot);
+    }
+
+    /// Handles the end of a step. Returns its outcome if it belongs to no snapshot.
+    pub(in crate::request::transaction) fn snapshot_step_ended(
+        &mut self,
+        id: u64,
+        outcome: StepOutcome,
+        cx: &mut Context<'_>,
+    ) -> Option<StepOutcome> {
+        let found = self.snapshots.range_mut(..=id).next_back();
+        let Some((&first_step, snapshot)) =
+            found.filter(|(first, it)| id - **first < it.reads.len() as u64)
+        else {
+            return Some(outcome);
+        };
+        let index = usize::try_from(id - first_step).expect("it is an index");
+        snapshot.open -= 1;
+        let is_usual = match outcome {
+            Ok(StepReply::Found(found)) => {
+                snapshot.note(index, found.unwrap_or_else(never_written))
+            }
+            _ => false,
+        };
+        if is_usual && snapshot.open > 0 {
+            return None;
+        }
+        let snapshot = self.snapshots.remove(&first_step).expect("it was found");
+        if is_usual && !snapshot.is_confirming {
+            self.read_all(Snapshot { is_confirming: true, ..snapshot }, cx);
+            return None;
+        }
+        let request = snapshot.request;
+        self.read_keys -= snapshot.reads.len();
+        match is_usual.then(|| self.pass_of(snapshot, cx)).flatten() {
+            Some(pass) => self.end(request, pass.run(None).results.remove(0).reply, cx),
+            None => self.begin(vec![request], None, cx),
+        }
+        self.start_readers(cx);
+        None
+    }
+
+    /// Forgets the snapshot of a transaction that has timed out.
+    pub(super) fn drop_snapshot(&mut self, first_step: u64, cx: &mut Context<'_>) {
+        self.read_keys -= self.snapshots.remove(&first_step).map_or(0, |it| it.reads.len());
+        self.start_readers(cx);
+    }
+
+    /// Returns `None` if the transaction needs an attempt after all.
+    fn pass_of(&self, snapshot: Snapshot, cx: &Context<'_>) -> Option<Pass> {
+        let Snapshot { request, reads, epoch, .. } = snapshot;
+        let programs = vec![(request, Arc::clone(&self.members[&request].program))];
+        let visible = |(key, it): (Key, Record)| {
+            (key, if it.is_absent() { Record::tombstone(it.name()) } else { it })
+        };
+        let pass = Pass::new(0, programs, Arc::new(reads.into_iter().map(visible).collect()), cx);
+        // A version does not show that its value has expired since the first read.
+        let is_alive = |it: &Record| pass.time.has_expired(it.visible_expiry_ms()) == Some(false);
+        (epoch == cx.epoch.number && pass.values.values().all(is_alive) && pass.is_quick())
+            .then_some(pass)
+    }
+}
+
+impl Snapshot {
+    /// Notes the result of a read, and returns whether the snapshot can continue.
+    fn note(&mut self, index: usize, mut found: Record) -> bool {
+        planted!(
+            PassIgnoresHorizon,
+            if found.version.is_buried() {
+                found = never_written()
+            }
+        );
+        let first = &mut self.reads[index].1;
+        if self.is_confirming {
+            planted!(SnapshotIgnoresChange, return true);
+            return found.version == first.version;
+        }
+        self.read_bytes += value_bytes(&found);
+        *first = found;
+        planted!(SnapshotIgnoresLock, return !first.is_sibling_set());
+        !first.is_locked()
+            && !first.is_sibling_set()
+            && self.read_bytes <= MAX_TRANSACTION_READ_BYTES
+    }
+}
+
+pub(super) fn never_written() -> Record {
+    Record::tombstone(Version::buried(Timestamp::ZERO))
+}
