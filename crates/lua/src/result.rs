@@ -24,6 +24,10 @@ pub(crate) fn to_error_reply(error: &Value, body: &[u8], line: u32) -> Result<Re
         Value::String(text) => [b"ERR ", &*text.as_bytes()].concat(),
         other => format!("ERR {}", other.to_string()?).into_bytes(),
     };
+    // Redis writes this message of Luau with a capital letter.
+    if let Some(start) = text.strip_suffix(b"attempt to modify a readonly table").map(<[u8]>::len) {
+        text[start] = b'A';
+    }
     text.extend(format!(" script: {}, on @user_script:{line}.", Script::digest(body)).bytes());
     Ok(Reply::Error(text.into()))
 }

@@ -44,7 +44,7 @@ fn shared_tables_are_read_only() {
         "setmetatable(cjson, {})",
         "rawset(bit, 'x', 1)",
     ];
-    assert_errors(&bodies.map(|body| (body, "readonly table")));
+    assert_errors(&bodies.map(|body| (body, "Attempt to modify a readonly table")));
 }
 
 #[test]
