@@ -11,6 +11,8 @@ import pytest
 from quorate_kv import AsyncClient, AsyncTransaction, Client, ConditionError, Item, RefusedError, Transaction
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
     from blocking import MakeClient
     from cluster import Cluster
 
@@ -82,3 +84,47 @@ def test_only_one_of_several_tasks_takes_a_name(cluster: Cluster) -> None:
             assert [await store.get(f"{name}/{user}") is not None for user in "abc"] == has_won
 
     asyncio.run(race())
+
+
+def test_a_function_that_returns_before_its_work_is_done_raises_and_writes_nothing(cluster: Cluster) -> None:
+    key = uuid4().hex
+
+    async def coroutine(keys: Transaction | AsyncTransaction) -> None:
+        keys.put(key, "late")
+
+    def generator(keys: Transaction) -> Iterator[None]:
+        keys.put(key, "late")
+        yield
+
+    async def without_await(keys: AsyncTransaction) -> object:
+        keys.put(key, "early")
+        return coroutine(keys)
+
+    async def run_async() -> None:
+        async with AsyncClient(cluster.addrs, timeout=LONG_S) as store:
+            await store.transact(without_await)
+
+    with pytest.raises(TypeError, match="coroutine"):
+        asyncio.run(run_async())
+    with Client(cluster.addrs, timeout=LONG_S) as store:
+        for function in (coroutine, generator):
+            with pytest.raises(TypeError, match=function.__name__):
+                store.transact(function)
+        assert store.get(key, consistency="atomic") is None
+
+
+def test_a_transaction_cannot_be_used_after_its_function_has_returned(cluster: Cluster) -> None:
+    async def leak(keys: AsyncTransaction) -> AsyncTransaction:
+        return keys
+
+    async def read_late() -> None:
+        async with AsyncClient(cluster.addrs, timeout=LONG_S) as store:
+            await (await store.transact(leak)).get("a")
+
+    with Client(cluster.addrs, timeout=LONG_S) as store:
+        keys = store.transact(lambda it: it)
+        for use in (keys.get, keys.delete, lambda key: keys.put(key, "late")):
+            with pytest.raises(RuntimeError, match="has returned"):
+                use("a")
+    with pytest.raises(RuntimeError, match="has returned"):
+        asyncio.run(read_late())

@@ -22,7 +22,7 @@ from quorate_kv._process import PerProcess
 from quorate_kv._queue import LockQueues
 from quorate_kv._request import Call, Consistency, Options, Replicas, headers_of_write, target
 from quorate_kv._siblings import Merge, Siblings, read_siblings
-from quorate_kv._transaction import AsyncTransaction, Run
+from quorate_kv._transaction import AsyncTransaction, Run, check_finished
 from quorate_kv._update import Conflicts, Update
 from quorate_kv._wait import Wait
 from quorate_kv._watch import AsyncWatch
@@ -319,6 +319,9 @@ class AsyncClient:
 
         A run can read values that never existed together. Its result or exception reaches the caller only if its reads
         were consistent. An exception discards its writes.
+
+        Returning an awaitable or a generator raises `TypeError`, and using the argument after `function` has returned
+        raises `RuntimeError`.
         """
         conflicts = Conflicts(timeout, self._timeout)
 
@@ -334,7 +337,9 @@ class AsyncClient:
         while True:
             run = Run()
             try:
-                result = await function(AsyncTransaction(run, partial(self.get, consistency="atomic")))
+                with run:
+                    result = await function(AsyncTransaction(run, partial(self.get, consistency="atomic")))
+                check_finished(result)
             except Exception:
                 if await confirm(run.items(has_failed=True)):
                     raise

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -11,6 +12,8 @@ from quorate_kv._request import key_bytes
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
+
+    from typing_extensions import Self
 
     from quorate_kv._answer import Value
 
@@ -23,6 +26,15 @@ class Run:
         self.reads: dict[bytes, Value | None] = {}
         self.writes: dict[bytes, tuple[bytes | None, Callable[..., Item]]] = {}
         """The new value of each key, and the function that makes its item from a condition."""
+        self.has_ended = False
+
+    def __enter__(self) -> Self:
+        """Start the run."""
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        """End the run."""
+        self.has_ended = True
 
     def knows(self, key: bytes) -> bool:
         """Return whether the key was read or written."""
@@ -44,9 +56,28 @@ class Run:
         return items + [make() for make in makers.values()]
 
 
+def check_finished(result: object) -> None:
+    """Raise `TypeError` if a function has returned code that has yet to run, whose writes would be lost."""
+    if inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
+        if inspect.iscoroutine(result):
+            result.close()  # avoids a second report, that it was never awaited
+        message = (
+            f"the function must finish its work, but returned an object of type {type(result).__name__}; "
+            "an async function needs AsyncClient.transact, and must await what it calls"
+        )
+        raise TypeError(message)
+
+
 class _Writes:
     def __init__(self, run: Run) -> None:
-        self._run = run
+        self._unchecked_run = run
+
+    @property
+    def _run(self) -> Run:
+        if self._unchecked_run.has_ended:
+            message = "a transaction cannot be used after its function has returned"
+            raise RuntimeError(message)
+        return self._unchecked_run
 
     def put(
         self, key: str | bytes, value: str | bytes, *, ttl: float | None = None, content_type: str | None = None
