@@ -40,6 +40,8 @@ use crate::{
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(1);
 /// The shortest wait for the remaining replicas, once one has rejected the write-back of an atomic read.
 const MIN_BLOCKED_WAIT: Duration = Duration::from_millis(10);
+/// A step replaces a slow replica this much sooner, because its attempt may hold locks, and others wait for those in turn.
+const STEP_PATIENCE_DIVISOR: u32 = 8;
 
 #[derive(Debug)]
 pub(super) struct Read {
@@ -127,7 +129,7 @@ impl Direct {
         let now = cx.now.instant;
         self.hedge.earn();
         let hedge_after = self.hedge.hedge_after(header.time_left(now));
-        let read = Read { is_step, ..Read::new(header, now, hedge_after, cx) };
+        let read = Read::new(header, is_step, now, hedge_after, cx);
         let id = cx.fresh_id();
         self.run_read(id, Box::new(read), cx);
         id
@@ -154,7 +156,7 @@ impl Direct {
     pub(crate) fn take_over_read(&mut self, id: u64, taken: HandedOverRead, cx: &mut Context<'_>) {
         let HandedOverRead { header, own, to, asked, call, hedge_after, is_step } = taken;
         let began = header.began;
-        let mut read = Read { is_step, ..Read::new(header, began, hedge_after, cx) };
+        let mut read = Read::new(header, is_step, began, hedge_after, cx);
         read.asked = asked;
         read.calls.push(call);
         read.already_sent = vec![cx.id, to];
@@ -526,7 +528,13 @@ impl Read {
     }
 
     /// A read whose current attempt started at `began`, and hedges after `hedge_after`.
-    fn new(header: Header, began: Instant, hedge_after: Duration, cx: &Context<'_>) -> Self {
+    fn new(
+        header: Header,
+        is_step: bool,
+        began: Instant,
+        hedge_after: Duration,
+        cx: &Context<'_>,
+    ) -> Self {
         let (time_left, atomic) = (header.time_left(began), header.atomic);
         // This node first, then prompt peers, then by distance; a stable sort keeps the ring order among equals.
         let owners = participants(&header.key, header.quorum, false, cx).sorted_by_key(|&node| {
@@ -543,7 +551,7 @@ impl Read {
         let options = ReadOptions {
             repair,
             hedge_after: Some(hedge_after),
-            patience: patience(time_left),
+            patience: patience(time_left) / if is_step { STEP_PATIENCE_DIVISOR } else { 1 },
             timeout: time_left,
         };
         let get = Get::start_in(owners, |&node| cx.is_down(node), options, began);
@@ -554,7 +562,7 @@ impl Read {
         Self {
             header,
             get,
-            is_step: false,
+            is_step,
             has_replied: false,
             timer: None,
             hedge_after,
