@@ -211,6 +211,7 @@ paths:
       operationId: batch
       tags: [values]
       summary: Run several independent operations
+      description: Conditions belong in the items. An `If-Match` or `If-None-Match` header is rejected.
       security: [{clientToken: []}]
       parameters:
         - {$ref: "#/components/parameters/r"}
@@ -253,7 +254,7 @@ paths:
       operationId: transaction
       tags: [values]
       summary: Read and write several keys atomically
-      description: The items run in order, and none may have a context. If one fails, nothing is written, and the error's `item` is its position.
+      description: The items run in order, and none may have a context. If one fails, nothing is written, and the error's `item` is its position. An `If-Match`, `If-None-Match` or `Quorate-Context` header is rejected.
       security: [{clientToken: []}]
       parameters:
         - {$ref: "#/components/parameters/timeout_ms"}

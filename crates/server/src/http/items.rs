@@ -60,7 +60,7 @@ enum Op {
 /// Parses the query and the trace id of a request. `request` is its name in error messages.
 ///
 /// # Errors
-/// `400` for a parameter that applies only to a single key.
+/// `400` for a parameter or a condition header, which apply only to a single key.
 pub(super) fn options(parts: &Parts, request: &str) -> Result<KeyParams, Problem> {
     let mut params = params::of_key(parts.uri.query().unwrap_or_default())?;
     params.options.trace = trace::of(&parts.headers);
@@ -74,6 +74,12 @@ pub(super) fn options(parts: &Parts, request: &str) -> Result<KeyParams, Problem
     if let Some(expiry) = params.expiry {
         let detail = format!("set it on each put of the {request}");
         return Err(Problem::bad(value::name_of(expiry), detail));
+    }
+    for (header, field) in [(IF_MATCH, "if_match"), (IF_NONE_MATCH, "if_none_match")] {
+        if parts.headers.contains_key(&header) {
+            let detail = format!("a {request} cannot have this header; set `{field}` on an item");
+            return Err(Problem::bad(header.as_str(), detail));
+        }
     }
     Ok(params)
 }

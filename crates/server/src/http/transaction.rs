@@ -24,6 +24,7 @@ use super::{
     problem::Problem,
     sender::Observed,
     service::{FREE_ANSWER_BYTES, Service, no_room, status_of},
+    siblings::QUORATE_CONTEXT,
     trace, update,
 };
 
@@ -41,6 +42,10 @@ pub(super) async fn call(
     let params = items::options(parts, "transaction")?;
     if params.siblings {
         return Err(Problem::bad("siblings", "a transaction cannot read or write siblings"));
+    }
+    if parts.headers.contains_key(QUORATE_CONTEXT) {
+        let detail = "a transaction cannot write siblings; set `if_match` on an item instead";
+        return Err(Problem::bad(QUORATE_CONTEXT.as_str(), detail));
     }
     let timeout = params.options.timeout.unwrap_or(service.settings().timeout);
     let (came, elapsed) = service.turn(timeout, pace).await;

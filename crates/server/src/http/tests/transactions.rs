@@ -31,6 +31,24 @@ async fn an_invalid_item_is_named_and_nothing_starts() {
 }
 
 #[tokio::test]
+async fn a_condition_in_a_header_is_rejected_and_nothing_starts() {
+    let server = start().await;
+    for (line, header, value, field) in [
+        ("POST /transaction", "if-match", "*", "`if_match`"),
+        ("POST /transaction", "if-none-match", "*", "`if_none_match`"),
+        ("POST /transaction", "quorate-context", "none", "`if_match`"),
+        ("POST /batch", "if-match", "*", "`if_match`"),
+        ("POST /batch", "if-none-match", "*", "`if_none_match`"),
+    ] {
+        let items = body([json!({"op": "delete", "key": "a"})]);
+        let reply = server.call(line, &format!("{header}: {value}\r\n"), items).await;
+        reply.assert_problem(400, &[("parameter", json!(header))]);
+        assert!(reply.json()["detail"].as_str().unwrap().contains(field), "{line}: {header}");
+    }
+    server.node.assert_not_asked();
+}
+
+#[tokio::test]
 async fn a_transaction_is_rejected_before_the_upgrade_and_indeterminate_if_the_node_stops() {
     let server = start().await;
     let delete =
