@@ -37,7 +37,10 @@ pub trait TransactionSource {
 
 /// The keys as one run of a function sees them. See [`Client::transact`].
 ///
-/// Reads may run concurrently. A run can use up to 1,024 keys. Writes after the function has returned are ignored.
+/// Reads may run concurrently. A run can use up to 1,024 keys.
+///
+/// # Panics
+/// Every method panics after the function has returned, because its read or write could no longer be part of the transaction.
 pub struct Transaction<'a, S = Client> {
     source: &'a S,
     run: Arc<Mutex<Run>>,
@@ -48,6 +51,7 @@ struct Run {
     reads: BTreeMap<Vec<u8>, Option<(Bytes, Version)>>,
     /// `None` deletes the key.
     writes: BTreeMap<Vec<u8>, Option<Content>>,
+    has_ended: bool,
 }
 
 impl<S: TransactionSource> Transaction<'_, S> {
@@ -94,7 +98,7 @@ where
     loop {
         let shared = Arc::<Mutex<Run>>::default();
         let result = function(Transaction { source, run: Arc::clone(&shared) }).await;
-        let mut run = mem::take(&mut *lock(&shared));
+        let mut run = mem::replace(&mut *lock(&shared), Run { has_ended: true, ..Run::default() });
         if result.is_err() {
             run.writes.clear();
         }
@@ -130,7 +134,7 @@ impl Run {
 
     /// One item for each key, with a condition if the key was read.
     fn into_items(self) -> Vec<TransactionItem> {
-        let Self { reads, mut writes } = self;
+        let Self { reads, mut writes, .. } = self;
         let write = |key: &[u8], content: Option<Content>| match content {
             Some(content) => TransactionItem::put(key, content),
             None => TransactionItem::delete(key),
@@ -152,7 +156,9 @@ impl Run {
 }
 
 fn lock(run: &Mutex<Run>) -> MutexGuard<'_, Run> {
-    run.lock().unwrap_or_else(PoisonError::into_inner)
+    let run = run.lock().unwrap_or_else(PoisonError::into_inner);
+    assert!(!run.has_ended, "a `Transaction` was used after its function had returned");
+    run
 }
 
 #[cfg(test)]
@@ -233,6 +239,14 @@ mod tests {
             TransactionItem::check(b"b").if_match(&version()),
         ];
         assert_eq!(*source.commits.lock().unwrap(), [checks.clone(), checks]);
+    }
+
+    #[tokio::test]
+    #[should_panic(expected = "after its function had returned")]
+    async fn a_write_after_the_function_has_returned_panics() {
+        let source = Source::default();
+        let keys = transact(&source, TIMEOUT, |keys| async move { Ok::<_, Error>(keys) });
+        keys.await.unwrap().put("late", "lost");
     }
 
     #[tokio::test(start_paused = true)]
