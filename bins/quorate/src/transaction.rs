@@ -45,7 +45,8 @@ pub(crate) fn run(args: &TransactionArgs) -> Result<ExitCode> {
         }
         _ => String::new(),
     };
-    print(results.iter().enumerate().map(line).collect::<String>())?;
+    print(results.iter().enumerate().map(line).collect::<String>())
+        .context("the transaction has committed, but its results were not printed")?;
     Ok(ExitCode::SUCCESS)
 }
 

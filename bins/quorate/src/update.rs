@@ -22,7 +22,8 @@ pub(crate) fn add(args: &AddArgs) -> Result<ExitCode> {
     };
     let counter = block_on(call).with_context(|| format!("add {key}"))?;
     show(args.verbose, &Written { version: counter.version, receipt: counter.receipt });
-    print(format!("{}\n", counter.value))?;
+    print(format!("{}\n", counter.value))
+        .context("the counter was changed, but its value was not printed")?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -89,6 +89,9 @@ impl<'a> Words<'a> {
             if let Some(ttl) = self.ttl()? {
                 content = content.with_ttl(ttl);
             } else if self.skip("type") {
+                if let Some(condition) = self.next_condition() {
+                    return Err(format!("MEDIA_TYPE is missing before {condition}"));
+                }
                 content = content.with_type(self.text("MEDIA_TYPE")?);
             } else {
                 return Ok(content);
@@ -110,6 +113,12 @@ impl<'a> Words<'a> {
     }
 
     fn bytes(&mut self, name: &str) -> Result<Vec<u8>, String> {
+        if let Some(condition) = self.next_condition() {
+            let escaped = condition.replace('-', r"\x2d");
+            return Err(format!(
+                "{name} is missing before {condition}; if that is the {name}, pass --escaped and write '{escaped}'"
+            ));
+        }
         let word = self.next(name)?.as_bytes();
         if !self.args.escaped {
             return Ok(word.to_vec());
@@ -124,6 +133,11 @@ impl<'a> Words<'a> {
 
     fn next(&mut self, name: &str) -> Result<&'a OsString, String> {
         self.rest.next().ok_or_else(|| format!("{name} is missing"))
+    }
+
+    /// The next word, if it starts a condition. Taking it for a forgotten operand would make the write unconditional.
+    fn next_condition(&mut self) -> Option<&'a str> {
+        self.rest.peek().copied()?.to_str().filter(|word| matches!(*word, "if-absent" | "if-match"))
     }
 
     fn skip(&mut self, keyword: &str) -> bool {
