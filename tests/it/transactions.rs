@@ -1,13 +1,14 @@
 //! Transactions through HTTP, the Rust client and the command line.
 
-use std::{sync::Arc, time::Duration};
+use std::{fs::File, process::Command, sync::Arc, thread, time::Duration};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use quorate_client::{
     Client, ClientOptions, Expires, PutOptions, TransactionError, TransactionItem,
 };
 use quorate_tests::{
-    Builder, Cluster, Node, PATIENCE, Reply, eventually, eventually_some, request_with, run,
+    Builder, Cluster, Node, PATIENCE, Reply, eventually, eventually_some, program, request_with,
+    run,
 };
 use serde_json::{Value, json};
 
@@ -170,11 +171,72 @@ fn the_command_prints_what_it_reads_and_names_the_item_that_fails() {
         ("add n 1 expire none 5s", 1, "item 1 (none): no value under this key"),
         ("add n 1 check n", 2, "item 1: a check needs"),
         ("add n 1 put n", 2, "item 1: VALUE is missing"),
+        ("add n 1 put n if-absent", 2, r"pass --escaped and write 'if\x2dabsent'"),
+        ("add n 1 delete if-absent", 2, "item 1: KEY is missing before if-absent"),
+        ("put n 1 type if-absent", 2, "item 0: MEDIA_TYPE is missing before if-absent"),
         ("set n 1", 2, "item 0: expected get"),
     ] {
         let failed = transaction(line);
         assert!(failed.code == Some(code) && failed.stderr.contains(message), "{failed:?}");
     }
+    assert_eq!(transaction(r"--escaped put v if\x2dabsent get v").stdout, "v\tif-absent\n");
     assert_eq!(transaction("--db 1 get n").stdout, "n\n");
     assert_eq!(transaction("get n").stdout, "n\t-4\n");
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /dev/full")]
+fn a_command_that_cannot_print_reports_that_its_write_took_effect() {
+    let cluster = start(Cluster::of(1));
+    let node = cluster.node("n1");
+    for (line, message) in [("transaction add n 1", "has committed"), ("add n 1", "was changed")] {
+        let mut command = Command::new(program());
+        command.args(line.split(' ')).args([
+            "--timeout",
+            "30s",
+            "--node",
+            &node.addr().to_string(),
+        ]);
+        let full = File::options().write(true).open("/dev/full").unwrap();
+        let done = command.stdout(full).output().unwrap();
+        let stderr = String::from_utf8_lossy(&done.stderr);
+        assert!(done.status.code() == Some(1) && stderr.contains(message), "{done:?}");
+    }
+    assert_eq!(node.get("n").text(), "2");
+}
+
+#[test]
+fn a_backup_after_a_crash_contains_only_whole_transactions() {
+    const KEYS: usize = 40;
+    let mut cluster = start(Cluster::of(3));
+    let writers = cluster.nodes().iter().map(|node| {
+        let items: Vec<_> = (0..KEYS).map(|n| add(&format!("{}/{n}", node.id()), 1)).collect();
+        let (addr, body) = (node.addr(), json!({ "items": items }).to_string());
+        thread::spawn(move || {
+            while request_with(addr, "POST", "/transaction", &[], body.as_bytes()).is_ok() {}
+        })
+    });
+    let writers: Vec<_> = writers.collect();
+    let unfinished = |node: &Node| node.json("/debug/persist")["unfinished_records"].as_u64();
+    eventually("every writer has committed, and keys are locked", PATIENCE, || {
+        cluster.nodes().iter().all(|node| node.get(format!("{}/0", node.id())).status == 200)
+            && unfinished(cluster.node("n1")) >= Some(KEYS as u64)
+    });
+    cluster.kill_all();
+    writers.into_iter().for_each(|writer| writer.join().unwrap());
+    cluster.start_all();
+
+    let addr = cluster.node("n1").addr().to_string();
+    let backup = eventually_some("a backup ends without a warning", PATIENCE, || {
+        let done = run(&["backup", "--all", "-", "--node", &addr]);
+        let is_clean = done.code == Some(0) && !done.stderr.contains("unfinished");
+        if is_clean { Ok(done.stdout) } else { Err(done.stderr) }
+    });
+    let lines: Vec<Value> = backup.lines().map(|it| serde_json::from_str(it).unwrap()).collect();
+    for node in cluster.nodes() {
+        assert_eq!(unfinished(node), Some(0));
+        let own = lines.iter().filter(|it| it["key"].as_str().unwrap_or("").starts_with(node.id()));
+        let values: Vec<_> = own.map(|it| &it["value"]).collect();
+        assert_eq!(values, [values[0]; KEYS]);
+    }
 }

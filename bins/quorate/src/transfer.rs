@@ -9,6 +9,7 @@ mod output;
 mod progress;
 #[cfg(feature = "redis")]
 mod redis;
+mod unfinished;
 
 pub(crate) use export::{export, write_values};
 pub(crate) use import::import;

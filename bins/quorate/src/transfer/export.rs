@@ -14,7 +14,7 @@ use flate2::{Compression, write::GzEncoder};
 use quorate_transfer::Exported;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::{Output, members::Cluster, progress::Progress};
+use super::{Output, members::Cluster, progress::Progress, unfinished};
 use crate::{
     args::{ExportArgs, OperatorArgs, TokenArgs},
     database::Database,
@@ -112,7 +112,11 @@ pub(crate) fn write_values(
         progress.show(|| format!("{} values, {} MB", done.values, done.bytes / 1_000_000));
         Ok(())
     };
-    let export = async { Cluster::find(operator, token).await?.export(prefix, sink).await };
+    let export = async {
+        let cluster = Cluster::find(operator, token).await?;
+        unfinished::wait(operator).await;
+        cluster.export(prefix, sink).await
+    };
     let mut done = block_on(async {
         tokio::select! {
             biased;

@@ -137,6 +137,7 @@ impl View<'_> {
             "live_bytes": stats.live_bytes,
             "dead_bytes": stats.dead_bytes,
             "tombstones": stats.tombstones,
+            "unfinished_records": self.data_dir.store().unfinished().len(),
             "damaged": stats.damaged,
             "healed_records": stats.healed,
             "damaged_segments": self.node.damaged_segments(),
