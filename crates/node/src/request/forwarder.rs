@@ -168,7 +168,9 @@ impl Forwarder {
         // The first release of level 4 closes the connection if it cannot decode an operation.
         let is_known_to_peers =
             cx.level >= Level::STORED_RESULTS || pending.operation.level() <= cx.level;
-        if !cx.can_forward() || !is_known_to_peers || !fits || buggify!(CoordinateLocally) {
+        // Locks are granted by age only among the operations at one coordinator.
+        let seeks_race = !pending.retry.has_followed_lock && buggify!(CoordinateLocally);
+        if !cx.can_forward() || !is_known_to_peers || !fits || seeks_race {
             pending.retry.route = Route::Local;
         }
         let to = match pending.retry.route {
