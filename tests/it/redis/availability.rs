@@ -35,7 +35,7 @@ fn commands_fail_without_a_majority_and_work_again_with_one(cluster: &mut Cluste
     assert_eq!(commands(cluster.node("n1"), "string", "unavailable"), 3);
     // The alerts and the console use this metric.
     let failed = r#"quorate_request_seconds_count{operation="update",outcome="failed"}"#;
-    assert_eq!(super::metric(cluster.node("n1"), failed), 1);
+    assert_eq!(super::metric(cluster.node("n1"), failed), 2);
     // The reply must come although the later keys are never tried.
     redis.expect("MULTI; SET a 1; SET b 2; SET c 3; EXEC", "-CLUSTERDOWN");
     for (last, code) in [("GET b", "-CLUSTERDOWN"), ("INCR b", "-INDETERMINATE")] {

@@ -115,9 +115,10 @@ fn a_failed_publish_is_retryable_only_on_its_own() {
     assert_eq!(run_in(cluster.folder(), &change, &[]).code, Some(0));
     eventually("n4 has left", PATIENCE, || redis.run("PUBLISH c x").code() == "CLUSTERDOWN");
     let exec = redis.pipeline(&["MULTI", "PUBLISH c x", "EXEC"].map(words)).remove(2);
-    let script = redis.run("EVAL redis.call('PUBLISH','c','x') 0");
+    // Its transaction is rejected before it runs.
+    redis.expect("EVAL redis.call('PUBLISH','c','x') 0", "-CLUSTERDOWN");
     let first = redis.pipeline(&["PUBLISH c x", "INCR n"].map(words)).remove(0);
-    for reply in [&exec.items[0], &script, &first] {
+    for reply in [&exec.items[0], &first] {
         let text = reply.to_string();
         assert!(text.starts_with("-INDETERMINATE the message was not published"), "{text}");
     }

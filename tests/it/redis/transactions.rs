@@ -14,6 +14,7 @@ fn requests_with_several_keys_are_transactions() {
     readers_never_see_a_part_of_a_write(&cluster);
     assert_eq!(metric(cluster.node("n1"), SPLIT), 0);
     a_request_beyond_the_limits_runs_key_by_key_if_it_is_safe_to(&cluster);
+    large_values_are_deleted_without_locks(&cluster);
     cluster.kill("n3");
     a_script_takes_effect_once_however_late_it_finds_its_keys(&cluster);
 }
@@ -84,4 +85,12 @@ fn a_request_beyond_the_limits_runs_key_by_key_if_it_is_safe_to(cluster: &Cluste
     redis.expect("MGET counter cart", "*2 nil $1");
     redis.expect("RENAME k1 cart; MGET k1 cart", "*2 nil $k1");
     assert_eq!(metric(node, SPLIT), 4);
+}
+
+fn large_values_are_deleted_without_locks(cluster: &Cluster) {
+    let (node, keys) = (cluster.node("n2"), "large0 large1 large2 large3 large4");
+    let mut redis = node.redis();
+    keys.split(' ').for_each(|key| redis.expect(&format!("SETRANGE {key} 3999999 x"), ":4000000"));
+    redis.expect(&format!("DEL {keys}"), ":5");
+    assert_eq!(metric(node, SPLIT), 1);
 }

@@ -113,6 +113,12 @@ impl Store {
             })
         };
         let outcome = operation.apply(&current, &Environment::new(self.now_ms, self.seed));
+        // This aborts a transaction, although Redis rejects only the command if the offset is beyond its own limit too.
+        if matches!(&outcome.replies, Err(Reply::Error(it)) if it.ends_with(b"(proto-max-bulk-len)"))
+        {
+            let one_by_one = operation.commands().iter().map(|it| vec![it.clone()]);
+            return one_by_one.flat_map(|it| self.apply_all(it)).collect();
+        }
         for (key, change) in outcome.keys {
             self.writes += 1;
             match change {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use proptest::{collection::vec, prelude::*, sample::select};
 use quorate_record::Key;
 use quorate_redis::{
-    Action, Batch, Change, Command, Completion, Environment, Host, Pipeline, Protocol,
+    Action, Batch, Change, Command, Completion, Environment, Host, Pipeline, Protocol, Reply,
     ScriptCommand, ServerInfo, Session, Value,
     internal::{KeyRead, MultiOperation, Rights, TransactionBatch},
 };
@@ -70,6 +70,8 @@ struct Server {
     values: BTreeMap<Key, Value>,
     /// The keys that abort a transaction.
     with_siblings: BTreeSet<Key>,
+    /// A key whose transactions are rejected.
+    without_majority: Option<Key>,
     /// The number of commands in each transaction that has started.
     transactions: Vec<usize>,
 }
@@ -151,6 +153,16 @@ impl Server {
                     Completion::Applied(outcome.replies)
                 });
                 self.pipeline.complete(batch, completion);
+            }
+            Started::Transaction(batch)
+                if batch
+                    .operation
+                    .keys()
+                    .iter()
+                    .any(|it| self.without_majority.as_ref() == Some(&it.0)) =>
+            {
+                let error = Reply::error("CLUSTERDOWN", "no majority");
+                self.pipeline.complete_transaction(batch, Completion::Rejected(error));
             }
             Started::Transaction(batch) => {
                 self.transactions.push(batch.operation.commands().len());
@@ -302,4 +314,11 @@ fn a_command_that_fails_at_a_size_limit_aborts_its_transaction() {
     let reply = server.run(&format!("MULTI; DEL todo; RPUSH done {half}; EXEC"));
     assert!(reply.contains("collection would exceed"), "{reply}");
     assert_eq!(server.text("todo"), Some("1"));
+}
+
+#[test]
+fn a_key_without_a_majority_fails_only_its_own_request() {
+    let mut server = Server { without_majority: Key::new("x").ok(), ..Server::default() };
+    assert!(server.run("MSET a 1 b 2; MGET c x").contains("CLUSTERDOWN"));
+    assert_eq!(server.text("a"), Some("1"));
 }
