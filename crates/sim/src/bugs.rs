@@ -291,8 +291,10 @@ fn setting(bug: Bug) -> Setting {
         | Bug::FoundKeyNotRead
         | Bug::SnapshotIgnoresChange
         | Bug::SnapshotIgnoresLock
-        | Bug::TimedOutTransactionCommitted
         | Bug::JournalsNotSwept => Setting::Profile("transactions"),
+        Bug::TimedOutTransactionCommitted => {
+            Setting::Script(transactions::script_outlasts_its_request)
+        }
         Bug::ConditionIgnoresLock => {
             Setting::Script(transactions::condition_meets_a_committed_write)
         }

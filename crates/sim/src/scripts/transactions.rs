@@ -7,10 +7,14 @@ use quorate_node::{
     TransactionCommand, TransactionItem, WriteCommand,
 };
 use quorate_planted::{Armed, arm};
+use quorate_quorum::Outcome;
 use quorate_record::{Key, Record, internal::JournalId};
 
 use super::{Scripted, without_grace};
-use crate::{Loss, Site, World, cost::atomic, describe::keys_of_request, name};
+use crate::{
+    Loss, Site, World, actors::transactions::redis::script_that_sets, cost::atomic,
+    describe::keys_of_request, name,
+};
 
 /// A process ends between two unlocks, and the next one commits to the same journal.
 pub(crate) fn holder_restarts_between_unlocks(cluster: &mut Scripted) {
@@ -199,6 +203,24 @@ pub(crate) fn journal_is_lost_for_a_while(cluster: &mut Scripted) {
         found(cluster.execute(1, transaction([get(&keys.early), get(&keys.late)]))),
         [true; 2]
     );
+}
+
+/// A script times out while it runs, in an attempt that continues for another transaction. Each round has a later deadline.
+pub(crate) fn script_outlasts_its_request(cluster: &mut Scripted) {
+    cluster.begin(3, 0);
+    for round in 1..=60 {
+        let [shared, own] =
+            ["shared", "own"].map(|it| Key::new(format!("{it}{round}")).expect("a short key"));
+        let timeout = Duration::from_micros(500) * round;
+        let first = cluster.world.submit(0, transaction([put(&shared)]));
+        let script = cluster.world.submit(0, script_that_sets(&[&shared, &own], timeout));
+        let last = cluster.world.submit(0, transaction([put(&shared)]));
+        let [_, reply, _] = [first, script, last].map(|request| cluster.reply_to(request));
+        let is_rejected = matches!(reply, Some(Reply::WriteFailed { failure, .. }) if failure.error.outcome() == Outcome::Rejected);
+        if is_rejected && records(&cluster.world, &own).flatten().any(|it| !it.is_absent()) {
+            cluster.world.breaks("[serializable] a rejected script has taken effect".to_owned());
+        }
+    }
 }
 
 /// With one node down, another gets more transactions on unrelated keys than it runs attempts at once.

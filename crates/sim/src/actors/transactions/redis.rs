@@ -1,5 +1,7 @@
 //! The items of a transaction as Redis commands, or as a script that declares only some of its keys.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use quorate_node::{Command as NodeCommand, RedisReply, RedisTransaction, RequestOptions};
 use quorate_record::{Key, parse_integer};
@@ -44,17 +46,31 @@ pub(super) fn command(items: &[Item], keys: &[Key], random: &mut Random) -> Node
     } else {
         lines.iter().map(|line| words(line)).collect()
     };
-    let commands = requests.into_iter().map(|it| Command::new(it).expect("it is valid")).collect();
     let watch = |item: &Item| match item.expected? {
         Expected::Value { version, .. } => Some((keys[item.key].clone(), Watch::Value(version))),
         _ => None,
     };
+    transaction(requests, items.iter().filter_map(watch).collect(), RequestOptions::default())
+}
+
+pub(crate) fn script_that_sets(keys: &[&Key], timeout: Duration) -> NodeCommand {
+    let names: Vec<String> = keys.iter().map(ToString::to_string).collect();
+    let mut request = words(&format!("EVAL lines {} {}", keys.len(), names.join(" ")));
+    request.extend(names.iter().map(|key| Bytes::from(format!("SET {key} 1"))));
+    let mut options = RequestOptions::default();
+    options.timeout = Some(timeout);
+    transaction(vec![request], Vec::new(), options)
+}
+
+fn transaction(
+    requests: Vec<Vec<Bytes>>,
+    watches: Vec<(Key, Watch)>,
+    options: RequestOptions,
+) -> NodeCommand {
+    let commands = requests.into_iter().map(|it| Command::new(it).expect("it is valid")).collect();
     let scope = (Database::default(), Rights { prefix: Bytes::new(), may_write: true });
-    let operation = MultiOperation::new(scope, commands, items.iter().filter_map(watch).collect());
-    NodeCommand::RedisTransaction(RedisTransaction {
-        operation: operation.into(),
-        options: RequestOptions::default(),
-    })
+    let operation = MultiOperation::new(scope, commands, watches).into();
+    NodeCommand::RedisTransaction(RedisTransaction { operation, options })
 }
 
 /// The keys that an operation from [`command`] names, and those that its script will find.
