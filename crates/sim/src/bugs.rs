@@ -308,9 +308,10 @@ fn setting(bug: Bug) -> Setting {
         Bug::JournalReusedEarly => {
             Setting::Script(transactions::unlock_fails_before_the_next_commit)
         }
-        Bug::PassIgnoresChange | Bug::PassIgnoresHorizon => {
-            Setting::Script(transactions::values_come_and_go_between_reads)
+        Bug::PassIgnoresChange => {
+            Setting::Script(transactions::values_come_and_go_during_an_attempt)
         }
+        Bug::PassIgnoresHorizon => Setting::Script(transactions::values_come_and_go_between_reads),
         Bug::FastReadTrustsOneOwner => Setting::FastPath("atomic"),
         Bug::PurgesOnlyOnce | Bug::PurgeFallsBehind => Setting::SteadyTraffic,
         Bug::BatchConfirmedByFirstKey => Setting::FastPath("default"),

@@ -91,13 +91,24 @@ pub(crate) fn commit_arrives_after_a_release(cluster: &mut Scripted) {
 
 /// One of two keys always has a value. Each read of a transaction finds its key absent, after the tombstone has been purged.
 pub(crate) fn values_come_and_go_between_reads(cluster: &mut Scripted) {
+    values_come_and_go(cluster, get);
+}
+
+/// The same for a transaction that also writes a key, and is therefore no snapshot.
+pub(crate) fn values_come_and_go_during_an_attempt(cluster: &mut Scripted) {
+    values_come_and_go(cluster, put);
+}
+
+fn values_come_and_go(cluster: &mut Scripted, third: fn(&Key) -> TransactionItem) {
     cluster.configure(&without_grace());
     let keys = begin(cluster);
     let write =
         |key: &Key| atomic(Command::Write(WriteCommand::new(key.clone(), Some("1".into()))));
     cluster.execute(1, write(&keys.late));
     hold(cluster, |from, _, request| from == 0 && is_for(request, b"late"));
-    let request = cluster.world.submit(0, transaction([get(&keys.early), get(&keys.late)]));
+    let request = cluster
+        .world
+        .submit(0, transaction([get(&keys.early), get(&keys.late), third(&keys.other)]));
     wait_ms(cluster, 50);
     cluster.execute(1, write(&keys.early));
     delete_and_purge(cluster, &keys.late);
@@ -106,7 +117,7 @@ pub(crate) fn values_come_and_go_between_reads(cluster: &mut Scripted) {
     cluster.execute(1, write(&keys.late));
     delete_and_purge(cluster, &keys.early);
     cluster.world.holds_back = None;
-    if found(cluster.reply_to(request)) == [false, false] {
+    if found(cluster.reply_to(request))[..2] == [false, false] {
         cluster.world.breaks("[serializable] a transaction finds no value".to_owned());
     }
 }
