@@ -1,7 +1,5 @@
 //! The items of a transaction as Redis commands, or as a script that declares only some of its keys.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use quorate_node::{Command as NodeCommand, RedisReply, RedisTransaction, RequestOptions};
 use quorate_record::{Key, parse_integer};
@@ -53,7 +51,8 @@ pub(super) fn command(items: &[Item], keys: &[Key], random: &mut Random) -> Node
     transaction(requests, items.iter().filter_map(watch).collect(), RequestOptions::default())
 }
 
-pub(crate) fn script_that_sets(keys: &[&Key], timeout: Duration) -> NodeCommand {
+#[cfg(any(test, feature = "planted-bugs"))]
+pub(crate) fn script_that_sets(keys: &[&Key], timeout: std::time::Duration) -> NodeCommand {
     let names: Vec<String> = keys.iter().map(ToString::to_string).collect();
     let mut request = words(&format!("EVAL lines {} {}", keys.len(), names.join(" ")));
     request.extend(names.iter().map(|key| Bytes::from(format!("SET {key} 1"))));
