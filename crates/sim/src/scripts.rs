@@ -300,6 +300,8 @@ mod tests {
         transactions::read_meets_a_committed_write,
         transactions::unlock_fails_before_the_next_commit,
         transactions::values_come_and_go_between_reads,
+        transactions::values_come_and_go_during_an_attempt,
+        transactions::script_outlasts_its_request,
         transactions::yield_is_late,
         votes::owner_forgets_an_ack,
         votes::purge_during_a_vote,
