@@ -128,10 +128,10 @@ pub(crate) fn clocks_go_back_after_an_expiry(cluster: &mut Scripted) {
     let mut expiring = put(&keys.early);
     expiring.expiry = Some(Expiry::AtMs(cluster.world.true_ms() + 200));
     cluster.execute(0, transaction([expiring]));
-    hold(cluster, |_, _, request| is_read(request));
+    hold(cluster, |from, _, request| from == 0 && is_for(request, b"late"));
     let mut replace = put(&keys.early);
     replace.condition = Some(Condition::Present);
-    let request = cluster.world.submit(0, transaction([replace]));
+    let request = cluster.world.submit(0, transaction([replace, put(&keys.late)]));
     wait_ms(cluster, 220);
     cluster.world.holds_back = None;
     let reply = cluster.reply_to(request);

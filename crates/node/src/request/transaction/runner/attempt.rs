@@ -9,7 +9,7 @@ use std::{
 use bytes::Bytes;
 use quorate_planted::planted;
 use quorate_quorum::{
-    Outcome,
+    Outcome, Quorum,
     internal::{Attempt, AttemptAction, AttemptEvent, Observation},
 };
 use quorate_record::{
@@ -24,7 +24,7 @@ use crate::{
         peer::value_bytes,
         step::{Step, StepResult},
     },
-    context::{Context, ids::IdMap},
+    context::{Context, clock::UnixTime, ids::IdMap},
     request::{
         participants::sees_majority,
         transaction::{
@@ -53,6 +53,8 @@ pub(super) struct Running {
     pub(super) greatest: Timestamp,
     /// Its part of [`Runner::read_keys`].
     pub(super) read_keys: usize,
+    /// When its latest reads were sent. It takes effect at the start of a pass, so values that expire during the pass are alive.
+    pub(super) read_time: Option<UnixTime>,
     began: Instant,
     /// The longest timeout of its transactions.
     pub(super) timeout: Duration,
@@ -93,6 +95,7 @@ impl Runner {
             read_keys: if holder.is_some() { 0 } else { members().map(|it| it.keys.len()).sum() },
             read_bytes: 0,
             greatest: Timestamp::ZERO,
+            read_time: None,
             began: cx.now.instant,
             timeout: members().map(|it| it.timeout).max().unwrap_or_default(),
             requests,
@@ -109,6 +112,7 @@ impl Runner {
     }
 
     pub(super) fn carry_out_actions(&mut self, id: u64, cx: &mut Context<'_>) {
+        let mut time = None;
         while let Some(running) = self.running.get_mut(&id)
             && let Some(action) = running.machine.poll_action()
         {
@@ -116,7 +120,11 @@ impl Runner {
                 AttemptAction::Lock(key) => {
                     (key, Step::Lock(running.holder.expect("it has a journal")))
                 }
-                AttemptAction::Read(key) => (key, Step::Read),
+                AttemptAction::Read(key) => {
+                    time = time.or_else(|| Some(cx.unix_time(Quorum::majority(cx.ring.owners()))));
+                    running.read_time = time;
+                    (key, Step::Read)
+                }
                 AttemptAction::Yield(key, lock) => {
                     self.counters.yields += 1;
                     (key, Step::Unlock { lock, above: Timestamp::ZERO, write: None })

@@ -21,11 +21,12 @@ impl Runner {
         let expires =
             |key: &&_| running.values.get(*key).is_some_and(|it| it.visible_expiry_ms().is_some());
         let programs = members().map(|(request, it)| (request, Arc::clone(&it.program))).collect();
-        let pass = Pass {
+        let mut pass = Pass {
             expiring: locked.filter(expires).cloned().collect(),
             greatest: running.greatest,
             ..Pass::new(id, programs, Arc::clone(&running.values), cx)
         };
+        pass.time = running.read_time.unwrap_or(pass.time);
         if pass.is_quick() {
             let run = pass.run(None);
             drop(pass); // otherwise the values would be copied when they change
