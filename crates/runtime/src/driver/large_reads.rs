@@ -255,7 +255,8 @@ impl Driver {
         });
     }
 
-    /// Precedes several reads at once. The first large value that the store returns would come too late for the others.
+    /// Checks whether the store has large values, before several reads start at once. Waiting for the first large result would
+    /// leave the other reads without a reservation.
     fn expect_stored_values(&self, state: &mut State) {
         if !state.large_reads.is_active {
             let bytes = self.data_dir.store().largest_record_bytes();

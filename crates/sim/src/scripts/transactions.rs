@@ -94,7 +94,7 @@ pub(crate) fn values_come_and_go_between_reads(cluster: &mut Scripted) {
     values_come_and_go(cluster, get);
 }
 
-/// The same for a transaction that also writes a key, and is therefore no snapshot.
+/// Like [`values_come_and_go_between_reads`], but the transaction also writes a key, so it does not run as a snapshot.
 pub(crate) fn values_come_and_go_during_an_attempt(cluster: &mut Scripted) {
     values_come_and_go(cluster, put);
 }

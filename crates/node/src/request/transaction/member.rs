@@ -19,8 +19,8 @@ use crate::{
     request::participants::sees_majority,
 };
 
-/// A script that finds new keys in so many runs may derive them from the time. Stopping that at once would let it go backward between
-/// ordinary scripts that write the same key.
+/// After this many runs that find new keys, `TIME` stops advancing, because the script may derive the keys from it. With a lower
+/// limit, the time could go backward between ordinary scripts that write the same key.
 const DISCOVERIES_UNTIL_TIME_STOPS: u32 = 3;
 
 /// A transaction whose client waits for the reply.
@@ -93,7 +93,8 @@ impl Member {
         }
     }
 
-    /// Notes the keys that a run has used, and whether it has written each. Returns whether that is news.
+    /// Notes the keys that a run has used, and whether it has written each. Returns whether it has used a new key, or
+    /// written one that it had only read.
     pub(super) fn note_used(&mut self, used: &[(Key, bool)]) -> bool {
         let new_keys = used.iter().filter(|(key, _)| !self.keys.contains_key(key)).count();
         // Some keys were used only by runs that were discarded.

@@ -86,7 +86,7 @@ pub(crate) fn keys_of(operation: &MultiOperation) -> Vec<Key> {
         .collect()
 }
 
-/// What the reply tells the client; `None` if it is no reply to these items.
+/// What the reply tells the client; `None` if it does not match these items.
 pub(super) fn told(reply: &RedisReply, items: &[Item]) -> Option<Told> {
     let replies = match &reply.completion {
         Completion::Applied(replies) => match &replies[..] {
