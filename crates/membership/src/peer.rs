@@ -224,6 +224,8 @@ impl Peer {
         let rtt = average(self.rtt, sample, 8);
         let usual = self.usual_rtt.unwrap_or(sample);
         let usual = average(Some(usual), sample, if sample < usual { 8 } else { 256 });
+        // If the first samples were delayed and pings are rare, the average would take minutes to recover.
+        let usual = usual.min((SLOW_FACTOR * sample).max(MIN_SLOW_RTT / SLOW_FACTOR));
         let (slow, fine) = (SLOW_FACTOR * usual, SLOW_FACTOR * usual / 2);
         self.slow = match self.slow {
             true => rtt > fine.max(MIN_SLOW_RTT / 2),
