@@ -260,8 +260,10 @@ impl World {
             return self.breaks_about(&key, what);
         }
         let before = machine.answered_for.get(&key).copied();
+        let mut holds_tombstone = false;
         let held = match process.store().get(&key) {
             Ok(record) => {
+                holds_tombstone = record.as_ref().is_some_and(Record::is_tombstone);
                 self.purges.note_merged(&key, record.as_ref());
                 record.map(|record| record.version)
             }
@@ -275,6 +277,12 @@ impl World {
         if is_purged && held.is_none() {
             machine.answered_for.remove(&key);
             return;
+        }
+        // A new owner accepts records below its horizon, so an older tombstone can follow one that it has purged.
+        let is_changing = process.node.layout().is_some_and(|it| it.epoch.is_changing());
+        if is_purged && holds_tombstone && is_changing && held < before {
+            machine.answered_for.remove(&key);
+            return self.coverage.count("exception in held: a new owner stores an older tombstone");
         }
         if held < before || held.is_none() {
             let node = name(node);
