@@ -30,6 +30,12 @@ use crate::{
 
 /// For this long after a node has not responded, its other locks are released without asking it, unless it sends something.
 const UNRESPONSIVE_FOR: Duration = Duration::from_millis(250);
+/// How long a node counts as cut off after it has locked a key again.
+const CUT_OFF_FOR: Duration = Duration::from_secs(1);
+/// An attempt that waits for no other one takes at most this many round trips.
+const ATTEMPT_ROUND_TRIPS: u32 = 10;
+/// The number of released locks that are remembered.
+const RECENT_RELEASES: usize = 64;
 /// The pause after a failure, if no operation waits for the lock.
 const IDLE_RETRY: Duration = Duration::from_secs(1);
 /// A lock is reported to operators if releasing it has failed, and it is this old.
@@ -43,6 +49,11 @@ pub(crate) struct Resolver {
     by_key: BTreeMap<Key, u64>,
     /// The holders that have not responded, and when that was noticed.
     unresponsive: BTreeMap<NodeId, Instant>,
+    /// The latest locks that this node has released, newest first.
+    released: VecDeque<(Key, Lock)>,
+    /// The holders that have locked a key again after this node released it, and when. They are running, even if this node cannot
+    /// reach them.
+    relocked: BTreeMap<NodeId, Instant>,
     /// The purpose of a step is the id of its check.
     steps: Steps<u64>,
     events: VecDeque<Event>,
@@ -77,6 +88,7 @@ impl Resolver {
         let is_gone = self.is_gone(lock.holder.journal.node, cx);
         if self.by_key.get(&key).is_none_or(|id| self.checks[id].lock != lock) {
             self.count_wait(&key);
+            self.note_relock(&key, lock, now);
         }
         let (id, check) = self.check_of(key, lock, cx);
         if is_gone || (older_waits && !check.older_waits) {
@@ -125,6 +137,30 @@ impl Resolver {
         self.recent_waits.truncate(RECENT_WAITS - 1);
         // A copy, so that the buffer of the request is freed.
         self.recent_waits.push_front(Key::new(key.as_bytes().to_vec()).expect("it is a key"));
+    }
+
+    fn note_relock(&mut self, key: &Key, lock: Lock, now: Instant) {
+        let holder = lock.holder.journal.node;
+        let follows = |(released, earlier): &(Key, Lock)| {
+            released == key
+                && earlier.holder.journal.node == holder
+                && earlier.version < lock.version
+        };
+        if self.released.iter().any(follows) {
+            self.relocked.retain(|_, since| now < *since + CUT_OFF_FOR);
+            self.relocked.insert(holder, now);
+        }
+    }
+
+    /// Until when the lock of a holder that cannot be asked is left alone. If every attempt of the oldest transaction were closed at
+    /// once, it would never end, and all others would wait for it.
+    fn spared_until(&self, check: &Check, cx: &Context<'_>) -> Option<Instant> {
+        let holder = check.lock.holder.journal.node;
+        let is_cut_off =
+            self.relocked.get(&holder).is_some_and(|it| check.since < *it + CUT_OFF_FOR);
+        let until = check.since + 2 * PATIENCE + ATTEMPT_ROUND_TRIPS * usual_rtt(holder, cx);
+        let until = until.min(check.since + cx.requests.timeout / 2);
+        (is_cut_off && !check.older_waits && cx.now.instant < until).then_some(until)
     }
 
     /// Ends a check. The rounds of its key find out for themselves whether the lock is still there.
@@ -198,7 +234,12 @@ impl Resolver {
 
     /// Closes the journal of a lock. After a failure, it first checks that the lock is still there.
     fn release(&mut self, id: u64, cx: &mut Context<'_>) {
+        let spared_until = self.checks.get(&id).and_then(|check| self.spared_until(check, cx));
         let Some(check) = self.checks.get_mut(&id) else { return };
+        if let Some(until) = spared_until {
+            check.ask_at = until;
+            return check.pause(id, cx);
+        }
         check.is_abandoned = true;
         let (key, step) =
             if check.has_failed { (check.key.clone(), Step::Read) } else { check.close() };
@@ -224,6 +265,8 @@ impl Resolver {
             }
             Ok(StepReply::Applied(_)) => {
                 self.resolved += 1;
+                self.released.truncate(RECENT_RELEASES - 1);
+                self.released.push_front((check.key.clone(), check.lock));
                 return self.end(id, cx);
             }
             Err(_) => {
