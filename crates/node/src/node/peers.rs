@@ -98,6 +98,10 @@ impl Node {
                 self.incarnations.request_status(peer, cx);
             }
         }
+        // The dispute may rest on an old report of a peer that is rarely pinged, and has stopped responding since.
+        if !disputed.is_empty() {
+            self.environment.peers.end_rests(now.instant);
+        }
         for node in self.environment.routing.set_disputed(disputed) {
             self.hand_over_all(now);
             self.coordinate(now, |it, cx| it.void_responses(node, cx));
