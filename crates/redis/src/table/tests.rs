@@ -5,8 +5,8 @@ use crate::{Change, Command, Environment, Operation, integer, unsupported::FEATU
 
 /// The rows of the first table after a heading of the manual.
 fn manual_rows(heading: &str) -> Vec<&'static str> {
-    let lines =
-        include_str!("../../../../docs/redis.md").lines().skip_while(|line| *line != heading);
+    let manual = include_str!("../../../../docs/reference/redis.md");
+    let lines = manual.lines().skip_while(|line| *line != heading);
     let table = lines.skip_while(|line| !line.starts_with("|-")).skip(1);
     table.take_while(|line| line.starts_with('|')).collect()
 }
