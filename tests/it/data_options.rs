@@ -36,6 +36,7 @@ fn quorum_options_reach_the_node_with_every_kind_of_request() {
     }
     for (line, reason) in [
         ("put new v --if-absent --consistency eventual", "always atomic"),
+        ("put p/k v --if-absent", "put p/k: the key already exists, with the version "),
         ("get p/k --consistency quorum --r 1", "r + w > n"),
         ("delete --prefix p/ --yes --w 4", "w = 4"),
     ] {

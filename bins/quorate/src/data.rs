@@ -50,7 +50,12 @@ pub(crate) fn put(args: PutArgs) -> Result<ExitCode> {
             _ if args.if_absent => client.create(bytes, value, &options).await,
             _ => client.put(bytes, value, &options).await.map(Conditional::Written),
         };
-        done(nodes.explain(outcome).await?)
+        match nodes.explain(outcome).await? {
+            Conditional::Refused { current: Some(version) } if args.if_absent => {
+                bail!("the key already exists, with the version {version}")
+            }
+            outcome => done(outcome),
+        }
     };
     let written = block_on(call).with_context(|| format!("put {key}"))?;
     show(args.verbose, &written);
