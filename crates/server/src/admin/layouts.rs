@@ -358,10 +358,8 @@ impl View<'_> {
         }
         let progress = status.progress.iter().find(|(other, _)| *other == node);
         let Some((_, progress)) = progress else {
-            return format!(
-                "{node} has not reported its progress yet; if this persists, check that {node} is running and that the other nodes can reach it, or \
-                 go back with: quorate layout abort"
-            );
+            // Every change starts like this, so it is no reason to suggest an abort.
+            return format!("{node} has yet to report its progress");
         };
         let down = progress.missing.iter().copied().find(|node| self.is_down(*node));
         match (down, progress.missing.is_empty(), progress.hints) {
