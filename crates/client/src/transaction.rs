@@ -57,7 +57,7 @@ pub enum TransactionError<E = ClientError> {
         /// The cause.
         detail: String,
     },
-    /// Other clients kept changing the keys that a [function](Client::transact) read, until its timeout. Nothing was written.
+    /// Other clients kept changing the keys that the function of `transact` read, until its timeout. Nothing was written.
     #[error("the keys that the transaction reads kept changing until its timeout")]
     Contended,
     /// The request has failed. If it is indeterminate, either all of the writes take effect or none.
