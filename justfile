@@ -125,6 +125,10 @@ peers *args:
 dist *targets:
     scripts/dist "$@"
 
+# Build the manual and rustdoc as a site in target/site, and check its links
+docs:
+    scripts/docs
+
 # Check formatting, clippy lints and documentation
 lint:
     scripts/check/lint
