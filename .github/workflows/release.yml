@@ -1,4 +1,4 @@
-# Publishes the archives and the container image of a version, when its tag (such as v0.1.2) is pushed.
+# Publishes the archives, the container image and the site of a version, when its tag (such as v0.1.2) is pushed.
 #
 # This workflow has not been run: it is only checked with actionlint. The scripts that it calls are the ones used locally.
 name: release
@@ -59,8 +59,22 @@ jobs:
           docker run --rm "$image" --version
           docker push "$image"
 
+  site:
+    needs: check
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v7
+      - name: Build the manual and rustdoc
+        run: |
+          # Only the page for 404 errors needs to know the path of the site.
+          export MDBOOK_OUTPUT__HTML__SITE_URL="/${GITHUB_REPOSITORY#*/}/"
+          scripts/docs
+      - uses: actions/upload-pages-artifact@v5
+        with:
+          path: target/site
+
   publish:
-    needs: [archive, image]
+    needs: [archive, image, site]
     runs-on: ubuntu-24.04
     permissions:
       contents: write
@@ -84,3 +98,16 @@ jobs:
         env:
           GH_TOKEN: ${{ github.token }}
         run: gh release create "$GITHUB_REF_NAME" archives/* --repo "$GITHUB_REPOSITORY" --verify-tag --notes "See CHANGELOG.md."
+
+  publish-site:
+    needs: publish
+    runs-on: ubuntu-24.04
+    permissions:
+      pages: write
+      id-token: write
+    environment:
+      name: github-pages
+      url: ${{ steps.deployment.outputs.page_url }}
+    steps:
+      - id: deployment
+        uses: actions/deploy-pages@v5
