@@ -24,6 +24,8 @@ TRACING_LINKS = {
     "dispatcher#setting-the-default-subscriber": "dispatcher/index.html#setting-the-default-subscriber",
 }
 TRACING_URL = "https://docs.rs/tracing/0.1/tracing"
+# The time of this file is that of the last build of the site.
+STAMP = "site.stamp"
 
 
 @dataclass
@@ -62,15 +64,35 @@ def read_workspace() -> tuple[Path, list[Crate]]:
     ]
 
 
-def build_rustdoc(site_map: SiteMap, crates: list[Crate], output: Path) -> None:
-    """Run `cargo doc`, which writes to `output`, and copy the result to the site."""
-    # Rustdoc links to another crate only if that crate's directory exists, and Cargo documents them in any order.
-    for crate in crates:
-        (output / crate.module).mkdir(parents=True, exist_ok=True)
-    subprocess.run(["cargo", "doc", "--workspace", "--no-deps"], cwd=ROOT, check=True)
+def run_rustdoc(crates: list[Crate], output: Path) -> None:
+    """Bring `output` up to date, with all links between the crates.
 
+    Rustdoc resolves a link to another crate only if that crate's directory exists. Cargo documents crates in any
+    order, and removes a crate's directory while it does. So this creates all directories, documents one crate at a
+    time, and repeats the crates that another `cargo doc` has documented since.
+    """
+    stamp = output / STAMP
+    last_run = stamp.stat().st_mtime if stamp.exists() else 0
+    for crate in crates:
+        front_page = output / crate.module / "index.html"
+        front_page.parent.mkdir(parents=True, exist_ok=True)
+        if front_page.exists() and front_page.stat().st_mtime > last_run:
+            front_page.unlink()
+    stamp.touch()
+    # This compiles what rustdoc needs, on all cores.
+    subprocess.run(["cargo", "check", "--workspace"], cwd=ROOT, check=True)
+    subprocess.run(["cargo", "doc", "--workspace", "--no-deps", "--jobs", "1"], cwd=ROOT, check=True)
+    if not stamp.exists():  # Cargo has emptied the directory, because the toolchain has changed.
+        run_rustdoc(crates, output)
+    stamp.touch()
+
+
+def build_rustdoc(site_map: SiteMap, crates: list[Crate], output: Path) -> None:
+    """Document the crates in `output`, which is Cargo's directory for that, and copy the result to the site."""
+    run_rustdoc(crates, output)
     # An earlier `cargo doc` may have left the pages of dependencies there.
     others = {page.parent.name for page in output.glob("*/index.html")} - {crate.module for crate in crates}
+    others |= {STAMP, ".lock"}
     rustdoc = site_map.site / "rustdoc"
     shutil.copytree(output, rustdoc, ignore=lambda at, _: others if Path(at) in {output, output / "src"} else ())
     index = f"../{page_url(RUST_API)}"
