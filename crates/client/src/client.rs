@@ -107,13 +107,7 @@ impl Client {
         addrs: impl IntoIterator<Item = impl ToString>,
         options: ClientOptions,
     ) -> Result<Self, AddressError> {
-        let members = Arc::new(Members::new(addrs, &options, true)?);
-        Ok(Self {
-            members,
-            options,
-            quorums: Quorums::default(),
-            lock_queues: LockQueues::default(),
-        })
+        Ok(Self::of_members(Members::new(addrs, &options, true)?, options))
     }
 
     /// Creates a client that uses only the given addresses and does not discover other nodes. Use
@@ -125,13 +119,22 @@ impl Client {
         addrs: impl IntoIterator<Item = impl ToString>,
         options: ClientOptions,
     ) -> Result<Self, AddressError> {
-        let members = Arc::new(Members::new(addrs, &options, false)?);
-        Ok(Self {
-            members,
-            options,
-            quorums: Quorums::default(),
-            lock_queues: LockQueues::default(),
-        })
+        Ok(Self::of_members(Members::new(addrs, &options, false)?, options))
+    }
+
+    /// Creates a client for a node in this process. `open_pipe` opens a connection to it.
+    #[doc(hidden)]
+    pub fn in_process(
+        open_pipe: impl Fn() -> std::io::Result<tokio::io::DuplexStream> + Send + Sync + 'static,
+        options: ClientOptions,
+    ) -> Self {
+        let node = Endpoint::in_process(Box::new(open_pipe));
+        Self::of_members(Members::only(node, &options), options)
+    }
+
+    fn of_members(members: Members, options: ClientOptions) -> Self {
+        let (members, lock_queues) = (Arc::new(members), LockQueues::default());
+        Self { members, options, quorums: Quorums::default(), lock_queues }
     }
 
     /// Sets the default consistency level and quorums for all of this client's requests. Any option

@@ -89,15 +89,24 @@ impl Members {
         if seeds.is_empty() {
             return Err(AddressError::None);
         }
+        Ok(Self::of_seeds(seeds, options, is_learning))
+    }
+
+    /// Creates a list of one node, without discovery.
+    pub(crate) fn only(node: Endpoint, options: &ClientOptions) -> Self {
+        Self::of_seeds(vec![Member::at(node, options)], options, false)
+    }
+
+    fn of_seeds(seeds: Vec<Arc<Member>>, options: &ClientOptions, is_learning: bool) -> Self {
         let due_ms = if is_learning { millis(ASK_SOON) } else { u64::MAX };
-        Ok(Self {
+        Self {
             known: RwLock::new(Arc::new(Known::new(seeds.clone(), 0, None))),
             seeds,
             options: options.clone(),
             zone: Mutex::new(PreferredZone::None),
             since: Instant::now(),
             due_ms: AtomicU64::new(due_ms),
-        })
+        }
     }
 
     pub(crate) fn prefer_zone(&self, zone: String) {
@@ -264,8 +273,12 @@ impl Members {
 
 impl Member {
     fn new(addr: &str, options: &ClientOptions) -> Result<Arc<Self>, AddressError> {
-        let pool = Pool::new(Endpoint::new(addr, options)?, options.idle_connections);
-        Ok(Arc::new(Self { pool, is_up: AtomicBool::new(true) }))
+        Ok(Self::at(Endpoint::new(addr, options)?, options))
+    }
+
+    fn at(node: Endpoint, options: &ClientOptions) -> Arc<Self> {
+        let pool = Pool::new(node, options.idle_connections);
+        Arc::new(Self { pool, is_up: AtomicBool::new(true) })
     }
 
     /// Creates a discovered node. With TLS, its certificate must be issued for its node id.

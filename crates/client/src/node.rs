@@ -9,6 +9,7 @@ use hyper::{
 };
 use hyper_util::rt::TokioIo;
 use tokio::{
+    io::DuplexStream,
     net::TcpStream,
     task::JoinSet,
     time::{sleep, timeout},
@@ -33,11 +34,16 @@ pub(crate) const MAX_ANSWER_BYTES: usize = 64 * 1024 * 1024;
 pub(crate) type Http1Connection =
     (SendRequest<Full<Bytes>>, http1::Connection<TokioIo<Socket>, Full<Bytes>>);
 
+/// Opens a connection to a node in this process.
+pub(crate) type OpenPipe = Box<dyn Fn() -> io::Result<DuplexStream> + Send + Sync>;
+
 /// The address of a node, and how to connect to it.
 pub(crate) struct Endpoint {
     authority: String,
     host: HeaderValue,
     resolver: Resolver,
+    /// Replaces the network, for a node in this process.
+    open_pipe: Option<OpenPipe>,
     /// The TLS configuration, and the name that the node's certificate must have.
     #[cfg(feature = "tls")]
     tls: Option<(crate::ClientTls, rustls::pki_types::ServerName<'static>)>,
@@ -72,9 +78,16 @@ impl Endpoint {
             authority: address.to_owned(),
             host,
             resolver: Resolver::new(address),
+            open_pipe: None,
             #[cfg(feature = "tls")]
             tls,
         })
+    }
+
+    /// Creates the endpoint of a node in this process. Its address is only a name.
+    pub(crate) fn in_process(open_pipe: OpenPipe) -> Self {
+        let node = Self::new("127.0.0.1:0", &ClientOptions::default());
+        Self { open_pipe: Some(open_pipe), ..node.expect("the address is valid") }
     }
 
     pub(crate) fn authority(&self) -> &str {
@@ -107,6 +120,18 @@ impl Endpoint {
 
     /// Opens a connection. The caller must limit the time of the name lookup.
     pub(crate) async fn connect(&self) -> Result<Http1Connection, ConnectionError> {
+        let socket = match &self.open_pipe {
+            Some(open) => {
+                Socket::InProcess(open().map_err(|error| self.broken("is unreachable", &error))?)
+            }
+            None => self.open_socket().await?,
+        };
+        http1::handshake(TokioIo::new(socket))
+            .await
+            .map_err(|error| self.broken("closed the connection", &error))
+    }
+
+    async fn open_socket(&self) -> Result<Socket, ConnectionError> {
         let addrs = self.resolver.resolve().await;
         let addrs = addrs.map_err(|error| self.broken("is unreachable", &error))?;
         let socket = timeout(CONNECT_TIMEOUT, connect_to_any(addrs.into_iter()))
@@ -114,9 +139,7 @@ impl Endpoint {
             .map_err(|error| self.broken("is unreachable", &error))?
             .and_then(|socket| socket.set_nodelay(true).map(|()| socket))
             .map_err(|error| self.broken("is unreachable", &error))?;
-        http1::handshake(TokioIo::new(self.handshake_tls(socket).await?))
-            .await
-            .map_err(|error| self.broken("closed the connection", &error))
+        self.handshake_tls(socket).await
     }
 
     #[cfg(feature = "tls")]

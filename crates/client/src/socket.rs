@@ -5,22 +5,24 @@ use std::{
 };
 
 use tokio::{
-    io::{AsyncRead, AsyncWrite, ReadBuf},
+    io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf},
     net::TcpStream,
 };
 
-/// A socket with or without TLS.
+/// A socket with or without TLS, or a pipe to a node in this process.
 pub(crate) enum Socket {
     Plain(TcpStream),
+    InProcess(DuplexStream),
     #[cfg(feature = "tls")]
     Tls(Box<tokio_rustls::client::TlsStream<TcpStream>>),
 }
 
-/// Evaluates the expression for either kind of socket.
+/// Evaluates the expression for any kind of socket.
 macro_rules! either {
     ($self:ident, $socket:ident => $does:expr) => {
         match $self.get_mut() {
             Self::Plain($socket) => $does,
+            Self::InProcess($socket) => $does,
             #[cfg(feature = "tls")]
             Self::Tls($socket) => $does,
         }
@@ -57,6 +59,7 @@ impl AsyncWrite for Socket {
     fn is_write_vectored(&self) -> bool {
         match self {
             Self::Plain(socket) => socket.is_write_vectored(),
+            Self::InProcess(pipe) => pipe.is_write_vectored(),
             #[cfg(feature = "tls")]
             Self::Tls(socket) => socket.is_write_vectored(),
         }

@@ -21,6 +21,9 @@ pub struct Access {
     pub cluster_secrets: Vec<String>,
     /// Keeps the operator endpoints closed although `operators` is empty.
     has_revoked_operators: bool,
+    /// The token of the application that embeds the node. It has the client and operator roles, and makes no caller need a token.
+    #[doc(hidden)]
+    pub own_token: Option<String>,
 }
 
 /// A client's bearer token, which may be read-only or restricted to a key prefix.
@@ -94,6 +97,7 @@ impl Access {
         match token.and_then(|token| find(token, clients, |it| &it.text)) {
             Some(known) => Principal::limited_client(known.read_only, known.key_prefix.clone())
                 .with_token_name(known.name.clone()),
+            None if token.is_some_and(|token| self.is_own(token)) => Principal::client(),
             None => Principal::nobody(),
         }
     }
@@ -119,9 +123,13 @@ impl Access {
         Rights {
             client: find(token, self.clients.as_deref().unwrap_or_default(), |it| &it.text),
             is_monitor: is_in(&self.monitors),
-            is_operator: is_in(&self.operators),
+            is_operator: is_in(&self.operators) || self.is_own(token),
             is_peer: is_in(&self.cluster_secrets),
         }
+    }
+
+    fn is_own(&self, token: &[u8]) -> bool {
+        find(token, self.own_token.as_slice(), |text| text).is_some()
     }
 }
 
@@ -186,6 +194,17 @@ mod tests {
                 assert!(!are_equal(&token, &other), "byte {at} of {len}");
             }
         }
+    }
+
+    #[test]
+    fn the_own_token_has_the_client_and_operator_roles() {
+        let (clients, own_token) = (Some(Vec::new()), Some("sesame".to_owned()));
+        let access = Access { clients, own_token, ..Access::default() };
+        assert!(access.client(Some(b"sesame")) == Principal::client());
+        assert!(access.rights_of(b"sesame").is_operator && !access.requires_operator_token());
+        assert!(access.client(Some(b"other")) == Principal::nobody());
+        assert!(access.client(None) == Principal::nobody());
+        assert!(!format!("{access:?}").contains("sesame"));
     }
 
     #[test]

@@ -21,6 +21,7 @@ mod syntax;
 #[cfg(test)]
 mod tests;
 mod text;
+mod tokens_in_code;
 mod values;
 mod zones;
 

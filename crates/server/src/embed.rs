@@ -1,14 +1,26 @@
 //! Runs a node inside an application, which can send it commands in-process.
 
-use std::{io, net::SocketAddr, path::PathBuf, thread};
+mod operations;
+
+use std::{
+    io,
+    net::SocketAddr,
+    path::PathBuf,
+    sync::{Arc, Weak},
+    thread,
+};
 
 use quorate_node::{Command, Node};
 use quorate_record::NodeId;
 use quorate_runtime::{Handle, PendingReply, Principal, WeakHandle};
-use tokio::sync::{oneshot, watch};
+use tokio::{
+    io::DuplexStream,
+    sync::{mpsc, oneshot, watch},
+};
 
 use crate::{
     ServeConfig,
+    admin::ServedNode,
     config::ClusterConfig,
     run::{Ended, ServeError, run_with_handle},
 };
@@ -31,11 +43,28 @@ pub struct EmbeddedHandle {
 }
 
 pub(crate) struct Running {
-    addr: SocketAddr,
+    /// `None` if the main port is closed.
+    addr: Option<SocketAddr>,
     /// A handle to the running node. It is weak, so that the files are closed when the node ends.
     handle: WeakHandle,
     /// The node's runtime. The deprecated `request` forwards replies on it, because its caller may have no runtime.
     pub(crate) tokio: tokio::runtime::Handle,
+    served: Weak<ServedNode>,
+    /// Passes in-process connections to the HTTP service.
+    pipes: mpsc::UnboundedSender<DuplexStream>,
+}
+
+impl Running {
+    /// Must be called on the node's runtime.
+    pub(crate) fn new(
+        addr: Option<SocketAddr>,
+        handle: &Handle,
+        served: &Arc<ServedNode>,
+        pipes: mpsc::UnboundedSender<DuplexStream>,
+    ) -> Self {
+        let (handle, served) = (handle.downgrade(), Arc::downgrade(served));
+        Self { addr, handle, tokio: tokio::runtime::Handle::current(), served, pipes }
+    }
 }
 
 impl EmbeddedNode {
@@ -88,7 +117,7 @@ impl EmbeddedNode {
     /// Returns the address that the node listens on, or `None` if the node is not running.
     #[must_use]
     pub fn addr(&self) -> Option<SocketAddr> {
-        self.running.borrow().as_ref().map(|running| running.addr)
+        self.running.borrow().as_ref()?.addr
     }
 
     /// Starts executing a command on behalf of `principal`, and returns a future for the reply.
@@ -149,9 +178,8 @@ fn run_until_stopped(
         let mut stopped = stopped.clone();
         // `wait_for` fails if the application has dropped the node, which also means shutdown.
         let shutdown = async move { drop(stopped.wait_for(|is_stopped| *is_stopped).await) };
-        let ended = run_with_handle(options(), Box::pin(shutdown), &|addr, handle| {
-            let (handle, tokio) = (handle.downgrade(), tokio::runtime::Handle::current());
-            started.send_replace(Some(Running { addr, handle, tokio }));
+        let ended = run_with_handle(options(), Box::pin(shutdown), &|running| {
+            started.send_replace(Some(running));
         });
         started.send_replace(None);
         match ended? {

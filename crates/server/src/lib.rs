@@ -36,3 +36,9 @@ pub use required_auth::RequiredAuth;
 pub use run::{Ended, ServeError, fingerprint, run};
 pub use serve_config::ServeConfig;
 pub use size::size;
+
+/// Items for the other Quorate crates. They may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::admin::{Operation, Outcome};
+}

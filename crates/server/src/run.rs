@@ -19,12 +19,14 @@ use quorate_ring::Ring;
 use quorate_runtime::{Handle, Runtime, RuntimeConfig, now, this_process};
 use quorate_storage::SyncPolicy as LogSync;
 use quorate_transport::{Acceptor, Address, StreamOptions, Tls, Trust};
+use tokio::sync::mpsc;
 
 use crate::{
     LiveAccess, RequiredAuth, ServeConfig,
     admin::{EmptyStart, Environment, LastBackup, ServedNode, layouts},
     config::{ClusterConfig, ConfigErrors, ReadRepair, SyncPolicy, ValueError},
-    http::{self, HttpLimits, HttpSettings, Listeners},
+    embed::Running,
+    http::{self, Entrances, HttpLimits, HttpSettings},
     join::Discovery,
     listen::Bound,
     memory::{self, MemoryLimit},
@@ -100,16 +102,16 @@ pub fn run(
     options: impl Into<ServeConfig>,
     shutdown: impl Future<Output = ()> + Send + 'static,
 ) -> Result<Ended, ServeError> {
-    run_with_handle(options.into(), Box::pin(shutdown), &|_, _| ())
+    run_with_handle(options.into(), Box::pin(shutdown), &drop)
 }
 
-/// Like [`run`], and passes the address and the handle to `on_started` as soon as the node accepts requests.
+/// Like [`run`], and passes the running node to `on_started` as soon as the node accepts requests.
 ///
 /// It is not generic, so that the server is compiled once, in this crate, instead of in every application.
 pub(crate) fn run_with_handle(
     options: ServeConfig,
     shutdown: BoxFuture<'static, ()>,
-    on_started: &dyn Fn(SocketAddr, &Handle),
+    on_started: &dyn Fn(Running),
 ) -> Result<Ended, ServeError> {
     let mut builder = match options.threads {
         0 | 1 => tokio::runtime::Builder::new_current_thread(),
@@ -126,8 +128,13 @@ pub(crate) fn run_with_handle(
 async fn serve(
     mut options: ServeConfig,
     shutdown: BoxFuture<'static, ()>,
-    on_started: &dyn Fn(SocketAddr, &Handle),
+    on_started: &dyn Fn(Running),
 ) -> Result<Ended, ServeError> {
+    let serves_clients = options.serves_clients;
+    if !serves_clients {
+        // This also obliges joining nodes to require tokens.
+        options.config.access.clients = Some(Vec::new());
+    }
     let empty_start = EmptyStart::of(&options);
     let founding = complete_config(&mut options)?;
     let ServeConfig { config, id, data_dir, listen, tls, access, resolver, .. } = options;
@@ -154,9 +161,12 @@ async fn serve(
     let bind_beside = |own: &Option<Address>| {
         own.as_ref().map(|own| bind(place.listen_beside(own, listen))).transpose()
     };
-    let (main, peers) = (bind(addr)?, bind_beside(&place.peer_addr)?);
-    let (operators, addr) = (bind_beside(&place.admin_addr)?, main.addr);
-    let redis = bind_beside(&place.redis_addr)?;
+    let needs_main = serves_clients || (place.peer_addr.is_none() && !options.is_standalone);
+    let main = needs_main.then(|| bind(addr)).transpose()?;
+    let (peers, operators) = (bind_beside(&place.peer_addr)?, bind_beside(&place.admin_addr)?);
+    let main_addr = main.as_ref().map(|main| main.addr);
+    let addr = main_addr.unwrap_or(addr);
+    let redis = if serves_clients { bind_beside(&place.redis_addr)? } else { None };
     if let Some(Bound { addr, .. }) = redis.as_ref().filter(|_| !cfg!(feature = "redis")) {
         let reason = "redis_addr needs a binary that was built with the Cargo feature `redis`";
         return Err(ServeError::Listen {
@@ -201,9 +211,14 @@ async fn serve(
     }
 
     let start_listening = |bound: Bound| bound.listen(config.max_connections);
-    let mut listeners = Listeners { is_exclusive: true, ..Listeners::from(start_listening(main)?) };
-    listeners.peers = peers.map(start_listening).transpose()?;
-    listeners.operators = operators.map(start_listening).transpose()?;
+    let (pipes, in_process) = mpsc::unbounded_channel();
+    let listeners = Entrances {
+        main: main.map(start_listening).transpose()?,
+        peers: peers.map(start_listening).transpose()?,
+        operators: operators.map(start_listening).transpose()?,
+        in_process,
+        is_exclusive: true,
+    };
     let peers = config.nodes.iter().map(|node| node.id).filter(|peer| *peer != id);
     let acceptor =
         Acceptor::new(runtime.identity(), peers, trust, StreamOptions::default()).taking_others();
@@ -222,6 +237,7 @@ async fn serve(
         tls: tls.clone(),
         last_backup: LastBackup::load(&data_dir),
         redis: redis_status,
+        serves_clients,
     };
     let settings = HttpSettings { tls, ..http_settings(&config, id, files) };
     let (handle, shutdown_delay) = (runtime.handle().clone(), config.shutdown_delay);
@@ -236,7 +252,7 @@ async fn serve(
     let node = Arc::new(ServedNode::new(handle.clone(), acceptor, config, settings, environment));
     let history = tokio::spawn(Arc::clone(&node).monitor());
     on_listening(addr);
-    on_started(addr, &handle);
+    on_started(Running::new(main_addr, &handle, &node, pipes));
 
     let announced = async {
         shutdown.await;

@@ -57,6 +57,13 @@ pub struct ServeConfig {
     /// Whether the node was told that its cluster is new, although it has data. This causes a warning.
     #[doc(hidden)]
     pub ignores_new_cluster: bool,
+    /// Whether other processes can use the client API and the Redis protocol. If not, the node opens its main port only for peers
+    /// that have no other.
+    #[doc(hidden)]
+    pub serves_clients: bool,
+    /// Whether the node can never have peers, and so needs no port for them.
+    #[doc(hidden)]
+    pub is_standalone: bool,
 }
 
 impl ServeConfig {
@@ -84,6 +91,8 @@ impl ServeConfig {
             hurry: Box::pin(pending()),
             on_listening: Box::new(drop),
             ignores_new_cluster: false,
+            serves_clients: true,
+            is_standalone: false,
         }
     }
 }

@@ -62,6 +62,7 @@ pub(crate) struct Environment {
     pub(crate) times: Arc<RequestTimes>,
     /// `None` if the node has no Redis listener.
     pub(crate) redis: Option<Arc<RedisStatus>>,
+    pub(crate) serves_clients: bool,
 }
 
 pub(crate) struct ServedNode {
@@ -190,7 +191,10 @@ impl ServedNode {
     }
 
     /// Validates a layout change. Returns its plan, and the change to submit to the node.
-    fn plan(&self, changes: &NodeChanges) -> Result<(wire::LayoutPlan, LayoutChange), String> {
+    pub(crate) fn plan(
+        &self,
+        changes: &NodeChanges,
+    ) -> Result<(wire::LayoutPlan, LayoutChange), String> {
         let (status, usages) = self.handle.inspect(|node| (node.layout(), node.usages(now())));
         let status = status.ok_or("the node does not know its cluster yet")?;
         let after = layouts::changed(changes, &status)?;

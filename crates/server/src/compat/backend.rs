@@ -257,5 +257,6 @@ pub async fn serve(
     backend: Arc<dyn Backend>,
     shutdown: impl Future<Output = ()> + Send,
 ) {
-    http::serve_node(listeners.into(), Arc::new(BackendAdapter::new(backend)), shutdown).await;
+    let listeners: Listeners = listeners.into();
+    http::serve_node(listeners, Arc::new(BackendAdapter::new(backend)), shutdown).await;
 }

@@ -23,7 +23,7 @@ pub(super) fn answer(metrics: String, headers: &HeaderMap) -> Answer {
 /// Converts OpenMetrics to the Prometheus text format. Only the metadata differs: a counter's
 /// `HELP` and `TYPE` lines use its sample name, which ends in `_total`, and there are no `UNIT` or
 /// `EOF` lines.
-fn older_format(metrics: &str) -> String {
+pub(crate) fn older_format(metrics: &str) -> String {
     let mut text = String::with_capacity(metrics.len() + metrics.len() / 8);
     let mut help = None;
     for line in metrics.lines() {

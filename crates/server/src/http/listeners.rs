@@ -1,4 +1,4 @@
-use tokio::net::TcpListener;
+use tokio::{io::DuplexStream, net::TcpListener, sync::mpsc};
 
 use super::admit::Class;
 
@@ -19,6 +19,22 @@ pub struct Listeners {
     pub(crate) is_exclusive: bool,
 }
 
+/// All sources of a node's connections: its [`Listeners`], and the application that embeds it.
+pub(crate) struct Entrances {
+    pub(crate) main: Option<TcpListener>,
+    pub(crate) peers: Option<TcpListener>,
+    pub(crate) operators: Option<TcpListener>,
+    pub(crate) in_process: mpsc::UnboundedReceiver<DuplexStream>,
+    pub(crate) is_exclusive: bool,
+}
+
+impl From<Listeners> for Entrances {
+    fn from(Listeners { main, peers, operators, is_exclusive }: Listeners) -> Self {
+        let (_, in_process) = mpsc::unbounded_channel();
+        Self { main: Some(main), peers, operators, in_process, is_exclusive }
+    }
+}
+
 impl From<TcpListener> for Listeners {
     fn from(main: TcpListener) -> Self {
         Self { main, peers: None, operators: None, is_exclusive: false }
@@ -31,11 +47,13 @@ pub(super) enum Scope {
     Main { has_peers: bool, has_operators: bool },
     Peers,
     Operators,
+    InProcess,
 }
 
 impl Scope {
     pub(super) fn serves(self, class: Class) -> bool {
         match class {
+            _ if self == Self::InProcess => true,
             Class::Open => true,
             Class::Client => self != Self::Peers,
             Class::Peer | Class::Stream => {

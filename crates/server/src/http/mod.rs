@@ -64,7 +64,9 @@ pub use watch::{event_id, parse_event_id};
 
 pub use answer::Answer;
 pub(crate) use connection::{bare_socket, listen_backlog, serve_node};
+pub(crate) use exposition::older_format;
 pub(crate) use json::ShownKey;
+pub(crate) use listeners::Entrances;
 pub use listeners::Listeners;
 pub(crate) use node_api::NodeApi;
 pub use node_api::{DebugPage, Elsewhere, KeysPage, NoBackup, NodeChanges};

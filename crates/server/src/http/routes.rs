@@ -157,6 +157,11 @@ impl Service {
             let detail = "this path is served on another address of this node";
             return Err(Problem::new(StatusCode::NOT_FOUND, detail));
         }
+        let is_off = self.node().environment().is_some_and(|it| !it.serves_clients);
+        if is_off && class == Class::Client && scope != Scope::InProcess {
+            let detail = "the application that embeds this node has turned off its client API";
+            return Err(Problem::new(StatusCode::NOT_FOUND, detail));
+        }
         let raw_key = if let Route::Kv { raw_key } = route { Some(raw_key) } else { None };
         match route {
             Route::Batch | Route::Transaction | Route::KeyList | Route::Watch | Route::Cluster => {

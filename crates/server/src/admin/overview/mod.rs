@@ -34,7 +34,8 @@ pub(crate) use figures::{Figures, Snapshot};
 pub(crate) use history::SAMPLE_EVERY;
 pub(crate) use setup::SetupReport;
 pub(crate) use summary::rounded;
-pub(crate) use timing::{Operation, Outcome, RequestTimes};
+pub(crate) use timing::RequestTimes;
+pub use timing::{Operation, Outcome};
 
 /// The request statistics and node state changes that this process has observed.
 #[derive(Debug, Default)]

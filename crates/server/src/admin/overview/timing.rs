@@ -5,16 +5,20 @@ use quorate_histogram::{Histogram, SharedHistogram};
 
 /// The kind of a request for a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Operation {
+pub enum Operation {
+    /// A read, or a transaction that only reads.
     Get,
+    /// A write of a value.
     Put,
+    /// A delete.
     Delete,
+    /// An add, an expire, or a transaction that writes.
     Update,
 }
 
 /// The outcome of a request, described by its HTTP status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Outcome {
+pub enum Outcome {
     /// The request succeeded. This includes 404 for a missing key.
     Answered,
     /// The request was rejected with a 4xx status other than 404.

@@ -10,9 +10,9 @@ use hyper::{
 use hyper_util::rt::TokioIo;
 use quorate_transport::{PeerCertificate, Tls, tune};
 use tokio::{
-    io::{AsyncRead, AsyncWrite},
+    io::{AsyncRead, AsyncWrite, DuplexStream},
     net::{TcpListener, TcpStream},
-    sync::watch,
+    sync::{mpsc, watch},
     task::{JoinError, JoinSet},
     time::{Instant, sleep, sleep_until, timeout},
 };
@@ -26,7 +26,7 @@ use super::{
     write_timeout::WriteTimeout,
 };
 use crate::http::{
-    HttpLimits, Listeners, NodeApi, listeners::Scope, routes::Arrival, sender::ADDR,
+    Entrances, HttpLimits, NodeApi, listeners::Scope, routes::Arrival, sender::ADDR,
     service::Service, usual::Usual, watch::take_events,
 };
 
@@ -60,11 +60,11 @@ const FIRST_REQUEST_WAIT: Duration = Duration::from_secs(5);
 /// [`max_connections`](crate::http::HttpSettings::max_connections) applies to each listener
 /// separately.
 pub(crate) async fn serve_node(
-    listeners: Listeners,
+    entrances: impl Into<Entrances>,
     node: Arc<dyn NodeApi>,
     shutdown: impl Future<Output = ()> + Send,
 ) {
-    let Listeners { main, peers, operators, is_exclusive } = listeners;
+    let Entrances { main, peers, operators, in_process, is_exclusive } = entrances.into();
     let scope = Scope::Main { has_peers: peers.is_none(), has_operators: operators.is_none() };
     let service = Arc::new(Service::new(node));
     let (stop, stopping) = watch::channel(());
@@ -77,16 +77,42 @@ pub(crate) async fn serve_node(
             }
         }
     };
+    let served = Served {
+        service: Arc::clone(&service),
+        scope: Scope::InProcess,
+        stopped: stopping.clone(),
+    };
     let stopping = async move {
         shutdown.await;
         drop(stop);
     };
     tokio::join!(
         stopping,
-        serve_on(Some(main), scope),
+        serve_on(main, scope),
         serve_on(peers, Scope::Peers),
         serve_on(operators, Scope::Operators),
+        serve_in_process(in_process, served),
     );
+}
+
+/// Serves the connections of the application that embeds the node. They are closed as soon as the node stops.
+async fn serve_in_process(mut pipes: mpsc::UnboundedReceiver<DuplexStream>, mut served: Served) {
+    let mut idle = IdleQueue::new(served.service.settings().max_connections);
+    let mut connections = JoinSet::new();
+    loop {
+        tokio::select! {
+            biased;
+            _ = served.stopped.changed() => break,
+            Some(ended) = connections.join_next() => report(ended),
+            Some(pipe) = pipes.recv() => {
+                let served = serve_connection(pipe, Instant::now(), idle.register(), None, served.clone());
+                connections.spawn(ADDR.scope(None, served));
+            }
+        }
+    }
+    // The node may have no listener that announces it.
+    served.service.node().announce_stop();
+    connections.shutdown().await;
 }
 
 /// The state shared by the connections of one listener.
