@@ -7,15 +7,23 @@ mod store;
 pub use bytes::Bytes;
 #[cfg(feature = "node")]
 pub use node::{
-    Change, Conditional, Config, Counter, Found, FoundContent, KeyStream, Lock, LockError, Node,
-    NodeError, Siblings, StartError, Transaction, TransactionError, WatchStream, Written,
+    Backup, BackupOptions, BatchOutcome, Change, Conditional, Config, Counter, Found, FoundContent,
+    KeyStream, Layout, LayoutChange, LayoutError, LayoutNode, Lock, LockError, Node, NodeError,
+    NotReady, Siblings, StartError, Transaction, TransactionError, TransferError, WatchStream,
+    Written,
 };
 #[cfg(feature = "node")]
 pub use quorate_client::{
-    Consistency, Content, Expires, GetOptions, ItemResult, LeaseLost, ListedKey, LockOptions,
-    Position, PutOptions, Replicas, TransactionItem, WatchError, WatchEvent,
+    BatchItem, Consistency, Content, Expires, GetOptions, ItemResult, LeaseLost, ListedKey,
+    LockOptions, Position, PutOptions, Replicas, TransactionItem, WatchError, WatchEvent,
 };
 #[cfg(feature = "node")]
 pub use quorate_node::UpdateError;
 pub use quorate_record::{CausalContext, Key, KeyError, MediaType, NodeId, Sibling, Version};
+#[cfg(feature = "node")]
+pub use quorate_runtime::ClientToken;
+#[cfg(feature = "node")]
+pub use quorate_server::TlsFiles;
+#[cfg(feature = "node")]
+pub use quorate_transfer::{ImportOptions, Imported};
 pub use store::{Iter, OpenError, Store, StoreError};

@@ -290,13 +290,23 @@ impl Iterator for Iter<'_> {
     type Item = Result<(Bytes, Bytes), StoreError>;
 
     fn next(&mut self) -> Option<Self::Item> {
+        Some(
+            self.next_record()?
+                .map(|(key, value, _)| (Bytes::copy_from_slice(key.as_bytes()), value)),
+        )
+    }
+}
+
+impl Iter<'_> {
+    /// The next key, with its value and the time of its write.
+    pub(crate) fn next_record(&mut self) -> Option<Result<(Key, Bytes, Timestamp), StoreError>> {
         /// The number of records that the iterator reads at a time. It is small because each value
         /// may be as large as 8 MiB.
         const PAGE_RECORDS: usize = 16;
         loop {
             for (key, record) in self.page.by_ref() {
                 if let Some(value) = record.value {
-                    return Some(Ok((Bytes::copy_from_slice(key.as_bytes()), value)));
+                    return Some(Ok((key, value, record.version.timestamp)));
                 }
             }
             if self.is_last {
@@ -321,9 +331,16 @@ impl Iterator for Iter<'_> {
 }
 
 #[expect(clippy::disallowed_methods, reason = "the simulator does not run this crate")]
-fn wall_ms() -> u64 {
+pub(crate) fn wall_ms() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Whether `dir` has a log, but not the `meta` file of a cluster node.
+#[cfg(feature = "node")]
+pub(crate) fn is_store(dir: &Path) -> bool {
+    let has_log = dir.join("log").read_dir().is_ok_and(|mut files| files.next().is_some());
+    has_log && !dir.join("meta").exists()
 }
 
 fn to_key(bytes: &[u8]) -> Result<Key, KeyError> {

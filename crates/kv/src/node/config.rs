@@ -6,8 +6,9 @@ use std::{
 };
 
 use quorate_record::NodeId;
+use quorate_runtime::{Access, ClientToken};
 use quorate_server::{
-    Address, JoinInfo, ServeConfig,
+    Address, JoinInfo, ServeConfig, ServeError, Tls, TlsFiles,
     config::{ClusterConfig, ConfigErrors, Overrides, Secret},
 };
 use serde_json::json;
@@ -17,12 +18,19 @@ use super::{StartError, error::Cause};
 /// The configuration of an embedded node and its cluster.
 ///
 /// A cluster's initial nodes must all be given the same list of nodes. Every node, including any
-/// that joins later, needs the same secret.
+/// that joins later, needs the same secret and certificate authority.
+///
+/// **By default, anyone who can reach a node's address can read and write all keys.** A secret or TLS protects only the requests of
+/// peers and operators. Call [`without_client_api`](Self::without_client_api) or [`with_client_token`](Self::with_client_token) too.
+/// The application's own calls to its [`Node`](crate::Node) never need a token.
 #[derive(Clone, Debug)]
 pub struct Config {
     id: String,
     cluster: Cluster,
     secret: Option<Secret>,
+    tokens: Access,
+    tls: Option<TlsFiles>,
+    serves_clients: bool,
     pub(super) consistency: Option<quorate_node::Consistency>,
     pub(super) is_new_cluster: bool,
 }
@@ -36,7 +44,8 @@ enum Cluster {
 }
 
 impl Config {
-    /// Configures a single-node cluster that listens on a free loopback port.
+    /// Configures a single-node cluster that listens on a free loopback port, or on none with
+    /// [`without_client_api`](Self::without_client_api).
     #[must_use]
     pub fn single() -> Self {
         Self::of("n1", Cluster::Single)
@@ -66,7 +75,8 @@ impl Config {
     /// node to fetch the cluster's configuration from; it only has to be up when the new node first
     /// starts.
     ///
-    /// The node serves requests once an operator has added it with `quorate layout change --add ID`.
+    /// The node serves requests once it has been added with [`Node::change_layout`](crate::Node::change_layout) on a member, or
+    /// with `quorate layout change --add ID`.
     #[must_use]
     pub fn join(id: impl Into<String>, addr: impl Into<String>, member: impl Into<String>) -> Self {
         Self::of(id, Cluster::Join { addr: addr.into(), member: member.into(), settings: None })
@@ -83,13 +93,63 @@ impl Config {
     }
 
     /// Sets the shared secret with which the nodes authenticate each other. It must be at least 32
-    /// characters long. Without a secret, nodes can listen only on loopback addresses.
+    /// characters long. Without a secret or TLS, nodes can listen only on loopback addresses. During a rotation, pass two
+    /// secrets that are separated by a space.
     ///
     /// This has no effect on a configuration created by [`single`](Self::single) or
     /// [`load`](Self::load).
     #[must_use]
     pub fn with_secret(self, text: impl Into<String>) -> Self {
         Self { secret: Some(Secret::new(text)), ..self }
+    }
+
+    /// Encrypts all connections, and makes the nodes verify each other's certificates. This needs the Cargo feature `tls`, and replaces
+    /// the `tls` setting of a `nodes.json` file.
+    ///
+    /// The certificate must have the node's id as a DNS name, and allow both server and client authentication. A [joining](Self::join)
+    /// node also expects the member's certificate to have the host of its address. `quorate init` issues such certificates. `{id}` in
+    /// a path stands for the node's id.
+    #[must_use]
+    pub fn with_tls(self, files: TlsFiles) -> Self {
+        Self { tls: Some(files), ..self }
+    }
+
+    /// Turns off the client API, so that only this application can send requests for keys to the node. This overrides all client tokens.
+    ///
+    /// | Configuration | Ports |
+    /// |---|---|
+    /// | [`single`](Self::single) | None |
+    /// | A `nodes.json` with `peer_addr` | Only `peer_addr`, and `admin_addr` if it is set |
+    /// | Any other | The node's address stays open for peers, health checks and operators, and responds to clients with 404 |
+    ///
+    /// Nodes that join through this one must also turn off their client API, or require client tokens.
+    #[must_use]
+    pub fn without_client_api(self) -> Self {
+        Self { serves_clients: false, ..self }
+    }
+
+    /// Requires a token from the clients of the HTTP API, and accepts this one. It can be read-only, or limited to a key prefix.
+    /// Each call adds a token to those of earlier calls and of a `nodes.json` file.
+    #[must_use]
+    pub fn with_client_token(mut self, token: ClientToken) -> Self {
+        self.tokens.clients.get_or_insert_default().push(token);
+        self
+    }
+
+    /// Adds a token for the operator endpoints, so that commands such as `quorate status` and `quorate layout` do not need the
+    /// cluster secret. It must be at least 32 characters long.
+    #[must_use]
+    pub fn with_operator_token(mut self, token: impl Into<String>) -> Self {
+        self.tokens.operators.push(token.into());
+        self
+    }
+
+    /// Adds a token that can read only the metrics and the status. It must be at least 32 characters long. Those endpoints need
+    /// credentials only if the node has a secret, TLS or an operator token.
+    #[must_use]
+    pub fn with_monitoring_token(mut self, token: impl Into<String>) -> Self {
+        self.tokens.monitors.push(token.into());
+        self
     }
 
     /// Makes [`Consistency::Atomic`](crate::Consistency::Atomic) the default for all requests. A
@@ -120,17 +180,33 @@ impl Config {
     }
 
     fn of(id: impl Into<String>, cluster: Cluster) -> Self {
-        Self { id: id.into(), cluster, secret: None, consistency: None, is_new_cluster: false }
+        Self {
+            id: id.into(),
+            cluster,
+            secret: None,
+            tokens: Access::default(),
+            tls: None,
+            serves_clients: true,
+            consistency: None,
+            is_new_cluster: false,
+        }
     }
 
     /// Validates the configuration and, for a joining node, fetches the rest of it from a member.
-    /// Returns a function that builds the options each time the node starts.
+    /// Returns a function that builds the options each time the node starts, and the certificates that they share.
     pub(super) async fn resolve(
         &self,
         dir: &Path,
-    ) -> Result<impl Fn() -> ServeConfig + Send + use<>, StartError> {
+    ) -> Result<(impl Fn() -> ServeConfig + Send + use<>, Option<Tls>), StartError> {
         let id = NodeId::new(&self.id).map_err(invalid)?;
-        let cluster = self.cluster_config().map_err(invalid)?;
+        if self.tls.is_some() && !cfg!(feature = "tls") {
+            return Err(invalid("Config::with_tls needs the Cargo feature `tls` of quorate-kv"));
+        }
+        let mut cluster = self.cluster_config().map_err(invalid)?;
+        cluster.add_tokens(&self.tokens).map_err(invalid)?;
+        cluster.add_own_token();
+        cluster.tls = self.tls.clone().or(cluster.tls);
+        let tls = cluster.load_tls(id, Path::new("the TLS files")).map_err(ServeError::from)?;
         let (mut listen, mut join_as, mut join, mut seed) = (None, None, None, None);
         match &self.cluster {
             Cluster::Single => listen = Some(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))),
@@ -162,19 +238,33 @@ impl Config {
             }
             Cluster::Nodes(_) | Cluster::File(_) => {}
         }
-        let dir = dir.to_owned();
-        Ok(move || {
+        let (serves_clients, is_standalone) =
+            (self.serves_clients, matches!(self.cluster, Cluster::Single));
+        let addr = join_as.as_ref().or(cluster.node(id).map(|node| &node.addr));
+        let is_exposed =
+            addr.is_some_and(|addr| !addr.ip().is_some_and(|it| it.ip().is_loopback()));
+        if is_exposed && serves_clients && cluster.access.clients.is_none() {
+            tracing::warn!(
+                "anyone who can reach this node can read and write all data; call Config::without_client_api or \
+                 Config::with_client_token"
+            );
+        }
+        let (dir, shared_tls) = (dir.to_owned(), tls.clone());
+        let options = move || {
             let mut options = ServeConfig::new(cluster.clone(), id, &dir);
             (options.listen, options.join_as) = (listen, join_as.clone());
             (options.join, options.member) = (join.clone(), seed.clone());
+            (options.serves_clients, options.is_standalone) = (serves_clients, is_standalone);
+            options.tls.clone_from(&shared_tls);
             options
-        })
+        };
+        Ok((options, tls))
     }
 
     fn cluster_config(&self) -> Result<ClusterConfig, ConfigErrors> {
         match &self.cluster {
-            Cluster::Single => parse(&[(self.id.clone(), "127.0.0.1:1".to_owned())], None),
-            Cluster::Nodes(nodes) => parse(nodes, self.secret.as_ref()),
+            Cluster::Single => parse(&[(self.id.clone(), "127.0.0.1:1".to_owned())], None, None),
+            Cluster::Nodes(nodes) => parse(nodes, self.secret.as_ref(), self.tls.as_ref()),
             Cluster::File(path) => ClusterConfig::load(path),
             Cluster::Join { settings, .. } => {
                 let cluster_secret = self.secret.clone();
@@ -192,11 +282,21 @@ fn invalid(error: impl Into<Cause>) -> StartError {
 fn parse(
     nodes: &[(String, String)],
     secret: Option<&Secret>,
+    tls: Option<&TlsFiles>,
 ) -> Result<ClusterConfig, ConfigErrors> {
     let nodes: Vec<_> = nodes.iter().map(|(id, addr)| json!({ "id": id, "addr": addr })).collect();
     let mut fields = json!({ "nodes": nodes });
     if let Some(secret) = secret {
-        fields["cluster_secret"] = secret.reveal().into();
+        fields["cluster_secret"] = secret.reveal().split_whitespace().collect();
     }
-    ClusterConfig::parse(&fields.to_string())
+    if let Some(TlsFiles { cert, key, ca }) = tls {
+        let [cert, key, ca] = [cert, key, ca].map(|path| path.to_string_lossy());
+        fields["tls"] = json!({ "cert": cert, "key": key, "ca": ca });
+    }
+    ClusterConfig::parse(&fields.to_string()).map_err(|mut errors| {
+        // The application has never seen this text.
+        "the Config".clone_into(&mut errors.source);
+        errors.problems.iter_mut().for_each(|problem| problem.place = None);
+        errors
+    })
 }

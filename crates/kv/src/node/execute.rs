@@ -11,6 +11,7 @@ use quorate_node::{
 use quorate_quorum::Outcome;
 use quorate_record::Key;
 use quorate_runtime::Principal;
+use quorate_server::internal::{self as metrics, Operation};
 use tokio::time::{Instant, sleep};
 
 use super::{Node, NodeError, error::Cause};
@@ -19,20 +20,32 @@ use super::{Node, NodeError, error::Cause};
 pub(super) const RETRY_TIME: Duration = Duration::from_secs(10);
 pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
+pub(super) const NOT_RUNNING: &str = "the node is not running";
+
 impl Node {
     /// Executes a command with retries, and returns its reply. A failed condition and a lost
     /// watch position count as replies, not as errors. The timeout in the command's options applies to all attempts
     /// together.
     pub(super) async fn execute(&self, command: Command) -> Result<Reply, NodeError> {
         let timeout = command.options().and_then(|options| options.timeout);
-        self.retry(timeout.unwrap_or(RETRY_TIME), |time_left| {
+        let started = Instant::now();
+        let attempts = self.retry(timeout.unwrap_or(RETRY_TIME), |time_left| {
             let mut command = command.clone();
             if let Some(options) = command.options_mut() {
                 options.timeout = timeout.map(|_| within_limits(time_left));
             }
             command
-        })
-        .await
+        });
+        let result = attempts.await;
+        if let Some(operation) = operation(&command) {
+            self.node.record_request(operation, outcome(&result), started.elapsed());
+        }
+        result
+    }
+
+    /// Executes an operator's command once. Returns `None` if the node is not running.
+    pub(super) async fn operate(&self, command: Command) -> Option<Reply> {
+        self.node.execute(&Principal::operator(), command)?.await.ok()
     }
 
     /// Retries for up to `limit`. `command` builds each attempt from the time that is left.
@@ -59,7 +72,7 @@ impl Node {
             scope => matches!(scope, Scope::WriteKey(_)),
         };
         let pending = self.node.execute(&Principal::client(), command);
-        match pending.ok_or_else(|| unavailable("the node is not running"))?.await {
+        match pending.ok_or_else(|| unavailable(NOT_RUNNING))?.await {
             Ok(Reply::WriteFailed { failure, .. }) => {
                 let cause = failure.to_string().into();
                 Err(match failure.error.outcome() {
@@ -107,6 +120,31 @@ impl Node {
     }
 }
 
+/// The label of a command in the metrics, which is that of its HTTP request. Lists and watches have none.
+fn operation(command: &Command) -> Option<Operation> {
+    match command {
+        Command::Read(_) => Some(Operation::Get),
+        Command::Write(write) if write.value.is_some() => Some(Operation::Put),
+        Command::Write(_) => Some(Operation::Delete),
+        Command::Transaction(it) if !it.items.iter().any(TransactionItem::is_write) => {
+            Some(Operation::Get)
+        }
+        Command::Update(_) | Command::Transaction(_) => Some(Operation::Update),
+        _ => None,
+    }
+}
+
+const fn outcome(result: &Result<Reply, NodeError>) -> metrics::Outcome {
+    match result {
+        Err(NodeError::Unavailable(_) | NodeError::Indeterminate(_)) => metrics::Outcome::Failed,
+        Err(_)
+        | Ok(Reply::ConditionFailed { .. } | Reply::NotUpdated(_) | Reply::ItemFailed { .. }) => {
+            metrics::Outcome::Refused
+        }
+        Ok(_) => metrics::Outcome::Answered,
+    }
+}
+
 /// Drops the default of a local quorum, for a request that involves all zones.
 pub(super) fn global(mut options: RequestOptions) -> RequestOptions {
     options.consistency.take_if(|it| *it == quorate_node::Consistency::Local);
@@ -149,6 +187,6 @@ fn rejected(rejection: Rejection) -> NodeError {
     }
 }
 
-fn unavailable(cause: impl Into<Cause>) -> NodeError {
+pub(super) fn unavailable(cause: impl Into<Cause>) -> NodeError {
     NodeError::Unavailable(cause.into())
 }

@@ -40,6 +40,7 @@ impl Node {
             node: self.node.clone(),
             owned: None,
             consistency: None,
+            tls: None,
             lock_queues: self.lock_queues.clone(),
         };
         self.lock_queues.acquire(NodeSource(node), key.as_ref(), options).await

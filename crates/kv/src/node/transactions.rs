@@ -104,7 +104,7 @@ impl TransactionSource for Node {
 }
 
 fn item(parts: &ItemParts) -> Result<quorate_node::TransactionItem, NodeError> {
-    let ItemParts { key, operation, if_absent, if_match, context } = parts;
+    let ItemParts { key, operation, context, .. } = parts;
     if context.is_some() {
         let reason = "a transaction cannot write siblings; use if_match instead of a context";
         return Err(NodeError::BadRequest(reason.to_owned()));
@@ -122,14 +122,18 @@ fn item(parts: &ItemParts) -> Result<quorate_node::TransactionItem, NodeError> {
     };
     let mut item = quorate_node::TransactionItem::new(to_key(key)?, action);
     item.expiry = expiry;
-    item.condition = match (if_match, if_absent) {
+    item.condition = condition(parts);
+    Ok(item)
+}
+
+pub(super) fn condition(parts: &ItemParts) -> Option<Condition<Version>> {
+    match (parts.if_match, parts.if_absent) {
         (None, false) => None,
         (None, true) => Some(Condition::Absent),
-        (Some(version), false) => Some(Condition::AnyOf(vec![*version])),
+        (Some(version), false) => Some(Condition::AnyOf(vec![version])),
         // No key is both absent and has a version.
         (Some(_), true) => Some(Condition::AnyOf(Vec::new())),
-    };
-    Ok(item)
+    }
 }
 
 fn result(result: quorate_node::ItemResult) -> ItemResult {

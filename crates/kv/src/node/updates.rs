@@ -40,9 +40,7 @@ impl Node {
     ) -> Result<Counter, NodeError> {
         let reply = self.update(UpdateCommand::add(to_key(key)?, by), expires, options).await?;
         let Reply::Updated(reply) = reply else { unreachable!("the add has no condition") };
-        let value = reply.value.as_deref().and_then(|text| str::from_utf8(text).ok()?.parse().ok());
-        let Written { version, expires_ms } = written(&reply);
-        Ok(Counter { value: value.expect("an add computes an integer"), version, expires_ms })
+        Ok(counter(&reply))
     }
 
     /// Changes when the value of a key expires. The value is unchanged, but gets a new version. Returns `None` if the key is
@@ -85,7 +83,7 @@ impl Node {
         }
     }
 
-    async fn update(
+    pub(super) async fn update(
         &self,
         mut command: UpdateCommand,
         expires: Expires,
@@ -114,6 +112,12 @@ pub(super) fn expiry(expires: Expires) -> Result<Option<Expiry>, NodeError> {
     })
 }
 
-fn written(reply: &UpdateReply) -> Written {
+pub(super) fn counter(reply: &UpdateReply) -> Counter {
+    let value = reply.value.as_deref().and_then(|text| str::from_utf8(text).ok()?.parse().ok());
+    let Written { version, expires_ms } = written(reply);
+    Counter { value: value.expect("an add computes an integer"), version, expires_ms }
+}
+
+pub(super) fn written(reply: &UpdateReply) -> Written {
     Written { version: reply.written.receipt.version, expires_ms: reply.written.expires_ms }
 }

@@ -138,7 +138,7 @@ impl Node {
         }
     }
 
-    async fn write_if(
+    pub(super) async fn write_if(
         &self,
         mut write: WriteCommand,
         condition: Option<Condition<Version>>,

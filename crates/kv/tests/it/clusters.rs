@@ -11,15 +11,15 @@ use tokio::time::{sleep, timeout};
 
 use crate::{node::free_addrs, requests::written};
 
-const SECRET: &str = "0123456789abcdef0123456789abcdef";
-const IDS: [&str; 3] = ["n1", "n2", "n3"];
-const LONG: Duration = Duration::from_secs(60);
+pub(crate) const SECRET: &str = "0123456789abcdef0123456789abcdef";
+pub(crate) const IDS: [&str; 3] = ["n1", "n2", "n3"];
+pub(crate) const LONG: Duration = Duration::from_secs(60);
 
-fn founder(id: &str, addrs: &[String]) -> Config {
+pub(crate) fn founder(id: &str, addrs: &[String]) -> Config {
     Config::new(id, IDS.into_iter().zip(addrs)).with_secret(SECRET)
 }
 
-async fn start(dir: &Path, id: &str, config: Config) -> Node {
+pub(crate) async fn start(dir: &Path, id: &str, config: Config) -> Node {
     Node::start(dir.join(id), config).await.unwrap()
 }
 
