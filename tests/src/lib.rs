@@ -54,6 +54,11 @@ pub struct CountersPage;
 #[doc = include_str!("../../docs/transactions.md")]
 pub struct TransactionsPage;
 
+/// Compiles the examples in the page on embedding.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/embedding.md")]
+pub struct EmbeddingPage;
+
 /// Runs the examples in the README as doctests.
 #[cfg(doctest)]
 #[doc = include_str!("../../README.md")]
