@@ -21,6 +21,7 @@ pub(crate) use events::Events;
 #[cfg(feature = "redis")]
 pub(crate) use host::resident_bytes;
 pub(crate) use last_backup::LastBackup;
+#[cfg(feature = "redis")]
 pub(crate) use overview::RequestTimes;
 pub use overview::{Operation, Outcome};
 #[cfg(feature = "redis")]
