@@ -1,5 +1,16 @@
 //! Hinted handoff as a pure state machine.
 //!
+//! Use this crate alone to add hinted handoff to a replicated store that has its own network and storage. `HintLog` in `quorate-storage`
+//! is a durable queue that fits it. A Quorate node already includes both.
+//!
+//! | Start with | To |
+//! |---|---|
+//! | [`HintBook`], [`HintOptions`] | [Offer](HintBook::offer) hints, and report that their target [is up](HintBook::target_up) |
+//! | [`HintAction`] | See what your code must store, send or delete |
+//! | [`HintStats`] | Monitor the backlog |
+//!
+//! # Overview
+//!
 //! When a replica is unreachable, another node stores the write as a *hint* and delivers it once
 //! the replica is back (Dynamo §4.6). A [`HintBook`] manages the hints of one node. It does no I/O
 //! and reads no clock. Instead it emits [`HintAction`]s, which the caller (the *driver*) executes

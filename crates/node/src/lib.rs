@@ -1,3 +1,12 @@
+// The README links these names to source files. In rustdoc, the first definition wins.
+//! [`Node`]: Node
+//! [`NodeConfig`]: NodeConfig
+//! [`Input`]: Input
+//! [`Output`]: Output
+//! [`Command`]: Command
+//! [`Reply`]: Reply
+//! [`StoreOp`]: StoreOp
+//!
 #![doc = include_str!("../README.md")]
 
 mod api;

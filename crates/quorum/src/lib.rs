@@ -1,3 +1,9 @@
+// The README links these names to source files. In rustdoc, the first definition wins.
+//! [`Quorum`]: Quorum
+//! [`Put`]: Put
+//! [`Get`]: Get
+//! [`Swap`]: Swap
+//!
 #![doc = include_str!("../README.md")]
 
 mod attempt;

@@ -1,6 +1,18 @@
 //! The data model of a leaderless replicated store: keys, records, versions, a hybrid logical
 //! clock, and merging by last write wins or by sibling sets.
 //!
+//! Use this crate alone to version and merge values in a replication protocol of your own. It does no I/O and reads no clock. To store
+//! records, add `quorate-storage`.
+//!
+//! | Start with | To |
+//! |---|---|
+//! | [`Key`], [`Record`] | Hold a value or a tombstone, and [merge](Record::merge) two of them |
+//! | [`HybridClock`] | Issue [`Version`]s |
+//! | [`SiblingSet`], [`CausalContext`] | Keep concurrent values |
+//! | [`Digest`], [`Sketch`] | Find out whether and where two replicas differ |
+//!
+//! # Overview
+//!
 //! A [`Record`] is one version of a key: either a value or a tombstone. The records of a key are
 //! totally ordered, and merging two records keeps the greater one. Replicas that have received the
 //! same writes therefore hold the same bytes, whatever the order of arrival (a join semilattice;

@@ -1,5 +1,15 @@
 //! A consistent-hash ring that maps keys to nodes, and nodes to the token ranges that they own.
 //!
+//! Use this crate alone to shard a cache, a queue or a store of your own. It depends on no other Quorate crate.
+//!
+//! | Start with | To |
+//! |---|---|
+//! | [`RingNode`] | Describe a node, with its weight and zone |
+//! | [`Ring`] | Find the [owners](Ring::owners_of_key) and [fallbacks](Ring::preference_of_key) of a key |
+//! | [`Ring::moved_to`] | List the ranges that change owners between two rings |
+//!
+//! # Overview
+//!
 //! A [`Ring`] is an immutable snapshot of a cluster. Each node has many virtual nodes (*vnodes*),
 //! and each vnode has a *token*: a position on a circle of 2⁶⁴ points. Keys are hashed to tokens
 //! too. A key's *preference list* is the order in which a clockwise walk from its token reaches the

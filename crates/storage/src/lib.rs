@@ -1,7 +1,16 @@
 //! A crash-safe append-only log with group commit, and a record store built on it.
 //!
-//! [`Log`] stores opaque payloads in checksummed frames. [`Store`] keeps the newest record of each key in such a log,
-//! with an index in memory. [`HintLog`] stores writes for replicas that are down.
+//! Use this crate alone if you need a write-ahead log, or the storage of a replica whose versions you issue yourself. It uses files and
+//! threads, and needs no async runtime. For plain `get` and `put` on one machine, use `Store` in `quorate-kv` instead.
+//!
+//! | Start with | To |
+//! |---|---|
+//! | [`Log`], [`LogOptions`] | Append opaque payloads in checksummed frames, and replay them after a crash |
+//! | [`Store`], [`StoreOptions`] | Keep the newest record of each key in such a log, with an index in memory |
+//! | [`HintLog`] | Store writes for replicas that are down |
+//! | [`RealFs`], [`fault::FaultFs`] | Run on real files, or test with crashes and disk errors |
+//!
+//! # Example
 //!
 //! ```
 //! use std::sync::Arc;

@@ -1,6 +1,16 @@
 //! The transport between Quorate nodes: message encoding, authentication, and pipelined
 //! connections.
 //!
+//! Use this crate alone if you write your own driver for `quorate-node` on tokio, or a tool that decodes the traffic between nodes. It
+//! carries only Quorate's peer messages, and is not a general RPC library. To run a complete node, use `quorate-kv`.
+//!
+//! | Start with | To |
+//! |---|---|
+//! | [`Dialer`], [`Link`], [`PeerHandler`] | Stay connected to a peer, and send and receive messages |
+//! | [`Acceptor`] | Accept the connections of peers |
+//! | [`Trust`] | Authenticate peers with [`Secrets`] or [`Tls`] |
+//! | [`encode_peer_frame`], [`next_frame`], [`decode_peer_message`] | Encode and decode messages without a socket |
+//!
 //! # Connections
 //! Each node [dials](dial()) each of its peers and keeps the connection open ([`Dialer`], [`Link`],
 //! [`PeerLinks`]). It sends its requests and receives their responses on that connection. Incoming
