@@ -394,11 +394,25 @@ impl HintBook {
     #[must_use]
     pub fn oldest_version(&self) -> Option<Timestamp> {
         let queued = self.oldest.version.filter(|_| self.totals.count > 0);
-        let pairs = self.targets.values().flat_map(|known| known.pairs.values());
-        let active = pairs.flat_map(Pair::all).map(|held| held.record.oldest_timestamp());
-        let awaiting_space =
-            self.awaiting_space.iter().map(|waiting| waiting.held.record.oldest_timestamp());
-        active.chain(awaiting_space).chain(queued).min()
+        self.pending().map(|(_, oldest)| oldest).chain(queued).min()
+    }
+
+    /// For each target, a lower bound on the hints that are being written or wait to be accepted.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn oldest_pending(&self) -> Vec<(NodeId, Timestamp)> {
+        let mut oldest: Vec<_> = self.pending().collect();
+        oldest.sort_unstable();
+        oldest.dedup_by_key(|(target, _)| *target);
+        oldest
+    }
+
+    fn pending(&self) -> impl Iterator<Item = (NodeId, Timestamp)> {
+        let active = self.targets.iter().flat_map(|(target, known)| {
+            known.pairs.values().flat_map(Pair::all).map(|held| (*target, held))
+        });
+        let awaiting_space = self.awaiting_space.iter().map(|it| (it.target, &it.held));
+        active.chain(awaiting_space).map(|(target, held)| (target, held.record.oldest_timestamp()))
     }
 
     /// Returns statistics for all hints. `wall_ms` is the current time in milliseconds since the

@@ -1,11 +1,11 @@
-//! Reads the log for prefix watches.
+//! Reads the log for prefix watches and followers.
 
 use quorate_node::{KeyListEntry, LogCursor, LogPage, LogStart, Refusal};
 use quorate_record::Timestamp;
-use quorate_storage::{LogMark, ReadError, Store, StoredKey};
+use quorate_storage::{LogMark, ReadError, Store, StoredChanges, StoredKey};
 
 /// The amount of log that one operation reads.
-const MAX_READ_BYTES: u64 = 1 << 20;
+pub(crate) const MAX_READ_BYTES: u64 = 1 << 20;
 
 /// Executes [`StoreOp::ReadLog`](quorate_node::StoreOp::ReadLog).
 pub(crate) fn read_log(
@@ -15,18 +15,19 @@ pub(crate) fn read_log(
     since: Timestamp,
     limit: usize,
 ) -> Result<LogPage, Refusal> {
-    try_read(store, prefix, start, since, limit).map_err(|error| {
+    let read = |after| store.changes(after, prefix, limit, MAX_READ_BYTES);
+    read_page(store, start, since, read).map_err(|error| {
         tracing::warn!(%error, "cannot read the log for a watch");
         Refusal::Damaged
     })
 }
 
-fn try_read(
+/// Returns the page at `start`. It calls `read` if that is a cursor.
+pub(crate) fn read_page(
     store: &Store,
-    prefix: &[u8],
     start: LogStart,
     since: Timestamp,
-    limit: usize,
+    read: impl FnOnce(LogMark) -> Result<Option<StoredChanges>, ReadError>,
 ) -> Result<LogPage, ReadError> {
     let found = match start {
         LogStart::End => {
@@ -35,7 +36,7 @@ fn try_read(
             return Ok(page);
         }
         LogStart::After(LogCursor { seq, offset, checksum }) => {
-            store.changes(LogMark { seq, offset, checksum }, prefix, limit, MAX_READ_BYTES)?
+            read(LogMark { seq, offset, checksum })?
         }
         LogStart::Since => None,
     };

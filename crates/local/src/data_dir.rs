@@ -14,7 +14,9 @@ use quorate_storage::{
     ClusterNote, HintLog, LayoutFile, LogError, Meta, SnapshotError, Store, StoreCapacity, fs::Fs,
 };
 
-use crate::{Local, execute::rejection, level_file, purges::Purges, space::Space};
+use crate::{
+    Local, execute::rejection, level_file, log_holds::LogHolds, purges::Purges, space::Space,
+};
 
 /// The open data directory of a running node, which executes its [`StoreOp`]s.
 pub struct DataDir {
@@ -26,6 +28,7 @@ pub struct DataDir {
     /// The node, if its directory was restored from a backup.
     pub(crate) restored_node: Option<NodeId>,
     pub(crate) purges: Mutex<Purges>,
+    pub(crate) log_holds: Mutex<LogHolds>,
     pub(crate) space: Mutex<Space>,
 }
 
@@ -52,7 +55,10 @@ impl Lane {
             StoreOp::SaveLevels { .. }
             | StoreOp::SaveLayout { .. }
             | StoreOp::SaveClusterId { .. } => Self::Files,
-            StoreOp::ListKeys { .. } | StoreOp::ReadLog { .. } => Self::Scan,
+            StoreOp::ListKeys { .. }
+            | StoreOp::ReadLog { .. }
+            | StoreOp::ReadHistory { .. }
+            | StoreOp::ListOpenWork => Self::Scan,
             StoreOp::Forget { .. } => Self::Bulk,
             _ => Self::Inline,
         }
@@ -73,6 +79,7 @@ impl DataDir {
             layout_file: Mutex::new(layout),
             restored_node: None,
             purges: Mutex::default(),
+            log_holds: Mutex::default(),
             space: Mutex::default(),
         }
     }
@@ -151,9 +158,19 @@ impl DataDir {
                 self.purges.lock().unwrap_or_else(PoisonError::into_inner).add(horizon, at_ms);
                 None
             }
+            StoreOp::ReadHistory { start, since, hold } => {
+                Some(self.read_history(start, since, hold))
+            }
+            StoreOp::ListOpenWork => Some(self.list_open_work()),
+            StoreOp::ExpireLogHolds { wall_ms } => {
+                self.change_holds(|holds| holds.expire(wall_ms));
+                None
+            }
             StoreOp::SaveNotes { notes } => {
-                let bytes =
-                    self.purges.lock().unwrap_or_else(PoisonError::into_inner).encode(&notes);
+                let mut bytes = self.holds().encode();
+                bytes.extend(
+                    self.purges.lock().unwrap_or_else(PoisonError::into_inner).encode(&notes),
+                );
                 rejection(self.store().keep_notes(id, notes.horizon, &bytes))
             }
             op => match self.check_space(&op) {

@@ -127,6 +127,8 @@ impl Local {
             Some(bytes) => {
                 // Best effort: the notes have replaced the marker.
                 let _ = fs.remove(&new_cluster_file);
+                let (holds, bytes) = crate::log_holds::LogHolds::decode(bytes)?;
+                store.spare_log_after(holds.spared_after());
                 Purges::decode(bytes)?
             }
             None => (Purges::default(), first_notes(&store_found, before)),

@@ -23,8 +23,12 @@ use crate::{
     DataDir, Local, LocalOptions, OpenError, Opened, backup,
     layout_file::{self, Initial, Stored},
     level_file,
+    log_holds::LogHolds,
     purges::Purges,
 };
+
+/// The clock ceiling is a second ahead. It is further ahead only if clocks are wrong, and waiting would not help then.
+const MAX_CEILING_WAIT: Duration = Duration::from_millis(1_100);
 
 /// The settings of a node. Everything else comes from its data directory.
 #[non_exhaustive]
@@ -68,6 +72,9 @@ pub struct StartConfig {
     pub suspend_after: Option<Duration>,
     /// The memory for the index of keys and hints, in bytes. Beyond it, new keys are rejected. `None` for no limit.
     pub max_key_memory_bytes: Option<u64>,
+    /// Blocks the thread. With it, a node that has a follower starts only when its versions are no longer ahead of its clock.
+    #[doc(hidden)]
+    pub sleep: Option<fn(Duration)>,
 }
 
 /// A node that has just started, with its data directory.
@@ -133,6 +140,7 @@ impl StartConfig {
             has_fast_path: true,
             suspend_after: None,
             max_key_memory_bytes: None,
+            sleep: None,
             founding,
         }
     }
@@ -223,6 +231,13 @@ pub fn start(
     node.identity = Some((config.process, cluster));
     (node.options, node.requests, node.limits) = (config.options, config.requests, config.limits);
     (node.has_fast_path, node.suspend_after) = (config.has_fast_path, config.suspend_after);
+    let saved = LogHolds::decode(store_found.notes.as_deref().unwrap_or_default());
+    let (holds, saved) = saved.map_err(OpenError::from)?;
+    // Versions continue at the ceiling. After a quick restart, writes would be dated later than their acknowledgements.
+    let ahead = Duration::from_millis((node.ceiling.wall_ms() + 1).saturating_sub(clock().wall_ms));
+    if let Some(sleep) = config.sleep.filter(|_| holds.spared_after().is_some()) {
+        sleep(ahead.min(MAX_CEILING_WAIT));
+    }
     // Recovery may have taken seconds, which must not count against the time that the node gives its peers to connect.
     let node = Node::start(node, clock());
 
@@ -237,8 +252,9 @@ pub fn start(
     let mut data_dir = DataDir::new(local, fs, dir, layout_file);
     data_dir.restored_node = restored_node;
     data_dir.space().max_key_memory_bytes = config.max_key_memory_bytes;
-    if let Some(notes) = &store_found.notes {
-        data_dir.purges = Purges::decode(notes).map_err(OpenError::from)?.0.into();
+    data_dir.log_holds = holds.into();
+    if store_found.notes.is_some() {
+        data_dir.purges = Purges::decode(saved).map_err(OpenError::from)?.0.into();
     }
     Ok(Started { node, data_dir, fingerprint, store_found, hints_found })
 }

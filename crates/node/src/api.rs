@@ -22,6 +22,7 @@ mod command;
 mod config;
 pub(crate) mod counters;
 pub(crate) mod fair_share;
+pub(crate) mod history;
 mod input;
 mod limits;
 pub(crate) mod node_options;

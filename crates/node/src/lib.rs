@@ -13,6 +13,7 @@ mod api;
 mod cluster;
 mod compat;
 mod context;
+mod history;
 mod node;
 mod pubsub;
 mod repair;
@@ -78,6 +79,11 @@ pub mod internal {
     pub use crate::{
         api::{
             fair_share::FairShare,
+            history::{
+                HistoryCursor, HistoryRecords, HistoryRequest, HistoryResponse, HistoryStart,
+                LogHold, LogStatus, MAX_LOG_HOLD, MemberRole, Members, OpenWork, RecordPage,
+                RecordsRequest, put_history_record,
+            },
             peer::{Prepare, PutDelta},
             pubsub::{Delivery, RelayAck, RelayBatch, RelayEvent},
             read_batch::{

@@ -71,6 +71,7 @@ mod commands;
 mod completions;
 mod deltas;
 mod fast;
+mod history;
 mod layouts;
 mod levels;
 mod peers;
@@ -120,6 +121,7 @@ pub struct Node {
     waits: Waits,
     streams: Streams,
     log_reads: LogReads,
+    history: crate::history::HistoryReads,
     pubsub: PubSub,
     reports: Reports,
     scripts: SharedScripts,
@@ -210,6 +212,7 @@ impl Node {
             waits: Waits::default(),
             streams: Streams::default(),
             log_reads: LogReads::default(),
+            history: crate::history::HistoryReads::default(),
             pubsub: PubSub::new(start_id),
             reports: Reports::default(),
             scripts: SharedScripts::default(),

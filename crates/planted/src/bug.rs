@@ -480,6 +480,34 @@ bugs! {
         "A transaction that only reads does not notice that a key has changed since its first read";
     SnapshotIgnoresLock, "snapshot-ignores-lock",
         "A transaction that only reads returns the value under a lock";
+    FollowerRaisesNoFloor, "follower-raises-no-floor",
+        "A node reports a write floor to a follower, but still accepts older versions.";
+    FollowerIgnoresHints, "follower-ignores-hints",
+        "A follower takes a log for complete although another node holds hints for it.";
+    FollowerSkipsSecondPass, "follower-skips-second-pass",
+        "A follower counts a node's bound before it has read that node's log again.";
+    FollowerSparesTooMany, "follower-spares-too-many",
+        "A follower counts a time as complete although as many nodes as a write needs have not reached it.";
+    FollowerIgnoresGaps, "follower-ignores-gaps",
+        "A follower counts a log that has skipped or lost frames.";
+    FollowerIgnoresLocks, "follower-ignores-locks",
+        "A follower counts a time as complete although a lock from before it is still held.";
+    BaseTakenAtOnce, "base-taken-at-once",
+        "A base is exported before the writes that precede its changes are complete.";
+    BaseServesItsStart, "base-serves-its-start",
+        "A base serves the times during its own export.";
+    CutIgnoresJournals, "cut-ignores-journals",
+        "A restored state lacks the committed writes of the keys that were still locked.";
+    CutTrustsAnyCommit, "cut-trusts-any-commit",
+        "A restored state has the writes of a commit that only a minority has stored.";
+    CutDatesWritesSingly, "cut-dates-writes-singly",
+        "A restored state has a write by its own version, instead of the greatest of its attempt.";
+    CommitBelowReads, "commit-below-reads",
+        "The version of a transaction exceeds only the records of the keys that it has locked.";
+    RoundBeforeItsSecond, "round-before-its-second",
+        "A round uses a held promise from an earlier second than its operations arrived in.";
+    CompactionIgnoresFollowers, "compaction-ignores-followers",
+        "Compaction removes segments that a follower has not read yet.";
 }
 
 impl Bug {

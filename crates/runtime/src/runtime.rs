@@ -111,6 +111,7 @@ impl Runtime {
             addresses::save(&dir, &book.text(|_| false)).map_err(StartError::Io)?;
         }
         settings.proposed_cluster_id = random();
+        settings.sleep = Some(std::thread::sleep);
         settings.requests.runs_scripts = config.scripts.is_some();
         let stored = Arc::new(Notify::new());
         let notified = Arc::clone(&stored);

@@ -417,6 +417,13 @@ impl HintLog {
         self.shared.lock().summary()
     }
 
+    /// Returns a lower bound on the versions of the stored hints for each target.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn oldest_versions(&self) -> Vec<(NodeId, quorate_record::Timestamp)> {
+        self.shared.lock().oldest_versions()
+    }
+
     /// Appends the results of all writes that have completed since the previous call to the vector
     /// `out`.
     pub fn take_completions(&self, out: &mut Vec<Completion<()>>) {

@@ -22,6 +22,7 @@ use quorate_layout::{EpochAnswer, Letter, Question};
 use quorate_node::{
     Activity, Condition, KeyListEntry, Level, LogChanges, LogCursor, LogPage, LogRead, LogStart,
     PeerMessage, PeerRequest, PeerResponse, PutOutcome, Refusal, Usage, WireFormat,
+    internal::{HistoryRequest, HistoryResponse},
 };
 use quorate_record::{
     Key, MAX_VALUE_BYTES, Record, Timestamp, Version, decode_version,
@@ -73,6 +74,7 @@ mod request {
     pub(super) const READ_BATCH: u16 = 24;
     pub(super) const PUT_DELTA: u16 = 27;
     pub(super) const CHECK_LOCK: u16 = 30;
+    pub(super) const HISTORY: u16 = 31;
 }
 
 mod response {
@@ -104,6 +106,7 @@ mod response {
     pub(super) const READ_BATCH: u16 = 25;
     pub(super) const BASE_MISSING: u16 = 27;
     pub(super) const LOCK_CHECKED: u16 = 30;
+    pub(super) const HISTORY: u16 = 31;
     pub(super) const REFUSED: u16 = 0xffff;
 }
 
@@ -237,6 +240,10 @@ fn encode_request(body: &PeerRequest, out: &mut Vec<u8>) {
             lock.encode(out);
             out.push(u8::from(*older_waits));
         }
+        PeerRequest::History(body) => {
+            out.extend(request::HISTORY.to_le_bytes());
+            body.encode(out);
+        }
         PeerRequest::Relay(batch) => {
             out.extend(request::RELAY.to_le_bytes());
             relay::put_batch(batch, out);
@@ -341,6 +348,10 @@ fn encode_response(body: &PeerResponse, out: &mut Vec<u8>) {
         PeerResponse::LockChecked { is_running } => {
             out.extend(response::LOCK_CHECKED.to_le_bytes());
             out.push(u8::from(*is_running));
+        }
+        PeerResponse::History(body) => {
+            out.extend(response::HISTORY.to_le_bytes());
+            body.encode(out);
         }
         PeerResponse::Relayed(ack) => {
             out.extend(response::RELAYED.to_le_bytes());
@@ -548,6 +559,9 @@ fn parse_request(input: &mut Cursor<'_>) -> Option<PeerMessage> {
             lock: Box::new(Lock::decode(&mut input.rest)?),
             older_waits: input.array()? != [0],
         },
+        request::HISTORY => {
+            PeerRequest::History(Box::new(HistoryRequest::decode(read_rest(input))?))
+        }
         request::RELAY => PeerRequest::Relay(Box::new(relay::read_batch(input)?)),
         request::REPORT => PeerRequest::Report { kind: input.array::<1>()?[0] },
         request::CHANGE_SCRIPTS => PeerRequest::ChangeScripts(redis::read_script_change(input)?),
@@ -607,6 +621,9 @@ fn parse_response_body(input: &mut Cursor<'_>, may_not_count: bool) -> Option<Pe
         response::STORED => PeerResponse::Changed,
         response::READ_BATCH => PeerResponse::ReadBatch(read_batch::read_results(input)?),
         response::LOCK_CHECKED => PeerResponse::LockChecked { is_running: input.array()? != [0] },
+        response::HISTORY => {
+            PeerResponse::History(Box::new(HistoryResponse::decode(read_rest(input))?))
+        }
         response::RELAYED => PeerResponse::Relayed(relay::read_ack(input)?),
         response::REPORT => PeerResponse::Report(read_value(input)?),
         response::SCRIPTS_CHANGED => PeerResponse::ScriptsChanged,
@@ -673,6 +690,12 @@ fn read_record(input: &mut Cursor<'_>) -> Option<Record> {
     let value = input.option(|input| input.sized().map(|value| input.share(value.rest)))?;
     let bytes = value.as_ref().map_or(0, Bytes::len);
     (bytes <= max_value_bytes(expires_ms)).then_some(Record { version, expires_ms, value })
+}
+
+/// Takes the remaining bytes, which share memory with the frame.
+fn read_rest(input: &mut Cursor<'_>) -> Bytes {
+    let rest = std::mem::take(&mut input.rest);
+    input.share(rest)
 }
 
 /// Reads a value, which shares memory with the frame.

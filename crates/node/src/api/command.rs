@@ -90,12 +90,16 @@ pub enum Command {
     /// [`Transaction`](Self::Transaction).
     #[doc(hidden)]
     RedisTransaction(RedisTransaction),
+    /// Passes the request of a follower to a member, or to this node. The reply is like that of
+    /// [`InspectReplica`](Self::InspectReplica).
+    #[doc(hidden)]
+    ReadHistory { node: Option<NodeId>, request: crate::internal::HistoryRequest },
 }
 
 name_variants! {
     Command: Read, Write, Update, Poll, List, Watch, Replica, FinishUpgrade, ChangeLayout, ForceLayout, AbortLayoutChange,
     CollectUsage, CompareReplicas, DeclareGone, DeclareTime, InspectReplica, Suspend, PubSub, SetReport, CollectReports,
-    ChangeScripts, Transaction, RedisTransaction,
+    ChangeScripts, Transaction, RedisTransaction, ReadHistory,
 }
 
 /// See [`Command::RedisTransaction`].

@@ -281,6 +281,9 @@ pub enum PeerRequest {
     /// for others. The response is [`PeerResponse::LockChecked`].
     #[doc(hidden)]
     CheckLock { key: Key, lock: Box<Lock>, older_waits: bool },
+    /// A request of a follower. The response is [`PeerResponse::History`].
+    #[doc(hidden)]
+    History(Box<crate::internal::HistoryRequest>),
     /// A request from a later release. The response is [`PeerResponse::Unsupported`].
     Unknown,
 }
@@ -429,6 +432,9 @@ pub enum PeerResponse {
     /// The node has received a [`PeerRequest::CheckLock`].
     #[doc(hidden)]
     LockChecked { is_running: bool },
+    /// The response to a [`PeerRequest::History`].
+    #[doc(hidden)]
+    History(Box<crate::internal::HistoryResponse>),
     /// The node rejected the request and will not execute it.
     Refused(Refusal),
     /// The node does not know the request.
@@ -601,6 +607,7 @@ impl PeerResponse {
             Self::Fetched(records) => all_value_bytes(records),
             Self::ReadBatch(batch) => batch.value_bytes(),
             Self::Forwarded(outcome) => outcome.value_bytes(),
+            Self::History(response) => response.record_bytes(),
             _ => 0,
         }
     }

@@ -266,6 +266,8 @@ pub enum Feature {
     LocalQuorums,
     /// Transactions over several keys.
     Transactions,
+    /// Reading the logs for an archive, from which any second can be restored.
+    History,
 }
 
 impl Feature {
@@ -277,7 +279,7 @@ impl Feature {
             Self::Expiry | Self::Lists | Self::Polls | Self::Watches | Self::Redis => Level::EXPIRY,
             Self::Siblings => Level::SIBLINGS,
             Self::LocalQuorums => Level::REGIONS,
-            Self::Transactions => Level::TRANSACTIONS,
+            Self::Transactions | Self::History => Level::TRANSACTIONS,
         }
     }
 }
@@ -295,6 +297,7 @@ impl fmt::Display for Feature {
             Self::Redis => "Redis commands",
             Self::LocalQuorums => "local quorums",
             Self::Transactions => "transactions",
+            Self::History => "point-in-time backups",
         })
     }
 }

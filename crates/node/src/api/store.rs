@@ -7,7 +7,8 @@ use quorate_record::{Hint, HintPlace, HintsFound, Key, NodeId, Record, Stamp, Ti
 
 use crate::{
     ClusterId, KeyListEntry, Levels, LogPage, LogStart, Notes, PeerResponse, PromiseTable,
-    PutOutcome, Refusal, internal::Lookup,
+    PutOutcome, Refusal,
+    internal::{LogHold, Lookup, OpenWork},
 };
 
 /// An operation on the node's data directory. `quorate-local` executes all of them.
@@ -133,6 +134,15 @@ pub enum StoreOp {
         /// The maximum number of records.
         limit: usize,
     },
+    /// Reads a part of the log for a follower, and keeps the rest for it. The result is [`StoreResult::History`].
+    #[doc(hidden)]
+    ReadHistory { start: LogStart, since: Timestamp, hold: LogHold },
+    /// Ends the holds of [`ReadHistory`](Self::ReadHistory) that have expired by this time. Has no result.
+    #[doc(hidden)]
+    ExpireLogHolds { wall_ms: u64 },
+    /// Finds the oldest lock and the oldest hints. The result is [`StoreResult::OpenWork`].
+    #[doc(hidden)]
+    ListOpenWork,
     /// Records a promise, for a conditional write, to reject records of a key that are older than a
     /// version. The result is [`StoreResult::Written`] once the promise is durable and all earlier
     /// writes can be read.
@@ -310,6 +320,12 @@ pub enum StoreResult {
     Keys(Result<(Vec<KeyListEntry>, bool), Refusal>),
     /// A part of the log.
     Log(Result<LogPage, Refusal>),
+    /// A part of the log, with its records in encoded form.
+    #[doc(hidden)]
+    History(Result<(LogPage, Bytes), Refusal>),
+    /// The oldest lock and hints.
+    #[doc(hidden)]
+    OpenWork(Result<OpenWork, Refusal>),
     /// `true` if all records in the ranges are gone, and stay gone after a crash.
     Forgotten(Result<bool, Refusal>),
 }

@@ -189,17 +189,17 @@ impl Incarnations {
         }
     }
 
-    /// Raises the write floor for a report to `origin`. Returns whether it is durable; if not, it is being persisted.
+    /// Raises the write floor for a report. Returns whether it is durable; if not, it is being persisted.
     pub(crate) fn promise_floor(
         &mut self,
         floor: Timestamp,
-        origin: Origin,
+        saved_for: SavedFor,
         cx: &mut Context<'_>,
     ) -> bool {
         self.raise_floor(floor, cx);
         let is_durable = self.durable_floor() >= self.latest_floor();
         if !is_durable {
-            self.state.save(SavedFor::Report { origin }, cx);
+            self.state.save(saved_for, cx);
         }
         is_durable
     }

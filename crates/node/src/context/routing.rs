@@ -213,6 +213,10 @@ pub(crate) enum StoreWaiter {
     Log {
         id: u64,
     },
+    /// A part of the response to a follower.
+    History {
+        id: u64,
+    },
     PromiseAdopted {
         from: NodeId,
         page: u64,

@@ -30,6 +30,8 @@ pub(crate) enum SavedFor {
     Status { origin: Origin, frames: u64 },
     /// Report the write floor.
     Report { origin: Origin },
+    /// Continue the status for a follower.
+    History { id: u64 },
     /// Drop the tombstones below the new purge horizon.
     PurgeHorizon,
     /// Start to vote for all keys.

@@ -7,7 +7,7 @@ use quorate_record::{Key, NodeId, Version};
 
 use super::{Node, readiness::KeyShare};
 use crate::{
-    Command, Fullness, ListRequest, Now, PeerRequest, PollCommand, Rejection, Reply,
+    Command, Feature, Fullness, ListRequest, Now, PeerRequest, PollCommand, Rejection, Reply,
     RequestOptions, RequestRules, Scope, SiblingCounts, WriteCommand,
     cluster::founding::Founding,
     cluster::shared_scripts::SharedScripts,
@@ -120,7 +120,9 @@ impl Node {
                 self.start_poll(request, poll, now)?;
                 None
             }
-            Command::List(_) | Command::Watch(_) if !self.environment.epoch.is_member => {
+            Command::List(_) | Command::Watch(_) | Command::ReadHistory { .. }
+                if !self.environment.epoch.is_member =>
+            {
                 return Err(Rejection::NotAMember);
             }
             Command::List(list) => {
@@ -140,6 +142,12 @@ impl Node {
             }
             Command::InspectReplica { node, key } => {
                 crate::request::inspection::start(request, node, key, context!(self, now));
+                None
+            }
+            Command::ReadHistory { node, request: body } => {
+                rules.require(Feature::History)?;
+                let node = node.unwrap_or(self.environment.id);
+                crate::history::relay(request, node, body, context!(self, now));
                 None
             }
             Command::FinishUpgrade => {

@@ -169,6 +169,12 @@ impl Node {
                 };
                 self.log_reads.page_read(id, page, bounds, cx);
             }
+            (StoreWaiter::History { id }, StoreResult::History(found)) => {
+                self.history.records_read(id, found, cx);
+            }
+            (StoreWaiter::History { id }, StoreResult::OpenWork(work)) => {
+                self.history.open_work_listed(id, work, cx);
+            }
             (StoreWaiter::Sweep, StoreResult::Read(response)) => {
                 self.coordinate(now, |it, cx| {
                     it.transactions_mut().sweeper.store_read(response, cx)
@@ -223,6 +229,7 @@ impl Node {
             (SavedFor::Status { origin, .. } | SavedFor::Report { origin }, Err(why)) => {
                 cx.respond(origin, PeerResponse::Refused(why));
             }
+            (SavedFor::History { id }, _) => self.continue_history_status(id, now),
             (SavedFor::PurgeHorizon, _) => self.purge.horizon_saved(is_saved, cx),
             (SavedFor::Voting { epoch }, _) => {
                 // In a later epoch this node may own data that it has not received.

@@ -10,7 +10,10 @@ use crate::{
     Forward, Level, Now, PeerMessage, PeerRequest, PeerResponse, Refusal,
     api::peer::Prepare,
     cluster::layout::{DeferredRequest, EarlyMessage},
-    context::routing::{Origin, Waiter},
+    context::{
+        SavedFor,
+        routing::{Origin, Waiter},
+    },
     repair::purge,
     replica::{
         self,
@@ -203,7 +206,7 @@ impl Node {
                     return cx.respond(origin, PeerResponse::Refused(Refusal::Overloaded));
                 }
                 let floor = purge::promised_floor(cx);
-                if self.incarnations.promise_floor(floor, origin, cx) {
+                if self.incarnations.promise_floor(floor, SavedFor::Report { origin }, cx) {
                     self.report_floor(origin, now);
                 }
             }
@@ -321,6 +324,7 @@ impl Node {
                 self.serve_forward(origin, *forward, Some(ticket), now);
             }
             PeerRequest::ReadLog(read) => self.log_reads.serve(origin, *read, cx),
+            PeerRequest::History(request) => self.serve_history(origin, &request, now),
             PeerRequest::Issue(write) if cx.level >= Level::SIBLINGS => {
                 self.issuer.serve(origin, *write, cx);
             }

@@ -89,7 +89,7 @@ impl Node {
     }
 
     /// Whether the cluster's level and this node's driver support transactions.
-    fn has_transactions(&self) -> bool {
+    pub(super) fn has_transactions(&self) -> bool {
         self.environment.stores_results && self.environment.level >= Level::TRANSACTIONS
     }
 

@@ -12,12 +12,15 @@ use crate::{
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) fn start(request: u64, node: NodeId, key: Key, cx: &mut Context<'_>) {
-    let is_reachable = node == cx.id || (cx.peers.state(node).is_some() && !cx.is_down(node));
-    if !is_reachable {
+    if !is_reachable(node, cx) {
         return finish(request, None, cx);
     }
     let body = PeerRequest::Get { key, from_hints: false, known: None };
     cx.call_within(RESPONSE_TIMEOUT, node, body, Waiter::Inspection { request });
+}
+
+pub(crate) fn is_reachable(node: NodeId, cx: &Context<'_>) -> bool {
+    node == cx.id || (cx.peers.state(node).is_some() && !cx.is_down(node))
 }
 
 /// Replies with the node's response; `None` if the call has failed.

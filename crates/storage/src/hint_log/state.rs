@@ -213,6 +213,10 @@ impl State {
         }
     }
 
+    pub(crate) fn oldest_versions(&self) -> Vec<(NodeId, quorate_record::Timestamp)> {
+        self.held.shares().iter().map(|(&target, share)| (target, share.oldest_version)).collect()
+    }
+
     fn add(&mut self, hint: Hint, seq: u64, spot: Spot) {
         let slot = slot(&hint);
         if let Some(active) = self.active.get_mut(&slot) {

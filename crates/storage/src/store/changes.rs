@@ -129,6 +129,24 @@ impl Store {
             StoredChanges { records, ..found }
         }))
     }
+
+    /// Reads like [`changes`](Self::changes), but passes every encoded record to `each` instead of returning its key. A record
+    /// above `max_bytes` is read alone. If the mark has not advanced, those records do not count.
+    ///
+    /// # Errors
+    /// [`ReadError::Io`].
+    #[doc(hidden)]
+    pub fn encoded_changes(
+        &self,
+        after: LogMark,
+        max_bytes: u64,
+        mut each: impl FnMut(&[u8]),
+    ) -> Result<Option<StoredChanges>, ReadError> {
+        self.core.follow_log(after, max_bytes, |payload| {
+            each(payload);
+            true
+        })
+    }
 }
 
 /// A segment and its sequence numbers.
@@ -178,6 +196,9 @@ impl Core {
                 break;
             };
             if seq > after.seq {
+                if read_bytes > 0 && u64::from(header.frame_bytes()) > max_bytes {
+                    break;
+                }
                 if header.kind == KIND_RECORD {
                     match window.payload(offset, &header) {
                         Some(payload) => wants_more = each(payload),

@@ -121,6 +121,7 @@ impl Compaction {
             self.victim = None;
             return Err(error.into());
         }
+        self.victim.take_if(|victim| is_spared(core, victim.segment));
         let Some(victim) = &mut self.victim else {
             core.count_strippable();
             let pressure = core.reclaim().pressure;
@@ -189,6 +190,15 @@ impl Compaction {
     }
 }
 
+/// Whether a follower has asked for a segment since it was selected.
+fn is_spared(core: &Core, segment: u64) -> bool {
+    let next = core
+        .log
+        .segments
+        .with(|slots| slots.iter().find(|slot| slot.number > segment).map(|slot| slot.first_seq));
+    next.is_some_and(|end_seq| core.reclaim().spares_before(end_seq))
+}
+
 /// A summary of the dead bytes in the sealed segments.
 pub(crate) struct Waste {
     /// The total size of the frames that are no longer needed.
@@ -214,6 +224,9 @@ impl Waste {
             let (SegmentInfo { number, used_bytes, .. }, next) = (pair[0], pair[1]);
             // Frames that are written but not yet indexed would wrongly look dead.
             if next.first_seq > account.applied_seq + 1 {
+                break;
+            }
+            if reclaim.spares_before(next.first_seq) {
                 break;
             }
             let Named { live_bytes: live, damaged } = account.usage.of(number);

@@ -5,6 +5,7 @@ use std::{
     sync::{MutexGuard, PoisonError},
 };
 
+use quorate_planted::planted;
 use quorate_record::Timestamp;
 
 use super::{Core, Store, index::SHARDS};
@@ -34,6 +35,17 @@ pub(super) struct Reclaim {
     /// The bytes that stripping would free in each segment, as of `counted_ms`.
     pub(super) strippable: BTreeMap<u64, u64>,
     counted_ms: u64,
+    /// Without pressure, compaction spares the frames after this one.
+    spared_after: Option<u64>,
+}
+
+impl Reclaim {
+    /// Whether any frame before `end_seq` must be kept.
+    pub(super) fn spares_before(&self, end_seq: u64) -> bool {
+        planted!(CompactionIgnoresFollowers, return false);
+        self.pressure == DiskPressure::None
+            && self.spared_after.is_some_and(|seq| end_seq > seq.saturating_add(1))
+    }
 }
 
 impl Store {
@@ -42,6 +54,12 @@ impl Store {
     pub fn set_disk_pressure(&self, pressure: DiskPressure) {
         self.core.reclaim().pressure = pressure;
         self.core.log.space.set_recycling(pressure == DiskPressure::None);
+    }
+
+    /// Keeps compaction from removing the frames after `seq`, unless the disk is under pressure; `None` ends that.
+    #[doc(hidden)]
+    pub fn spare_log_after(&self, seq: Option<u64>) {
+        self.core.reclaim().spared_after = seq;
     }
 
     /// Lets compaction remove the contents of the values stored so far that have expired by `at_ms`; 0 stops that.

@@ -1,5 +1,7 @@
 //! The steps of a round: it takes its members from the queue, applies them to the current record, and ends them.
 
+use std::time::Instant;
+
 use quorate_planted::planted;
 use quorate_quorum::{
     PutError, Quorum, ReplicaRecord, SwapError, SwapEvent, SwapOutcome, SwapReceipt,
@@ -13,7 +15,7 @@ use super::{
     swap::{Purpose, RunningSwap, is_about_clocks},
 };
 use crate::{
-    Capacity, EvaluationJob, OperationOutcome, OperationResult, Refusal,
+    Capacity, EvaluationJob, Level, OperationOutcome, OperationResult, Refusal,
     context::Context,
     request::{
         evaluation::{Attempt, Evaluation},
@@ -66,9 +68,11 @@ impl Proposer {
         // An unlock gets the first of the reserved versions.
         let first_above = open.clone().filter_map(|it| Some(it.operation.step()?.above())).max();
         let last_above = first_above.map(|it| it.bits().saturating_add(limit as u64));
+        let mut arrival = open.clone().map(|it| it.began).max().map(|at| second_of(at, cx));
+        planted!(RoundBeforeItsSecond, arrival = None);
         let from = open.map(PendingOperation::valid_from).next().unwrap_or_default();
         let from = from.max(last_above.map_or(Timestamp::ZERO, Timestamp::from_bits));
-        let held = self.held_promises.take(&key, from, cx);
+        let held = self.held_promises.take(&key, from.max(arrival.unwrap_or_default()), cx);
         let capacity = if expects_more || held.is_some() { limit } else { members.len() };
         let mut round = Round::new(members, capacity, condition);
         round.gives_way = gives_way;
@@ -88,7 +92,9 @@ impl Proposer {
     ) {
         let Purpose::Round(round) = &mut swapping.purpose else { return };
         // Operations with tickets must not join a round that began below level 5.
-        let room = if swapping.stores_results == cx.stores_results { round.room() } else { 0 };
+        let is_open = swapping.stores_results == cx.stores_results
+            && last.timestamp >= second_of(cx.now.instant, cx);
+        let room = if is_open { round.room() } else { 0 };
         let late = self.queues.take(&swapping.key, room, id.0);
         self.counters.operations += late.len() as u64;
         round.members.extend(&late);
@@ -310,4 +316,16 @@ impl Proposer {
             self.end(id, result.map(decided), cx);
         }
     }
+}
+
+/// The start of the second in which an operation has arrived. Its round needs a version from then on, or a restore to that second
+/// would include an operation that began later (decision 61).
+fn second_of(arrival: Instant, cx: &Context<'_>) -> Timestamp {
+    if cx.level < Level::TRANSACTIONS {
+        return Timestamp::ZERO;
+    }
+    let waited_ms = cx.now.instant.saturating_duration_since(arrival).as_millis();
+    let arrival_ms =
+        cx.clock().now_ms(cx.now).saturating_sub(waited_ms.try_into().unwrap_or(u64::MAX));
+    Timestamp::from_wall_ms(arrival_ms - arrival_ms % 1_000)
 }

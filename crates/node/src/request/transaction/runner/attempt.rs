@@ -331,6 +331,10 @@ impl Running {
         let mut record = found.unwrap_or_else(never_written);
         self.greatest = self.greatest.max(record.version.timestamp);
         planted!(VersionIgnoresReads, self.greatest = record.version.timestamp);
+        planted!(CommitBelowReads, {
+            let locks = self.machine.locks().map(|(_, lock)| lock.timestamp);
+            self.greatest = locks.max().unwrap_or(self.greatest);
+        });
         if record.is_absent() {
             record = Record::tombstone(record.name());
         } else if !self.keys.get(key).is_some_and(|it| it.reads_value) {

@@ -1,0 +1,100 @@
+//! The parts of the log that compaction spares for followers. They are saved with the node's notes, so they outlast a restart.
+
+use quorate_node::{NotesError, internal::LogHold};
+
+/// The first byte of notes that start with holds.
+const FORMAT: u8 = 3;
+const HOLD_BYTES: usize = 24;
+/// Beyond this, the hold that would end first is dropped.
+const MAX_HOLDS: usize = 32;
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct LogHolds(Vec<Hold>);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Hold {
+    follower: u64,
+    /// The frames after this one are kept.
+    seq: u64,
+    until_ms: u64,
+}
+
+impl LogHolds {
+    /// Renews a follower's hold. If it has saved no position, the hold stays at the earliest frame that it has read after.
+    pub(crate) fn renew(
+        &mut self,
+        LogHold { follower, saved_seq, until_ms }: LogHold,
+        read_seq: u64,
+    ) {
+        let earlier = self.0.iter().position(|it| it.follower == follower);
+        let earlier = earlier.map(|place| self.0.remove(place).seq);
+        let seq = saved_seq.unwrap_or_else(|| earlier.map_or(read_seq, |seq| seq.min(read_seq)));
+        self.0.push(Hold { follower, seq, until_ms });
+        self.0.sort_by_key(|it| std::cmp::Reverse(it.until_ms));
+        self.0.truncate(MAX_HOLDS);
+    }
+
+    pub(crate) fn expire(&mut self, wall_ms: u64) {
+        self.0.retain(|it| wall_ms < it.until_ms);
+    }
+
+    /// The last frame that no follower needs.
+    pub(crate) fn spared_after(&self) -> Option<u64> {
+        self.0.iter().map(|it| it.seq).min()
+    }
+
+    /// The bytes that precede the other notes. There are none without holds.
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let Ok(count @ 1..) = u8::try_from(self.0.len()) else { return Vec::new() };
+        let fields = self.0.iter().flat_map(|it| [it.follower, it.seq, it.until_ms]);
+        [FORMAT, count].into_iter().chain(fields.flat_map(u64::to_le_bytes)).collect()
+    }
+
+    /// Returns the holds at the start of a store's notes, and the rest.
+    pub(crate) fn decode(bytes: &[u8]) -> Result<(Self, &[u8]), NotesError> {
+        let [FORMAT, count, rest @ ..] = bytes else { return Ok((Self::default(), bytes)) };
+        let (holds, rest) =
+            rest.split_at_checked(HOLD_BYTES * usize::from(*count)).ok_or(NotesError)?;
+        let holds = holds.as_chunks().0.as_chunks().0.iter().map(|fields: &[[u8; 8]; 3]| {
+            let [follower, seq, until_ms] = fields.map(u64::from_le_bytes);
+            Hold { follower, seq, until_ms }
+        });
+        Ok((Self(holds.collect()), rest))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const fn hold(follower: u64, saved_seq: Option<u64>, until_ms: u64) -> LogHold {
+        LogHold { follower, saved_seq, until_ms }
+    }
+
+    #[test]
+    fn the_log_is_kept_from_the_earliest_saved_position_until_its_hold_expires() {
+        let mut holds = LogHolds::default();
+        holds.renew(hold(1, None, 100), 5);
+        holds.renew(hold(1, None, 100), 9);
+        holds.renew(hold(2, Some(7), 200), 9);
+        assert_eq!(holds.spared_after(), Some(5));
+        holds.renew(hold(1, Some(6), 100), 9);
+        assert_eq!(holds.spared_after(), Some(6));
+        holds.expire(100);
+        assert_eq!(holds.spared_after(), Some(7));
+        holds.expire(200);
+        assert_eq!(holds.spared_after(), None);
+    }
+
+    #[test]
+    fn holds_have_fixed_bytes_and_leave_other_notes_as_they_are() {
+        let mut holds = LogHolds::default();
+        assert_eq!(holds.encode(), b"");
+        assert_eq!(LogHolds::decode(&[1, 9]), Ok((LogHolds::default(), &[1, 9][..])));
+        holds.renew(hold(1, Some(2), 3), 0);
+        let bytes = [&[3, 1][..], &[1, 2, 3].map(u64::to_le_bytes).concat(), &[9]].concat();
+        assert_eq!(holds.encode(), bytes[..26]);
+        assert_eq!(LogHolds::decode(&bytes), Ok((holds, &[9][..])));
+        assert_eq!(LogHolds::decode(&bytes[..25]), Err(NotesError));
+    }
+}

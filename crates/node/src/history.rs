@@ -1,0 +1,175 @@
+//! Serves a follower, which copies the log of every node into an archive (decision 61).
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_layout::Epoch;
+use quorate_quorum::Quorum;
+use quorate_record::{NodeId, Timestamp};
+
+use crate::{
+    LogCursor, LogPage, LogStart, PeerRequest, PeerResponse, Refusal, StoreOp,
+    api::history::{
+        HistoryCursor, HistoryRequest, HistoryResponse, HistoryStart, LogHold, LogStatus,
+        MAX_LOG_HOLD, MemberRole, Members, OpenWork, RecordPage, RecordsRequest,
+    },
+    context::{
+        Context,
+        ids::IdMap,
+        routing::{Origin, StoreWaiter, Waiter},
+    },
+    request::inspection,
+};
+
+/// How long a node waits for a peer whose log a follower has asked it for.
+const RELAY_TIMEOUT: Duration = Duration::from_secs(10);
+/// Each follower has one open request. The limit matters when the disk hangs, and they keep retrying.
+const MAX_OPEN: usize = 64;
+
+/// The requests of followers that wait for this node's store.
+#[derive(Debug, Default)]
+pub(crate) struct HistoryReads {
+    statuses: IdMap<(Origin, LogStatus)>,
+    /// Each with the id of the cluster, and whether its cursor belongs to another incarnation.
+    pages: IdMap<(Origin, u64, bool)>,
+}
+
+/// Sends a follower's request to `node`, and replies with the response.
+pub(crate) fn relay(request: u64, node: NodeId, body: HistoryRequest, cx: &mut Context<'_>) {
+    if !inspection::is_reachable(node, cx) {
+        return inspection::finish(request, None, cx);
+    }
+    let body = PeerRequest::History(Box::new(body));
+    cx.call_within(RELAY_TIMEOUT, node, body, Waiter::Inspection { request });
+}
+
+/// The members as a follower sees them. Without an `epoch`, the layout is fixed.
+pub(crate) fn members(cluster: u64, epoch: Option<&Epoch>, cx: &Context<'_>) -> Members {
+    let copies_of = |n, w: usize| w.min(Quorum::majority(n));
+    let after = epoch.and_then(|epoch| epoch.after.as_ref());
+    let layouts = epoch.map(|epoch| &epoch.before).into_iter().chain(after);
+    let copies = layouts
+        .map(|layout| copies_of(layout.n(), layout.w()))
+        .fold(copies_of(cx.requests.quorum.n(), cx.requests.quorum.w()), usize::min);
+    let fixed = || cx.ring.nodes().iter().map(|node| node.id).collect();
+    let role = |node| match after {
+        _ if cx.is_suspended(node) => MemberRole::Suspended,
+        Some(after) if !after.has(node) => MemberRole::Leaving,
+        _ => MemberRole::Active,
+    };
+    let nodes = epoch.map_or_else(fixed, Epoch::members).into_iter().map(|it| (it, role(it)));
+    Members { cluster, epoch: cx.epoch.number, copies, nodes: nodes.collect() }
+}
+
+impl HistoryReads {
+    pub(crate) fn is_full(&self) -> bool {
+        self.statuses.len() + self.pages.len() >= MAX_OPEN
+    }
+
+    /// Starts a status. Returns its id, for [`floor_persisted`](Self::floor_persisted).
+    pub(crate) fn begin_status(
+        &mut self,
+        origin: Origin,
+        members: Members,
+        cx: &mut Context<'_>,
+    ) -> u64 {
+        let (id, floor, newest) = (cx.fresh_id(), Timestamp::ZERO, Timestamp::ZERO);
+        let oldest_hints = Vec::new();
+        let status =
+            LogStatus { members, floor, oldest_lock: None, oldest_hints, newest, ahead_ms: 0 };
+        self.statuses.insert(id, (origin, status));
+        id
+    }
+
+    /// Continues a status once all writes below `floor` have completed. `pending_hints` are those that the hint queue may lack
+    /// yet. They are noted first, so that a hint that is on its way there is in one of the two lists.
+    pub(crate) fn floor_persisted(
+        &mut self,
+        id: u64,
+        floor: Timestamp,
+        pending_hints: Vec<(NodeId, Timestamp)>,
+        cx: &mut Context<'_>,
+    ) {
+        if let Some((_, status)) = self.statuses.get_mut(&id) {
+            (status.floor, status.oldest_hints) = (floor, pending_hints);
+            cx.store(StoreOp::ListOpenWork, StoreWaiter::History { id });
+        }
+    }
+
+    pub(crate) fn open_work_listed(
+        &mut self,
+        id: u64,
+        work: Result<OpenWork, Refusal>,
+        cx: &mut Context<'_>,
+    ) {
+        let Some((origin, mut status)) = self.statuses.remove(&id) else { return };
+        let response = work.map(|OpenWork { oldest_lock, oldest_hints }| {
+            let clock = cx.clock();
+            status.oldest_hints.extend(oldest_hints);
+            (status.oldest_lock, status.newest) = (oldest_lock, newest(cx));
+            status.ahead_ms =
+                clock.now_ms(cx.now).wrapping_sub(clock.unix_ms(cx.now)).cast_signed();
+            HistoryResponse::Status(status)
+        });
+        respond(origin, response, cx);
+    }
+
+    pub(crate) fn read_records(
+        &mut self,
+        origin: Origin,
+        cluster: u64,
+        request: &RecordsRequest,
+        cx: &mut Context<'_>,
+    ) {
+        let own = cx.clock().writer().incarnation;
+        let (start, is_replaced) = match request.start {
+            HistoryStart::End => (LogStart::End, false),
+            HistoryStart::Beginning => (LogStart::After(LogCursor::default()), false),
+            HistoryStart::After(it) if it.incarnation == own => (LogStart::After(it.mark), false),
+            HistoryStart::Since | HistoryStart::After(_) => (LogStart::Since, true),
+        };
+        let hold_ms = request.hold.min(MAX_LOG_HOLD).as_secs() * 1_000;
+        let hold = LogHold {
+            follower: request.follower,
+            saved_seq: request.saved.filter(|it| it.incarnation == own).map(|it| it.mark.seq),
+            until_ms: cx.now.wall_ms.saturating_add(hold_ms),
+        };
+        let id = cx.fresh_id();
+        self.pages.insert(id, (origin, cluster, is_replaced));
+        let op = StoreOp::ReadHistory { start, since: request.since, hold };
+        cx.store(op, StoreWaiter::History { id });
+    }
+
+    pub(crate) fn records_read(
+        &mut self,
+        id: u64,
+        found: Result<(LogPage, Bytes), Refusal>,
+        cx: &mut Context<'_>,
+    ) {
+        let Some((origin, cluster, is_replaced)) = self.pages.remove(&id) else { return };
+        let response = found.map(|(page, records)| {
+            HistoryResponse::Records(RecordPage {
+                cluster,
+                records,
+                next: HistoryCursor {
+                    incarnation: cx.clock().writer().incarnation,
+                    mark: page.next,
+                },
+                is_end: page.is_end,
+                has_gap: is_replaced || page.has_skipped || page.has_lost,
+                newest: newest(cx),
+            })
+        });
+        respond(origin, response, cx);
+    }
+}
+
+fn newest(cx: &Context<'_>) -> Timestamp {
+    let now = Timestamp::from_wall_ms(cx.clock().now_ms(cx.now));
+    cx.clock().greatest_version().timestamp.max(now)
+}
+
+fn respond(origin: Origin, response: Result<HistoryResponse, Refusal>, cx: &mut Context<'_>) {
+    let response = response.map(Box::new).map_or_else(PeerResponse::Refused, PeerResponse::History);
+    cx.respond(origin, response);
+}

@@ -1,0 +1,52 @@
+//! Connects the requests of followers to the write floor, the hints and the layout.
+
+use quorate_layout::Epochs;
+use quorate_planted::planted;
+
+use super::Node;
+use crate::{
+    ClusterId, Now, PeerResponse, Refusal,
+    api::history::HistoryRequest,
+    context::{SavedFor, routing::Origin},
+    history,
+    repair::purge,
+};
+
+impl Node {
+    pub(super) fn serve_history(&mut self, origin: Origin, request: &HistoryRequest, now: Now) {
+        let (is_supported, cluster) = (self.has_transactions(), self.cluster_id());
+        let (cluster, cx) = (cluster.map_or(0, ClusterId::number), context!(self, now));
+        if !is_supported {
+            return cx.respond(origin, PeerResponse::Unsupported);
+        }
+        if self.history.is_full() {
+            return cx.respond(origin, PeerResponse::Refused(Refusal::Overloaded));
+        }
+        let mut raises_floor = match request {
+            HistoryRequest::Status { raises_floor } => *raises_floor,
+            HistoryRequest::Records(it) => {
+                return self.history.read_records(origin, cluster, it, cx);
+            }
+        };
+        let epochs = self.layout.epochs();
+        let members = history::members(cluster, epochs.map(|it| &**it.epoch()), cx);
+        let id = self.history.begin_status(origin, members, cx);
+        // New members begin with the floor that this node has promised with its vote.
+        raises_floor &= !epochs.is_some_and(Epochs::has_promised);
+        let floor = purge::promised_floor(cx);
+        planted!(FollowerRaisesNoFloor, {
+            let hints = self.handoff.book().oldest_pending();
+            return self.history.floor_persisted(id, floor, hints, cx);
+        });
+        if !raises_floor || self.incarnations.promise_floor(floor, SavedFor::History { id }, cx) {
+            self.continue_history_status(id, now);
+        }
+    }
+
+    /// Continues a status with the durable write floor. If the disk is full, that is an earlier one.
+    pub(super) fn continue_history_status(&mut self, id: u64, now: Now) {
+        let (floor, hints) =
+            (self.incarnations.durable_floor(), self.handoff.book().oldest_pending());
+        self.history.floor_persisted(id, floor, hints, context!(self, now));
+    }
+}
