@@ -1,0 +1,341 @@
+//! The headers of an archive's files: which seconds they can restore, and which files that needs.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::RangeInclusive,
+};
+
+use quorate_record::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    chain::{Chain, unix_s},
+    follower::Batch,
+    text,
+};
+
+/// The description of a file of changes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Header {
+    /// The number of the file. Numbers rise by one, also from chain to chain.
+    pub number: u64,
+    /// The number of the first file of its chain.
+    pub chain_start: u64,
+    /// The number of records.
+    pub records: u64,
+    /// See [`Batch::lowest`].
+    #[serde(with = "text")]
+    pub lowest: Option<Timestamp>,
+    /// See [`Batch::highest`].
+    #[serde(with = "text")]
+    pub highest: Timestamp,
+    /// The latest base of the chain. Every file repeats it, so that no single one is needed to find it.
+    pub base: Option<Base>,
+    /// The bases before this one, and the files that only they need, are deleted on purpose.
+    pub first_base: u64,
+    /// The follower's state.
+    pub chain: Chain,
+}
+
+/// An export, to which the changes of its chain are applied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Base {
+    /// The number of the file of changes with which it was completed.
+    pub number: u64,
+    /// The first file with a record that it needs.
+    pub first_file: u64,
+    /// Earlier records are ignored.
+    #[serde(with = "text")]
+    pub since: Timestamp,
+    /// It serves only later times.
+    #[serde(with = "text")]
+    pub end: Timestamp,
+}
+
+/// Seconds of Unix time that can all be restored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Span {
+    /// The first second.
+    pub from_s: u64,
+    /// The last second.
+    pub to_s: u64,
+    /// The id of the cluster.
+    pub cluster: u64,
+}
+
+/// How to find the states at one or more seconds.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Plan {
+    /// The base.
+    pub base: Base,
+    /// The files of changes to read.
+    pub files: Vec<u64>,
+    /// For each second, the version below which its state has all records.
+    pub cuts: Vec<Timestamp>,
+    /// The id of the cluster.
+    pub cluster: u64,
+}
+
+/// A second that an archive cannot restore exactly.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NotRestorable {
+    /// No span has it.
+    #[error("the archive cannot restore the Unix time {at_s}")]
+    Outside {
+        /// The second.
+        at_s: u64,
+        /// The latest earlier second that can be restored.
+        before_s: Option<u64>,
+        /// The earliest later one.
+        after_s: Option<u64>,
+    },
+    /// Each second can be restored, but changes between them are missing.
+    #[error("the archive lacks changes between these times")]
+    Interrupted,
+}
+
+/// The part of a header that planning needs. An archive can have millions of them.
+#[derive(Clone, Copy, Debug)]
+pub struct FileSummary {
+    /// See [`Header::number`].
+    pub number: u64,
+    chain_start: u64,
+    cluster: u64,
+    lowest: Option<Timestamp>,
+    highest: Timestamp,
+    /// See [`Chain::since`].
+    pub since: Timestamp,
+    /// See [`Chain::complete`].
+    pub complete: Timestamp,
+    /// No record of this file or an earlier one of the chain is newer.
+    newest: Timestamp,
+    /// See [`Chain::ahead_s`].
+    pub ahead_s: i64,
+}
+
+/// The seconds that one base serves while the offset of the clocks is the same.
+#[derive(Clone, Copy, Debug)]
+struct Stretch {
+    span: Span,
+    base: Base,
+    ahead_s: i64,
+    /// The last file before one is missing, or the chain ends.
+    last_file: u64,
+}
+
+/// The intact files of an archive.
+#[derive(Clone, Debug, Default)]
+pub struct Catalog {
+    files: BTreeMap<u64, FileSummary>,
+    bases: BTreeMap<u64, Base>,
+    /// The bases that are missing or damaged.
+    lost_bases: BTreeSet<u64>,
+    last: Option<Header>,
+}
+
+impl Catalog {
+    /// Adds a file that follows all others.
+    pub fn add(&mut self, header: Header) {
+        let Header { number, chain_start, lowest, highest, ref chain, .. } = header;
+        let Chain { cluster, since, complete, newest, ahead_s, .. } = *chain;
+        let file = FileSummary {
+            number,
+            chain_start,
+            cluster,
+            lowest,
+            highest,
+            since,
+            complete,
+            newest,
+            ahead_s,
+        };
+        self.files.insert(number, file);
+        self.bases.extend(header.base.map(|base| (base.number, base)));
+        self.bases.retain(|number, _| *number >= header.first_base);
+        self.last = Some(header);
+    }
+
+    /// Stops using a file of changes that has turned out to be damaged.
+    pub fn lose_file(&mut self, number: u64) {
+        self.files.remove(&number);
+    }
+
+    /// Stops using a base that is missing or damaged.
+    pub fn lose_base(&mut self, number: u64) {
+        self.lost_bases.insert(number);
+    }
+
+    /// The header of the last file.
+    #[must_use]
+    pub const fn last(&self) -> Option<&Header> {
+        self.last.as_ref()
+    }
+
+    /// The bases that have not been deleted on purpose, oldest first.
+    pub fn bases(&self) -> impl DoubleEndedIterator<Item = &Base> {
+        self.bases.values()
+    }
+
+    /// Those of them that can be used.
+    pub fn intact_bases(&self) -> impl DoubleEndedIterator<Item = &Base> {
+        self.bases().filter(|it| !self.lost_bases.contains(&it.number))
+    }
+
+    /// The numbers of the files of changes.
+    pub fn files(&self) -> impl Iterator<Item = u64> {
+        self.files.keys().copied()
+    }
+
+    /// The first file that a base needs. Earlier ones can be deleted.
+    #[must_use]
+    pub fn first_needed(&self) -> Option<u64> {
+        self.bases().map(|base| base.first_file).min()
+    }
+
+    /// The first intact base of each chain, with the offset of the clocks at that time.
+    #[must_use]
+    pub fn first_bases(&self) -> Vec<(Base, i64)> {
+        let file_of = |base: &Base| Some((*base, self.files.range(base.first_file..).next()?.1));
+        let mut bases: Vec<_> = self.intact_bases().filter_map(file_of).collect();
+        bases.dedup_by_key(|(_, file)| file.chain_start);
+        bases.into_iter().map(|(base, file)| (base, file.ahead_s)).collect()
+    }
+
+    /// The files that may have a change within these seconds of Unix time.
+    #[must_use]
+    pub fn files_within(&self, times_s: &RangeInclusive<u64>) -> Vec<FileSummary> {
+        let overlaps = |file: &FileSummary| {
+            let unix_s = |it: Timestamp| unix_s(it.wall_ms() / 1_000, file.ahead_s);
+            // A change has the time of its write, which can precede that of its record.
+            let earliest = file.lowest.map(|it| it.min(file.since));
+            unix_s(file.highest) >= *times_s.start()
+                && earliest.is_some_and(|it| unix_s(it) <= *times_s.end())
+        };
+        self.files.values().copied().filter(overlaps).collect()
+    }
+
+    /// The header for a batch that becomes the file `number`. If that completes a base, all but the newest `keep` are given up.
+    #[must_use]
+    pub fn header_for(&self, number: u64, batch: &Batch, keep: Option<usize>) -> Header {
+        let previous = self.last.as_ref().filter(|_| !batch.is_first);
+        let chain_start = previous.map_or(number, |it| it.chain_start);
+        let new_base = batch.base.map(|bounds| {
+            let is_old = |(_, it): &(&u64, &FileSummary)| it.newest < bounds.since;
+            let last_old = self.files.range(chain_start..).rfind(is_old);
+            let first_file = last_old.map_or(chain_start, |(it, _)| it + 1);
+            Base { number, first_file, since: bounds.since, end: bounds.end }
+        });
+        let intact = self.intact_bases().rev().map(|it| &it.number);
+        let oldest_kept = new_base.zip(keep).and_then(|(_, keep)| {
+            [&number].into_iter().chain(intact).nth(keep.saturating_sub(1)).copied()
+        });
+        Header {
+            number,
+            chain_start,
+            records: batch.count,
+            lowest: batch.lowest,
+            highest: batch.highest,
+            base: new_base.or(previous.and_then(|it| it.base)),
+            first_base: oldest_kept.or(self.last.as_ref().map(|it| it.first_base)).unwrap_or(0),
+            chain: batch.chain.clone(),
+        }
+    }
+
+    /// Forgets the files before this one, which are being deleted.
+    pub fn forget_before(&mut self, number: u64) {
+        self.files = self.files.split_off(&number);
+    }
+
+    /// The latest base, if it is intact and has all files up to the last one.
+    #[must_use]
+    pub fn current_base(&self) -> Option<Base> {
+        let last = self.last.as_ref()?;
+        let base = last.base.filter(|it| !self.lost_bases.contains(&it.number))?;
+        (self.run_from(base.first_file).last()?.0 == last.number).then_some(base)
+    }
+
+    /// The seconds that can be restored, in order.
+    #[must_use]
+    pub fn spans(&self) -> Vec<Span> {
+        let mut all: Vec<Span> = self.stretches().iter().map(|it| it.span).collect();
+        all.sort_unstable();
+        all.dedup_by(|next, span| {
+            let continues = next.cluster == span.cluster && next.from_s <= span.to_s + 1;
+            span.to_s = if continues { span.to_s.max(next.to_s) } else { span.to_s };
+            continues
+        });
+        all
+    }
+
+    /// Finds the files for the states at these seconds of Unix time, which must be in order.
+    ///
+    /// # Errors
+    /// [`NotRestorable`].
+    pub fn plan(&self, times_s: &[u64]) -> Result<Plan, NotRestorable> {
+        let stretches = self.stretches();
+        let serves = |it: &Stretch, at_s: &u64| (it.span.from_s..=it.span.to_s).contains(at_s);
+        if let Some(&at_s) = times_s.iter().find(|at| !stretches.iter().any(|it| serves(it, at))) {
+            let spans = || stretches.iter().map(|it| it.span);
+            let before_s = spans().map(|it| it.to_s).filter(|it| *it < at_s).max();
+            let after_s = spans().map(|it| it.from_s).filter(|it| *it > at_s).min();
+            return Err(NotRestorable::Outside { at_s, before_s, after_s });
+        }
+        // The latest base needs the fewest files. If the clocks were set back, a time occurs twice, and the later one counts.
+        let stretch = stretches.iter().rfind(|it| times_s.iter().all(|at| serves(it, at)));
+        let Stretch { span, base, ahead_s, last_file } =
+            *stretch.ok_or(NotRestorable::Interrupted)?;
+        let cut = |at_s: &u64| Timestamp::from_wall_ms(1_000 * at_s.saturating_add_signed(ahead_s));
+        let cuts: Vec<Timestamp> = times_s.iter().map(cut).collect();
+        let last_cut = cuts.last().copied().unwrap_or_default();
+        let mut is_complete = false;
+        let files = self.files.range(base.first_file..=last_file).filter(|(_, file)| {
+            // A write with too few copies can surface later.
+            let is_needed = !is_complete || file.lowest.is_some_and(|it| it < last_cut);
+            is_complete |= file.complete >= last_cut;
+            is_needed
+        });
+        Ok(Plan { base, files: files.map(|(it, _)| *it).collect(), cuts, cluster: span.cluster })
+    }
+
+    /// The files from `first` on, up to the first one that is missing or begins another chain.
+    fn run_from(&self, first: u64) -> impl Iterator<Item = (u64, &FileSummary)> {
+        let files = self.files.range(first..).zip(first..);
+        files
+            .take_while(move |((number, file), next)| *number == next && file.chain_start <= first)
+            .map(|((number, file), _)| (*number, file))
+    }
+
+    fn stretches(&self) -> Vec<Stretch> {
+        let mut all = Vec::new();
+        for &base in self.intact_bases() {
+            let (first, mut next_s) = (all.len(), base.end.wall_ms() / 1_000 + 1);
+            let mut last_file = base.first_file;
+            for (number, &FileSummary { cluster, complete, ahead_s, .. }) in
+                self.run_from(base.first_file)
+            {
+                let complete_s = complete.wall_ms() / 1_000;
+                last_file = number;
+                if complete_s < next_s {
+                    continue;
+                }
+                let span = Span {
+                    from_s: unix_s(next_s, ahead_s),
+                    to_s: unix_s(complete_s, ahead_s),
+                    cluster,
+                };
+                next_s = complete_s + 1;
+                match all[first..].last_mut() {
+                    Some(Stretch { span: last, ahead_s: same, .. }) if *same == ahead_s => {
+                        last.to_s = span.to_s
+                    }
+                    _ => all.push(Stretch { span, base, ahead_s, last_file }),
+                }
+            }
+            all[first..].iter_mut().for_each(|it: &mut Stretch| it.last_file = last_file);
+        }
+        all
+    }
+}
+
+#[cfg(test)]
+mod tests;

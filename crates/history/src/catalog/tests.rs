@@ -1,0 +1,110 @@
+use quorate_node::internal::{MemberRole, Members};
+
+use super::*;
+use crate::follower::BaseBounds;
+
+const fn at(seconds: u64) -> Timestamp {
+    Timestamp::from_wall_ms(1_000 * seconds)
+}
+
+/// The file `number` has the changes up to the second `10 * number`, and is complete up to five seconds before that.
+fn batch(number: u64) -> Batch {
+    let nodes = vec![("n1".parse().unwrap(), MemberRole::Active)];
+    let mut chain = Chain::new(&Members { cluster: 7, epoch: 0, copies: 1, nodes });
+    (chain.complete, chain.newest) = (at(10 * number - 5), at(10 * number));
+    let (lowest, highest) = (Some(at(10 * number - 10)), chain.newest);
+    Batch {
+        chain,
+        is_first: false,
+        records: Default::default(),
+        count: 0,
+        lowest,
+        highest,
+        base: None,
+    }
+}
+
+/// Files 1 to 9. A base whose export has ended a second earlier is completed with each of `bases`.
+fn catalog(bases: &[u64], keep: Option<usize>, change: impl Fn(u64, &mut Batch)) -> Catalog {
+    let mut catalog = Catalog::default();
+    for number in 1..=9 {
+        let mut batch = batch(number);
+        let bounds = BaseBounds { since: at(10 * number - 9).next(), end: at(10 * number - 1) };
+        batch.base = bases.contains(&number).then_some(bounds);
+        change(number, &mut batch);
+        catalog.add(catalog.header_for(number, &batch, keep));
+    }
+    catalog
+}
+
+fn spans(catalog: &Catalog) -> Vec<(u64, u64)> {
+    catalog.spans().iter().map(|it| (it.from_s, it.to_s)).collect()
+}
+
+#[test]
+fn a_time_is_restored_from_the_latest_base_that_has_ended_before_it() {
+    let catalog = catalog(&[2, 6], None, |_, _| {});
+    assert_eq!(spans(&catalog), [(20, 85)]);
+    let used = |times_s: &[u64]| catalog.plan(times_s).map(|it| (it.base.number, it.files));
+    assert_eq!(used(&[59]), Ok((2, vec![2, 3, 4, 5, 6, 7])));
+    assert_eq!(used(&[60]), Ok((6, vec![6, 7])));
+    assert_eq!(used(&[25, 66]), Ok((2, vec![2, 3, 4, 5, 6, 7, 8])));
+    let outside = |at_s, before_s, after_s| Err(NotRestorable::Outside { at_s, before_s, after_s });
+    assert_eq!(
+        (used(&[19]), used(&[86])),
+        (outside(19, None, Some(20)), outside(86, Some(85), None))
+    );
+}
+
+#[test]
+fn a_later_file_is_read_only_if_it_has_an_older_record() {
+    let catalog = catalog(&[2], None, |number, batch| {
+        batch.lowest = if number == 8 { Some(at(21)) } else { batch.lowest };
+    });
+    assert_eq!(catalog.plan(&[22]).unwrap().files, [2, 3, 8]);
+}
+
+#[test]
+fn the_times_from_a_missing_file_to_the_next_base_cannot_be_restored() {
+    let mut catalog = catalog(&[2, 7], None, |_, _| {});
+    catalog.lose_file(5);
+    assert_eq!(spans(&catalog), [(20, 35), (70, 85)]);
+    let outside = NotRestorable::Outside { at_s: 50, before_s: Some(35), after_s: Some(70) };
+    assert_eq!(catalog.plan(&[50]), Err(outside));
+    assert_eq!(catalog.plan(&[30, 80]), Err(NotRestorable::Interrupted));
+    assert_eq!(catalog.current_base().map(|it| it.number), Some(7));
+    catalog.lose_file(8);
+    assert_eq!(catalog.current_base(), None);
+}
+
+#[test]
+fn an_earlier_base_replaces_one_that_is_lost() {
+    let mut catalog = catalog(&[2, 6], None, |_, _| {});
+    catalog.lose_base(6);
+    assert_eq!(catalog.plan(&[80]).unwrap().base.number, 2);
+}
+
+#[test]
+fn a_base_serves_only_its_own_chain() {
+    let catalog = catalog(&[2, 7], None, |number, batch| batch.is_first = number == 5);
+    assert_eq!(spans(&catalog), [(20, 35), (70, 85)]);
+}
+
+#[test]
+fn retention_keeps_the_files_of_the_newest_bases() {
+    assert_eq!(catalog(&[2, 4, 7], None, |_, _| {}).first_needed(), Some(2));
+    let mut catalog = catalog(&[2, 4, 7], Some(2), |_, _| {});
+    assert_eq!(catalog.first_needed(), Some(4));
+    catalog.forget_before(4);
+    assert_eq!(spans(&catalog), [(40, 85)]);
+}
+
+#[test]
+fn after_the_clocks_were_set_back_a_time_means_its_later_occurrence() {
+    let catalog = catalog(&[2], None, |number, batch| {
+        batch.chain.ahead_s = if number >= 7 { 20 } else { 0 };
+    });
+    assert_eq!(spans(&catalog), [(20, 65)]);
+    let cut = |at_s| catalog.plan(&[at_s]).unwrap().cuts;
+    assert_eq!((cut(35), cut(36)), (vec![at(35)], vec![at(56)]));
+}

@@ -1,0 +1,295 @@
+//! A chain: an unbroken run of archived changes, and what the follower must remember to continue it.
+//!
+//! Every acknowledged write has at least `copies` copies. Each node has a *bound*, below which all of its copies have been archived.
+//! So the archive has every write below the `copies`-th lowest bound.
+
+use std::collections::BTreeMap;
+
+use quorate_node::internal::{HistoryCursor, MAX_LOG_HOLD, MemberRole, Members};
+use quorate_planted::planted;
+use quorate_record::{NodeId, Timestamp};
+use serde::{Deserialize, Serialize};
+
+use crate::text;
+
+/// A node can join and leave again within this many epochs. A follower that has missed them all would not know of its log.
+const UNSEEN_MEMBER_EPOCHS: u64 = 4;
+
+/// The state of a follower, as the header of each file has it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Chain {
+    /// The id of the cluster.
+    #[serde(with = "text")]
+    pub cluster: u64,
+    /// The latest epoch.
+    pub epoch: u64,
+    /// Records below this are no longer archived. They are the copies that compaction and repair make.
+    #[serde(with = "text")]
+    pub since: Timestamp,
+    /// Every acknowledged write below this is in the archive, or precedes the chain.
+    #[serde(with = "text")]
+    pub complete: Timestamp,
+    /// The newest version that any node has reported.
+    #[serde(with = "text")]
+    pub newest: Timestamp,
+    /// How far the time in versions is ahead of Unix time.
+    pub ahead_s: i64,
+    /// The number of copies that the writes of this epoch have at least.
+    copies: usize,
+    /// A lower number of an earlier epoch. It applies until the writes of that epoch are complete.
+    earlier_copies: Option<(usize, Pending)>,
+    #[serde(with = "text")]
+    pub(crate) logs: BTreeMap<NodeId, Log>,
+    /// The logs that have skipped or lost frames, or were left unread. Their bound is zero.
+    #[serde(with = "text")]
+    gaps: BTreeMap<NodeId, Pending>,
+}
+
+/// The log of a member that is not suspended.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Log {
+    /// `None` before the first page.
+    #[serde(with = "text")]
+    pub(crate) cursor: Option<HistoryCursor>,
+    /// Whether the node has joined during the chain, so that its whole log is needed.
+    pub(crate) is_new: bool,
+    is_leaving: bool,
+    /// Whether it was read to its end while the node was leaving. No later write depends on it.
+    is_drained: bool,
+}
+
+/// A condition that lasts until `complete` has passed the newest version of the moment at which it began.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Pending {
+    /// `None` until a pass has shown that version.
+    #[serde(with = "text")]
+    until: Option<Timestamp>,
+}
+
+/// Why a chain cannot be continued.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ChainEnd {
+    /// The nodes belong to another cluster.
+    #[error("the cluster has another id")]
+    OtherCluster,
+    /// The layout was forced, or has changed several times while it was not followed.
+    #[error("the layout was forced, or has changed several times while no follower was running")]
+    MissedEpochs,
+    /// A write may have been only in the parts of these logs that were not read.
+    #[error("changes are missing from the logs of {}", listed(.0))]
+    Gaps(Vec<NodeId>),
+}
+
+/// Converts a second of the time in versions to Unix time.
+pub(crate) const fn unix_s(version_s: u64, ahead_s: i64) -> u64 {
+    version_s.saturating_add_signed(ahead_s.saturating_neg())
+}
+
+fn listed(nodes: &[NodeId]) -> String {
+    nodes.iter().map(NodeId::as_str).collect::<Vec<_>>().join(", ")
+}
+
+impl Chain {
+    /// A chain that has no cursors yet, and so archives nothing.
+    pub(crate) fn new(members: &Members) -> Self {
+        let active = members.nodes.iter().filter(|(_, role)| *role != MemberRole::Suspended);
+        let log = |role| Log { is_leaving: role == MemberRole::Leaving, ..Log::default() };
+        Self {
+            cluster: members.cluster,
+            epoch: members.epoch,
+            since: Timestamp::ZERO,
+            complete: Timestamp::ZERO,
+            newest: Timestamp::ZERO,
+            ahead_s: 0,
+            copies: members.copies,
+            earlier_copies: None,
+            logs: active.map(|(node, role)| (*node, log(*role))).collect(),
+            gaps: BTreeMap::new(),
+        }
+    }
+
+    /// Whether the cursors have been set.
+    pub(crate) fn has_begun(&self) -> bool {
+        self.since > Timestamp::ZERO
+    }
+
+    /// Begins after a pass that has put the cursors of the nodes in `read` at the ends of their logs.
+    pub(crate) fn begin(&mut self, read: impl Fn(NodeId) -> bool) {
+        self.since = self.newest.next();
+        self.logs.iter_mut().filter(|(node, _)| !read(**node)).for_each(|(_, it)| it.cursor = None);
+    }
+
+    /// The number of nodes that must be unread for a write to be missed.
+    pub(crate) fn copies(&self) -> usize {
+        let copies = self.earlier_copies.map_or(self.copies, |(it, _)| it.min(self.copies));
+        copies.clamp(1, self.logs.len().max(1))
+    }
+
+    /// The last second of Unix time up to which the chain is complete; 0 if there is none.
+    #[must_use]
+    pub fn complete_s(&self) -> u64 {
+        unix_s(self.complete.wall_ms() / 1_000, self.ahead_s)
+    }
+
+    /// Continues in a later epoch.
+    pub(crate) fn adopt(&mut self, members: &Members) -> Result<(), ChainEnd> {
+        if members.epoch - self.epoch >= UNSEEN_MEMBER_EPOCHS {
+            return Err(ChainEnd::MissedEpochs);
+        }
+        if members.copies > self.copies() {
+            self.earlier_copies = Some((self.copies(), Pending::default()));
+        }
+        let has_missed_epoch = members.epoch > self.epoch + 1;
+        (self.epoch, self.copies) = (members.epoch, members.copies);
+        let mut earlier = std::mem::take(&mut self.logs);
+        for &(node, role) in &members.nodes {
+            if role != MemberRole::Suspended {
+                let log = earlier.remove(&node).unwrap_or(Log { is_new: true, ..Log::default() });
+                let is_leaving = role == MemberRole::Leaving;
+                let is_drained = is_leaving && log.is_drained && !has_missed_epoch;
+                self.logs.insert(node, Log { is_leaving, is_drained, ..log });
+            } else if has_missed_epoch {
+                // It may have joined or returned meanwhile.
+                self.note_gap(node);
+            }
+        }
+        for (node, _) in earlier.into_iter().filter(|(_, log)| !log.is_drained || has_missed_epoch)
+        {
+            self.note_gap(node);
+        }
+        self.check_gaps()
+    }
+
+    pub(crate) fn note_gap(&mut self, node: NodeId) {
+        planted!(FollowerIgnoresGaps, return);
+        self.gaps.insert(node, Pending::default());
+    }
+
+    /// Fails if a write can have had all of its copies in the gaps. `complete` would never rise again.
+    pub(crate) fn check_gaps(&self) -> Result<(), ChainEnd> {
+        match self.gaps.len() >= self.copies() {
+            true => Err(ChainEnd::Gaps(self.gaps.keys().copied().collect())),
+            false => Ok(()),
+        }
+    }
+
+    /// Notes that a log was read to its end in the current epoch.
+    pub(crate) fn note_read(&mut self, node: NodeId) {
+        if let Some(log) = self.logs.get_mut(&node) {
+            log.is_drained = log.is_leaving;
+        }
+    }
+
+    /// Notes how far versions are ahead. Differences below a second are those between clocks.
+    pub(crate) fn note_offset(&mut self, ahead_ms: i64) {
+        if ahead_ms.abs_diff(self.ahead_s.saturating_mul(1_000)) > 1_000 {
+            self.ahead_s = ahead_ms.saturating_add(500).div_euclid(1_000);
+        }
+    }
+
+    /// Raises `complete` and `since` after a pass that has read enough logs. A member that is not in `bounds` has the bound zero.
+    /// They can also name a former member for which hints are left.
+    pub(crate) fn advance(&mut self, bounds: &BTreeMap<NodeId, Timestamp>) {
+        let mut all: BTreeMap<_, _> = self.logs.keys().map(|it| (*it, Timestamp::ZERO)).collect();
+        all.extend(bounds);
+        all.extend(self.gaps.keys().map(|it| (*it, Timestamp::ZERO)));
+        let mut sorted: Vec<Timestamp> = all.into_values().collect();
+        sorted.sort_unstable();
+        let mut spare = self.copies() - 1;
+        planted!(FollowerSparesTooMany, spare = self.copies().min(sorted.len() - 1));
+        self.complete = self.complete.max(sorted[spare]);
+        let held_ms = 1_000 * MAX_LOG_HOLD.as_secs();
+        let least = Timestamp::from_wall_ms(self.complete.wall_ms().saturating_sub(held_ms));
+        self.since = self.since.max(sorted[0].min(self.complete)).max(least);
+
+        let (newest, complete) = (self.newest, self.complete);
+        let lasts = |it: &mut Pending| *it.until.get_or_insert(newest) >= complete;
+        self.gaps.retain(|_, gap| lasts(gap));
+        self.earlier_copies.take_if(|(_, pending)| !lasts(pending));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR_MS: u64 = 3_600_000;
+
+    fn node(number: usize) -> NodeId {
+        NodeId::new(&format!("n{number}")).unwrap()
+    }
+
+    fn members(epoch: u64, copies: usize, roles: &[MemberRole]) -> Members {
+        let nodes = roles.iter().enumerate().map(|(it, role)| (node(it), *role)).collect();
+        Members { cluster: 1, epoch, copies, nodes }
+    }
+
+    fn chain(nodes: usize) -> Chain {
+        let mut chain = Chain::new(&members(0, 2, &vec![MemberRole::Active; nodes]));
+        chain.begin(|_| true);
+        chain
+    }
+
+    /// Returns `since` and `complete` after a pass with these bounds, in milliseconds.
+    fn advance(chain: &mut Chain, bounds_ms: &[u64]) -> (u64, u64) {
+        let bounds = bounds_ms.iter().map(|ms| Timestamp::from_wall_ms(*ms));
+        chain.newest = bounds.clone().max().unwrap();
+        chain.advance(&bounds.enumerate().map(|(it, bound)| (node(it), bound)).collect());
+        (chain.since.wall_ms(), chain.complete.wall_ms())
+    }
+
+    #[test]
+    fn one_node_that_is_behind_holds_back_only_since_and_only_for_an_hour() {
+        let mut chain = chain(3);
+        assert_eq!(advance(&mut chain, &[10, 20, 30]), (10, 20));
+        assert_eq!(advance(&mut chain, &[0, 0, 50]), (10, 20));
+        assert_eq!(advance(&mut chain, &[0, HOUR_MS + 40, HOUR_MS + 50]), (40, HOUR_MS + 40));
+    }
+
+    #[test]
+    fn a_gap_counts_as_an_unread_log_until_the_others_have_passed_it() {
+        let mut chain = chain(3);
+        chain.note_gap(node(0));
+        assert_eq!(advance(&mut chain, &[30, 10, 30]), (0, 10));
+        assert_eq!(advance(&mut chain, &[40, 40, 40]), (0, 40));
+        assert_eq!(advance(&mut chain, &[50, 0, 50]), (0, 50));
+    }
+
+    #[test]
+    fn two_members_can_leave_at_once_only_if_they_were_read_while_leaving() {
+        use MemberRole::{Active, Leaving};
+        for (is_read, expected) in
+            [(true, Ok(())), (false, Err(ChainEnd::Gaps(vec![node(3), node(4)])))]
+        {
+            let mut chain = chain(5);
+            chain.adopt(&members(1, 2, &[Active, Active, Active, Leaving, Leaving])).unwrap();
+            (0..5).filter(|_| is_read).for_each(|it| chain.note_read(node(it)));
+            assert_eq!(chain.adopt(&members(2, 2, &[Active; 3])), expected);
+        }
+    }
+
+    #[test]
+    fn a_larger_write_quorum_applies_only_once_the_earlier_writes_are_complete() {
+        let mut chain = Chain::new(&members(0, 1, &[MemberRole::Active; 3]));
+        chain.adopt(&members(1, 2, &[MemberRole::Active; 3])).unwrap();
+        assert_eq!(advance(&mut chain, &[10, 20, 20]).1, 10);
+        assert_eq!(advance(&mut chain, &[30, 40, 40]).1, 30);
+        assert_eq!(advance(&mut chain, &[30, 50, 50]).1, 50);
+    }
+
+    #[test]
+    fn epochs_in_which_a_member_could_come_and_go_end_the_chain() {
+        let later = |epoch| chain(3).adopt(&members(epoch, 2, &[MemberRole::Active; 3]));
+        assert_eq!((later(3), later(4)), (Ok(()), Err(ChainEnd::MissedEpochs)));
+    }
+
+    #[test]
+    fn only_an_offset_of_more_than_a_second_shifts_the_times() {
+        let mut chain = chain(3);
+        advance(&mut chain, &[90_500; 3]);
+        for (ahead_ms, expected) in [(-900, 90), (60_200, 30), (59_400, 30), (3, 90)] {
+            chain.note_offset(ahead_ms);
+            assert_eq!(chain.complete_s(), expected);
+        }
+    }
+}

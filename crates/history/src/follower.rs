@@ -1,0 +1,462 @@
+//! The follower: reads the log of every member once per pass, and collects their records into the files of an archive.
+
+mod batch;
+mod pass;
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    time::{Duration, Instant},
+};
+
+use quorate_node::internal::{
+    HistoryCursor, HistoryRequest, HistoryResponse, HistoryStart, LogStatus, MAX_LOG_HOLD,
+    RecordPage, RecordsRequest,
+};
+use quorate_planted::planted;
+use quorate_record::{NodeId, Timestamp};
+
+pub use self::batch::{BaseBounds, Batch};
+use self::{batch::Collector, pass::Pass};
+use crate::chain::{Chain, ChainEnd};
+
+/// The pace of a [`Follower`].
+#[derive(Clone, Copy, Debug)]
+pub struct FollowerOptions {
+    /// Identifies the follower to the nodes. It must stay the same after a restart.
+    pub id: u64,
+    /// The time from one pass to the next.
+    pub pass_interval: Duration,
+    /// A file is saved after this long, or at `file_bytes`.
+    pub file_interval: Duration,
+    /// The size of records at which a file is saved.
+    pub file_bytes: usize,
+    /// The time from one base to the next.
+    pub base_interval: Duration,
+    /// The pause after an export has failed.
+    pub export_retry: Duration,
+    /// How long the nodes keep their logs after the last request.
+    pub hold: Duration,
+}
+
+impl FollowerOptions {
+    /// The options of `quorate backup --follow`.
+    #[must_use]
+    pub const fn new(id: u64) -> Self {
+        Self {
+            id,
+            pass_interval: Duration::from_secs(1),
+            file_interval: Duration::from_secs(5),
+            file_bytes: 64 << 20,
+            base_interval: Duration::from_secs(24 * 3_600),
+            export_retry: Duration::from_secs(15),
+            hold: MAX_LOG_HOLD,
+        }
+    }
+}
+
+/// Something the driver must do. It must finish a [`Save`](Self::Save) before it begins any later action.
+#[derive(Debug)]
+pub enum Action {
+    /// Send a request to a node, or to any member, and then call [`Follower::responded`].
+    Request {
+        /// Identifies the request.
+        id: u64,
+        /// The node.
+        node: Option<NodeId>,
+        /// The request.
+        request: HistoryRequest,
+    },
+    /// Export all values, and then call [`Follower::exported`]. This replaces any earlier export.
+    Export {
+        /// Identifies the export.
+        id: u64,
+    },
+    /// Add a file to the archive, durably.
+    Save(Box<Batch>),
+    /// Inform the operator.
+    Notify(Notice),
+}
+
+/// An event that an operator should know of.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Notice {
+    /// The times until the next base cannot be restored.
+    ChainEnded(ChainEnd),
+    /// A pass has not read enough logs. These are the members that it has missed; none if no node has responded yet.
+    Unread(Vec<NodeId>),
+}
+
+/// The progress of the next base.
+#[derive(Clone, Copy, Debug)]
+enum NextBase {
+    /// It begins once the newest version has reached this.
+    Due(Timestamp),
+    /// Waits until the writes up to `start` are complete, so that the export finds those below `since`.
+    Waiting {
+        since: Timestamp,
+        start: Timestamp,
+    },
+    Exporting {
+        id: u64,
+        since: Timestamp,
+        start: Timestamp,
+    },
+    /// Waits for a pass that begins after the one with this number.
+    Exported {
+        after_pass: u64,
+        since: Timestamp,
+        start: Timestamp,
+    },
+}
+
+/// An open request.
+#[derive(Debug)]
+struct Open {
+    node: Option<NodeId>,
+    /// The pass in which the read of this log began.
+    pass: u64,
+    /// The node's status, once its records are being read.
+    status: Option<LogStatus>,
+}
+
+/// Copies the changes of a cluster.
+#[derive(Debug)]
+pub struct Follower {
+    options: FollowerOptions,
+    /// `None` until a node has responded.
+    chain: Option<Chain>,
+    /// The cursors in the last file; `None` if the chain has no file yet.
+    saved: Option<BTreeMap<NodeId, HistoryCursor>>,
+    collector: Collector,
+    pass: Option<Pass>,
+    passes: u64,
+    /// The bounds of the previous pass. They count for the logs that the current one reads too.
+    previous: BTreeMap<NodeId, Timestamp>,
+    /// Whether the next pass first asks any node for the members, because none of the known ones has responded.
+    needs_members: bool,
+    open: BTreeMap<u64, Open>,
+    last_id: u64,
+    base: NextBase,
+    next_pass: Instant,
+    next_file: Instant,
+    actions: VecDeque<Action>,
+}
+
+impl Follower {
+    /// Starts a follower, which continues `chain` if there is one. `base_end` is the end of that chain's latest usable base.
+    #[must_use]
+    pub fn new(
+        options: FollowerOptions,
+        chain: Option<Chain>,
+        base_end: Option<Timestamp>,
+        now: Instant,
+    ) -> Self {
+        let due = base_end.map_or(Timestamp::ZERO, |end| after(end, options.base_interval));
+        Self {
+            options,
+            saved: chain.as_ref().map(cursors),
+            needs_members: chain.is_none(),
+            chain,
+            collector: Collector::default(),
+            pass: None,
+            passes: 0,
+            previous: BTreeMap::new(),
+            open: BTreeMap::new(),
+            last_id: 0,
+            base: NextBase::Due(due),
+            next_pass: now,
+            next_file: now,
+            actions: VecDeque::new(),
+        }
+    }
+
+    /// The current state, which may not have been saved yet.
+    #[must_use]
+    pub fn chain(&self) -> Option<&Chain> {
+        self.chain.as_ref().filter(|chain| chain.has_begun())
+    }
+
+    /// The next thing to do; `None` until another event has been handled.
+    pub fn poll_action(&mut self) -> Option<Action> {
+        self.actions.pop_front()
+    }
+
+    /// When to call [`tick`](Self::tick); `None` while the follower only waits for responses.
+    #[must_use]
+    pub fn next_wake(&self) -> Option<Instant> {
+        let is_waiting = match &self.pass {
+            Some(_) => !self.can_end_pass(),
+            None => self.open.values().any(|open| open.node.is_none()),
+        };
+        (!is_waiting).then_some(self.next_pass)
+    }
+
+    /// Starts a pass if one is due. The current one then ends without the logs that are still being read, unless it needs them.
+    pub fn tick(&mut self, now: Instant) {
+        if self.next_wake().is_none_or(|at| now < at) {
+            return;
+        }
+        self.end_pass(now);
+        self.next_pass = now + self.options.pass_interval;
+        if self.needs_members {
+            let open = Open { node: None, pass: 0, status: None };
+            self.send(open, HistoryRequest::Status { raises_floor: false });
+        } else {
+            self.begin_pass();
+        }
+    }
+
+    /// Handles the response to a [`Request`](Action::Request); `None` if that has failed.
+    pub fn responded(&mut self, id: u64, response: Option<HistoryResponse>, now: Instant) {
+        let Some(open) = self.open.remove(&id) else { return };
+        let outcome = match (open.node, response) {
+            (None, None) => return self.notify_unread(),
+            (None, Some(HistoryResponse::Status(status))) => {
+                let outcome = self.note_members(&status);
+                outcome.unwrap_or_else(|why| self.end_chain(why));
+                self.chain.get_or_insert_with(|| Chain::new(&status.members));
+                self.needs_members = false;
+                return self.begin_pass();
+            }
+            (Some(node), Some(HistoryResponse::Status(status))) => {
+                self.status_read(node, open, status)
+            }
+            (Some(node), Some(HistoryResponse::Records(page))) => self.page_read(node, open, &page),
+            _ => Ok(()),
+        };
+        outcome.unwrap_or_else(|why| self.end_chain(why));
+        if self.collector.len_bytes() >= self.options.file_bytes {
+            self.save(None);
+        }
+        if self.open_in_pass() == 0 {
+            self.end_pass(now);
+        }
+    }
+
+    /// Handles the end of an [`Export`](Action::Export).
+    pub fn exported(&mut self, id: u64, is_complete: bool) {
+        let (NextBase::Exporting { id: running, since, start }, Some(chain)) =
+            (self.base, &self.chain)
+        else {
+            return;
+        };
+        if id == running {
+            self.base = match is_complete {
+                true => NextBase::Exported { after_pass: self.passes, since, start },
+                false => NextBase::Due(after(chain.newest, self.options.export_retry)),
+            };
+        }
+    }
+
+    /// Saves what has been read, before the follower stops.
+    pub fn flush(&mut self) {
+        self.save(None);
+    }
+
+    fn begin_pass(&mut self) {
+        let Some(chain) = &self.chain else { return };
+        self.passes += 1;
+        self.pass = Some(Pass::default());
+        let is_idle = |node: &NodeId| self.open.values().all(|open| open.node != Some(*node));
+        for node in chain.logs.keys().copied().filter(is_idle).collect::<Vec<_>>() {
+            let open = Open { node: Some(node), pass: self.passes, status: None };
+            self.send(open, HistoryRequest::Status { raises_floor: true });
+        }
+    }
+
+    /// Adopts a later epoch. Its members need a pass of their own.
+    fn note_members(&mut self, status: &LogStatus) -> Result<(), ChainEnd> {
+        let (members, Some(chain)) = (&status.members, &mut self.chain) else { return Ok(()) };
+        if members.cluster != chain.cluster {
+            return Err(ChainEnd::OtherCluster);
+        }
+        if members.epoch <= chain.epoch {
+            return Ok(());
+        }
+        self.pass = None;
+        self.previous.clear();
+        if chain.has_begun() {
+            return chain.adopt(members);
+        }
+        *chain = Chain::new(members);
+        self.open.clear();
+        Ok(())
+    }
+
+    fn status_read(&mut self, node: NodeId, open: Open, status: LogStatus) -> Result<(), ChainEnd> {
+        // One node may have been started as a new cluster by mistake. The chain ends only if no other member responds.
+        if self.chain.as_ref().is_none_or(|chain| chain.cluster != status.members.cluster) {
+            return Ok(());
+        }
+        self.note_members(&status)?;
+        self.request_records(node, Open { status: Some(status), ..open });
+        Ok(())
+    }
+
+    fn request_records(&mut self, node: NodeId, open: Open) {
+        let Some(chain) = &self.chain else { return };
+        let Some(log) = chain.logs.get(&node) else { return };
+        let start = match log.cursor {
+            _ if !chain.has_begun() => HistoryStart::End,
+            Some(cursor) => HistoryStart::After(cursor),
+            None if log.is_new => HistoryStart::Beginning,
+            None => HistoryStart::Since,
+        };
+        let request = RecordsRequest {
+            start,
+            since: chain.since,
+            follower: self.options.id,
+            saved: self.saved.as_ref().and_then(|saved| saved.get(&node).copied()),
+            hold: self.options.hold,
+        };
+        self.send(open, HistoryRequest::Records(request));
+    }
+
+    fn page_read(&mut self, node: NodeId, open: Open, page: &RecordPage) -> Result<(), ChainEnd> {
+        let Some(chain) = self.chain.as_mut().filter(|it| it.cluster == page.cluster) else {
+            return Ok(());
+        };
+        let Some(log) = chain.logs.get_mut(&node) else { return Ok(()) };
+        if !self.collector.add(&page.records) {
+            return Ok(());
+        }
+        log.cursor = Some(page.next);
+        chain.newest = chain.newest.max(page.newest).max(self.collector.highest());
+        if page.has_gap {
+            chain.note_gap(node);
+            chain.check_gaps()?;
+        }
+        if !page.is_end {
+            self.request_records(node, open);
+        } else if let Some(status) = open.status.filter(|it| it.members.epoch == chain.epoch) {
+            chain.note_read(node);
+            if let Some(pass) = self.pass.as_mut().filter(|_| open.pass == self.passes) {
+                pass.add(node, status);
+            }
+        }
+        Ok(())
+    }
+
+    fn open_in_pass(&self) -> usize {
+        self.open.values().filter(|open| open.pass == self.passes).count()
+    }
+
+    /// Whether the pass has read enough logs, or cannot read any more.
+    fn can_end_pass(&self) -> bool {
+        self.has_enough_logs() || self.open_in_pass() == 0
+    }
+
+    fn has_enough_logs(&self) -> bool {
+        let both = self.chain.as_ref().zip(self.pass.as_ref());
+        both.is_some_and(|(chain, pass)| pass.unread(chain).count() < chain.copies())
+    }
+
+    fn end_pass(&mut self, now: Instant) {
+        let has_enough_logs = self.has_enough_logs();
+        if self.pass.is_some() && !has_enough_logs {
+            self.notify_unread();
+        }
+        let (Some(pass), Some(chain)) = (self.pass.take(), &mut self.chain) else { return };
+        self.needs_members = pass.is_empty();
+        let bounds = pass.bounds(chain);
+        let mut counted = std::mem::replace(&mut self.previous, bounds);
+        planted!(FollowerSkipsSecondPass, counted = self.previous.clone());
+        if !has_enough_logs {
+            return;
+        }
+        chain.note_offset(pass.ahead_ms());
+        if !chain.has_begun() {
+            // A late response would put a cursor after records above `since`.
+            self.open.clear();
+            return chain.begin(|node| pass.has_read(node));
+        }
+        for (node, bound) in &mut counted {
+            if chain.logs.contains_key(node) && !pass.has_read(*node) {
+                *bound = Timestamp::ZERO;
+            }
+        }
+        let before = chain.complete;
+        chain.advance(&counted);
+        let has_advanced = chain.complete > before;
+        let base = self.continue_base();
+        if base.is_some()
+            || (now >= self.next_file && (has_advanced || self.collector.len_bytes() > 0))
+        {
+            // Passes are not exactly one interval apart.
+            self.next_file =
+                now + self.options.file_interval.saturating_sub(self.options.pass_interval / 2);
+            self.save(base);
+        }
+    }
+
+    /// Returns the base if it is now complete.
+    fn continue_base(&mut self) -> Option<BaseBounds> {
+        let Chain { since, complete, newest, .. } = *self.chain.as_ref()?;
+        if matches!(self.base, NextBase::Due(due) if due <= newest) {
+            self.base = NextBase::Waiting { since, start: newest };
+        }
+        match self.base {
+            NextBase::Waiting { since, start } => {
+                let mut is_ready = complete > start;
+                planted!(BaseTakenAtOnce, is_ready = true);
+                if is_ready {
+                    let id = self.fresh_id();
+                    self.base = NextBase::Exporting { id, since, start };
+                    self.actions.push_back(Action::Export { id });
+                }
+                None
+            }
+            NextBase::Exported { after_pass, since, start } if self.passes > after_pass => {
+                self.base = NextBase::Due(after(newest, self.options.base_interval));
+                let mut end = newest.max(start);
+                planted!(BaseServesItsStart, end = start);
+                Some(BaseBounds { since, end })
+            }
+            _ => None,
+        }
+    }
+
+    fn save(&mut self, base: Option<BaseBounds>) {
+        let Some(chain) = self.chain().cloned() else { return };
+        let is_first = self.saved.replace(cursors(&chain)).is_none();
+        self.actions.push_back(Action::Save(Box::new(self.collector.take(chain, is_first, base))));
+    }
+
+    /// Saves the records so far, which may complete further seconds, and starts a new chain.
+    fn end_chain(&mut self, why: ChainEnd) {
+        if self.saved.is_some() {
+            self.save(None);
+            self.actions.push_back(Action::Notify(Notice::ChainEnded(why)));
+        }
+        (self.chain, self.saved, self.pass, self.needs_members) = (None, None, None, true);
+        (self.collector, self.base) = (Collector::default(), NextBase::Due(Timestamp::ZERO));
+        self.previous.clear();
+        self.open.clear();
+    }
+
+    fn notify_unread(&mut self) {
+        let both = self.chain.as_ref().zip(self.pass.as_ref());
+        let unread = both.into_iter().flat_map(|(chain, pass)| pass.unread(chain));
+        self.actions.push_back(Action::Notify(Notice::Unread(unread.collect())));
+    }
+
+    fn send(&mut self, open: Open, request: HistoryRequest) {
+        let id = self.fresh_id();
+        self.actions.push_back(Action::Request { id, node: open.node, request });
+        self.open.insert(id, open);
+    }
+
+    const fn fresh_id(&mut self) -> u64 {
+        self.last_id += 1;
+        self.last_id
+    }
+}
+
+fn cursors(chain: &Chain) -> BTreeMap<NodeId, HistoryCursor> {
+    chain.logs.iter().filter_map(|(node, log)| Some((*node, log.cursor?))).collect()
+}
+
+fn after(version: Timestamp, interval: Duration) -> Timestamp {
+    let interval_ms = u64::try_from(interval.as_millis()).unwrap_or(u64::MAX);
+    Timestamp::from_wall_ms(version.wall_ms().saturating_add(interval_ms))
+}

@@ -1,0 +1,84 @@
+//! Collects the records for the next file. Each arrives from every owner, and is kept once.
+
+use std::collections::HashSet;
+
+use bytes::Bytes;
+use quorate_node::internal::{HistoryRecords, journal_of, put_history_record};
+use quorate_record::Timestamp;
+use twox_hash::XxHash3_128;
+
+use crate::chain::Chain;
+
+/// The contents of one file of an archive.
+#[derive(Clone, Debug)]
+pub struct Batch {
+    /// The follower's state after these records.
+    pub chain: Chain,
+    /// Whether this is the first file of its chain.
+    pub is_first: bool,
+    /// The records, for [`HistoryRecords`].
+    pub records: Bytes,
+    /// Their number.
+    pub count: u64,
+    /// The lowest version of a record that is not a journal.
+    pub lowest: Option<Timestamp>,
+    /// The highest version of a record.
+    pub highest: Timestamp,
+    /// Set if the latest export becomes a base with this file.
+    pub base: Option<BaseBounds>,
+}
+
+/// What a base can be combined with.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BaseBounds {
+    /// The base has the effect of all records below this.
+    pub since: Timestamp,
+    /// It has no value above this, and serves only later times.
+    pub end: Timestamp,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Collector {
+    records: Vec<u8>,
+    lowest: Option<Timestamp>,
+    highest: Timestamp,
+    /// The hashes of these records, and of those in the previous file.
+    hashes: HashSet<u128>,
+    previous_hashes: HashSet<u128>,
+}
+
+impl Collector {
+    pub(super) const fn len_bytes(&self) -> usize {
+        self.records.len()
+    }
+
+    pub(super) const fn highest(&self) -> Timestamp {
+        self.highest
+    }
+
+    /// Adds the new records of a page. Returns `false` if one is malformed.
+    pub(super) fn add(&mut self, page: &Bytes) -> bool {
+        HistoryRecords(page.clone()).all(|decoded| {
+            let Some((_, record, encoded)) = decoded else { return false };
+            let hash = XxHash3_128::oneshot(&encoded);
+            if !self.previous_hashes.contains(&hash) && self.hashes.insert(hash) {
+                put_history_record(&encoded, &mut self.records);
+                let version = record.version.timestamp;
+                self.highest = self.highest.max(version);
+                match journal_of(&record) {
+                    // A base must keep the commits of its locks, which can be newer than the journal.
+                    Some(journal) => self.highest = self.highest.max(journal.greatest),
+                    None => self.lowest = Some(self.lowest.map_or(version, |it| it.min(version))),
+                }
+            }
+            true
+        })
+    }
+
+    pub(super) fn take(&mut self, chain: Chain, is_first: bool, base: Option<BaseBounds>) -> Batch {
+        let Self { records, lowest, highest, hashes, .. } = std::mem::take(self);
+        let count = hashes.len() as u64;
+        self.previous_hashes = hashes;
+        Batch { chain, is_first, records: records.into(), count, lowest, highest, base }
+    }
+}
