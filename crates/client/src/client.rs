@@ -512,7 +512,9 @@ impl Client {
         let is_for_clients = path.split('?').next() == Some("/cluster");
         let token = self.options.token.clone().filter(|_| is_for_clients);
         let token = token.or_else(|| self.options.operator_token.clone());
-        let call = HttpCall { token, ..self.client_call(method, path.to_owned(), body) };
+        let client_token = self.options.token.clone().filter(|_| path.starts_with("/admin/log?"));
+        let call =
+            HttpCall { token, client_token, ..self.client_call(method, path.to_owned(), body) };
         let attempt = Self::attempt(node, &call, CallKind::Read, instant_after(after), after);
         attempt.await.map_err(|failure| failure.error)
     }

@@ -25,6 +25,9 @@ pub use crate::{
 /// The header of a rejection that lasts until an upgrade is finished. Its value is the feature level that the request needs.
 pub const REQUIRED_LEVEL_HEADER: &str = "quorate-required-level";
 
+/// The header for the client token of a request that also needs an operator's.
+pub const CLIENT_TOKEN_HEADER: &str = "quorate-client-token";
+
 /// Requests `path` from the node at `addr`, without retries, and parses the response.
 pub async fn get_json<T: DeserializeOwned>(
     client: &Client,
@@ -40,6 +43,21 @@ pub async fn report_backup(client: &Client, addr: &str) -> Result<(), ClientErro
         .page(addr, hyper::Method::POST, "/admin/last-backup", std::time::Duration::from_secs(5))
         .await
         .map(drop)
+}
+
+/// Sends the encoded request of a follower to `node` through the node at `addr`, without retries. Returns the encoded response.
+pub async fn read_log(
+    client: &Client,
+    addr: &str,
+    node: Option<quorate_record::NodeId>,
+    request: &[u8],
+) -> Result<bytes::Bytes, ClientError> {
+    use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+
+    let node = node.map(|node| format!("&node={node}")).unwrap_or_default();
+    let path = format!("/admin/log?request={}{node}", URL_SAFE_NO_PAD.encode(request));
+    let timeout = std::time::Duration::from_secs(12);
+    Ok(client.page(addr, hyper::Method::POST, &path, timeout).await?.body)
 }
 
 /// The time of a node, in whole seconds, from the `Date` header of a response.

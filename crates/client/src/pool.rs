@@ -47,6 +47,8 @@ pub(crate) struct HttpCall {
     /// Whether the request is an add or an expire, a batch that contains one, or a transaction.
     pub(crate) is_update: bool,
     pub(crate) token: Option<Token>,
+    /// A client token that is sent beside an operator's.
+    pub(crate) client_token: Option<Token>,
     /// The precondition header (`If-Match` or `If-None-Match`), if any.
     pub(crate) condition: Option<(HeaderName, HeaderValue)>,
     /// The `Content-Type` header, if any.
@@ -70,6 +72,7 @@ impl HttpCall {
             body,
             is_update: false,
             token: None,
+            client_token: None,
             condition: None,
             media_type: None,
             context: None,
@@ -140,6 +143,11 @@ impl Pool {
         request.headers_mut().extend(call.condition.clone());
         request.headers_mut().extend(call.media_type.clone().map(|value| (CONTENT_TYPE, value)));
         request.headers_mut().extend(call.context.clone().map(|value| (QUORATE_CONTEXT, value)));
+        if let Some(token) = &call.client_token {
+            request
+                .headers_mut()
+                .insert(crate::internal::CLIENT_TOKEN_HEADER, token.header().clone());
+        }
         loop {
             let (mut sender, fresh) = match self.reuse().await {
                 Some(sender) => (sender, false),

@@ -28,6 +28,7 @@ mod exposition;
 mod failure;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
+mod history;
 mod hosts;
 mod index;
 mod internal;

@@ -228,7 +228,7 @@ pub(super) async fn collect_usage(service: &Service) {
 }
 
 /// Executes a command for a route that has already authorized its sender.
-async fn execute(service: &Service, command: Command) -> Result<Reply, Problem> {
+pub(super) async fn execute(service: &Service, command: Command) -> Result<Reply, Problem> {
     match service.node().execute(&Principal::operator(), command.into()).await {
         Ok(Reply::Rejected(why)) => Err(failure::rejection(&why)),
         Ok(reply) => Ok(reply),

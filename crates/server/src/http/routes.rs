@@ -15,7 +15,7 @@ use super::{
     body::Upload,
     cluster,
     connection::{Ambiguity, Pace},
-    exposition, index, internal, kv,
+    exposition, history, index, internal, kv,
     listeners::Scope,
     lists, operator, page,
     problem::Problem,
@@ -58,6 +58,7 @@ enum Route<'a> {
     Snapshot,
     Backup,
     LastBackup,
+    Log,
     Gone,
     Suspend,
     Clock,
@@ -73,7 +74,7 @@ enum Route<'a> {
 }
 
 /// Every path except `/kv/{key}` and `/ui/{file}`.
-static PATHS: [(&str, Route<'static>); 34] = [
+static PATHS: [(&str, Route<'static>); 35] = [
     ("/", Route::Index),
     ("/ui", Route::Ui),
     ("/cluster", Route::Cluster),
@@ -93,6 +94,7 @@ static PATHS: [(&str, Route<'static>); 34] = [
     ("/admin/snapshot", Route::Snapshot),
     ("/admin/backup", Route::Backup),
     ("/admin/last-backup", Route::LastBackup),
+    ("/admin/log", Route::Log),
     ("/admin/gone", Route::Gone),
     ("/admin/suspend", Route::Suspend),
     ("/admin/clock", Route::Clock),
@@ -253,6 +255,7 @@ impl Service {
             Route::Snapshot => operator::snapshot(self).await,
             Route::Backup => operator::backup(self, query).await,
             Route::LastBackup => operator::last_backup(self, query),
+            Route::Log => history::call(self, parts, query).await,
             Route::Suspend => operator::suspend(self, query).await,
             Route::Gone => operator::gone(self, query).await,
             Route::Clock => operator::clock(self, query).await,
@@ -381,6 +384,7 @@ impl<'a> Route<'a> {
             | Self::Snapshot
             | Self::Backup
             | Self::LastBackup
+            | Self::Log
             | Self::Gone
             | Self::Suspend
             | Self::Clock
@@ -403,6 +407,7 @@ impl<'a> Route<'a> {
             | Self::Snapshot
             | Self::Backup
             | Self::LastBackup
+            | Self::Log
             | Self::Gone
             | Self::Suspend
             | Self::Clock
