@@ -217,6 +217,24 @@ impl Entry {
     }
 }
 
+/// Parses a line that an export has written, and keeps all of its values and versions.
+#[cfg(feature = "history")]
+pub(crate) fn exported_values(line: &[u8]) -> Result<(Key, Vec<Sibling>), EntryError> {
+    let line: Line<'_> =
+        serde_json::from_slice(line).map_err(|error| EntryError::Json(error.to_string()))?;
+    let key = Key::new(bytes("key", line.key, line.key_base64)?)?;
+    if let Some(forms) = line.siblings {
+        return Ok((
+            key,
+            forms.into_iter().map(SiblingForm::into_sibling).collect::<Result<_, _>>()?,
+        ));
+    }
+    let version = line.version.unwrap_or_default().parse()?;
+    let mut only = Sibling::new(version, value(line.value, line.value_base64)?);
+    (only.media_type, only.expires_ms) = (media_type(line.content_type)?, line.expires_ms);
+    Ok((key, vec![only]))
+}
+
 /// How far ahead an ordinary expiry time may be: ten years, less a minute for clock skew.
 const DISTANT_EXPIRY_MS: u64 = 315_360_000_000 - 60_000;
 

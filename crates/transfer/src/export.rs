@@ -1,6 +1,10 @@
 mod lines;
 
-use std::{collections::BTreeSet, io, sync::Arc};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    io,
+    sync::Arc,
+};
 
 use quorate_client::{Client, ClientError, HeldKey, KeyStream};
 use quorate_record::{Key, RESERVED_PREFIX};
@@ -118,32 +122,45 @@ pub async fn export_listed(
     prefix: &[u8],
     sink: impl FnMut(&[u8], Exported) -> io::Result<()>,
 ) -> Result<Exported, TransferError> {
-    // Lists hide the keys with these prefixes, but they hold users' data.
-    let mut hidden = vec![ledger::PREFIX.as_bytes(), RESERVED_PREFIX];
-    hidden.retain(|hidden| hidden.starts_with(prefix) && *hidden != prefix);
-    let mut lines = LineWriter::new(client, sink);
-    for prefix in [&[prefix], &hidden[..]].concat() {
-        let mut after = None;
-        loop {
-            let listed = patiently(|| list_some(client, prefix, after.clone())).await;
-            let Listed { mut keys, unreached, is_complete } =
-                listed.map_err(|source| failed("list", &"the keys", source))?;
-            if !is_complete || unreached.len() > spare {
-                return Err(TransferError::Incomplete { silent: unreached, nodes });
-            }
-            let is_last = keys.len() < LISTED_AT_ONCE;
-            after = keys.last().cloned();
-            // Nodes of earlier releases do not hide them.
-            if !hidden.contains(&prefix) {
-                keys.retain(|key| !hidden.iter().any(|hidden| key.as_bytes().starts_with(hidden)));
-            }
-            lines.write(&keys).await?;
-            if is_last {
-                break;
-            }
+    let (mut pages, mut lines) = (KeyPages::new(prefix), LineWriter::new(client, sink));
+    while let Some(Listed { keys, unreached, is_complete }) = pages.next(client).await? {
+        if !is_complete || unreached.len() > spare {
+            return Err(TransferError::Incomplete { silent: unreached, nodes });
         }
+        lines.write(&keys).await?;
     }
     Ok(lines.done())
+}
+
+/// Lists all keys with a prefix, including those that a list hides although they hold users' data.
+pub(crate) struct KeyPages<'a> {
+    hidden: Vec<&'static [u8]>,
+    /// The prefixes that are left, starting with the current one.
+    prefixes: VecDeque<&'a [u8]>,
+    after: Option<Key>,
+}
+
+impl<'a> KeyPages<'a> {
+    pub(crate) fn new(prefix: &'a [u8]) -> Self {
+        let mut hidden = vec![ledger::PREFIX.as_bytes(), RESERVED_PREFIX];
+        hidden.retain(|hidden| hidden.starts_with(prefix) && *hidden != prefix);
+        Self { prefixes: [&[prefix], &hidden[..]].concat().into(), hidden, after: None }
+    }
+
+    pub(crate) async fn next(&mut self, client: &Client) -> Result<Option<Listed>, TransferError> {
+        let Some(&prefix) = self.prefixes.front() else { return Ok(None) };
+        let listed = patiently(|| list_some(client, prefix, self.after.clone())).await;
+        let mut listed = listed.map_err(|source| failed("list", &"the keys", source))?;
+        self.after = listed.keys.last().filter(|_| listed.keys.len() == LISTED_AT_ONCE).cloned();
+        if self.after.is_none() {
+            self.prefixes.pop_front();
+        }
+        // Nodes of earlier releases do not hide them.
+        if !self.hidden.contains(&prefix) {
+            listed.keys.retain(|key| !self.hidden.iter().any(|it| key.as_bytes().starts_with(it)));
+        }
+        Ok(Some(listed))
+    }
 }
 
 /// A part of a key listing.

@@ -31,6 +31,8 @@ mod decision;
 mod entry;
 mod error;
 mod export;
+#[cfg(feature = "history")]
+mod history;
 mod import;
 mod ledger;
 mod limits;
@@ -51,8 +53,10 @@ pub use ledger::PREFIX as LEDGER_PREFIX;
 pub use reference::Reference;
 
 /// Items for the other crates of Quorate. They may change in any release.
-#[cfg(feature = "redis")]
 #[doc(hidden)]
 pub mod internal {
+    #[cfg(feature = "history")]
+    pub use crate::history::*;
+    #[cfg(feature = "redis")]
     pub use crate::redis::*;
 }

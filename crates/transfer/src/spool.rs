@@ -9,6 +9,7 @@ use std::{
     fs::{File, Permissions},
     io::{self, BufWriter, Seek, Write},
     os::unix::fs::{FileExt, PermissionsExt},
+    path::Path,
 };
 
 use bytes::{Buf, BufMut, Bytes};
@@ -97,7 +98,7 @@ impl Spool {
     fn write_run(&mut self) -> io::Result<()> {
         let file = match &mut self.file {
             Some(file) => file,
-            none => none.insert(private_file()?),
+            none => none.insert(private_file(&std::env::temp_dir())?),
         };
         let start = file.stream_position()?;
         let mut output = BufWriter::new(&*file);
@@ -112,8 +113,8 @@ impl Spool {
     }
 }
 
-fn private_file() -> io::Result<File> {
-    let file = tempfile::tempfile()?;
+pub(crate) fn private_file(directory: &Path) -> io::Result<File> {
+    let file = tempfile::tempfile_in(directory)?;
     file.set_permissions(Permissions::from_mode(0o600))?;
     Ok(file)
 }

@@ -29,7 +29,7 @@ impl From<&Sibling> for SiblingForm {
 }
 
 impl SiblingForm {
-    fn into_sibling(self) -> Result<Sibling, EntryError> {
+    pub(super) fn into_sibling(self) -> Result<Sibling, EntryError> {
         let mut sibling =
             Sibling::new(self.version.parse()?, value(self.value, self.value_base64)?);
         (sibling.media_type, sibling.expires_ms) =

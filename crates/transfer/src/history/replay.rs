@@ -1,0 +1,229 @@
+//! Applies changes to a base, and returns each key's values at one or more times, in bounded memory.
+
+use std::{
+    io,
+    path::{Path, PathBuf},
+};
+
+use quorate_client::internal::split_database;
+use quorate_history::internal::{KeyState, OpenLocks, Plan};
+use quorate_record::{Attributes, Key, Record, Sibling, Timestamp, Version, internal::JournalId};
+
+use super::{
+    Archive, ArchiveError, ReadProgress,
+    archive::Reader,
+    files::Name,
+    sorter::{Part, Sorted, Sorter, decode},
+    tape::{Recording, Tape},
+};
+use crate::ledger::is_ledger_data;
+
+/// The keys that a command applies to.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Selection {
+    /// The start of their stored form.
+    pub prefix: Vec<u8>,
+    /// Their Redis database; `None` for any.
+    pub database: Option<u8>,
+    /// Whether the prefix is the whole key.
+    pub is_exact: bool,
+}
+
+impl Selection {
+    pub(super) fn contains(&self, key: &Key) -> bool {
+        let key = key.as_bytes();
+        key.starts_with(&self.prefix)
+            && (!self.is_exact || key.len() == self.prefix.len())
+            && self.database.is_none_or(|it| split_database(key).is_some_and(|(own, _)| own == it))
+    }
+}
+
+/// Collects a base and its changes, in any order.
+pub(super) struct Replay {
+    pub(super) directory: PathBuf,
+    sorter: Sorter,
+    /// Which of them matter is known only when the locks are.
+    journals: Tape,
+    /// Changes below this are ignored.
+    pub(super) since: Timestamp,
+    /// The versions below which the states are wanted, in order.
+    pub(super) cuts: Vec<Timestamp>,
+}
+
+/// The values of a key at each cut, newest first. They may have expired.
+pub(super) struct KeyValues {
+    pub(super) key: Key,
+    pub(super) at: Vec<Vec<Sibling>>,
+    /// Whether it was added with [`Replay::add_listed`].
+    pub(super) is_listed: bool,
+}
+
+/// The keys in token order, and then those that were locked at a cut.
+pub(super) struct States {
+    directory: PathBuf,
+    sorted: Sorted,
+    /// `None` once they have been read.
+    journals: Option<Recording>,
+    locks: Vec<OpenLocks>,
+    locked: Vec<(Key, Vec<KeyState>, bool)>,
+}
+
+impl Replay {
+    /// Temporary files go to `directory`.
+    pub(super) fn new(directory: &Path) -> Self {
+        let (sorter, journals) = (Sorter::new(directory), Tape::new(directory));
+        Self {
+            directory: directory.to_owned(),
+            sorter,
+            journals,
+            since: Timestamp::ZERO,
+            cuts: Vec::new(),
+        }
+    }
+
+    /// Reads what an archive has for these seconds. If a file turns out to be damaged, it tries to do without.
+    pub(super) fn load(
+        archive: &mut Archive,
+        times_s: &[u64],
+        selection: &Selection,
+        progress: &mut dyn FnMut(ReadProgress),
+    ) -> Result<(Self, Plan), ArchiveError> {
+        loop {
+            let plan = archive.catalog.plan(times_s)?;
+            let mut replay = Self::new(&std::env::temp_dir());
+            match replay.read(archive, &plan, selection, progress) {
+                Err(ArchiveError::Damaged(_)) => {}
+                read => return read.map(|()| (replay, plan)),
+            }
+        }
+    }
+
+    fn read(
+        &mut self,
+        archive: &mut Archive,
+        plan: &Plan,
+        selection: &Selection,
+        progress: &mut dyn FnMut(ReadProgress),
+    ) -> Result<(), ArchiveError> {
+        (self.since, self.cuts) = (plan.base.since, plan.cuts.clone());
+        let names =
+            plan.files.iter().map(|it| Name::Changes(*it)).chain([Name::Base(plan.base.number)]);
+        let mut reader = Reader::new(archive, names, progress);
+        reader.read_base(plan.base.number, |key, values| match selection.contains(&key) {
+            true => self.add_base(&key, values).map_err(scratch(&self.directory)),
+            false => Ok(()),
+        })?;
+        plan.files.iter().try_for_each(|number| {
+            reader.read_changes(*number, |key, record, encoded| {
+                match record.is_journal() || selection.contains(&key) {
+                    true => {
+                        self.add_change(&key, &record, encoded).map_err(scratch(&self.directory))
+                    }
+                    false => Ok(()),
+                }
+            })
+        })
+    }
+
+    pub(super) fn add_base(&mut self, key: &Key, values: Vec<Sibling>) -> io::Result<()> {
+        values.into_iter().try_for_each(|value| self.sorter.add(key, Part::Base, &to_record(value)))
+    }
+
+    pub(super) fn add_change(
+        &mut self,
+        key: &Key,
+        record: &Record,
+        encoded: &[u8],
+    ) -> io::Result<()> {
+        if JournalId::is_key(key) && record.is_journal() {
+            return self.journals.push(encoded);
+        }
+        let version = record.version.timestamp;
+        match (0..).zip(&self.cuts).find(|(_, cut)| (self.since..**cut).contains(&version)) {
+            Some((index, _)) => self.sorter.add(key, Part::Below(index), record),
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn add_listed(&mut self, key: &Key) -> io::Result<()> {
+        self.sorter.add(key, Part::Listed, &Record::tombstone(Version::buried(Timestamp::ZERO)))
+    }
+
+    pub(super) fn finish(self) -> Result<States, ArchiveError> {
+        let Self { directory, sorter, journals, cuts, .. } = self;
+        let sorted = sorter.finish().map_err(scratch(&directory))?;
+        let journals = Some(journals.finish().map_err(scratch(&directory))?);
+        let locks = cuts.into_iter().map(OpenLocks::new).collect();
+        Ok(States { directory, sorted, journals, locks, locked: Vec::new() })
+    }
+}
+
+impl States {
+    pub(super) fn next(&mut self) -> Result<Option<KeyValues>, ArchiveError> {
+        let next = self.next_states().map_err(scratch(&self.directory))?;
+        Ok(next.map(|(key, states, is_listed)| {
+            let mut at: Vec<_> = states.into_iter().map(KeyState::values).collect();
+            // The ledger of an import describes the versions of one cluster.
+            at.iter_mut().for_each(|values| values.retain(|it| !is_ledger_data(&key, &it.value)));
+            KeyValues { key, at, is_listed }
+        }))
+    }
+
+    fn next_states(&mut self) -> io::Result<Option<(Key, Vec<KeyState>, bool)>> {
+        loop {
+            let (mut states, mut is_listed) = (vec![KeyState::default(); self.locks.len()], false);
+            let key = self.sorted.next_key(|part, record| match part {
+                Part::Base => {
+                    states.iter_mut().for_each(|it| it.base.extend(to_sibling(record.clone())))
+                }
+                Part::Listed => is_listed = true,
+                Part::Below(cut) => {
+                    states[usize::from(cut)..].iter_mut().for_each(|it| it.add(record.clone()))
+                }
+            })?;
+            let Some(key) = key else { return self.next_locked() };
+            if states.iter().all(|state| state.lock().is_none()) {
+                return Ok(Some((key, states, is_listed)));
+            }
+            for (locks, state) in self.locks.iter_mut().zip(&states) {
+                state.lock().into_iter().for_each(|lock| locks.add_lock(&lock));
+            }
+            self.locked.push((key, states, is_listed));
+        }
+    }
+
+    fn next_locked(&mut self) -> io::Result<Option<(Key, Vec<KeyState>, bool)>> {
+        let Some((key, mut states, is_listed)) = self.locked.pop() else { return Ok(None) };
+        if let Some(mut journals) = self.journals.take().map(|it| it.items()) {
+            while let Some(encoded) = journals.next()? {
+                let (key, record) = decode(&encoded)?;
+                self.locks.iter_mut().for_each(|locks| locks.add_journal(&key, &record));
+            }
+        }
+        self.locks.iter().zip(&mut states).for_each(|(locks, state)| locks.resolve(&key, state));
+        Ok(Some((key, states, is_listed)))
+    }
+}
+
+pub(super) fn scratch(directory: &Path) -> impl FnOnce(io::Error) -> ArchiveError {
+    move |source| ArchiveError::Scratch { directory: directory.to_owned(), source }
+}
+
+pub(super) fn is_live(value: &Sibling, now_ms: u64) -> bool {
+    value.expires_ms.is_none_or(|ms| ms > now_ms)
+}
+
+pub(super) fn to_record(Sibling { version, value, media_type, expires_ms, .. }: Sibling) -> Record {
+    let mut attributes = Attributes::default();
+    attributes.media_type = media_type;
+    // Beside attributes, the time 0 would mean that the value never expires.
+    Record { version, expires_ms: expires_ms.map(|ms| ms.max(1)), value: Some(value) }
+        .with_attributes(&attributes)
+}
+
+pub(super) fn to_sibling(record: Record) -> Option<Sibling> {
+    let (Record { version, expires_ms, value }, media_type) = record.into_written();
+    let mut sibling = Sibling::new(version, value?);
+    (sibling.media_type, sibling.expires_ms) = (media_type, expires_ms);
+    Some(sibling)
+}

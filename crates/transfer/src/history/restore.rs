@@ -1,0 +1,82 @@
+//! The entries that take a cluster to its state at one second.
+
+use quorate_client::{Client, internal::split_database};
+use quorate_record::Timestamp;
+
+use super::{
+    Archive, ArchiveError, ReadProgress, Selection,
+    replay::{KeyValues, Replay, States, is_live, scratch},
+};
+use crate::{
+    Entry,
+    entry::now_ms,
+    export::{KeyPages, Listed},
+    ledger,
+};
+
+/// The state of the selected keys at one second, for an [`Import`](crate::Import).
+pub struct Restore {
+    states: States,
+    at: Timestamp,
+    /// The number of keys so far whose values have all expired since.
+    pub expired: u64,
+}
+
+impl Restore {
+    /// Reads and checks all files that are needed. With `replaced`, the entries also delete the other keys of that cluster.
+    ///
+    /// # Errors
+    /// [`ArchiveError`].
+    pub async fn load(
+        archive: &mut Archive,
+        at_s: u64,
+        selection: &Selection,
+        replaced: Option<&Client>,
+        progress: &mut dyn FnMut(ReadProgress),
+    ) -> Result<Self, ArchiveError> {
+        let (mut replay, plan) = Replay::load(archive, &[at_s], selection, progress)?;
+        let mut pages = KeyPages::new(&selection.prefix);
+        while let Some(client) = replaced
+            && let Some(Listed { keys, unreached, is_complete }) = pages.next(client).await?
+        {
+            if !is_complete {
+                return Err(ArchiveError::Source(format!(
+                    "cannot list all keys, because these nodes do not respond: {}",
+                    unreached.join(", ")
+                )));
+            }
+            // The store's own tables and the ledger of imports are not data of that time.
+            let is_data = |key: &[u8]| {
+                split_database(key).is_some() && !key.starts_with(ledger::PREFIX.as_bytes())
+            };
+            for key in keys.iter().filter(|key| selection.contains(key) && is_data(key.as_bytes()))
+            {
+                replay.add_listed(key).map_err(scratch(&replay.directory))?;
+            }
+        }
+        Ok(Self { states: replay.finish()?, at: plan.cuts[0], expired: 0 })
+    }
+
+    /// The next entry, mostly in token order.
+    ///
+    /// # Errors
+    /// [`ArchiveError::Scratch`].
+    pub fn next_entry(&mut self) -> Result<Option<Entry>, ArchiveError> {
+        while let Some(KeyValues { key, mut at, is_listed }) = self.states.next()? {
+            let (mut values, now_ms) = (at.remove(0), now_ms());
+            let had_values = !values.is_empty();
+            values.retain(|it| is_live(it, now_ms));
+            self.expired += u64::from(had_values && values.is_empty());
+            match Entry::of_siblings(key.clone(), values) {
+                Some((entry, _)) if entry.older.is_empty() => return Ok(Some(entry)),
+                // Parsing drops the siblings that are equal, as an import of a backup does.
+                Some((entry, version)) => {
+                    return Ok(Some(Entry::from_line(&entry.to_line(&version)).unwrap_or(entry)));
+                }
+                None if is_listed => return Ok(Some(Entry::new(key, None, self.at))),
+                None => {}
+            }
+        }
+        Ok(None)
+    }
+}

@@ -1,0 +1,164 @@
+//! Runs a [`Follower`] against a [`Source`]. The caller stores what it produces.
+
+use std::{future::pending, io, time::Instant};
+
+use futures_util::{FutureExt, StreamExt, future::LocalBoxFuture, stream::FuturesUnordered};
+use quorate_history::internal::{Action, Batch, Follower, HistoryRequest, HistoryResponse, Notice};
+use quorate_record::NodeId;
+use tokio::time::sleep_until;
+
+use super::{Source, SourceError};
+use crate::Exported;
+
+/// The destination of an export.
+pub(super) trait BaseWriter {
+    type Finished;
+
+    /// Takes whole lines. `done` includes them.
+    fn write_lines(&mut self, lines: &[u8], done: Exported) -> io::Result<()>;
+
+    /// Ends a complete export.
+    fn finish(self, done: Exported) -> io::Result<Self::Finished>;
+}
+
+/// Something that the caller of [`Session::next`] must handle.
+pub(super) enum Event<W> {
+    /// Call [`Session::export`].
+    NeedsBase,
+    /// The latest export is complete.
+    Exported(W, Exported),
+    ExportFailed(ExportError),
+    /// Store this before the next call.
+    Save(Box<Batch>),
+    Notice(Notice),
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ExportError {
+    #[error(transparent)]
+    Source(SourceError),
+    #[error(transparent)]
+    Output(io::Error),
+}
+
+type Exporting<W> = Result<(<W as BaseWriter>::Finished, Exported), ExportError>;
+type Response = Result<HistoryResponse, SourceError>;
+
+pub(super) struct Session<'a, S, W: BaseWriter> {
+    source: &'a S,
+    pub(super) follower: Follower,
+    requests: FuturesUnordered<LocalBoxFuture<'a, (u64, Response)>>,
+    export_id: u64,
+    export: Option<LocalBoxFuture<'a, Exporting<W>>>,
+    /// The latest failure of a request.
+    pub(super) failure: Option<SourceError>,
+    /// Whether any request has succeeded.
+    pub(super) has_response: bool,
+}
+
+#[expect(clippy::disallowed_methods, reason = "this is the driver of the follower's clock")]
+pub(super) fn now() -> Instant {
+    Instant::now()
+}
+
+impl<'a, S: Source, W: BaseWriter + 'a> Session<'a, S, W> {
+    pub(super) fn new(source: &'a S, follower: Follower) -> Self {
+        let requests = FuturesUnordered::new();
+        Self {
+            source,
+            follower,
+            requests,
+            export_id: 0,
+            export: None,
+            failure: None,
+            has_response: false,
+        }
+    }
+
+    /// Runs until the caller has something to do. Cancelling this loses nothing.
+    pub(super) async fn next(&mut self) -> Event<W::Finished> {
+        loop {
+            if let Some(event) = self.poll_event() {
+                return event;
+            }
+            let (wake, export) = (self.follower.next_wake(), &mut self.export);
+            let timer = async {
+                match wake {
+                    Some(at) => sleep_until(at.into()).await,
+                    None => pending().await,
+                }
+            };
+            let exported = async {
+                match export {
+                    Some(export) => export.await,
+                    None => pending().await,
+                }
+            };
+            tokio::select! {
+                Some((id, response)) = self.requests.next() => {
+                    self.has_response |= response.is_ok();
+                    let response = response.map_err(|error| self.failure = Some(error));
+                    self.follower.responded(id, response.ok(), now());
+                }
+                outcome = exported => {
+                    self.export = None;
+                    self.follower.exported(self.export_id, outcome.is_ok());
+                    return outcome.map_or_else(Event::ExportFailed, |(base, done)| Event::Exported(base, done));
+                }
+                () = timer => self.follower.tick(now()),
+            }
+        }
+    }
+
+    /// The next event that needs no waiting.
+    pub(super) fn poll_event(&mut self) -> Option<Event<W::Finished>> {
+        loop {
+            match self.follower.poll_action()? {
+                Action::Request { id, node, request } => {
+                    let response = send(self.source, node, request);
+                    self.requests.push(response.map(move |it| (id, it)).boxed_local());
+                }
+                Action::Export { id } => {
+                    (self.export_id, self.export) = (id, None);
+                    return Some(Event::NeedsBase);
+                }
+                Action::Save(batch) => return Some(Event::Save(batch)),
+                Action::Notify(notice) => return Some(Event::Notice(notice)),
+            }
+        }
+    }
+
+    /// Starts the export that [`Event::NeedsBase`] has asked for.
+    pub(super) fn export(&mut self, base: io::Result<W>) {
+        let source = self.source;
+        let export = async move {
+            let (mut base, mut failure) = (base.map_err(ExportError::Output)?, None);
+            let sink = |lines: &[u8], done| {
+                base.write_lines(lines, done).map_err(|error| failure.insert(error).kind().into())
+            };
+            let done = source.export(sink).await;
+            failure.map_or(Ok(()), |error: io::Error| Err(ExportError::Output(error)))?;
+            let done = done.map_err(ExportError::Source)?;
+            Ok((base.finish(done).map_err(ExportError::Output)?, done))
+        };
+        self.export = Some(export.boxed_local());
+    }
+
+    /// Explains a [`Notice::Unread`].
+    pub(super) fn explain_unread(&self, nodes: &[NodeId]) -> String {
+        let reason = self.failure.as_ref().map(|it| format!(": {it}")).unwrap_or_default();
+        match nodes.iter().map(NodeId::as_str).collect::<Vec<_>>().join(", ") {
+            nodes if nodes.is_empty() => format!("cannot read the cluster's logs{reason}"),
+            nodes => format!("cannot read the logs of {nodes}{reason}"),
+        }
+    }
+}
+
+async fn send(source: &impl Source, node: Option<NodeId>, request: HistoryRequest) -> Response {
+    let mut encoded = Vec::new();
+    request.encode(&mut encoded);
+    HistoryResponse::decode(source.read_log(node, &encoded).await?).ok_or_else(|| SourceError {
+        reason: "the response to /admin/log is malformed".into(),
+        is_permanent: false,
+    })
+}

@@ -1,0 +1,241 @@
+//! Takes back the changes between two seconds, and keeps all later ones.
+
+use std::{io, sync::Arc};
+
+use quorate_client::{BatchResult, Client, Conditional, Consistency, internal::split_database};
+use quorate_record::{Key, Record, Sibling, Timestamp, Version, encode_record};
+
+use super::{
+    Archive, ArchiveError, ReadProgress, Selection,
+    replay::{KeyValues, Replay, is_live, scratch, to_record, to_sibling},
+    sorter::decode,
+    tape::{Items, Tape},
+};
+use crate::{
+    TransferError,
+    entry::{content, now_ms, sibling_digest},
+    error::failed,
+    patience::{at_once, batch_read, patiently, read_values, write_options},
+};
+
+/// The keys are read and written in steps of at most this many, or this size.
+const STEP_KEYS: usize = 128;
+const STEP_BYTES: usize = 8 << 20;
+
+/// What an undo does, or would do, to a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UndoOutcome {
+    /// It gets its earlier value.
+    Restored,
+    /// It is deleted, because it had no value before, or that has expired.
+    Deleted,
+    /// It already has its earlier state.
+    Unchanged,
+    /// A conflict: it was changed again after the second time.
+    ChangedAgain,
+    /// A conflict: it has or had siblings, which no condition can compare.
+    Siblings,
+}
+
+/// The keys that differ between two seconds.
+pub struct Undo {
+    /// The id of the cluster whose changes these are.
+    pub cluster: u64,
+    /// The number of keys.
+    pub keys: u64,
+    /// Each key's values at both times, each list ended by a tombstone. The later ones have no contents.
+    items: Items,
+}
+
+struct Change {
+    key: Key,
+    before: Vec<Sibling>,
+    after: Vec<Sibling>,
+}
+
+impl Undo {
+    /// Finds the selected keys that have other values at `to_s` than at `from_s`.
+    ///
+    /// # Errors
+    /// [`ArchiveError`].
+    pub fn load(
+        archive: &mut Archive,
+        (from_s, to_s): (u64, u64),
+        selection: &Selection,
+        progress: &mut dyn FnMut(ReadProgress),
+    ) -> Result<Self, ArchiveError> {
+        let (replay, plan) = Replay::load(archive, &[from_s, to_s], selection, progress)?;
+        let directory = replay.directory.clone();
+        let (mut states, mut tape, mut keys) = (replay.finish()?, Tape::new(&directory), 0);
+        while let Some(KeyValues { key, mut at, .. }) = states.next()? {
+            let (after, before) = (at.remove(1), at.remove(0));
+            let now_ms = now_ms();
+            if split_database(key.as_bytes()).is_some()
+                && digests(&before, now_ms) != digests(&after, now_ms)
+            {
+                Change { key, before, after }.write(&mut tape).map_err(scratch(&directory))?;
+                keys += 1;
+            }
+        }
+        let items = tape.finish().map_err(scratch(&directory))?.items();
+        Ok(Self { cluster: plan.cluster, keys, items })
+    }
+
+    /// Undoes some more keys, or only reads them in a dry run. Returns nothing once all are done. It is safe to start again.
+    ///
+    /// # Errors
+    /// [`ArchiveError`].
+    pub async fn step(
+        &mut self,
+        client: &Arc<Client>,
+        is_dry_run: bool,
+    ) -> Result<Vec<(Key, UndoOutcome)>, ArchiveError> {
+        let (mut changes, mut bytes) = (Vec::new(), 0);
+        while changes.len() < STEP_KEYS
+            && bytes < STEP_BYTES
+            && let Some(change) =
+                Change::read(&mut self.items).map_err(scratch(&std::env::temp_dir()))?
+        {
+            bytes += change.before.iter().map(|it| it.value.len()).sum::<usize>();
+            changes.push(change);
+        }
+        let reads =
+            batch_read(client, &changes.iter().map(|it| it.key.clone()).collect::<Vec<_>>()).await;
+        let outcomes = at_once(changes.into_iter().zip(reads), |(change, read)| {
+            let client = Arc::clone(client);
+            async move { Ok((change.key.clone(), change.undo(&client, read, is_dry_run).await?)) }
+        });
+        let mut outcomes = outcomes.await?;
+        outcomes.sort_by(|one, other| one.0.cmp(&other.0));
+        Ok(outcomes)
+    }
+}
+
+impl Change {
+    async fn undo(
+        &self,
+        client: &Client,
+        read: Option<BatchResult>,
+        is_dry_run: bool,
+    ) -> Result<UndoOutcome, TransferError> {
+        let current = read_values(client, &self.key, read, Consistency::Quorum).await?;
+        let outcome = self.decide(&current, now_ms());
+        if is_dry_run || !matches!(outcome, UndoOutcome::Restored | UndoOutcome::Deleted) {
+            return Ok(outcome);
+        }
+        let (key, options) = (self.key.as_bytes(), write_options(Consistency::Atomic));
+        let earlier = self.before.first().filter(|_| outcome == UndoOutcome::Restored);
+        let earlier =
+            earlier.map(|it| content(it.value.clone(), it.media_type.as_ref(), it.expires_ms));
+        let written = patiently(|| async {
+            match (earlier.clone(), current.first()) {
+                (Some(value), Some(it)) => client.replace(key, &it.version, value, &options).await,
+                (Some(value), None) => client.create(key, value, &options).await,
+                (None, Some(it)) => client.delete_if(key, &it.version, &options).await,
+                (None, None) => unreachable!("the key has its earlier state"),
+            }
+        });
+        if let Conditional::Written(_) =
+            written.await.map_err(|it| failed("write", &self.key, it))?
+        {
+            return Ok(outcome);
+        }
+        // A retry fails on the effect of its own first attempt.
+        let current = read_values(client, &self.key, None, Consistency::Atomic).await?;
+        Ok(match self.decide(&current, now_ms()) {
+            UndoOutcome::Unchanged => outcome,
+            _ => UndoOutcome::ChangedAgain,
+        })
+    }
+
+    fn decide(&self, current: &[Sibling], now_ms: u64) -> UndoOutcome {
+        let versions = |values: &[Sibling]| -> Vec<Version> {
+            values.iter().filter(|it| is_live(it, now_ms)).map(|it| it.version).collect()
+        };
+        let earlier = digests(&self.before, now_ms);
+        if digests(current, now_ms) == earlier {
+            UndoOutcome::Unchanged
+        } else if [&self.before[..], &self.after, current].iter().any(|values| values.len() > 1) {
+            UndoOutcome::Siblings
+        } else if versions(current) != versions(&self.after) {
+            UndoOutcome::ChangedAgain
+        } else if earlier.is_empty() {
+            UndoOutcome::Deleted
+        } else {
+            UndoOutcome::Restored
+        }
+    }
+
+    fn write(self, tape: &mut Tape) -> io::Result<()> {
+        let Self { key, before, mut after } = self;
+        after.iter_mut().for_each(|it| it.value.clear());
+        let mut encoded = Vec::new();
+        for values in [before, after] {
+            let end = Record::tombstone(Version::buried(Timestamp::ZERO));
+            for record in values.into_iter().map(to_record).chain([end]) {
+                encoded.clear();
+                encode_record(&key, &record, &mut encoded);
+                tape.push(&encoded)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn read(items: &mut Items) -> io::Result<Option<Self>> {
+        let mut read_values = || -> io::Result<Option<(Key, Vec<Sibling>)>> {
+            let mut values = Vec::new();
+            while let Some(encoded) = items.next()? {
+                let (key, record) = decode(&encoded)?;
+                let Some(value) = to_sibling(record) else { return Ok(Some((key, values))) };
+                values.push(value);
+            }
+            Ok(None)
+        };
+        let both = read_values()?.zip(read_values()?);
+        Ok(both.map(|((key, before), (_, after))| Self { key, before, after }))
+    }
+}
+
+/// Identifies the contents of the values that have not expired.
+fn digests(values: &[Sibling], now_ms: u64) -> Vec<u64> {
+    let mut digests: Vec<_> =
+        values.iter().filter(|it| is_live(it, now_ms)).map(sibling_digest).collect();
+    digests.sort_unstable();
+    digests
+}
+
+#[cfg(test)]
+mod tests {
+    use UndoOutcome::{ChangedAgain, Deleted, Restored, Siblings, Unchanged};
+
+    use super::*;
+
+    fn value(time: u64, text: &'static str, expires_ms: Option<u64>) -> Sibling {
+        let mut value = Sibling::new(format!("{time:016x}-n1.1").parse().unwrap(), text.into());
+        value.expires_ms = expires_ms;
+        value
+    }
+
+    #[test]
+    fn only_a_key_that_still_has_its_later_state_is_undone() {
+        let (good, bad) = (|| value(1, "good", None), || value(2, "bad", None));
+        for (before, after, current, expected) in [
+            (vec![good()], vec![bad()], vec![bad()], Restored),
+            (vec![good()], vec![], vec![], Restored),
+            (vec![good()], vec![value(2, "bad", Some(9))], vec![], Restored),
+            (vec![], vec![bad()], vec![bad()], Deleted),
+            (vec![value(1, "good", Some(9))], vec![bad()], vec![bad()], Deleted),
+            (vec![good()], vec![bad()], vec![value(3, "good", None)], Unchanged),
+            (vec![], vec![bad()], vec![], Unchanged),
+            (vec![good()], vec![bad()], vec![value(3, "bad", None)], ChangedAgain),
+            (vec![good()], vec![bad()], vec![], ChangedAgain),
+            (vec![good()], vec![], vec![value(3, "new", None)], ChangedAgain),
+            (vec![good()], vec![bad(), good()], vec![bad(), good()], Siblings),
+        ] {
+            let mut tape = Tape::new(&std::env::temp_dir());
+            Change { key: Key::new("k").unwrap(), before, after }.write(&mut tape).unwrap();
+            let change = Change::read(&mut tape.finish().unwrap().items()).unwrap().unwrap();
+            assert_eq!(change.decide(&current, 10), expected, "{current:?}");
+        }
+    }
+}

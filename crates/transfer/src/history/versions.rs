@@ -1,0 +1,130 @@
+//! Lists the versions that keys have had.
+
+use std::{collections::BTreeMap, ops::RangeInclusive};
+
+use quorate_record::{
+    Key, Record, Sibling, SiblingSet, Timestamp, Version, internal::STRIPPED_EXPIRY_MS,
+};
+
+use super::{Archive, ArchiveError, ReadProgress, Selection, archive::Reader, files::Name};
+use crate::ledger::is_ledger_data;
+
+/// A write or a delete.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeyVersion {
+    /// The key.
+    pub key: Key,
+    /// The version that clients saw.
+    pub version: Version,
+    /// Its Unix time.
+    pub at_ms: u64,
+    /// The values that the key had then, newest first.
+    pub values: Vec<Sibling>,
+}
+
+/// Orders versions, and drops those that were stored again under a later one.
+#[derive(Default)]
+struct Window {
+    /// `None` once a version has been passed on.
+    versions: BTreeMap<(Version, Key), Option<KeyVersion>>,
+    /// Earlier versions have all been passed on.
+    since: Timestamp,
+}
+
+/// Passes on each version of the selected keys within `times_s` once, until `each` returns `false`. The values that a chain begins
+/// with come first, and then its changes by time. Damaged files are skipped, and added to [`Archive::damages`].
+///
+/// # Errors
+/// [`ArchiveError::Io`].
+pub fn each_version(
+    archive: &mut Archive,
+    selection: &Selection,
+    times_s: &RangeInclusive<u64>,
+    progress: &mut dyn FnMut(ReadProgress),
+    mut each: impl FnMut(&KeyVersion) -> bool,
+) -> Result<(), ArchiveError> {
+    let files = archive.catalog.files_within(times_s);
+    let mut bases = archive.catalog.first_bases();
+    bases.retain(|(base, _)| base.since.wall_ms() / 1_000 >= *times_s.start());
+    let names = files.iter().map(|it| Name::Changes(it.number));
+    let names = names.chain(bases.iter().map(|(base, _)| Name::Base(base.number)));
+    let mut reader = Reader::new(archive, names, progress);
+    let (mut window, mut is_open, mut bases) =
+        (Window::default(), true, bases.into_iter().peekable());
+    let mut pass_on = |it: &KeyVersion| {
+        is_open = is_open && (!times_s.contains(&(it.at_ms / 1_000)) || each(it));
+        is_open
+    };
+    for file in files.iter().map(Some).chain([None]) {
+        let is_due = |first_file| file.is_none_or(|file| first_file <= file.number);
+        while let Some((base, ahead_s)) = bases.next_if(|(base, _)| is_due(base.first_file)) {
+            window.flush(base.since, &mut pass_on);
+            window.since = base.since;
+            skip_damaged(reader.read_base(base.number, |key, values| {
+                let version =
+                    values.first().map(|it| it.version).filter(|it| it.timestamp < base.since);
+                if let Some(version) = version.filter(|_| selection.contains(&key)) {
+                    pass_on(&KeyVersion { key, version, at_ms: unix_ms(version, ahead_s), values });
+                }
+                Ok(())
+            }))?;
+        }
+        let Some(file) = file else { break };
+        skip_damaged(reader.read_changes(file.number, |key, record, _| {
+            if selection.contains(&key) {
+                window.add(&key, &record, file.ahead_s);
+            }
+            Ok(())
+        }))?;
+        if !window.flush(file.complete, &mut pass_on) {
+            return Ok(());
+        }
+        window.forget_below(file.since);
+    }
+    window.flush(Timestamp::from_bits(u64::MAX), &mut pass_on);
+    Ok(())
+}
+
+impl Window {
+    fn add(&mut self, key: &Key, record: &Record, ahead_s: i64) {
+        // A lock and a stripped value repeat an earlier state.
+        if record.is_unfinished()
+            || record.is_journal()
+            || record.expiry_ms() == Some(STRIPPED_EXPIRY_MS)
+        {
+            return;
+        }
+        let version = if record.is_sibling_set() { record.version } else { record.name() };
+        if version.timestamp < self.since || version.is_buried() {
+            return;
+        }
+        // A copy, so that the file's buffer is freed.
+        let (key, values) = (key.detached(), SiblingSet::from(&record.detached()));
+        let values: Vec<Sibling> = values.siblings().collect();
+        if !values.iter().any(|it| is_ledger_data(&key, &it.value)) {
+            let change =
+                KeyVersion { key: key.clone(), version, at_ms: unix_ms(version, ahead_s), values };
+            self.versions.entry((version, key)).or_insert(Some(change));
+        }
+    }
+
+    /// Passes on the versions below `until`. Returns whether more are wanted.
+    fn flush(&mut self, until: Timestamp, each: &mut impl FnMut(&KeyVersion) -> bool) -> bool {
+        let due =
+            self.versions.iter_mut().take_while(|((version, _), _)| version.timestamp < until);
+        due.filter_map(|(_, change)| change.take()).all(|change| each(&change))
+    }
+
+    fn forget_below(&mut self, since: Timestamp) {
+        self.since = self.since.max(since);
+        self.versions.retain(|(version, _), change| change.is_some() || version.timestamp >= since);
+    }
+}
+
+const fn unix_ms(version: Version, ahead_s: i64) -> u64 {
+    version.timestamp.wall_ms().saturating_add_signed(ahead_s.saturating_mul(-1_000))
+}
+
+fn skip_damaged(read: Result<(), ArchiveError>) -> Result<(), ArchiveError> {
+    if matches!(read, Err(ArchiveError::Damaged(_))) { Ok(()) } else { read }
+}
