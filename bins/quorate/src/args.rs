@@ -5,6 +5,7 @@ mod cluster;
 mod connection;
 mod data;
 mod health;
+mod history;
 #[cfg(feature = "tls")]
 pub(crate) mod init;
 mod key_syntax;
@@ -21,8 +22,8 @@ use clap::{Args, Parser, Subcommand};
 use tracing_subscriber::filter::LevelFilter;
 
 pub(crate) use self::{
-    bench::*, cluster::*, connection::*, data::*, health::*, membership::*, restore::*, serve::*,
-    transaction::*, transfer::*, update::*,
+    bench::*, cluster::*, connection::*, data::*, health::*, history::*, membership::*, restore::*,
+    serve::*, transaction::*, transfer::*, update::*,
 };
 
 /// Quorate, a leaderless replicated key-value store.
@@ -96,8 +97,16 @@ pub(crate) enum Command {
     ///
     /// Exits with 0 if they are equal. Otherwise lists what differs or is unknown, and exits with 1.
     Converge(ConvergeArgs),
-    /// Back up a running node into its data directory, or the whole cluster into a file.
+    /// Archive every change of the cluster, back it up into a file, or back up one node into its data directory.
     Backup(BackupArgs),
+    /// Show the times that an archive can restore, or the versions that a key has had.
+    ///
+    /// Exits with 1 if a file of the archive is missing or damaged.
+    History(HistoryArgs),
+    /// Take back the changes between two times, and keep all later ones.
+    ///
+    /// A key that was changed again afterwards is a conflict. It is listed and left as it is, and the command exits with 1.
+    Undo(UndoArgs),
     /// Verify a node's backup and create a data directory from it.
     Restore(RestoreArgs),
     /// Stop a rebuilding node from waiting for a peer whose data is permanently lost.
@@ -112,7 +121,7 @@ pub(crate) enum Command {
     Layout(LayoutArgs),
     /// Export all values of a cluster as JSON lines.
     Export(ExportArgs),
-    /// Import JSON lines from `quorate export`, or mini-dynamo data directories.
+    /// Import JSON lines from `quorate export`, one second of an archive, a Redis server, or mini-dynamo data directories.
     ///
     /// Repeating an import is safe: it does not undo writes or deletes that clients have made since. To undo them, add
     /// --overwrite.
@@ -195,6 +204,7 @@ pub(crate) mod tests {
         ("layout abort", "OPERATOR"), ("layout suspend", "timeout OPERATOR"),
         ("export", "prefix output compact OPERATOR token"),
         ("import", "from-reference NODE token"),
+        ("undo", "NODE token"),
         ("doctor", "repair json"),
         ("bench", "mix conditions distribution keys key-prefix value-bytes seed load connections rate \
             arrivals max-outstanding secs warm-up nodes config ca r w consistency timeout token \

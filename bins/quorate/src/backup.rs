@@ -6,13 +6,17 @@ use quorate_server::local::{self, RestoredNode};
 use quorate_storage::{RealFs, VerifiedBackup, doctor::ReadOnlyFs, lock_dir_unchanged};
 
 use crate::{
+    Usage,
     args::{BackupArgs, RestoreArgs},
     doctor::{check_new, wall_ms},
     nodes::{Nodes, block_on},
     terminal::{can_rewrite_lines, note, print},
 };
 
+mod follow;
+mod logs;
 mod retention;
+mod snapshot;
 mod whole_cluster;
 
 const OLD_BACKUP: &str = "\
@@ -24,8 +28,14 @@ In a running cluster, the node gets both from its peers. If you are restoring ev
 
 /// Runs `quorate backup`: asks a node to write a backup, and prints its path on that node's machine.
 pub(crate) fn backup(args: &BackupArgs) -> Result<ExitCode> {
+    if args.follow {
+        return follow::run(args);
+    }
     if args.all {
         return whole_cluster::save(args);
+    }
+    if args.keep.is_some() {
+        return Err(Usage("--keep needs --all or --follow".into()).into());
     }
     let name = args.name.to_str().context("the backup name must be valid UTF-8")?;
     let nodes = Nodes::for_operators(&args.operator)?;

@@ -1,9 +1,10 @@
 //! `--db`: the keys of one Redis database.
 
-use std::str::FromStr;
+use std::{ffi::OsStr, os::unix::ffi::OsStrExt, str::FromStr};
 
 use quorate_client::internal::split_database;
 use quorate_record::{Key, RESERVED_PREFIX};
+use quorate_transfer::internal::Selection;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Database(u8);
@@ -20,6 +21,15 @@ impl Database {
     #[cfg(feature = "redis")]
     pub(crate) fn number(self) -> u32 {
         self.0.into()
+    }
+
+    /// The keys of the database `db` with this stored prefix; without one, those of any database.
+    pub(crate) fn selection(db: Option<Self>, prefix: &OsStr) -> Selection {
+        Selection {
+            prefix: prefix.as_bytes().to_vec(),
+            database: db.map(|it| it.0),
+            is_exact: false,
+        }
     }
 
     pub(crate) fn contains(self, key: &Key) -> bool {

@@ -19,6 +19,7 @@ mod environment;
 mod escape;
 mod files;
 mod gone;
+mod history;
 #[cfg(feature = "tls")]
 mod init;
 mod keys;
@@ -35,6 +36,7 @@ mod signals;
 mod spelling;
 mod status;
 mod terminal;
+mod times;
 mod tls;
 mod top;
 mod transaction;
@@ -112,6 +114,8 @@ fn run(cli: Cli, line: &[OsString]) -> Result<ExitCode> {
         Command::Export(args) => transfer::export(&args),
         Command::Import(args) => transfer::import(&args),
         Command::Backup(args) => backup::backup(&args),
+        Command::History(args) => history::show(&args),
+        Command::Undo(args) => history::undo(&args),
         Command::Gone(args) => gone::run(&args),
         Command::Upgrade(UpgradeCommand::Finish(args)) => upgrade::finish(&args),
         Command::Layout(args) => layout::run(&args),

@@ -78,6 +78,16 @@ impl Nodes {
         Ok(Self { is_for_operators: true, ..Self::new(addrs, options)? })
     }
 
+    /// Like [`Self::for_operators`], but also sends a client token, because the logs have values.
+    pub(crate) fn for_followers(args: &OperatorArgs, client_token: &TokenArgs) -> Result<Self> {
+        let (nodes, token) =
+            (Self::for_operators(args)?, Self::for_peers(args, client_token)?.0.options.token);
+        Ok(Self {
+            is_for_operators: true,
+            ..Self::new(nodes.addrs, ClientOptions { token, ..nodes.options })?
+        })
+    }
+
     /// Creates a client for reading each node's local keys, which sends the cluster secret if there is one. Also
     /// returns the configuration, unless `--node` was given.
     pub(crate) fn for_peers(

@@ -11,9 +11,11 @@ mod progress;
 mod redis;
 mod unfinished;
 
-pub(crate) use export::{export, write_values};
+pub(crate) use export::{export, interrupted, interruptible, write_values};
 pub(crate) use import::import;
+pub(crate) use members::Cluster;
 pub(crate) use output::Output;
+pub(crate) use progress::Progress;
 
 /// The argument as a URL, if it names a Redis server.
 fn redis_url(argument: &std::path::Path) -> anyhow::Result<Option<&str>> {

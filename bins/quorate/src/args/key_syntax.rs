@@ -23,6 +23,10 @@ impl Command {
             Self::Watch(args) => (args.escaped, args.db, Some(args.prefix.get_or_insert_default())),
             Self::Export(args) => (args.escaped, args.db, Some(&mut args.prefix)),
             Self::Import(args) => (args.escaped, args.db, Some(&mut args.prefix)),
+            Self::Undo(args) => (args.escaped, args.db, Some(&mut args.prefix)),
+            Self::History(args) => {
+                (args.escaped, args.db, args.key.as_mut().or(args.prefix.as_mut()))
+            }
             _ => return Ok(self),
         };
         let Some(key) = key else { return Ok(self) };

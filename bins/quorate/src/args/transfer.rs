@@ -10,13 +10,20 @@ use crate::database::Database;
 #[derive(Debug, Args)]
 pub(crate) struct BackupArgs {
     /// The name of the backup, which is written to backups/NAME in the node's data directory. With --all, the file to
-    /// write, or - for stdout.
+    /// write, or - for stdout. With --follow, the directory of the archive.
     pub(crate) name: PathBuf,
-    /// Back up the whole cluster to a local file or a pipe, which `quorate import` can load into a cluster of any size.
+    /// Back up the whole cluster as of one second to a local file or a pipe, which `quorate import` can load into a cluster of any size.
     #[arg(long, env = "QUORATE_ALL", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) all: bool,
-    /// Treat NAME as a directory: add a backup that is named by the time, and then delete all but the newest N of this cluster.
-    #[arg(long, env = "QUORATE_BACKUP_KEEP", requires = "all", value_name = "N")]
+    /// With --all, do not wait for a consistent second. Concurrent writes, and parts of transactions, may or may not be included.
+    #[arg(long, env = "QUORATE_BACKUP_QUICK", value_parser = clap::builder::FalseyValueParser::new())]
+    pub(crate) quick: bool,
+    /// Copy every change into an archive, from which any second can be restored. Runs until it is stopped, and resumes.
+    #[arg(long, env = "QUORATE_BACKUP_FOLLOW", value_parser = clap::builder::FalseyValueParser::new())]
+    pub(crate) follow: bool,
+    /// With --all, treat NAME as a directory: add a backup that is named by the time, and then delete all but the newest N of this
+    /// cluster. With --follow, keep the newest N daily bases and their changes.
+    #[arg(long, env = "QUORATE_BACKUP_KEEP", value_name = "N")]
     pub(crate) keep: Option<std::num::NonZeroUsize>,
     #[command(flatten)]
     pub(crate) operator: OperatorArgs,
@@ -61,6 +68,10 @@ pub(crate) struct ImportArgs {
     /// The files to import, or a server such as `redis://HOST:6379`, whose password is in QUORATE_REDIS_PASSWORD. If omitted or -, the input is read from stdin.
     #[arg(value_name = "FILE")]
     pub(crate) sources: Vec<PathBuf>,
+    /// Restore this second from the archive that FILE names: a time such as 14:04, '10m ago' or 2027-01-05T14:04:00Z, or latest.
+    /// With --overwrite, keys that did not exist then are deleted.
+    #[arg(long, env = "QUORATE_IMPORT_AS_OF", value_name = "TIME", allow_hyphen_values = true)]
+    pub(crate) as_of: Option<String>,
     /// Read mini-dynamo data directories (kv_ID.wal, kv_ID.snap.json and hints_ID.wal) instead of JSON lines.
     #[arg(long, env = "QUORATE_FROM_REFERENCE", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) from_reference: bool,

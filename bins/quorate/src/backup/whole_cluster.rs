@@ -6,13 +6,14 @@ use anyhow::{Context, Result, anyhow};
 use quorate_client::internal::{ClusterView, get_json};
 use quorate_transfer::BackupLine;
 
-use super::retention::Retention;
+use super::{retention::Retention, snapshot};
 use crate::{
     args::BackupArgs,
     doctor::wall_ms,
     nodes::{Finder, Nodes, block_on},
     terminal::{note, print},
-    transfer::{Output, write_values},
+    times,
+    transfer::Output,
 };
 
 pub(super) fn save(args: &BackupArgs) -> Result<ExitCode> {
@@ -54,9 +55,11 @@ fn write(args: &BackupArgs, path: &Path) -> Result<()> {
     let mut output = Output::new(path)?;
     let is_file = output.is_file();
     write_line(&mut output, BackupLine::BackupBeganMs(wall_ms()))?;
-    let values = write_values(&args.operator, &args.token, None, b"", &mut output, is_file)?.values;
+    let (values, at_s) = snapshot::write(args, &mut output)?;
     write_line(&mut output, BackupLine::BackupValues(values))?;
     output.finish()?;
+    at_s.into_iter()
+        .for_each(|at_s| note(&format!("the backup has the state of {}\n", times::show(at_s))));
     if is_file {
         let shown = path.display();
         print(format!("{shown}\n"))?;

@@ -61,6 +61,13 @@ pub(super) fn directory_advice(path: &Path) -> &'static str {
         "is a node backup directory; use `quorate restore` for it, or import a file from `quorate backup --all`"
     } else if path.join("meta").is_file() {
         "is a node's data directory; start the node, and copy its data with `quorate backup --all`"
+    } else if fs::read_dir(path)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .any(|it| it.file_name().as_encoded_bytes().starts_with(b"changes-"))
+    {
+        "is an archive; add --as-of with a time, or with latest"
     } else if files.any(|file| file.file_name().as_encoded_bytes().starts_with(b"kv_")) {
         "is a mini-dynamo data directory; add --from-reference"
     } else {

@@ -117,18 +117,24 @@ pub(crate) fn write_values(
         unfinished::wait(operator).await;
         cluster.export(prefix, sink).await
     };
-    let mut done = block_on(async {
-        tokio::select! {
-            biased;
-            Ok(()) = async { if has_temporary_file { interrupted().await } else { pending().await } } => {
-                bail!("interrupted; no file was written")
-            }
-            done = export => done,
-        }
-    })?;
+    let mut done = block_on(interruptible(has_temporary_file, export))?;
     done.values -= skipped.values;
     done.bytes -= skipped.bytes;
     Ok(done)
+}
+
+/// Runs `work`. With `has_temporary_file`, a signal ends it with an error.
+pub(crate) async fn interruptible<T>(
+    has_temporary_file: bool,
+    work: impl Future<Output = Result<T>>,
+) -> Result<T> {
+    tokio::select! {
+        biased;
+        Ok(()) = async { if has_temporary_file { interrupted().await } else { pending().await } } => {
+            bail!("interrupted; no file was written")
+        }
+        done = work => done,
+    }
 }
 
 /// Selects the lines of one database, and adds the others to `skipped`.
@@ -146,7 +152,7 @@ fn lines_of(db: Database, lines: &[u8], skipped: &mut Exported) -> io::Result<Ve
 }
 
 /// Completes on SIGINT, SIGTERM or SIGHUP. A signal that the process ignores, as under `nohup`, stays ignored.
-async fn interrupted() -> io::Result<()> {
+pub(crate) async fn interrupted() -> io::Result<()> {
     let bit = |kind: SignalKind| 1 << (kind.as_raw_value() - 1);
     // If in doubt, leave SIGHUP alone: a leftover file does less harm than a backup that stops despite `nohup`.
     let ignored = ignored_signals().unwrap_or(bit(SignalKind::hangup()));

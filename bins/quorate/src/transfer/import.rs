@@ -11,8 +11,10 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
-use quorate_client::internal::split_database;
-use quorate_transfer::{Entry, Import, ImportOptions, Imported, Reference, TransferError};
+use quorate_client::{Client, internal::split_database};
+use quorate_transfer::{
+    Entry, Import, ImportOptions, Imported, Reference, TransferError, internal::Restore,
+};
 
 #[cfg(feature = "redis")]
 use super::redis;
@@ -20,15 +22,20 @@ use super::{decode::directory_advice, input::Entries, progress::Progress};
 use crate::{
     Usage,
     args::ImportArgs,
+    database::Database,
+    history::{OpenArchive, read_progress},
     nodes::{Nodes, block_on},
     terminal::{note, print},
 };
 
 /// Runs `quorate import`: loads JSON lines, a Redis server or mini-dynamo data directories into the cluster.
 pub(crate) fn import(args: &ImportArgs) -> Result<ExitCode> {
+    let mut archive = args.as_of.as_deref().map(|time| open_archive(time, args)).transpose()?;
     if args.from_reference {
         ensure!(!args.sources.is_empty(), "--from-reference needs at least one directory to read");
-    } else if let Some(path) = args.sources.iter().find(|it| !is_stdin(it) && it.is_dir()) {
+    } else if archive.is_none()
+        && let Some(path) = args.sources.iter().find(|it| !is_stdin(it) && it.is_dir())
+    {
         bail!("{} {}", path.display(), directory_advice(path));
     }
     let (mut files, mut urls) = (Vec::new(), Vec::new());
@@ -65,15 +72,16 @@ pub(crate) fn import(args: &ImportArgs) -> Result<ExitCode> {
         nodes.first_alive().await?;
         let client = Arc::new(nodes.client);
         let import = Import::with_options(Arc::clone(&client), options);
-        let mut run = Run { args, import, progress: Progress::new(), in_databases: 0 };
+        let mut run = Run { args, import, progress: Progress::new(), in_databases: 0, expired: 0 };
         let has_only_servers = files.is_empty() && !args.sources.is_empty();
-        let outcome = if has_only_servers { Ok(()) } else { run.all(&files).await };
-        let tally = Tally {
-            outcome,
-            done: run.import.done(),
-            in_databases: run.in_databases,
-            not_copied: 0,
+        let outcome = match &mut archive {
+            Some((archive, at_s)) => run.restore(archive, *at_s, &client).await,
+            None if has_only_servers => Ok(()),
+            None => run.files(&files).await,
         };
+        let mut done = run.import.done();
+        (done.expired, done.left) = (done.expired + run.expired, done.left + run.expired);
+        let tally = Tally { outcome, done, in_databases: run.in_databases, not_copied: 0 };
         #[cfg(feature = "redis")]
         let tally = tally.with_servers(&client, remotes, args).await;
         Ok(tally)
@@ -107,6 +115,20 @@ pub(crate) fn import(args: &ImportArgs) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
+/// Opens the archive for `--as-of`, and returns it with the second to restore.
+fn open_archive(time: &str, args: &ImportArgs) -> Result<(OpenArchive, u64)> {
+    let ([directory], false) =
+        (&args.sources[..], args.from_reference || args.follow || args.verify)
+    else {
+        return Err(Usage(
+            "--as-of needs exactly one directory of `quorate backup --follow`".into(),
+        )
+        .into());
+    };
+    let (archive, [at_s]) = OpenArchive::for_times(directory, [("--as-of", time)])?;
+    Ok((archive, at_s))
+}
+
 /// Checks `--follow` and `--verify`. Clap would also see a conflict in a variable that is set to `false`.
 fn check_modes(args: &ImportArgs, servers: usize) -> Result<(), Usage> {
     let modes = [args.follow, args.verify, args.dry_run, args.overwrite];
@@ -136,7 +158,7 @@ impl Tally {
     /// Copies servers, unless an earlier source has failed. They come after the files, whose entries are older.
     async fn with_servers(
         mut self,
-        client: &Arc<quorate_client::Client>,
+        client: &Arc<Client>,
         remotes: Vec<redis::Remote>,
         args: &ImportArgs,
     ) -> Self {
@@ -162,10 +184,12 @@ struct Run<'a> {
     progress: Progress,
     /// The number of entries that match `--prefix` only within their Redis database.
     in_databases: u64,
+    /// The number of keys of an archive whose values have expired.
+    expired: u64,
 }
 
 impl Run<'_> {
-    async fn all(&mut self, files: &[PathBuf]) -> Result<()> {
+    async fn start(&mut self) -> Result<()> {
         self.import.start().await?;
         if let Some(reason) = self.import.unchecked_reason() {
             note(&format!(
@@ -179,6 +203,31 @@ impl Run<'_> {
                  same moment\n",
             );
         }
+        Ok(())
+    }
+
+    async fn restore(
+        &mut self,
+        archive: &mut OpenArchive,
+        at_s: u64,
+        client: &Client,
+    ) -> Result<()> {
+        self.start().await?;
+        let selection = Database::selection(self.args.db, &self.args.prefix);
+        let (replaced, mut progress) = (self.args.overwrite.then_some(client), read_progress());
+        let loaded =
+            Restore::load(&mut archive.archive, at_s, &selection, replaced, &mut progress).await;
+        drop(progress);
+        let mut restore = archive.explain(loaded)?;
+        while let Some(entry) = restore.next_entry()? {
+            self.add(entry).await?;
+        }
+        self.expired = restore.expired;
+        self.finish().await
+    }
+
+    async fn files(&mut self, files: &[PathBuf]) -> Result<()> {
+        self.start().await?;
         match files {
             directories if self.args.from_reference => self.add_reference(directories).await?,
             [] => self.add_stream(io::stdin().lock(), "stdin").await?,
@@ -188,6 +237,10 @@ impl Run<'_> {
                 }
             }
         }
+        self.finish().await
+    }
+
+    async fn finish(&mut self) -> Result<()> {
         while self.import.write_some().await? {
             self.show();
         }
@@ -256,7 +309,11 @@ impl Run<'_> {
 
     fn show(&mut self) {
         let done = self.import.done();
-        self.progress.show(|| format!("{} imported, {} not imported", done.written, done.left));
+        let text = || format!("{} imported, {} not imported", done.written, done.left);
+        match self.args.as_of {
+            Some(_) => self.progress.show_or_log(text),
+            None => self.progress.show(text),
+        }
     }
 }
 

@@ -22,7 +22,7 @@ use crate::{
 const INCOMPLETE: &str = "the export is incomplete";
 
 /// A cluster that is ready to be exported.
-pub(super) struct Cluster {
+pub(crate) struct Cluster {
     client: Arc<Client>,
     members: Members,
     /// The peer addresses that respond.
@@ -52,7 +52,7 @@ struct Member {
 }
 
 impl Cluster {
-    pub(super) async fn find(operator: &OperatorArgs, token: &TokenArgs) -> Result<Self> {
+    pub(crate) async fn find(operator: &OperatorArgs, token: &TokenArgs) -> Result<Self> {
         let (nodes, config) = Nodes::for_peers(operator, token)?;
         let first = nodes.first_alive().await?.to_owned();
         let client = Arc::new(nodes.client);
@@ -81,7 +81,7 @@ impl Cluster {
         Ok(Self { client, members, peers, problems })
     }
 
-    pub(super) async fn export(
+    pub(crate) async fn export(
         self,
         prefix: &[u8],
         sink: impl FnMut(&[u8], Exported) -> io::Result<()>,

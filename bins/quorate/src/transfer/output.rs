@@ -79,6 +79,11 @@ impl Output {
         self.rename.is_some()
     }
 
+    /// The directory of a regular file.
+    pub(crate) fn directory(&self) -> Option<&Path> {
+        self.rename.as_ref().map(|rename| parent(&rename.to))
+    }
+
     /// The context for a failed write.
     pub(crate) fn cannot_write(&self) -> String {
         format!("cannot write {}", self.name)

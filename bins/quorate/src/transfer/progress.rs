@@ -6,7 +6,7 @@ use std::{
 use crate::terminal::{can_rewrite_lines, note};
 
 /// A progress line that is updated in place on the terminal.
-pub(super) struct Progress {
+pub(crate) struct Progress {
     is_shown: bool,
     next: Instant,
 }
@@ -15,12 +15,12 @@ impl Progress {
     const EVERY: Duration = Duration::from_millis(500);
 
     #[expect(clippy::disallowed_methods, reason = "the progress display uses real time")]
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { is_shown: can_rewrite_lines(&io::stderr()), next: Instant::now() + Self::EVERY }
     }
 
     #[expect(clippy::disallowed_methods, reason = "the progress display uses real time")]
-    pub(super) fn show(&mut self, text: impl FnOnce() -> String) {
+    pub(crate) fn show(&mut self, text: impl FnOnce() -> String) {
         if self.is_shown && Instant::now() >= self.next {
             note(&format!("\r{}\x1b[K", text()));
             self.next = Instant::now() + Self::EVERY;
@@ -28,9 +28,8 @@ impl Progress {
     }
 
     /// Like [`show`](Self::show), but without a terminal it writes a line every few seconds.
-    #[cfg(feature = "redis")]
     #[expect(clippy::disallowed_methods, reason = "the progress display uses real time")]
-    pub(super) fn show_or_log(&mut self, text: impl FnOnce() -> String) {
+    pub(crate) fn show_or_log(&mut self, text: impl FnOnce() -> String) {
         if self.is_shown {
             self.show(text);
         } else if Instant::now() >= self.next {
@@ -40,7 +39,7 @@ impl Progress {
     }
 
     /// Removes the line, to make room for a message.
-    pub(super) fn clear(&self) {
+    pub(crate) fn clear(&self) {
         if self.is_shown {
             note("\r\x1b[K");
         }

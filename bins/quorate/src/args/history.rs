@@ -1,0 +1,75 @@
+//! The options of `quorate history` and `undo`.
+
+use std::{ffi::OsString, path::PathBuf};
+
+use clap::{Args, builder::FalseyValueParser};
+
+use super::ClientArgs;
+use crate::database::Database;
+
+#[derive(Debug, Args)]
+pub(crate) struct HistoryArgs {
+    /// The directory of `quorate backup --follow`.
+    pub(crate) dir: PathBuf,
+    /// Print the versions of this key, instead of the times that can be restored.
+    pub(crate) key: Option<OsString>,
+    /// Print the versions of all keys with this prefix.
+    #[arg(long, env = "QUORATE_HISTORY_PREFIX", value_name = "TEXT")]
+    pub(crate) prefix: Option<OsString>,
+    /// Print only the versions from this time on.
+    #[arg(long, env = "QUORATE_HISTORY_FROM", value_name = "TIME", allow_hyphen_values = true)]
+    pub(crate) from: Option<String>,
+    /// Print only the versions before this time.
+    #[arg(long, env = "QUORATE_HISTORY_TO", value_name = "TIME", allow_hyphen_values = true)]
+    pub(crate) to: Option<String>,
+    /// Check the contents of every file, even if the archive is large.
+    #[arg(long, env = "QUORATE_HISTORY_VERIFY", value_parser = FalseyValueParser::new())]
+    pub(crate) verify: bool,
+    /// Print JSON.
+    #[arg(long, env = "QUORATE_HISTORY_JSON", value_parser = FalseyValueParser::new())]
+    pub(crate) json: bool,
+    /// Decode escapes such as \xff in the key or prefix, as `quorate list` prints them.
+    #[arg(long, env = "QUORATE_HISTORY_ESCAPED", value_parser = FalseyValueParser::new())]
+    pub(crate) escaped: bool,
+    /// Use this Redis database, from 0 to 15.
+    #[arg(long, env = "QUORATE_HISTORY_DB", value_name = "N")]
+    pub(crate) db: Option<Database>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct UndoArgs {
+    /// The directory of `quorate backup --follow`.
+    pub(crate) dir: PathBuf,
+    /// A time before the mistake, such as 14:05, '10m ago' or 2027-01-05T14:05:00Z.
+    #[arg(long, env = "QUORATE_UNDO_FROM", value_name = "TIME", allow_hyphen_values = true)]
+    pub(crate) from: String,
+    /// A time after the mistake, or latest.
+    #[arg(long, env = "QUORATE_UNDO_TO", value_name = "TIME", allow_hyphen_values = true)]
+    pub(crate) to: String,
+    /// Undo only the changes of keys with this prefix.
+    #[arg(
+        long,
+        env = "QUORATE_UNDO_PREFIX",
+        default_value = "",
+        hide_default_value = true,
+        value_name = "TEXT"
+    )]
+    pub(crate) prefix: OsString,
+    /// List the keys and what would happen to them, without changing anything.
+    #[arg(long, env = "QUORATE_UNDO_DRY_RUN", value_parser = FalseyValueParser::new())]
+    pub(crate) dry_run: bool,
+    /// Do not ask for confirmation on a terminal.
+    #[arg(long, env = "QUORATE_UNDO_YES", value_parser = FalseyValueParser::new())]
+    pub(crate) yes: bool,
+    /// Print a line of JSON for each key, and one with the totals.
+    #[arg(long, env = "QUORATE_UNDO_JSON", value_parser = FalseyValueParser::new())]
+    pub(crate) json: bool,
+    /// Decode escapes such as \xff in the prefix, as `quorate list` prints them.
+    #[arg(long, env = "QUORATE_UNDO_ESCAPED", value_parser = FalseyValueParser::new())]
+    pub(crate) escaped: bool,
+    /// Undo only the changes in this Redis database, from 0 to 15.
+    #[arg(long, env = "QUORATE_UNDO_DB", value_name = "N")]
+    pub(crate) db: Option<Database>,
+    #[command(flatten)]
+    pub(crate) client: ClientArgs,
+}

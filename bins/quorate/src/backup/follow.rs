@@ -1,0 +1,77 @@
+//! `quorate backup --follow`: runs a follower, and logs what it does.
+
+use std::{process::ExitCode, time::Duration};
+
+use anyhow::Result;
+use quorate_transfer::internal::{FollowEvent, follow};
+use tokio::time::Instant;
+
+use super::logs::ClusterLogs;
+use crate::{
+    Usage,
+    args::BackupArgs,
+    nodes::{Nodes, block_on},
+    times,
+    transfer::interrupted,
+};
+
+/// A stall is logged again after this long.
+const WARN_EVERY: Duration = Duration::from_secs(60);
+
+pub(super) fn run(args: &BackupArgs) -> Result<ExitCode> {
+    if args.name.as_os_str() == "-" {
+        return Err(Usage("--follow needs a directory".into()).into());
+    }
+    let nodes = Nodes::for_followers(&args.operator, &args.token)?;
+    let (logs, mut log) = (ClusterLogs::new(args, &nodes), Log::default());
+    block_on(async {
+        let stop = async { drop(interrupted().await) };
+        tracing::info!("archiving the cluster's changes in {}", args.name.display());
+        Ok(follow(&logs, &args.name, args.keep, stop, |event| log.note(event)).await?)
+    })?;
+    if let Some(second) = log.restorable_s {
+        tracing::info!("stopped; the archive is complete up to {}", times::show(second));
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+#[derive(Default)]
+struct Log {
+    restorable_s: Option<u64>,
+    /// Whether the archive has advanced since the last warning.
+    is_advancing: bool,
+    warned_at: Option<Instant>,
+}
+
+impl Log {
+    fn note(&mut self, event: FollowEvent) {
+        match event {
+            FollowEvent::Restorable(second) if self.restorable_s != Some(second) => {
+                if !self.is_advancing {
+                    tracing::info!(
+                        "the archive is complete up to {}, and keeps following",
+                        times::show(second)
+                    );
+                }
+                *self = Self { restorable_s: Some(second), is_advancing: true, warned_at: None };
+            }
+            FollowEvent::Restorable(_) => {}
+            FollowEvent::BaseBegun => tracing::info!("exporting a base"),
+            FollowEvent::BaseExported(values) => {
+                tracing::info!("exported a base with {values} values")
+            }
+            FollowEvent::Stalled(reason) => {
+                if self.warned_at.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
+                    tracing::warn!(
+                        "the archive does not advance, and the follower keeps trying: {reason}"
+                    );
+                    (self.is_advancing, self.warned_at) = (false, Some(Instant::now()));
+                }
+            }
+            FollowEvent::Warning(text) => {
+                tracing::warn!("{text}");
+                self.is_advancing = false;
+            }
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! Reaches the logs of a cluster's members, for `backup --follow` and `--all`.
+//!
+//! A request goes to its member's operator address. If that fails, another member relays it.
+
+use std::{cell::RefCell, collections::BTreeMap, io, rc::Rc, time::Duration};
+
+use anyhow::Result;
+use bytes::Bytes;
+use quorate_client::{
+    Client, ClientError,
+    internal::{needs_upgrade, read_log},
+};
+use quorate_record::NodeId;
+use quorate_transfer::{
+    Exported,
+    internal::{Source, SourceError},
+};
+use tokio::{sync::Mutex, time::Instant};
+
+use crate::{
+    args::BackupArgs,
+    nodes::{Finder, Nodes, Target, has_local_admin_addr, peers_of},
+    transfer::Cluster,
+};
+
+/// The addresses are renewed after this long. That also retries those that have failed.
+const ROUTES_LAST: Duration = Duration::from_secs(30);
+
+pub(super) struct ClusterLogs<'a> {
+    args: &'a BackupArgs,
+    nodes: &'a Nodes,
+    /// Locked during a search, so that concurrent requests share it.
+    search: Mutex<Search<'a>>,
+    routes: RefCell<Option<Routes>>,
+}
+
+struct Search<'a> {
+    finder: Finder<'a>,
+    /// When the last search has failed, and why.
+    failure: Option<(Instant, SourceError)>,
+}
+
+struct Routes {
+    until: Instant,
+    relay: Rc<Route>,
+    /// By the id of the member.
+    direct: BTreeMap<String, Rc<Route>>,
+}
+
+/// An operator address.
+pub(super) struct Route {
+    pub(super) addr: String,
+    pub(super) client: Client,
+}
+
+impl<'a> ClusterLogs<'a> {
+    /// `nodes` must come from [`Nodes::for_followers`].
+    pub(super) fn new(args: &'a BackupArgs, nodes: &'a Nodes) -> Self {
+        let search = Mutex::new(Search { finder: Finder::new(nodes), failure: None });
+        Self { args, nodes, search, routes: RefCell::default() }
+    }
+
+    /// The addresses that have not failed recently.
+    pub(super) fn routes(&self) -> Vec<Rc<Route>> {
+        self.routes.borrow().iter().flat_map(|routes| routes.direct.values().cloned()).collect()
+    }
+
+    fn known_route(&self, node: Option<NodeId>) -> Option<Rc<Route>> {
+        let routes = self.routes.borrow();
+        let routes = routes.as_ref().filter(|routes| Instant::now() < routes.until)?;
+        Some(Rc::clone(node.and_then(|it| routes.direct.get(it.as_str())).unwrap_or(&routes.relay)))
+    }
+
+    async fn route(&self, node: Option<NodeId>) -> Result<Rc<Route>, SourceError> {
+        let began = Instant::now();
+        loop {
+            if let Some(route) = self.known_route(node) {
+                return Ok(route);
+            }
+            let mut search = self.search.lock().await;
+            if let Some((_, error)) = search.failure.as_ref().filter(|(at, _)| *at >= began) {
+                return Err(error.clone());
+            }
+            if self.known_route(node).is_none() {
+                let routes = self.find_routes(&mut search.finder).await;
+                let routes = routes
+                    .inspect_err(|error| search.failure = Some((Instant::now(), error.clone())));
+                self.routes.replace(Some(routes?));
+            }
+        }
+    }
+
+    async fn find_routes(&self, finder: &mut Finder<'_>) -> Result<Routes, SourceError> {
+        let member = finder.member().await.map_err(|error| SourceError {
+            is_permanent: error.chain().filter_map(|it| it.downcast_ref()).any(is_permanent),
+            reason: format!("{error:#}"),
+        })?;
+        let route = |(id, target): (String, Target)| {
+            let is_usable = !has_local_admin_addr(&member.status.peers[&id]);
+            let client = self.nodes.client_for(&target).ok().filter(|_| is_usable)?;
+            Some((id, Rc::new(Route { addr: target.addr, client })))
+        };
+        let mut direct: BTreeMap<_, _> = peers_of(&member.status).filter_map(route).collect();
+        let relay = Rc::new(Route { addr: member.addr, client: member.client });
+        direct.insert(member.status.node, Rc::clone(&relay));
+        Ok(Routes { until: Instant::now() + ROUTES_LAST, relay, direct })
+    }
+
+    /// Stops using an address. Without the relay, the next request looks for another one.
+    fn forget(&self, failed: &Rc<Route>) {
+        let mut routes = self.routes.borrow_mut();
+        routes.take_if(|routes| Rc::ptr_eq(&routes.relay, failed));
+        routes.iter_mut().for_each(|routes| routes.direct.retain(|_, it| !Rc::ptr_eq(it, failed)));
+    }
+}
+
+impl Source for ClusterLogs<'_> {
+    async fn read_log(&self, node: Option<NodeId>, request: &[u8]) -> Result<Bytes, SourceError> {
+        let route = self.route(node).await?;
+        read_log(&route.client, &route.addr, node, request).await.map_err(|error| {
+            // 424 means that the address works, and that the member does not.
+            if !matches!(error, ClientError::BadRequest { status: 424, .. }) {
+                self.forget(&route);
+            }
+            let reason = match &error {
+                ClientError::BadRequest { status: 404, .. } => {
+                    "its release has no point-in-time backups".to_owned()
+                }
+                error => error.to_string(),
+            };
+            SourceError {
+                reason: format!("{}: {reason}", route.addr),
+                is_permanent: is_permanent(&error),
+            }
+        })
+    }
+
+    async fn export(
+        &self,
+        sink: impl FnMut(&[u8], Exported) -> io::Result<()>,
+    ) -> Result<Exported, SourceError> {
+        let export = async {
+            Cluster::find(&self.args.operator, &self.args.token).await?.export(b"", sink).await
+        };
+        export
+            .await
+            .map_err(|error| SourceError { reason: format!("{error:#}"), is_permanent: false })
+    }
+}
+
+fn is_permanent(error: &ClientError) -> bool {
+    needs_upgrade(error) || matches!(error, ClientError::BadRequest { status: 401 | 403 | 404, .. })
+}

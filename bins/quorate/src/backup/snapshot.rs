@@ -1,0 +1,67 @@
+//! The values for `quorate backup --all`: those of one second, if the cluster can be followed.
+
+use std::{env, io::Write};
+
+use anyhow::{Context, Result, bail};
+use quorate_transfer::{
+    Exported,
+    internal::{Snapshot, SnapshotError},
+};
+
+use super::logs::ClusterLogs;
+use crate::{
+    args::BackupArgs,
+    nodes::{Nodes, block_on},
+    transfer::{Output, Progress, interruptible, write_values},
+};
+
+/// Writes all values. Returns their number, and the second that they belong to if there is one.
+pub(super) fn write(args: &BackupArgs, output: &mut Output) -> Result<(u64, Option<u64>)> {
+    let is_file = output.is_file();
+    if !args.quick
+        && let Some((values, at_s)) =
+            block_on(interruptible(is_file, write_one_second(args, output)))?
+    {
+        return Ok((values, Some(at_s)));
+    }
+    Ok((write_values(&args.operator, &args.token, None, b"", output, is_file)?.values, None))
+}
+
+async fn write_one_second(args: &BackupArgs, output: &mut Output) -> Result<Option<(u64, u64)>> {
+    let mut progress = Progress::new();
+    let mut show = |done: Exported| {
+        progress.show(|| format!("{} values, {} MB", done.values, done.bytes / 1_000_000))
+    };
+    let Some(mut snapshot) = take(args, output, &mut show).await? else { return Ok(None) };
+    let mut done = Exported::default();
+    while let Some(lines) = snapshot.next_lines(&mut done)? {
+        output.write_all(&lines).with_context(|| output.cannot_write())?;
+        show(done);
+        // A signal can end the backup here.
+        tokio::task::yield_now().await;
+    }
+    Ok(Some((done.values, snapshot.at_s)))
+}
+
+/// Returns `None` after a warning if only an ordinary export may work.
+async fn take(
+    args: &BackupArgs,
+    output: &Output,
+    show: &mut impl FnMut(Exported),
+) -> Result<Option<Snapshot>> {
+    let nodes = Nodes::for_followers(&args.operator, &args.token)?;
+    let (logs, temporary) = (ClusterLogs::new(args, &nodes), env::temp_dir());
+    let mut taken = Snapshot::take(&logs, &temporary, &mut *show).await;
+    if let (Err(SnapshotError::Scratch(_)), Some(beside)) = (&taken, output.directory()) {
+        taken = Snapshot::take(&logs, beside, show).await;
+    }
+    let error = match taken {
+        Ok(snapshot) => return Ok(Some(snapshot)),
+        Err(SnapshotError::Export(reason)) => bail!(reason),
+        Err(error) => anyhow::Error::new(error),
+    };
+    tracing::warn!(
+        "this backup is not of one point in time, and may contain parts of transactions: {error:#}"
+    );
+    Ok(None)
+}

@@ -1,0 +1,126 @@
+//! Opens an archive for a command, and explains why a time cannot be restored.
+
+use std::{path::Path, thread::sleep, time::Duration};
+
+use anyhow::{Result, anyhow, bail};
+use quorate_transfer::internal::{Archive, ArchiveError, NotRestorable, ReadProgress};
+
+use crate::{Usage, terminal::note, times, transfer::Progress};
+
+/// An archive lags by some seconds. A command waits this long for a time that has only just passed.
+const MAX_WAIT_S: u64 = 60;
+/// A follower that has written nothing for this long is not waited for.
+const MAX_SILENCE: Duration = Duration::from_secs(12);
+/// Further damage is only counted.
+const MAX_SHOWN_DAMAGES: usize = 20;
+
+pub(crate) struct OpenArchive {
+    pub(crate) archive: Archive,
+    /// How much of its damage has been reported.
+    reported: usize,
+}
+
+impl OpenArchive {
+    pub(super) fn open(directory: &Path) -> Result<Self> {
+        if directory.is_file() {
+            bail!(
+                "{} is a file, and not the directory of `quorate backup --follow`",
+                directory.display()
+            );
+        }
+        Ok(Self { archive: Archive::open(directory)?, reported: 0 })
+    }
+
+    /// Opens an archive for the times that these options name, and prints how it has understood them.
+    pub(crate) fn for_times<const N: usize>(
+        directory: &Path,
+        options: [(&str, &str); N],
+    ) -> Result<(Self, [u64; N])> {
+        let now = times::now();
+        let whens = options.iter().map(|(option, text)| times::parse(option, text, &now));
+        let whens = whens.collect::<Result<Vec<_>, Usage>>()?;
+        let mut this = Self::open(directory)?;
+        let now_s = now.timestamp().as_second().cast_unsigned();
+        let is_recent = |at_s: &u64| (now_s.saturating_sub(MAX_WAIT_S)..=now_s).contains(at_s);
+        if let Some(at_s) = whens.iter().filter_map(|it| it.second()).filter(is_recent).max() {
+            this.wait_for(directory, at_s)?;
+        }
+        let mut seconds = [0; N];
+        for ((second, when), (option, _)) in seconds.iter_mut().zip(whens).zip(options) {
+            let latest = NotRestorable::Outside { at_s: now_s, before_s: None, after_s: None };
+            *second = match when.second().or(this.latest_s()) {
+                Some(second) => second,
+                None => this.explain(Err(latest.into()))?,
+            };
+            note(&format!("{option} is {}\n", times::describe(*second, &now)));
+        }
+        Ok((this, seconds))
+    }
+
+    pub(super) fn latest_s(&self) -> Option<u64> {
+        self.archive.spans().iter().map(|span| span.to_s).max()
+    }
+
+    fn wait_for(&mut self, directory: &Path, at_s: u64) -> Result<()> {
+        for waited_s in 0..MAX_WAIT_S {
+            let silence = self.archive.last_written().and_then(|at| at.elapsed().ok());
+            if self.latest_s().is_none_or(|it| it >= at_s)
+                || silence.is_none_or(|it| it > MAX_SILENCE)
+            {
+                break;
+            }
+            if waited_s == 0 {
+                note(&format!("waiting until the archive has reached {}\n", times::show(at_s)));
+            }
+            sleep(Duration::from_secs(1));
+            *self = Self::open(directory)?;
+        }
+        Ok(())
+    }
+
+    /// Warns of the damage that has been found since the last call. Returns whether the archive has any.
+    pub(super) fn report_damage(&mut self) -> bool {
+        let damages = self.archive.damages();
+        let new = &damages[std::mem::replace(&mut self.reported, damages.len())..];
+        new.iter().take(MAX_SHOWN_DAMAGES).for_each(|it| note(&format!("warning: {it}\n")));
+        if new.len() > MAX_SHOWN_DAMAGES {
+            note(&format!(
+                "warning: {} more files are missing or damaged\n",
+                new.len() - MAX_SHOWN_DAMAGES
+            ));
+        }
+        !damages.is_empty()
+    }
+
+    /// Reports damage, and passes on the result of reading the archive.
+    pub(crate) fn explain<T>(&mut self, result: Result<T, ArchiveError>) -> Result<T> {
+        let is_damaged = self.report_damage();
+        let Err(ArchiveError::NotRestorable(NotRestorable::Outside { at_s, before_s, after_s })) =
+            result
+        else {
+            return Ok(result?);
+        };
+        let nearest = match [before_s, after_s].map(|it| it.map(times::show)) {
+            [Some(before), Some(after)] => {
+                format!("the nearest times that can be restored are {before} and {after}")
+            }
+            [Some(last), None] => format!("the latest time that can be restored is {last}"),
+            [None, Some(first)] => format!("the earliest time that can be restored is {first}"),
+            [None, None] if is_damaged => "no time can be restored".to_owned(),
+            [None, None] => {
+                "no time can be restored until the follower has completed its first base".to_owned()
+            }
+        };
+        Err(anyhow!("the archive cannot restore {}; {nearest}", times::show(at_s)))
+    }
+}
+
+/// Shows how much of an archive has been read, until it is dropped.
+pub(crate) fn read_progress() -> impl FnMut(ReadProgress) {
+    let mut progress = Progress::new();
+    move |ReadProgress { read_bytes, total_bytes }| {
+        progress.show_or_log(|| {
+            format!("read {} of {} MB", read_bytes / 1_000_000, total_bytes / 1_000_000)
+        });
+    }
+}

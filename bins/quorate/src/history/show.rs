@@ -1,0 +1,176 @@
+//! `quorate history`: the times that an archive can restore, or the versions of some keys.
+
+use std::{
+    io::{self, IsTerminal},
+    ops::RangeInclusive,
+    process::ExitCode,
+};
+
+use anyhow::Result;
+use base64::{Engine, engine::general_purpose::STANDARD};
+use quorate_record::Sibling;
+use quorate_transfer::{
+    internal::{KeyVersion, Selection, Span, each_version},
+    siblings_to_json,
+};
+use serde_json::{Value, json};
+
+use super::{OpenArchive, read_progress};
+use crate::{
+    Usage,
+    args::HistoryArgs,
+    database::Database,
+    escape,
+    terminal::{note, print, write},
+    times,
+};
+
+/// The contents of an archive up to this size are checked without `--verify`, which takes a few seconds.
+const VERIFIED_BYTES: u64 = 128 << 20;
+
+pub(crate) fn show(args: &HistoryArgs) -> Result<ExitCode> {
+    let selection = match (&args.key, &args.prefix) {
+        (Some(_), Some(_)) => return Err(Usage("name either a key or --prefix".into()).into()),
+        (Some(key), None) => {
+            Some(Selection { is_exact: true, ..Database::selection(args.db, key) })
+        }
+        (None, Some(prefix)) => Some(Database::selection(args.db, prefix)),
+        (None, None) if args.from.is_some() || args.to.is_some() || args.db.is_some() => {
+            return Err(Usage(
+                "--from, --to and --db need a key or --prefix; --prefix '' selects all keys".into(),
+            )
+            .into());
+        }
+        (None, None) => None,
+    };
+    let times_s = seconds(args)?;
+    let mut archive = OpenArchive::open(&args.dir)?;
+    let size_bytes = archive.archive.size_bytes();
+    if args.verify || (selection.is_none() && size_bytes <= VERIFIED_BYTES) {
+        archive.archive.verify(&mut read_progress())?;
+    } else if selection.is_none() {
+        note(
+            "only the headers and sizes of the files were checked; --verify also reads their contents\n",
+        );
+    }
+    match selection {
+        Some(selection) => show_versions(&mut archive, &selection, &times_s, args)?,
+        None if args.json => print(escape::json(&format!("{}\n", spans_json(&archive))))?,
+        None => print(spans_text(&archive.archive.spans()))?,
+    }
+    Ok(if archive.report_damage() { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+}
+
+/// The seconds that `--from` and `--to` select.
+fn seconds(args: &HistoryArgs) -> Result<RangeInclusive<u64>, Usage> {
+    let now = times::now();
+    let second = |option, text: &Option<String>| {
+        let when = text.as_deref().map(|text| times::parse(option, text, &now)).transpose()?;
+        let second = when.and_then(times::When::second);
+        second
+            .into_iter()
+            .for_each(|it| note(&format!("{option} is {}\n", times::describe(it, &now))));
+        Ok(second)
+    };
+    let (from_s, to_s) = (second("--from", &args.from)?, second("--to", &args.to)?);
+    if from_s.zip(to_s).is_some_and(|(from_s, to_s)| from_s >= to_s) {
+        return Err(Usage("--from must be earlier than --to".into()));
+    }
+    Ok(from_s.unwrap_or(0)..=to_s.map_or(u64::MAX, |it| it.saturating_sub(1)))
+}
+
+fn spans_text(spans: &[Span]) -> String {
+    let now = times::now();
+    let has_one_cluster = spans.iter().all(|span| span.cluster == spans[0].cluster);
+    let line = |span: &Span| {
+        let cluster = if has_one_cluster {
+            String::new()
+        } else {
+            format!(" of cluster {:016x}", span.cluster)
+        };
+        format!("{} to {}{cluster}\n", times::show(span.from_s), times::describe(span.to_s, &now))
+    };
+    match spans {
+        [] => "No time can be restored yet.\n".to_owned(),
+        _ => {
+            format!("These times can be restored:\n{}", spans.iter().map(line).collect::<String>())
+        }
+    }
+}
+
+fn spans_json(archive: &OpenArchive) -> Value {
+    let span = |Span { from_s, to_s, cluster }| {
+        json!({
+            "from": from_s,
+            "to": to_s,
+            "from_time": times::show(from_s),
+            "to_time": times::show(to_s),
+            "cluster_id": format!("{cluster:016x}"),
+        })
+    };
+    json!({
+        "restorable": archive.archive.spans().into_iter().map(span).collect::<Vec<_>>(),
+        "bytes": archive.archive.size_bytes(),
+        "damaged": archive.archive.damages().iter().map(ToString::to_string).collect::<Vec<_>>(),
+    })
+}
+
+fn show_versions(
+    archive: &mut OpenArchive,
+    selection: &Selection,
+    times_s: &RangeInclusive<u64>,
+    args: &HistoryArgs,
+) -> Result<()> {
+    let (mut count, mut outcome) = (0_u64, Ok(true));
+    // The progress line would get in between the versions.
+    let (mut progress, shows_progress) = (read_progress(), !io::stdout().is_terminal());
+    let mut progress = move |done| _ = shows_progress.then(|| progress(done));
+    each_version(&mut archive.archive, selection, times_s, &mut progress, |version| {
+        let key = args.db.unwrap_or_default().name_of(version.key.as_bytes());
+        let text = if args.json {
+            version_json(key, version)
+        } else {
+            version_text(key, version, selection)
+        };
+        (count, outcome) = (count + 1, write(text.as_bytes()));
+        matches!(outcome, Ok(true))
+    })?;
+    drop(progress);
+    if count == 0 {
+        note("the archive has no such version\n");
+    }
+    outcome.map(drop)
+}
+
+/// One line for each value: the time, `put` or `delete`, the key unless there is only one, and the value.
+fn version_text(key: &[u8], version: &KeyVersion, selection: &Selection) -> String {
+    let time = times::show_ms(version.at_ms);
+    let key = if selection.is_exact { String::new() } else { format!("\t{}", escape::bytes(key)) };
+    let verb = if version.values.len() > 1 { "sibling" } else { "put" };
+    let line = |it: &Sibling| format!("{time}\t{verb}{key}\t{}\n", escape::bytes(&it.value));
+    match &version.values[..] {
+        [] => format!("{time}\tdelete{key}\n"),
+        values => values.iter().map(line).collect(),
+    }
+}
+
+fn version_json(key: &[u8], version: &KeyVersion) -> String {
+    let mut values: Value =
+        serde_json::from_str(&siblings_to_json(&version.values)).unwrap_or_default();
+    let mut line = match version.values.len() {
+        0 => json!({ "deleted": true }),
+        1 => values[0].take(),
+        _ => json!({ "siblings": values }),
+    };
+    let (field, key) = key_field(key);
+    line[field] = key.into();
+    line["version"] = version.version.to_string().into();
+    (line["time"], line["unix_ms"]) = (times::show_ms(version.at_ms).into(), version.at_ms.into());
+    escape::json(&format!("{line}\n"))
+}
+
+/// The name and the value of a key's field in JSON.
+pub(super) fn key_field(key: &[u8]) -> (&'static str, String) {
+    str::from_utf8(key)
+        .map_or_else(|_| ("key_base64", STANDARD.encode(key)), |text| ("key", text.to_owned()))
+}
