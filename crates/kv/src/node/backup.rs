@@ -1,17 +1,24 @@
 //! Writes all values of the cluster to a file, in the format of `quorate backup --all`.
 
 use std::{
+    error::Error,
     fs::File,
     io::{self, Write},
     path::Path,
     sync::Arc,
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
+use bytes::Bytes;
 use quorate_client::{
     Client,
-    internal::{ClusterView, Quorum, get_json, report_backup},
+    internal::{ClusterView, Quorum, get_json, read_log, report_backup},
 };
-use quorate_transfer::{BackupLine, export_listed};
+use quorate_record::NodeId;
+use quorate_transfer::{
+    BackupLine, Exported, export_listed,
+    internal::{ArchiveError, Snapshot, SnapshotError, Source, SourceError},
+};
 use tempfile::NamedTempFile;
 
 use super::{Node, TransferError};
@@ -23,6 +30,9 @@ use crate::store::wall_ms;
 pub struct BackupOptions {
     /// Whether to replace an existing file, once the new backup is complete. By default, an existing file is an error.
     pub replace: bool,
+    /// Whether to export at once, instead of waiting some seconds for a consistent state. Concurrent writes, and parts of concurrent
+    /// transactions, may then be included or not.
+    pub quick: bool,
 }
 
 /// A backup that has been written.
@@ -33,6 +43,9 @@ pub struct Backup {
     pub values: u64,
     /// The size of the file, in bytes.
     pub bytes: u64,
+    /// The second whose state the file has. It is `None` with [`BackupOptions::quick`], before an upgrade is finished, and if too many
+    /// nodes were down.
+    pub as_of: Option<SystemTime>,
 }
 
 impl Node {
@@ -42,7 +55,8 @@ impl Node {
     /// The file is readable only by its owner, and gets its name only when it is complete and synced. The cluster records the time of
     /// the backup for its status and metrics.
     ///
-    /// This is not a point-in-time snapshot: concurrent writes, and parts of concurrent transactions, may or may not be included.
+    /// It has the state of [one second](Backup::as_of) after the call, with all or none of each transaction. Meanwhile, the directory
+    /// needs room for a second copy of the data.
     ///
     /// # Errors
     /// [`TransferError`] if the file cannot be written, or so many nodes are down that keys could be missing.
@@ -68,10 +82,14 @@ async fn write_file(
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let mut file = NamedTempFile::with_suffix_in(".partial", dir).map_err(failed)?;
 
-    let values = write_lines(client, &mut file).await.map_err(|error| match error {
-        quorate_transfer::TransferError::Output(error) => failed(error),
-        error => TransferError::cluster(error),
-    })?;
+    let cluster = OwnCluster(client);
+    let snapshot = if options.quick { None } else { cluster.snapshot(dir).await? };
+    let (values, at_s) =
+        write_lines(&cluster, snapshot, &mut file).await.map_err(|error| match error {
+            ArchiveError::Transfer(quorate_transfer::TransferError::Output(error))
+            | ArchiveError::Scratch { source: error, .. } => failed(error),
+            error => TransferError::cluster(error),
+        })?;
 
     let finish = || {
         file.as_file().sync_all()?;
@@ -83,25 +101,80 @@ async fn write_file(
     if let Err(error) = report_backup(client, &client.nodes()[0]).await {
         tracing::warn!(%error, "the backup is complete, but the cluster has not recorded its time");
     }
-    Ok(Backup { values, bytes })
+    Ok(Backup { values, bytes, as_of: at_s.map(|it| UNIX_EPOCH + Duration::from_secs(it)) })
 }
 
-/// Writes the header, the values and the trailer, and returns the number of values.
+/// Writes the header, the values and the trailer. Returns the number of values, and their second if they belong to one.
 async fn write_lines(
-    client: &Arc<Client>,
+    cluster: &OwnCluster<'_>,
+    mut snapshot: Option<Snapshot>,
     output: &mut impl Write,
-) -> Result<u64, quorate_transfer::TransferError> {
-    use quorate_transfer::TransferError::{Client, Output};
+) -> Result<(u64, Option<u64>), ArchiveError> {
+    let mut write = |lines: &[u8]| output.write_all(lines);
+    let failed = quorate_transfer::TransferError::Output;
+    let mut done = Exported::default();
+    write(&BackupLine::BackupBeganMs(wall_ms()).to_line()).map_err(failed)?;
+    match &mut snapshot {
+        Some(snapshot) => {
+            while let Some(lines) = snapshot.next_lines(&mut done)? {
+                write(&lines).map_err(failed)?;
+                // The backup can be cancelled here.
+                tokio::task::yield_now().await;
+            }
+        }
+        None => done = cluster.export_values(|lines, _| write(lines)).await?,
+    }
+    write(&BackupLine::BackupValues(done.values).to_line()).map_err(failed)?;
+    Ok((done.values, snapshot.map(|it| it.at_s)))
+}
 
-    let cluster: ClusterView = get_json(client, &client.nodes()[0], "/cluster")
-        .await
-        .map_err(|source| Client { what: "cannot get the list of nodes".to_owned(), source })?;
-    let (Quorum { n, r, w }, nodes) = (cluster.quorum, cluster.nodes.len());
-    // With overlapping quorums, a list that is complete has seen every acknowledged write.
-    let spare = if r + w > n { nodes } else { w.saturating_sub(1) };
+/// The cluster, as a client within the process reaches it. This node relays the requests for the logs of the others.
+struct OwnCluster<'a>(&'a Arc<Client>);
 
-    output.write_all(&BackupLine::BackupBeganMs(wall_ms()).to_line()).map_err(Output)?;
-    let done = export_listed(client, nodes, spare, b"", |lines, _| output.write_all(lines)).await?;
-    output.write_all(&BackupLine::BackupValues(done.values).to_line()).map_err(Output)?;
-    Ok(done.values)
+impl OwnCluster<'_> {
+    /// Returns `None` after a warning if only an ordinary export may work.
+    async fn snapshot(&self, dir: &Path) -> Result<Option<Snapshot>, TransferError> {
+        match Snapshot::take(self, dir, |_| {}).await {
+            Ok(snapshot) => Ok(Some(snapshot)),
+            Err(SnapshotError::NotFollowed(reason)) => {
+                tracing::warn!(reason, "the backup is not of one point in time");
+                Ok(None)
+            }
+            Err(SnapshotError::Scratch(error)) => Err(TransferError::file(dir, error)),
+            Err(error) => Err(TransferError::cluster(error)),
+        }
+    }
+
+    async fn export_values(
+        &self,
+        sink: impl FnMut(&[u8], Exported) -> io::Result<()>,
+    ) -> Result<Exported, quorate_transfer::TransferError> {
+        let view = get_json(self.0, &self.0.nodes()[0], "/cluster").await;
+        let view: ClusterView = view.map_err(|source| quorate_transfer::TransferError::Client {
+            what: "cannot get the list of nodes".to_owned(),
+            source,
+        })?;
+        let (Quorum { n, r, w }, nodes) = (view.quorum, view.nodes.len());
+        // With overlapping quorums, a list that is complete has seen every acknowledged write.
+        let spare = if r + w > n { nodes } else { w.saturating_sub(1) };
+        export_listed(self.0, nodes, spare, b"", sink).await
+    }
+}
+
+impl Source for OwnCluster<'_> {
+    async fn read_log(&self, node: Option<NodeId>, request: &[u8]) -> Result<Bytes, SourceError> {
+        read_log(self.0, &self.0.nodes()[0], node, request).await.map_err(source_error)
+    }
+
+    async fn export(
+        &self,
+        sink: impl FnMut(&[u8], Exported) -> io::Result<()>,
+    ) -> Result<Exported, SourceError> {
+        self.export_values(sink).await.map_err(source_error)
+    }
+}
+
+fn source_error(error: impl Error) -> SourceError {
+    let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
+    SourceError { reason: format!("{error}{cause}"), is_permanent: false }
 }
