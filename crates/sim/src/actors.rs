@@ -1,6 +1,7 @@
 //! The clients and operators of a run, and its fault injector, behind one interface.
 
 mod absences;
+mod archiving;
 pub(crate) mod audit;
 pub(crate) mod backups;
 pub(crate) mod carts;
@@ -17,9 +18,18 @@ pub(crate) mod watchers;
 pub(crate) mod workload;
 
 use self::{
-    absences::Absences, audit::Audit, backups::Backups, carts::Carts, layout::LayoutOperator,
-    operator::Operator, plain::PlainClients, pubsub::PubSubClients, transactions::Transactions,
-    watchers::Watchers, workload::Workload,
+    absences::Absences,
+    archiving::{Archiving, Ledger},
+    audit::Audit,
+    backups::Backups,
+    carts::Carts,
+    layout::LayoutOperator,
+    operator::Operator,
+    plain::PlainClients,
+    pubsub::PubSubClients,
+    transactions::Transactions,
+    watchers::Watchers,
+    workload::Workload,
 };
 use crate::{CommandResult, Scenario, Settings, World, faults::Nemesis};
 
@@ -52,6 +62,8 @@ pub(crate) struct Actors {
     pub(crate) backups: Backups,
     pub(crate) pubsub: PubSubClients,
     pub(crate) transactions: Transactions,
+    pub(crate) archiving: Archiving,
+    pub(crate) ledger: Ledger,
     layout: Option<LayoutOperator>,
     absences: Option<Absences>,
 }
@@ -77,6 +89,8 @@ impl Actors {
             backups: Backups::new(scenario, settings),
             pubsub: PubSubClients::new(seed, settings, world),
             transactions: Transactions::new(scenario, settings),
+            archiving: Archiving::new(scenario, settings, world),
+            ledger: Ledger::new(scenario, settings, world),
             layout: settings
                 .layout_changes
                 .map(|mix| LayoutOperator::new(scenario, mix, settings.suspends)),
@@ -97,10 +111,12 @@ impl Actors {
             backups,
             pubsub,
             transactions,
+            archiving,
+            ledger,
             layout,
             absences,
         } = self;
-        let always: [&mut dyn Actor; 10] = [
+        let always: [&mut dyn Actor; 12] = [
             nemesis,
             workload,
             operator,
@@ -111,11 +127,18 @@ impl Actors {
             backups,
             pubsub,
             transactions,
+            archiving,
+            ledger,
         ];
         always
             .into_iter()
             .chain(layout.as_mut().map(|it| it as &mut dyn Actor))
             .chain(absences.as_mut().map(|it| it as &mut dyn Actor))
+    }
+
+    /// Whether the clients have made all of their requests.
+    pub(crate) fn are_over(&self) -> bool {
+        self.workload.is_over() && self.transactions.is_over() && self.ledger.is_over()
     }
 
     /// Whether no request for a key is open.
@@ -124,5 +147,6 @@ impl Actors {
             && self.plain.are_answered()
             && self.carts.are_answered()
             && self.transactions.are_answered()
+            && self.ledger.are_answered()
     }
 }

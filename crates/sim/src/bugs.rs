@@ -315,6 +315,21 @@ fn setting(bug: Bug) -> Setting {
         Bug::FastReadTrustsOneOwner => Setting::FastPath("atomic"),
         Bug::PurgesOnlyOnce | Bug::PurgeFallsBehind => Setting::SteadyTraffic,
         Bug::BatchConfirmedByFirstKey => Setting::FastPath("default"),
+        Bug::FollowerIgnoresHints | Bug::FollowerSkipsSecondPass => {
+            Setting::Profile("history-hints")
+        }
+        Bug::FollowerRaisesNoFloor
+        | Bug::FollowerSparesTooMany
+        | Bug::FollowerIgnoresGaps
+        | Bug::FollowerIgnoresLocks
+        | Bug::BaseTakenAtOnce
+        | Bug::CutTrustsAnyCommit
+        | Bug::CompactionIgnoresFollowers => Setting::Profile("history"),
+        Bug::BaseServesItsStart
+        | Bug::CutIgnoresJournals
+        | Bug::CutDatesWritesSingly
+        | Bug::CommitBelowReads
+        | Bug::RoundBeforeItsSecond => Setting::Profile("history-failover"),
         Bug::KnownValueFetched => Setting::Costs,
         Bug::FastReadIgnoresExpiry => Setting::FastPath("updates"),
     }

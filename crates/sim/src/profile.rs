@@ -1,5 +1,6 @@
 //! Profiles: which faults a run can have, and how many.
 
+mod history;
 pub(crate) mod layouts;
 mod transactions;
 
@@ -643,7 +644,8 @@ impl Profile {
                 ..Self::of_deployment("failover", "the requests of the profile sessions while nodes often hang or are killed", &[FAILOVER, SESSIONS])
             },
         ];
-        [with_fixed_layout, layouts::profiles(), transactions::profiles()].concat()
+        [with_fixed_layout, layouts::profiles(), transactions::profiles(), history::profiles()]
+            .concat()
     }
 
     /// The profile of this name.
@@ -674,7 +676,9 @@ impl Profile {
                 has_small_limits: true,
                 ..default
             },
-            name => transactions::settings(name).unwrap_or_else(|| layouts::settings(name)),
+            name => transactions::settings(name)
+                .or_else(|| history::settings(name))
+                .unwrap_or_else(|| layouts::settings(name)),
         }
     }
 

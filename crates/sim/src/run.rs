@@ -1,6 +1,7 @@
 //! Runs one scenario, from its first event to the checks at its end.
 
 mod forced;
+mod history;
 mod layouts;
 mod recovery;
 mod restore;
@@ -103,6 +104,7 @@ impl Run {
             Some(_) if self.settings.loses_majority => self.recover_by_force(),
             Some(_) => self.recover_layout(),
         }
+        self.finish_history();
         if self.settings.restores_cluster {
             self.restore();
         }
@@ -119,7 +121,7 @@ impl Run {
             None => LONGEST,
             Some(_) => self.world.now() + LONGEST_WITH_CHANGES,
         };
-        while !(self.actors.workload.is_over() && self.actors.transactions.is_over())
+        while !self.actors.are_over()
             && self.world.now() < end + self.actors.nemesis.skipped
             && self.step(u64::MAX)
         {}

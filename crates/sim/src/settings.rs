@@ -42,6 +42,8 @@ pub struct Settings {
     pub has_little_memory: bool,
     /// Whether the clients send transactions, among atomic requests for the same keys.
     pub has_transactions: bool,
+    /// Whether a follower archives all changes, and every second that it can restore is checked.
+    pub has_follower: bool,
 }
 
 /// Which nodes use the fast path for plain reads and writes.
@@ -76,6 +78,7 @@ impl Default for Settings {
             has_pubsub: false,
             has_little_memory: false,
             has_transactions: false,
+            has_follower: false,
         }
     }
 }

@@ -33,6 +33,21 @@ impl World {
         START_MS + self.now_us / 1_000
     }
 
+    /// The true time, as a monotonic clock outside the nodes shows it.
+    pub(crate) fn instant(&self) -> std::time::Instant {
+        self.origin + self.now()
+    }
+
+    /// The earliest of the nodes' clocks, and the latest time that a clock or a version has reached. A server with a follower waits
+    /// after a restart until its versions are no longer ahead. Simulated nodes start at once.
+    pub(crate) fn clock_range_ms(&self) -> (u64, u64) {
+        let nodes = || 0..self.nodes();
+        let versions_ms =
+            nodes().filter_map(|it| Some(self.node(it)?.clock(self.now_at(it)).version_ms));
+        let walls_ms = || nodes().map(|it| self.wall_ms(it));
+        (walls_ms().min().unwrap_or(0), walls_ms().chain(versions_ms).max().unwrap_or(0))
+    }
+
     pub(crate) fn clock_history(&self) -> ClockHistory {
         let least = self.machines.iter().map(|machine| machine.least_ahead_us).min();
         let most = self.machines.iter().map(|machine| machine.most_ahead_us).max();

@@ -58,6 +58,7 @@ fn seeds_reach_every_input_and_command() {
                 "redis",
                 "suspensions",
                 "pubsub",
+                "history-calm",
                 "transactions"
             ]
         ),
