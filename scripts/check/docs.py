@@ -36,12 +36,17 @@ PAGES_WITH_EXAMPLES = (
     "docs/counters-and-locks.md",
     "docs/siblings.md",
     "docs/transactions.md",
+    "docs/operations/undo-drill.md",
 )
 DOCUMENTED_PORTS = range(9001, 9005)
 TIMEOUT_SECONDS = 120
 
 # Commands that the reader leaves running in a terminal, each with the output that shows that it has started.
-SERVERS = {r"quorate cluster": "nodes are ready", r"quorate watch\b.*": "watching for changes"}
+SERVERS = {
+    r"quorate cluster": "nodes are ready",
+    r"quorate watch\b.*": "watching for changes",
+    r"quorate backup --follow\b.*": "the archive is complete up to",
+}
 # A command that blocks until a later one has run.
 LONG_POLL = r"quorate get --wait\b.*"
 # Output that differs between runs: versions, and the replicas that responded first.
