@@ -22,7 +22,7 @@ from quorate_kv._errors import (
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    import httpcore
+    import httpcore2
     from typing_extensions import Self
 
     from quorate_kv._request import Call
@@ -109,12 +109,12 @@ class Answer:
     body: bytes
 
     @staticmethod
-    def of(response: httpcore.Response) -> Answer:
+    def of(response: httpcore2.Response) -> Answer:
         """Convert a response that has been read completely."""
         return replace(Answer.head_of(response), body=response.content)
 
     @staticmethod
-    def head_of(response: httpcore.Response) -> Answer:
+    def head_of(response: httpcore2.Response) -> Answer:
         """Convert the status and the headers of a response, without its body."""
         headers = {name.decode("latin-1").lower(): value.decode("latin-1") for name, value in response.headers}
         return Answer(response.status, headers, b"")

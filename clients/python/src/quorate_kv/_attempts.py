@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from time import monotonic
 from typing import TYPE_CHECKING, Any
 
-import httpcore
+import httpcore2
 
 from quorate_kv._answer import Answer, Failure
 from quorate_kv._arguments import Address, check_type, header_value
@@ -30,9 +30,9 @@ LAST_POLL_S = 1.0
 _POLL_MARGIN_S = 5.0
 """How late the response to a poll may be before the next node is tried."""
 
-TRANSPORT_ERRORS = (httpcore.TimeoutException, httpcore.NetworkError, httpcore.ProtocolError, ssl.SSLError)
+TRANSPORT_ERRORS = (httpcore2.TimeoutException, httpcore2.NetworkError, httpcore2.ProtocolError, ssl.SSLError)
 """The errors of a request that got no response."""
-_NOT_SENT = (httpcore.ConnectError, httpcore.ConnectTimeout, httpcore.PoolTimeout)
+_NOT_SENT = (httpcore2.ConnectError, httpcore2.ConnectTimeout, httpcore2.PoolTimeout)
 
 
 class Nodes:
@@ -57,10 +57,10 @@ class Nodes:
             self.headers["Authorization"] = f"Bearer {token}"
 
     def request(self, address: Address, call: Call, target: bytes) -> dict[str, Any]:
-        """Return a request to one node, as arguments for httpcore."""
+        """Return a request to one node, as arguments for httpcore2."""
         return {
             "method": call.method,
-            "url": httpcore.URL(scheme=self.scheme, host=address.host, port=address.port, target=target),
+            "url": httpcore2.URL(scheme=self.scheme, host=address.host, port=address.port, target=target),
             "content": call.body if call.method in ("PUT", "POST", "PATCH") else None,
             "headers": {"Host": str(address), **self.headers, **call.headers},
         }
@@ -101,7 +101,7 @@ class Attempts:
         self._indeterminate: IndeterminateError | None = None
 
     def request(self) -> tuple[dict[str, Any], Limits]:
-        """Return the next request as arguments for httpcore, and its time limits."""
+        """Return the next request as arguments for httpcore2, and its time limits."""
         now, call = monotonic(), self._call
         addresses = self._nodes.addresses
         untried = min(len(addresses) - 1, self._nodes.retries) - self._failed

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from time import monotonic
 from typing import TYPE_CHECKING
 
-import httpcore
+import httpcore2
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -98,9 +98,9 @@ class Lookup:
     def ips(self) -> list[str]:
         """Return the host's addresses, or raise an error that lets the call try the next node."""
         if not self._own.done():
-            raise httpcore.ConnectTimeout("the name lookup timed out")
+            raise httpcore2.ConnectTimeout("the name lookup timed out")
         resolved = self._own.result()
         if not resolved.ips:
-            raise httpcore.ConnectError(resolved.error)
+            raise httpcore2.ConnectError(resolved.error)
         self._limits.extend(monotonic() - self._started)
         return resolved.ips

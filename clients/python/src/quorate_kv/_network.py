@@ -1,6 +1,6 @@
-"""Network backends for httpcore that enforce one deadline for a whole request.
+"""Network backends for httpcore2 that enforce one deadline for a whole request.
 
-httpcore's own timeouts apply to each socket operation, so a slow node could prolong a request indefinitely.
+httpcore2's own timeouts apply to each socket operation, so a slow node could prolong a request indefinitely.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from contextvars import ContextVar
 from time import monotonic
 from typing import TYPE_CHECKING, Any
 
-import httpcore
+import httpcore2
 
 from quorate_kv._lookup import Lookup, Resolver
 
@@ -44,54 +44,54 @@ def limited(limits: Limits) -> Iterator[None]:
         _limits.reset(previous)
 
 
-def _remaining(error: type[httpcore.TimeoutException], limit: float = _MAX_TIMEOUT_S) -> float:
+def _remaining(error: type[httpcore2.TimeoutException], limit: float = _MAX_TIMEOUT_S) -> float:
     remaining = _limits.get().deadline - monotonic()
     if remaining <= 0:
         raise error("timed out")
     return min(remaining, limit)
 
 
-class Backend(httpcore.NetworkBackend):
+class Backend(httpcore2.NetworkBackend):
     """Opens blocking connections."""
 
     def __init__(self) -> None:
         """Create a backend with its own name lookups."""
         self._resolver = Resolver()
 
-    def connect_tcp(self, host: str, port: int, *_: object, **__: object) -> httpcore.NetworkStream:
+    def connect_tcp(self, host: str, port: int, *_: object, **__: object) -> httpcore2.NetworkStream:
         """Connect to the first address of the host that accepts."""
 
-        def connect(ip: str) -> httpcore.NetworkStream:
-            timeout = _remaining(httpcore.ConnectTimeout, _CONNECT_TIMEOUT_S)
-            return _Stream(httpcore.SyncBackend().connect_tcp(ip, port, timeout))
+        def connect(ip: str) -> httpcore2.NetworkStream:
+            timeout = _remaining(httpcore2.ConnectTimeout, _CONNECT_TIMEOUT_S)
+            return _Stream(httpcore2.SyncBackend().connect_tcp(ip, port, timeout))
 
         lookup = Lookup(self._resolver, host, _limits.get())
         for lookups, seconds in lookup.waits():
             futures.wait(lookups, seconds, futures.FIRST_COMPLETED)
         *others, last = lookup.ips()
         for ip in others:
-            with contextlib.suppress(httpcore.ConnectError, httpcore.ConnectTimeout):
+            with contextlib.suppress(httpcore2.ConnectError, httpcore2.ConnectTimeout):
                 return connect(ip)
         return connect(last)
 
 
-class _Stream(httpcore.NetworkStream):
-    def __init__(self, inner: httpcore.NetworkStream) -> None:
+class _Stream(httpcore2.NetworkStream):
+    def __init__(self, inner: httpcore2.NetworkStream) -> None:
         self._inner = inner
 
     def read(self, max_bytes: int, *_: object, **__: object) -> bytes:
-        return self._inner.read(max_bytes, _remaining(httpcore.ReadTimeout))
+        return self._inner.read(max_bytes, _remaining(httpcore2.ReadTimeout))
 
     def write(self, buffer: bytes, *_: object, **__: object) -> None:
         for start in range(0, len(buffer), _WRITE_BYTES):
-            self._inner.write(buffer[start : start + _WRITE_BYTES], _remaining(httpcore.WriteTimeout))
+            self._inner.write(buffer[start : start + _WRITE_BYTES], _remaining(httpcore2.WriteTimeout))
 
     def start_tls(
         self, ssl_context: ssl.SSLContext, server_hostname: str | None = None, *_: object, **__: object
-    ) -> httpcore.NetworkStream:
+    ) -> httpcore2.NetworkStream:
         try:
-            timeout = _remaining(httpcore.ConnectTimeout, _CONNECT_TIMEOUT_S)
-        except httpcore.ConnectTimeout:
+            timeout = _remaining(httpcore2.ConnectTimeout, _CONNECT_TIMEOUT_S)
+        except httpcore2.ConnectTimeout:
             self.close()
             raise
         return _Stream(self._inner.start_tls(ssl_context, server_hostname, timeout))
@@ -103,14 +103,14 @@ class _Stream(httpcore.NetworkStream):
         return self._inner.get_extra_info(info)
 
 
-class AsyncBackend(httpcore.AsyncNetworkBackend):
+class AsyncBackend(httpcore2.AsyncNetworkBackend):
     """Opens connections for asyncio."""
 
     def __init__(self) -> None:
         """Create a backend with its own name lookups."""
         self._resolver = Resolver()
 
-    async def connect_tcp(self, host: str, port: int, *_: object, **__: object) -> httpcore.AsyncNetworkStream:
+    async def connect_tcp(self, host: str, port: int, *_: object, **__: object) -> httpcore2.AsyncNetworkStream:
         """Connect to the first address of the host that accepts."""
         lookup = Lookup(self._resolver, host, _limits.get())
         for lookups, seconds in lookup.waits():
@@ -124,17 +124,17 @@ class AsyncBackend(httpcore.AsyncNetworkBackend):
         return _AsyncStream(await _connect_to_any(lookup.ips(), port))
 
 
-async def _connect_to_any(ips: list[str], port: int) -> httpcore.AsyncNetworkStream:
+async def _connect_to_any(ips: list[str], port: int) -> httpcore2.AsyncNetworkStream:
     """Connect to the first of `ips` that accepts, trying the next one in parallel if one is slow (RFC 8305 §5)."""
-    timeout = _remaining(httpcore.ConnectTimeout, _CONNECT_TIMEOUT_S)
+    timeout = _remaining(httpcore2.ConnectTimeout, _CONNECT_TIMEOUT_S)
     if len(ips) == 1:
-        return await httpcore.AnyIOBackend().connect_tcp(ips[0], port, timeout)
+        return await httpcore2.AnyIOBackend().connect_tcp(ips[0], port, timeout)
 
-    async def connect(ip: str) -> httpcore.AsyncNetworkStream:
-        return await httpcore.AnyIOBackend().connect_tcp(ip, port, _remaining(httpcore.ConnectTimeout, timeout))
+    async def connect(ip: str) -> httpcore2.AsyncNetworkStream:
+        return await httpcore2.AnyIOBackend().connect_tcp(ip, port, _remaining(httpcore2.ConnectTimeout, timeout))
 
     untried = list(ips)
-    attempts: set[asyncio.Task[httpcore.AsyncNetworkStream]] = set()
+    attempts: set[asyncio.Task[httpcore2.AsyncNetworkStream]] = set()
     try:
         while True:
             if untried:
@@ -149,26 +149,26 @@ async def _connect_to_any(ips: list[str], port: int) -> httpcore.AsyncNetworkStr
         for attempt in attempts:
             attempt.cancel()
         for outcome in await asyncio.gather(*attempts, return_exceptions=True):
-            if isinstance(outcome, httpcore.AsyncNetworkStream):
+            if isinstance(outcome, httpcore2.AsyncNetworkStream):
                 await outcome.aclose()
 
 
-class _AsyncStream(httpcore.AsyncNetworkStream):
-    def __init__(self, inner: httpcore.AsyncNetworkStream) -> None:
+class _AsyncStream(httpcore2.AsyncNetworkStream):
+    def __init__(self, inner: httpcore2.AsyncNetworkStream) -> None:
         self._inner = inner
 
     async def read(self, max_bytes: int, *_: object, **__: object) -> bytes:
-        return await self._inner.read(max_bytes, _remaining(httpcore.ReadTimeout))
+        return await self._inner.read(max_bytes, _remaining(httpcore2.ReadTimeout))
 
     async def write(self, buffer: bytes, *_: object, **__: object) -> None:
-        await self._inner.write(buffer, _remaining(httpcore.WriteTimeout))
+        await self._inner.write(buffer, _remaining(httpcore2.WriteTimeout))
 
     async def start_tls(
         self, ssl_context: ssl.SSLContext, server_hostname: str | None = None, *_: object, **__: object
-    ) -> httpcore.AsyncNetworkStream:
+    ) -> httpcore2.AsyncNetworkStream:
         try:
-            timeout = _remaining(httpcore.ConnectTimeout, _CONNECT_TIMEOUT_S)
-        except httpcore.ConnectTimeout:
+            timeout = _remaining(httpcore2.ConnectTimeout, _CONNECT_TIMEOUT_S)
+        except httpcore2.ConnectTimeout:
             await self.aclose()
             raise
         return _AsyncStream(await self._inner.start_tls(ssl_context, server_hostname, timeout))

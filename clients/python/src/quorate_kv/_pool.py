@@ -1,7 +1,7 @@
 """Connection pools in which a connection belongs to one request at a time.
 
-The pool of httpcore 1.0 still counts a connection as idle after assigning it to a request. Another thread can then
-close it as surplus or expired while the request is sent, which leaves a write with an unknown outcome.
+The pool of httpcore2 examines every open connection for each request, so calls slow down while watches and long polls
+hold many. It also keeps connections open if it is used after being closed.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from __future__ import annotations
 import threading
 from typing import TYPE_CHECKING, Generic, TypeVar
 
-import httpcore
+import httpcore2
 
 from quorate_kv._network import AsyncBackend, Backend
 
@@ -21,13 +21,13 @@ _MAX_IDLE_CONNECTIONS = 32
 _MAX_IDLE_S = 5.0
 """Connections that were idle for longer are not reused, because the node may be about to close them."""
 
-C = TypeVar("C", bound="httpcore.HTTPConnection | httpcore.AsyncHTTPConnection")
+C = TypeVar("C", bound="httpcore2.HTTPConnection | httpcore2.AsyncHTTPConnection")
 
 
 class _Connections(Generic[C]):
     """Tracks which connections are open and which are idle. It is thread-safe, and its callers close them."""
 
-    def __init__(self, create: Callable[[httpcore.Origin], C]) -> None:
+    def __init__(self, create: Callable[[httpcore2.Origin], C]) -> None:
         self._create = create
         self._guard = threading.Lock()
         self._open: set[C] = set()
@@ -35,7 +35,7 @@ class _Connections(Generic[C]):
         """The most recently used connection is last."""
         self._is_shut_down = False
 
-    def take(self, origin: httpcore.Origin) -> C:
+    def take(self, origin: httpcore2.Origin) -> C:
         """Return an idle connection, or a new one that connects on first use."""
         with self._guard:
             for index in reversed(range(len(self._idle))):
@@ -72,38 +72,43 @@ class _Connections(Generic[C]):
             return connections
 
 
-class Pool(httpcore.ConnectionInterface):
+class Pool(httpcore2.ConnectionInterface):
     """The connections of a blocking client. After it is closed, each request uses a connection of its own."""
 
     def __init__(self, tls: ssl.SSLContext | None) -> None:
         """Create an empty pool."""
         backend = Backend()
         self._connections = _Connections(
-            lambda origin: httpcore.HTTPConnection(origin, tls, _MAX_IDLE_S, network_backend=backend)
+            lambda origin: httpcore2.HTTPConnection(origin, tls, _MAX_IDLE_S, network_backend=backend)
         )
 
-    def handle_request(self, request: httpcore.Request) -> httpcore.Response:
+    def handle_request(self, request: httpcore2.Request) -> httpcore2.Response:
         """Send a request. Its connection returns to the pool when the response is closed."""
-        while (connection := self._connections.take(request.url.origin)).has_expired():
+        while True:
+            connection = self._connections.take(request.url.origin)
+            try:
+                if not connection.has_expired():
+                    response = connection.handle_request(request)
+                    break
+            except httpcore2.ConnectionNotAvailable:
+                pass  # the node has closed the idle connection, and nothing was sent
+            except BaseException:
+                self._discard(connection)
+                raise
             self._discard(connection)
-        try:
-            response = connection.handle_request(request)
-        except BaseException:
-            self._discard(connection)
-            raise
         body = _Body(response, lambda: self._give_back(connection))
-        return httpcore.Response(response.status, headers=response.headers, content=body)
+        return httpcore2.Response(response.status, headers=response.headers, content=body)
 
     def close(self) -> None:
         """Close all connections, including those in use."""
         for connection in self._connections.shut_down():
             connection.close()
 
-    def _discard(self, connection: httpcore.HTTPConnection) -> None:
+    def _discard(self, connection: httpcore2.HTTPConnection) -> None:
         self._connections.forget(connection)
         connection.close()
 
-    def _give_back(self, connection: httpcore.HTTPConnection) -> None:
+    def _give_back(self, connection: httpcore2.HTTPConnection) -> None:
         if not self._connections.keep(connection):
             self._discard(connection)
         while (surplus := self._connections.take_surplus()) is not None:
@@ -111,7 +116,7 @@ class Pool(httpcore.ConnectionInterface):
 
 
 class _Body:
-    def __init__(self, response: httpcore.Response, on_close: Callable[[], None]) -> None:
+    def __init__(self, response: httpcore2.Response, on_close: Callable[[], None]) -> None:
         self._response = response
         self._on_close = on_close
         self._is_closed = False
@@ -128,38 +133,43 @@ class _Body:
                 self._on_close()
 
 
-class AsyncPool(httpcore.AsyncConnectionInterface):
+class AsyncPool(httpcore2.AsyncConnectionInterface):
     """The connections of an asyncio client. After it is closed, each request uses a connection of its own."""
 
     def __init__(self, tls: ssl.SSLContext | None) -> None:
         """Create an empty pool."""
         backend = AsyncBackend()
         self._connections = _Connections(
-            lambda origin: httpcore.AsyncHTTPConnection(origin, tls, _MAX_IDLE_S, network_backend=backend)
+            lambda origin: httpcore2.AsyncHTTPConnection(origin, tls, _MAX_IDLE_S, network_backend=backend)
         )
 
-    async def handle_async_request(self, request: httpcore.Request) -> httpcore.Response:
+    async def handle_async_request(self, request: httpcore2.Request) -> httpcore2.Response:
         """Send a request. Its connection returns to the pool when the response is closed."""
-        while (connection := self._connections.take(request.url.origin)).has_expired():
+        while True:
+            connection = self._connections.take(request.url.origin)
+            try:
+                if not connection.has_expired():
+                    response = await connection.handle_async_request(request)
+                    break
+            except httpcore2.ConnectionNotAvailable:
+                pass  # the node has closed the idle connection, and nothing was sent
+            except BaseException:
+                await self._discard(connection)
+                raise
             await self._discard(connection)
-        try:
-            response = await connection.handle_async_request(request)
-        except BaseException:
-            await self._discard(connection)
-            raise
         body = _AsyncBody(response, lambda: self._give_back(connection))
-        return httpcore.Response(response.status, headers=response.headers, content=body)
+        return httpcore2.Response(response.status, headers=response.headers, content=body)
 
     async def aclose(self) -> None:
         """Close all connections, including those in use."""
         for connection in self._connections.shut_down():
             await connection.aclose()
 
-    async def _discard(self, connection: httpcore.AsyncHTTPConnection) -> None:
+    async def _discard(self, connection: httpcore2.AsyncHTTPConnection) -> None:
         self._connections.forget(connection)
         await connection.aclose()
 
-    async def _give_back(self, connection: httpcore.AsyncHTTPConnection) -> None:
+    async def _give_back(self, connection: httpcore2.AsyncHTTPConnection) -> None:
         if not self._connections.keep(connection):
             await self._discard(connection)
         while (surplus := self._connections.take_surplus()) is not None:
@@ -167,7 +177,7 @@ class AsyncPool(httpcore.AsyncConnectionInterface):
 
 
 class _AsyncBody:
-    def __init__(self, response: httpcore.Response, on_close: Callable[[], Awaitable[None]]) -> None:
+    def __init__(self, response: httpcore2.Response, on_close: Callable[[], Awaitable[None]]) -> None:
         self._response = response
         self._on_close = on_close
         self._is_closed = False

@@ -6,7 +6,7 @@ import asyncio
 import time
 from typing import TYPE_CHECKING
 
-import httpcore
+import httpcore2
 
 from quorate_kv._answer import Answer
 from quorate_kv._attempts import TRANSPORT_ERRORS
@@ -62,7 +62,7 @@ class Watch(_BaseWatch):
         super().__init__(watcher)
         self._pool = pool
         self._call = call
-        self._response: httpcore.Response | None = None
+        self._response: httpcore2.Response | None = None
         self._chunks: Iterator[bytes] = iter(())
 
     def __enter__(self) -> Self:
@@ -105,7 +105,7 @@ class Watch(_BaseWatch):
             case Open(request, limits):
                 try:
                     with limited(limits):
-                        self._response = pool.handle_request(httpcore.Request(**request))
+                        self._response = pool.handle_request(httpcore2.Request(**request))
                     self._chunks = self._response.iter_stream()
                     result = Answer.head_of(self._response)
                 except TRANSPORT_ERRORS as error:
@@ -149,7 +149,7 @@ class AsyncWatch(_BaseWatch):
         super().__init__(watcher)
         self._pool = pool
         self._call = call
-        self._response: httpcore.Response | None = None
+        self._response: httpcore2.Response | None = None
         self._chunks: AsyncIterator[bytes] | None = None
         self._task: asyncio.Task[object] | None = None
 
@@ -190,7 +190,7 @@ class AsyncWatch(_BaseWatch):
         try:
             if self._command is None:
                 return self._advance(None)
-            # The command runs in its own task, because httpcore closes a connection whose read is canceled.
+            # The command runs in its own task, because httpcore2 closes a connection whose read is canceled.
             task = self._task = self._task or asyncio.create_task(self._perform(self._command))
             await asyncio.wait([task])
             self._task = None
@@ -206,7 +206,7 @@ class AsyncWatch(_BaseWatch):
             case Open(request, limits):
                 try:
                     with limited(limits):
-                        self._response = await pool.handle_async_request(httpcore.Request(**request))
+                        self._response = await pool.handle_async_request(httpcore2.Request(**request))
                     self._chunks = self._response.aiter_stream()
                     result = Answer.head_of(self._response)
                 except TRANSPORT_ERRORS as error:
