@@ -12,6 +12,7 @@ import subprocess
 import sys
 from collections import defaultdict
 from pathlib import Path
+from typing import Any
 
 ROOT = Path(__file__).resolve().parents[2]
 LICENSE_FILE = re.compile(r"(.*[-_])?(licen[cs]e|copying|copyright|notice)", re.IGNORECASE)
@@ -31,19 +32,41 @@ def output(*command: str) -> str:
     return subprocess.run(command, cwd=ROOT, check=True, stdout=subprocess.PIPE, text=True).stdout
 
 
+def own_texts(crate: dict[str, Any]) -> list[str]:
+    """Return the license files of a crate. Subdirectories hold those of bundled code."""
+    directory = Path(crate["manifest_path"]).parent
+    files = [it for it in sorted(directory.rglob("*")) if it.is_file()]
+    # The REUSE specification names the files in LICENSES after their licenses.
+    licenses = [it for it in files if LICENSE_FILE.match(it.name) or it.parent == directory / "LICENSES"]
+    return [it.read_text(errors="replace") for it in licenses]
+
+
+def license_texts(crate: dict[str, Any], crates: list[dict[str, Any]]) -> list[str]:
+    """Return the license files of a crate, or else those of a crate with the same repository and license.
+
+    A crate in a subdirectory of its repository is often published without the license files at the top.
+    """
+    siblings = [it for it in crates if it["repository"] and it["repository"] == crate["repository"]]
+    for source in [crate, *siblings]:
+        if license_ids(source) == license_ids(crate) and (texts := own_texts(source)):
+            return texts
+    sys.exit(f"notices.py: no license text is known for {crate['name']} {crate['version']}")
+
+
+def license_ids(crate: dict[str, Any]) -> list[str]:
+    """Return the alternatives in a crate's license expression, in which `/` is the old spelling of OR."""
+    return sorted(re.split(r"\s*/\s*| OR ", crate["license"] or ""))
+
+
 def crate_notices(target: str) -> dict[str, list[str]]:
-    """Return each license text with the crates that have it. Subdirectories hold those of bundled code."""
+    """Return each license text with the crates that have it."""
     options = ["--locked", "--package", "quorate", "--target", target, "--edges", "normal,build", "--prefix", "none"]
     used = {tuple(line.split()[:2]) for line in output("cargo", "tree", *options).splitlines()}
     metadata = json.loads(output("cargo", "metadata", "--locked", "--format-version=1", "--filter-platform", target))
     notices = defaultdict(list)
     for crate in metadata["packages"]:
         if crate["source"] and (crate["name"], "v" + crate["version"]) in used:
-            files = sorted(Path(crate["manifest_path"]).parent.rglob("*"))
-            texts = [it.read_text(errors="replace") for it in files if it.is_file() and LICENSE_FILE.match(it.name)]
-            authors = ", ".join(crate["authors"]) or "its authors"
-            fallback = f"Copyright {authors}. The crate has no license file; see {crate['repository']}."
-            for text in dict.fromkeys(texts or [fallback]):
+            for text in dict.fromkeys(license_texts(crate, metadata["packages"])):
                 notices[text.strip()].append(f"{crate['name']} {crate['version']} ({crate['license']})")
     return notices
 
