@@ -29,6 +29,8 @@ x-node: &node
   # Allows time to finish open requests and write a snapshot.
   stop_grace_period: 90s
   read_only: true
+  # For the scratch files of `docker compose exec n1 /quorate import --overwrite`.
+  tmpfs: [/tmp]
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
   ulimits: {nofile: 65536}
