@@ -148,6 +148,15 @@ def check_containerfile() -> None:
     assert "RUN scripts/build-static " in (FOLDER / "Containerfile").read_text()
 
 
+def check_versions() -> None:
+    """Check that the chart and the Python client have the version of the binary."""
+    version = re.findall(r'^version = "(.*)"', (FOLDER.parent / "Cargo.toml").read_text(), re.MULTILINE)[0]
+    chart = yaml.safe_load((FOLDER / "helm" / "Chart.yaml").read_text())
+    assert (chart["version"], chart["appVersion"]) == (version, version), "set the version in helm/Chart.yaml"
+    client = FOLDER.parent / "clients" / "python" / "src" / "quorate_kv" / "__init__.py"
+    assert f'__version__ = "{version}"' in client.read_text(), f"set the version in {client}"
+
+
 def check_redis_port() -> None:
     """Check that all files use the same port for the Redis protocol."""
     objects = {(it["kind"], it["metadata"]["name"]): it for it in manifest()}
@@ -187,5 +196,6 @@ if __name__ == "__main__":
     check_rollout_safety()
     check_compose()
     check_containerfile()
+    check_versions()
     check_redis_port()
     check_unit()

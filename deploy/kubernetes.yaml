@@ -1,4 +1,4 @@
-# Three nodes in Kubernetes, in the namespace `quorate`:
+# Three nodes in Kubernetes, in the namespace `quorate`, without TLS or tokens. The Helm chart in helm/ has both.
 #
 #   kubectl create namespace quorate
 #   kubectl -n quorate create secret generic quorate --from-literal=secret=$(openssl rand -hex 32)
@@ -12,7 +12,7 @@
 # durable; see "Disks and file systems" in docs/operations/running.md.
 #
 # Applying a change restarts no pod. To upgrade or reconfigure the nodes, replace the pods one at a time with the script in
-# this directory. See "Kubernetes" in docs/deploy.md.
+# this directory. See docs/operations/kubernetes.md.
 #
 #   kubectl apply -f kubernetes.yaml
 #   kubectl -n quorate rollout restart statefulset/quorate    # only if the pod template is unchanged
@@ -34,24 +34,52 @@
 #
 # Keep `replicas` below equal to the number of nodes, because `kubectl apply` resets it.
 #
-# `--new-cluster` is not used, because it is unsafe to leave in a manifest. A new cluster is ready once all three pods run.
+# A new cluster is ready once all three pods run. "What has been tested" in docs/operations/kubernetes.md also covers this file.
 #
-# `scripts/check/deploy` validates this file with `kubernetes-validate --strict`, and checks the settings that keep a quorum
-# during rollouts. It has not been tested with running containers in a Kubernetes cluster.
-
+# `just manifests` generates the rest of this file from the chart in helm/.
+---
+# Evict at most one pod at a time, so that the others keep a quorum. This applies to `kubectl drain` and
+# kubernetes-rollout, but not to `kubectl delete pod`.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: "quorate"
+  namespace: "quorate"
+  labels: {app.kubernetes.io/name: "quorate"}
+spec:
+  maxUnavailable: 1
+  selector: {matchLabels: {app.kubernetes.io/name: "quorate"}}
+---
 apiVersion: v1
 kind: ConfigMap
-metadata: {name: quorate, namespace: quorate}
+metadata:
+  name: "quorate"
+  namespace: "quorate"
+  labels: {app.kubernetes.io/name: "quorate"}
 data:
   nodes.json: |
     {
-      "nodes": [
-        {"id": "quorate-0", "addr": "quorate-0.quorate-nodes.quorate:9001"},
-        {"id": "quorate-1", "addr": "quorate-1.quorate-nodes.quorate:9001"},
-        {"id": "quorate-2", "addr": "quorate-2.quorate-nodes.quorate:9001"}
+      "allowed_hosts": [
+        "quorate",
+        "quorate.quorate",
+        "quorate.quorate.svc",
+        "quorate.quorate.svc.cluster.local"
       ],
       "cluster_secret_file": "/etc/quorate-secret/secret",
-      "allowed_hosts": ["quorate", "quorate.quorate", "quorate.quorate.svc", "quorate.quorate.svc.cluster.local"],
+      "nodes": [
+        {
+          "addr": "quorate-0.quorate-nodes.quorate:9001",
+          "id": "quorate-0"
+        },
+        {
+          "addr": "quorate-1.quorate-nodes.quorate:9001",
+          "id": "quorate-1"
+        },
+        {
+          "addr": "quorate-2.quorate-nodes.quorate:9001",
+          "id": "quorate-2"
+        }
+      ],
       "redis_addr": ":6379",
       "shutdown_delay_s": 5
     }
@@ -59,33 +87,35 @@ data:
 # The Service for clients. It routes only to ready nodes.
 apiVersion: v1
 kind: Service
-metadata: {name: quorate, namespace: quorate, labels: {app.kubernetes.io/name: quorate}}
+metadata:
+  name: "quorate"
+  namespace: "quorate"
+  labels: {app.kubernetes.io/name: "quorate"}
 spec:
-  selector: {app.kubernetes.io/name: quorate}
-  ports: [{name: http, port: 9001, targetPort: http}, {name: redis, port: 6379, targetPort: redis}]
+  selector: {app.kubernetes.io/name: "quorate"}
+  ports:
+    - {name: http, port: 9001, targetPort: http}
+    - {name: redis, port: 6379, targetPort: redis}
 ---
 # A headless Service that gives each pod a DNS name. Nodes must be able to find each other before they are ready.
 apiVersion: v1
 kind: Service
-metadata: {name: quorate-nodes, namespace: quorate, labels: {app.kubernetes.io/name: quorate}}
+metadata:
+  name: "quorate-nodes"
+  namespace: "quorate"
+  labels: {app.kubernetes.io/name: "quorate"}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
-  selector: {app.kubernetes.io/name: quorate}
+  selector: {app.kubernetes.io/name: "quorate"}
   ports: [{name: http, port: 9001, targetPort: http}]
----
-# Evict at most one pod at a time, so that the other two keep a quorum. This applies to `kubectl drain` and
-# kubernetes-rollout, but not to `kubectl delete pod`.
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata: {name: quorate, namespace: quorate}
-spec:
-  maxUnavailable: 1
-  selector: {matchLabels: {app.kubernetes.io/name: quorate}}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
-metadata: {name: quorate, namespace: quorate, labels: {app.kubernetes.io/name: quorate}}
+metadata:
+  name: "quorate"
+  namespace: "quorate"
+  labels: {app.kubernetes.io/name: "quorate"}
 spec:
   replicas: 3
   serviceName: quorate-nodes
@@ -96,71 +126,90 @@ spec:
   updateStrategy: {type: OnDelete, rollingUpdate: null}
   # kubernetes-rollout waits this long after a pod is ready. DNS caches can return its old address for 30 s.
   minReadySeconds: 35
-  selector: {matchLabels: {app.kubernetes.io/name: quorate}}
+  selector: {matchLabels: {app.kubernetes.io/name: "quorate"}}
   template:
-    metadata: {labels: {app.kubernetes.io/name: quorate}}
+    metadata:
+      labels: {app.kubernetes.io/name: "quorate"}
+      annotations:
+        # A change to this value marks the pods as outdated.
+        checksum/config: "b0f8da322b7f76778752891304e0b80e1a04dc8c2d5763f016660d40d5681870"
     spec:
       automountServiceAccountToken: false
       # Service links set variables such as QUORATE_NODES_PORT, which could clash with quorate's own variables.
       enableServiceLinks: false
-      # Allows time to drain the node (`shutdown_delay_s`), finish open requests and write a snapshot.
-      terminationGracePeriodSeconds: 90
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
+        runAsGroup: 65532
+        runAsNonRoot: true
+        runAsUser: 65532
+        seccompProfile:
+          type: RuntimeDefault
+      # Allows time to drain the node (`shutdown_delay_s`), finish open requests and write a snapshot.
+      terminationGracePeriodSeconds: 90
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
             - topologyKey: kubernetes.io/hostname
-              labelSelector: {matchLabels: {app.kubernetes.io/name: quorate}}
+              labelSelector: {matchLabels: {app.kubernetes.io/name: "quorate"}}
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector: {matchLabels: {app.kubernetes.io/name: "quorate"}}
       containers:
         - name: quorate
-          image: quorate:0.1.2
-          # Nodes that are listed in the ConfigMap ignore --join-as.
+          image: "quorate:0.1.2"
+          imagePullPolicy: IfNotPresent
+          resources:
+            limits:
+              memory: 2Gi
+            requests:
+              cpu: 500m
+              memory: 512Mi
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          # Nodes that are listed in the ConfigMap ignore --join-as. `--new-cluster` is unsafe to leave in a manifest.
           args: [serve, --id=$(POD_NAME), "--join-as=$(POD_NAME).quorate-nodes.quorate:9001", --data-dir=/data/node]
           env:
             # Commands run with `kubectl exec` use this too.
             - {name: QUORATE_CONFIG, value: /etc/quorate/nodes.json}
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
-          ports: [{name: http, containerPort: 9001}, {name: redis, containerPort: 6379}]
+          ports:
+            - {name: http, containerPort: 9001}
+            - {name: redis, containerPort: 6379}
           # The node accepts requests only after it has read its log, which can take a long time if the log is large.
           startupProbe:
-            httpGet: {path: /health, port: http}
+            httpGet: {path: /health, port: http, scheme: HTTP}
             periodSeconds: 2
             failureThreshold: 900
           livenessProbe:
-            httpGet: {path: /health, port: http}
+            httpGet: {path: /health, port: http, scheme: HTTP}
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
           # A node is not ready while it rebuilds after a disk loss, or while its peers still dial its old address. It must
           # not be restarted then, so only this probe uses /ready.
           readinessProbe:
-            httpGet: {path: /ready, port: http}
+            httpGet: {path: /ready, port: http, scheme: HTTP}
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 2
-          resources:
-            requests: {cpu: 500m, memory: 512Mi}
-            limits: {memory: 2Gi}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /data}
+            - {name: tmp, mountPath: /tmp}
             - {name: config, mountPath: /etc/quorate, readOnly: true}
             - {name: secret, mountPath: /etc/quorate-secret, readOnly: true}
       volumes:
+        - name: tmp
+          emptyDir: {}
         - name: config
-          configMap: {name: quorate}
+          configMap: {name: "quorate"}
         - name: secret
-          secret: {secretName: quorate, defaultMode: 0440}
+          secret: {secretName: "quorate", defaultMode: 0440}
   volumeClaimTemplates:
     - metadata: {name: data}
       spec:

@@ -1,0 +1,25 @@
+{{- if .Values.backup.enabled -}}
+{{- if not .Values.backup.existingClaim -}}
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  {{- include "quorate.metadata" (list . "-backups") | nindent 2 }}
+  annotations: {helm.sh/resource-policy: keep}
+spec: {{- include "quorate.claimSpec" .Values.backup.storage | nindent 2 }}
+---
+{{ end -}}
+apiVersion: batch/v1
+kind: CronJob
+metadata: {{- include "quorate.metadata" (list . "-backup") | nindent 2 }}
+spec:
+  schedule: {{ quote .Values.backup.schedule }}
+  concurrencyPolicy: Forbid
+  jobTemplate:
+    spec:
+      backoffLimit: 3
+      activeDeadlineSeconds: 72000
+      template:
+        {{- $args := list "backup" "--all" (printf "--keep=%d" (int .Values.backup.keep)) "/backups" }}
+        {{- $pod := dict "root" . "role" "backup" "args" $args "resources" .Values.backup.resources "restartPolicy" "Never" }}
+        {{- include "quorate.jobTemplate" (set $pod "claim" (include "quorate.backupClaim" .)) | nindent 8 }}
+{{- end }}

@@ -1,0 +1,24 @@
+{{- if .Values.follower.enabled -}}
+{{- if not .Values.follower.existingClaim -}}
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  {{- include "quorate.metadata" (list . "-archive") | nindent 2 }}
+  annotations: {helm.sh/resource-policy: keep}
+spec: {{- include "quorate.claimSpec" .Values.follower.storage | nindent 2 }}
+---
+{{ end -}}
+apiVersion: apps/v1
+kind: Deployment
+metadata: {{- include "quorate.metadata" (list . "-follower") | nindent 2 }}
+spec:
+  # A follower locks its archive, so the old pod must stop before the new one starts.
+  replicas: 1
+  strategy: {type: Recreate}
+  selector: {matchLabels: {app.kubernetes.io/name: {{ include "quorate.name" . }}-follower}}
+  template:
+    {{- /* The archive is a subdirectory, because the root of a volume belongs to root, and may have lost+found. */}}
+    {{- $args := list "backup" "--follow" "/backups/archive" (printf "--keep=%d" (int .Values.follower.keep)) }}
+    {{- $pod := dict "root" . "role" "follower" "args" $args "resources" .Values.follower.resources "restartPolicy" "Always" }}
+    {{- include "quorate.jobTemplate" (set $pod "claim" (include "quorate.archiveClaim" .)) | nindent 4 }}
+{{- end }}

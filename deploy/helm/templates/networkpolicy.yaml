@@ -1,0 +1,39 @@
+{{- if .Values.networkPolicy.enabled -}}
+{{- $name := include "quorate.name" . -}}
+{{- $nodes := printf "{matchLabels: {app.kubernetes.io/name: %q}}" $name -}}
+{{- $all := printf "{matchExpressions: [{key: app.kubernetes.io/name, operator: In, values: [%q, %[1]s-follower, %[1]s-backup, %[1]s-restore]}]}" $name -}}
+# No pod of the release accepts connections, except as the next policy allows. They connect only to the nodes and to DNS.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {{- include "quorate.metadata" (list . "") | nindent 2 }}
+spec:
+  podSelector: {{ $all }}
+  policyTypes: [Ingress, Egress]
+  egress:
+    - to: [{podSelector: {{ $nodes }}}]
+      ports: [{port: 9001}]
+    # The DNS server can be a pod in any namespace, or a cache on the machine.
+    - ports: [{port: 53, protocol: UDP}, {port: 53, protocol: TCP}]
+    {{- with .Values.networkPolicy.egress }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {{- include "quorate.metadata" (list . "-nodes") | nindent 2 }}
+spec:
+  podSelector: {{ $nodes }}
+  policyTypes: [Ingress]
+  ingress:
+    - from: [{podSelector: {{ $all }}}]
+      ports: [{port: 9001}]
+    {{- /* A rule with an empty `from` would allow everyone. */}}
+    {{- with .Values.networkPolicy.clients }}
+    - from: {{- toYaml . | nindent 8 }}
+      ports: [{port: 9001}{{ if $.Values.redis.enabled }}, {port: 6379}{{ end }}]
+    {{- end }}
+    {{- with .Values.networkPolicy.monitoring }}
+    - from: {{- toYaml . | nindent 8 }}
+      ports: [{port: 9001}]
+    {{- end }}
+{{- end }}

@@ -1,0 +1,111 @@
+{{- if lt (int .Values.replicas) (int .Values.initialReplicas) -}}
+{{- fail "replicas must be at least initialReplicas; for a smaller cluster, lower both before the installation" -}}
+{{- end -}}
+{{- $name := include "quorate.name" . | quote -}}
+{{- $selector := printf "{matchLabels: {app.kubernetes.io/name: %s}}" $name -}}
+{{- $scheme := ternary "HTTPS" "HTTP" .Values.tls.enabled -}}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {{- include "quorate.metadata" (list . "") | nindent 2 }}
+spec:
+  replicas: {{ int .Values.replicas }}
+  serviceName: {{ include "quorate.name" . }}-nodes
+  # A node is not ready without its peers, so with OrderedReady the first pod would wait forever.
+  podManagementPolicy: Parallel
+  # With Parallel, a RollingUpdate can stop a pod while another one is down. It ignores the PodDisruptionBudget.
+  # The null lets `kubectl apply` switch an existing StatefulSet to this strategy.
+  updateStrategy: {type: OnDelete, rollingUpdate: null}
+  # kubernetes-rollout waits this long after a pod is ready. DNS caches can return its old address for 30 s.
+  minReadySeconds: {{ int .Values.minReadySeconds }}
+  selector: {{ $selector }}
+  template:
+    metadata:
+      labels: {app.kubernetes.io/name: {{ $name }}}
+      annotations:
+        # A change to this value marks the pods as outdated.
+        checksum/config: {{ include "quorate.nodeConfig" . | sha256sum | quote }}
+        {{- with .Values.podAnnotations }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+    spec:
+      {{- include "quorate.pod" . | nindent 6 }}
+      # Allows time to drain the node (`shutdown_delay_s`), finish open requests and write a snapshot.
+      terminationGracePeriodSeconds: {{ int .Values.terminationGracePeriodSeconds }}
+      {{- if eq .Values.spread.hosts "required" }}
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector: {{ $selector }}
+      {{- else if eq .Values.spread.hosts "preferred" }}
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector: {{ $selector }}
+      {{- end }}
+      {{- if ne .Values.spread.zones "none" }}
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: {{ eq .Values.spread.zones "required" | ternary "DoNotSchedule" "ScheduleAnyway" }}
+          labelSelector: {{ $selector }}
+      {{- end }}
+      containers:
+        - name: quorate
+          {{- include "quorate.container" (list . .Values.resources) | nindent 10 }}
+          # Nodes that are listed in the ConfigMap ignore --join-as. `--new-cluster` is unsafe to leave in a manifest.
+          args: [serve, --id=$(POD_NAME), "--join-as=$(POD_NAME).{{ include "quorate.domain" . }}:9001", --data-dir=/data/node]
+          env:
+            # Commands run with `kubectl exec` use this too.
+            - {name: QUORATE_CONFIG, value: /etc/quorate/nodes.json}
+            - name: POD_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            {{- with .Values.env }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+          ports:
+            - {name: http, containerPort: 9001}
+            {{- if .Values.redis.enabled }}
+            - {name: redis, containerPort: 6379}
+            {{- end }}
+          # The node accepts requests only after it has read its log, which can take a long time if the log is large.
+          startupProbe:
+            httpGet: {path: /health, port: http, scheme: {{ $scheme }}}
+            periodSeconds: 2
+            failureThreshold: 900
+          livenessProbe:
+            httpGet: {path: /health, port: http, scheme: {{ $scheme }}}
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+          # A node is not ready while it rebuilds after a disk loss, or while its peers still dial its old address. It must
+          # not be restarted then, so only this probe uses /ready.
+          readinessProbe:
+            httpGet: {path: /ready, port: http, scheme: {{ $scheme }}}
+            periodSeconds: 2
+            timeoutSeconds: 2
+            failureThreshold: 2
+          volumeMounts:
+            - {name: data, mountPath: /data}
+            - {name: tmp, mountPath: /tmp}
+            - {name: config, mountPath: /etc/quorate, readOnly: true}
+            - {name: secret, mountPath: /etc/quorate-secret, readOnly: true}
+            {{- if .Values.tls.enabled }}
+            - {name: tls, mountPath: /etc/quorate-tls, readOnly: true}
+            {{- end }}
+      volumes:
+        {{- include "quorate.tmpVolume" . | nindent 8 }}
+        - name: config
+          configMap: {name: {{ $name }}}
+        - name: secret
+          secret: {secretName: {{ include "quorate.secretName" . | quote }}, defaultMode: 0440}
+        {{- if .Values.tls.enabled }}
+        - name: tls
+          secret: {secretName: {{ include "quorate.tlsSecretName" . | quote }}, defaultMode: 0440}
+        {{- end }}
+  volumeClaimTemplates:
+    - metadata: {name: data}
+      spec: {{- include "quorate.claimSpec" .Values.storage | nindent 8 }}
