@@ -146,6 +146,10 @@ api *args:
     cargo doc --quiet --workspace --no-deps
     scripts/check/api.py --update "$@"
 
+# Generate the Kubernetes manifests in deploy/ from the Helm chart
+manifests:
+    scripts/check/helm --update
+
 # Update the seeds that find the planted bugs
 seeds:
     found=$(scripts/sim bug-seeds) && echo "$found" | LC_ALL=C sort >crates/sim/bug-seeds.txt
