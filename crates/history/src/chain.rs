@@ -212,6 +212,7 @@ impl Chain {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::follower::{Follower, FollowerOptions};
 
     const HOUR_MS: u64 = 3_600_000;
 
@@ -265,6 +266,18 @@ mod tests {
             chain.adopt(&members(1, 2, &[Active, Active, Active, Leaving, Leaving])).unwrap();
             (0..5).filter(|_| is_read).for_each(|it| chain.note_read(node(it)));
             assert_eq!(chain.adopt(&members(2, 2, &[Active; 3])), expected);
+        }
+    }
+
+    #[test]
+    fn a_follower_does_not_resume_a_chain_that_gaps_have_ended() {
+        #[expect(clippy::disallowed_methods, reason = "any instant will do")]
+        let now = std::time::Instant::now();
+        let mut chain = chain(3);
+        for (gap, is_resumed) in [(0, true), (1, false)] {
+            chain.note_gap(node(gap));
+            let follower = Follower::new(FollowerOptions::new(1), Some(chain.clone()), None, now);
+            assert_eq!(follower.chain().is_some(), is_resumed);
         }
     }
 

@@ -151,6 +151,9 @@ impl Follower {
         base_end: Option<Timestamp>,
         now: Instant,
     ) -> Self {
+        // The last file can be that of a chain's end.
+        let chain = chain.filter(|chain| chain.check_gaps().is_ok());
+        let base_end = base_end.filter(|_| chain.is_some());
         let due = base_end.map_or(Timestamp::ZERO, |end| after(end, options.base_interval));
         Self {
             options,

@@ -1,7 +1,7 @@
 //! The clients and operators of a run, and its fault injector, behind one interface.
 
 mod absences;
-mod archiving;
+pub(crate) mod archiving;
 pub(crate) mod audit;
 pub(crate) mod backups;
 pub(crate) mod carts;

@@ -10,7 +10,7 @@ use quorate_history::internal::{Action, Batch, Follower, FollowerOptions, Histor
 use quorate_node::{Command, PeerResponse, Reply};
 use quorate_record::NodeId;
 
-pub(crate) use self::ledger::Ledger;
+pub(crate) use self::ledger::{Ledger, is_key as is_ledger_key};
 use self::{
     archive::{Archive, State},
     export::Export,
@@ -64,8 +64,9 @@ impl Archiving {
             export_retry: Duration::ZERO,
             ..FollowerOptions::new(1)
         };
-        let is_calm =
-            scenario.faults.keys().all(|it| *it == Fault::Delay) && scenario.sites.is_empty();
+        let is_harmless =
+            |it: &Fault| matches!(it, Fault::Delay | Fault::Condition | Fault::Expiry);
+        let is_calm = scenario.faults.keys().all(is_harmless) && scenario.sites.is_empty();
         let start_us =
             settings.has_follower.then(|| world.now_us() + START_US + random.below(1_000_000));
         let harms_logs = |it: &Fault| matches!(it.family(), Family::Disk | Family::Loss);
@@ -117,7 +118,7 @@ impl Archiving {
     /// Checks every second again with all files, and compares the last one with the export.
     pub(crate) fn check_last_state(&mut self, ledger: &Ledger, world: &mut World) {
         self.archive.restore_again(world);
-        self.archive.compare_with(&self.exported, world);
+        self.archive.compare_with(&self.exported, self.may_have_gaps, world);
         self.archive.judge(ledger, world);
     }
 

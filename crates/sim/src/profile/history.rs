@@ -60,7 +60,7 @@ pub(super) fn profiles() -> Vec<Profile> {
             ..Profile::of_deployment(
                 "history-calm",
                 "a follower that must keep up, also when a node goes down",
-                &[DELAYS],
+                &[FEATURES, DELAYS],
             )
         }),
         with_layouts("history-layouts", "a follower during layout changes, with lost disks", BRIEF),

@@ -8,7 +8,10 @@ use quorate_record::Key;
 use super::{Run, RunReport, recovery::Dumps};
 use crate::{
     Fault, Scenario, Told, World,
-    actors::carts::{Tolerance, is_cart},
+    actors::{
+        archiving::is_ledger_key,
+        carts::{Tolerance, is_cart},
+    },
     check::{self, Last, Violation},
     describe::describe_key,
     network::micros,
@@ -50,7 +53,9 @@ impl Run {
     fn check_history(&self) -> (Vec<String>, Vec<String>) {
         let dumps = self.dumps();
         let mut last: BTreeMap<Key, Last> = BTreeMap::new();
-        for (key, record) in dumps.values().flatten().filter(|(key, _)| !is_cart(key)) {
+        for (key, record) in
+            dumps.values().flatten().filter(|(key, _)| !is_cart(key) && !is_ledger_key(key))
+        {
             let value = self.actors.workload.value_of(key, record);
             let held = Last { version: record.version, value };
             let known = last.entry(key.clone()).or_insert(held);

@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_history::internal::{Batch, Catalog, Chain, HistoryRecords, KeyState, OpenLocks, Plan};
+use quorate_history::internal::{
+    Batch, Catalog, Chain, HistoryRecords, KeyState, OpenLocks, Plan, merge,
+};
 use quorate_record::{Key, Record, Sibling, Timestamp};
 
 use super::ledger::{self, Ledger};
@@ -93,7 +95,7 @@ impl Archive {
     }
 
     /// Checks that the last second has the values of an export. Nothing has been written since.
-    pub(super) fn compare_with(&self, exported: &State, world: &mut World) {
+    pub(super) fn compare_with(&self, exported: &State, may_lose_copies: bool, world: &mut World) {
         let Some(plan) = self.latest_s().and_then(|at_s| self.catalog.plan(&[at_s]).ok()) else {
             return;
         };
@@ -103,18 +105,31 @@ impl Archive {
             let values = state.get(key).into_iter().flatten();
             values.filter(|it| it.expires_ms.is_none_or(|ms| ms > until_ms)).cloned().collect()
         };
-        let mut keys = restored.keys().chain(exported.keys());
-        if let Some(key) = keys.find(|key| lasting(&restored, *key) != lasting(exported, *key)) {
+        let keys = restored.keys().chain(exported.keys());
+        for key in keys.filter(|key| lasting(&restored, *key) != lasting(exported, *key)) {
+            if may_lose_copies && self.has_lost_write(&plan, key, world) {
+                world.coverage().count("exception in restored: the only copy of a write was lost");
+                continue;
+            }
             let versions = |state| {
                 lasting(state, key).iter().map(|it| it.version.to_string()).collect::<Vec<_>>()
             };
-            world.breaks(format!(
+            return world.breaks(format!(
                 "[restored] in the end, {} has {:?} in the archive, and {:?} in an export",
                 describe_key(key),
                 versions(&restored),
                 versions(exported)
             ));
         }
+    }
+
+    /// Whether the archive has a write of this key that no member has. Other checks show that it was not acknowledged.
+    fn has_lost_write(&self, plan: &Plan, key: &Key, world: &World) -> bool {
+        let stored = world.members().into_iter().flat_map(|node| world.records(node));
+        let stored = stored.filter(|(it, _)| it == key).map(|(_, record)| record).reduce(merge);
+        self.records(plan).filter(|(it, _)| it == key).any(|(_, archived)| {
+            stored.as_ref().is_none_or(|it| merge(it.clone(), archived.clone()) != *it)
+        })
     }
 
     fn restorable(&self) -> Vec<u64> {

@@ -62,6 +62,8 @@ struct Posting {
     times: Times,
     /// The bits that it has seen in any account.
     seen: i64,
+    /// The version in the reply to an update of one account.
+    update: Option<Version>,
 }
 
 #[derive(Debug)]
@@ -75,7 +77,7 @@ struct Note {
     is_replaced: bool,
 }
 
-pub(super) fn is_key(key: &Key) -> bool {
+pub(crate) fn is_key(key: &Key) -> bool {
     key.as_bytes().starts_with(b"ledger/")
 }
 
@@ -122,6 +124,7 @@ impl Actor for Ledger {
             (Open::Posting(index), Ok(Reply::Updated(reply))) => {
                 let posting = &mut self.postings[index];
                 (posting.times.latest_ms, posting.seen) = (latest_ms, bits(reply.value.as_deref()));
+                posting.update = Some(reply.written.receipt.version);
             }
             (Open::Posting(index), Ok(Reply::Committed(results))) => {
                 let seen = results.iter().map(|result| match result {
@@ -188,7 +191,7 @@ impl Ledger {
                 adds.chain(reads.then_some(read)).collect(),
             )),
         };
-        self.postings.push(Posting { accounts, times, seen: 0 });
+        self.postings.push(Posting { accounts, times, seen: 0, update: None });
         (command, Open::Posting(index))
     }
 
@@ -214,7 +217,7 @@ impl Ledger {
     /// Checks a restored state against the guarantee.
     pub(super) fn check(&self, restored: &Restored, world: &mut World) -> Result<(), String> {
         for (group, postings) in self.postings.chunks(BITS).enumerate() {
-            check_postings(group, postings, restored)?;
+            check_postings(group, postings, restored, world)?;
         }
         let Some(at_ms) = restored.at_s.map(|at_s| 1_000 * at_s) else { return Ok(()) };
         let mut by_key: BTreeMap<usize, Vec<(usize, &Note)>> = BTreeMap::new();
@@ -235,7 +238,12 @@ impl Times {
     }
 }
 
-fn check_postings(group: usize, postings: &[Posting], restored: &Restored) -> Result<(), String> {
+fn check_postings(
+    group: usize,
+    postings: &[Posting],
+    restored: &Restored,
+    world: &mut World,
+) -> Result<(), String> {
     let balances: [i64; ACCOUNTS] = std::array::from_fn(|account| {
         let values = restored.state.get(&account_key(group, account));
         values.and_then(|values| parse_integer(&values[0].value)).unwrap_or(0)
@@ -245,9 +253,19 @@ fn check_postings(group: usize, postings: &[Posting], restored: &Restored) -> Re
         let (bit, at_ms) = (1 << number, restored.at_s.map(|at_s| 1_000 * at_s));
         let is_whole =
             (0..ACCOUNTS).all(|it| (balances[it] & bit != 0) == posting.accounts.contains(&it));
+        // The cut has an earlier try of this update, which was outbid. The reply shows only what the last try has read.
+        let is_earlier_try =
+            all & bit != 0 && posting.update.is_some_and(|it| it.timestamp >= restored.cut);
+        if is_earlier_try {
+            world
+                .coverage()
+                .count("exception in restored: the reads of an outbid update are unknown");
+        }
         let what = match all & bit != 0 {
             true if !is_whole => "is restored in part",
-            true if posting.seen & !all != 0 => "is restored without one that it has read",
+            true if posting.seen & !all != 0 && !is_earlier_try => {
+                "is restored without one that it has read"
+            }
             true if at_ms.is_some_and(|ms| posting.times.is_after(ms)) => {
                 "is restored, and began later"
             }
