@@ -43,21 +43,20 @@ impl DataDir {
 
     /// Executes [`StoreOp::ListOpenWork`](quorate_node::StoreOp::ListOpenWork).
     pub(crate) fn list_open_work(&self) -> StoreResult {
-        let work = self.oldest_lock().map(|oldest_lock| OpenWork {
-            oldest_lock,
-            oldest_hints: self.hints().oldest_versions(),
-        });
+        let work = self
+            .locks()
+            .map(|locks| OpenWork { locks, oldest_hints: self.hints().oldest_versions() });
         StoreResult::OpenWork(work.map_err(refusal))
     }
 
-    fn oldest_lock(&self) -> Result<Option<Timestamp>, ReadError> {
-        let mut oldest = None;
+    fn locks(&self) -> Result<Vec<(u64, Timestamp)>, ReadError> {
+        let mut all = Vec::new();
         for (token, _) in self.store().unfinished() {
             let records = self.store().records_at(&[token], usize::MAX)?.records;
             let locks = records.iter().filter_map(|(_, record)| record.lock());
-            oldest = locks.map(|lock| lock.version.timestamp).chain(oldest).min();
+            all.extend(locks.map(|lock| (token, lock.version.timestamp)));
         }
-        Ok(oldest)
+        Ok(all)
     }
 
     pub(crate) fn change_holds(&self, change: impl FnOnce(&mut LogHolds)) {

@@ -103,7 +103,10 @@ impl HistoryReads {
         cx: &mut Context<'_>,
     ) {
         let Some((origin, mut status)) = self.statuses.remove(&id) else { return };
-        let response = work.map(|OpenWork { oldest_lock, oldest_hints }| {
+        let response = work.map(|OpenWork { locks, oldest_hints }| {
+            // No unlock reaches a former owner. The new ones have its lock, or what has replaced it.
+            let owned = locks.into_iter().filter(|(token, _)| cx.owns_token(cx.id, *token));
+            let oldest_lock = owned.map(|(_, version)| version).min();
             let clock = cx.clock();
             status.oldest_hints.extend(oldest_hints);
             (status.oldest_lock, status.newest) = (oldest_lock, newest(cx));

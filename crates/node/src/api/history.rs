@@ -152,8 +152,8 @@ pub struct LogHold {
 /// The result of [`StoreOp::ListOpenWork`](crate::StoreOp::ListOpenWork).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OpenWork {
-    /// The version of the oldest lock.
-    pub oldest_lock: Option<Timestamp>,
+    /// The token and the version of each lock.
+    pub locks: Vec<(u64, Timestamp)>,
     /// A lower bound for the durable hints of each target.
     pub oldest_hints: Vec<(NodeId, Timestamp)>,
 }

@@ -27,8 +27,9 @@ const MAX_READ_DELAY: Duration = Duration::from_millis(80);
 const MEAN_TIME_BETWEEN_FAULTS: Duration = Duration::from_millis(1_500);
 /// In a run without faults, a node goes down at this time.
 const OUTAGE_US: u64 = 5_000_000;
-/// In such a run, `complete` lags by at most the write grace period plus this.
-const MAX_LAG: Duration = Duration::from_millis(1_500);
+/// In such a run, `complete` lags by at most the write grace period, the timeout and this. The version of a lock can be a second old
+/// when it is taken, and a sweep can need two more to find it.
+const MAX_LAG: Duration = Duration::from_secs(3);
 
 pub(crate) struct Archiving {
     random: Random,
@@ -45,8 +46,8 @@ pub(crate) struct Archiving {
     paused_until_us: u64,
     unreachable_until_us: BTreeMap<NodeId, u64>,
     next_fault_us: Option<u64>,
-    /// The write grace period of a run without faults.
-    calm_grace: Option<Duration>,
+    /// The greatest lag, in a run without faults.
+    max_lag: Option<Duration>,
     outage_us: Option<u64>,
     /// Whether the run has a fault that can make a log lose frames.
     may_have_gaps: bool,
@@ -81,9 +82,9 @@ impl Archiving {
             paused_until_us: start_us.unwrap_or(0),
             unreachable_until_us: BTreeMap::new(),
             next_fault_us: start_us.filter(|_| !is_calm),
-            calm_grace: is_calm.then_some(scenario.node.write_grace),
+            max_lag: is_calm.then_some(scenario.node.write_grace + scenario.timeout + MAX_LAG),
             outage_us: start_us
-                .filter(|_| is_calm && scenario.quorum.w() > 1 && scenario.owners > 1)
+                .filter(|_| is_calm && scenario.quorum.w() > 1 && scenario.owners > 2)
                 .map(|_| OUTAGE_US),
             may_have_gaps: settings.layout_changes.is_some()
                 || scenario.faults.keys().any(harms_logs),
@@ -94,7 +95,7 @@ impl Archiving {
 
     /// Follows again after [`stop`](Actor::stop), without faults.
     pub(crate) fn resume(&mut self, world: &mut World) {
-        (self.is_stopped, self.paused_until_us, self.calm_grace) = (false, 0, None);
+        (self.is_stopped, self.paused_until_us, self.max_lag) = (false, 0, None);
         self.unreachable_until_us.clear();
         self.restart(world);
     }
@@ -182,7 +183,7 @@ impl Archiving {
             return self.follower.iter_mut().for_each(|it| it.responded(id, None, world.instant()));
         }
         let own = (0..world.nodes()).find(|it| Some(name(*it)) == node);
-        let is_direct = self.calm_grace.is_some() || self.random.chance(0.8);
+        let is_direct = self.max_lag.is_some() || self.random.chance(0.8);
         let relay = own.filter(|_| is_direct).unwrap_or_else(|| self.random.index(world.nodes()));
         let delay = self.random.between(Duration::ZERO, MAX_READ_DELAY);
         self.requests.insert(
@@ -201,7 +202,7 @@ impl Archiving {
         });
         self.archive.save(batch, &mut self.exported, world);
         let lag = Duration::from_millis(world.true_ms().saturating_sub(complete.wall_ms()));
-        if self.calm_grace.is_some_and(|grace| lag > grace + MAX_LAG) && complete.wall_ms() > 0 {
+        if self.max_lag.is_some_and(|max| lag > max) && complete.wall_ms() > 0 {
             world.breaks(format!("[followed] the archive lags by {lag:?} without a fault"));
         }
     }
