@@ -1,0 +1,237 @@
+//! `quorate backup --follow`, and the commands that read its archive.
+
+mod damage;
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    process::{Child, Command, Stdio},
+    sync::atomic::{AtomicBool, Ordering},
+    thread,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+use quorate_tests::{Cluster, Finished, eventually, program, run_in, signal};
+use rustix::process::Signal;
+use serde_json::{Value, json};
+
+use crate::import::quorate;
+
+/// The first base needs two write grace periods and several passes.
+const ARCHIVED_WITHIN: Duration = Duration::from_secs(120);
+
+/// A follower that writes to `archive` in the cluster's directory, and is killed when it is dropped.
+struct Follower(Child);
+
+impl Follower {
+    fn start(cluster: &Cluster) -> Self {
+        let mut command = Command::new(program());
+        command.args(["backup", "--follow", "archive"]).current_dir(cluster.folder());
+        Self(command.stdin(Stdio::null()).spawn().unwrap())
+    }
+
+    fn stop(mut self) {
+        assert!(signal(self.0.id(), Signal::TERM));
+        assert_eq!(self.0.wait().unwrap().code(), Some(0));
+    }
+}
+
+impl Drop for Follower {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+fn run(cluster: &Cluster, args: &[&str]) -> Finished {
+    run_in(cluster.folder(), args, &[("TZ", "UTC")])
+}
+
+#[expect(clippy::disallowed_methods, reason = "an archive is restored by the wall clock")]
+fn now_s() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs()
+}
+
+/// Waits for the next second. The writes so far precede it, and later ones follow it.
+fn next_second() -> u64 {
+    let next = now_s() + 1;
+    eventually("the next second", ARCHIVED_WITHIN, || now_s() >= next);
+    next
+}
+
+fn spans(cluster: &Cluster) -> Vec<(u64, u64)> {
+    let listed = run(cluster, &["history", "--json", "archive"]).stdout;
+    let listed: Value = serde_json::from_str(&listed).unwrap_or_default();
+    let spans = listed["restorable"].as_array().into_iter().flatten();
+    spans.map(|span| (span["from"].as_u64().unwrap(), span["to"].as_u64().unwrap())).collect()
+}
+
+fn wait_for_archive(cluster: &Cluster, at_s: u64) {
+    eventually("the archive reaches the time", ARCHIVED_WITHIN, || {
+        thread::sleep(Duration::from_millis(200));
+        spans(cluster).last().is_some_and(|(_, to_s)| *to_s >= at_s)
+    });
+}
+
+/// The keys and values in the lines of an export.
+fn values(lines: &str) -> BTreeMap<String, String> {
+    let lines = lines.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+    lines
+        .filter_map(|it| Some((it["key"].as_str()?.to_owned(), it["value"].as_str()?.to_owned())))
+        .collect()
+}
+
+fn exported(cluster: &Cluster) -> Vec<String> {
+    let finished = run(cluster, &["export"]);
+    assert_eq!(finished.code, Some(0), "{finished:?}");
+    values(&finished.stdout).iter().map(|(key, value)| format!("{key}={value}")).collect()
+}
+
+#[test]
+fn each_second_is_restored_across_kills_of_the_follower_and_of_a_node() {
+    let mut cluster = Cluster::of(3).start();
+    let put =
+        |cluster: &Cluster, key, value| _ = cluster.node("n1").put(key, value).expect_status(204);
+    put(&cluster, "old", "1");
+    let follower = Follower::start(&cluster);
+    wait_for_archive(&cluster, 0);
+    let second = run(&cluster, &["backup", "--follow", "archive"]);
+    assert!(second.code == Some(1) && second.stderr.contains("another follower"), "{second:?}");
+
+    put(&cluster, "a", "1");
+    let first = next_second();
+    drop(follower);
+    put(&cluster, "a", "2");
+    cluster.node("n1").delete("old").expect_status(204);
+    let during_outage = next_second();
+    cluster.kill("n3");
+    put(&cluster, "a", "3");
+    put(&cluster, "b", "1");
+    let (follower, last) = (Follower::start(&cluster), next_second());
+    wait_for_archive(&cluster, last);
+    follower.stop();
+    assert_eq!(spans(&cluster).len(), 1);
+
+    let history = run(&cluster, &["history", "archive", "old"]).stdout;
+    let history: Vec<_> = history.lines().map(|line| line.split_once('\t').unwrap().1).collect();
+    assert_eq!(history, ["put\t1", "delete"]);
+
+    let (target, archive) = (Cluster::of(1).start(), cluster.folder().join("archive"));
+    for (at_s, expected) in
+        [(last, &["a=3", "b=1"][..]), (first, &["a=1", "old=1"]), (during_outage, &["a=2"])]
+    {
+        quorate(
+            &target,
+            &["import", "--overwrite", "--as-of", &at_s.to_string(), archive.to_str().unwrap()],
+        );
+        assert_eq!(exported(&target), expected);
+    }
+    let undone = run(
+        &target,
+        &["undo", "--from", &first.to_string(), "--to", "latest", archive.to_str().unwrap()],
+    );
+    assert!(
+        undone.code == Some(1) && undone.stderr.contains("belong to the cluster"),
+        "{undone:?}"
+    );
+    let too_early =
+        run(&target, &["import", "--as-of", "2001-09-09 01:46:40", archive.to_str().unwrap()]);
+    let expected = "cannot restore 2001-09-09T01:46:40Z; the earliest time that can be restored is";
+    assert!(too_early.code == Some(1) && too_early.stderr.contains(expected), "{too_early:?}");
+}
+
+#[test]
+fn undo_takes_back_one_window_of_one_database_and_lists_conflicts() {
+    let cluster = Cluster::of(1).redis().start();
+    let _follower = Follower::start(&cluster);
+    let mut redis = cluster.node("n1").redis();
+    let mut send = |lines: &[&str]| {
+        lines.iter().for_each(|line| assert_eq!(redis.run(line).code(), "", "{line}"))
+    };
+    send(&["SELECT 1", "MSET deleted 1 again 1 fixed 1", "HSET hash a 1", "SET session 1 EX 1000"]);
+    wait_for_archive(&cluster, 0);
+    let from = next_second().to_string();
+    send(&["FLUSHDB", "SET created bad", "SELECT 0", "SET other good", "SELECT 1"]);
+    let to = next_second().to_string();
+    send(&["SET again later", "SET fixed 1"]);
+
+    let undo = |more: &[&str]| {
+        run(
+            &cluster,
+            &[&["undo", "--from", &from, "--to", &to, "--db", "1", "archive"], more].concat(),
+        )
+    };
+    let dry_run = undo(&["--dry-run"]);
+    let expected = "conflict\tagain\tchanged again\ndelete\tcreated\nrestore\tdeleted\nrestore\thash\nrestore\tsession\n\
+                    dry run: would restore 3 keys and delete 1; 1 already undone, 1 conflicts\n";
+    assert_eq!((dry_run.code, &*dry_run.stdout), (Some(1), expected), "{dry_run:?}");
+    for (restored, deleted, unchanged) in [(3, 1, 1), (0, 0, 5)] {
+        let last: Value =
+            serde_json::from_str(undo(&["--json"]).stdout.lines().last().unwrap()).unwrap();
+        assert_eq!(
+            last["totals"],
+            json!({"restored": restored, "deleted": deleted, "unchanged": unchanged, "conflicts": 1})
+        );
+    }
+    for (line, reply) in [("HGET hash a", "1"), ("GET deleted", "1"), ("GET again", "later")] {
+        redis.expect(line, &format!("${reply}"));
+    }
+    redis.expect("EXISTS created", ":0");
+    redis.expect("PERSIST session", ":1");
+    assert_eq!(cluster.node("n1").get("other").expect_status(200).text(), "good");
+}
+
+#[test]
+fn a_backup_beside_transfers_has_their_total_even_without_a_temporary_directory() {
+    const ACCOUNTS: u64 = 400;
+    let cluster = Cluster::of(3).start();
+    let transfer = |from: u64, to: u64| {
+        let add = |account: u64, by: i64| json!({"op": "add", "key": format!("account/{}", account % ACCOUNTS), "by": by});
+        cluster.node("n1").request(
+            "POST",
+            "/transaction",
+            json!({"items": [add(from, -1), add(to, 1)]}).to_string(),
+        )
+    };
+    (0..ACCOUNTS / 2).for_each(|it| _ = transfer(2 * it, 2 * it + 1).expect_status(200));
+    // These do not fit into the memory of the sort.
+    (0..6).for_each(|it| {
+        _ = cluster.node("n1").put(format!("large/{it}"), "0".repeat(1 << 20)).expect_status(204)
+    });
+    let is_done = AtomicBool::new(false);
+    let finished = thread::scope(|scope| {
+        scope.spawn(|| {
+            (0..)
+                .take_while(|_| !is_done.load(Ordering::Relaxed))
+                .for_each(|it| _ = transfer(7 * it, 13 * it + 1))
+        });
+        let finished =
+            run_in(cluster.folder(), &["backup", "--all", "backup"], &[("TMPDIR", "missing")]);
+        is_done.store(true, Ordering::Relaxed);
+        finished
+    });
+    assert!(
+        finished.code == Some(0) && finished.stderr.contains("has the state of"),
+        "{finished:?}"
+    );
+    let saved = values(&fs::read_to_string(cluster.folder().join("backup")).unwrap());
+    assert_eq!(saved.len(), 406);
+    assert_eq!(saved.values().map(|it| it.parse::<i64>().unwrap()).sum::<i64>(), 0);
+}
+
+#[test]
+fn a_node_with_a_follower_issues_no_version_ahead_of_its_clock_after_a_quick_restart() {
+    let mut cluster = Cluster::of(1).start();
+    let _follower = Follower::start(&cluster);
+    wait_for_archive(&cluster, 0);
+    for _ in 0..4 {
+        let written = cluster.node("n1").put("k", "v").expect_status(204);
+        let version_ms =
+            u64::from_str_radix(&written.header("etag").trim_matches('"')[..12], 16).unwrap();
+        #[expect(clippy::disallowed_methods, reason = "versions follow the wall clock")]
+        let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis();
+        assert!(u128::from(version_ms) <= now_ms, "{version_ms} is after {now_ms}");
+        cluster.kill("n1");
+        cluster.start("n1");
+    }
+}
