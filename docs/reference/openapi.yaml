@@ -582,7 +582,12 @@ paths:
     post:
       operationId: noteClusterBackup
       tags: [operators]
-      summary: Note that a cluster backup has just been completed
+      summary: Note that a cluster backup has just been completed, or how far the archive is complete
+      parameters:
+        - name: complete_s
+          in: query
+          description: The Unix time in seconds up to which the archive is complete, at most 60 s in the future, or `none` if its follower has been retired.
+          schema: {type: string, pattern: "^(0*[1-9][0-9]*|none)$"}
       responses:
         "200":
           description: An empty object.
@@ -596,6 +601,35 @@ paths:
         "415": {$ref: "#/components/responses/Encoded"}
         "421": {$ref: "#/components/responses/OtherHost"}
         "431": {$ref: "#/components/responses/HeadTooLong"}
+
+  /admin/log:
+    post:
+      operationId: readLog
+      tags: [operators]
+      summary: Read a member's log, for `quorate backup --follow`
+      description: The request and the response have the binary format of docs/format.md. Requires access to all keys.
+      parameters:
+        - {name: request, in: query, required: true, description: "The follower's request, in base64url without padding.", schema: {type: string, pattern: "^[A-Za-z0-9_-]+$"}}
+        - {name: node, in: query, description: "The member whose log is read. Default: this node.", schema: {$ref: "#/components/schemas/NodeId"}}
+        - {name: Quorate-Client-Token, in: header, description: "`Bearer` and a client token for all keys, if `Authorization` has an operator token.", schema: {type: string}}
+      responses:
+        "200":
+          description: The member's response.
+          content:
+            application/octet-stream: {}
+        "400": {$ref: "#/components/responses/BadRequest"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "413": {$ref: "#/components/responses/TooLarge"}
+        "414": {$ref: "#/components/responses/TooLong"}
+        "415": {$ref: "#/components/responses/Encoded"}
+        "421": {$ref: "#/components/responses/OtherHost"}
+        "424":
+          description: The member does not respond, or cannot read its log now.
+          content:
+            application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}
+        "431": {$ref: "#/components/responses/HeadTooLong"}
+        "503": {$ref: "#/components/responses/Busy"}
 
   /admin/convergence:
     get:
@@ -1316,6 +1350,10 @@ components:
               tombstones: {type: [integer, "null"]}
               bytes: {type: [integer, "null"]}
               disk_free_bytes: {type: [integer, "null"]}
+              memory_bytes: {type: [integer, "null"], description: The resident memory of the process.}
+              max_memory_bytes: {type: [integer, "null"]}
+              key_memory_bytes: {type: [integer, "null"], description: The memory of the keys and hints.}
+              max_key_memory_bytes: {type: [integer, "null"]}
               requests_per_s: {type: [number, "null"]}
               failed_per_s: {type: [number, "null"]}
               p50_us: {type: [integer, "null"]}

@@ -45,6 +45,17 @@ pub async fn report_backup(client: &Client, addr: &str) -> Result<(), ClientErro
         .map(drop)
 }
 
+/// Reports to the node at `addr` the second up to which the archive is complete, or `None` if its follower has been retired.
+pub async fn report_archive(
+    client: &Client,
+    addr: &str,
+    complete_s: Option<u64>,
+) -> Result<(), ClientError> {
+    let value = complete_s.map_or("none".to_owned(), |second| second.to_string());
+    let path = format!("/admin/last-backup?complete_s={value}");
+    client.page(addr, hyper::Method::POST, &path, std::time::Duration::from_secs(5)).await.map(drop)
+}
+
 /// Sends the encoded request of a follower to `node` through the node at `addr`, without retries. Returns the encoded response.
 pub async fn read_log(
     client: &Client,

@@ -206,6 +206,11 @@ impl fmt::Debug for Secret {
 }
 
 impl ClusterConfig {
+    /// How long replicas wait for a write, which may reach them as late as twice its timeout.
+    pub(crate) fn write_grace(&self) -> Duration {
+        2 * self.timeout + Duration::from_secs(1)
+    }
+
     /// Creates a configuration for these nodes, with defaults for all other settings.
     #[must_use]
     pub fn new(nodes: Vec<ClusterNode>) -> Self {

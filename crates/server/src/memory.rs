@@ -27,7 +27,6 @@ impl MemoryLimit {
         )
     }
 
-    #[cfg(feature = "redis")]
     pub(crate) const fn bytes(self) -> Option<u64> {
         self.0
     }

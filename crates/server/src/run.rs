@@ -6,7 +6,6 @@ use std::{
     panic::resume_unwind,
     path::{Path, PathBuf},
     sync::{Arc, OnceLock},
-    time::Duration,
 };
 
 use futures_util::{FutureExt, future::BoxFuture};
@@ -415,8 +414,7 @@ fn node_options(config: &ClusterConfig) -> NodeOptions {
     NodeOptions {
         max_clock_skew_ms: config.max_clock_skew_ms,
         write_quorum: config.w,
-        // A write may reach a replica as late as twice its timeout.
-        write_grace: 2 * config.timeout + Duration::from_secs(1),
+        write_grace: config.write_grace(),
         read_repair: match config.read_repair {
             ReadRepair::Async => Repair::Async,
             ReadRepair::Blocking => Repair::Blocking,

@@ -101,6 +101,19 @@ pub struct Summary {
     pub zones: Vec<ZoneView>,
     /// What the loss of any one zone would do.
     pub zone_loss: Option<String>,
+    /// `None` if no follower has reported, or if it has been retired.
+    pub archive: Option<ArchiveView>,
+}
+
+/// The progress of the archive that `quorate backup --follow` writes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ArchiveView {
+    /// The second of Unix time up to which the archive is complete.
+    pub complete_s: u64,
+    /// The age of that second, by the cluster's clock.
+    pub behind_s: u64,
+    pub is_stalled: bool,
 }
 
 /// The members in one zone.
@@ -147,6 +160,7 @@ pub enum WarningKind {
     SharedHost,
     NewCluster,
     TlsOptional,
+    ArchiveStalled,
     BackupOld,
     #[default]
     #[serde(other)]

@@ -1,37 +1,163 @@
-//! The time of the last cluster backup. Each node keeps the latest one that it has heard of.
+//! The time of the last cluster backup, and the progress of the archive. Each node keeps the latest that it has heard of.
 
 use std::{
     fs,
     path::{Path, PathBuf},
-    sync::atomic::{AtomicU64, Ordering::Relaxed},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+/// A time that is further in the future comes from a wrong clock.
+const MAX_AHEAD_S: u64 = 60;
+
+pub(super) const fn is_in_future(unix_s: u64, now_ms: u64) -> bool {
+    unix_s > now_ms / 1000 + MAX_AHEAD_S
+}
+
+/// The last report about the archive, from its follower or from an operator who has retired that.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct ArchiveReport {
+    /// Orders the reports. It rises with each one, even if the clock is set back.
+    noted_ms: u64,
+    /// The second up to which the archive is complete; `None` without a follower.
+    complete_s: Option<u64>,
+}
+
+impl ArchiveReport {
+    fn followed_by(self, complete_s: Option<u64>, now_ms: u64) -> Self {
+        // With several followers, the one that is furthest ahead counts.
+        let known_s = self.complete_s.filter(|it| !is_in_future(*it, now_ms));
+        Self {
+            noted_ms: now_ms.max(self.noted_ms.saturating_add(1)),
+            complete_s: complete_s.map(|it| it.max(known_s.unwrap_or(0))),
+        }
+    }
+}
+
 pub(crate) struct LastBackup {
-    path: PathBuf,
-    unix_s: AtomicU64,
+    unix_s: Arc<Saved<u64>>,
+    archive: Arc<Saved<ArchiveReport>>,
 }
 
 impl LastBackup {
     pub(crate) fn load(data_dir: &Path) -> Self {
-        let path = data_dir.join("last-backup");
-        let unix_s = fs::read_to_string(&path).ok().and_then(|text| text.trim().parse().ok());
-        Self { path, unix_s: unix_s.unwrap_or(0).into() }
-    }
-
-    /// 0 if no backup is known.
-    pub(super) fn unix_s(&self) -> u64 {
-        self.unix_s.load(Relaxed)
-    }
-
-    /// The file is not synced, because the peers have the time too.
-    pub(super) fn raise(&self, unix_s: u64) {
-        if self.unix_s.fetch_max(unix_s, Relaxed) < unix_s {
-            let path = self.path.clone();
-            tokio::task::spawn_blocking(move || {
-                if let Err(error) = fs::write(path, format!("{unix_s}\n")) {
-                    tracing::warn!(%error, "cannot save the time of the last backup");
-                }
-            });
+        Self {
+            unix_s: Saved::load(data_dir.join("last-backup")),
+            archive: Saved::load(data_dir.join("archive-report")),
         }
+    }
+
+    /// 0 if no backup is known. A time in the future counts as none, because it would hide the lack of backups.
+    pub(super) fn unix_s(&self, now_ms: u64) -> u64 {
+        unless_in_future(self.unix_s.get(), now_ms)
+    }
+
+    pub(super) fn raise(&self, unix_s: u64, now_ms: u64) {
+        if unless_in_future(unix_s, now_ms) > 0 {
+            self.unix_s.update(|known_s| unless_in_future(known_s, now_ms).max(unix_s));
+        }
+    }
+
+    pub(super) fn archive_report(&self) -> ArchiveReport {
+        self.archive.get()
+    }
+
+    /// The second up to which the archive is complete; `None` without a follower.
+    pub(super) fn archive_complete_s(&self) -> Option<u64> {
+        self.archive.get().complete_s
+    }
+
+    /// Takes a follower's report, or `None` if the follower has been retired.
+    pub(super) fn note_archive(&self, complete_s: Option<u64>, now_ms: u64) {
+        self.archive.update(|known| known.followed_by(complete_s, now_ms));
+        self.raise(complete_s.unwrap_or(0), now_ms);
+    }
+
+    /// Takes the report of a peer, if it is the newer one.
+    pub(super) fn merge_archive(&self, report: ArchiveReport) {
+        self.archive.update(|known| known.max(report));
+    }
+}
+
+const fn unless_in_future(unix_s: u64, now_ms: u64) -> u64 {
+    if is_in_future(unix_s, now_ms) { 0 } else { unix_s }
+}
+
+/// A value that is written to a JSON file in the background. The file is not synced, because the peers have the value too.
+struct Saved<T> {
+    value: Mutex<T>,
+    /// Locked while the file is written.
+    path: Mutex<PathBuf>,
+}
+
+impl<T: Copy + Default + PartialEq + Serialize + DeserializeOwned + Send + 'static> Saved<T> {
+    fn load(path: PathBuf) -> Arc<Self> {
+        let value = fs::read(&path).ok().and_then(|json| serde_json::from_slice(&json).ok());
+        Arc::new(Self { value: Mutex::new(value.unwrap_or_default()), path: Mutex::new(path) })
+    }
+
+    fn get(&self) -> T {
+        *lock(&self.value)
+    }
+
+    fn update(self: &Arc<Self>, change: impl FnOnce(T) -> T) {
+        let mut value = lock(&self.value);
+        let new = change(*value);
+        if std::mem::replace(&mut *value, new) != new {
+            let saved = Arc::clone(self);
+            tokio::task::spawn_blocking(move || saved.write());
+        }
+    }
+
+    fn write(&self) {
+        let path = lock(&self.path);
+        let (temporary, json) = (path.with_extension("tmp"), serde_json::json!(self.get()));
+        let written = fs::write(&temporary, format!("{json}\n"));
+        if let Err(error) = written.and_then(|()| fs::rename(&temporary, &*path)) {
+            tracing::warn!(%error, "cannot save {}", path.display());
+        }
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW_S: u64 = 1_800_000_000;
+    const NOW_MS: u64 = NOW_S * 1000;
+
+    #[test]
+    fn the_newest_report_wins_and_the_archive_does_not_go_back() {
+        let followed = ArchiveReport::default().followed_by(Some(NOW_S - 5), NOW_MS);
+        let lagging = followed.followed_by(Some(NOW_S - 900), NOW_MS);
+        let retired = lagging.followed_by(None, NOW_MS);
+        let resumed = retired.followed_by(Some(NOW_S - 900), NOW_MS);
+        let reports = [followed, lagging, retired, resumed];
+        assert!(reports.is_sorted());
+        assert_eq!(
+            reports.map(|it| it.complete_s),
+            [Some(NOW_S - 5), Some(NOW_S - 5), None, Some(NOW_S - 900)]
+        );
+    }
+
+    #[tokio::test]
+    async fn times_from_a_clock_that_was_ahead_are_replaced() {
+        let directory = tempfile::tempdir().unwrap();
+        let last = LastBackup::load(directory.path());
+        last.note_archive(Some(2 * NOW_S), 2 * NOW_MS);
+        let wrong = last.archive_report();
+        assert_eq!(last.unix_s(NOW_MS), 0);
+
+        last.note_archive(Some(NOW_S - 5), NOW_MS);
+        // A peer still has the wrong times.
+        last.merge_archive(wrong);
+        last.raise(2 * NOW_S, NOW_MS);
+        assert_eq!((last.unix_s(NOW_MS), last.archive_complete_s()), (NOW_S - 5, Some(NOW_S - 5)));
     }
 }

@@ -67,8 +67,13 @@ fn warnings(view: &View<'_>, registry: &mut Registry) {
     };
     add(
         "last_backup_timestamp_seconds",
-        "When the last cluster backup ended; 0 if none has",
-        view.environment.last_backup.unix_s(),
+        "When the last cluster backup ended, or the time of the archive if that is later; 0 if there is neither",
+        view.last_backup_s(),
+    );
+    add(
+        "archive_complete_timestamp_seconds",
+        "The time up to which the archive is complete; 0 without a follower",
+        view.environment.last_backup.archive_complete_s().unwrap_or(0),
     );
     let expires_s = view.environment.tls.as_ref().map_or(0, |tls| tls.expires_s());
     add(

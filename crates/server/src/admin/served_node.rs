@@ -23,9 +23,10 @@ use tokio::sync::{Mutex, Semaphore, oneshot};
 
 use super::{
     EmptyStart, Events, LastBackup, RedisStatus, addresses,
-    host::Host,
+    host::{Host, resident_bytes},
+    last_backup::is_in_future,
     layouts, metrics,
-    overview::{Figures, Observed, RequestTimes, SAMPLE_EVERY, SetupReport},
+    overview::{Figures, MemoryUse, Observed, RequestTimes, SAMPLE_EVERY, SetupReport},
     pages::{View, millis},
     reports::Report,
     traffic::{self, Contention, Traffic},
@@ -37,6 +38,7 @@ use crate::{
     http::{
         self, Answer, DebugPage, Elsewhere, HttpSettings, KeysPage, NoBackup, NodeApi, NodeChanges,
     },
+    memory::MemoryLimit,
 };
 
 /// The approximate limit on log bytes read for one page of keys. The scan blocks other requests.
@@ -72,6 +74,7 @@ pub(crate) struct ServedNode {
     settings: HttpSettings,
     environment: Environment,
     observed: Observed,
+    memory_limit: MemoryLimit,
     /// Locked during a collection, so that concurrent requests share it.
     figures: Mutex<Figures>,
     /// Allows only one snapshot and one backup at a time, so that repeated requests do not use up
@@ -98,6 +101,7 @@ impl ServedNode {
         let observed = Observed::new(Arc::clone(&environment.times));
         let is_stopping = AtomicBool::new(false);
         Self {
+            memory_limit: MemoryLimit::of(&config),
             handle,
             acceptor,
             config,
@@ -127,9 +131,11 @@ impl ServedNode {
             let nodes = self.handle.inspect(|node| node.peers().count() + 1);
             tokio::time::sleep(SETUP_PAUSE_PER_NODE.mul_f64(nodes as f64)).await;
             let setups = SetupReport::collect(&self.handle).await;
-            self.environment
-                .last_backup
-                .raise(setups.values().map(|it| it.last_backup_s).max().unwrap_or(0));
+            let (last_backup, now_ms) = (&self.environment.last_backup, self.unix_ms());
+            for setup in setups.values() {
+                last_backup.raise(setup.last_backup_s, now_ms);
+                last_backup.merge_archive(setup.archive);
+            }
             self.observed.set_setups(setups);
         }
     }
@@ -139,7 +145,8 @@ impl ServedNode {
         wire::Top::default().publish(&self.handle);
         let mut contention = Contention::default();
         loop {
-            self.view(|view| view.setup_report()).publish(&self.handle);
+            let memory = self.memory();
+            self.view(|view| view.setup_report(memory)).publish(&self.handle);
             self.report_activity();
             tokio::time::sleep(SAMPLE_EVERY).await;
             self.view(|view| view.sample());
@@ -171,6 +178,14 @@ impl ServedNode {
         ];
         activity.release = release.map(|part| part.parse().unwrap_or_default());
         self.handle.report_activity(activity);
+    }
+
+    fn memory(&self) -> MemoryUse {
+        MemoryUse { resident_bytes: resident_bytes(), max_bytes: self.memory_limit.bytes() }
+    }
+
+    fn unix_ms(&self) -> u64 {
+        self.handle.inspect(|node| node.unix_ms(now()))
     }
 
     fn view<T>(&self, render: impl FnOnce(&View<'_>) -> T) -> T {
@@ -263,6 +278,7 @@ impl NodeApi for ServedNode {
             }
             let mut page = figures.page();
             self.observed.add_history(&mut page);
+            self.observed.add_memory(&mut page, self.memory());
             page
         })
     }
@@ -294,7 +310,17 @@ impl NodeApi for ServedNode {
     }
 
     fn note_cluster_backup(&self) {
-        self.environment.last_backup.raise(self.handle.inspect(|node| node.unix_ms(now())) / 1000);
+        let now_ms = self.unix_ms();
+        self.environment.last_backup.raise(now_ms / 1000, now_ms);
+    }
+
+    fn note_archive(&self, complete_s: Option<u64>) -> Result<(), String> {
+        let now_ms = self.unix_ms();
+        if complete_s.is_some_and(|it| is_in_future(it, now_ms)) {
+            return Err(format!("is in the future; the time here is {}", now_ms / 1000));
+        }
+        self.environment.last_backup.note_archive(complete_s, now_ms);
+        Ok(())
     }
 
     fn layout(&self) -> Value {

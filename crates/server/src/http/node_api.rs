@@ -52,6 +52,11 @@ pub(crate) trait NodeApi: Send + Sync + 'static {
 
     fn note_cluster_backup(&self) {}
 
+    /// Notes the second up to which the archive is complete, or `None` if its follower has been retired.
+    fn note_archive(&self, _complete_s: Option<u64>) -> Result<(), String> {
+        Ok(())
+    }
+
     fn layout(&self) -> Value;
 
     /// The cluster's description for a joining node; `Null` if joining is not supported.

@@ -127,10 +127,22 @@ pub(super) async fn backup(service: &Service, query: &str) -> Result<Answer, Pro
     }
 }
 
-/// `POST /admin/last-backup`: notes that a backup of the whole cluster has just been completed.
+/// `POST /admin/last-backup`: notes that a backup of the whole cluster has just been completed. With `?complete_s=`, it notes
+/// the second up to which the archive is complete instead, or `none` if its follower has been retired.
 pub(super) fn last_backup(service: &Service, query: &str) -> Result<Answer, Problem> {
-    let [] = params::named(query, [])?;
-    service.node().note_cluster_backup();
+    let [complete_s] = params::named(query, ["complete_s"])?;
+    let noted = match complete_s.as_deref() {
+        None => {
+            service.node().note_cluster_backup();
+            Ok(())
+        }
+        Some(b"none") => service.node().note_archive(None),
+        Some(text) => match params::number(text) {
+            Some(second @ 1..) => service.node().note_archive(Some(second)),
+            _ => Err("must be a time in seconds since the Unix epoch, or `none`".to_owned()),
+        },
+    };
+    noted.map_err(|reason| Problem::bad("complete_s", reason))?;
     Ok(answer::json(&serde_json::json!({})))
 }
 

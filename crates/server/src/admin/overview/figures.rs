@@ -92,6 +92,8 @@ impl Figures {
             "age_ms": report.map(|(_, at)| millis(now.saturating_duration_since(*at))),
             "bytes": usage.map(|it| it.held_bytes),
             "disk_free_bytes": usage.map(|it| it.free_bytes),
+            "key_memory_bytes": activity.and(usage).map(|it| it.key_memory_bytes),
+            "max_key_memory_bytes": usage.and_then(|it| it.max_key_memory_bytes),
             "keys": activity.map(|it| it.keys),
             "tombstones": activity.map(|it| it.tombstones),
             "hints": activity.map(|it| it.hints),

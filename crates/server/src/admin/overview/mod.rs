@@ -1,5 +1,6 @@
 //! The cluster overview: `/cluster` for clients, and `/admin/overview` with node details for operators.
 
+mod archive;
 mod figures;
 mod history;
 mod hosts;
@@ -32,7 +33,7 @@ use summary::{Condition, NodeState};
 
 pub(crate) use figures::{Figures, Snapshot};
 pub(crate) use history::SAMPLE_EVERY;
-pub(crate) use setup::SetupReport;
+pub(crate) use setup::{MemoryUse, SetupReport};
 pub(crate) use summary::rounded;
 pub(crate) use timing::RequestTimes;
 pub use timing::{Operation, Outcome};
@@ -81,6 +82,20 @@ impl Observed {
         (page["latest"], page["history"]) = (past.history.latest(), past.history.page());
     }
 
+    /// Adds the memory of each node to the body of `/admin/overview`, which lists this node first.
+    pub(crate) fn add_memory(&self, page: &mut Value, own: MemoryUse) {
+        let past = self.past();
+        for (index, node) in page["nodes"].as_array_mut().into_iter().flatten().enumerate() {
+            let reported = || past.setups.get(&NodeId::new(node["id"].as_str()?).ok()?);
+            let memory = match index {
+                0 => own,
+                _ => reported().map(|it| it.memory).unwrap_or_default(),
+            };
+            node["memory_bytes"] = memory.resident_bytes.into();
+            node["max_memory_bytes"] = memory.max_bytes.into();
+        }
+    }
+
     pub(crate) fn set_setups(&self, setups: BTreeMap<NodeId, SetupReport>) {
         self.past().setups = setups;
     }
@@ -98,8 +113,8 @@ impl View<'_> {
     fn summary_of(&self, condition: &Condition) -> Summary {
         let zones = self.zones(condition);
         let zone_loss = zones::describe_loss(&zones);
-        let mut summary =
-            Summary { warnings: self.warnings(), zones, zone_loss, ..condition.summary() };
+        let (warnings, archive) = (self.warnings(), self.archive());
+        let mut summary = Summary { warnings, zones, zone_loss, archive, ..condition.summary() };
         if let Some(outage) = self.space_outage().filter(|_| summary.outage.is_none()) {
             (summary.level, summary.text) = (Severity::Failing, outage.to_owned());
             (summary.health, summary.outage) =

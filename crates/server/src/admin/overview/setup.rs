@@ -8,7 +8,7 @@ use quorate_record::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::warnings::warning;
-use crate::admin::{layouts::listed, pages::View, reports::Report};
+use crate::admin::{last_backup::ArchiveReport, layouts::listed, pages::View, reports::Report};
 
 const HOUR_S: u64 = 3600;
 const DAY_S: u64 = 24 * HOUR_S;
@@ -23,6 +23,18 @@ pub(crate) struct SetupReport {
     warnings: Vec<Warning>,
     settings: BTreeMap<String, String>,
     pub(crate) last_backup_s: u64,
+    pub(crate) archive: ArchiveReport,
+    pub(crate) memory: MemoryUse,
+}
+
+/// The memory of a node's process.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct MemoryUse {
+    /// `None` if the operating system does not report it.
+    pub(crate) resident_bytes: Option<u64>,
+    /// `None` if there is no limit.
+    pub(crate) max_bytes: Option<u64>,
 }
 
 impl Report for SetupReport {
@@ -30,7 +42,7 @@ impl Report for SetupReport {
 }
 
 impl View<'_> {
-    pub(crate) fn setup_report(&self) -> SetupReport {
+    pub(crate) fn setup_report(&self, memory: MemoryUse) -> SetupReport {
         let (own, reload) = (self.node.writer().node, self.environment.access.last_reload());
         let ignored = reload.ignored.join(", ");
         let failed = || {
@@ -68,13 +80,18 @@ impl View<'_> {
                 .filter_map(|(kind, text)| Some(warning(kind, own, text?)))
                 .collect(),
             settings,
-            last_backup_s: self.environment.last_backup.unix_s(),
+            last_backup_s: self.last_backup_s(),
+            archive: self.environment.last_backup.archive_report(),
+            memory,
         }
     }
 
     pub(super) fn setup_warnings(&self) -> Vec<Warning> {
-        let (own, own_report, past) =
-            (self.node.writer().node, self.setup_report(), self.observed.past());
+        let (own, own_report, past) = (
+            self.node.writer().node,
+            self.setup_report(MemoryUse::default()),
+            self.observed.past(),
+        );
         let mut reports: BTreeMap<_, _> =
             self.reachable().filter_map(|it| Some((it, past.setups.get(&it)?))).collect();
         reports.insert(own, &own_report);
@@ -84,6 +101,7 @@ impl View<'_> {
         for (kind, text) in [
             (WarningKind::FewCopies, self.few_copies()),
             (WarningKind::SharedHost, self.shared_host()),
+            (WarningKind::ArchiveStalled, self.stalled_archive()),
             (WarningKind::BackupOld, self.old_backup()),
         ] {
             warnings.extend(text.map(|text| Warning { kind, node: String::new(), text }));
@@ -126,14 +144,19 @@ impl View<'_> {
         })
     }
 
+    /// 0 if no backup is known.
+    pub(crate) fn last_backup_s(&self) -> u64 {
+        self.environment.last_backup.unix_s(self.node.unix_ms(self.now))
+    }
+
     fn old_backup(&self) -> Option<String> {
-        let age = match self.environment.last_backup.unix_s() {
+        let age = match self.last_backup_s() {
             0 => self.now.instant.saturating_duration_since(self.environment.started),
             unix_s => Duration::from_millis(self.node.unix_ms(self.now))
                 .saturating_sub(Duration::from_secs(unix_s)),
         };
         (age > self.config.max_backup_age?).then(|| {
-            "No backup was completed within max_backup_age_s. Check the job that runs `quorate backup --all`.".to_owned()
+            "No backup was completed within max_backup_age_s. Check the job that runs `quorate backup --all` or `--follow`.".to_owned()
         })
     }
 }

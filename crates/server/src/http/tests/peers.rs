@@ -289,6 +289,8 @@ async fn with_a_secret_peers_and_operators_must_show_it() {
         ("GET /admin/status", ""),
         ("POST /admin/backup?dir=x", ""),
         ("POST /admin/clock?unix_ms=1", ""),
+        ("POST /admin/last-backup?complete_s=none", ""),
+        ("POST /admin/log?request=AA", ""),
     ];
     let wrong = ["", "Authorization: Bearer ssss\r\n", "Authorization: Basic c3M6\r\n"];
     for (line, body) in calls {

@@ -1,0 +1,43 @@
+//! How far the archive of `quorate backup --follow` is behind, and the warning if it has stalled.
+
+use std::time::Duration;
+
+use quorate_client::internal::ArchiveView;
+
+use crate::admin::{last_backup::is_in_future, pages::View};
+
+/// How far the archive may be behind, beyond the write grace period that every follower waits for.
+const MAX_LAG: Duration = Duration::from_secs(60);
+
+impl View<'_> {
+    /// `None` without a follower.
+    pub(super) fn archive(&self) -> Option<ArchiveView> {
+        let complete_s = self.environment.last_backup.archive_complete_s()?;
+        Some(judge(complete_s, self.node.unix_ms(self.now), self.config.write_grace()))
+    }
+
+    pub(super) fn stalled_archive(&self) -> Option<String> {
+        self.archive()?.is_stalled.then(|| {
+            "The archive has stalled, so recent changes cannot be restored. Start `quorate backup --follow`, or see its log. If it was retired on purpose, run `quorate backup --unfollow`.".to_owned()
+        })
+    }
+}
+
+fn judge(complete_s: u64, now_ms: u64, write_grace: Duration) -> ArchiveView {
+    let behind_s = (now_ms / 1000).saturating_sub(complete_s);
+    let is_behind = Duration::from_secs(behind_s) > MAX_LAG + write_grace;
+    // A follower that runs would have replaced a time in the future.
+    ArchiveView { complete_s, behind_s, is_stalled: is_behind || is_in_future(complete_s, now_ms) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_archive_has_stalled_after_a_minute_and_the_write_grace_or_with_a_time_in_the_future() {
+        let is_stalled =
+            |complete_s| judge(complete_s, 1_000_000, Duration::from_secs(21)).is_stalled;
+        assert_eq!([918, 919, 1_002, 5_000].map(is_stalled), [true, false, false, true]);
+    }
+}
