@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a test that fails panics")]
 
 mod anti_entropy;
+mod archive_status;
 mod backup;
 mod bench;
 mod cart;

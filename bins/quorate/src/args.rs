@@ -212,7 +212,7 @@ pub(crate) mod tests {
     ];
 
     /// The options that are too dangerous to be set by a variable.
-    const WITHOUT_VARIABLE: &[&str] = &["import --overwrite"];
+    const WITHOUT_VARIABLE: &[&str] = &["import --overwrite", "backup --unfollow"];
 
     /// An option that the help lists.
     pub(crate) struct CommandOption {

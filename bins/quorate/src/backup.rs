@@ -15,6 +15,7 @@ use crate::{
 
 mod follow;
 mod logs;
+mod report;
 mod retention;
 mod snapshot;
 mod whole_cluster;
@@ -28,6 +29,9 @@ In a running cluster, the node gets both from its peers. If you are restoring ev
 
 /// Runs `quorate backup`: asks a node to write a backup, and prints its path on that node's machine.
 pub(crate) fn backup(args: &BackupArgs) -> Result<ExitCode> {
+    if args.unfollow {
+        return report::unfollow(args);
+    }
     if args.follow {
         return follow::run(args);
     }

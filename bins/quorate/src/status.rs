@@ -24,7 +24,9 @@ pub(crate) fn run(args: &StatusArgs) -> Result<ExitCode> {
     let status = block_on(collect::status(&nodes))?;
     let report = Report::new(&status);
     print(if args.json {
-        format!("{:#}\n", entry::to_json(&status))
+        let mut json = entry::to_json(&status);
+        json["archive"] = serde_json::json!(report.best.summary.archive);
+        format!("{json:#}\n")
     } else {
         text::render(&report)
     })?;

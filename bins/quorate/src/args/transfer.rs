@@ -11,6 +11,11 @@ use crate::database::Database;
 pub(crate) struct BackupArgs {
     /// The name of the backup, which is written to backups/NAME in the node's data directory. With --all, the file to
     /// write, or - for stdout. With --follow, the directory of the archive.
+    #[arg(
+        required = false,
+        required_unless_present = "unfollow",
+        default_value_if("unfollow", "true", "-")
+    )]
     pub(crate) name: PathBuf,
     /// Back up the whole cluster as of one second to a local file or a pipe, which `quorate import` can load into a cluster of any size.
     #[arg(long, env = "QUORATE_ALL", value_parser = clap::builder::FalseyValueParser::new())]
@@ -21,6 +26,9 @@ pub(crate) struct BackupArgs {
     /// Copy every change into an archive, from which any second can be restored. Runs until it is stopped, and resumes.
     #[arg(long, env = "QUORATE_BACKUP_FOLLOW", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) follow: bool,
+    /// End the warning about a stalled archive, after its follower has been stopped for good. Takes no NAME.
+    #[arg(long, conflicts_with = "name")]
+    pub(crate) unfollow: bool,
     /// With --all, treat NAME as a directory: add a backup that is named by the time, and then delete all but the newest N of this
     /// cluster. With --follow, keep the newest N daily bases and their changes.
     #[arg(long, env = "QUORATE_BACKUP_KEEP", value_name = "N")]

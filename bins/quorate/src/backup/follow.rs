@@ -1,12 +1,12 @@
-//! `quorate backup --follow`: runs a follower, and logs what it does.
+//! `quorate backup --follow`: runs a follower, and logs and reports what it does.
 
 use std::{process::ExitCode, time::Duration};
 
 use anyhow::Result;
 use quorate_transfer::internal::{FollowEvent, follow};
-use tokio::time::Instant;
+use tokio::{sync::watch, time::Instant};
 
-use super::logs::ClusterLogs;
+use super::{logs::ClusterLogs, report::keep_reporting};
 use crate::{
     Usage,
     args::BackupArgs,
@@ -27,7 +27,19 @@ pub(super) fn run(args: &BackupArgs) -> Result<ExitCode> {
     block_on(async {
         let stop = async { drop(interrupted().await) };
         tracing::info!("archiving the cluster's changes in {}", args.name.display());
-        Ok(follow(&logs, &args.name, args.keep, stop, |event| log.note(event)).await?)
+        let (complete_s, to_report) = watch::channel(0);
+        let notify = |event| {
+            if let FollowEvent::Restorable(second) = event
+                && second > *complete_s.borrow()
+            {
+                complete_s.send_replace(second);
+            }
+            log.note(event);
+        };
+        tokio::select! {
+            outcome = follow(&logs, &args.name, args.keep, stop, notify) => Ok(outcome?),
+            () = keep_reporting(&logs, to_report) => unreachable!("the sender outlives it"),
+        }
     })?;
     if let Some(second) = log.restorable_s {
         tracing::info!("stopped; the archive is complete up to {}", times::show(second));

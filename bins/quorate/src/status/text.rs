@@ -9,7 +9,7 @@ use quorate_client::internal::{AuthStatus, MemberChange, Quorum};
 use quorate_server::size;
 
 use super::report::{Member, Report, State, span};
-use crate::nodes::has_local_admin_addr;
+use crate::{nodes::has_local_admin_addr, times};
 
 const COLUMNS: [&str; 8] = ["node", "address", "state", "keys", "size", "hints", "lag", "differs"];
 
@@ -20,7 +20,8 @@ pub(super) fn render(report: &Report<'_>) -> String {
     let count = counted(report.members.len() as u64, "node");
     let Quorum { n, r, w } = report.best.quorum;
     let settings = format!("{count}, N={n} R={r} W={w}{}", versions(report));
-    let mut text = format!("{}\n{settings}\n\n{}", summary(report), table(report));
+    let mut text =
+        format!("{}\n{settings}\n{}\n{}", summary(report), archive(report), table(report));
     text += &zones(report);
     let mut notes = notes(report);
     notes.extend(report.warnings().iter().map(|it| format!("warning: {}", it.text)));
@@ -28,6 +29,14 @@ pub(super) fn render(report: &Report<'_>) -> String {
         text += &format!("\n{}\n", notes.join("\n"));
     }
     text
+}
+
+/// Formats a line about the archive. Empty without a follower.
+fn archive(report: &Report<'_>) -> String {
+    let Some(archive) = report.best.summary.archive else { return String::new() };
+    let (time, age) =
+        (times::show(archive.complete_s), span(archive.behind_s.saturating_mul(1_000)));
+    format!("The archive is complete up to {time} ({age} ago).\n")
 }
 
 /// Formats one line per zone, with its nodes and its round trips to the other zones. Empty unless there are several.

@@ -1,0 +1,112 @@
+//! What a cluster shows about its archive.
+
+use std::{
+    fs,
+    process::{Child, Command, Stdio},
+};
+
+use quorate_tests::{Cluster, Finished, Node, PATIENCE, eventually, program, run};
+use serde_json::{Value, json};
+
+use crate::warnings::{await_no_warning, await_warning};
+
+/// Around 2020-09-13.
+pub(crate) const LONG_AGO_S: u64 = 1_599_994_800;
+
+/// A follower, which is killed at the end of the test.
+struct Follower(Child);
+
+impl Drop for Follower {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+fn run_at(node: &Node, args: &[&str]) -> Finished {
+    run(&[args, &["--node", &node.addr().to_string()]].concat())
+}
+
+fn archive(node: &Node) -> Value {
+    node.json("/cluster")["summary"]["archive"].take()
+}
+
+fn metric(node: &Node, name: &str) -> f64 {
+    let text = node.request("GET", "/metrics", "").text();
+    let prefix = format!("quorate_{name}_timestamp_seconds ");
+    text.lines().find_map(|line| line.strip_prefix(&prefix)).unwrap().parse().unwrap()
+}
+
+pub(crate) fn report(node: &Node, complete_s: impl std::fmt::Display) -> u16 {
+    node.request("POST", &format!("/admin/last-backup?complete_s={complete_s}"), "").status
+}
+
+#[test]
+fn all_nodes_warn_of_a_stalled_archive_until_its_follower_is_retired() {
+    let mut cluster = Cluster::of(2).field("max_backup_age_s", 3600).start();
+    let n1 = cluster.node("n1");
+    for invalid in ["", "0", "-1", "soon", "1599994800000"] {
+        assert_eq!(report(n1, invalid), 400, "{invalid}");
+    }
+    assert!(!run_at(n1, &["status"]).stdout.contains("archive"));
+    assert_eq!((archive(n1), metric(n1, "archive_complete")), (Value::Null, 0.0));
+
+    assert_eq!(report(n1, LONG_AGO_S), 200);
+    let n2 = cluster.node("n2");
+    await_warning(n2, "archive_stalled", "quorate backup --unfollow");
+    await_warning(n2, "backup_old", "max_backup_age_s");
+    assert_eq!(
+        ["archive_complete", "last_backup"].map(|it| metric(n2, it)),
+        [LONG_AGO_S as f64; 2]
+    );
+    assert!(run_at(n2, &["status"]).stdout.contains("The archive is complete up to 2020-09-1"));
+    let status: Value = serde_json::from_str(&run_at(n2, &["status", "--json"]).stdout).unwrap();
+    assert_eq!(status["archive"]["complete_s"], LONG_AGO_S);
+    assert_eq!(status["archive"]["is_stalled"], true);
+
+    // n2 misses the command, and comes back with the old report.
+    eventually("n2 has saved the report", PATIENCE, || {
+        n2.data_dir().join("archive-report").exists()
+    });
+    cluster.stop("n2");
+    let n1 = cluster.node("n1");
+    for wrong in
+        [&["backup"][..], &["backup", "--unfollow", "a"], &["backup", "--unfollow", "--all"]]
+    {
+        assert_eq!(run_at(n1, wrong).code, Some(2), "{wrong:?}");
+    }
+    let retired = run_at(n1, &["backup", "--unfollow"]);
+    assert_eq!((retired.code, archive(n1)), (Some(0), Value::Null), "{retired:?}");
+    cluster.start("n2");
+    await_no_warning(cluster.node("n2"), "archive_stalled");
+    assert_eq!(archive(cluster.node("n1")), Value::Null);
+
+    assert_eq!(report(cluster.node("n2"), LONG_AGO_S + 1), 200);
+    await_warning(cluster.node("n1"), "archive_stalled", "The archive has stalled");
+}
+
+#[test]
+fn a_saved_time_in_the_future_causes_a_warning_until_a_follower_reports() {
+    // The first base waits for the write grace period, which is twice the timeout.
+    let mut cluster = Cluster::of(1).field("timeout_ms", 1000).start();
+    cluster.stop("n1");
+    let (data_dir, future_s) = (cluster.node("n1").data_dir(), 9_000_000_000_u64);
+    let saved = json!({ "noted_ms": future_s * 1000, "complete_s": future_s });
+    fs::write(data_dir.join("archive-report"), saved.to_string()).unwrap();
+    fs::write(data_dir.join("last-backup"), format!("{future_s}\n")).unwrap();
+    cluster.start("n1");
+    let node = cluster.node("n1");
+    await_warning(node, "archive_stalled", "The archive has stalled");
+    assert_eq!(metric(node, "last_backup"), 0.0);
+
+    let mut command = Command::new(program());
+    command.args(["backup", "--follow", "archive", "--node", &node.addr().to_string()]);
+    let _follower =
+        Follower(command.current_dir(cluster.folder()).stdin(Stdio::null()).spawn().unwrap());
+    await_no_warning(node, "archive_stalled");
+    let first_s = metric(node, "archive_complete");
+    assert!(first_s < future_s as f64);
+    eventually("the archive advances, and counts as a backup", PATIENCE, || {
+        ["archive_complete", "last_backup"].iter().all(|it| metric(node, it) > first_s)
+    });
+}
