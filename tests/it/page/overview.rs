@@ -6,7 +6,7 @@ use quorate_tests::{Cluster, Node, PATIENCE, eventually, eventually_some, skip};
 use serde_json::{Value, json};
 
 use super::Console;
-use crate::{layout, moves, upgrade};
+use crate::{archive_status, layout, moves, upgrade};
 
 fn row(id: &str) -> String {
     format!("#nodes [data-id={id}]")
@@ -14,7 +14,7 @@ fn row(id: &str) -> String {
 
 #[test]
 fn the_overview_follows_a_node_that_dies_one_that_joins_and_the_death_of_its_own() {
-    let mut cluster = Cluster::of(3).start();
+    let mut cluster = Cluster::of(3).field("max_memory_bytes", 1 << 30).start();
     let origin = format!("http://{}", cluster.node("n1").addr());
     let Some(mut console) = Console::start(origin) else { return };
     moves::wait_until_all_are_connected(&cluster);
@@ -27,7 +27,12 @@ fn the_overview_follows_a_node_that_dies_one_that_joins_and_the_death_of_its_own
                 && !text.contains('–')
                 && text.contains(env!("CARGO_PKG_VERSION"))
         });
+        console.wait_for(&row(id), "MiB of 1.0 GiB keys at 0% of their limit");
     }
+    assert_eq!(console.get("#archive", "id"), Value::Null);
+    assert_eq!(archive_status::report(cluster.node("n1"), archive_status::LONG_AGO_S), 200);
+    console.wait_for("#archive", "The archive is complete up to 2020-09-1");
+    console.wait_for(".summary", "The archive has stalled");
     console.tab_to(".plot");
     console.wait_for(".tooltip", "n3 ");
     console.fill("#locate", "<b>cat</b>");

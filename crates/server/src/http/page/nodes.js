@@ -1,7 +1,7 @@
 // The table of nodes.
 
 import { badge, h, svg, table } from './dom.js';
-import { count, duration, latency, rate, size } from './format.js';
+import { count, duration, latency, percent, rate, size } from './format.js';
 import { consoleUrl } from './header.js';
 import { isOffline, state } from './state.js';
 
@@ -31,11 +31,18 @@ function stateOf(node) {
   return node.state === 'recovering' ? ['degraded', 'rebuilding'] : ['ok', node.state];
 }
 
+/** The memory of the process against its limit, and how close its keys are to theirs, at which new keys are rejected. */
+const memory = (it) => [
+  it.max_memory_bytes ? `${size(it.memory_bytes)} of ${size(it.max_memory_bytes)}` : size(it.memory_bytes),
+  it.max_key_memory_bytes && h('span', { class: 'note sub' }, `keys at ${percent(it.key_memory_bytes / it.max_key_memory_bytes)} of their limit`),
+];
+
 /** The columns with statistics. `isRate` marks those whose last value says nothing about a node that is down. */
 const FIGURES = [
   { name: 'Keys', field: 'keys', show: (it) => count(it.keys - it.tombstones) },
   { name: 'Data', field: 'bytes', show: (it) => size(it.bytes) },
   { name: 'Disk free', field: 'disk_free_bytes', show: (it) => size(it.disk_free_bytes) },
+  { name: 'Memory', field: 'memory_bytes', isRate: true, show: memory },
   { name: 'Requests/s', field: 'requests_per_s', isRate: true, show: (it) => rate(it.requests_per_s) },
   { name: 'p99', field: 'p99_us', isRate: true, show: (it) => (it.p99_us ? latency(it.p99_us) : 'idle') },
   { name: 'Hints held', field: 'hints', show: (it) => count(it.hints) },

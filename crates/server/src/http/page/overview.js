@@ -1,7 +1,7 @@
 // The overview: the cluster's health, its totals, the progress of a layout change, its nodes and its traffic.
 
 import { card, h, notice, patch } from './dom.js';
-import { count, duration, latency, percent, plural, rate, size } from './format.js';
+import { count, dateTime, duration, latency, percent, plural, rate, size } from './format.js';
 import { nodeTable, zoneTable } from './nodes.js';
 import { ringCard } from './ring.js';
 import { isOffline, needsToken, state, subscribe } from './state.js';
@@ -19,6 +19,12 @@ function headline() {
   return [level, health?.[form] ?? text, change?.[form]];
 }
 
+function archive({ complete_s: completeS, behind_s: behindS }) {
+  const zone = new Intl.DateTimeFormat('en', { timeZoneName: 'short' }).formatToParts(completeS * 1000).find(({ type }) => type === 'timeZoneName');
+  const age = isOffline() ? '' : ` (${duration(behindS * 1000)} ago)`;
+  return h('p', { id: 'archive' }, `The archive is complete up to ${dateTime(completeS * 1000)} ${zone.value}${age}.`);
+}
+
 function summary() {
   const { cluster } = state;
   const [level, sentence, details] = headline();
@@ -26,6 +32,7 @@ function summary() {
     h('h1', { id: 'sentence' }, sentence),
     details && h('p', {}, details),
     cluster?.summary.zone_loss && h('p', {}, cluster.summary.zone_loss),
+    cluster?.summary.archive && archive(cluster.summary.archive),
     ...(cluster?.summary.warnings ?? []).map(({ text }) => h('p', { role: 'alert' }, text)),
     cluster && h('p', { class: 'note' },
       `Replication factor ${cluster.n} · read quorum ${cluster.r} · write quorum ${cluster.w} · layout epoch ${cluster.epoch}`));
