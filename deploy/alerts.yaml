@@ -145,9 +145,17 @@ groups:
           summary: "{{ $labels.instance }} has stopped purging deleted and expired keys"
           description: "`quorate status` names the cause. Start a node that is down, or suspend it with `quorate layout suspend` or suspend_after_s."
 
+      - alert: QuorateArchiveStalled
+        expr: max by (job) (quorate_warning{kind="archive_stalled"}) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: The archive has stalled, so recent changes cannot be restored
+          description: Start `quorate backup --follow`, or see its log. If it was retired on purpose, run `quorate backup --unfollow`.
+
       # The other kinds have alerts of their own.
       - alert: QuorateWarning
-        expr: max by (job, kind, about) (quorate_warning{kind!~"disk_.*|memory_.*|purge_stalled"}) > 0
+        expr: max by (job, kind, about) (quorate_warning{kind!~"disk_.*|memory_.*|purge_stalled|archive_stalled"}) > 0
         for: 15m
         labels: {severity: warning}
         annotations:

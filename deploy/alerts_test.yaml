@@ -123,3 +123,18 @@ tests:
             value: 1
           - labels: 'ALERTS{alertname="QuoratePurgingStopped", alertstate="firing", instance="n1", severity="warning"}'
             value: 1
+
+  - name: a stalled archive alerts once per cluster, and only while it lasts
+    interval: 1m
+    input_series:
+      - {series: 'quorate_warning{job="a", instance="n1", kind="archive_stalled", about=""}', values: '1x20 stale'}
+      - {series: 'quorate_warning{job="a", instance="n2", kind="archive_stalled", about=""}', values: '1x20 stale'}
+      # A node that restarts warns until it hears of the follower.
+      - {series: 'quorate_warning{job="b", instance="n1", kind="archive_stalled", about=""}', values: '_x19 1 1 stale'}
+    promql_expr_test:
+      - expr: &archive ALERTS{alertname=~"Quorate(ArchiveStalled|Warning)", alertstate="firing"}
+        eval_time: 20m
+        exp_samples:
+          - labels: 'ALERTS{alertname="QuorateArchiveStalled", alertstate="firing", job="a", severity="warning"}'
+            value: 1
+      - {expr: *archive, eval_time: 22m, exp_samples: []}

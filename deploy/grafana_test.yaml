@@ -36,3 +36,14 @@ tests:
           - {labels: '{panel="Nodes down"}', value: 2}
           - {labels: '{panel="Nodes that are not ready"}', value: 2}
       - {expr: *summary, eval_time: 35m, exp_samples: []}
+
+  - name: the archive's lag is shown only for a cluster with a follower
+    interval: 1m
+    input_series:
+      - {series: 'quorate_archive_complete_timestamp_seconds{job="a", instance="n1"}', values: '50x5'}
+      - {series: 'quorate_archive_complete_timestamp_seconds{job="a", instance="n2"}', values: '55x5'}
+      - {series: 'quorate_archive_complete_timestamp_seconds{job="b", instance="n1"}', values: '0x5'}
+    promql_expr_test:
+      - expr: sum by (job) ({panel="Archive lag"})
+        eval_time: 5m
+        exp_samples: [{labels: '{job="a"}', value: 245}]
