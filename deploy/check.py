@@ -177,6 +177,15 @@ def check_unit() -> None:
     assert unit["Service"]["EnvironmentFile"] == "-/etc/quorate/%i.env", "docs/deploy.md puts QUORATE_JOIN there"
 
 
+def check_archive_unit() -> None:
+    """Check that the follower is always restarted, and that its sandbox lets it write the archive."""
+    unit = ConfigParser(strict=False, interpolation=None)
+    unit.read(FOLDER / "quorate-archive.service")
+    assert unit["Service"]["Restart"] == "always", "the follower exits with 0 after a stray signal"
+    assert unit["Unit"]["StartLimitIntervalSec"] == "0", "systemd gives up after five quick failures"
+    assert Path(unit["Service"]["ExecStart"].split()[-1]).is_relative_to(unit["Service"]["ReadWritePaths"])
+
+
 if __name__ == "__main__":
     write_rules(Path(sys.argv[1]))
     check_dashboard()
@@ -189,3 +198,4 @@ if __name__ == "__main__":
     check_containerfile()
     check_redis_port()
     check_unit()
+    check_archive_unit()

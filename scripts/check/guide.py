@@ -199,6 +199,21 @@ def operate(run: Callable[[str], None], load: Load) -> None:
     rounds = load.rounds
     eventually("the counter in database 0 continues", lambda: load.rounds > rounds + 1)
 
+    run("enable --now quorate-archive")
+    eventually("the follower reports", lambda: archive_complete_s() > 0)
+    expect(shell(f"ssh root@{NODES[0]} n1/install"), 0)
+    log, restarted_s = Path(f"hosts/{NODES[0]}/home/quorate-archive.log"), time.time()
+    eventually("the follower resumes", lambda: archive_complete_s() > restarted_s)
+    expect(log.read_text().count("archiving the cluster's changes"), 2)
+    run("--unfollow")
+    expect(archive_complete_s(), 0)
+
+
+def archive_complete_s() -> int:
+    """Return the second up to which the archive is complete, or 0 without a follower."""
+    archive = json.loads(subprocess.check_output(["ssh", f"root@{NODES[0]}", "quorate", "status", "--json"]))["archive"]
+    return int(archive["complete_s"]) if archive else 0
+
 
 def follow_steps(block: str) -> None:
     """Run commands, then the steps that they print, and so on. Steps with placeholders are optional."""

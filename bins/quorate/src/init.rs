@@ -73,7 +73,9 @@ fn create(args: &InitArgs) -> Result<String> {
     steps += &steps::trust_proxy(&args.dir, &hosts, &config);
     steps += &format!("Check the cluster:\n  quorate status --config {shown}/nodes.json\n\n");
     steps += &format!(
-        "Turn on daily backups:\n  ssh root@{} systemctl enable --now quorate-backup.timer\n\n",
+        "On one host, turn on daily backups, and the archive from which any recent second can be restored:\n  \
+         ssh root@{0} systemctl enable --now quorate-backup.timer\n  \
+         ssh root@{0} systemctl enable --now quorate-archive\n\n",
         hosts.nodes[0].host
     );
     Ok(steps + &format!("Give {shown}/client to your applications.\n"))

@@ -24,9 +24,10 @@ use super::{
 };
 use crate::args::init::Role;
 
-const FIXED_FILES: [(&str, &str); 4] = [
+const FIXED_FILES: [(&str, &str); 5] = [
     ("install", include_str!("files/install")),
     ("quorate@.service", include_str!("files/quorate@.service")),
+    ("quorate-archive.service", include_str!("files/quorate-archive.service")),
     ("quorate-backup.service", include_str!("files/quorate-backup.service")),
     ("quorate-backup.timer", include_str!("files/quorate-backup.timer")),
 ];
