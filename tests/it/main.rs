@@ -4,6 +4,7 @@
 
 mod anti_entropy;
 mod archive;
+mod archive_status;
 mod backup;
 mod bench;
 mod cart;
