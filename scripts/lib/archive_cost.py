@@ -26,7 +26,7 @@ SETTLE_SECONDS = size(2, 0)
 LAG_SECONDS = size(30, 1)
 PURGE_TURNS = size(4, 1)
 POLL_SECONDS = 0.05
-BACKLOG_KEYS, BACKLOG_VALUE_BYTES = size(30_000, 100), 10_000
+BACKLOG_KEYS, BACKLOG_VALUE_BYTES = size(100_000, 100), 10_000
 MAX_CPU_RATIO = 1.15
 MAX_PURGE_RATIO = 1.25
 MAX_MEDIAN_LAG_SECONDS = 10
@@ -137,7 +137,7 @@ def run(binary: Path, options: argparse.Namespace) -> list[str]:
         "CPU of the follower per write, µs": spread([turn.follower for turn in turns[cluster]], 1),
         **{f"Lag with {case}, s": spread(samples, 1) for case, samples in lag.items()},
         "Peak memory of the follower, MiB": f"{steady_mib:.0f}",
-        f"Peak memory while it catches up on {backlog_mb} MB, MiB": f"{backlog_mib:.0f}",
+        f"Peak memory while it catches up on {backlog_mb:,} MB, MiB": f"{backlog_mib:.0f}",
     }
     rows = [
         compared("CPU of all nodes per write, µs", cpu[plain], cpu[cluster]),

@@ -17,7 +17,8 @@ if TYPE_CHECKING:
 
 POLL_SECONDS = 0.02
 MAX_EXPORT_SECONDS = 3600
-COLUMNS = ["Keys", "Archive, MB", "Command", "Time, s", "Its CPU, s", "The node's CPU, s", "Its peak memory, MiB"]
+COLUMNS = ["Keys", "Archive, MB", "Option", "Time, s", "CPU, s", "CPU of the node, s", "Peak memory, MiB"]
+IMPORTS = {"dry-run": ["--dry-run"], "overwrite": ["--overwrite"], "plain": []}
 
 
 def write_archive(source: ArchivedCluster, keys: int) -> None:
@@ -52,12 +53,16 @@ def run(binary: Path, options: argparse.Namespace) -> list[str]:
     """Restore each number of keys, print the table, and return the failures."""
     rows, failures = [], []
     for keys in options.keys:
-        with archived_cluster(binary, 1) as source, archived_cluster(binary, 1) as target:
+        with archived_cluster(binary, 1) as source:
             write_archive(source, keys)
             sizes = [f"{keys:,}", f"{sum(file.stat().st_size for file in source.archive_files()) / 1e6:,.0f}"]
-            rows.append([*sizes, "Dry run", *timed_import(target, source.archive, keys, "--dry-run")])
-            rows.append([*sizes, "Import", *timed_import(target, source.archive, keys)])
-            if (stored := target.json("n1", "/debug/persist")["keys"]) < keys:
-                failures.append(f"the node has only {stored} of {keys} keys")
+            for name in options.imports:
+                flags = IMPORTS[name]
+                with archived_cluster(binary, 1) as target:
+                    figures = timed_import(target, source.archive, keys, *flags)
+                    stored = target.json("n1", "/debug/persist")["keys"]
+                rows.append([*sizes, f"`{flags[0]}`" if flags else "None", *figures])
+                if name != "dry-run" and stored < keys:
+                    failures.append(f"the node has only {stored} of {keys} keys")
     print_table(COLUMNS, rows)
     return failures

@@ -33,6 +33,8 @@ def parse_options() -> argparse.Namespace:
     cost.add_argument("--turns", type=int, default=size(6, 1), help="with and without a follower")
     cost.add_argument("--turn-seconds", type=int, default=size(10, 1))
     restore.add_argument("--keys", nargs="+", type=int, default=[size(1_000_000, 1000)])
+    imports = list(archive_restore.IMPORTS)
+    restore.add_argument("--imports", nargs="+", choices=imports, default=imports)
     options = parser.parse_args()
     if unknown := set(options.parts) - set(PARTS):
         parser.error(f"unknown parts: {', '.join(sorted(unknown))}")
