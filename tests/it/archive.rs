@@ -89,7 +89,7 @@ fn exported(cluster: &Cluster) -> Vec<String> {
 
 #[test]
 fn each_second_is_restored_across_kills_of_the_follower_and_of_a_node() {
-    let mut cluster = Cluster::of(3).start();
+    let mut cluster = Cluster::of(3).brief_write_grace().start();
     let put =
         |cluster: &Cluster, key, value| _ = cluster.node("n1").put(key, value).expect_status(204);
     put(&cluster, "old", "1");
@@ -142,18 +142,24 @@ fn each_second_is_restored_across_kills_of_the_follower_and_of_a_node() {
 
 #[test]
 fn undo_takes_back_one_window_of_one_database_and_lists_conflicts() {
-    let cluster = Cluster::of(1).redis().start();
+    let cluster = Cluster::of(1).redis().brief_write_grace().start();
     let _follower = Follower::start(&cluster);
     let mut redis = cluster.node("n1").redis();
     let mut send = |lines: &[&str]| {
         lines.iter().for_each(|line| assert_eq!(redis.run(line).code(), "", "{line}"))
     };
-    send(&["SELECT 1", "MSET deleted 1 again 1 fixed 1", "HSET hash a 1", "SET session 1 EX 1000"]);
+    send(&[
+        "SELECT 1",
+        "MSET deleted 1 again 1 fixed 1 gone 1",
+        "HSET hash a 1",
+        "SET session 1 EX 1000",
+    ]);
     wait_for_archive(&cluster, 0);
     let from = next_second().to_string();
     send(&["FLUSHDB", "SET created bad", "SELECT 0", "SET other good", "SELECT 1"]);
     let to = next_second().to_string();
-    send(&["SET again later", "SET fixed 1"]);
+    send(&["SET again later", "SET fixed 1", "SET gone later", "DEL gone"]);
+    wait_for_archive(&cluster, next_second());
 
     let undo = |more: &[&str]| {
         run(
@@ -162,15 +168,15 @@ fn undo_takes_back_one_window_of_one_database_and_lists_conflicts() {
         )
     };
     let dry_run = undo(&["--dry-run"]);
-    let expected = "conflict\tagain\tchanged again\ndelete\tcreated\nrestore\tdeleted\nrestore\thash\nrestore\tsession\n\
-                    dry run: would restore 3 keys and delete 1; 1 already undone, 1 conflicts\n";
+    let expected = "conflict\tagain\tchanged again\ndelete\tcreated\nrestore\tdeleted\nconflict\tgone\tchanged again\nrestore\thash\nrestore\tsession\n\
+                    dry run: would restore 3 keys and delete 1; 1 already undone, 2 conflicts\n";
     assert_eq!((dry_run.code, &*dry_run.stdout), (Some(1), expected), "{dry_run:?}");
     for (restored, deleted, unchanged) in [(3, 1, 1), (0, 0, 5)] {
         let last: Value =
             serde_json::from_str(undo(&["--json"]).stdout.lines().last().unwrap()).unwrap();
         assert_eq!(
             last["totals"],
-            json!({"restored": restored, "deleted": deleted, "unchanged": unchanged, "conflicts": 1})
+            json!({"restored": restored, "deleted": deleted, "unchanged": unchanged, "conflicts": 2})
         );
     }
     for (line, reply) in [("HGET hash a", "1"), ("GET deleted", "1"), ("GET again", "later")] {
@@ -184,7 +190,7 @@ fn undo_takes_back_one_window_of_one_database_and_lists_conflicts() {
 #[test]
 fn a_backup_beside_transfers_has_their_total_even_without_a_temporary_directory() {
     const ACCOUNTS: u64 = 400;
-    let cluster = Cluster::of(3).start();
+    let cluster = Cluster::of(3).brief_write_grace().start();
     let transfer = |from: u64, to: u64| {
         let add = |account: u64, by: i64| json!({"op": "add", "key": format!("account/{}", account % ACCOUNTS), "by": by});
         cluster.node("n1").request(
@@ -221,7 +227,7 @@ fn a_backup_beside_transfers_has_their_total_even_without_a_temporary_directory(
 
 #[test]
 fn a_node_with_a_follower_issues_no_version_ahead_of_its_clock_after_a_quick_restart() {
-    let mut cluster = Cluster::of(1).start();
+    let mut cluster = Cluster::of(1).brief_write_grace().start();
     let _follower = Follower::start(&cluster);
     wait_for_archive(&cluster, 0);
     for _ in 0..4 {

@@ -25,14 +25,14 @@ fn files_are_private_and_a_failure_leaves_the_previous_one() {
     let directory = cluster.folder().join("out");
     fs::create_dir(&directory).unwrap();
     quorate(&cluster, &["export", "--output", "out/export"]);
-    quorate(&cluster, &["backup", "--all", "out/backup"]);
+    quorate(&cluster, &["backup", "--all", "--quick", "out/backup"]);
     let files = || ["export", "backup"].map(|name| fs::read(directory.join(name)).unwrap());
     let before = files();
     cluster.stop("n1");
     for args in [
         &["export", "--output", "out/export"][..],
         &["export", "--compact", "--output", "out/new"],
-        &["backup", "--all", "out/new"],
+        &["backup", "--all", "--quick", "out/new"],
     ] {
         assert_eq!(run_in(cluster.folder(), args, &[]).code, Some(1), "{args:?}");
     }
@@ -47,12 +47,12 @@ fn fifos_and_dev_stdout_are_written_in_place() {
     let cluster = cluster_with_a_value();
     let (fifo, log) = (cluster.folder().join("fifo"), cluster.folder().join("appended"));
     assert!(Command::new("mkfifo").arg(&fifo).status().unwrap().success());
-    for (args, lines) in [(["export", "--output"], 1), (["backup", "--all"], 3)] {
+    for (args, lines) in [(&["export", "--output"][..], 1), (&["backup", "--all", "--quick"], 3)] {
         let reader = thread::spawn({
             let fifo = fifo.clone();
             move || fs::read_to_string(fifo).unwrap()
         });
-        quorate(&cluster, &[&args[..], &["fifo"]].concat());
+        quorate(&cluster, &[args, &["fifo"]].concat());
         assert_eq!(reader.join().unwrap().lines().count(), lines);
         assert!(fifo.metadata().unwrap().file_type().is_fifo());
 
@@ -70,7 +70,7 @@ fn a_broken_pipe_fails_a_backup_but_not_an_export() {
     let cluster = Cluster::of(1).flag("--timeout=30s").start();
     // More than a pipe holds, so that the command cannot finish before the pipe is closed.
     cluster.node("n1").put("large", vec![b'x'; 2 << 20]).expect_status(204);
-    for (args, code) in [(&["backup", "--all", "-"][..], 1), (&["export"], 0)] {
+    for (args, code) in [(&["backup", "--all", "--quick", "-"][..], 1), (&["export"], 0)] {
         let mut child = spawn(&cluster, args);
         drop(child.stdout.take());
         assert_eq!(child.wait().unwrap().code(), Some(code), "{args:?}");
@@ -87,6 +87,7 @@ fn a_backup_finds_all_keys_with_tls_tokens_and_separate_addresses_after_layout_c
         .addrs((1..=4).map(|host| ([127, 0, 0, host], ports[0]).into()).collect())
         .field("peer_addr", format!(":{}", ports[1]))
         .field("admin_addr", format!(":{}", ports[2]))
+        .brief_write_grace()
         .field("cluster_secret", SECRET)
         .field("operator_tokens", json!([OPERATOR]))
         .field("client_auth", "token")
@@ -105,18 +106,18 @@ fn a_backup_finds_all_keys_with_tls_tokens_and_separate_addresses_after_layout_c
         let finished = run(&[&["backup", "--all", "-"], args].concat());
         assert!(finished.stdout.ends_with("{\"backup_values\":200}\n"), "{}", finished.stderr);
     };
-    check(&[]);
+    check(&["--quick"]);
 
     succeeds(&["layout", "change", "--remove", "n1", "--yes"]);
     check(&[]);
     let second = format!("127.0.0.2:{}", ports[2]);
     succeeds(&["layout", "wait", "--node", &second]);
-    check(&[]);
+    check(&["--quick"]);
     check(&["--node", &cluster.node("n1").addr().to_string()]);
     cluster.kill("n1");
-    check(&[]);
-    check(&["--node", &cluster.node("n2").addr().to_string()]);
-    check(&["--node", &second]);
+    check(&["--quick"]);
+    check(&["--quick", "--node", &cluster.node("n2").addr().to_string()]);
+    check(&["--quick", "--node", &second]);
     cluster.kill("n3");
     check(&[]);
 }
@@ -148,7 +149,8 @@ fn clusters_that_share_a_directory_prune_only_their_own_backups() {
     let earlier = directory.path().join("quorate-20200101T000000.000Z.jsonl");
     fs::write(&earlier, "").unwrap();
     let back_up = |cluster: &Cluster| {
-        let args = ["backup", "--all", "--keep", "1", directory.path().to_str().unwrap()];
+        let args =
+            ["backup", "--all", "--quick", "--keep", "1", directory.path().to_str().unwrap()];
         let finished = run_in(cluster.folder(), &args, &[]);
         assert!(finished.code == Some(0) && finished.stderr.contains("unknown"), "{finished:?}");
         PathBuf::from(finished.stdout.trim())

@@ -240,7 +240,8 @@ fn overwrite_restores_a_prefix_with_its_types_and_expiries() {
     for key in keys.iter().chain(&["b"]) {
         put(key, "text/csv", &vec![b'x'; if *key == "a/large" { 100_000 } else { 1 }]);
     }
-    let (before, backup) = (keys.map(state), quorate(&cluster, &["backup", "--all", "-"]));
+    let (before, backup) =
+        (keys.map(state), quorate(&cluster, &["backup", "--all", "--quick", "-"]));
     for key in ["a/changed", "a/large", "a/new", "b"] {
         node.put(key, "mistake").expect_status(204);
     }
@@ -386,7 +387,7 @@ async fn internal_keys_are_hidden_and_only_the_reserved_ones_are_backed_up() {
     assert_eq!((last["keys"].as_array().unwrap().len(), &last["next"]), (1, &Value::Null));
     assert!(page("prefix=quorate-import/")["keys"].as_array().unwrap().len() > 40);
 
-    let backup = quorate(&cluster, &["backup", "--all", "-"]);
+    let backup = quorate(&cluster, &["backup", "--all", "--quick", "-"]);
     assert!(backup.ends_with("{\"backup_values\":51}\n"), "{backup}");
     let client = Client::new([node.addr()], ClientOptions::default()).unwrap().into();
     let listed = quorate_transfer::export_listed(&client, 3, 0, b"", |_, _| Ok(())).await;

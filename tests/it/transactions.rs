@@ -228,7 +228,7 @@ fn a_backup_after_a_crash_contains_only_whole_transactions() {
 
     let addr = cluster.node("n1").addr().to_string();
     let backup = eventually_some("a backup ends without a warning", PATIENCE, || {
-        let done = run(&["backup", "--all", "-", "--node", &addr]);
+        let done = run(&["backup", "--all", "--quick", "-", "--node", &addr]);
         let is_clean = done.code == Some(0) && !done.stderr.contains("unfinished");
         if is_clean { Ok(done.stdout) } else { Err(done.stderr) }
     });

@@ -102,9 +102,9 @@ fn a_backup_of_all_nodes_is_restored_into_another_layout_and_a_cut_one_is_refuse
     for i in 0..100 {
         from.node("n1").put(format!("key-{i}"), format!("value-{i}")).expect_status(204);
     }
-    quorate(&from, &["backup", "--all", name]);
+    quorate(&from, &["backup", "--all", "--quick", name]);
     let addr = from.node("n1").addr().to_string();
-    let again = run(&["backup", "--all", name, "--node", &addr]);
+    let again = run(&["backup", "--all", "--quick", name, "--node", &addr]);
     assert!(again.stderr.contains("is there already"), "{again:?}");
 
     let to = Cluster::of(5).start();

@@ -67,9 +67,13 @@ fn all_nodes_remember_the_last_backup() {
     cluster.start("n2");
     await_warning(cluster.node("n1"), "backup_old", "quorate backup --all");
     assert!(
-        !quorate_tests::run_in(cluster.folder(), &["backup", "--all", "--keep", "1", "daily"], &[])
-            .stdout
-            .is_empty()
+        !quorate_tests::run_in(
+            cluster.folder(),
+            &["backup", "--all", "--quick", "--keep", "1", "daily"],
+            &[]
+        )
+        .stdout
+        .is_empty()
     );
     cluster.running().for_each(|node| await_no_warning(node, "backup_old"));
     eventually("the time is saved", PATIENCE, || fs::read(&file).unwrap().len() > 10);

@@ -312,6 +312,12 @@ impl Builder {
         self
     }
 
+    /// Shortens the timeout, because a follower and `backup --all` wait for four times as long.
+    #[must_use]
+    pub fn brief_write_grace(self) -> Self {
+        self.field("timeout_ms", 3_000)
+    }
+
     /// Gives each node a `redis_addr` on a free port.
     #[must_use]
     pub fn redis(mut self) -> Self {

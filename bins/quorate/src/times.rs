@@ -29,9 +29,13 @@ impl When {
     }
 }
 
-/// The current time in the local zone.
+/// The current time in the local zone. That is unknown if `TZ` names none, and UTC on a system without any.
 pub(crate) fn now() -> ZonedDateTime {
-    ZonedDateTime::now()
+    let now = ZonedDateTime::now();
+    match now.time_zone().is_unknown() && std::env::var_os("TZ").is_none() {
+        true => now.with_time_zone(TimeZone::UTC),
+        false => now,
+    }
 }
 
 /// Parses the value of `option`, and rounds it down to a second. A time without a zone is in that of `now`.
@@ -52,29 +56,51 @@ fn timestamp(text: &str, now: &ZonedDateTime) -> Result<Timestamp, String> {
     if let Some(seconds) = unix_seconds(text) {
         return seconds;
     }
-    if let Ok(span) =
-        lower.strip_prefix("now-").map_or(lower.clone(), |rest| format!("-{rest}")).parse::<Span>()
-    {
-        return match span.is_positive() {
-            true => Err(format!("is a duration; for a time in the past, write '{text} ago'")),
-            false => {
-                now.checked_add(span).map(|it| it.timestamp()).map_err(|_| "is too long ago".into())
-            }
+    if let Some(past) = before_now(text, now) {
+        return past;
+    }
+    if let Some((time, zone)) = text.strip_suffix(']').and_then(|it| it.split_once('[')) {
+        let invalid = |error| format!("is not a time: {error}");
+        return match time.parse::<Timestamp>() {
+            Ok(_) => text.parse::<ZonedDateTime>().map(|it| it.timestamp()).map_err(invalid),
+            Err(_) => local(
+                &time.to_ascii_lowercase(),
+                &now.with_time_zone(TimeZone::get(zone).map_err(invalid)?),
+            ),
         };
     }
+    // The journal of systemd prints the day of the week.
+    let days = ["mon ", "tue ", "wed ", "thu ", "fri ", "sat ", "sun "];
+    let dated =
+        days.iter().find_map(|day| lower.strip_prefix(day)).filter(|rest| rest.contains('-'));
+    let lower = dated.unwrap_or(&lower);
     // This is the form that `show` prints.
-    let exact = lower.split_once(" (").map_or(&*lower, |(time, _)| time);
+    let exact = lower.split_once(" (").map_or(lower, |(time, _)| time);
     let exact = exact.replacen(" +", "+", 1).replacen(" -", "-", 1);
     if let Ok(timestamp) = exact.parse::<Timestamp>() {
         return Ok(timestamp);
     }
-    if let Ok(zoned) = text.parse::<ZonedDateTime>() {
-        return Ok(zoned.timestamp());
-    }
     match ["utc", "gmt", "z"].iter().find_map(|zone| lower.strip_suffix(zone)) {
         Some(rest) => local(rest.trim_end(), &now.with_time_zone(TimeZone::UTC)),
-        None => local(&lower, now),
+        None => local(lower, now),
     }
+}
+
+/// Returns `None` unless the text is a duration. `14:04:00` would be one too, without a sign or `ago`.
+fn before_now(text: &str, now: &ZonedDateTime) -> Option<Result<Timestamp, String>> {
+    let lower = text.to_ascii_lowercase();
+    let signed = lower.strip_prefix("now").filter(|it| it.starts_with('-')).unwrap_or(&lower);
+    let span = signed.parse::<Span>().ok()?;
+    Some(match signed.starts_with('-') || signed.ends_with("ago") {
+        false if text.contains(':') => return None,
+        false => Err(format!("is a duration; for a time in the past, write '{text} ago'")),
+        true if text.split(|it: char| !it.is_ascii_alphabetic()).any(|unit| unit == "M") => {
+            Err("is ambiguous; write 'minutes' or 'months'".into())
+        }
+        true => {
+            now.checked_add(span).map(|it| it.timestamp()).map_err(|_| "is too long ago".into())
+        }
+    })
 }
 
 /// Returns `None` unless the text is a number.
@@ -125,6 +151,11 @@ fn local(text: &str, now: &ZonedDateTime) -> Result<Timestamp, String> {
             text.parse::<DateTime>().ok().filter(|_| !text.contains('[')).ok_or_else(invalid)?
         }
     };
+    if now.time_zone().is_unknown() {
+        return Err(
+            "has no zone, and TZ names none that this system knows; add Z or an offset".into()
+        );
+    }
     let ambiguous = now.time_zone().to_ambiguous_timestamp(civil);
     match ambiguous.offset() {
         AmbiguousOffset::Unambiguous { .. } => ambiguous.unambiguous().map_err(|_| invalid()),
@@ -216,6 +247,9 @@ mod tests {
             " 2027-01-05 15:04:00 ",
             "2027-01-05 3:04pm",
             "15:04",
+            "15:04:00",
+            "Tue 2027-01-05 14:04:00 UTC",
+            "2027-01-05T14:04[UTC]",
             "14:04Z",
             "3:04 PM",
             "today 15:04:00",
@@ -237,6 +271,12 @@ mod tests {
             parse("--to", "1 day ago", &now()).unwrap(),
             When::At(expected + 26 * 60 - 86_400)
         );
+        assert_eq!(
+            parse("--to", "00:00:00", &now()).unwrap(),
+            When::At(expected - 15 * 3_600 - 240)
+        );
+        let unknown = now().with_time_zone(TimeZone::unknown());
+        assert!(parse("--to", "14:04", &unknown).unwrap_err().0.contains("TZ names none"));
         assert_eq!(parse("--to", "Latest", &now()).unwrap(), When::Latest);
         assert_eq!(describe(expected, &now()), "2027-01-05T15:04:00+01:00 (CET, 26 min ago)");
     }
@@ -248,6 +288,8 @@ mod tests {
             ("2026-03-29 02:30", "does not exist"),
             ("23:55", "write 'yesterday 23:55'"),
             ("01/05/2027 14:04", "ambiguous"),
+            ("now-1M", "ambiguous"),
+            ("2027-01-05T14:04+01:00[UTC]", "is not a time"),
             ("1404", "ambiguous"),
             ("20270105", "ambiguous"),
             ("1799157840000", "it is 1799157840"),

@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    ops::RangeInclusive,
+    ops::{Range, RangeInclusive},
 };
 
 use quorate_record::Timestamp;
@@ -17,7 +17,7 @@ use crate::{
 /// The description of a file of changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Header {
-    /// The number of the file. Numbers rise by one, also from chain to chain.
+    /// The number of the file. The numbers of one archive rise by one, also from chain to chain.
     pub number: u64,
     /// The number of the first file of its chain.
     pub chain_start: u64,
@@ -31,7 +31,7 @@ pub struct Header {
     pub highest: Timestamp,
     /// The latest base of the chain. Every file repeats it, so that no single one is needed to find it.
     pub base: Option<Base>,
-    /// The bases before this one, and the files that only they need, are deleted on purpose.
+    /// The bases of this cluster before this one, and the files that only they need, are deleted on purpose.
     pub first_base: u64,
     /// The follower's state.
     pub chain: Chain,
@@ -101,6 +101,7 @@ pub struct FileSummary {
     pub number: u64,
     chain_start: u64,
     cluster: u64,
+    completes_base: bool,
     lowest: Option<Timestamp>,
     highest: Timestamp,
     /// See [`Chain::since`].
@@ -127,7 +128,10 @@ struct Stretch {
 #[derive(Clone, Debug, Default)]
 pub struct Catalog {
     files: BTreeMap<u64, FileSummary>,
-    bases: BTreeMap<u64, Base>,
+    /// Each with the id of its cluster.
+    bases: BTreeMap<u64, (Base, u64)>,
+    /// The latest [`Header::first_base`] of each cluster.
+    retired_below: BTreeMap<u64, u64>,
     /// The bases that are missing or damaged.
     lost_bases: BTreeSet<u64>,
     last: Option<Header>,
@@ -142,6 +146,7 @@ impl Catalog {
             number,
             chain_start,
             cluster,
+            completes_base: header.base.is_some_and(|base| base.number == number),
             lowest,
             highest,
             since,
@@ -150,8 +155,11 @@ impl Catalog {
             ahead_s,
         };
         self.files.insert(number, file);
-        self.bases.extend(header.base.map(|base| (base.number, base)));
-        self.bases.retain(|number, _| *number >= header.first_base);
+        // If two archives were mixed, a later file can name another base of the same number.
+        if let Some(base) = header.base {
+            self.bases.entry(base.number).or_insert((base, cluster));
+        }
+        self.retired_below.insert(cluster, header.first_base);
         self.last = Some(header);
     }
 
@@ -173,12 +181,25 @@ impl Catalog {
 
     /// The bases that have not been deleted on purpose, oldest first.
     pub fn bases(&self) -> impl DoubleEndedIterator<Item = &Base> {
-        self.bases.values()
+        self.bases.values().filter(|it| !self.is_retired(it)).map(|(base, _)| base)
     }
 
-    /// Those of them that can be used.
+    /// The numbers of the other bases. A copy of the archive may still have them, and then they are used.
+    pub fn retired_bases(&self) -> impl Iterator<Item = u64> {
+        self.bases.values().filter(|it| self.is_retired(it)).map(|(base, _)| base.number)
+    }
+
+    fn is_retired(&self, (base, cluster): &(Base, u64)) -> bool {
+        self.retired_below.get(cluster).is_some_and(|first| base.number < *first)
+    }
+
+    /// The bases that can be used, oldest first.
     pub fn intact_bases(&self) -> impl DoubleEndedIterator<Item = &Base> {
-        self.bases().filter(|it| !self.lost_bases.contains(&it.number))
+        let is_completed = |number| self.files.get(number).is_some_and(|it| it.completes_base);
+        self.bases
+            .values()
+            .map(|(base, _)| base)
+            .filter(move |it| !self.lost_bases.contains(&it.number) && is_completed(&it.number))
     }
 
     /// The numbers of the files of changes.
@@ -186,7 +207,7 @@ impl Catalog {
         self.files.keys().copied()
     }
 
-    /// The first file that a base needs. Earlier ones can be deleted.
+    /// The first file that a base needs.
     #[must_use]
     pub fn first_needed(&self) -> Option<u64> {
         self.bases().map(|base| base.first_file).min()
@@ -214,7 +235,7 @@ impl Catalog {
         self.files.values().copied().filter(overlaps).collect()
     }
 
-    /// The header for a batch that becomes the file `number`. If that completes a base, all but the newest `keep` are given up.
+    /// The header for a batch that becomes the file `number`. With `keep`, it retires all but that many bases of its cluster.
     #[must_use]
     pub fn header_for(&self, number: u64, batch: &Batch, keep: Option<usize>) -> Header {
         let previous = self.last.as_ref().filter(|_| !batch.is_first);
@@ -225,10 +246,8 @@ impl Catalog {
             let first_file = last_old.map_or(chain_start, |(it, _)| it + 1);
             Base { number, first_file, since: bounds.since, end: bounds.end }
         });
-        let intact = self.intact_bases().rev().map(|it| &it.number);
-        let oldest_kept = new_base.zip(keep).and_then(|(_, keep)| {
-            [&number].into_iter().chain(intact).nth(keep.saturating_sub(1)).copied()
-        });
+        let cluster = batch.chain.cluster;
+        let oldest_kept = keep.and_then(|keep| self.oldest_kept(cluster, keep));
         Header {
             number,
             chain_start,
@@ -236,21 +255,38 @@ impl Catalog {
             lowest: batch.lowest,
             highest: batch.highest,
             base: new_base.or(previous.and_then(|it| it.base)),
-            first_base: oldest_kept.or(self.last.as_ref().map(|it| it.first_base)).unwrap_or(0),
+            first_base: oldest_kept.or(self.retired_below.get(&cluster).copied()).unwrap_or(0),
             chain: batch.chain.clone(),
         }
     }
 
-    /// Forgets the files before this one, which are being deleted.
-    pub fn forget_before(&mut self, number: u64) {
-        self.files = self.files.split_off(&number);
+    /// A base counts only once it can restore a second. Returns `None` if no further base can be retired.
+    fn oldest_kept(&self, cluster: u64, keep: usize) -> Option<u64> {
+        let own = self.bases.values().filter(|it| it.1 == cluster && !self.is_retired(it));
+        let own: Vec<u64> = own.map(|(base, _)| base.number).collect();
+        let stretches = (own.len() > keep).then(|| self.stretches())?;
+        let serves = |number: &u64| stretches.iter().any(|it| it.base.number == *number);
+        own.into_iter().rev().filter(serves).nth(keep.saturating_sub(1))
+    }
+
+    /// Forgets what retention has given up in the latest cluster. Returns the numbers of the bases and of the files to delete.
+    pub fn take_retired(&mut self) -> Option<(Range<u64>, Range<u64>)> {
+        let last = self.last.as_ref().filter(|last| last.first_base > 0)?;
+        let (cluster, first_base) = (last.chain.cluster, last.first_base);
+        let first_file = self.bases.range(first_base..).map(|(_, it)| it.0.first_file).min()?;
+        let foreign = self.files.range(..first_file).rfind(|(_, it)| it.cluster != cluster);
+        let start = foreign.map_or(0, |(number, _)| number + 1);
+        let (bases, files) = (start..first_base.max(start), start..first_file);
+        self.bases.retain(|number, _| !bases.contains(number));
+        self.files.retain(|number, _| !files.contains(number));
+        Some((bases, files))
     }
 
     /// The latest base, if it is intact and has all files up to the last one.
     #[must_use]
     pub fn current_base(&self) -> Option<Base> {
         let last = self.last.as_ref()?;
-        let base = last.base.filter(|it| !self.lost_bases.contains(&it.number))?;
+        let base = last.base.filter(|base| self.intact_bases().any(|it| it == base))?;
         (self.run_from(base.first_file).last()?.0 == last.number).then_some(base)
     }
 
@@ -280,7 +316,7 @@ impl Catalog {
             let after_s = spans().map(|it| it.from_s).filter(|it| *it > at_s).min();
             return Err(NotRestorable::Outside { at_s, before_s, after_s });
         }
-        // The latest base needs the fewest files. If the clocks were set back, a time occurs twice, and the later one counts.
+        // The latest base needs the fewest files.
         let stretch = stretches.iter().rfind(|it| times_s.iter().all(|at| serves(it, at)));
         let Stretch { span, base, ahead_s, last_file } =
             *stretch.ok_or(NotRestorable::Interrupted)?;
@@ -315,7 +351,7 @@ impl Catalog {
             {
                 let complete_s = complete.wall_ms() / 1_000;
                 last_file = number;
-                if complete_s < next_s {
+                if complete_s < next_s || number < base.number {
                     continue;
                 }
                 let span = Span {
@@ -333,7 +369,28 @@ impl Catalog {
             }
             all[first..].iter_mut().for_each(|it: &mut Stretch| it.last_file = last_file);
         }
+        self.drop_repeated_times(&mut all);
         all
+    }
+
+    /// Once the clocks have been set back, the times that they had reached too early mean their second occurrence.
+    fn drop_repeated_times(&self, stretches: &mut Vec<Stretch>) {
+        for (before, after) in self.files.values().zip(self.files.values().skip(1)) {
+            if before.cluster != after.cluster || before.ahead_s >= after.ahead_s {
+                continue;
+            }
+            let last_s = unix_s(before.complete.wall_ms() / 1_000, after.ahead_s);
+            let is_earlier = |it: &&mut Stretch| {
+                it.span.cluster == after.cluster
+                    && it.base.number <= before.number
+                    && it.ahead_s < after.ahead_s
+            };
+            stretches
+                .iter_mut()
+                .filter(is_earlier)
+                .for_each(|it| it.span.to_s = it.span.to_s.min(last_s));
+        }
+        stretches.retain(|it| it.span.from_s <= it.span.to_s);
     }
 }
 

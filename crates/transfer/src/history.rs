@@ -21,6 +21,7 @@ mod source;
 mod tape;
 mod undo;
 mod versions;
+mod writer;
 
 pub use quorate_history::internal::{NotRestorable, Span};
 

@@ -8,7 +8,7 @@ use super::{Follower, exported, next_second, run, spans, wait_for_archive};
 
 #[test]
 fn a_damaged_file_is_named_by_every_command_and_nothing_is_imported() {
-    let cluster = Cluster::of(1).start();
+    let cluster = Cluster::of(1).brief_write_grace().start();
     cluster.node("n1").put("old", "1").expect_status(204);
     let follower = Follower::start(&cluster);
     wait_for_archive(&cluster, 0);
@@ -40,7 +40,7 @@ fn a_damaged_file_is_named_by_every_command_and_nothing_is_imported() {
         damage(&copy.join(name), fs::read(copy.join(name)).unwrap());
         for args in [
             &["history", "copy"][..],
-            &["import", "--dry-run", "--as-of", &at, "copy"],
+            &["import", "--dry-run", "--as-of", "latest", "copy"],
             &["import", "--overwrite", "--as-of", &at, "copy"],
         ] {
             let finished = run(&cluster, args);
@@ -54,10 +54,33 @@ fn a_damaged_file_is_named_by_every_command_and_nothing_is_imported() {
     assert_eq!(exported(&cluster), ["new=1"]);
 
     // A follower that starts on a damaged archive takes a new base.
-    fs::remove_file(archive.join(&changes)).unwrap();
+    flip(&archive.join(base), fs::read(archive.join(base)).unwrap(), |length| length - 6);
     let _follower = Follower::start(&cluster);
     wait_for_archive(&cluster, next_second());
     assert!(spans(&cluster).last().unwrap().0 > at_s);
+}
+
+#[test]
+fn a_follower_that_loses_its_directory_starts_an_archive_that_can_share_a_copy_with_the_old_one() {
+    let cluster = Cluster::of(1).brief_write_grace().start();
+    cluster.node("n1").put("k", "old").expect_status(204);
+    let follower = Follower::start(&cluster);
+    wait_for_archive(&cluster, 0);
+    let (archive, old) = (cluster.folder().join("archive"), cluster.folder().join("old"));
+    fs::rename(&archive, &old).unwrap();
+    cluster.node("n1").put("k", "new").expect_status(204);
+    wait_for_archive(&cluster, next_second());
+    follower.stop();
+
+    for file in fs::read_dir(old).unwrap().map(Result::unwrap) {
+        fs::rename(file.path(), archive.join(file.file_name())).unwrap();
+    }
+    assert_eq!(run(&cluster, &["history", "archive"]).code, Some(0));
+    let [(old_s, _), (new_s, _)] = spans(&cluster)[..] else { panic!("{:?}", spans(&cluster)) };
+    for (at_s, expected) in [(old_s, "k=old"), (new_s, "k=new")] {
+        run(&cluster, &["import", "--overwrite", "--as-of", &at_s.to_string(), "archive"]);
+        assert_eq!(exported(&cluster), [expected]);
+    }
 }
 
 fn flip(path: &Path, mut bytes: Vec<u8>, place: fn(usize) -> usize) {
@@ -68,7 +91,7 @@ fn flip(path: &Path, mut bytes: Vec<u8>, place: fn(usize) -> usize) {
 
 #[test]
 fn an_archive_of_format_1_is_restored() {
-    let cluster = Cluster::of(1).start();
+    let cluster = Cluster::of(1).brief_write_grace().start();
     let archive = root().join("crates/transfer/tests/golden/archive-1");
     let finished = run(&cluster, &["import", "--as-of", "latest", archive.to_str().unwrap()]);
     assert_eq!(finished.code, Some(0), "{finished:?}");

@@ -173,7 +173,8 @@ async fn contents(client: &Client, key: &Key) -> Vec<(Bytes, Option<MediaType>, 
 
 /// Makes a backup, and checks that an export from key listings has the same entries.
 async fn back_up(cluster: &Cluster, client: &Arc<Client>, keys: usize) -> String {
-    let (backup, mut listed) = (quorate(cluster, &["backup", "--all", "-"]), String::new());
+    let (backup, mut listed) =
+        (quorate(cluster, &["backup", "--all", "--quick", "-"]), String::new());
     let exported =
         quorate_transfer::export_listed(client, cluster.nodes().len(), 0, b"", |lines, _| {
             listed += str::from_utf8(lines).unwrap();

@@ -34,7 +34,7 @@ fn contents(node: &Node) -> Vec<Frame> {
 
 #[test]
 fn values_of_every_type_in_every_database_survive_a_backup_and_an_import() {
-    let (source, target) = (cluster_of(1).start(), cluster_of(1).start());
+    let (source, target) = (cluster_of(1).brief_write_grace().start(), cluster_of(1).start());
     let mut redis = source.node("n1").redis();
     for database in 0..16 {
         let lines = format!(

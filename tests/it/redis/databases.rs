@@ -19,7 +19,7 @@ fn commands_and_restores_keep_to_one_database() {
         ["export", "export --db 0", "export --db 1"].map(|it| run(it).lines().count()),
         [3, 1, 1]
     );
-    run("backup --all file");
+    run("backup --all --quick file");
     redis.expect("DEL user:1; SELECT 11; SET user:1 new; SELECT 1; FLUSHDB", "+OK");
     run("import --overwrite --db 0 file");
     redis.expect("GET user:1", "nil");

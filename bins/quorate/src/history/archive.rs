@@ -1,6 +1,6 @@
 //! Opens an archive for a command, and explains why a time cannot be restored.
 
-use std::{path::Path, thread::sleep, time::Duration};
+use std::{collections::BTreeMap, path::Path, thread::sleep, time::Duration};
 
 use anyhow::{Result, anyhow, bail};
 use quorate_transfer::internal::{Archive, ArchiveError, NotRestorable, ReadProgress};
@@ -47,11 +47,7 @@ impl OpenArchive {
         }
         let mut seconds = [0; N];
         for ((second, when), (option, _)) in seconds.iter_mut().zip(whens).zip(options) {
-            let latest = NotRestorable::Outside { at_s: now_s, before_s: None, after_s: None };
-            *second = match when.second().or(this.latest_s()) {
-                Some(second) => second,
-                None => this.explain(Err(latest.into()))?,
-            };
+            *second = when.second().map_or_else(|| this.certain_latest_s(now_s), Ok)?;
             note(&format!("{option} is {}\n", times::describe(*second, &now)));
         }
         Ok((this, seconds))
@@ -59,6 +55,32 @@ impl OpenArchive {
 
     pub(super) fn latest_s(&self) -> Option<u64> {
         self.archive.spans().iter().map(|span| span.to_s).max()
+    }
+
+    /// The second that `latest` means, unless the operator may have expected another one.
+    fn certain_latest_s(&mut self, now_s: u64) -> Result<u64> {
+        let ends: BTreeMap<u64, u64> =
+            self.archive.spans().iter().map(|it| (it.cluster, it.to_s)).collect();
+        // A follower that has outlived its cluster has also archived the new, empty one.
+        if ends.len() > 1 {
+            let end = |(cluster, end_s): (&u64, &u64)| {
+                format!("{} (cluster {cluster:016x})", times::show(*end_s))
+            };
+            let mut ends: Vec<_> = ends.iter().map(end).collect();
+            ends.sort();
+            bail!(
+                "'latest' is ambiguous, because the archive has several clusters; their last seconds are {}",
+                ends.join(", ")
+            );
+        }
+        match self.latest_s() {
+            Some(latest_s) if !self.archive.is_cut_short() => Ok(latest_s),
+            before_s => {
+                self.explain(Err(
+                    NotRestorable::Outside { at_s: now_s, before_s, after_s: None }.into()
+                ))
+            }
+        }
     }
 
     fn wait_for(&mut self, directory: &Path, at_s: u64) -> Result<()> {

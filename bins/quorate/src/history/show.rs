@@ -25,9 +25,6 @@ use crate::{
     times,
 };
 
-/// The contents of an archive up to this size are checked without `--verify`, which takes a few seconds.
-const VERIFIED_BYTES: u64 = 128 << 20;
-
 pub(crate) fn show(args: &HistoryArgs) -> Result<ExitCode> {
     let selection = match (&args.key, &args.prefix) {
         (Some(_), Some(_)) => return Err(Usage("name either a key or --prefix".into()).into()),
@@ -43,10 +40,9 @@ pub(crate) fn show(args: &HistoryArgs) -> Result<ExitCode> {
         }
         (None, None) => None,
     };
-    let times_s = seconds(args)?;
     let mut archive = OpenArchive::open(&args.dir)?;
-    let size_bytes = archive.archive.size_bytes();
-    if args.verify || (selection.is_none() && size_bytes <= VERIFIED_BYTES) {
+    let times_s = seconds(args, archive.latest_s())?;
+    if args.verify || (selection.is_none() && archive.archive.is_small()) {
         archive.archive.verify(&mut read_progress())?;
     } else if selection.is_none() {
         note(
@@ -62,11 +58,11 @@ pub(crate) fn show(args: &HistoryArgs) -> Result<ExitCode> {
 }
 
 /// The seconds that `--from` and `--to` select.
-fn seconds(args: &HistoryArgs) -> Result<RangeInclusive<u64>, Usage> {
+fn seconds(args: &HistoryArgs, latest_s: Option<u64>) -> Result<RangeInclusive<u64>, Usage> {
     let now = times::now();
     let second = |option, text: &Option<String>| {
         let when = text.as_deref().map(|text| times::parse(option, text, &now)).transpose()?;
-        let second = when.and_then(times::When::second);
+        let second = when.and_then(|it| it.second().or(latest_s));
         second
             .into_iter()
             .for_each(|it| note(&format!("{option} is {}\n", times::describe(it, &now))));

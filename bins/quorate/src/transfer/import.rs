@@ -309,7 +309,8 @@ impl Run<'_> {
 
     fn show(&mut self) {
         let done = self.import.done();
-        let text = || format!("{} imported, {} not imported", done.written, done.left);
+        let verb = if self.args.dry_run { "to be imported" } else { "imported" };
+        let text = || format!("{} {verb}, {} not {verb}", done.written, done.left);
         match self.args.as_of {
             Some(_) => self.progress.show_or_log(text),
             None => self.progress.show(text),

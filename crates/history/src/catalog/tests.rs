@@ -95,7 +95,7 @@ fn retention_keeps_the_files_of_the_newest_bases() {
     assert_eq!(catalog(&[2, 4, 7], None, |_, _| {}).first_needed(), Some(2));
     let mut catalog = catalog(&[2, 4, 7], Some(2), |_, _| {});
     assert_eq!(catalog.first_needed(), Some(4));
-    catalog.forget_before(4);
+    assert_eq!(catalog.take_retired(), Some((0..4, 0..4)));
     assert_eq!(spans(&catalog), [(40, 85)]);
 }
 
@@ -107,4 +107,39 @@ fn after_the_clocks_were_set_back_a_time_means_its_later_occurrence() {
     assert_eq!(spans(&catalog), [(20, 65)]);
     let cut = |at_s| catalog.plan(&[at_s]).unwrap().cuts;
     assert_eq!((cut(35), cut(36)), (vec![at(35)], vec![at(56)]));
+}
+
+#[test]
+fn a_copy_that_still_has_a_retired_base_restores_its_times() {
+    let mut catalog = catalog(&[2, 6], Some(1), |_, _| {});
+    assert_eq!((spans(&catalog), catalog.first_needed()), (vec![(20, 85)], Some(6)));
+    catalog.take_retired();
+    assert_eq!(spans(&catalog), [(60, 85)]);
+}
+
+#[test]
+fn a_base_of_another_archive_is_not_combined_with_these_changes() {
+    for number in [2, 11] {
+        let mut catalog = catalog(&[], None, |_, _| {});
+        let base = Base { number, first_file: 1, since: at(1), end: at(2) };
+        catalog.add(Header { base: Some(base), ..catalog.header_for(11, &batch(11), None) });
+        assert_eq!(spans(&catalog), []);
+    }
+}
+
+#[test]
+fn retention_counts_only_the_bases_of_this_cluster_that_can_restore_a_second() {
+    let mut catalog = catalog(&[2, 4, 6, 9], Some(1), |number, batch| {
+        (batch.is_first, batch.chain.cluster) = (number == 4, if number < 4 { 7 } else { 8 });
+    });
+    assert_eq!(catalog.take_retired(), Some((4..6, 4..6)));
+    assert_eq!(spans(&catalog), [(20, 25), (60, 85)]);
+}
+
+#[test]
+fn times_that_the_clocks_have_reached_too_early_cannot_be_restored_until_they_come() {
+    let catalog = catalog(&[2], None, |number, batch| {
+        batch.chain.ahead_s = if number == 9 { 40 } else { 0 };
+    });
+    assert_eq!(spans(&catalog), [(20, 45)]);
 }

@@ -14,6 +14,8 @@ use quorate_record::{Key, Record, Sibling};
 use super::files::{BaseFile, BaseLines, FileHeader, Name, check_size, invalid, read_records};
 use crate::{TransferError, entry::exported_values};
 
+/// The contents of an archive up to this size are checked without being asked for, which takes a few seconds.
+const SMALL_BYTES: u64 = 128 << 20;
 /// The number of lines of a base between two reports of progress.
 const LINES_PER_REPORT: u64 = 4_096;
 
@@ -83,6 +85,8 @@ pub struct Archive {
     pub(super) base_files: BTreeMap<u64, BaseFile>,
     /// The header of the last intact file, and its checksum.
     pub(super) last: Option<(FileHeader, u32)>,
+    /// The files that follow one of another cluster, or of another archive that was copied to the same place.
+    seams: BTreeSet<u64>,
     damages: Vec<Damage>,
 }
 
@@ -93,7 +97,7 @@ impl Archive {
     /// [`ArchiveError::Io`] or [`ArchiveError::Empty`]. Damage is not an error.
     pub fn open(directory: &Path) -> Result<Self, ArchiveError> {
         let archive = Self::open_or_empty(directory)?;
-        if archive.sizes.is_empty() && !directory.join(super::follow::LOCK_FILE).exists() {
+        if archive.sizes.is_empty() && !directory.join(super::writer::LOCK_FILE).exists() {
             return Err(ArchiveError::Empty(directory.to_owned()));
         }
         Ok(archive)
@@ -102,13 +106,14 @@ impl Archive {
     pub(super) fn open_or_empty(directory: &Path) -> Result<Self, ArchiveError> {
         let sizes = list(directory)
             .map_err(|source| ArchiveError::Io { path: directory.into(), source })?;
-        let (catalog, base_files, damages) = Default::default();
+        let (catalog, base_files, seams, damages) = Default::default();
         let mut archive = Self {
             directory: directory.to_owned(),
             catalog,
             sizes,
             base_files,
             last: None,
+            seams,
             damages,
         };
         for number in archive.numbers().collect::<Vec<_>>() {
@@ -121,11 +126,12 @@ impl Archive {
                 Err(error) => _ = archive.note_failure(Name::Changes(number), error)?,
             }
         }
+        for number in archive.catalog.retired_bases().collect::<Vec<_>>() {
+            archive.check_base(number).unwrap_or_else(|_| archive.catalog.lose_base(number));
+        }
         for number in archive.catalog.bases().map(|base| base.number).collect::<Vec<_>>() {
-            let (name, expected) = (Name::Base(number), archive.base_files[&number].bytes);
-            let checked =
-                fs::metadata(archive.path(name)).and_then(|it| check_size(it.len(), expected));
-            checked.or_else(|error| archive.note_failure(name, error).map(drop))?;
+            let checked = archive.check_base(number);
+            checked.or_else(|error| archive.note_failure(Name::Base(number), error).map(drop))?;
         }
         archive.note_missing_files();
         Ok(archive)
@@ -143,10 +149,25 @@ impl Archive {
         &self.damages
     }
 
+    /// Whether damage may hide seconds after the last one that can be restored.
+    #[must_use]
+    pub fn is_cut_short(&self) -> bool {
+        let has_last_file = self.catalog.files().last() == self.numbers().next_back();
+        let last_s = self.catalog.last().map(|last| last.chain.complete_s());
+        let latest_s = self.spans().iter().map(|span| span.to_s).max();
+        !self.damages.is_empty() && (!has_last_file || latest_s < last_s)
+    }
+
     /// The size of all files.
     #[must_use]
     pub fn size_bytes(&self) -> u64 {
         self.sizes.values().sum()
+    }
+
+    /// Whether [`verify`](Self::verify) is quick.
+    #[must_use]
+    pub fn is_small(&self) -> bool {
+        self.size_bytes() <= SMALL_BYTES
     }
 
     /// When the last file was written.
@@ -187,6 +208,13 @@ impl Archive {
         })
     }
 
+    fn check_base(&self, number: u64) -> io::Result<()> {
+        check_size(
+            fs::metadata(self.path(Name::Base(number)))?.len(),
+            self.base_files[&number].bytes,
+        )
+    }
+
     fn add_file(&mut self, number: u64) -> io::Result<()> {
         let (file, checksum, _) = FileHeader::read(&self.path(Name::Changes(number)))?;
         if file.header.number != number {
@@ -201,6 +229,10 @@ impl Archive {
                 "it does not continue the previous file, so two archives were mixed",
             ));
         }
+        let origin = |it: &FileHeader| (it.follower, it.header.chain.cluster);
+        if self.last.as_ref().is_some_and(|(last, _)| origin(last) != origin(&file)) {
+            self.seams.insert(number);
+        }
         self.add(file, checksum);
         Ok(())
     }
@@ -208,7 +240,9 @@ impl Archive {
     pub(super) fn add(&mut self, file: FileHeader, checksum: u32) {
         let mut header = file.header.clone();
         header.base = header.base.filter(|_| file.base_file.is_some());
-        self.base_files.extend(header.base.map(|base| base.number).zip(file.base_file));
+        if let Some((base, base_file)) = header.base.zip(file.base_file) {
+            self.base_files.entry(base.number).or_insert(base_file);
+        }
         self.catalog.add(header);
         self.last = Some((file, checksum));
     }
@@ -219,6 +253,11 @@ impl Archive {
             return;
         };
         for &number in present.range(next..) {
+            if self.seams.contains(&number) {
+                let needed =
+                    self.catalog.bases().map(|base| base.first_file).filter(|it| *it >= next);
+                next = needed.fold(number, u64::min);
+            }
             let problem = match number - next {
                 0 => None,
                 1 => Some("is missing".to_owned()),

@@ -10,6 +10,7 @@ use super::{
     replay::{KeyValues, Replay, is_live, scratch, to_record, to_sibling},
     sorter::decode,
     tape::{Items, Tape},
+    versions::each_version,
 };
 use crate::{
     TransferError,
@@ -43,7 +44,7 @@ pub struct Undo {
     pub cluster: u64,
     /// The number of keys.
     pub keys: u64,
-    /// Each key's values at both times, each list ended by a tombstone. The later ones have no contents.
+    /// For each key, [`Change::was_rewritten`] and its values at both times, each list ended by a tombstone. The later ones have no contents.
     items: Items,
 }
 
@@ -51,6 +52,8 @@ struct Change {
     key: Key,
     before: Vec<Sibling>,
     after: Vec<Sibling>,
+    /// Whether the archive has a later value. The key may have been deleted again since.
+    was_rewritten: bool,
 }
 
 impl Undo {
@@ -64,16 +67,25 @@ impl Undo {
         selection: &Selection,
         progress: &mut dyn FnMut(ReadProgress),
     ) -> Result<Self, ArchiveError> {
-        let (replay, plan) = Replay::load(archive, &[from_s, to_s], selection, progress)?;
-        let directory = replay.directory.clone();
+        let (mut replay, plan) = Replay::load(archive, &[from_s, to_s], selection, progress)?;
+        let (directory, mut listed) = (replay.directory.clone(), Ok(()));
+        each_version(archive, selection, &(to_s..=u64::MAX), progress, |later| {
+            if !later.values.is_empty() {
+                listed = replay.add_listed(&later.key);
+            }
+            listed.is_ok()
+        })?;
+        listed.map_err(scratch(&directory))?;
         let (mut states, mut tape, mut keys) = (replay.finish()?, Tape::new(&directory), 0);
-        while let Some(KeyValues { key, mut at, .. }) = states.next()? {
+        while let Some(KeyValues { key, mut at, is_listed: was_rewritten }) = states.next()? {
             let (after, before) = (at.remove(1), at.remove(0));
             let now_ms = now_ms();
             if split_database(key.as_bytes()).is_some()
                 && digests(&before, now_ms) != digests(&after, now_ms)
             {
-                Change { key, before, after }.write(&mut tape).map_err(scratch(&directory))?;
+                Change { key, before, after, was_rewritten }
+                    .write(&mut tape)
+                    .map_err(scratch(&directory))?;
                 keys += 1;
             }
         }
@@ -157,7 +169,9 @@ impl Change {
             UndoOutcome::Unchanged
         } else if [&self.before[..], &self.after, current].iter().any(|values| values.len() > 1) {
             UndoOutcome::Siblings
-        } else if versions(current) != versions(&self.after) {
+        } else if versions(current) != versions(&self.after)
+            || (self.was_rewritten && current.is_empty())
+        {
             UndoOutcome::ChangedAgain
         } else if earlier.is_empty() {
             UndoOutcome::Deleted
@@ -167,9 +181,10 @@ impl Change {
     }
 
     fn write(self, tape: &mut Tape) -> io::Result<()> {
-        let Self { key, before, mut after } = self;
+        let Self { key, before, mut after, was_rewritten } = self;
         after.iter_mut().for_each(|it| it.value.clear());
         let mut encoded = Vec::new();
+        tape.push(&[was_rewritten.into()])?;
         for values in [before, after] {
             let end = Record::tombstone(Version::buried(Timestamp::ZERO));
             for record in values.into_iter().map(to_record).chain([end]) {
@@ -182,6 +197,7 @@ impl Change {
     }
 
     fn read(items: &mut Items) -> io::Result<Option<Self>> {
+        let was_rewritten = items.next()?.is_some_and(|flag| flag[..] == [1]);
         let mut read_values = || -> io::Result<Option<(Key, Vec<Sibling>)>> {
             let mut values = Vec::new();
             while let Some(encoded) = items.next()? {
@@ -192,7 +208,7 @@ impl Change {
             Ok(None)
         };
         let both = read_values()?.zip(read_values()?);
-        Ok(both.map(|((key, before), (_, after))| Self { key, before, after }))
+        Ok(both.map(|((key, before), (_, after))| Self { key, before, after, was_rewritten }))
     }
 }
 
@@ -233,7 +249,9 @@ mod tests {
             (vec![good()], vec![bad(), good()], vec![bad(), good()], Siblings),
         ] {
             let mut tape = Tape::new(&std::env::temp_dir());
-            Change { key: Key::new("k").unwrap(), before, after }.write(&mut tape).unwrap();
+            Change { key: Key::new("k").unwrap(), before, after, was_rewritten: false }
+                .write(&mut tape)
+                .unwrap();
             let change = Change::read(&mut tape.finish().unwrap().items()).unwrap().unwrap();
             assert_eq!(change.decide(&current, 10), expected, "{current:?}");
         }

@@ -69,9 +69,7 @@ impl Archive {
             self.bases.insert(number, std::mem::take(exported));
             self.chains_us.insert(number, self.chain_us);
         }
-        if let Some(first) = self.catalog.first_needed().filter(|_| self.keep.is_some()) {
-            self.catalog.forget_before(first);
-        }
+        self.catalog.take_retired();
         for at_s in self.restorable() {
             if self.seconds.insert(at_s) {
                 world.coverage().count("state: second restored");

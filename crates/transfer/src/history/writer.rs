@@ -1,0 +1,193 @@
+//! Writes an archive: saves a follower's batches and bases as files, and deletes old ones.
+
+use std::{
+    fs::{self, DirBuilder, File, OpenOptions},
+    hash::{BuildHasher, RandomState},
+    io::{self, ErrorKind, Write},
+    num::NonZeroUsize,
+    os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt},
+    path::{Path, PathBuf},
+};
+
+use quorate_history::internal::{Batch, Follower, FollowerOptions};
+use rustix::fs::{FlockOperation, flock};
+use tempfile::NamedTempFile;
+
+use super::{
+    Archive, ArchiveError,
+    files::{BaseFile, FileHeader, Name, UNFINISHED_PREFIX, unfinished_file},
+    session::now,
+};
+use crate::entry::now_ms;
+
+pub(super) const LOCK_FILE: &str = "lock";
+
+/// A locked archive.
+pub(super) struct Writer {
+    pub(super) archive: Archive,
+    keep: Option<NonZeroUsize>,
+    id: u64,
+    /// The number of the first file of a new archive. It is the Unix time, so that a copy cannot overwrite that of an earlier archive.
+    first_number: u64,
+    /// The latest export, until a batch makes it a base.
+    pub(super) new_base: Option<(NamedTempFile, BaseFile)>,
+    /// That base, while its batch is being retried.
+    named_base: Option<BaseFile>,
+    /// Whether the chain has a base, and every file since.
+    has_base: bool,
+    lock: File,
+}
+
+impl Writer {
+    pub(super) fn open(directory: &Path, keep: Option<NonZeroUsize>) -> Result<Self, ArchiveError> {
+        let failed = |source| ArchiveError::Io { path: directory.to_owned(), source };
+        let lock = lock(directory).map_err(|error| match error.kind() {
+            ErrorKind::WouldBlock => ArchiveError::Locked(directory.to_owned()),
+            _ => failed(error),
+        })?;
+        let mut archive = Archive::open_or_empty(directory)?;
+        if archive.is_small() {
+            archive.verify(&mut drop)?;
+        }
+        let id = archive.last.as_ref().map(|(file, _)| file.follower);
+        let id = id.unwrap_or_else(|| RandomState::new().hash_one(directory) >> 16);
+        let has_base = archive.catalog.current_base().is_some();
+        let mut writer = Self {
+            archive,
+            keep,
+            id,
+            first_number: now_ms() / 1_000,
+            new_base: None,
+            named_base: None,
+            has_base,
+            lock,
+        };
+        writer.delete_leftovers().map_err(failed)?;
+        Ok(writer)
+    }
+
+    /// A follower that continues after the last file, unless that is damaged.
+    pub(super) fn follower(&self) -> Follower {
+        let catalog = &self.archive.catalog;
+        let last = catalog.last().filter(|it| it.number + 1 == self.next_number());
+        let base_end = last.and(catalog.current_base()).map(|base| base.end);
+        Follower::new(
+            FollowerOptions::new(self.id),
+            last.map(|it| it.chain.clone()),
+            base_end,
+            now(),
+        )
+    }
+
+    fn next_number(&self) -> u64 {
+        self.archive.numbers().next_back().map_or(self.first_number, |last| last + 1)
+    }
+
+    /// A file that another program has replaced, removed or added. Jobs that delete by age begin with the oldest ones.
+    pub(super) fn changed_file(&self) -> Option<PathBuf> {
+        let (archive, path) = (&self.archive, self.archive.directory.join(LOCK_FILE));
+        let has_lock =
+            |it: fs::Metadata| self.lock.metadata().is_ok_and(|own| own.ino() == it.ino());
+        if fs::metadata(&path)
+            .map_or_else(|it| it.kind() == ErrorKind::NotFound, |it| !has_lock(it))
+        {
+            return Some(path);
+        }
+        let base = archive.catalog.last().and_then(|it| it.base).filter(|_| self.has_base);
+        let of_base =
+            base.into_iter().flat_map(|it| [Name::Base(it.number), Name::Changes(it.first_file)]);
+        let needed = of_base.chain(archive.numbers().next_back().map(Name::Changes));
+        let mut expected =
+            needed.map(|name| (name, true)).chain([(Name::Changes(self.next_number()), false)]);
+        expected.find_map(|(name, exists)| {
+            Some(archive.path(name)).filter(|path| path.try_exists().is_ok_and(|it| it != exists))
+        })
+    }
+
+    /// Adds a file. After a failure, it can be called again with the same batch.
+    pub(super) fn save(&mut self, batch: &Batch) -> io::Result<()> {
+        let number = self.next_number();
+        if batch.base.is_some() && self.named_base.is_none() {
+            let (file, base) = self.new_base.take().expect("a base follows its export");
+            if let Err(failed) = file.persist(self.archive.path(Name::Base(number))) {
+                self.new_base = Some((failed.file, base));
+                return Err(failed.error);
+            }
+            self.named_base = Some(base);
+        }
+        let directory = File::open(&self.archive.directory)?;
+        // The file that names a base must not be durable before the base.
+        self.named_base.map(|_| directory.sync_all()).transpose()?;
+        let last = self.archive.last.as_ref().filter(|_| !batch.is_first);
+        let base_file = self.named_base.or(last.and_then(|(file, _)| file.base_file));
+        let header = self.archive.catalog.header_for(number, batch, self.keep.map(usize::from));
+        let header = FileHeader::new(self.id, last.map(|(_, it)| *it), base_file, header);
+        let (bytes, checksum) = header.encode(&batch.records)?;
+
+        let mut file = unfinished_file(&self.archive.directory)?;
+        file.write_all(&bytes)?;
+        file.as_file().sync_all()?;
+        file.persist(self.archive.path(Name::Changes(number)))?;
+        directory.sync_all()?;
+
+        self.archive.sizes.insert(Name::Changes(number), bytes.len() as u64);
+        self.archive.sizes.extend(self.named_base.take().map(|it| (Name::Base(number), it.bytes)));
+        self.archive.add(header, checksum);
+        self.has_base = batch.base.is_some() || (self.has_base && !batch.is_first);
+        Ok(())
+    }
+
+    /// The last second that the current chain can restore.
+    pub(super) fn restorable_s(&self) -> Option<u64> {
+        let last = self.archive.catalog.last().filter(|_| self.has_base)?;
+        let is_after_base =
+            last.chain.complete.wall_ms() / 1_000 > last.base?.end.wall_ms() / 1_000;
+        is_after_base.then(|| last.chain.complete_s())
+    }
+
+    /// Deletes the bases that retention has given up, and the files that only they need.
+    pub(super) fn delete_old_files(&mut self) -> io::Result<()> {
+        let Archive { catalog, sizes, .. } = &mut self.archive;
+        let Some((bases, files)) = catalog.take_retired() else { return Ok(()) };
+        let files = sizes.range(Name::Changes(files.start)..Name::Changes(files.end));
+        let old = sizes.range(Name::Base(bases.start)..Name::Base(bases.end)).chain(files);
+        old.map(|(name, _)| *name)
+            .collect::<Vec<_>>()
+            .into_iter()
+            .try_for_each(|name| self.delete(name))
+    }
+
+    /// Deletes what a follower has left when it was killed: unfinished files, and a base that no file names.
+    fn delete_leftovers(&mut self) -> io::Result<()> {
+        for entry in fs::read_dir(&self.archive.directory)? {
+            let entry = entry?;
+            if entry.file_name().as_encoded_bytes().starts_with(UNFINISHED_PREFIX.as_bytes()) {
+                fs::remove_file(entry.path())?;
+            }
+        }
+        self.delete(Name::Base(self.next_number()))
+    }
+
+    fn delete(&mut self, name: Name) -> io::Result<()> {
+        match fs::remove_file(self.archive.path(name)) {
+            Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
+            _ => self.archive.sizes.remove(&name),
+        };
+        Ok(())
+    }
+}
+
+fn lock(directory: &Path) -> io::Result<File> {
+    DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+    // The parent may not be readable. File systems then usually sync the new entry with the first file.
+    let _ = File::open(directory.join("..")).and_then(|parent| parent.sync_all());
+    let mut options = OpenOptions::new();
+    let file = options
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .mode(0o600)
+        .open(directory.join(LOCK_FILE))?;
+    flock(&file, FlockOperation::NonBlockingLockExclusive)?;
+    Ok(file)
+}
