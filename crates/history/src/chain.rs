@@ -173,6 +173,11 @@ impl Chain {
         }
     }
 
+    /// Whether `complete` cannot rise while these logs are unread.
+    pub(crate) fn is_blocked_without(&self, unread: impl Iterator<Item = NodeId>) -> bool {
+        unread.filter(|it| !self.gaps.contains_key(it)).count() + self.gaps.len() >= self.copies()
+    }
+
     /// Notes that a log was read to its end in the current epoch.
     pub(crate) fn note_read(&mut self, node: NodeId) {
         if let Some(log) = self.logs.get_mut(&node) {

@@ -324,7 +324,7 @@ impl Follower {
             return Ok(());
         }
         log.cursor = Some(page.next);
-        chain.newest = chain.newest.max(page.newest).max(self.collector.highest());
+        chain.newest = chain.newest.max(page.newest).max(self.collector.highest_commit());
         if page.has_gap {
             chain.note_gap(node);
             chain.check_gaps()?;
@@ -354,9 +354,15 @@ impl Follower {
         both.is_some_and(|(chain, pass)| pass.unread(chain).count() < chain.copies())
     }
 
+    /// Whether the logs that were not read may have the only other copies of what a gap has lost.
+    fn waits_for_gaps(&self) -> bool {
+        let both = self.chain.as_ref().zip(self.pass.as_ref());
+        both.is_some_and(|(chain, pass)| chain.is_blocked_without(pass.unread(chain)))
+    }
+
     fn end_pass(&mut self, now: Instant) {
         let has_enough_logs = self.has_enough_logs();
-        if self.pass.is_some() && !has_enough_logs {
+        if self.pass.is_some() && (!has_enough_logs || self.waits_for_gaps()) {
             self.notify_unread();
         }
         let (Some(pass), Some(chain)) = (self.pass.take(), &mut self.chain) else { return };

@@ -34,6 +34,9 @@ impl DataDir {
             let each = |encoded: &[u8]| _ = add(encoded, since, &mut records);
             self.store().encoded_changes(after, MAX_READ_BYTES, each)
         });
+        if let Some(page) = page.as_ref().ok().filter(|page| page.is_end) {
+            self.change_holds(|holds| holds.note_end(hold.follower, page.next.seq));
+        }
         let with_records = |page: LogPage| {
             let has_advanced = start != LogStart::After(page.next);
             (page, if has_advanced { records.into() } else { Default::default() })
@@ -62,7 +65,7 @@ impl DataDir {
     pub(crate) fn change_holds(&self, change: impl FnOnce(&mut LogHolds)) {
         let mut holds = self.holds();
         change(&mut holds);
-        self.store().spare_log_after(holds.spared_after());
+        self.store().spare_log_after(holds.spared_after(), holds.always_spared_after());
     }
 
     pub(crate) fn holds(&self) -> MutexGuard<'_, LogHolds> {

@@ -7,6 +7,8 @@ const FORMAT: u8 = 3;
 const HOLD_BYTES: usize = 24;
 /// Beyond this, the hold that would end first is dropped.
 const MAX_HOLDS: usize = 32;
+/// A follower keeps up while it has reached the end of the log within this time.
+const KEEPS_UP_MS: u64 = 5_000;
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct LogHolds(Vec<Hold>);
@@ -17,6 +19,8 @@ struct Hold {
     /// The frames after this one are kept.
     seq: u64,
     until_ms: u64,
+    /// While the follower keeps up: the last frame that it has read, and when that stops counting. It is not saved.
+    end: Option<(u64, Option<u64>)>,
 }
 
 impl LogHolds {
@@ -27,15 +31,33 @@ impl LogHolds {
         read_seq: u64,
     ) {
         let earlier = self.0.iter().position(|it| it.follower == follower);
-        let earlier = earlier.map(|place| self.0.remove(place).seq);
-        let seq = saved_seq.unwrap_or_else(|| earlier.map_or(read_seq, |seq| seq.min(read_seq)));
-        self.0.push(Hold { follower, seq, until_ms });
+        let earlier = earlier.map(|place| self.0.remove(place));
+        let seq = saved_seq.unwrap_or_else(|| earlier.map_or(read_seq, |it| it.seq.min(read_seq)));
+        self.0.push(Hold { follower, seq, until_ms, end: earlier.and_then(|it| it.end) });
         self.0.sort_by_key(|it| std::cmp::Reverse(it.until_ms));
         self.0.truncate(MAX_HOLDS);
     }
 
+    /// Notes that a follower has read the log to its end, at `seq`.
+    pub(crate) fn note_end(&mut self, follower: u64, seq: u64) {
+        self.0
+            .iter_mut()
+            .filter(|it| it.follower == follower)
+            .for_each(|it| it.end = Some((seq, None)));
+    }
+
     pub(crate) fn expire(&mut self, wall_ms: u64) {
         self.0.retain(|it| wall_ms < it.until_ms);
+        for hold in &mut self.0 {
+            hold.end.take_if(|(_, since_ms)| {
+                since_ms.get_or_insert(wall_ms).abs_diff(wall_ms) >= KEEPS_UP_MS
+            });
+        }
+    }
+
+    /// The last frame that all followers which keep up have read. Later ones are worth a moment's wait even if the disk is full.
+    pub(crate) fn always_spared_after(&self) -> Option<u64> {
+        self.0.iter().filter_map(|it| Some(it.end?.0)).min()
     }
 
     /// The last frame that no follower needs.
@@ -57,7 +79,7 @@ impl LogHolds {
             rest.split_at_checked(HOLD_BYTES * usize::from(*count)).ok_or(NotesError)?;
         let holds = holds.as_chunks().0.as_chunks().0.iter().map(|fields: &[[u8; 8]; 3]| {
             let [follower, seq, until_ms] = fields.map(u64::from_le_bytes);
-            Hold { follower, seq, until_ms }
+            Hold { follower, seq, until_ms, end: None }
         });
         Ok((Self(holds.collect()), rest))
     }
@@ -84,6 +106,21 @@ mod tests {
         assert_eq!(holds.spared_after(), Some(7));
         holds.expire(200);
         assert_eq!(holds.spared_after(), None);
+    }
+
+    #[test]
+    fn only_a_follower_that_keeps_up_is_spared_under_pressure() {
+        let mut holds = LogHolds::default();
+        holds.renew(hold(1, Some(2), u64::MAX), 5);
+        assert_eq!(holds.always_spared_after(), None);
+        holds.note_end(1, 9);
+        holds.renew(hold(1, Some(2), u64::MAX), 9);
+        for (wall_ms, expected) in
+            [(100, Some(9)), (99 + KEEPS_UP_MS, Some(9)), (100 + KEEPS_UP_MS, None)]
+        {
+            holds.expire(wall_ms);
+            assert_eq!((holds.spared_after(), holds.always_spared_after()), (Some(2), expected));
+        }
     }
 
     #[test]

@@ -11,7 +11,7 @@ use quorate_storage::{
     fs::{Fs, create_dir_durably},
 };
 
-use crate::{Local, purges::Purges};
+use crate::{Local, log_holds::LogHolds, purges::Purges};
 
 /// The directory of the hint queue, in the data directory.
 pub const HINTS_DIR: &str = "hints";
@@ -123,15 +123,15 @@ impl Local {
             &mut begin_another_life,
         )?;
         let new_cluster_file = dir.join(NEW_CLUSTER_FILE);
-        let (purges, mut notes) = match &store_found.notes {
+        let (holds, (purges, mut notes)) = match &store_found.notes {
             Some(bytes) => {
                 // Best effort: the notes have replaced the marker.
                 let _ = fs.remove(&new_cluster_file);
-                let (holds, bytes) = crate::log_holds::LogHolds::decode(bytes)?;
-                store.spare_log_after(holds.spared_after());
-                Purges::decode(bytes)?
+                let (holds, bytes) = LogHolds::decode(bytes)?;
+                store.spare_log_after(holds.spared_after(), None);
+                (holds, Purges::decode(bytes)?)
             }
-            None => (Purges::default(), first_notes(&store_found, before)),
+            None => (LogHolds::default(), (Purges::default(), first_notes(&store_found, before))),
         };
         purges.repeat(&store);
         let is_first_start = store_found.notes.is_none() && notes.counted == 0;
@@ -147,7 +147,8 @@ impl Local {
         }
         // Write the notes before anything else, so that a later start does not mistake this node
         // for one from a release without notes. If the disk is full, the next start retries.
-        let _ = store.keep_notes(0, notes.horizon, &purges.encode(&notes));
+        let _ =
+            store.keep_notes(0, notes.horizon, &[holds.encode(), purges.encode(&notes)].concat());
         let (hint_log, hints_found) =
             HintLog::open(fs, &dir.join(HINTS_DIR), &options.hints, Box::new(on_progress))?;
         let local = Local { store, hints: hint_log };

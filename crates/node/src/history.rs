@@ -8,7 +8,7 @@ use quorate_quorum::Quorum;
 use quorate_record::{NodeId, Timestamp};
 
 use crate::{
-    LogCursor, LogPage, LogStart, PeerRequest, PeerResponse, Refusal, StoreOp,
+    LogCursor, LogPage, LogStart, Output, PeerRequest, PeerResponse, Refusal, StoreOp,
     api::history::{
         HistoryCursor, HistoryRequest, HistoryResponse, HistoryStart, LogHold, LogStatus,
         MAX_LOG_HOLD, MemberRole, Members, OpenWork, RecordPage, RecordsRequest,
@@ -41,6 +41,12 @@ pub(crate) fn relay(request: u64, node: NodeId, body: HistoryRequest, cx: &mut C
     }
     let body = PeerRequest::History(Box::new(body));
     cx.call_within(RELAY_TIMEOUT, node, body, Waiter::Inspection { request });
+}
+
+/// Lets compaction have the frames that followers have not come back for. This runs with every sweep, once a second.
+pub(crate) fn expire_holds(cx: &mut Context<'_>) {
+    let op = StoreOp::ExpireLogHolds { wall_ms: cx.now.wall_ms };
+    cx.output(Output::Store { id: 0, op });
 }
 
 /// The members as a follower sees them. Without an `epoch`, the layout is fixed.
@@ -167,9 +173,11 @@ impl HistoryReads {
     }
 }
 
+/// One fast clock must not move this, because the follower waits for it. No majority has a version beyond the allowed skew.
 fn newest(cx: &Context<'_>) -> Timestamp {
-    let now = Timestamp::from_wall_ms(cx.clock().now_ms(cx.now));
-    cx.clock().greatest_version().timestamp.max(now)
+    let (clock, at) = (cx.clock(), Timestamp::from_wall_ms);
+    let accepted = at(clock.now_ms(cx.now).saturating_add(clock.max_skew_ms() + 1));
+    clock.greatest_version().timestamp.min(accepted).max(at(clock.agreed_ms(cx.now)))
 }
 
 fn respond(origin: Origin, response: Result<HistoryResponse, Refusal>, cx: &mut Context<'_>) {

@@ -440,8 +440,11 @@ impl Node {
                 | Timer::Attempts
                 | Timer::Step(_)
                 | Timer::LockCheck(_)
-                | Timer::Sweep
                 | Timer::StoredReplies => self.coordinate(now, |it, cx| it.timer_fired(timer, cx)),
+                Timer::Sweep => self.coordinate(now, |it, cx| {
+                    crate::history::expire_holds(cx);
+                    it.timer_fired(timer, cx);
+                }),
                 Timer::DeltaBases => self.delta_bases.sweep(context!(self, now)),
                 Timer::Watch(id) => self.waits.end(id, context!(self, now)),
                 Timer::QueuedList(id) => self.lists.waited_too_long(id, context!(self, now)),

@@ -8,8 +8,9 @@ use crate::{
     Entry, TransferError,
     buffer::Buffer,
     decision::{Outcome, Policy},
-    entry::{now_ms, sibling_digest},
+    entry::sibling_digest,
     error::failed,
+    expiry_clock::ExpiryClock,
     ledger::{self, Id, Noted, StoredPart},
     limits::Limits,
     patience::{at_once, groups, read_values},
@@ -45,6 +46,7 @@ pub struct Import {
     /// In a dry run, the last ledger part of the previous batch, which the next batch may add to.
     unwritten_part: Option<(u64, StoredPart)>,
     probe: Option<Probe>,
+    clock: ExpiryClock,
     /// Why a dry run has no `probe`.
     probe_error: Option<ClientError>,
     /// Whether the cluster is known to accept writes with a context.
@@ -140,6 +142,7 @@ impl Import {
             rejections: Vec::new(),
             unwritten_part: None,
             probe: None,
+            clock: ExpiryClock::default(),
             probe_error: None,
             accepts_siblings: false,
             done,
@@ -179,7 +182,7 @@ impl Import {
     /// to restart the import from the beginning.
     pub async fn add(&mut self, mut entry: Entry) -> Result<(), TransferError> {
         self.start().await?;
-        entry.older.retain(|sibling| sibling.expires_ms.is_none_or(|ms| ms > now_ms()));
+        entry.older.retain(|sibling| sibling.expires_ms.is_none_or(|ms| ms > self.clock.now_ms()));
         if !entry.key.as_bytes().starts_with(&self.options.prefix) {
             self.done.outside_prefix += 1;
         } else if ledger::is_ledger_data(&entry.key, entry.value.as_deref().unwrap_or_default()) {
@@ -244,6 +247,7 @@ impl Import {
                 }
                 Err(error) => return Err(error),
             }
+            self.clock = ExpiryClock::read(&self.client).await;
         }
         Ok(self.probe)
     }
@@ -251,7 +255,7 @@ impl Import {
     /// Checks that the cluster has the features that `entry` needs. An import that overwrites is all
     /// or nothing, so it also checks the limits before it writes.
     async fn validate(&mut self, entry: &Entry) -> Result<(), TransferError> {
-        if self.probe_error.is_some() || entry.has_expired(now_ms()) {
+        if self.probe_error.is_some() || entry.has_expired(self.clock.now_ms()) {
             return Ok(());
         }
         if !entry.older.is_empty() && !self.accepts_siblings {
@@ -323,7 +327,14 @@ impl Import {
                 Some(probe) => self.limits.check(&entry, probe).await?,
                 None => Ok(()),
             };
-            jobs.push(Job { id, entry, noted, intent_stored: stored.details_written, verdict });
+            jobs.push(Job {
+                id,
+                entry,
+                noted,
+                intent_stored: stored.details_written,
+                verdict,
+                clock: self.clock,
+            });
         }
         let prepared = at_once(groups(jobs), |group| writer.clone().prepare(group)).await?;
         let mut jobs = Vec::new();

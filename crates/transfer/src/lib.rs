@@ -30,6 +30,7 @@ mod buffer;
 mod decision;
 mod entry;
 mod error;
+mod expiry_clock;
 mod export;
 #[cfg(feature = "history")]
 mod history;

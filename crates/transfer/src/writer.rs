@@ -12,8 +12,9 @@ use quorate_record::{Key, Sibling, Timestamp, Version};
 use crate::{
     Entry, TransferError,
     decision::{Action, Current, Facts, Outcome, Policy},
-    entry::{combined_digest, now_ms, sibling_digest},
+    entry::{combined_digest, sibling_digest},
     error::failed,
+    expiry_clock::ExpiryClock,
     ledger::{Id, Noted, State, is_ledger_data, is_used_by_imports},
     limits::{Verdict, is_rejection},
     patience::{batch, patiently, read_values, write_options},
@@ -31,6 +32,7 @@ pub(crate) struct Job {
     pub(crate) intent_stored: Timestamp,
     /// Whether the cluster accepts the entry's values.
     pub(crate) verdict: Verdict,
+    pub(crate) clock: ExpiryClock,
 }
 
 /// The result of reading a job's key.
@@ -88,7 +90,7 @@ impl Writer {
             job.noted.is_some_and(|noted| {
                 let may_write = overwrites
                     || !noted.covers(job.entry.written())
-                    || noted.expires_ms.is_some_and(|ms| ms <= now_ms());
+                    || noted.expires_ms.is_some_and(|ms| ms <= job.clock.now_ms());
                 noted.intent.is_some() || (may_write && self.writes != Writes::None)
             })
         };
@@ -175,7 +177,9 @@ impl Writer {
                     return Ok(pending.done(State::Written(current.version.timestamp)));
                 }
                 None if pending.action == Action::Delete => return Ok(pending.done(State::Deleted)),
-                None if expires_ms.is_some_and(|ms| ms <= now_ms()) => pending.current = None,
+                None if expires_ms.is_some_and(|ms| ms <= pending.job.clock.now_ms()) => {
+                    pending.current = None
+                }
                 _ => {
                     let outcome = pending.job.facts(current).reason_to_skip();
                     return Ok(self.skipped(&pending.job, current, outcome));
@@ -293,7 +297,13 @@ impl Job {
 
     fn facts_of(&self, KeyState { current, deleted }: KeyState) -> Facts<'_> {
         let deleted = deleted.filter(|_| !is_used_by_imports(&self.entry.key));
-        Facts { entry: &self.entry, noted: self.noted, current, deleted, now_ms: now_ms() }
+        Facts {
+            entry: &self.entry,
+            noted: self.noted,
+            current,
+            deleted,
+            now_ms: self.clock.now_ms(),
+        }
     }
 
     /// Compares the values that were read, newest first, with the entry; `None` if there are none.

@@ -139,8 +139,16 @@ impl Source for ClusterLogs<'_> {
         &self,
         sink: impl FnMut(&[u8], Exported) -> io::Result<()>,
     ) -> Result<Exported, SourceError> {
+        // The configured addresses may all be those of former members.
+        let (mut operator, relay) = (self.args.operator.clone(), self.route(None).await?);
+        operator.node.node = Some(vec![relay.addr.clone()]);
         let export = async {
-            Cluster::find(&self.args.operator, &self.args.token).await?.export(b"", sink).await
+            let configured = Cluster::find(&self.args.operator, &self.args.token).await;
+            let cluster = match configured {
+                Ok(cluster) => cluster,
+                Err(error) => Cluster::find(&operator, &self.args.token).await.or(Err(error))?,
+            };
+            cluster.export(b"", sink).await
         };
         export
             .await

@@ -40,9 +40,16 @@ pub(crate) fn undo(args: &UndoArgs) -> Result<ExitCode> {
     }
     let nodes = Nodes::for_clients(&args.client)?;
     let selection = Database::selection(args.db, &args.prefix);
-    let loaded = Undo::load(&mut archive.archive, (from_s, to_s), &selection, &mut read_progress());
-    let mut undo = archive.explain(loaded)?;
     block_on(async {
+        let loaded = Undo::load(
+            &mut archive.archive,
+            &nodes.client,
+            (from_s, to_s),
+            &selection,
+            &mut read_progress(),
+        )
+        .await;
+        let mut undo = archive.explain(loaded)?;
         check_cluster(&nodes, undo.cluster).await?;
         if undo.keys > 0 && !args.dry_run && !args.yes && io::stdin().is_terminal() {
             note(&format!("undo the changes of {} keys? [y/N] ", undo.keys));

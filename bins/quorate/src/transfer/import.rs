@@ -214,9 +214,10 @@ impl Run<'_> {
     ) -> Result<()> {
         self.start().await?;
         let selection = Database::selection(self.args.db, &self.args.prefix);
-        let (replaced, mut progress) = (self.args.overwrite.then_some(client), read_progress());
+        let (replaces, mut progress) = (self.args.overwrite, read_progress());
         let loaded =
-            Restore::load(&mut archive.archive, at_s, &selection, replaced, &mut progress).await;
+            Restore::load(&mut archive.archive, at_s, &selection, client, replaces, &mut progress)
+                .await;
         drop(progress);
         let mut restore = archive.explain(loaded)?;
         while let Some(entry) = restore.next_entry()? {

@@ -42,6 +42,7 @@ pub(super) struct Collector {
     records: Vec<u8>,
     lowest: Option<Timestamp>,
     highest: Timestamp,
+    highest_commit: Timestamp,
     /// The hashes of these records, and of those in the previous file.
     hashes: HashSet<u128>,
     previous_hashes: HashSet<u128>,
@@ -52,8 +53,8 @@ impl Collector {
         self.records.len()
     }
 
-    pub(super) const fn highest(&self) -> Timestamp {
-        self.highest
+    pub(super) const fn highest_commit(&self) -> Timestamp {
+        self.highest_commit
     }
 
     /// Adds the new records of a page. Returns `false` if one is malformed.
@@ -67,7 +68,9 @@ impl Collector {
                 self.highest = self.highest.max(version);
                 match journal_of(&record) {
                     // A base must keep the commits of its locks, which can be newer than the journal.
-                    Some(journal) => self.highest = self.highest.max(journal.greatest),
+                    Some(journal) => {
+                        self.highest_commit = self.highest_commit.max(journal.greatest)
+                    }
                     None => self.lowest = Some(self.lowest.map_or(version, |it| it.min(version))),
                 }
             }
@@ -76,8 +79,8 @@ impl Collector {
     }
 
     pub(super) fn take(&mut self, chain: Chain, is_first: bool, base: Option<BaseBounds>) -> Batch {
-        let Self { records, lowest, highest, hashes, .. } = std::mem::take(self);
-        let count = hashes.len() as u64;
+        let Self { records, lowest, highest, highest_commit, hashes, .. } = std::mem::take(self);
+        let (count, highest) = (hashes.len() as u64, highest.max(highest_commit));
         self.previous_hashes = hashes;
         Batch { chain, is_first, records: records.into(), count, lowest, highest, base }
     }

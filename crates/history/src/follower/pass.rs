@@ -29,11 +29,11 @@ impl Pass {
         chain.logs.keys().copied().filter(|node| !self.has_read(*node))
     }
 
-    /// The median of the nodes' offsets between version time and Unix time.
+    /// The lower median of the nodes' offsets between version time and Unix time.
     pub(super) fn ahead_ms(&self) -> i64 {
         let mut offsets: Vec<i64> = self.0.values().map(|status| status.ahead_ms).collect();
         offsets.sort_unstable();
-        offsets.get(offsets.len() / 2).copied().unwrap_or(0)
+        offsets.get(offsets.len().saturating_sub(1) / 2).copied().unwrap_or(0)
     }
 
     /// The version below which each node will have all of its copies by the next pass. That is the lowest of its floor, its oldest

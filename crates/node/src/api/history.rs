@@ -93,7 +93,7 @@ pub struct RecordPage {
     pub is_end: bool,
     /// Whether frames before `next` were skipped or lost.
     pub has_gap: bool,
-    /// No record of the node is newer than this.
+    /// See [`LogStatus::newest`].
     pub newest: Timestamp,
 }
 
@@ -108,7 +108,7 @@ pub struct LogStatus {
     pub oldest_lock: Option<Timestamp>,
     /// Lower bounds for the hints that it holds. A target can appear more than once.
     pub oldest_hints: Vec<(NodeId, Timestamp)>,
-    /// The node has issued and stored no version above this.
+    /// The node has issued and stored no version above this, unless the others reject that as too far ahead.
     pub newest: Timestamp,
     /// How far the time in versions is ahead of Unix time.
     pub ahead_ms: i64,

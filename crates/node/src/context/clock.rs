@@ -84,6 +84,10 @@ impl NodeClock {
         self.versions.writer()
     }
 
+    pub(crate) const fn max_skew_ms(&self) -> u64 {
+        self.max_skew_ms
+    }
+
     /// This node's time, in milliseconds since the Unix epoch; see [`NodeTime`].
     pub(crate) fn now_ms(&self, now: Now) -> u64 {
         self.time.now_ms(now)

@@ -22,6 +22,10 @@ impl Node {
         if self.history.is_full() {
             return cx.respond(origin, PeerResponse::Refused(Refusal::Overloaded));
         }
+        // The versions of such a node may be far ahead, and it cannot convert them to Unix time.
+        if cx.unix_time(1).agreed_ms().is_none() {
+            return cx.respond(origin, PeerResponse::Refused(Refusal::ClockAhead));
+        }
         let mut raises_floor = match request {
             HistoryRequest::Status { raises_floor } => *raises_floor,
             HistoryRequest::Records(it) => {

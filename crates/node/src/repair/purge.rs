@@ -204,10 +204,6 @@ impl Purge {
                 cx.strippable_ms().saturating_sub(STRIP_AFTER_GRACES.saturating_mul(grace_ms(cx)));
             cx.output(Output::Store { id: 0, op: StoreOp::StripExpired { at_ms } });
         }
-        if cx.has_level_5_store() && cx.level >= Level::TRANSACTIONS {
-            let op = StoreOp::ExpireLogHolds { wall_ms: cx.now.wall_ms };
-            cx.output(Output::Store { id: 0, op });
-        }
         planted!(
             PurgesOnlyOnce,
             if self.rounds > 0 {

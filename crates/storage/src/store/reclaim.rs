@@ -37,14 +37,19 @@ pub(super) struct Reclaim {
     counted_ms: u64,
     /// Without pressure, compaction spares the frames after this one.
     spared_after: Option<u64>,
+    /// Under pressure, it spares only those after this one.
+    always_spared_after: Option<u64>,
 }
 
 impl Reclaim {
     /// Whether any frame before `end_seq` must be kept.
     pub(super) fn spares_before(&self, end_seq: u64) -> bool {
         planted!(CompactionIgnoresFollowers, return false);
-        self.pressure == DiskPressure::None
-            && self.spared_after.is_some_and(|seq| end_seq > seq.saturating_add(1))
+        let spared_after = match self.pressure {
+            DiskPressure::None => self.spared_after,
+            DiskPressure::Low | DiskPressure::Full => self.always_spared_after,
+        };
+        spared_after.is_some_and(|seq| end_seq > seq.saturating_add(1))
     }
 }
 
@@ -56,10 +61,11 @@ impl Store {
         self.core.log.space.set_recycling(pressure == DiskPressure::None);
     }
 
-    /// Keeps compaction from removing the frames after `seq`, unless the disk is under pressure; `None` ends that.
+    /// Keeps compaction from removing the frames after `seq`, or after `under_pressure` if space is short; `None` ends that.
     #[doc(hidden)]
-    pub fn spare_log_after(&self, seq: Option<u64>) {
-        self.core.reclaim().spared_after = seq;
+    pub fn spare_log_after(&self, seq: Option<u64>, under_pressure: Option<u64>) {
+        let mut reclaim = self.core.reclaim();
+        (reclaim.spared_after, reclaim.always_spared_after) = (seq, under_pressure);
     }
 
     /// Lets compaction remove the contents of the values stored so far that have expired by `at_ms`; 0 stops that.

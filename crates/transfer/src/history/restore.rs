@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     Entry,
-    entry::now_ms,
+    expiry_clock::ExpiryClock,
     export::{KeyPages, Listed},
     ledger,
 };
@@ -18,12 +18,13 @@ use crate::{
 pub struct Restore {
     states: States,
     at: Timestamp,
+    clock: ExpiryClock,
     /// The number of keys so far whose values have all expired since.
     pub expired: u64,
 }
 
 impl Restore {
-    /// Reads and checks all files that are needed. With `replaced`, the entries also delete the other keys of that cluster.
+    /// Reads and checks all files that are needed. With `replaces`, the entries also delete the other keys of the cluster.
     ///
     /// # Errors
     /// [`ArchiveError`].
@@ -31,12 +32,13 @@ impl Restore {
         archive: &mut Archive,
         at_s: u64,
         selection: &Selection,
-        replaced: Option<&Client>,
+        client: &Client,
+        replaces: bool,
         progress: &mut dyn FnMut(ReadProgress),
     ) -> Result<Self, ArchiveError> {
         let (mut replay, plan) = Replay::load(archive, &[at_s], selection, progress)?;
         let mut pages = KeyPages::new(&selection.prefix);
-        while let Some(client) = replaced
+        while replaces
             && let Some(Listed { keys, unreached, is_complete }) = pages.next(client).await?
         {
             if !is_complete {
@@ -54,7 +56,12 @@ impl Restore {
                 replay.add_listed(key).map_err(scratch(&replay.directory))?;
             }
         }
-        Ok(Self { states: replay.finish()?, at: plan.cuts[0], expired: 0 })
+        Ok(Self {
+            states: replay.finish()?,
+            at: plan.cuts[0],
+            clock: ExpiryClock::read(client).await,
+            expired: 0,
+        })
     }
 
     /// The next entry, mostly in token order.
@@ -63,7 +70,7 @@ impl Restore {
     /// [`ArchiveError::Scratch`].
     pub fn next_entry(&mut self) -> Result<Option<Entry>, ArchiveError> {
         while let Some(KeyValues { key, mut at, is_listed }) = self.states.next()? {
-            let (mut values, now_ms) = (at.remove(0), now_ms());
+            let (mut values, now_ms) = (at.remove(0), self.clock.now_ms());
             let had_values = !values.is_empty();
             values.retain(|it| is_live(it, now_ms));
             self.expired += u64::from(had_values && values.is_empty());

@@ -18,10 +18,7 @@ use super::{
     session::{BaseWriter, Event, ExportError, Session, now},
     tape::Tape,
 };
-use crate::{
-    Entry, Exported,
-    entry::{exported_values, now_ms},
-};
+use crate::{Entry, Exported, entry::exported_values};
 
 /// Passes are frequent, because the caller waits for four of them.
 const PASS_INTERVAL: Duration = Duration::from_millis(200);
@@ -156,7 +153,7 @@ impl Snapshot {
     /// # Errors
     /// [`ArchiveError::Scratch`].
     pub fn next_lines(&mut self, done: &mut Exported) -> Result<Option<Vec<u8>>, ArchiveError> {
-        let (mut lines, now_ms) = (Vec::new(), now_ms());
+        let (mut lines, now_ms) = (Vec::new(), 1_000 * self.at_s);
         while lines.len() < CHUNK_BYTES
             && let Some(KeyValues { key, mut at, .. }) = self.states.next()?
         {

@@ -14,8 +14,9 @@ use super::{
 };
 use crate::{
     TransferError,
-    entry::{content, now_ms, sibling_digest},
+    entry::{content, sibling_digest},
     error::failed,
+    expiry_clock::ExpiryClock,
     patience::{at_once, batch_read, patiently, read_values, write_options},
 };
 
@@ -46,6 +47,7 @@ pub struct Undo {
     pub keys: u64,
     /// For each key, [`Change::was_rewritten`] and its values at both times, each list ended by a tombstone. The later ones have no contents.
     items: Items,
+    clock: ExpiryClock,
 }
 
 struct Change {
@@ -61,12 +63,14 @@ impl Undo {
     ///
     /// # Errors
     /// [`ArchiveError`].
-    pub fn load(
+    pub async fn load(
         archive: &mut Archive,
+        client: &Client,
         (from_s, to_s): (u64, u64),
         selection: &Selection,
         progress: &mut dyn FnMut(ReadProgress),
     ) -> Result<Self, ArchiveError> {
+        let clock = ExpiryClock::read(client).await;
         let (mut replay, plan) = Replay::load(archive, &[from_s, to_s], selection, progress)?;
         let (directory, mut listed) = (replay.directory.clone(), Ok(()));
         each_version(archive, selection, &(to_s..=u64::MAX), progress, |later| {
@@ -79,7 +83,7 @@ impl Undo {
         let (mut states, mut tape, mut keys) = (replay.finish()?, Tape::new(&directory), 0);
         while let Some(KeyValues { key, mut at, is_listed: was_rewritten }) = states.next()? {
             let (after, before) = (at.remove(1), at.remove(0));
-            let now_ms = now_ms();
+            let now_ms = clock.now_ms();
             if split_database(key.as_bytes()).is_some()
                 && digests(&before, now_ms) != digests(&after, now_ms)
             {
@@ -90,7 +94,7 @@ impl Undo {
             }
         }
         let items = tape.finish().map_err(scratch(&directory))?.items();
-        Ok(Self { cluster: plan.cluster, keys, items })
+        Ok(Self { cluster: plan.cluster, keys, items, clock })
     }
 
     /// Undoes some more keys, or only reads them in a dry run. Returns nothing once all are done. It is safe to start again.
@@ -114,8 +118,8 @@ impl Undo {
         let reads =
             batch_read(client, &changes.iter().map(|it| it.key.clone()).collect::<Vec<_>>()).await;
         let outcomes = at_once(changes.into_iter().zip(reads), |(change, read)| {
-            let client = Arc::clone(client);
-            async move { Ok((change.key.clone(), change.undo(&client, read, is_dry_run).await?)) }
+            let (client, clock) = (Arc::clone(client), self.clock);
+            async move { Ok((change.key.clone(), change.undo(&client, clock, read, is_dry_run).await?)) }
         });
         let mut outcomes = outcomes.await?;
         outcomes.sort_by(|one, other| one.0.cmp(&other.0));
@@ -127,11 +131,12 @@ impl Change {
     async fn undo(
         &self,
         client: &Client,
+        clock: ExpiryClock,
         read: Option<BatchResult>,
         is_dry_run: bool,
     ) -> Result<UndoOutcome, TransferError> {
         let current = read_values(client, &self.key, read, Consistency::Quorum).await?;
-        let outcome = self.decide(&current, now_ms());
+        let outcome = self.decide(&current, clock.now_ms());
         if is_dry_run || !matches!(outcome, UndoOutcome::Restored | UndoOutcome::Deleted) {
             return Ok(outcome);
         }
@@ -154,7 +159,7 @@ impl Change {
         }
         // A retry fails on the effect of its own first attempt.
         let current = read_values(client, &self.key, None, Consistency::Atomic).await?;
-        Ok(match self.decide(&current, now_ms()) {
+        Ok(match self.decide(&current, clock.now_ms()) {
             UndoOutcome::Unchanged => outcome,
             _ => UndoOutcome::ChangedAgain,
         })
