@@ -12,8 +12,8 @@ use crate::{
     internal::{RECORDED_COSTS, cost_table, run_steady_traffic},
     run_with,
     scripts::{
-        self, Script, backups, changes, floors, machines, plain_writes, promises, purges, retries,
-        rounds, siblings, suspensions, transactions, votes,
+        self, Script, backups, changes, floors, history, machines, plain_writes, promises, purges,
+        retries, rounds, siblings, suspensions, transactions, votes,
     },
 };
 
@@ -316,15 +316,17 @@ fn setting(bug: Bug) -> Setting {
         Bug::PurgesOnlyOnce | Bug::PurgeFallsBehind => Setting::SteadyTraffic,
         Bug::BatchConfirmedByFirstKey => Setting::FastPath("default"),
         Bug::FollowerIgnoresHints | Bug::FollowerSkipsSecondPass => {
-            Setting::Profile("history-hints")
+            Setting::Script(history::hint_moves_during_a_pass)
         }
-        Bug::FollowerRaisesNoFloor
-        | Bug::FollowerSparesTooMany
-        | Bug::FollowerIgnoresGaps
-        | Bug::FollowerIgnoresLocks
-        | Bug::BaseTakenAtOnce
-        | Bug::CutTrustsAnyCommit
-        | Bug::CompactionIgnoresFollowers => Setting::Profile("history"),
+        Bug::FollowerRaisesNoFloor => Setting::Script(history::write_arrives_after_the_floor),
+        Bug::FollowerSparesTooMany | Bug::FollowerIgnoresGaps => {
+            Setting::Script(history::unread_node_has_the_last_copy)
+        }
+        Bug::FollowerIgnoresLocks | Bug::BaseTakenAtOnce => {
+            Setting::Script(history::lock_precedes_the_follower)
+        }
+        Bug::CutTrustsAnyCommit => Setting::Script(history::commit_is_stored_in_vain),
+        Bug::CompactionIgnoresFollowers => Setting::Script(history::logs_are_due_for_compaction),
         Bug::BaseServesItsStart
         | Bug::CutIgnoresJournals
         | Bug::CutDatesWritesSingly

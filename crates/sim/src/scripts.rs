@@ -4,6 +4,7 @@ pub(crate) mod backups;
 pub(crate) mod busy;
 pub(crate) mod changes;
 pub(crate) mod floors;
+pub(crate) mod history;
 pub(crate) mod machines;
 pub(crate) mod plain_writes;
 pub(crate) mod promises;
@@ -241,6 +242,12 @@ mod tests {
         changes::reads_shrink,
         floors::slow_write_is_repeated_below_a_floor,
         floors::slow_write_meets_new_owners,
+        history::commit_is_stored_in_vain,
+        history::hint_moves_during_a_pass,
+        history::lock_precedes_the_follower,
+        history::logs_are_due_for_compaction,
+        history::unread_node_has_the_last_copy,
+        history::write_arrives_after_the_floor,
         machines::error_precedes_a_power_failure,
         machines::second_process_starts,
         plain_writes::hot_key_leaves_its_rounds,

@@ -3,6 +3,7 @@
 mod archive;
 mod export;
 mod ledger;
+mod scripted;
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -45,6 +46,8 @@ pub(crate) struct Archiving {
     wake_us: Option<u64>,
     paused_until_us: u64,
     unreachable_until_us: BTreeMap<NodeId, u64>,
+    /// Set in a script, whose requests go straight to their nodes: how long those for some nodes take.
+    delays: Option<BTreeMap<NodeId, Duration>>,
     next_fault_us: Option<u64>,
     /// The greatest lag, in a run without faults.
     max_lag: Option<Duration>,
@@ -74,13 +77,14 @@ impl Archiving {
         Self {
             options,
             follower: start_us.map(|_| Follower::new(options, None, None, world.instant())),
-            archive: Archive::new(*random.pick(&[None, Some(2)])),
+            archive: Archive::new(*random.pick(&[None, Some(2)]), is_ledger_key),
             requests: BTreeMap::new(),
             export: None,
             exported: State::new(),
             wake_us: start_us,
             paused_until_us: start_us.unwrap_or(0),
             unreachable_until_us: BTreeMap::new(),
+            delays: None,
             next_fault_us: start_us.filter(|_| !is_calm),
             max_lag: is_calm.then_some(scenario.node.write_grace + scenario.timeout + MAX_LAG),
             outage_us: start_us
@@ -183,9 +187,12 @@ impl Archiving {
             return self.follower.iter_mut().for_each(|it| it.responded(id, None, world.instant()));
         }
         let own = (0..world.nodes()).find(|it| Some(name(*it)) == node);
-        let is_direct = self.max_lag.is_some() || self.random.chance(0.8);
+        let is_direct = self.max_lag.is_some() || self.delays.is_some() || self.random.chance(0.8);
         let relay = own.filter(|_| is_direct).unwrap_or_else(|| self.random.index(world.nodes()));
-        let delay = self.random.between(Duration::ZERO, MAX_READ_DELAY);
+        let scripted = self.delays.as_ref().zip(node).and_then(|(delays, node)| delays.get(&node));
+        let delay = scripted
+            .copied()
+            .unwrap_or_else(|| self.random.between(Duration::ZERO, MAX_READ_DELAY));
         self.requests.insert(
             world.submit_after(delay, relay, Command::ReadHistory { node, request }, None),
             id,

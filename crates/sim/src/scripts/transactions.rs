@@ -253,18 +253,18 @@ pub(crate) fn attempts_are_used_up(cluster: &mut Scripted) {
 }
 
 /// Keys that the first node does not own.
-struct Keys {
+pub(super) struct Keys {
     /// The two nodes that do not own the first node's journal.
-    bystanders: Vec<usize>,
+    pub(super) bystanders: Vec<usize>,
     /// Both bystanders own these.
-    late: Key,
+    pub(super) late: Key,
     late_neighbor: Key,
     /// Only one bystander owns these.
-    early: Key,
-    other: Key,
+    pub(super) early: Key,
+    pub(super) other: Key,
 }
 
-fn begin(cluster: &mut Scripted) -> Keys {
+pub(super) fn begin(cluster: &mut Scripted) -> Keys {
     cluster.begin(5, 0);
     let world = &cluster.world;
     let mut journals =
@@ -294,7 +294,7 @@ fn begin_commit(cluster: &mut Scripted, keys: &Keys) {
 }
 
 /// Runs that transaction until only the late key is locked.
-fn commit_without_late_unlock(cluster: &mut Scripted, keys: &Keys) {
+pub(super) fn commit_without_late_unlock(cluster: &mut Scripted, keys: &Keys) {
     begin_commit(cluster, keys);
     cluster.wait_until("the early key is unlocked", |world| {
         records(world, &keys.early).all(|it| it.is_some_and(|it| !it.is_absent()))
@@ -349,11 +349,11 @@ fn records(world: &World, key: &Key) -> impl Iterator<Item = Option<Record>> {
     world.owners_of(key).into_iter().map(move |owner| world.record(owner, key))
 }
 
-fn hold(cluster: &mut Scripted, filter: fn(usize, usize, &PeerRequest) -> bool) {
+pub(super) fn hold(cluster: &mut Scripted, filter: fn(usize, usize, &PeerRequest) -> bool) {
     (cluster.holds_back().base, cluster.holds_back().tagged) = (filter, filter);
 }
 
-fn is_for(request: &PeerRequest, prefix: &[u8]) -> bool {
+pub(super) fn is_for(request: &PeerRequest, prefix: &[u8]) -> bool {
     keys_of_request(request).iter().any(|key| key.as_bytes().starts_with(prefix))
 }
 
@@ -364,13 +364,13 @@ const fn is_read(request: &PeerRequest) -> bool {
     )
 }
 
-fn transaction(items: impl Into<Vec<TransactionItem>>) -> Command {
+pub(super) fn transaction(items: impl Into<Vec<TransactionItem>>) -> Command {
     let mut command = TransactionCommand::new(items.into());
     command.options.timeout = Some(Duration::from_secs(20));
     Command::Transaction(command)
 }
 
-fn put(key: &Key) -> TransactionItem {
+pub(super) fn put(key: &Key) -> TransactionItem {
     TransactionItem::new(key.clone(), ItemAction::Put { value: "1".into(), media_type: None })
 }
 

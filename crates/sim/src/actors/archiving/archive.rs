@@ -19,16 +19,18 @@ const EXPIRY_MARGIN_MS: u64 = 30_000;
 pub(super) struct Archive {
     catalog: Catalog,
     keep: Option<usize>,
+    /// Selects the keys whose states are kept for the checks.
+    is_checked: fn(&Key) -> bool,
     files: BTreeMap<u64, Vec<(Key, Record)>>,
     bases: BTreeMap<u64, State>,
     /// When the first file of each chain was saved, by the chain's first base.
     chains_us: BTreeMap<u64, u64>,
     chain_us: u64,
     seconds: BTreeSet<u64>,
-    restored: Vec<Restored>,
+    pub(super) restored: Vec<Restored>,
 }
 
-/// The ledger's keys below one version.
+/// The checked keys below one version.
 pub(super) struct Restored {
     /// The Unix time, if that version begins a second. Otherwise only the transactions were restored.
     pub(super) at_s: Option<u64>,
@@ -39,9 +41,9 @@ pub(super) struct Restored {
 }
 
 impl Archive {
-    pub(super) fn new(keep: Option<usize>) -> Self {
+    pub(super) fn new(keep: Option<usize>, is_checked: fn(&Key) -> bool) -> Self {
         let (catalog, files, bases, chains_us, seconds, restored) = Default::default();
-        Self { catalog, keep, files, bases, chains_us, chain_us: 0, seconds, restored }
+        Self { catalog, keep, is_checked, files, bases, chains_us, chain_us: 0, seconds, restored }
     }
 
     /// What a follower continues with after a restart.
@@ -138,7 +140,7 @@ impl Archive {
     fn restore(&mut self, at_s: u64, tries_versions: bool) {
         let plan = self.catalog.plan(&[at_s]).expect("it is restorable");
         let (cut, chain_us) = (plan.cuts[0], self.chains_us[&plan.base.number]);
-        let state = self.state(&plan, cut, ledger::is_key);
+        let state = self.state(&plan, cut, self.is_checked);
         self.restored.push(Restored { at_s: Some(at_s), cut, chain_us, state });
 
         let earliest = Timestamp::from_wall_ms(cut.wall_ms() - 1_000).max(plan.base.end);
