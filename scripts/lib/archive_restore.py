@@ -23,7 +23,7 @@ IMPORTS = {"dry-run": ["--dry-run"], "overwrite": ["--overwrite"], "plain": []}
 
 def write_archive(source: ArchivedCluster, keys: int) -> None:
     """Archive a base with this many keys, and then stop the cluster."""
-    source.load(keys)
+    source.load(keys, "--connections", "256")
     source.start_follower()
     source.wait_until_archived(math.ceil(time.time()), MAX_EXPORT_SECONDS)
     source.kill_follower()
