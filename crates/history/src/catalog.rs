@@ -92,6 +92,9 @@ pub enum NotRestorable {
     /// Each second can be restored, but changes between them are missing.
     #[error("the archive lacks changes between these times")]
     Interrupted,
+    /// The archives of two clusters were copied to the same place.
+    #[error("the archive has this time for several clusters; move the files of all but one away")]
+    SeveralClusters,
 }
 
 /// The part of a header that planning needs. An archive can have millions of them.
@@ -282,12 +285,18 @@ impl Catalog {
         Some((bases, files))
     }
 
+    /// The last header, if its chain has every file that a next base may need.
+    #[must_use]
+    pub fn resumable(&self) -> Option<&Header> {
+        let last = self.last.as_ref()?;
+        let first = last.base.map_or(last.chain_start, |base| base.first_file);
+        (self.run_from(first).last()?.0 == last.number).then_some(last)
+    }
+
     /// The latest base, if it is intact and has all files up to the last one.
     #[must_use]
     pub fn current_base(&self) -> Option<Base> {
-        let last = self.last.as_ref()?;
-        let base = last.base.filter(|base| self.intact_bases().any(|it| it == base))?;
-        (self.run_from(base.first_file).last()?.0 == last.number).then_some(base)
+        self.resumable()?.base.filter(|base| self.intact_bases().any(|it| it == base))
     }
 
     /// The seconds that can be restored, in order.
@@ -320,6 +329,10 @@ impl Catalog {
         let stretch = stretches.iter().rfind(|it| times_s.iter().all(|at| serves(it, at)));
         let Stretch { span, base, ahead_s, last_file } =
             *stretch.ok_or(NotRestorable::Interrupted)?;
+        let is_foreign = |it: &Stretch| it.span.cluster != span.cluster;
+        if stretches.iter().any(|it| is_foreign(it) && times_s.iter().any(|at| serves(it, at))) {
+            return Err(NotRestorable::SeveralClusters);
+        }
         let cut = |at_s: &u64| Timestamp::from_wall_ms(1_000 * at_s.saturating_add_signed(ahead_s));
         let cuts: Vec<Timestamp> = times_s.iter().map(cut).collect();
         let last_cut = cuts.last().copied().unwrap_or_default();

@@ -185,8 +185,9 @@ impl Chain {
         }
     }
 
-    /// Notes how far versions are ahead. Differences below a second are those between clocks.
+    /// Notes how far versions are ahead. Differences below a second, and negative ones, are those between clocks.
     pub(crate) fn note_offset(&mut self, ahead_ms: i64) {
+        let ahead_ms = ahead_ms.max(0);
         if ahead_ms.abs_diff(self.ahead_s.saturating_mul(1_000)) > 1_000 {
             self.ahead_s = ahead_ms.saturating_add(500).div_euclid(1_000);
         }
@@ -305,7 +306,7 @@ mod tests {
     fn only_an_offset_of_more_than_a_second_shifts_the_times() {
         let mut chain = chain(3);
         advance(&mut chain, &[90_500; 3]);
-        for (ahead_ms, expected) in [(-900, 90), (60_200, 30), (59_400, 30), (3, 90)] {
+        for (ahead_ms, expected) in [(-3_500, 90), (900, 90), (60_200, 30), (59_400, 30), (3, 90)] {
             chain.note_offset(ahead_ms);
             assert_eq!(chain.complete_s(), expected);
         }

@@ -1,6 +1,9 @@
 //! The parts of the log that compaction spares for followers. They are saved with the node's notes, so they outlast a restart.
 
-use quorate_node::{NotesError, internal::LogHold};
+use quorate_node::{
+    NotesError,
+    internal::{LogHold, MAX_LOG_HOLD},
+};
 
 /// The first byte of notes that start with holds.
 const FORMAT: u8 = 3;
@@ -49,6 +52,9 @@ impl LogHolds {
     pub(crate) fn expire(&mut self, wall_ms: u64) {
         self.0.retain(|it| wall_ms < it.until_ms);
         for hold in &mut self.0 {
+            // The clock may have been ahead when the hold was renewed.
+            hold.until_ms =
+                hold.until_ms.min(wall_ms.saturating_add(1_000 * MAX_LOG_HOLD.as_secs()));
             hold.end.take_if(|(_, since_ms)| {
                 since_ms.get_or_insert(wall_ms).abs_diff(wall_ms) >= KEEPS_UP_MS
             });
@@ -121,6 +127,8 @@ mod tests {
             holds.expire(wall_ms);
             assert_eq!((holds.spared_after(), holds.always_spared_after()), (Some(2), expected));
         }
+        holds.expire(100 + 1_000 * MAX_LOG_HOLD.as_secs());
+        assert_eq!(holds.spared_after(), None);
     }
 
     #[test]

@@ -9,10 +9,10 @@ use crate::entry::now_ms;
 /// A response has the time only to a second, so this machine's clock counts as right within this.
 const TOLERANCE_MS: u64 = 2_000;
 
-/// This machine's clock, corrected if the cluster's contradicts it.
+/// This machine's clock, or that of a node if it is behind. Either can be wrong, and writing a value that has expired does no harm.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ExpiryClock {
-    offset_ms: i64,
+    ahead_ms: u64,
 }
 
 impl ExpiryClock {
@@ -21,18 +21,16 @@ impl ExpiryClock {
         let sent_ms = now_ms();
         let date =
             response_date(client).await.ok().and_then(|it| it.duration_since(UNIX_EPOCH).ok());
-        date.map(|it| Self::between(sent_ms, 1_000 * it.as_secs() + 500, now_ms()))
-            .unwrap_or_default()
+        date.map(|it| Self::new(sent_ms, 1_000 * it.as_secs())).unwrap_or_default()
     }
 
-    fn between(sent_ms: u64, cluster_ms: u64, received_ms: u64) -> Self {
-        let offset_ms =
-            cluster_ms.wrapping_sub(cluster_ms.min(received_ms).max(sent_ms)).cast_signed();
-        Self { offset_ms: if offset_ms.unsigned_abs() > TOLERANCE_MS { offset_ms } else { 0 } }
+    fn new(own_ms: u64, node_ms: u64) -> Self {
+        let ahead_ms = own_ms.saturating_sub(node_ms);
+        Self { ahead_ms: if ahead_ms > TOLERANCE_MS { ahead_ms } else { 0 } }
     }
 
     pub(crate) fn now_ms(self) -> u64 {
-        now_ms().saturating_add_signed(self.offset_ms)
+        now_ms().saturating_sub(self.ahead_ms)
     }
 }
 
@@ -41,8 +39,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_difference_that_no_delay_explains_is_corrected() {
-        let offset_ms = |cluster_ms| ExpiryClock::between(10_000, cluster_ms, 20_000).offset_ms;
-        assert_eq!([3_000, 9_000, 15_000, 21_000, 25_000].map(offset_ms), [-7_000, 0, 0, 0, 5_000]);
+    fn the_earlier_clock_counts() {
+        let ahead_ms = |node_ms| ExpiryClock::new(10_000, node_ms).ahead_ms;
+        assert_eq!([3_000, 9_000, 25_000].map(ahead_ms), [7_000, 0, 0]);
     }
 }

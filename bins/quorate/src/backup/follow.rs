@@ -30,7 +30,7 @@ pub(super) fn run(args: &BackupArgs) -> Result<ExitCode> {
         let (complete_s, to_report) = watch::channel(0);
         let notify = |event| {
             if let FollowEvent::Restorable(second) = event
-                && second > *complete_s.borrow()
+                && second != *complete_s.borrow()
             {
                 complete_s.send_replace(second);
             }

@@ -74,7 +74,15 @@ impl OpenArchive {
             );
         }
         match self.latest_s() {
-            Some(latest_s) if !self.archive.is_cut_short() => Ok(latest_s),
+            Some(latest_s) if !self.archive.is_cut_short() => {
+                if let [.., before, _] = self.archive.spans()[..] {
+                    note(&format!(
+                        "warning: the archive has a break after {}; if nodes lost their data then, later times lack it too\n",
+                        times::show(before.to_s)
+                    ));
+                }
+                Ok(latest_s)
+            }
             before_s => {
                 self.explain(Err(
                     NotRestorable::Outside { at_s: now_s, before_s, after_s: None }.into()

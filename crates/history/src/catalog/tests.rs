@@ -74,7 +74,7 @@ fn the_times_from_a_missing_file_to_the_next_base_cannot_be_restored() {
     assert_eq!(catalog.plan(&[30, 80]), Err(NotRestorable::Interrupted));
     assert_eq!(catalog.current_base().map(|it| it.number), Some(7));
     catalog.lose_file(8);
-    assert_eq!(catalog.current_base(), None);
+    assert_eq!((catalog.current_base(), catalog.resumable()), (None, None));
 }
 
 #[test]
@@ -142,4 +142,15 @@ fn times_that_the_clocks_have_reached_too_early_cannot_be_restored_until_they_co
         batch.chain.ahead_s = if number == 9 { 40 } else { 0 };
     });
     assert_eq!(spans(&catalog), [(20, 45)]);
+}
+
+#[test]
+fn a_time_that_two_clusters_have_is_rejected() {
+    let catalog = catalog(&[2, 6], None, |number, batch| {
+        if number >= 6 {
+            (batch.is_first, batch.chain.cluster, batch.chain.ahead_s) = (number == 6, 8, 30);
+        }
+    });
+    assert_eq!(catalog.plan(&[40]), Err(NotRestorable::SeveralClusters));
+    assert_eq!([25, 50].map(|at_s| catalog.plan(&[at_s]).unwrap().cluster), [7, 8]);
 }

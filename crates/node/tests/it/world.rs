@@ -516,7 +516,10 @@ impl World {
                     machine.disk.forget_hint(target, key, version);
                 }
                 // It only saves space.
-                Output::Store { op: StoreOp::StripExpired { .. }, .. } => {}
+                Output::Store {
+                    op: StoreOp::StripExpired { .. } | StoreOp::ExpireLogHolds { .. },
+                    ..
+                } => {}
                 Output::Store { id, op } => {
                     let is_read = matches!(op, StoreOp::Get { .. } | StoreOp::Version { .. });
                     let completion = Input::Stored { id, result: machine.disk.execute(op) };

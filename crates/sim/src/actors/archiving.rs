@@ -3,6 +3,7 @@
 mod archive;
 mod export;
 mod ledger;
+#[cfg(any(test, feature = "planted-bugs"))]
 mod scripted;
 
 use std::{collections::BTreeMap, time::Duration};

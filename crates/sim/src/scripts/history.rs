@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use quorate_node::{Command, ReadCommand, Reply, WriteCommand};
+use quorate_node::{Command, PeerRequest, ReadCommand, Reply, WriteCommand};
 use quorate_record::Key;
 
 use super::{
     Scripted, moves_records, plain_keys,
     transactions::{begin, commit_without_late_unlock, hold, is_for, put, transaction},
 };
-use crate::{actors::Actor, cost::atomic};
+use crate::{Loss, actors::Actor, cost::atomic};
 
 /// Longer than the write grace period, a whole second and a few passes.
 const SETTLED_MS: u64 = 8_000;
@@ -77,13 +77,22 @@ pub(crate) fn commit_is_stored_in_vain(cluster: &mut Scripted) {
     let keys = begin(cluster);
     follow(cluster);
     cluster.execute(0, transaction([put(&keys.other)]));
-    hold(cluster, |from, to, request| (to == 0 || (from == 0 && moves_records(request))) && is_for(request, b"\xff"));
+    hold(cluster, |from, to, request| {
+        let is_first_phase =
+            matches!(request, PeerRequest::Prepare(_) | PeerRequest::Promise { .. });
+        let is_for_journal = is_for(request, b"\xff");
+        (from == 0 && is_for_journal && !is_first_phase)
+            || (to == 0 && (is_for_journal || moves_records(request)))
+    });
     cluster.world.submit(0, transaction([put(&keys.early), put(&keys.late)]));
-    cluster.wait_ms(1_200);
+    cluster.wait_ms(600);
+    cluster.world.end(0, Loss::Process);
+    cluster.wait_ms(600);
     for key in [&keys.early, &keys.late] {
         cluster.execute(keys.bystanders[0], atomic(Command::Read(ReadCommand::new(key.clone()))));
     }
     let aborted_ms = cluster.world.true_ms();
+    cluster.world.start_all([0]);
     let found = finish(cluster, [&keys.early, &keys.late]);
     if found.iter().any(|(at_ms, found)| *at_ms <= aborted_ms && *found != [false; 2]) {
         cluster.world.breaks("[restored] a second has an attempt that was aborted".to_owned());

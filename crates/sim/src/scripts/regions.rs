@@ -53,9 +53,10 @@ pub(crate) fn region_is_cut_off(cluster: &mut Scripted) {
     let counter = quorate_record::Key::new("counter").expect("a short key");
     let mut requests = Vec::new();
     for node in [1, 2, 4, 5].into_iter().cycle().take(200) {
-        requests.push(
-            cluster.world.submit(node, Command::Update(UpdateCommand::add(counter.clone(), 1))),
-        );
+        let mut add = UpdateCommand::add(counter.clone(), 1);
+        // The manual asks for six round trips. An update needs four if a round of a new second precedes its own.
+        add.options.timeout = Some(Duration::from_millis(1_200));
+        requests.push(cluster.world.submit(node, Command::Update(add)));
         cluster.world.run_for(Duration::from_millis(25));
     }
     let failed: Vec<_> = (0..requests.len())

@@ -74,7 +74,7 @@ impl Undo {
         let (mut replay, plan) = Replay::load(archive, &[from_s, to_s], selection, progress)?;
         let (directory, mut listed) = (replay.directory.clone(), Ok(()));
         each_version(archive, selection, &(to_s..=u64::MAX), progress, |later| {
-            if !later.values.is_empty() {
+            if !later.values.is_empty() && later.version.timestamp >= plan.cuts[1] {
                 listed = replay.add_listed(&later.key);
             }
             listed.is_ok()

@@ -21,6 +21,8 @@ use super::{
 use crate::entry::now_ms;
 
 pub(super) const LOCK_FILE: &str = "lock";
+/// With this many files per save, those of a day are checked in 25 minutes.
+const CHECKED_FILES: u64 = 64;
 
 /// A locked archive.
 pub(super) struct Writer {
@@ -66,10 +68,10 @@ impl Writer {
         Ok(writer)
     }
 
-    /// A follower that continues after the last file, unless that is damaged.
+    /// A follower that continues after the last file, unless that or another one since the base is missing or damaged.
     pub(super) fn follower(&self) -> Follower {
         let catalog = &self.archive.catalog;
-        let last = catalog.last().filter(|it| it.number + 1 == self.next_number());
+        let last = catalog.resumable().filter(|it| it.number + 1 == self.next_number());
         let base_end = last.and(catalog.current_base()).map(|base| base.end);
         Follower::new(
             FollowerOptions::new(self.id),
@@ -83,7 +85,7 @@ impl Writer {
         self.archive.numbers().next_back().map_or(self.first_number, |last| last + 1)
     }
 
-    /// A file that another program has replaced, removed or added. Jobs that delete by age begin with the oldest ones.
+    /// A file that another program has replaced, removed or added. Each call checks the ends of the chain, and another part of its middle.
     pub(super) fn changed_file(&self) -> Option<PathBuf> {
         let (archive, path) = (&self.archive, self.archive.directory.join(LOCK_FILE));
         let has_lock =
@@ -96,9 +98,16 @@ impl Writer {
         let base = archive.catalog.last().and_then(|it| it.base).filter(|_| self.has_base);
         let of_base =
             base.into_iter().flat_map(|it| [Name::Base(it.number), Name::Changes(it.first_file)]);
-        let needed = of_base.chain(archive.numbers().next_back().map(Name::Changes));
-        let mut expected =
-            needed.map(|name| (name, true)).chain([(Name::Changes(self.next_number()), false)]);
+        let next = self.next_number();
+        let middle = base.into_iter().flat_map(|it| {
+            let start = it.first_file + next * CHECKED_FILES % (next - it.first_file);
+            (start..next)
+                .chain(it.first_file..start)
+                .zip(0..CHECKED_FILES)
+                .map(|(it, _)| Name::Changes(it))
+        });
+        let needed = of_base.chain(middle).chain(archive.numbers().next_back().map(Name::Changes));
+        let mut expected = needed.map(|name| (name, true)).chain([(Name::Changes(next), false)]);
         expected.find_map(|(name, exists)| {
             Some(archive.path(name)).filter(|path| path.try_exists().is_ok_and(|it| it != exists))
         })
