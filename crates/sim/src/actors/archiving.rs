@@ -171,6 +171,14 @@ impl Archiving {
                     world.remark(|| format!("the chain ends: {why}"));
                     world.coverage().count("state: chain ended");
                 }
+                // Logs that were unread at its start have gaps, and a node saves its first hold only with the second pass.
+                Action::Notify(Notice::ChainEnded(_))
+                    if self.max_lag.is_none() && self.archive.saved_state().1.is_none() =>
+                {
+                    world
+                        .coverage()
+                        .count("exception in followed: a chain ends before its first base");
+                }
                 Action::Notify(Notice::ChainEnded(why)) => {
                     world.breaks(format!("[followed] the chain ends without a cause: {why}"));
                 }

@@ -99,8 +99,10 @@ impl Archive {
         let Some(plan) = self.latest_s().and_then(|at_s| self.catalog.plan(&[at_s]).ok()) else {
             return;
         };
-        let (restored, until_ms) =
-            (self.state(&plan, plan.cuts[0], |_| true), world.true_ms() + EXPIRY_MARGIN_MS);
+        let (restored, until_ms) = (
+            self.state(&plan, plan.cuts[0], |_| true),
+            world.clock_range_ms().1 + EXPIRY_MARGIN_MS,
+        );
         let lasting = |state: &State, key| -> Vec<Sibling> {
             let values = state.get(key).into_iter().flatten();
             values.filter(|it| it.expires_ms.is_none_or(|ms| ms > until_ms)).cloned().collect()
