@@ -61,6 +61,8 @@ fn no_command_panics_if_its_output_is_closed_or_on_a_full_disk() {
         &["converge"],
         &["backup", "monday"],
         &["restore", "nowhere", "new"],
+        &["history", "nowhere"],
+        &["undo", "--from", "1m ago", "--to", "now", "nowhere"],
         &["gone", "n9"],
         &["layout"],
         &["upgrade", "finish"],
