@@ -58,6 +58,8 @@ pub(crate) enum Exception {
     OverwrittenWrite,
     /// An atomic request races with a write that is not atomic (P13).
     OrdinaryWrite,
+    /// A conditional or atomic request outbids a write with a context, which only its issuer could give another version.
+    OutbidContext,
     /// An owner responds after a write with a context has arrived, gets that write, and then has a fault (P12).
     IssuerFailsAfterResponse,
     /// A sloppy write waits for an unresponsive node, and then for another that stands in for it.
@@ -115,6 +117,7 @@ impl Exception {
             Self::ForgottenRound => "exception: write overwrites a forgotten round",
             Self::OverwrittenWrite => "exception: retried write is overwritten",
             Self::OrdinaryWrite => "exception: race with an ordinary write",
+            Self::OutbidContext => "exception: a round outbids a write with a context",
             Self::IssuerFailsAfterResponse => "exception: issuer fails after it has responded",
             Self::UnresponsiveFallback => "exception: unresponsive fallback",
             Self::CutOffCoordinator => "exception: steps wait for a cut-off coordinator",
@@ -159,6 +162,7 @@ pub(crate) struct FailedRequest {
     pub(crate) cause: Cause,
     pub(crate) has_timed_out: bool,
     pub(crate) is_atomic: bool,
+    pub(crate) has_context: bool,
     pub(crate) is_below_level_5: bool,
     pub(crate) races: Races,
     pub(crate) faults: Faults,
@@ -291,6 +295,10 @@ impl FailedRequest {
             ),
             (E::ForgottenRound, is_erased && races.is_beside_forgotten_round),
             (E::OrdinaryWrite, is_erased && races.is_beside_ordinary_write),
+            (
+                E::OutbidContext,
+                *cause == Contended && self.has_context && races.has_raced_with_rounds,
+            ),
         ];
         cases.into_iter().find_map(|(exception, applies)| applies.then_some(exception))
     }
@@ -304,6 +312,7 @@ mod tests {
         FailedRequest {
             cause,
             has_timed_out: false,
+            has_context: false,
             is_atomic: true,
             is_below_level_5: false,
             races: Races::default(),
