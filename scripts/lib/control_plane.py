@@ -85,7 +85,8 @@ class ControlPlane:
         self._start(
             "kube-controller-manager", *options, f"--controllers={CONTROLLERS}", "--pvclaimbinder-sync-period=1s"
         )
-        self._start("kube-scheduler", *options)
+        # The scheduler can miss that a pod's claim has been bound, and would then try again only after five minutes.
+        self._start("kube-scheduler", *options, "--pod-max-in-unschedulable-pods-duration=1s")
 
     def call(self, method: str, path: str, body: Object | None = None) -> Object:
         """Send a request. The body of a PATCH is a JSON merge patch."""
