@@ -163,6 +163,9 @@ fn objection_to_outsider(
     if survey.layout.joining.iter().any(|it| it == id) {
         return Ok(None);
     }
+    if survey.members.get(id).is_some_and(|member| member.status.is_some()) {
+        return Ok(Some(format!("{id} has yet to learn that it has left the cluster")));
+    }
     let Some(Outsider { layout: own, .. }) = survey.outsiders.get(id) else {
         let members = listed(&members.iter().copied().collect::<Vec<_>>(), "and");
         return Err(Usage(format!(
