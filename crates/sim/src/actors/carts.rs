@@ -9,7 +9,9 @@ use quorate_node::{
     RequestOptions, Siblings, WriteCommand,
 };
 use quorate_quorum::Outcome;
-use quorate_record::{Key, MAX_SIBLINGS, MediaType, Record, SiblingSet};
+use quorate_record::{
+    Key, MAX_SIBLINGS, MediaType, Record, SiblingSet, internal::STRIPPED_EXPIRY_MS,
+};
 
 pub(crate) use self::check::Tolerance;
 use self::check::{Ending, History, Read, Write};
@@ -263,7 +265,11 @@ impl Carts {
         for (key, history) in &self.histories {
             let records = world.owners_of(key).into_iter().filter_map(|it| world.record(it, key));
             let last = records.reduce(Record::merge).as_ref().map(SiblingSet::from);
-            let last = last.iter().flat_map(SiblingSet::siblings).map(|it| (it.value, it.version));
+            let last = last.iter().flat_map(SiblingSet::siblings);
+            // An expired value that compaction has stripped has only a hash left, which no client can read.
+            let last = last
+                .filter(|it| it.expires_ms != Some(STRIPPED_EXPIRY_MS))
+                .map(|it| (it.value, it.version));
             let last =
                 Read { during_us: u64::MAX..u64::MAX, is_strict: true, values: last.collect() };
             if let Some(what) = history.violation(&last, world.plain_writes(key), tolerance, clocks)
