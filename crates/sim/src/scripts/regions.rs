@@ -39,8 +39,6 @@ pub(crate) fn local_writes_outlast_a_disk(cluster: &mut Scripted) {
 /// One of three regions that are 200 ms apart is cut off. It serves local requests, and the others share a counter.
 #[cfg(test)]
 pub(crate) fn region_is_cut_off(cluster: &mut Scripted) {
-    use quorate_node::{Command, Reply, UpdateCommand};
-
     cluster.world.found_in_zones(6, 6, 3, Duration::from_millis(100));
     cluster.wait_ms(8_000);
     cluster.part(&[0, 3], &[1, 2, 4, 5]);
@@ -50,17 +48,26 @@ pub(crate) fn region_is_cut_off(cluster: &mut Scripted) {
         assert!(cluster.actors.plain.are_answered() && cluster.actors.plain.told.failed == 0);
         cluster.wait_ms(5_000);
     }
+    // An update can take four round trips: one to the coordinator, one for the running round, and two for its own round.
+    assert_eq!(failed_updates(cluster, Duration::from_millis(1_200)), 0);
+    // With a timeout of exactly four, a few fail. The nodes must not start to compete with the coordinator because of that.
+    let failed = failed_updates(cluster, Duration::from_millis(800));
+    assert!(failed <= 4, "{failed} updates have failed");
+}
+
+/// Sends 200 updates of one counter to the nodes of two regions, and counts those that fail.
+#[cfg(test)]
+fn failed_updates(cluster: &mut Scripted, timeout: Duration) -> usize {
+    use quorate_node::{Command, Reply, UpdateCommand};
+
     let counter = quorate_record::Key::new("counter").expect("a short key");
     let mut requests = Vec::new();
     for node in [1, 2, 4, 5].into_iter().cycle().take(200) {
         let mut add = UpdateCommand::add(counter.clone(), 1);
-        // The manual asks for six round trips. An update needs four if a round of a new second precedes its own.
-        add.options.timeout = Some(Duration::from_millis(1_200));
+        add.options.timeout = Some(timeout);
         requests.push(cluster.world.submit(node, Command::Update(add)));
         cluster.world.run_for(Duration::from_millis(25));
     }
-    let failed: Vec<_> = (0..requests.len())
-        .filter(|it| !matches!(cluster.reply_to(requests[*it]), Some(Reply::Updated(_))))
-        .collect();
-    assert_eq!(failed, [0; 0]);
+    let replies = requests.into_iter().map(|request| cluster.reply_to(request));
+    replies.filter(|reply| !matches!(reply, Some(Reply::Updated(_)))).count()
 }

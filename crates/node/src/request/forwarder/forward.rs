@@ -10,6 +10,7 @@ use super::{
     Forwarder, Preference, level4,
     next_step::{Attempt, ForwardResult, Next, Step, next_step},
     place::Place,
+    take_back::slow_round_at,
 };
 use crate::{
     Forward, OperationOutcome, PeerRequest, PeerResponse,
@@ -47,7 +48,7 @@ impl SentOperation {
             can_be_direct: operation.is_blind_write()
                 && cx.now.instant < *deadline
                 && (!cx.stores_results || (may_leave_rounds(cx) && is_first)),
-            has_waited: cx.now.instant >= *began + cx.options.target_latency,
+            has_waited: cx.now.instant >= *began + slow_round_at(self.to, cx),
             has_time_left: deadline.saturating_duration_since(cx.now.instant)
                 > deadline.saturating_duration_since(*began) / 4,
             stores_results: cx.stores_results,

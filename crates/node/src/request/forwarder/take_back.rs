@@ -142,7 +142,7 @@ impl Forwarder {
 }
 
 /// How long a healthy coordinator may need for a forwarded operation.
-fn slow_round_at(coordinator: NodeId, cx: &Context<'_>) -> Duration {
+pub(super) fn slow_round_at(coordinator: NodeId, cx: &Context<'_>) -> Duration {
     let rtt = usual_rtt(coordinator, cx).max(cx.distances.to_majority(coordinator));
     cx.options.target_latency.max(SLOW_ROUND_TRIPS * rtt)
 }
