@@ -246,6 +246,8 @@ impl FailedRequest {
         let &Self { ref cause, has_timed_out, is_atomic, is_below_level_5, .. } = self;
         let Self { races, faults, clocks, limits, .. } = self;
         let is_outbid = matches!(cause, Contended | ResultErased | VersionErased);
+        // Only its issuer could give such a write another version, so it waits for the remaining owner.
+        let is_left_to_faulty_owner = self.has_context && has_timed_out && faults.has_faulty_node;
         let is_erased = matches!(cause, ResultErased | VersionErased);
         let is_overloaded = *cause == Refused(Overloaded);
         // A reply names only the last refusal.
@@ -259,7 +261,7 @@ impl FailedRequest {
             ),
             (E::UnknownTime, lacks_time && clocks.is_time_disputed),
             (E::NoPeerClock, lacks_time && clocks.is_alone),
-            (E::WriteFloor, is_outbid && limits.is_below_floor),
+            (E::WriteFloor, (is_outbid || is_left_to_faulty_owner) && limits.is_below_floor),
             (E::SlowScript, has_timed_out && is_atomic && limits.has_waited_for_scripts),
             (E::FullPromiseTable, needs_other_owner && is_atomic && limits.has_full_table),
             (E::CrowdedPromiseTable, is_overloaded && is_atomic && limits.has_crowded_table),

@@ -26,6 +26,8 @@ pub(super) struct Archive {
     /// When the first file of each chain was saved, by the chain's first base.
     chains_us: BTreeMap<u64, u64>,
     chain_us: u64,
+    /// The `since` of the latest chain's first file.
+    chain_since: Timestamp,
     seconds: BTreeSet<u64>,
     pub(super) restored: Vec<Restored>,
 }
@@ -43,7 +45,19 @@ pub(super) struct Restored {
 impl Archive {
     pub(super) fn new(keep: Option<usize>, is_checked: fn(&Key) -> bool) -> Self {
         let (catalog, files, bases, chains_us, seconds, restored) = Default::default();
-        Self { catalog, keep, is_checked, files, bases, chains_us, chain_us: 0, seconds, restored }
+        let (chain_us, chain_since) = Default::default();
+        Self {
+            catalog,
+            keep,
+            is_checked,
+            files,
+            bases,
+            chains_us,
+            chain_us,
+            chain_since,
+            seconds,
+            restored,
+        }
     }
 
     /// What a follower continues with after a restart.
@@ -65,7 +79,9 @@ impl Archive {
         let records =
             HistoryRecords(batch.records.clone()).map(|it| it.expect("a batch is intact"));
         self.files.insert(number, records.map(|(key, record, _)| (key, record)).collect());
-        self.chain_us = if batch.is_first { world.now_us() } else { self.chain_us };
+        if batch.is_first {
+            (self.chain_us, self.chain_since) = (world.now_us(), batch.chain.since);
+        }
         if batch.base.is_some() {
             world.coverage().count("state: base taken");
             self.bases.insert(number, std::mem::take(exported));
@@ -111,6 +127,16 @@ impl Archive {
         for key in keys.filter(|key| lasting(&restored, *key) != lasting(exported, *key)) {
             if may_lose_copies && self.has_lost_write(&plan, key, world) {
                 world.coverage().count("exception in restored: the only copy of a write was lost");
+                continue;
+            }
+            let mut missing = lasting(exported, key);
+            missing.retain(|it| !lasting(&restored, key).contains(it));
+            let is_older_than_chain = |it: &Sibling| {
+                it.version.timestamp < self.chain_since
+                    && world.last_acknowledged(key) < Some(it.version)
+            };
+            if !missing.is_empty() && missing.iter().all(is_older_than_chain) {
+                world.coverage().count("exception in restored: a failed write precedes the chain");
                 continue;
             }
             let versions = |state| {
