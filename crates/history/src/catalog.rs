@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::{Range, RangeInclusive},
+    time::Duration,
 };
 
 use quorate_record::Timestamp;
@@ -50,6 +51,15 @@ pub struct Base {
     /// It serves only later times.
     #[serde(with = "text")]
     pub end: Timestamp,
+}
+
+/// How much of an archive is kept.
+#[derive(Clone, Copy, Debug)]
+pub struct Retention {
+    /// The number of bases, unless a new chain has needed further ones.
+    pub bases: usize,
+    /// The usual time from one base to the next.
+    pub interval: Duration,
 }
 
 /// Seconds of Unix time that can all be restored.
@@ -238,9 +248,9 @@ impl Catalog {
         self.files.values().copied().filter(overlaps).collect()
     }
 
-    /// The header for a batch that becomes the file `number`. With `keep`, it retires all but that many bases of its cluster.
+    /// The header for a batch that becomes the file `number`. With `keep`, it retires the older bases of its cluster.
     #[must_use]
-    pub fn header_for(&self, number: u64, batch: &Batch, keep: Option<usize>) -> Header {
+    pub fn header_for(&self, number: u64, batch: &Batch, keep: Option<Retention>) -> Header {
         let previous = self.last.as_ref().filter(|_| !batch.is_first);
         let chain_start = previous.map_or(number, |it| it.chain_start);
         let new_base = batch.base.map(|bounds| {
@@ -250,7 +260,7 @@ impl Catalog {
             Base { number, first_file, since: bounds.since, end: bounds.end }
         });
         let cluster = batch.chain.cluster;
-        let oldest_kept = keep.and_then(|keep| self.oldest_kept(cluster, keep));
+        let oldest_kept = keep.and_then(|keep| self.oldest_kept(&batch.chain, keep));
         Header {
             number,
             chain_start,
@@ -263,13 +273,23 @@ impl Catalog {
         }
     }
 
-    /// A base counts only once it can restore a second. Returns `None` if no further base can be retired.
-    fn oldest_kept(&self, cluster: u64, keep: usize) -> Option<u64> {
-        let own = self.bases.values().filter(|it| it.1 == cluster && !self.is_retired(it));
-        let own: Vec<u64> = own.map(|(base, _)| base.number).collect();
-        let stretches = (own.len() > keep).then(|| self.stretches())?;
-        let serves = |number: &u64| stretches.iter().any(|it| it.base.number == *number);
-        own.into_iter().rev().filter(serves).nth(keep.saturating_sub(1))
+    /// The number of the first base to keep; `None` if no further one can be retired. A base counts once it can restore a second.
+    fn oldest_kept(&self, chain: &Chain, keep: Retention) -> Option<u64> {
+        let own = self.bases.values().filter(|it| it.1 == chain.cluster && !self.is_retired(it));
+        let own: Vec<&Base> = own.map(|(base, _)| base).collect();
+        let chain_of = |base: &Base| self.files.get(&base.number).map(|file| file.chain_start);
+        // Extra bases must not shorten the time that can be restored. After a break, the cluster may have lost its data, so the
+        // base before it stays for one more interval.
+        let is_old = |pair: &&[&Base]| {
+            let intervals = keep.bases - usize::from(chain_of(pair[0]) == chain_of(pair[1]));
+            let age_ms = chain.complete.wall_ms().saturating_sub(pair[1].end.wall_ms());
+            u128::from(age_ms) >= keep.interval.as_millis() * intervals as u128
+        };
+        let first_recent = own.windows(2).take_while(is_old).last()?[1].number;
+        let stretches = (own.len() > keep.bases).then(|| self.stretches())?;
+        let serves = |base: &&Base| stretches.iter().any(|it| it.base.number == base.number);
+        let counted = own.into_iter().rev().filter(serves).skip(keep.bases.saturating_sub(1));
+        counted.map(|base| base.number).find(|number| *number <= first_recent)
     }
 
     /// Forgets what retention has given up in the latest cluster. Returns the numbers of the bases and of the files to delete.

@@ -19,6 +19,9 @@ pub use self::batch::{BaseBounds, Batch};
 use self::{batch::Collector, pass::Pass};
 use crate::chain::{Chain, ChainEnd};
 
+/// After this many passes that have read enough logs in vain, the operator is notified.
+const MAX_PASSES_WITHOUT_PROGRESS: u32 = 20;
+
 /// The pace of a [`Follower`].
 #[derive(Clone, Copy, Debug)]
 pub struct FollowerOptions {
@@ -84,6 +87,8 @@ pub enum Notice {
     ChainEnded(ChainEnd),
     /// A pass has not read enough logs. These are the members that it has missed; none if no node has responded yet.
     Unread(Vec<NodeId>),
+    /// Enough logs are read, but their bounds have not risen for a while.
+    HeldBack,
 }
 
 /// The progress of the next base.
@@ -130,6 +135,7 @@ pub struct Follower {
     collector: Collector,
     pass: Option<Pass>,
     passes: u64,
+    passes_without_progress: u32,
     /// The bounds of the previous pass. They count for the logs that the current one reads too.
     previous: BTreeMap<NodeId, Timestamp>,
     /// Whether the next pass first asks any node for the members, because none of the known ones has responded.
@@ -163,6 +169,7 @@ impl Follower {
             collector: Collector::default(),
             pass: None,
             passes: 0,
+            passes_without_progress: 0,
             previous: BTreeMap::new(),
             open: BTreeMap::new(),
             last_id: 0,
@@ -387,6 +394,7 @@ impl Follower {
         let before = chain.complete;
         chain.advance(&counted);
         let has_advanced = chain.complete > before;
+        self.note_progress(has_advanced);
         let base = self.continue_base();
         if base.is_some()
             || (now >= self.next_file && (has_advanced || self.collector.len_bytes() > 0))
@@ -395,6 +403,15 @@ impl Follower {
             self.next_file =
                 now + self.options.file_interval.saturating_sub(self.options.pass_interval / 2);
             self.save(base);
+        }
+    }
+
+    fn note_progress(&mut self, has_advanced: bool) {
+        self.passes_without_progress =
+            if has_advanced { 0 } else { self.passes_without_progress + 1 };
+        if self.passes_without_progress == MAX_PASSES_WITHOUT_PROGRESS {
+            self.passes_without_progress = 0;
+            self.actions.push_back(Action::Notify(Notice::HeldBack));
         }
     }
 

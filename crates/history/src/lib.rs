@@ -25,7 +25,7 @@ pub mod internal {
     };
 
     pub use crate::{
-        catalog::{Base, Catalog, FileSummary, Header, NotRestorable, Plan, Span},
+        catalog::{Base, Catalog, FileSummary, Header, NotRestorable, Plan, Retention, Span},
         chain::{Chain, ChainEnd},
         cut::{KeyState, OpenLocks, merge},
         follower::{Action, BaseBounds, Batch, Follower, FollowerOptions, Notice},

@@ -30,7 +30,7 @@ pub(crate) struct BackupArgs {
     #[arg(long, conflicts_with = "name")]
     pub(crate) unfollow: bool,
     /// With --all, treat NAME as a directory: add a backup that is named by the time, and then delete all but the newest N of this
-    /// cluster. With --follow, keep the newest N daily bases and their changes.
+    /// cluster. With --follow, keep the newest N daily bases and their changes, and any further bases of those days.
     #[arg(long, env = "QUORATE_BACKUP_KEEP", value_name = "N")]
     pub(crate) keep: Option<std::num::NonZeroUsize>,
     #[command(flatten)]

@@ -26,6 +26,7 @@ fn batch(number: u64) -> Batch {
 
 /// Files 1 to 9. A base whose export has ended a second earlier is completed with each of `bases`.
 fn catalog(bases: &[u64], keep: Option<usize>, change: impl Fn(u64, &mut Batch)) -> Catalog {
+    let keep = keep.map(|bases| Retention { bases, interval: Duration::from_secs(10) });
     let mut catalog = Catalog::default();
     for number in 1..=9 {
         let mut batch = batch(number);
@@ -97,6 +98,22 @@ fn retention_keeps_the_files_of_the_newest_bases() {
     assert_eq!(catalog.first_needed(), Some(4));
     assert_eq!(catalog.take_retired(), Some((0..4, 0..4)));
     assert_eq!(spans(&catalog), [(40, 85)]);
+}
+
+#[test]
+fn the_base_before_a_break_is_kept_for_one_more_interval() {
+    for (new_chain, first_needed) in [(7, 7), (8, 2)] {
+        let catalog = catalog(&[2, new_chain], Some(1), |number, batch| {
+            batch.is_first = number == new_chain;
+        });
+        assert_eq!(catalog.first_needed(), Some(first_needed));
+    }
+}
+
+#[test]
+fn the_bases_of_short_chains_do_not_displace_older_ones() {
+    let catalog = catalog(&[2, 7, 8], Some(2), |number, batch| batch.is_first = number == 7);
+    assert_eq!(catalog.first_needed(), Some(2));
 }
 
 #[test]

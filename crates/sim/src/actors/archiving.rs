@@ -8,7 +8,9 @@ mod scripted;
 
 use std::{collections::BTreeMap, time::Duration};
 
-use quorate_history::internal::{Action, Batch, Follower, FollowerOptions, HistoryRequest, Notice};
+use quorate_history::internal::{
+    Action, Batch, Follower, FollowerOptions, HistoryRequest, Notice, Retention,
+};
 use quorate_node::{Command, PeerResponse, Reply};
 use quorate_record::NodeId;
 
@@ -74,11 +76,12 @@ impl Archiving {
         let is_calm = scenario.faults.keys().all(is_harmless) && scenario.sites.is_empty();
         let start_us =
             settings.has_follower.then(|| world.now_us() + START_US + random.below(1_000_000));
+        let retention = Retention { bases: 2, interval: options.base_interval };
         let harms_logs = |it: &Fault| matches!(it.family(), Family::Disk | Family::Loss);
         Self {
             options,
             follower: start_us.map(|_| Follower::new(options, None, None, world.instant())),
-            archive: Archive::new(*random.pick(&[None, Some(2)]), is_ledger_key),
+            archive: Archive::new(*random.pick(&[None, Some(retention)]), is_ledger_key),
             requests: BTreeMap::new(),
             export: None,
             exported: State::new(),
@@ -182,7 +185,7 @@ impl Archiving {
                 Action::Notify(Notice::ChainEnded(why)) => {
                     world.breaks(format!("[followed] the chain ends without a cause: {why}"));
                 }
-                Action::Notify(Notice::Unread(_)) => {}
+                Action::Notify(Notice::Unread(_) | Notice::HeldBack) => {}
             }
         }
         let wake = self.follower.as_ref().and_then(Follower::next_wake);

@@ -120,6 +120,10 @@ async fn run(
             Event::Notice(Notice::ChainEnded(why)) => notify(FollowEvent::Warning(format!(
                 "the times until the next base cannot be restored, because {why}"
             ))),
+            Event::Notice(Notice::HeldBack) => notify(FollowEvent::Stalled(
+                "the nodes have no majority, or an old lock or hint remains; see `quorate status`"
+                    .into(),
+            )),
             Event::Notice(Notice::Unread(nodes)) => {
                 let reason = session.explain_unread(&nodes);
                 let is_rejected = is_first

@@ -129,6 +129,7 @@ impl Snapshot {
                     reason = Some(why);
                     continue;
                 }
+                Event::Notice(Notice::HeldBack) => continue,
                 Event::Save(batch) => batch,
             };
             changes.push(&batch.records).map_err(scratch(directory))?;

@@ -9,7 +9,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use quorate_history::internal::{Batch, Follower, FollowerOptions};
+use quorate_history::internal::{Batch, Follower, FollowerOptions, Retention};
 use rustix::fs::{FlockOperation, flock};
 use tempfile::NamedTempFile;
 
@@ -27,8 +27,8 @@ const CHECKED_FILES: u64 = 64;
 /// A locked archive.
 pub(super) struct Writer {
     pub(super) archive: Archive,
-    keep: Option<NonZeroUsize>,
-    id: u64,
+    keep: Option<Retention>,
+    options: FollowerOptions,
     /// The number of the first file of a new archive. It is the Unix time, so that a copy cannot overwrite that of an earlier archive.
     first_number: u64,
     /// The latest export, until a batch makes it a base.
@@ -53,11 +53,12 @@ impl Writer {
         }
         let id = archive.last.as_ref().map(|(file, _)| file.follower);
         let id = id.unwrap_or_else(|| RandomState::new().hash_one(directory) >> 16);
+        let options = FollowerOptions::new(id);
         let has_base = archive.catalog.current_base().is_some();
         let mut writer = Self {
             archive,
-            keep,
-            id,
+            keep: keep.map(|it| Retention { bases: it.get(), interval: options.base_interval }),
+            options,
             first_number: now_ms() / 1_000,
             new_base: None,
             named_base: None,
@@ -73,44 +74,44 @@ impl Writer {
         let catalog = &self.archive.catalog;
         let last = catalog.resumable().filter(|it| it.number + 1 == self.next_number());
         let base_end = last.and(catalog.current_base()).map(|base| base.end);
-        Follower::new(
-            FollowerOptions::new(self.id),
-            last.map(|it| it.chain.clone()),
-            base_end,
-            now(),
-        )
+        Follower::new(self.options, last.map(|it| it.chain.clone()), base_end, now())
     }
 
     fn next_number(&self) -> u64 {
         self.archive.numbers().next_back().map_or(self.first_number, |last| last + 1)
     }
 
-    /// A file that another program has replaced, removed or added. Each call checks the ends of the chain, and another part of its middle.
+    /// A file that another program has replaced, removed or added.
     pub(super) fn changed_file(&self) -> Option<PathBuf> {
-        let (archive, path) = (&self.archive, self.archive.directory.join(LOCK_FILE));
-        let has_lock =
-            |it: fs::Metadata| self.lock.metadata().is_ok_and(|own| own.ino() == it.ino());
-        if fs::metadata(&path)
-            .map_or_else(|it| it.kind() == ErrorKind::NotFound, |it| !has_lock(it))
-        {
-            return Some(path);
+        if self.has_lost_lock() {
+            return Some(self.archive.directory.join(LOCK_FILE));
         }
-        let base = archive.catalog.last().and_then(|it| it.base).filter(|_| self.has_base);
-        let of_base =
-            base.into_iter().flat_map(|it| [Name::Base(it.number), Name::Changes(it.first_file)]);
-        let next = self.next_number();
-        let middle = base.into_iter().flat_map(|it| {
-            let start = it.first_file + next * CHECKED_FILES % (next - it.first_file);
-            (start..next)
-                .chain(it.first_file..start)
-                .zip(0..CHECKED_FILES)
-                .map(|(it, _)| Name::Changes(it))
-        });
-        let needed = of_base.chain(middle).chain(archive.numbers().next_back().map(Name::Changes));
-        let mut expected = needed.map(|name| (name, true)).chain([(Name::Changes(next), false)]);
+        let present = self.files_to_check().map(|name| (name, true));
+        let mut expected = present.chain([(Name::Changes(self.next_number()), false)]);
         expected.find_map(|(name, exists)| {
-            Some(archive.path(name)).filter(|path| path.try_exists().is_ok_and(|it| it != exists))
+            let path = self.archive.path(name);
+            path.try_exists().is_ok_and(|it| it != exists).then_some(path)
         })
+    }
+
+    fn has_lost_lock(&self) -> bool {
+        match fs::metadata(self.archive.directory.join(LOCK_FILE)) {
+            Ok(named) => !self.lock.metadata().is_ok_and(|own| own.ino() == named.ino()),
+            Err(error) => error.kind() == ErrorKind::NotFound,
+        }
+    }
+
+    /// The current base, its first file, the last file, and a part of those in between that changes with every save.
+    fn files_to_check(&self) -> impl Iterator<Item = Name> {
+        let next = self.next_number();
+        let base = self.archive.catalog.last().and_then(|it| it.base).filter(|_| self.has_base);
+        let of_base = base.into_iter().flat_map(move |base| {
+            let (first, count) = (base.first_file, next - base.first_file);
+            let middle = (0..CHECKED_FILES.min(count))
+                .map(move |it| Name::Changes(first + (next * CHECKED_FILES + it) % count));
+            [Name::Base(base.number), Name::Changes(first)].into_iter().chain(middle)
+        });
+        of_base.chain(self.archive.numbers().next_back().map(Name::Changes))
     }
 
     /// Adds a file. After a failure, it can be called again with the same batch.
@@ -129,8 +130,8 @@ impl Writer {
         self.named_base.map(|_| directory.sync_all()).transpose()?;
         let last = self.archive.last.as_ref().filter(|_| !batch.is_first);
         let base_file = self.named_base.or(last.and_then(|(file, _)| file.base_file));
-        let header = self.archive.catalog.header_for(number, batch, self.keep.map(usize::from));
-        let header = FileHeader::new(self.id, last.map(|(_, it)| *it), base_file, header);
+        let header = self.archive.catalog.header_for(number, batch, self.keep);
+        let header = FileHeader::new(self.options.id, last.map(|(_, it)| *it), base_file, header);
         let (bytes, checksum) = header.encode(&batch.records)?;
 
         let mut file = unfinished_file(&self.archive.directory)?;

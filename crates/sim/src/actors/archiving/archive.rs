@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_history::internal::{
-    Batch, Catalog, Chain, HistoryRecords, KeyState, OpenLocks, Plan, merge,
+    Batch, Catalog, Chain, HistoryRecords, KeyState, OpenLocks, Plan, Retention, merge,
 };
 use quorate_record::{Key, Record, Sibling, Timestamp};
 
@@ -18,7 +18,7 @@ const EXPIRY_MARGIN_MS: u64 = 30_000;
 
 pub(super) struct Archive {
     catalog: Catalog,
-    keep: Option<usize>,
+    keep: Option<Retention>,
     /// Selects the keys whose states are kept for the checks.
     is_checked: fn(&Key) -> bool,
     files: BTreeMap<u64, Vec<(Key, Record)>>,
@@ -43,7 +43,7 @@ pub(super) struct Restored {
 }
 
 impl Archive {
-    pub(super) fn new(keep: Option<usize>, is_checked: fn(&Key) -> bool) -> Self {
+    pub(super) fn new(keep: Option<Retention>, is_checked: fn(&Key) -> bool) -> Self {
         let (catalog, files, bases, chains_us, seconds, restored) = Default::default();
         let (chain_us, chain_since) = Default::default();
         Self {
