@@ -50,7 +50,7 @@ spec:
               type: RuntimeDefault
           containers:
             - name: backup
-              image: "quorate:0.1.2"
+              image: "quorate:0.1.3"
               imagePullPolicy: IfNotPresent
               securityContext:
                 allowPrivilegeEscalation: false
