@@ -66,7 +66,17 @@ pub(super) fn judge(survey: &Survey, stopping: &[&str]) -> Result<Verdict> {
         }
     }
     verdict.notes.extend(faults);
-    if survey.layout.after.is_some() {
+    if let Some(after) = &survey.layout.after {
+        // Such a node is usually stopped for good.
+        let is_leaving = |id: &&&str| {
+            members.contains(*id)
+                && after.iter().all(|it| it.id != **id)
+                && fault(survey, id).is_none()
+        };
+        let leaving = stopping.iter().filter(is_leaving);
+        verdict.objections.extend(
+            leaving.map(|id| format!("{id} is leaving, but the layout change still needs it")),
+        );
         verdict.notes.push("the layout change may not finish while a node is stopped".to_owned());
     }
     Ok(verdict)

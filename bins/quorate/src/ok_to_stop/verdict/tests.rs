@@ -181,11 +181,22 @@ fn two_nodes_can_be_spared_if_they_share_no_key() {
 fn a_change_needs_the_quorums_of_both_layouts() {
     let mut survey = healthy("n1 n2 n3 n4", [3, 2, 2]);
     (survey.layout.nodes, survey.layout.after) = (entries("n1 n2 n3"), Some(entries("n2 n3 n4")));
-    assert_ok(&survey, "n1 n4");
+    assert_ok(&survey, "n4");
+    assert_eq!(
+        verdict(&survey, "n1 n4").objections,
+        ["n1 is leaving, but the layout change still needs it"]
+    );
     assert_objects(&survey, "n1 n2", "in the old layout");
     assert_objects(&survey, "n2 n4", "in the new layout");
     survey.layout.after_sizes = Some(Quorum { n: 3, r: 1, w: 3 });
     assert_objects(&survey, "n4", "they need 3 of 3 replicas in the new layout");
+}
+
+#[test]
+fn a_removed_node_is_needed_until_it_has_learned_of_its_removal() {
+    let mut survey = healthy("n1 n2 n3 n4", [3, 2, 2]);
+    survey.layout.nodes = entries("n1 n2 n3");
+    assert_objects(&survey, "n4", "n4 has yet to learn that it has left");
 }
 
 #[test]
