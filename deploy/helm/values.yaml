@@ -12,7 +12,7 @@ imagePullSecrets: []
 
 # The number of pods. Those beyond initialReplicas wait until `quorate layout change` adds them to the cluster.
 replicas: 3
-# The number of nodes that create the cluster, and are listed in nodes.json. It cannot be changed later.
+# The number of nodes that create the cluster, and are listed in nodes.json. It cannot be changed later. With 1, the cluster cannot grow.
 initialReplicas: 3
 
 # The volume of each node. Kubernetes does not allow changes to these settings.

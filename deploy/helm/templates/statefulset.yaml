@@ -1,3 +1,6 @@
+{{- if and (eq (int .Values.initialReplicas) 1) (gt (int .Values.replicas) 1) -}}
+{{- fail "a cluster with initialReplicas 1 cannot grow, because its first pod would start a second cluster after losing its volume; install a larger one, and import a backup" -}}
+{{- end -}}
 {{- if lt (int .Values.replicas) (int .Values.initialReplicas) -}}
 {{- fail "replicas must be at least initialReplicas; for a smaller cluster, lower both before the installation" -}}
 {{- end -}}
