@@ -31,7 +31,7 @@ impl DataDir {
         self.change_holds(|holds| holds.renew(hold, read_seq));
         let mut records = Vec::new();
         let page = read_page(self.store(), start, since, |after| {
-            let each = |encoded: &[u8]| _ = add(encoded, since, &mut records);
+            let each = |encoded: &[u8]| _ = append_to_page(encoded, since, &mut records);
             self.store().encoded_changes(after, MAX_READ_BYTES, each)
         });
         if let Some(page) = page.as_ref().ok().filter(|page| page.is_end) {
@@ -73,8 +73,8 @@ impl DataDir {
     }
 }
 
-/// Appends a record of the log to a page, without its stored results. Returns `None` if the page does not need it.
-fn add(encoded: &[u8], since: Timestamp, page: &mut Vec<u8>) -> Option<()> {
+/// Appends a record of the log to a page, without its stored results. Returns `None` if it skips the record.
+fn append_to_page(encoded: &[u8], since: Timestamp, page: &mut Vec<u8>) -> Option<()> {
     let view = decode_record_view(encoded).ok()?;
     let is_recent = view.version.timestamp >= since;
     // The flags say what kind of record it is.

@@ -22,12 +22,22 @@ struct Hold {
     /// The frames after this one are kept.
     seq: u64,
     until_ms: u64,
-    /// While the follower keeps up: the last frame that it has read, and when that stops counting. It is not saved.
-    end: Option<(u64, Option<u64>)>,
+    /// Set while the follower keeps up. It is not saved.
+    end: Option<ReachedEnd>,
+}
+
+/// The last time that a follower read the log to its end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct ReachedEnd {
+    /// The last frame that it read.
+    seq: u64,
+    /// The time of the next call of [`LogHolds::expire`], because reads have no clock.
+    noticed_ms: Option<u64>,
 }
 
 impl LogHolds {
-    /// Renews a follower's hold. If it has saved no position, the hold stays at the earliest frame that it has read after.
+    /// Renews the hold of a follower that is reading after the frame `read_seq`. Until the follower has saved a position, the hold
+    /// stays where its earliest read started.
     pub(crate) fn renew(
         &mut self,
         LogHold { follower, saved_seq, until_ms }: LogHold,
@@ -46,7 +56,7 @@ impl LogHolds {
         self.0
             .iter_mut()
             .filter(|it| it.follower == follower)
-            .for_each(|it| it.end = Some((seq, None)));
+            .for_each(|it| it.end = Some(ReachedEnd { seq, noticed_ms: None }));
     }
 
     pub(crate) fn expire(&mut self, wall_ms: u64) {
@@ -55,15 +65,15 @@ impl LogHolds {
             // The clock may have been ahead when the hold was renewed.
             hold.until_ms =
                 hold.until_ms.min(wall_ms.saturating_add(1_000 * MAX_LOG_HOLD.as_secs()));
-            hold.end.take_if(|(_, since_ms)| {
-                since_ms.get_or_insert(wall_ms).abs_diff(wall_ms) >= KEEPS_UP_MS
+            hold.end.take_if(|end| {
+                end.noticed_ms.get_or_insert(wall_ms).abs_diff(wall_ms) >= KEEPS_UP_MS
             });
         }
     }
 
-    /// The last frame that all followers which keep up have read. Later ones are worth a moment's wait even if the disk is full.
+    /// The last frame read by all followers that keep up. They will read the later ones soon, so those are kept even if the disk is full.
     pub(crate) fn always_spared_after(&self) -> Option<u64> {
-        self.0.iter().filter_map(|it| Some(it.end?.0)).min()
+        self.0.iter().filter_map(|it| Some(it.end?.seq)).min()
     }
 
     /// The last frame that no follower needs.

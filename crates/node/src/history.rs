@@ -30,8 +30,16 @@ const MAX_OPEN: usize = 64;
 #[derive(Debug, Default)]
 pub(crate) struct HistoryReads {
     statuses: IdMap<(Origin, LogStatus)>,
-    /// Each with the id of the cluster, and whether its cursor belongs to another incarnation.
-    pages: IdMap<(Origin, u64, bool)>,
+    pages: IdMap<PendingPage>,
+}
+
+/// A request for records that the store is reading.
+#[derive(Debug)]
+struct PendingPage {
+    origin: Origin,
+    cluster: u64,
+    /// Whether the request has no cursor in this incarnation's log, so that the read may skip frames.
+    has_gap: bool,
 }
 
 /// Sends a follower's request to `node`, and replies with the response.
@@ -43,7 +51,7 @@ pub(crate) fn relay(request: u64, node: NodeId, body: HistoryRequest, cx: &mut C
     cx.call_within(RELAY_TIMEOUT, node, body, Waiter::Inspection { request });
 }
 
-/// Lets compaction have the frames that followers have not come back for. This runs with every sweep, once a second.
+/// Ends the expired log holds of followers, so that compaction can remove their frames. This runs with every sweep, once a second.
 pub(crate) fn expire_holds(cx: &mut Context<'_>) {
     let op = StoreOp::ExpireLogHolds { wall_ms: cx.now.wall_ms };
     cx.output(Output::Store { id: 0, op });
@@ -87,8 +95,8 @@ impl HistoryReads {
         id
     }
 
-    /// Continues a status once all writes below `floor` have completed. `pending_hints` are those that the hint queue may lack
-    /// yet. They are noted first, so that a hint that is on its way there is in one of the two lists.
+    /// Continues a status once all writes below `floor` have completed. `pending_hints` may not be in the hint queue
+    /// yet. They are noted before the queue is read, so that a hint that is being written appears in at least one of the two lists.
     pub(crate) fn floor_persisted(
         &mut self,
         id: u64,
@@ -131,7 +139,7 @@ impl HistoryReads {
         cx: &mut Context<'_>,
     ) {
         let own = cx.clock().writer().incarnation;
-        let (start, is_replaced) = match request.start {
+        let (start, has_gap) = match request.start {
             HistoryStart::End => (LogStart::End, false),
             HistoryStart::Beginning => (LogStart::After(LogCursor::default()), false),
             HistoryStart::After(it) if it.incarnation == own => (LogStart::After(it.mark), false),
@@ -144,7 +152,7 @@ impl HistoryReads {
             until_ms: cx.now.wall_ms.saturating_add(hold_ms),
         };
         let id = cx.fresh_id();
-        self.pages.insert(id, (origin, cluster, is_replaced));
+        self.pages.insert(id, PendingPage { origin, cluster, has_gap });
         let op = StoreOp::ReadHistory { start, since: request.since, hold };
         cx.store(op, StoreWaiter::History { id });
     }
@@ -155,7 +163,7 @@ impl HistoryReads {
         found: Result<(LogPage, Bytes), Refusal>,
         cx: &mut Context<'_>,
     ) {
-        let Some((origin, cluster, is_replaced)) = self.pages.remove(&id) else { return };
+        let Some(PendingPage { origin, cluster, has_gap }) = self.pages.remove(&id) else { return };
         let response = found.map(|(page, records)| {
             HistoryResponse::Records(RecordPage {
                 cluster,
@@ -165,7 +173,7 @@ impl HistoryReads {
                     mark: page.next,
                 },
                 is_end: page.is_end,
-                has_gap: is_replaced || page.has_skipped || page.has_lost,
+                has_gap: has_gap || page.has_skipped || page.has_lost,
                 newest: newest(cx),
             })
         });
@@ -173,7 +181,8 @@ impl HistoryReads {
     }
 }
 
-/// One fast clock must not move this, because the follower waits for it. No majority has a version beyond the allowed skew.
+/// The value for [`LogStatus::newest`]. The follower waits for this time, so it is capped at the allowed skew: otherwise one fast
+/// clock would delay the follower. No majority stores a version beyond that cap.
 fn newest(cx: &Context<'_>) -> Timestamp {
     let (clock, at) = (cx.clock(), Timestamp::from_wall_ms);
     let accepted = at(clock.now_ms(cx.now).saturating_add(clock.max_skew_ms() + 1));

@@ -131,7 +131,8 @@ impl Store {
     }
 
     /// Reads like [`changes`](Self::changes), but passes every encoded record to `each` instead of returning its key. A record
-    /// above `max_bytes` is read alone. If the mark has not advanced, those records do not count.
+    /// above `max_bytes` is read alone. If the returned mark equals `after`, the caller must discard the records,
+    /// because their segment was recycled during the read.
     ///
     /// # Errors
     /// [`ReadError::Io`].

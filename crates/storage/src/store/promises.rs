@@ -48,7 +48,7 @@ pub struct UnfulfilledPromise {
 pub struct PromiseReview {
     /// The promises that are left.
     pub survey: PromiseSurvey,
-    /// Those that have blocked replication.
+    /// The promises that have rejected a record from another replica since the last review.
     pub in_the_way: Vec<(Key, Version)>,
     /// The token to continue at; `None` after the last promise.
     pub next: Option<u64>,
