@@ -109,7 +109,7 @@ impl<L, S> Default for KeyState<L, S> {
 }
 
 impl<K: Clone + Ord, L: Copy + Eq, S: Eq> Attempt<K, L, S> {
-    /// Starts with the declared keys, and whether to lock each. An attempt that `may_lock` none only reads.
+    /// Starts with the declared keys, and whether to lock each. Without `may_lock`, the attempt only reads.
     ///
     /// # Panics
     /// If it may not lock, and a key asks for a lock.
@@ -161,7 +161,7 @@ impl<K: Clone + Ord, L: Copy + Eq, S: Eq> Attempt<K, L, S> {
         self.advance();
     }
 
-    /// Judges a run, given each key that it has used and whether it has written it.
+    /// Decides whether a run can be committed. `used` lists each key that it used, and whether it wrote that key.
     ///
     /// # Panics
     /// If no [`AttemptAction::Run`] has asked for it.
@@ -214,7 +214,7 @@ impl<K: Clone + Ord, L: Copy + Eq, S: Eq> Attempt<K, L, S> {
         self.keys.iter().filter_map(|(key, it)| Some((key, it.lock?)))
     }
 
-    /// Whether the keys change so often that reading them does not succeed.
+    /// Whether the attempt also locks the keys that it only reads, because they keep changing between passes.
     pub const fn locks_all_keys(&self) -> bool {
         self.unconfirmed_passes >= OPTIMISTIC_PASSES
     }

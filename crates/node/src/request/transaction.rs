@@ -51,7 +51,7 @@ pub(crate) struct Transactions {
 #[derive(Debug)]
 pub(crate) struct StepReads {
     pub(crate) headers: Vec<Header>,
-    /// Whether a tombstone with the version of a record can stand in for it.
+    /// Whether only versions are needed. A read may then return a tombstone with the version of the record.
     pub(crate) needs_only_versions: bool,
 }
 

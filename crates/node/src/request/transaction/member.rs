@@ -101,7 +101,7 @@ impl Member {
         if self.keys.len() + new_keys > MAX_TRANSACTION_ITEMS {
             self.keys = self.program.keys();
         }
-        let mut is_news = false;
+        let mut has_new_write = false;
         for (key, writes) in used {
             planted!(
                 FoundKeyNotRead,
@@ -110,10 +110,10 @@ impl Member {
                 }
             );
             let usage = self.keys.entry(key.clone()).or_default();
-            is_news |= *writes && !usage.writes;
+            has_new_write |= *writes && !usage.writes;
             usage.writes |= writes;
         }
-        is_news || new_keys > 0
+        has_new_write || new_keys > 0
     }
 
     /// The reply at the deadline.
@@ -138,7 +138,7 @@ impl Member {
     }
 }
 
-/// The reply for a transaction that has failed with this `outcome`, whatever that of its step is.
+/// The reply for a failed transaction. `outcome` replaces that of the failed step.
 pub(super) fn failure_reply(mut failure: StepFailure, outcome: Outcome) -> Reply {
     failure.error = failure.error.with_outcome(outcome);
     Reply::WriteFailed { failure, version: None, is_conditional: true }

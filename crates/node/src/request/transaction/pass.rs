@@ -159,7 +159,7 @@ impl Pass {
         run
     }
 
-    /// Also returns the first results of `TIME`.
+    /// Runs one transaction. Returns its effect, and the first results of `TIME`.
     fn run_one(
         &self,
         request: u64,
@@ -188,7 +188,7 @@ impl Pass {
 }
 
 impl Run {
-    /// The largest value that it writes, after the size of the other values and of the replies.
+    /// Returns the total size of the replies and of all written values but the largest, and that largest value.
     pub(crate) fn contents_mut(&mut self) -> (usize, Option<&mut Bytes>) {
         let replies = self.results.iter().map(|it| redis_bytes(&it.reply));
         let bytes: usize = replies.chain(self.writes.values().map(value_bytes)).sum();

@@ -15,9 +15,9 @@ use crate::{ItemError, NoSpace, Rejection, Reply, TransactionItem};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Program {
     pub(crate) body: Body,
-    /// For each key that was checked while space is short, why it may be written only if it has a value.
+    /// The declared keys that were checked while space is short. A write that creates one with a `NoSpace` is rejected with that error.
     pub(crate) must_exist: BTreeMap<Key, Option<NoSpace>>,
-    /// The same for the keys that a script finds.
+    /// The error for a write that creates any other key, such as one that a script finds.
     pub(crate) others_must_exist: Option<NoSpace>,
     /// The first results of `TIME`, once its scripts keep finding new keys.
     pub(super) fixed_times_us: Vec<u64>,
@@ -43,7 +43,7 @@ pub(super) struct Effect {
     pub(super) reply: Reply,
     /// These must be committed before the reply is sent.
     pub(super) writes: Writes,
-    /// The keys that it may have used in another way than it has declared, and whether it has written each.
+    /// The keys whose use may differ from its declaration, each with whether it was written.
     pub(super) used: Vec<(Key, bool)>,
 }
 
@@ -59,7 +59,7 @@ impl Effect {
         Self { reply, writes: Writes::new(), used: Vec::new() }
     }
 
-    /// A failure depends on the keys that were used, but needs no locks.
+    /// Drops the writes. The keys still count as read, because the failure depends on their values.
     pub(super) fn without_writes(mut self) -> Self {
         self.writes.clear();
         self.used.iter_mut().for_each(|(_, is_written)| *is_written = false);

@@ -69,15 +69,17 @@ struct Check {
     key: Key,
     lock: Lock,
     since: Instant,
-    /// When the holder is asked next.
+    /// When the next [`PeerRequest::CheckLock`] is sent to the holder.
     ask_at: Instant,
     /// Set if no request or step of this check is open.
     timer: Option<Instant>,
+    /// Whether an older attempt than the holder waits for the lock.
     older_waits: bool,
     /// Whether a sweep has found the lock. It is then released even if nothing waits for it.
     is_swept: bool,
     /// Whether to release the lock if the open read finds it.
     is_abandoned: bool,
+    /// Whether a step of this check has failed.
     has_failed: bool,
 }
 
@@ -152,8 +154,8 @@ impl Resolver {
         }
     }
 
-    /// Until when the lock of a holder that cannot be asked is left alone. If every attempt of the oldest transaction were closed at
-    /// once, it would never end, and all others would wait for it.
+    /// The time until which the lock of an unreachable but running holder is not released. If every attempt of the oldest
+    /// transaction were aborted immediately, it would never end, and all others would wait for it.
     fn spared_until(&self, check: &Check, cx: &Context<'_>) -> Option<Instant> {
         let holder = check.lock.holder.journal.node;
         let is_cut_off =
@@ -285,7 +287,7 @@ impl Resolver {
         self.steps.contains(id)
     }
 
-    /// Whether asking a node about its locks would be useless.
+    /// Whether a node is down, unresponsive or not a member, so that its locks are released without contacting it.
     fn is_gone(&self, node: NodeId, cx: &Context<'_>) -> bool {
         let now = cx.now.instant;
         let is_unresponsive = self.unresponsive.get(&node).is_some_and(|since| {
@@ -296,7 +298,7 @@ impl Resolver {
         (node != cx.id && is_down) || buggify!(HolderSuspected)
     }
 
-    /// The number of locks that were watched, and of those that this node has released.
+    /// The number of lock waits, and the number of locks that this node has released.
     pub(super) const fn counts(&self) -> (u64, u64) {
         (self.waits, self.resolved)
     }

@@ -36,7 +36,7 @@ use crate::{
 
 /// The number of attempts with locks that run at once. Further transactions wait, and then share an attempt.
 const MAX_ATTEMPTS: usize = 16;
-/// The number of keys above which further transactions that only read wait. Under overload, the others then still end in time.
+/// New read-only transactions wait while the running ones have this many keys, so that those still end in time under overload.
 const MAX_READ_KEYS: usize = 4_096;
 /// The interval at which [`Runner::review`] runs while there is anything to review.
 const REVIEW_INTERVAL: Duration = Duration::from_millis(50);
@@ -53,11 +53,11 @@ pub(crate) struct Runner {
     read_keys: usize,
     /// By the id of their first step.
     snapshots: BTreeMap<u64, Snapshot>,
-    /// Their reads that have not started.
+    /// The reads of snapshots that have not started.
     reads: Vec<StepReads>,
     /// The attempts that are locking or reading.
     running: IdMap<Running>,
-    /// The ids of those among them that have a journal, by its number.
+    /// The ids of the running attempts that have a journal, by journal number.
     locking: BTreeMap<u16, u64>,
     /// The attempts that are committing or unlocking.
     finishing: BTreeMap<u64, Finishing>,
@@ -178,7 +178,7 @@ impl Runner {
         Some(member)
     }
 
-    /// The latency is not reported to the limiter, because waiting for a lock is not load.
+    /// Counts and sends a reply. The latency is not reported to the limiter, because waiting for a lock is not load.
     fn reply(&mut self, request: u64, reply: Reply, cx: &mut Context<'_>) {
         *match reply {
             Reply::Committed(_)
@@ -238,7 +238,7 @@ impl Runner {
         self.steps.start(id, cx);
     }
 
-    /// Says whether the attempt that holds a lock is running. If an older attempt waits for the lock, the holder may yield it.
+    /// Returns whether the attempt that holds a lock is running. If an older attempt waits for the lock, the holder may yield it.
     pub(crate) fn check_lock(
         &mut self,
         key: &Key,

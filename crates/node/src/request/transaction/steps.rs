@@ -19,7 +19,7 @@ use crate::{
 const MIN_DELAY: Duration = Duration::from_millis(1);
 const MAX_DELAY: Duration = Duration::from_millis(200);
 
-/// A step that has failed may still take effect.
+/// Why a step has failed. It may still take effect.
 pub(crate) type StepFailure = RequestFailure<PutError>;
 pub(crate) type StepOutcome = Result<StepReply, StepFailure>;
 

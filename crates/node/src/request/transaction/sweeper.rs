@@ -1,4 +1,4 @@
-//! Finds the locks and the journals with writes that have been in this node's store for a second, and has them finished.
+//! Finds the locks and the journals with writes that have been in this node's store for a second, and resolves them.
 //!
 //! Otherwise the keys of a dead node's transactions would never expire, and plain reads would never see their writes.
 

@@ -70,7 +70,7 @@ pub(super) struct KeyState {
 }
 
 impl Runner {
-    /// Starts an attempt, with the number of its journal and its number there if it needs locks.
+    /// Starts an attempt. If it needs locks, `journal` has the number of its journal and its attempt number in that journal.
     pub(super) fn begin(
         &mut self,
         requests: Vec<u64>,
@@ -181,7 +181,7 @@ impl Runner {
                 AttemptEvent::Read(self.note_read(id, &key, found, cx))
             }
             Ok(_) => {
-                self.fail_users(
+                self.fail_transactions_using(
                     id,
                     &key,
                     |it| it.program.failure_at(&key, ItemError::Siblings),
@@ -221,14 +221,14 @@ impl Runner {
         }
         if let [_] = running.requests[..] {
             let error = ItemError::TooLarge { limit_bytes: MAX_TRANSACTION_READ_BYTES };
-            self.fail_users(id, key, |it| it.program.failure_at(key, error), cx);
+            self.fail_transactions_using(id, key, |it| it.program.failure_at(key, error), cx);
             return observation;
         }
         self.requeue(id, |member| member.runs_alone = true, cx);
         observation
     }
 
-    /// Gives an attempt up, and returns its transactions to the queue after a `change` of each.
+    /// Abandons an attempt, applies `change` to each of its transactions, and returns them to the queue.
     pub(super) fn requeue(&mut self, id: u64, change: impl Fn(&mut Member), cx: &mut Context<'_>) {
         for request in self.running[&id].requests.clone() {
             change(self.members.get_mut(&request).expect("it is open"));
@@ -237,7 +237,7 @@ impl Runner {
         self.members_left(id, cx);
     }
 
-    /// Whether a transaction still needs a step that has failed. Those that need it fail now if another try would not help.
+    /// Whether to retry a failed step. If a retry would not help, this fails the transactions that use the step's key.
     fn should_repeat(
         &mut self,
         id: u64,
@@ -246,22 +246,27 @@ impl Runner {
         cx: &mut Context<'_>,
     ) -> bool {
         let key = &step.key;
-        let is_lasting = matches!(
+        let is_persistent = matches!(
             failure.reason,
             Some(Refusal::DiskFull | Refusal::ClockAhead | Refusal::TooFarAhead)
         );
-        if is_lasting || !sees_majority(key, cx) {
-            self.fail_users(id, key, |_| failure_reply(failure.clone(), Outcome::Rejected), cx);
+        if is_persistent || !sees_majority(key, cx) {
+            self.fail_transactions_using(
+                id,
+                key,
+                |_| failure_reply(failure.clone(), Outcome::Rejected),
+                cx,
+            );
             // A yield that is abandoned could release the lock after the attempt has got it again.
             return matches!(step.step, Step::Unlock { .. }) && self.running.contains_key(&id);
         }
-        let mut users = self.running.get(&id).map(|it| it.requests.clone()).unwrap_or_default();
+        let mut requests = self.running.get(&id).map(|it| it.requests.clone()).unwrap_or_default();
         if self.waiting.stuck.contains(key) {
-            users.extend(self.waiting.requests());
+            requests.extend(self.waiting.requests());
         }
         let mut is_needed =
             matches!(step.step, Step::Unlock { .. }) && self.running.contains_key(&id);
-        for request in users {
+        for request in requests {
             if let Some(member) =
                 self.members.get_mut(&request).filter(|it| it.keys.contains_key(key))
             {
@@ -272,7 +277,7 @@ impl Runner {
     }
 
     /// Ends the transactions of an attempt that use a key. The others continue.
-    fn fail_users(
+    fn fail_transactions_using(
         &mut self,
         id: u64,
         key: &Key,

@@ -58,15 +58,15 @@ impl Runner {
     fn judge(&mut self, run: Run, cx: &mut Context<'_>) {
         let id = run.attempt;
         let Some(running) = self.running.get_mut(&id) else { return };
-        let mut has_news = false;
+        let mut has_new_keys = false;
         for MemberResult { request, used, times_us, .. } in &run.results {
             let member = self.members.get_mut(request).expect("it is open");
             if member.note_used(used) {
                 member.note_discovery(times_us);
-                has_news = true;
+                has_new_keys = true;
             }
         }
-        if has_news {
+        if has_new_keys {
             running.update_keys(&self.members);
         }
         if running.keys.len() > MAX_TRANSACTION_ITEMS {

@@ -1,4 +1,4 @@
-//! The usual course of a transaction that only reads: it reads its keys, and then finds their versions unchanged.
+//! The fast path of a read-only transaction: it reads its keys, and then checks that their versions are unchanged.
 //!
 //! This is an [attempt](super::attempt) without the state that each key needs for locks and retries, which would cost more than the
 //! reads. After a lock, a change or a failure, the transaction starts again as an attempt.
@@ -89,23 +89,23 @@ impl Runner {
         };
         let index = usize::try_from(id - first_step).expect("it is an index");
         snapshot.open -= 1;
-        let is_usual = match outcome {
+        let can_continue = match outcome {
             Ok(StepReply::Found(found)) => {
                 snapshot.note(index, found.unwrap_or_else(never_written))
             }
             _ => false,
         };
-        if is_usual && snapshot.open > 0 {
+        if can_continue && snapshot.open > 0 {
             return None;
         }
         let snapshot = self.snapshots.remove(&first_step).expect("it was found");
-        if is_usual && !snapshot.is_confirming {
+        if can_continue && !snapshot.is_confirming {
             self.read_all(Snapshot { is_confirming: true, ..snapshot }, cx);
             return None;
         }
         let request = snapshot.request;
         self.read_keys -= snapshot.reads.len();
-        match is_usual.then(|| self.pass_of(snapshot, cx)).flatten() {
+        match can_continue.then(|| self.pass_of(snapshot, cx)).flatten() {
             Some(pass) => self.end(request, pass.run(None).results.remove(0).reply, cx),
             None => self.begin(vec![request], None, cx),
         }
@@ -157,6 +157,7 @@ impl Snapshot {
     }
 }
 
+/// The record that stands for a key with neither a record nor a purge horizon.
 pub(super) fn never_written() -> Record {
     Record::tombstone(Version::buried(Timestamp::ZERO))
 }
