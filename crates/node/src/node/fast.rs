@@ -80,11 +80,11 @@ impl Node {
         body.is_plain()
             && (body.extras.is_none() || self.environment.level >= Level::EXPIRY)
             && !body.wait_for_owners
-            && self.is_usual(body.quorum)
+            && self.allows_fast_path(body.quorum)
     }
 
-    /// Whether this node and the cluster qualify for requests with this quorum.
-    fn is_usual(&self, quorum: Quorum) -> bool {
+    /// Whether the state of this node and of the cluster allows the fast path for this quorum.
+    fn allows_fast_path(&self, quorum: Quorum) -> bool {
         let Environment { epoch, ring, routing, peers, .. } = &self.environment;
         self.fast.is_on()
             && !quorum.is_local()
@@ -449,8 +449,8 @@ fn nearest_owners(key: &Key, environment: &Environment) -> (bool, [Option<NodeId
     (is_owner, [if_near(nearest), if_near(second)])
 }
 
-/// Whether a read can return this record as it is. An expired value has to be deleted, a sibling set merged, and a client must await a lock. The
-/// implicit tombstone of a purge horizon, which a replica may have stored, is hidden from clients.
+/// Whether a read can return this record as it is. An expired value must be deleted, a sibling set must be merged, and a client
+/// must wait for a lock. The implicit tombstone of a purge horizon, which a replica may have stored, is hidden from clients.
 fn is_final(own: &Record, terms: &ReadTerms, environment: &Environment, now: Now) -> bool {
     if own.expires_ms.is_none() {
         return !own.version.is_buried();

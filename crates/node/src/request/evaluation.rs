@@ -210,7 +210,8 @@ impl Attempt {
         (is_recent && writer.node != self.last.writer.node).then_some(writer.node)
     }
 
-    /// Applies operations in order, and skips those that wait for a lock or a later version. Those that are not quick need the interpreter and the clocks of a `worker`.
+    /// Applies operations in order, and skips those that wait for a lock or a later version. Those that are not quick
+    /// need the interpreter and the clocks of a `worker`.
     pub(crate) fn evaluate<'a>(
         &self,
         operations: impl Iterator<Item = (u64, &'a KeyOperation)>,

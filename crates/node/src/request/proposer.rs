@@ -134,7 +134,7 @@ impl Proposer {
     /// Takes an operation out of its queue or its round. An attempt that has applied it may still succeed.
     pub(super) fn remove(&mut self, id: u64, cx: &mut Context<'_>) -> Option<PendingOperation> {
         let pending = self.queues.remove(id, cx)?;
-        self.close_if_abandoned(&pending.key);
+        self.unblock_if_empty(&pending.key);
         Some(pending)
     }
 

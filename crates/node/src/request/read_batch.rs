@@ -30,13 +30,13 @@ pub(crate) struct ReadTerms {
     pub(crate) timeout: Duration,
 }
 
-/// Who waits for the reads of a batch.
+/// What the reads of a batch are for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
     Clients,
-    /// The id of each request is that of a transaction's step.
+    /// Steps of transactions. The id of each request is that of its step.
     Steps,
-    /// Such steps, for which a tombstone with the version of a record stands in for it.
+    /// Steps that need only versions. Each version is returned as a tombstone.
     Versions,
 }
 
@@ -100,8 +100,8 @@ pub(crate) enum Progress {
     Agreed,
     /// It must start again as a batch of one.
     Skipped,
-    /// It needs the coordinator.
-    Unusual,
+    /// Its replicas disagree or have failed, or its record cannot be returned as it is.
+    NeedsCoordinator,
 }
 
 impl ReadTerms {
@@ -296,21 +296,21 @@ impl ReadBatch {
             (Role::Witness, Some(LookupResult::Same)) if read.record.is_some() => {
                 read.version = Some(read.found().map(|record| record.version));
             }
-            _ => return Progress::Unusual,
+            _ => return Progress::NeedsCoordinator,
         }
         match role {
             Role::Source => read.source = from,
             Role::Witness => read.witness = Some(from),
         }
         if !read.found().is_none_or(is_final) {
-            return Progress::Unusual;
+            return Progress::NeedsCoordinator;
         }
         if read.awaits(Role::Source) || read.awaits(Role::Witness) {
             return Progress::Pending;
         }
         let mut agree = read.version.is_none_or(|it| it == read.found().map(|own| own.version));
         planted!(FastReadTrustsOneOwner, agree = true);
-        if agree { Progress::Agreed } else { Progress::Unusual }
+        if agree { Progress::Agreed } else { Progress::NeedsCoordinator }
     }
 
     /// Removes a read that has not ended.

@@ -45,8 +45,8 @@ impl<'a> Matcher<'a> {
     pub(super) fn run(mut self) -> Vec<Piece> {
         // Each match adds up to two pieces, and the rest of the value one more.
         for count in 0..(MAX_PIECES - 1) / 2 {
-            let is_doubtful = count >= FIRST_FULL_SEARCH && count.is_power_of_two();
-            let found = is_doubtful.then(|| self.search_everywhere()).flatten();
+            let searches_everywhere = count >= FIRST_FULL_SEARCH && count.is_power_of_two();
+            let found = searches_everywhere.then(|| self.search_everywhere()).flatten();
             let Some(Match { old_at, new_at }) = found.or_else(|| self.search_nearby()) else {
                 break;
             };

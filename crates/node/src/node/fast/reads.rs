@@ -60,7 +60,7 @@ impl Node {
             && !self.startup.is_holding()
             && matches!(self.founding, Founding::Done)
             && (!options.needs_ready_cluster || self.startup.has_had_quorum(quorum.r()))
-            && self.is_usual(quorum)
+            && self.allows_fast_path(quorum)
             && !self.is_fast_path_full();
         qualifies.then_some(ReadTerms {
             quorum,
@@ -234,7 +234,7 @@ impl Node {
 
     /// Starts a read again as a batch of one, which can wait for memory and for the disk.
     fn read_alone(&mut self, Read { request, key, .. }: Read, terms: ReadTerms, now: Now) {
-        let declined = match self.is_usual(terms.quorum) && !self.is_fast_path_full() {
+        let declined = match self.allows_fast_path(terms.quorum) && !self.is_fast_path_full() {
             true => self.begin_batch(iter::once((request, key)), terms, now).pop(),
             false => Some((request, key)),
         };

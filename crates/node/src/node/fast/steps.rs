@@ -32,7 +32,7 @@ impl Node {
         let Header { quorum, began, deadline, .. } = headers[0];
         let terms = ReadTerms { quorum, atomic: true, purpose, began, timeout: deadline - began };
         let reads = headers.iter().map(|it| (it.request, it.key.clone()));
-        let declined = match self.is_usual(quorum) && !self.is_fast_path_full() {
+        let declined = match self.allows_fast_path(quorum) && !self.is_fast_path_full() {
             true => self.begin_batch(reads, terms, now),
             false => reads.collect(),
         };

@@ -30,7 +30,7 @@ pub(super) struct Issue {
     pub(super) write: ClientOperation,
     context: CausalContext,
     /// The owners that have not been tried, and are not known to respond.
-    unproven: Vec<NodeId>,
+    to_ping: Vec<NodeId>,
     /// The number of pings without a response so far.
     pings: usize,
     /// The owners that have not been tried and have responded, in that order. This node needs no ping.
@@ -46,11 +46,11 @@ impl Issue {
         let (mut own, mut peers): (Vec<_>, Vec<_>) =
             issuers(&self.write.header, cx).into_iter().partition(|it| *it == cx.id);
         planted!(IssuerNotPinged, own.append(&mut peers));
-        (self.responsive, self.unproven) = (own.into(), peers);
+        (self.responsive, self.to_ping) = (own.into(), peers);
     }
 
     fn ping_owners(&mut self, id: u64, timeout: Duration, cx: &mut Context<'_>) {
-        for owner in self.unproven.drain(..) {
+        for owner in self.to_ping.drain(..) {
             let ping = PeerRequest::Ping { wall_ms: cx.clock().reported_ms(cx.now) };
             cx.call_within(timeout, owner, ping, Waiter::IssuerPing { id });
             self.pings += 1;
@@ -78,7 +78,7 @@ impl Direct {
         let mut issue = Box::new(Issue {
             write,
             context,
-            unproven: Vec::new(),
+            to_ping: Vec::new(),
             pings: 0,
             responsive: VecDeque::new(),
             is_sent: false,

@@ -8,7 +8,7 @@ use quorate_record::{Key, NodeId, Timestamp, Version};
 
 use super::{
     Forwarder, Preference, level4,
-    next_step::{Attempt, ForwardResult, Next, Step, next_step},
+    next_step::{Attempt, Decision, ForwardResult, Next, next_step},
     place::Place,
     take_back::slow_round_at,
 };
@@ -120,7 +120,7 @@ impl Forwarder {
                 result = ForwardResult::Declined;
             }
         }
-        let Step { next, is_copy_lost, avoid } =
+        let Decision { next, is_copy_lost, avoid } =
             next_step(result, sent.attempt(cx), || unknown_outcome(&sent.pending, cx));
         if let Some(time) = avoid {
             self.preference.avoid(from, time, now);

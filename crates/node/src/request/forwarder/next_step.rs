@@ -41,12 +41,13 @@ pub(super) struct Attempt {
     pub(super) stores_results: bool,
 }
 
+/// What to do with an operation and its coordinator after a response.
 #[derive(Debug, PartialEq)]
-pub(super) struct Step {
+pub(super) struct Decision {
     pub(super) next: Next,
     /// Whether the copy may have taken effect without a known result.
     pub(super) is_copy_lost: bool,
-    /// How long to pass the coordinator over.
+    /// How long to avoid the coordinator.
     pub(super) avoid: Option<Duration>,
 }
 
@@ -59,6 +60,7 @@ pub(super) enum Next {
     After(Timestamp),
     /// Sends it to the key's first choice, even if that was being passed over.
     FirstChoice,
+    /// Coordinates it on this node.
     Local,
     /// Runs it as an atomic write.
     Direct,
@@ -101,8 +103,8 @@ pub(super) fn next_step(
     result: ForwardResult,
     attempt: Attempt,
     unknown: impl FnOnce() -> OperationOutcome,
-) -> Step {
-    let just = |next| Step { next, is_copy_lost: false, avoid: None };
+) -> Decision {
+    let just = |next| Decision { next, is_copy_lost: false, avoid: None };
     let outcome = match result {
         ForwardResult::Outcome(outcome) => outcome,
         ForwardResult::Lost => unknown(),
@@ -112,7 +114,7 @@ pub(super) fn next_step(
         // Rounds on this node would only slow the full queue down.
         ForwardResult::Overloaded => return just(Next::Reply(Err(Refusal::Overloaded))),
         ForwardResult::Rejected => {
-            return Step { avoid: Some(AVOID_AFTER_REJECTION), ..just(Next::Local) };
+            return Decision { avoid: Some(AVOID_AFTER_REJECTION), ..just(Next::Local) };
         }
     };
     let OperationOutcome::Failed { failure, .. } = &outcome else {
@@ -129,7 +131,7 @@ pub(super) fn next_step(
             (Next::Reply(Ok(outcome)), (has_timed_out && attempt.has_waited).then_some(time))
         }
     };
-    Step { next, is_copy_lost, avoid }
+    Decision { next, is_copy_lost, avoid }
 }
 
 /// Where to retry an operation whose round has failed; `None` if that would not help, or is not safe.
@@ -175,7 +177,7 @@ mod tests {
         attempt: Attempt,
     ) -> (Next, bool, Option<Duration>) {
         let unknown = || no_majority(Outcome::Indeterminate, None);
-        let Step { next, is_copy_lost, avoid } = next_step(response.into(), attempt, unknown);
+        let Decision { next, is_copy_lost, avoid } = next_step(response.into(), attempt, unknown);
         (next, is_copy_lost, avoid)
     }
 

@@ -1,4 +1,4 @@
-//! Holds the queue of a locked key back, so that waiting costs no rounds (decision 59).
+//! Blocks the queue of a locked key, so that waiting costs no rounds (decision 59).
 
 use quorate_record::{
     Key, Version,
@@ -37,7 +37,7 @@ impl Proposer {
     ///
     /// Each coordinator grants a lock to the oldest of its own requests, so requests that wait at two of them can starve. An
     /// operation moves only once, in case the first choice cannot serve it.
-    pub(super) fn gather(
+    pub(super) fn redirect_lock_waiters(
         &mut self,
         key: &Key,
         lock: &Lock,
@@ -65,7 +65,7 @@ impl Proposer {
         }
     }
 
-    /// Holds a queue back if all its operations wait for `lock`. Returns whether it has.
+    /// Blocks a queue if all its operations wait for `lock`. Returns whether it did.
     pub(super) fn block(&mut self, key: &Key, lock: Lock) -> bool {
         let waiting = || self.queues.waiting_for(key).map(|(_, pending)| pending);
         if waiting().next().is_none() || !waiting().all(|it| it.operation.waits_for(&lock)) {
@@ -77,7 +77,7 @@ impl Proposer {
         true
     }
 
-    /// Reacts to an operation that is about to join a queue, if that is held back.
+    /// Handles an operation that is about to join a blocked queue. It resumes the queue if it need not wait for the lock.
     pub(super) fn join_blocked(&mut self, pending: &PendingOperation) {
         let Some(&lock) = self.blocked.get(&pending.key) else { return };
         if !pending.operation.waits_for(&lock) {
@@ -102,7 +102,7 @@ impl Proposer {
         self.ready.push_back(ReadyKey::new(key.clone(), true));
     }
 
-    /// Whether the queue of a key is held back.
+    /// Whether the queue of a key waits for a lock.
     pub(in crate::request) fn is_blocked(&self, key: &Key) -> bool {
         self.blocked.contains_key(key)
     }
@@ -116,8 +116,8 @@ impl Proposer {
         self.blocked.get(key).map_or_else(|| self.is_busy(key), |it| it.version == lock)
     }
 
-    /// Removes a queue that is held back, once its last operation has left.
-    pub(super) fn close_if_abandoned(&mut self, key: &Key) {
+    /// Resumes a blocked queue once its last operation has left, so that [`start_round`](Self::start_round) removes it.
+    pub(super) fn unblock_if_empty(&mut self, key: &Key) {
         if self.blocked.contains_key(key) && self.queues.waiting_for(key).next().is_none() {
             self.resume(key);
         }

@@ -37,7 +37,7 @@ impl Proposer {
     ) {
         let lock = lock.map(|it| *it).or_else(|| self.held_promises.lock(&key, cx));
         if let Some(lock) = lock {
-            self.gather(&key, &lock, preference, cx);
+            self.redirect_lock_waiters(&key, &lock, preference, cx);
             if self.block(&key, lock) {
                 return;
             }
