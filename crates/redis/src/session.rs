@@ -151,7 +151,7 @@ impl Session {
         match command.spec().name() {
             "exec" | "reset" | "quit" => true,
             _ if self.transaction.is_some() => false,
-            "select" | "watch" | "wait" | "script" | "info" | "slowlog" | "pubsub" => true,
+            "auth" | "select" | "watch" | "wait" | "script" | "info" | "slowlog" | "pubsub" => true,
             // A transaction sets the client's name only when it has its reply.
             "client" | "hello" => true,
             _ => {
