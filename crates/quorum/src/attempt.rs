@@ -8,8 +8,13 @@ use std::collections::{BTreeMap, VecDeque};
 
 use quorate_planted::planted;
 
-/// After this many unconfirmed passes, an attempt locks the keys that it only reads.
+/// After this many passes that find a change, an attempt locks the keys that it only reads. It spares those that are quiet and may get
+/// ordinary writes, because a lock stores the value again, above a write that has not reached a majority yet.
 const OPTIMISTIC_PASSES: u32 = 2;
+/// After this many, it spares no key.
+const SPARING_PASSES: u32 = 4;
+/// An atomic write can erase only the first lock of an idle key. This many erased locks show that a key gets ordinary writes.
+const MAX_ERASED_LOCKS: u32 = 3;
 
 /// Locks and reads the keys of an attempt. `K` is a key, `L` identifies a lock, and `S` is the state of a key for comparison.
 ///
@@ -23,7 +28,9 @@ pub struct Attempt<K, L, S> {
     /// Whether the attempt has a journal.
     may_lock: bool,
     is_confirmed: bool,
-    unconfirmed_passes: u32,
+    /// Whether this pass has found a change of a key that it does not lock.
+    has_found_change: bool,
+    passes_with_changes: u32,
     actions: VecDeque<AttemptAction<K, L>>,
 }
 
@@ -44,6 +51,9 @@ struct KeyState<L, S> {
     demanded: Option<L>,
     /// The result of the previous read.
     state: Option<S>,
+    /// Whether a read has found a change or another lock, or a record from a round.
+    is_contended: bool,
+    erased_locks: u32,
     has_open_step: bool,
 }
 
@@ -54,6 +64,8 @@ pub struct Observation<L, S> {
     pub lock: Option<L>,
     /// Differs from that of an earlier read if the key has been written since.
     pub state: S,
+    /// Whether a round has written the record. Otherwise it may come from an ordinary write.
+    pub is_from_round: bool,
 }
 
 /// Something that has happened to an [`Attempt`].
@@ -103,6 +115,8 @@ impl<L, S> Default for KeyState<L, S> {
             lock: None,
             demanded: None,
             state: None,
+            is_contended: false,
+            erased_locks: 0,
             has_open_step: false,
         }
     }
@@ -120,7 +134,8 @@ impl<K: Clone + Ord, L: Copy + Eq, S: Eq> Attempt<K, L, S> {
             open: 0,
             may_lock,
             is_confirmed: false,
-            unconfirmed_passes: 0,
+            has_found_change: false,
+            passes_with_changes: 0,
             actions: VecDeque::new(),
         };
         for (key, wants_lock) in keys {
@@ -129,6 +144,13 @@ impl<K: Clone + Ord, L: Copy + Eq, S: Eq> Attempt<K, L, S> {
         }
         attempt.begin_locking();
         attempt
+    }
+
+    /// Continues after an attempt that has found this many [passes with changes](Self::passes_with_changes).
+    #[must_use]
+    pub const fn after_changes(mut self, passes: u32) -> Self {
+        self.passes_with_changes = passes;
+        self
     }
 
     /// Handles an event of one key.
@@ -141,7 +163,9 @@ impl<K: Clone + Ord, L: Copy + Eq, S: Eq> Attempt<K, L, S> {
             match event {
                 AttemptEvent::Locked(lock) => state.lock = Some(lock),
                 AttemptEvent::Read(found) => {
-                    self.is_confirmed &= state.confirm(found) || !state.is_needed;
+                    let is_confirmed = state.confirm(found) || !state.is_needed;
+                    self.is_confirmed &= is_confirmed;
+                    self.has_found_change |= !is_confirmed && !state.wants_lock;
                 }
                 _ => {}
             }
@@ -177,9 +201,12 @@ impl<K: Clone + Ord, L: Copy + Eq, S: Eq> Attempt<K, L, S> {
         if is_valid {
             return RunVerdict::Valid;
         }
-        self.unconfirmed_passes += u32::from(!self.is_confirmed);
-        if self.locks_all_keys() {
-            self.keys.values_mut().for_each(|it| it.wants_lock = it.is_needed);
+        self.passes_with_changes += u32::from(self.has_found_change);
+        if self.passes_with_changes >= OPTIMISTIC_PASSES {
+            let locks_all = self.passes_with_changes >= SPARING_PASSES;
+            for state in self.keys.values_mut().filter(|it| it.is_needed) {
+                state.wants_lock |= locks_all || state.is_contended;
+            }
             needs_locks = true;
         }
         if needs_locks && !self.may_lock {
@@ -214,9 +241,19 @@ impl<K: Clone + Ord, L: Copy + Eq, S: Eq> Attempt<K, L, S> {
         self.keys.iter().filter_map(|(key, it)| Some((key, it.lock?)))
     }
 
-    /// Whether the attempt also locks the keys that it only reads, because they keep changing between passes.
-    pub const fn locks_all_keys(&self) -> bool {
-        self.unconfirmed_passes >= OPTIMISTIC_PASSES
+    /// The keys that the attempt locks, or would lock if it had a journal.
+    pub fn keys_to_lock(&self) -> impl Iterator<Item = &K> {
+        self.keys.iter().filter(|(_, it)| it.wants_lock).map(|(key, _)| key)
+    }
+
+    /// The number of passes that have found a change of a key that the attempt did not lock.
+    pub const fn passes_with_changes(&self) -> u32 {
+        self.passes_with_changes
+    }
+
+    /// Whether ordinary writes keep erasing the lock of a key, so that the attempt may never finish.
+    pub fn is_overwritten(&self, key: &K) -> bool {
+        self.keys.get(key).is_some_and(|it| it.erased_locks >= MAX_ERASED_LOCKS)
     }
 
     fn add(&mut self, key: K, wants_lock: bool) {
@@ -257,7 +294,7 @@ impl<K: Clone + Ord, L: Copy + Eq, S: Eq> Attempt<K, L, S> {
     /// Begins the next phase once all steps of the current one have ended.
     fn advance(&mut self) {
         if self.open == 0 && self.phase == Phase::Locking {
-            (self.phase, self.is_confirmed) = (Phase::Reading, true);
+            (self.phase, self.is_confirmed, self.has_found_change) = (Phase::Reading, true, false);
             for (key, state) in self.keys.iter_mut().filter(|(_, it)| it.is_needed) {
                 state.has_open_step = true;
                 self.open += 1;
@@ -285,6 +322,8 @@ impl<L: Copy + Eq, S: Eq> KeyState<L, S> {
         planted!(PassAcceptsAnyLock, is_confirmed |= self.lock.and(found.lock).is_some());
         planted!(PassIgnoresChange, is_confirmed |= self.lock.or(found.lock).is_none());
         planted!(PassIgnoresLock, is_confirmed |= self.lock.is_none() && is_unchanged);
+        self.is_contended |= found.is_from_round || (self.state.is_some() && !is_confirmed);
+        self.erased_locks += u32::from(self.lock.is_some() && !found.is_from_round);
         self.lock = self.lock.filter(|_| is_confirmed);
         self.state = Some(found.state);
         is_confirmed

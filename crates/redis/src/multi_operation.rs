@@ -73,6 +73,10 @@ impl MultiOperation {
         "ERR a transaction can use at most 1024 keys, read 16 MiB and write 8 MiB; nothing was written",
     );
 
+    /// The error if ordinary writes keep erasing the lock of a key.
+    pub const OVERWRITTEN: Reply =
+        error::fixed("TRYAGAIN a key keeps being written over HTTP; nothing was written");
+
     /// The error if a key has been written with a context.
     pub const SIBLINGS: Reply = error::fixed(
         "ERR a key has been written with a context over HTTP; replace it with SET before a \

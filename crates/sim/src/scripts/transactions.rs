@@ -89,6 +89,33 @@ pub(crate) fn commit_arrives_after_a_release(cluster: &mut Scripted) {
     check_whole(cluster, &keys);
 }
 
+/// A transaction reads a busy key, and a quiet one whose latest write has reached only one replica.
+#[cfg(test)]
+pub(crate) fn reader_meets_a_write_with_one_copy(cluster: &mut Scripted) {
+    use quorate_node::Replicas;
+
+    cluster.begin(3, 0);
+    let [quiet, busy] = ["quiet", "busy"].map(|it| Key::new(it).expect("a short key"));
+    cluster.part(&[0], &[1, 2]);
+    let mut write = WriteCommand::new(quiet.clone(), Some("1".into()));
+    write.options.w = Some(Replicas::Count(1));
+    assert!(matches!(cluster.execute(0, Command::Write(write)), Some(Reply::Written(_))));
+    cluster.wait_ms(3_000);
+    let request = cluster.world.submit(1, transaction([get(&quiet), get(&busy)]));
+    for _ in 0..200 {
+        cluster
+            .world
+            .submit(2, atomic(Command::Write(WriteCommand::new(busy.clone(), Some("1".into())))));
+        cluster.world.run_for(Duration::from_micros(300));
+    }
+    assert!(!found(cluster.reply_to(request))[0]);
+    let has_been_locked = |(key, it): (Key, Record)| key == busy && it.results().is_some();
+    assert!(cluster.world.records(1).into_iter().any(has_been_locked));
+    cluster.world.join_all();
+    cluster.wait_ms(20_000);
+    assert_eq!(found(cluster.execute(1, transaction([get(&quiet)]))), [true]);
+}
+
 /// One of two keys always has a value. Each read of a transaction finds its key absent, after the tombstone has been purged.
 pub(crate) fn values_come_and_go_between_reads(cluster: &mut Scripted) {
     values_come_and_go(cluster, get);

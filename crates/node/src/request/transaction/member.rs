@@ -1,7 +1,7 @@
 //! A transaction of one of this node's clients, from its admission to its reply.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -34,8 +34,10 @@ pub(super) struct Member {
     pub(super) timeout: Duration,
     pub(super) deadline: Instant,
     pub(super) place: Place,
-    /// Whether it locks the keys that it only reads too, because they change too often.
-    pub(super) locks_all: bool,
+    /// The keys that it locks even if it only reads them, because they change too often.
+    pub(super) contended: BTreeSet<Key>,
+    /// The number of passes in which its attempt without a journal has found changes.
+    pub(super) passes_with_changes: u32,
     /// Whether it needs an attempt of its own, because a shared one has read too much.
     pub(super) runs_alone: bool,
     /// The last failure of a step that it needs.
@@ -74,7 +76,8 @@ impl Member {
             timeout,
             deadline: now + timeout,
             place: Place::Waiting,
-            locks_all: false,
+            contended: BTreeSet::new(),
+            passes_with_changes: 0,
             runs_alone: false,
             failure: None,
             discoveries: 0,
@@ -82,7 +85,7 @@ impl Member {
     }
 
     pub(super) fn needs_locks(&self) -> bool {
-        self.locks_all || self.keys.values().any(|it| it.writes)
+        self.keys.values().any(|it| it.writes)
     }
 
     /// Notes a run that has found new keys, and the results of `TIME` in it.

@@ -16,6 +16,7 @@ use quorate_record::{
     Key, Record, Timestamp, Version,
     internal::{JournalId, LockHolder},
 };
+use quorate_redis::internal::MultiOperation;
 
 use super::{Purpose, Runner, snapshot::never_written};
 use crate::{
@@ -30,7 +31,7 @@ use crate::{
         transaction::{
             member::{Member, Place, failure_reply},
             pass::Run,
-            program::KeyUse,
+            program::{KeyUse, redis::aborted},
             steps::{OpenStep, StepFailure, StepOutcome, StepReply},
         },
     },
@@ -85,12 +86,16 @@ impl Runner {
             attempt,
         });
         let declared = members().flat_map(|member| {
-            member.keys.iter().map(|(key, it)| (key.clone(), it.writes || member.locks_all))
+            member
+                .keys
+                .iter()
+                .map(|(key, it)| (key.clone(), it.writes || member.contended.contains(key)))
         });
+        let passes = members().map(|it| it.passes_with_changes).max().unwrap_or(0);
         let running = Running {
             holder,
             keys: keys_of(members()),
-            machine: Attempt::start(declared, holder.is_some()),
+            machine: Attempt::start(declared, holder.is_some()).after_changes(passes),
             values: Arc::default(),
             read_keys: if holder.is_some() { 0 } else { members().map(|it| it.keys.len()).sum() },
             read_bytes: 0,
@@ -195,9 +200,26 @@ impl Runner {
             Err(_) => AttemptEvent::Abandoned,
         };
         self.handle(id, &key, event, cx);
+        self.split_if_overwritten(id, &key, cx);
         if self.waiting.stuck.remove(&key) {
             self.dispatch(cx);
         }
+    }
+
+    /// Aborts the Redis requests that can run key by key instead, if ordinary writes keep erasing the lock of one of their keys.
+    fn split_if_overwritten(&mut self, id: u64, key: &Key, cx: &mut Context<'_>) {
+        let Some(running) = self.running.get(&id).filter(|it| it.machine.is_overwritten(key))
+        else {
+            return;
+        };
+        let may_split = |request: &u64| {
+            let member = &self.members[request];
+            member.keys.contains_key(key) && member.program.redis().is_some_and(|it| it.may_split())
+        };
+        for request in running.requests.iter().copied().filter(may_split).collect::<Vec<_>>() {
+            self.end(request, aborted(MultiOperation::OVERWRITTEN), cx);
+        }
+        self.members_left(id, cx);
     }
 
     /// Keeps the value of a read, if the attempt needs it.
@@ -213,6 +235,9 @@ impl Runner {
         let observation = Observation {
             lock: found.as_ref().and_then(Record::lock).map(|it| it.version),
             state: KeyState { version, epoch: cx.epoch.number },
+            is_from_round: found
+                .as_ref()
+                .is_some_and(|it| it.is_locked() || it.results().is_some()),
         };
         let Some(running) = self.running.get_mut(&id) else { return observation };
         running.keep(key, found);

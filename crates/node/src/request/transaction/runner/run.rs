@@ -9,7 +9,10 @@ use super::Runner;
 use crate::{
     EvaluationJob, MAX_TRANSACTION_ITEMS,
     context::Context,
-    request::transaction::pass::{MemberResult, Pass, Run},
+    request::transaction::{
+        member::Member,
+        pass::{MemberResult, Pass, Run},
+    },
 };
 
 impl Runner {
@@ -78,8 +81,13 @@ impl Runner {
             RunVerdict::Valid => self.finish(id, run, cx),
             RunVerdict::Again => {}
             RunVerdict::NeedsLocks => {
-                let locks_all = running.machine.locks_all_keys();
-                self.requeue(id, |member| member.locks_all |= locks_all, cx);
+                let contended: Vec<_> = running.machine.keys_to_lock().cloned().collect();
+                let passes = running.machine.passes_with_changes();
+                let note_changes = |member: &mut Member| {
+                    member.contended.extend(contended.iter().cloned());
+                    member.passes_with_changes = passes;
+                };
+                self.requeue(id, note_changes, cx);
             }
         }
     }
