@@ -1,4 +1,4 @@
-//! The headers of an archive's files: which seconds they can restore, and which files that needs.
+//! An index of the headers of an archive: which seconds can be restored, from which files, and what retention may delete.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,10 +15,10 @@ use crate::{
     text,
 };
 
-/// The description of a file of changes.
+/// The header of a change file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Header {
-    /// The number of the file. The numbers of one archive rise by one, also from chain to chain.
+    /// The number of the file. The files of an archive are numbered consecutively, even across chains.
     pub number: u64,
     /// The number of the first file of its chain.
     pub chain_start: u64,
@@ -30,25 +30,26 @@ pub struct Header {
     /// See [`Batch::highest`].
     #[serde(with = "text")]
     pub highest: Timestamp,
-    /// The latest base of the chain. Every file repeats it, so that no single one is needed to find it.
+    /// The latest base of the chain. Every header repeats it, so that it is still known if one file is lost.
     pub base: Option<Base>,
-    /// The bases of this cluster before this one, and the files that only they need, are deleted on purpose.
+    /// The number of the oldest base that retention keeps for this cluster, or 0. Older bases are *retired*: they, and
+    /// the files that only they need, are deleted, and do not count as missing.
     pub first_base: u64,
-    /// The follower's state.
+    /// The follower's state after the records of this file.
     pub chain: Chain,
 }
 
-/// An export, to which the changes of its chain are applied.
+/// A full export, to which the changes of its chain are applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Base {
-    /// The number of the file of changes with which it was completed.
+    /// The number of the first change file that names this base. The base's own file has the same number.
     pub number: u64,
-    /// The first file with a record that it needs.
+    /// The number of the first change file that a restore from this base must read.
     pub first_file: u64,
-    /// Earlier records are ignored.
+    /// The base already has the effect of all records below this timestamp, so a restore ignores them.
     #[serde(with = "text")]
     pub since: Timestamp,
-    /// It serves only later times.
+    /// The base has no value above this timestamp, and can restore only later times.
     #[serde(with = "text")]
     pub end: Timestamp,
 }
@@ -56,13 +57,13 @@ pub struct Base {
 /// How much of an archive is kept.
 #[derive(Clone, Copy, Debug)]
 pub struct Retention {
-    /// The number of bases, unless a new chain has needed further ones.
+    /// The number of bases to keep; at least 1. More are kept if new chains have added bases between the regular ones.
     pub bases: usize,
     /// The usual time from one base to the next.
     pub interval: Duration,
 }
 
-/// Seconds of Unix time that can all be restored.
+/// An inclusive range of Unix time in which every second can be restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Span {
     /// The first second.
@@ -73,30 +74,30 @@ pub struct Span {
     pub cluster: u64,
 }
 
-/// How to find the states at one or more seconds.
+/// The files and cuts with which one or more seconds are restored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
-    /// The base.
+    /// The base to start from.
     pub base: Base,
-    /// The files of changes to read.
+    /// The numbers of the change files to read.
     pub files: Vec<u64>,
-    /// For each second, the version below which its state has all records.
+    /// The cut for each requested second. Its state includes the records below that timestamp.
     pub cuts: Vec<Timestamp>,
     /// The id of the cluster.
     pub cluster: u64,
 }
 
-/// A second that an archive cannot restore exactly.
+/// Why an archive cannot restore the requested seconds exactly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotRestorable {
-    /// No span has it.
+    /// A second is not in any [`Span`].
     #[error("the archive cannot restore the Unix time {at_s}")]
     Outside {
         /// The second.
         at_s: u64,
         /// The latest earlier second that can be restored.
         before_s: Option<u64>,
-        /// The earliest later one.
+        /// The earliest later second that can be restored.
         after_s: Option<u64>,
     },
     /// Each second can be restored, but changes between them are missing.
@@ -127,21 +128,21 @@ pub struct FileSummary {
     pub ahead_s: i64,
 }
 
-/// The seconds that one base serves while the offset of the clocks is the same.
+/// A span that is restored from one base, with a constant offset between version time and Unix time.
 #[derive(Clone, Copy, Debug)]
 struct Stretch {
     span: Span,
     base: Base,
     ahead_s: i64,
-    /// The last file before one is missing, or the chain ends.
+    /// The last file that can be used with the base. The next one is missing, or begins another chain.
     last_file: u64,
 }
 
-/// The intact files of an archive.
+/// An index of the intact files of an archive.
 #[derive(Clone, Debug, Default)]
 pub struct Catalog {
     files: BTreeMap<u64, FileSummary>,
-    /// Each with the id of its cluster.
+    /// Each base with the id of its cluster, by the base's number.
     bases: BTreeMap<u64, (Base, u64)>,
     /// The latest [`Header::first_base`] of each cluster.
     retired_below: BTreeMap<u64, u64>,
@@ -151,7 +152,7 @@ pub struct Catalog {
 }
 
 impl Catalog {
-    /// Adds a file that follows all others.
+    /// Adds a change file. Files must be added in the order of their numbers.
     pub fn add(&mut self, header: Header) {
         let Header { number, chain_start, lowest, highest, ref chain, .. } = header;
         let Chain { cluster, since, complete, newest, ahead_s, .. } = *chain;
@@ -176,7 +177,7 @@ impl Catalog {
         self.last = Some(header);
     }
 
-    /// Stops using a file of changes that has turned out to be damaged.
+    /// Stops using a change file that has turned out to be damaged.
     pub fn lose_file(&mut self, number: u64) {
         self.files.remove(&number);
     }
@@ -192,12 +193,12 @@ impl Catalog {
         self.last.as_ref()
     }
 
-    /// The bases that have not been deleted on purpose, oldest first.
+    /// The bases that retention keeps, oldest first, including those that are missing or damaged.
     pub fn bases(&self) -> impl DoubleEndedIterator<Item = &Base> {
         self.bases.values().filter(|it| !self.is_retired(it)).map(|(base, _)| base)
     }
 
-    /// The numbers of the other bases. A copy of the archive may still have them, and then they are used.
+    /// The numbers of the [retired](Header::first_base) bases. They are still used if a copy of the archive has them.
     pub fn retired_bases(&self) -> impl Iterator<Item = u64> {
         self.bases.values().filter(|it| self.is_retired(it)).map(|(base, _)| base.number)
     }
@@ -215,18 +216,18 @@ impl Catalog {
             .filter(move |it| !self.lost_bases.contains(&it.number) && is_completed(&it.number))
     }
 
-    /// The numbers of the files of changes.
+    /// The numbers of the intact change files, in order.
     pub fn files(&self) -> impl Iterator<Item = u64> {
         self.files.keys().copied()
     }
 
-    /// The first file that a base needs.
+    /// The number of the first change file that any of the [`bases`](Self::bases) needs.
     #[must_use]
     pub fn first_needed(&self) -> Option<u64> {
         self.bases().map(|base| base.first_file).min()
     }
 
-    /// The first intact base of each chain, with the offset of the clocks at that time.
+    /// The first intact base of each chain, with the [`Chain::ahead_s`] of its first file.
     #[must_use]
     pub fn first_bases(&self) -> Vec<(Base, i64)> {
         let file_of = |base: &Base| Some((*base, self.files.range(base.first_file..).next()?.1));
@@ -240,7 +241,8 @@ impl Catalog {
     pub fn files_within(&self, times_s: &RangeInclusive<u64>) -> Vec<FileSummary> {
         let overlaps = |file: &FileSummary| {
             let unix_s = |it: Timestamp| unix_s(it.wall_ms() / 1_000, file.ahead_s);
-            // A change has the time of its write, which can precede that of its record.
+            // A record can be stored again under a later version. It is listed at the time of the original write,
+            // which can be below `lowest`.
             let earliest = file.lowest.map(|it| it.min(file.since));
             unix_s(file.highest) >= *times_s.start()
                 && earliest.is_some_and(|it| unix_s(it) <= *times_s.end())
@@ -248,7 +250,8 @@ impl Catalog {
         self.files.values().copied().filter(overlaps).collect()
     }
 
-    /// The header for a batch that becomes the file `number`. With `keep`, it retires the older bases of its cluster.
+    /// Builds the header for saving `batch` as the file `number`. With `keep`, the header also retires the bases of the
+    /// batch's cluster that are no longer needed.
     #[must_use]
     pub fn header_for(&self, number: u64, batch: &Batch, keep: Option<Retention>) -> Header {
         let previous = self.last.as_ref().filter(|_| !batch.is_first);
@@ -273,13 +276,15 @@ impl Catalog {
         }
     }
 
-    /// The number of the first base to keep; `None` if no further one can be retired. A base counts once it can restore a second.
+    /// The number of the oldest base to keep; `None` if no further base can be retired.
+    ///
+    /// A base is retired only if its successor is old enough, and if `keep.bases` newer bases can each restore a second.
     fn oldest_kept(&self, chain: &Chain, keep: Retention) -> Option<u64> {
         let own = self.bases.values().filter(|it| it.1 == chain.cluster && !self.is_retired(it));
         let own: Vec<&Base> = own.map(|(base, _)| base).collect();
         let chain_of = |base: &Base| self.files.get(&base.number).map(|file| file.chain_start);
-        // Extra bases must not shorten the time that can be restored. After a break, the cluster may have lost its data, so the
-        // base before it stays for one more interval.
+        // Each new chain adds a base, so counting alone would shorten the period that can be restored. A chain may also
+        // have ended because the cluster lost its data, so its last base is kept for one more interval.
         let is_old = |pair: &&[&Base]| {
             let intervals = keep.bases - usize::from(chain_of(pair[0]) == chain_of(pair[1]));
             let age_ms = chain.complete.wall_ms().saturating_sub(pair[1].end.wall_ms());
@@ -292,7 +297,8 @@ impl Catalog {
         counted.map(|base| base.number).find(|number| *number <= first_recent)
     }
 
-    /// Forgets what retention has given up in the latest cluster. Returns the numbers of the bases and of the files to delete.
+    /// Removes the retired bases of the last file's cluster, and the change files that only they need. Returns the
+    /// numbers of those bases and of those files, which the caller must delete.
     pub fn take_retired(&mut self) -> Option<(Range<u64>, Range<u64>)> {
         let last = self.last.as_ref().filter(|last| last.first_base > 0)?;
         let (cluster, first_base) = (last.chain.cluster, last.first_base);
@@ -305,7 +311,8 @@ impl Catalog {
         Some((bases, files))
     }
 
-    /// The last header, if its chain has every file that a next base may need.
+    /// The header from which a follower can resume: the last one, unless a file is missing since the chain's latest
+    /// base, or since its start if it has no base yet.
     #[must_use]
     pub fn resumable(&self) -> Option<&Header> {
         let last = self.last.as_ref()?;
@@ -313,7 +320,7 @@ impl Catalog {
         (self.run_from(first).last()?.0 == last.number).then_some(last)
     }
 
-    /// The latest base, if it is intact and has all files up to the last one.
+    /// The latest base, if it and all change files since are intact.
     #[must_use]
     pub fn current_base(&self) -> Option<Base> {
         self.resumable()?.base.filter(|base| self.intact_bases().any(|it| it == base))
@@ -335,7 +342,7 @@ impl Catalog {
     /// Finds the files for the states at these seconds of Unix time, which must be in order.
     ///
     /// # Errors
-    /// [`NotRestorable`].
+    /// [`NotRestorable`] unless all of the seconds can be restored from one base.
     pub fn plan(&self, times_s: &[u64]) -> Result<Plan, NotRestorable> {
         let stretches = self.stretches();
         let serves = |it: &Stretch, at_s: &u64| (it.span.from_s..=it.span.to_s).contains(at_s);
@@ -358,7 +365,7 @@ impl Catalog {
         let last_cut = cuts.last().copied().unwrap_or_default();
         let mut is_complete = false;
         let files = self.files.range(base.first_file..=last_file).filter(|(_, file)| {
-            // A write with too few copies can surface later.
+            // A write that was not acknowledged can be archived after its time is complete, so later files may matter.
             let is_needed = !is_complete || file.lowest.is_some_and(|it| it < last_cut);
             is_complete |= file.complete >= last_cut;
             is_needed
@@ -366,7 +373,7 @@ impl Catalog {
         Ok(Plan { base, files: files.map(|(it, _)| *it).collect(), cuts, cluster: span.cluster })
     }
 
-    /// The files from `first` on, up to the first one that is missing or begins another chain.
+    /// The consecutive files from `first` on. They end before a file that is missing or begins another chain.
     fn run_from(&self, first: u64) -> impl Iterator<Item = (u64, &FileSummary)> {
         let files = self.files.range(first..).zip(first..);
         files
@@ -374,6 +381,7 @@ impl Catalog {
             .map(|((number, file), _)| (*number, file))
     }
 
+    /// The spans that each intact base can restore, oldest base first. Those of different bases can overlap.
     fn stretches(&self) -> Vec<Stretch> {
         let mut all = Vec::new();
         for &base in self.intact_bases() {
@@ -406,7 +414,8 @@ impl Catalog {
         all
     }
 
-    /// Once the clocks have been set back, the times that they had reached too early mean their second occurrence.
+    /// After the clocks have been set back, some Unix times occur twice. Removes their first occurrence, at which the
+    /// clocks were wrong.
     fn drop_repeated_times(&self, stretches: &mut Vec<Stretch>) {
         for (before, after) in self.files.values().zip(self.files.values().skip(1)) {
             if before.cluster != after.cluster || before.ahead_s >= after.ahead_s {

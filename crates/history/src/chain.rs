@@ -1,7 +1,8 @@
 //! A chain: an unbroken run of archived changes, and what the follower must remember to continue it.
 //!
-//! Every acknowledged write has at least `copies` copies. Each node has a *bound*, below which all of its copies have been archived.
-//! So the archive has every write below the `copies`-th lowest bound.
+//! Every acknowledged write is stored on at least `copies` nodes. Each node has a *bound*: all of its writes below that
+//! timestamp have been archived. Fewer than `copies` nodes have a bound below the `copies`-th lowest one, so every
+//! acknowledged write below it has been archived from some node.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,7 @@ use crate::text;
 /// A node can join and leave again within this many epochs. A follower that has missed them all would not know of its log.
 const UNSEEN_MEMBER_EPOCHS: u64 = 4;
 
-/// The state of a follower, as the header of each file has it.
+/// The state of a follower. Each file's header has a copy, from which the follower resumes after a restart.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Chain {
     /// The id of the cluster.
@@ -23,45 +24,50 @@ pub struct Chain {
     pub cluster: u64,
     /// The latest epoch.
     pub epoch: u64,
-    /// Records below this are no longer archived. They are the copies that compaction and repair make.
+    /// Records below this timestamp are no longer requested. They only reappear in a log when compaction or repair
+    /// copies them. It is zero until the chain has begun.
     #[serde(with = "text")]
     pub since: Timestamp,
-    /// Every acknowledged write below this is in the archive, or precedes the chain.
+    /// Every acknowledged write below this timestamp is in the archive, or precedes the chain.
     #[serde(with = "text")]
     pub complete: Timestamp,
     /// The newest version that any node has reported.
     #[serde(with = "text")]
     pub newest: Timestamp,
-    /// How far the time in versions is ahead of Unix time.
+    /// How far version time is ahead of Unix time. It is 0 unless the clocks have been set back.
     pub ahead_s: i64,
-    /// The number of copies that the writes of this epoch have at least.
+    /// The minimum number of nodes that store an acknowledged write of this epoch.
     copies: usize,
-    /// A lower number of an earlier epoch. It applies until the writes of that epoch are complete.
+    /// The lower `copies` of an earlier epoch. It applies until `complete` has passed the writes of that epoch.
     earlier_copies: Option<(usize, Pending)>,
     #[serde(with = "text")]
     pub(crate) logs: BTreeMap<NodeId, Log>,
-    /// The logs that have skipped or lost frames, or were left unread. Their bound is zero.
+    /// The nodes with writes that the follower may have missed: their log has skipped or lost frames, or they have left
+    /// or were suspended before it was read. Their bound counts as zero until the gap ends.
     #[serde(with = "text")]
     gaps: BTreeMap<NodeId, Pending>,
 }
 
-/// The log of a member that is not suspended.
+/// The follower's progress in the log of a member that is not suspended.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Log {
-    /// `None` before the first page.
+    /// Where to continue reading; `None` before the first page.
     #[serde(with = "text")]
     pub(crate) cursor: Option<HistoryCursor>,
     /// Whether the node has joined during the chain, so that its whole log is needed.
     pub(crate) is_new: bool,
+    /// Whether a layout change in progress removes the node.
     is_leaving: bool,
-    /// Whether it was read to its end while the node was leaving. No later write depends on it.
+    /// Whether the log was read to its end while the node was leaving. Later writes have enough copies on other nodes,
+    /// so the node can then be removed without a gap.
     is_drained: bool,
 }
 
-/// A condition that lasts until `complete` has passed the newest version of the moment at which it began.
+/// The end of a temporary condition, such as a gap. It lasts until [`Chain::complete`] has passed every write that
+/// existed when it began.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Pending {
-    /// `None` until a pass has shown that version.
+    /// [`Chain::newest`] at the first [`Chain::advance`] after the condition began; `None` until then.
     #[serde(with = "text")]
     until: Option<Timestamp>,
 }
@@ -80,7 +86,7 @@ pub enum ChainEnd {
     Gaps(Vec<NodeId>),
 }
 
-/// Converts a second of the time in versions to Unix time.
+/// Converts a second of version time to Unix time.
 pub(crate) const fn unix_s(version_s: u64, ahead_s: i64) -> u64 {
     version_s.saturating_add_signed(ahead_s.saturating_neg())
 }
@@ -113,13 +119,15 @@ impl Chain {
         self.since > Timestamp::ZERO
     }
 
-    /// Begins after a pass that has put the cursors of the nodes in `read` at the ends of their logs.
+    /// Starts archiving, after a pass has put the cursors at the ends of the logs. `read` selects the nodes that the pass
+    /// has read. The cursors of the others are discarded.
     pub(crate) fn begin(&mut self, read: impl Fn(NodeId) -> bool) {
         self.since = self.newest.next();
         self.logs.iter_mut().filter(|(node, _)| !read(**node)).for_each(|(_, it)| it.cursor = None);
     }
 
-    /// The number of nodes that must be unread for a write to be missed.
+    /// The minimum number of nodes that store an acknowledged write which is not complete yet. The follower can miss a
+    /// write only if that many logs are unread.
     pub(crate) fn copies(&self) -> usize {
         let copies = self.earlier_copies.map_or(self.copies, |(it, _)| it.min(self.copies));
         copies.clamp(1, self.logs.len().max(1))
@@ -131,7 +139,8 @@ impl Chain {
         unix_s(self.complete.wall_ms() / 1_000, self.ahead_s)
     }
 
-    /// Continues in a later epoch.
+    /// Switches to the members of a later epoch, and records a gap for each node that may have unread writes and will no
+    /// longer be read.
     pub(crate) fn adopt(&mut self, members: &Members) -> Result<(), ChainEnd> {
         if members.epoch - self.epoch >= UNSEEN_MEMBER_EPOCHS {
             return Err(ChainEnd::MissedEpochs);
@@ -149,7 +158,7 @@ impl Chain {
                 let is_drained = is_leaving && log.is_drained && !has_missed_epoch;
                 self.logs.insert(node, Log { is_leaving, is_drained, ..log });
             } else if has_missed_epoch {
-                // It may have joined or returned meanwhile.
+                // The node is suspended now, but may have been active in an epoch that the follower has missed.
                 self.note_gap(node);
             }
         }
@@ -165,7 +174,7 @@ impl Chain {
         self.gaps.insert(node, Pending::default());
     }
 
-    /// Fails if a write can have had all of its copies in the gaps. `complete` would never rise again.
+    /// Fails if there are so many gaps that all copies of a write may be in them. `complete` would never rise again.
     pub(crate) fn check_gaps(&self) -> Result<(), ChainEnd> {
         match self.gaps.len() >= self.copies() {
             true => Err(ChainEnd::Gaps(self.gaps.keys().copied().collect())),
@@ -185,7 +194,8 @@ impl Chain {
         }
     }
 
-    /// Notes how far versions are ahead. Differences below a second, and negative ones, are those between clocks.
+    /// Updates `ahead_s` from the offset that the nodes report. A negative offset counts as zero, and a change of up to
+    /// a second is ignored, because both are ordinary clock skew.
     pub(crate) fn note_offset(&mut self, ahead_ms: i64) {
         let ahead_ms = ahead_ms.max(0);
         if ahead_ms.abs_diff(self.ahead_s.saturating_mul(1_000)) > 1_000 {
@@ -193,8 +203,10 @@ impl Chain {
         }
     }
 
-    /// Raises `complete` and `since` after a pass that has read enough logs. A member that is not in `bounds` has the bound zero.
-    /// They can also name a former member for which hints are left.
+    /// Raises `complete` and `since` after a pass that has read enough logs, and ends the gaps that `complete` has passed.
+    ///
+    /// A member that is not in `bounds` has the bound zero. `bounds` can also include a former member for which nodes
+    /// still hold hints.
     pub(crate) fn advance(&mut self, bounds: &BTreeMap<NodeId, Timestamp>) {
         let mut all: BTreeMap<_, _> = self.logs.keys().map(|it| (*it, Timestamp::ZERO)).collect();
         all.extend(bounds);
@@ -204,6 +216,7 @@ impl Chain {
         let mut spare = self.copies() - 1;
         planted!(FollowerSparesTooMany, spare = self.copies().min(sorted.len() - 1));
         self.complete = self.complete.max(sorted[spare]);
+        // `since` waits for the slowest node, but only for as long as nodes keep their logs for a follower.
         let held_ms = 1_000 * MAX_LOG_HOLD.as_secs();
         let least = Timestamp::from_wall_ms(self.complete.wall_ms().saturating_sub(held_ms));
         self.since = self.since.max(sorted[0].min(self.complete)).max(least);

@@ -9,16 +9,17 @@ use quorate_record::{
     internal::{Lock, STRIPPED_EXPIRY_MS},
 };
 
-/// What an archive has for one key below one time.
+/// The archived data of one key below a cut.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyState {
     /// Its values in the base.
     pub base: Vec<Sibling>,
-    /// The [`merge`] of its records from the base's `since` on.
+    /// The [`merge`] of its records from the base's `since` up to the cut.
     pub record: Option<Record>,
 }
 
-/// Merges two records of a key like a replica, but prefers an expired value to its stripped form.
+/// Merges two records of a key like a replica, but prefers a value to the copy that was stripped of its contents after
+/// it expired. A restore of an earlier time needs those contents.
 #[must_use]
 pub fn merge(one: Record, other: Record) -> Record {
     let is_stripped = |it: &Record| it.expiry_ms() == Some(STRIPPED_EXPIRY_MS);
@@ -30,12 +31,12 @@ pub fn merge(one: Record, other: Record) -> Record {
 }
 
 impl KeyState {
-    /// Adds a record.
+    /// Merges a record into the state. The order of records does not matter.
     pub fn add(&mut self, record: Record) {
         self.record = Some(self.record.take().into_iter().fold(record, merge));
     }
 
-    /// The lock that the key had. Its values then depend on [`OpenLocks`].
+    /// The lock that the key had at the cut. If there is one, call [`OpenLocks::resolve`] before [`values`](Self::values).
     #[must_use]
     pub fn lock(&self) -> Option<Lock> {
         self.record.as_ref()?.lock()
@@ -45,7 +46,7 @@ impl KeyState {
     #[must_use]
     pub fn values(self) -> Vec<Sibling> {
         let Self { mut base, record } = self;
-        // The export may have read a write with too few copies, which the archive lacks.
+        // The base can be newer than all records: the export may have read an unacknowledged write that was not archived.
         let record = record.filter(|record| {
             base.iter().all(|it| it.version.timestamp <= record.version.timestamp)
         });
@@ -64,24 +65,25 @@ impl KeyState {
     }
 }
 
-/// Decides, from the records of their journals, which writes the locks at one time had.
+/// The transaction locks that were held at a cut. It finds out from their journals which of them had a committed write.
 #[derive(Debug)]
 pub struct OpenLocks {
     cut: Timestamp,
-    /// By the key of the journal, and the attempt.
+    /// The attempts that hold the locks, by the key of their journal and then by their number.
     attempts: BTreeMap<Key, BTreeMap<u64, Attempt>>,
 }
 
 #[derive(Debug, Default)]
 struct Attempt {
-    /// The version of the newest record that decides it, and whether it has committed in that.
+    /// The version of the newest journal record that decides the attempt, and whether that record says it has committed.
     decision: Option<(Version, bool)>,
-    /// Its commit, which a minority may have stored in vain.
+    /// The journal state with the attempt's writes. It does not prove a commit: only a minority may have stored it, and
+    /// a newer record may have aborted the attempt.
     commit: Option<JournalState>,
 }
 
 impl OpenLocks {
-    /// For the state below the version `cut`.
+    /// Creates an empty set of locks for the state below `cut`.
     #[must_use]
     pub const fn new(cut: Timestamp) -> Self {
         Self { cut, attempts: BTreeMap::new() }
@@ -99,7 +101,8 @@ impl OpenLocks {
         attempts.entry(lock.holder.attempt).or_default();
     }
 
-    /// Adds a record of a journal, in any order. Later ones are needed too, because an attempt is decided after its locks.
+    /// Adds a record of a journal, in any order. Records above the cut are needed too, because an attempt is decided
+    /// after it has taken its locks.
     pub fn add_journal(&mut self, key: &Key, record: &Record) {
         let Some(attempts) = self.attempts.get_mut(key) else { return };
         let Some(journal) = journal_of(record).filter(|it| it.committed <= it.closed) else {
@@ -114,7 +117,7 @@ impl OpenLocks {
         }
     }
 
-    /// Replaces a locked record with the write that its attempt had committed by then, if there is one.
+    /// Replaces a locked record with the write that the lock's attempt has committed below the cut, if there is one.
     pub fn resolve(&self, key: &Key, state: &mut KeyState) {
         planted!(CutIgnoresJournals, return);
         if let Some(write) = state.lock().and_then(|lock| self.write(key, &lock)) {
@@ -128,7 +131,8 @@ impl OpenLocks {
         planted!(CutTrustsAnyCommit, has_committed = true);
         let commit = attempt.commit.as_ref().filter(|_| has_committed)?;
         let write = commit.writes.iter().find(|it| it.key == *key && it.lock == lock.version)?;
-        // The transactions of an attempt share their keys' records, so they count together.
+        // One record can combine the writes of several transactions of an attempt. The whole attempt is therefore dated
+        // by its greatest version, so that the cut includes all of its writes or none.
         let mut version = commit.greatest;
         planted!(CutDatesWritesSingly, version = write.record.version.timestamp);
         (version < self.cut).then_some(&write.record)

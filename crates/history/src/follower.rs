@@ -19,10 +19,10 @@ pub use self::batch::{BaseBounds, Batch};
 use self::{batch::Collector, pass::Pass};
 use crate::chain::{Chain, ChainEnd};
 
-/// After this many passes that have read enough logs in vain, the operator is notified.
+/// The operator is notified after this many consecutive passes that read enough logs, but do not raise `complete`.
 const MAX_PASSES_WITHOUT_PROGRESS: u32 = 20;
 
-/// The pace of a [`Follower`].
+/// The identity, intervals and limits of a [`Follower`].
 #[derive(Clone, Copy, Debug)]
 pub struct FollowerOptions {
     /// Identifies the follower to the nodes. It must stay the same after a restart.
@@ -83,38 +83,28 @@ pub enum Action {
 /// An event that an operator should know of.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Notice {
-    /// The times until the next base cannot be restored.
+    /// The chain has ended, and a new one begins. The times until its first base cannot be restored.
     ChainEnded(ChainEnd),
-    /// A pass has not read enough logs. These are the members that it has missed; none if no node has responded yet.
+    /// A pass has not read enough logs. Lists the members that were not read; empty if the request for the members failed.
     Unread(Vec<NodeId>),
     /// Enough logs are read, but their bounds have not risen for a while.
     HeldBack,
 }
 
-/// The progress of the next base.
+/// The progress of the next base. `since` and `start` are the chain's `since` and `newest` when the base became due.
 #[derive(Clone, Copy, Debug)]
 enum NextBase {
-    /// It begins once the newest version has reached this.
+    /// The base becomes due when [`Chain::newest`] reaches this timestamp.
     Due(Timestamp),
-    /// Waits until the writes up to `start` are complete, so that the export finds those below `since`.
-    Waiting {
-        since: Timestamp,
-        start: Timestamp,
-    },
-    Exporting {
-        id: u64,
-        since: Timestamp,
-        start: Timestamp,
-    },
-    /// Waits for a pass that begins after the one with this number.
-    Exported {
-        after_pass: u64,
-        since: Timestamp,
-        start: Timestamp,
-    },
+    /// Waits until the chain is complete beyond `start`, so that the export sees every write below `since`.
+    Waiting { since: Timestamp, start: Timestamp },
+    /// The export with this id is running.
+    Exporting { id: u64, since: Timestamp, start: Timestamp },
+    /// Waits for a pass that begins after the export has ended, so that `newest` covers every exported value.
+    Exported { after_pass: u64, since: Timestamp, start: Timestamp },
 }
 
-/// An open request.
+/// A request that waits for its response.
 #[derive(Debug)]
 struct Open {
     node: Option<NodeId>,
@@ -124,19 +114,21 @@ struct Open {
     status: Option<LogStatus>,
 }
 
-/// Copies the changes of a cluster.
+/// The state machine that archives the changes of a cluster. Its driver performs the [`Action`]s.
 #[derive(Debug)]
 pub struct Follower {
     options: FollowerOptions,
     /// `None` until a node has responded.
     chain: Option<Chain>,
-    /// The cursors in the last file; `None` if the chain has no file yet.
+    /// The cursors in the last saved file, up to which nodes may compact their logs; `None` if the chain has no file yet.
     saved: Option<BTreeMap<NodeId, HistoryCursor>>,
     collector: Collector,
     pass: Option<Pass>,
+    /// The number of the latest pass.
     passes: u64,
     passes_without_progress: u32,
-    /// The bounds of the previous pass. They count for the logs that the current one reads too.
+    /// The bounds from the previous pass. Each takes effect only if the current pass reads that node's log too; see
+    /// [`Pass::bounds`].
     previous: BTreeMap<NodeId, Timestamp>,
     /// Whether the next pass first asks any node for the members, because none of the known ones has responded.
     needs_members: bool,
@@ -149,7 +141,8 @@ pub struct Follower {
 }
 
 impl Follower {
-    /// Starts a follower, which continues `chain` if there is one. `base_end` is the end of that chain's latest usable base.
+    /// Starts a follower, which continues `chain` if there is one. `base_end` is the [`end`](BaseBounds::end) of that
+    /// chain's latest usable base. Without one, a base is due at once.
     #[must_use]
     pub fn new(
         options: FollowerOptions,
@@ -157,7 +150,7 @@ impl Follower {
         base_end: Option<Timestamp>,
         now: Instant,
     ) -> Self {
-        // The last file can be that of a chain's end.
+        // The last file may have been saved when gaps ended the chain. Such a chain cannot be resumed.
         let chain = chain.filter(|chain| chain.check_gaps().is_ok());
         let base_end = base_end.filter(|_| chain.is_some());
         let due = base_end.map_or(Timestamp::ZERO, |end| after(end, options.base_interval));
@@ -201,7 +194,8 @@ impl Follower {
         (!is_waiting).then_some(self.next_pass)
     }
 
-    /// Starts a pass if one is due. The current one then ends without the logs that are still being read, unless it needs them.
+    /// Ends the current pass and starts the next one, if that is due. A pass waits for slow nodes only while it has not
+    /// read enough logs.
     pub fn tick(&mut self, now: Instant) {
         if self.next_wake().is_none_or(|at| now < at) {
             return;
@@ -274,7 +268,7 @@ impl Follower {
         }
     }
 
-    /// Adopts a later epoch. Its members need a pass of their own.
+    /// Adopts the epoch in `status` if it is a later one. That discards the current pass, which read the earlier members.
     fn note_members(&mut self, status: &LogStatus) -> Result<(), ChainEnd> {
         let (members, Some(chain)) = (&status.members, &mut self.chain) else { return Ok(()) };
         if members.cluster != chain.cluster {
@@ -356,12 +350,13 @@ impl Follower {
         self.has_enough_logs() || self.open_in_pass() == 0
     }
 
+    /// Whether the pass has read at least one copy of every acknowledged write.
     fn has_enough_logs(&self) -> bool {
         let both = self.chain.as_ref().zip(self.pass.as_ref());
         both.is_some_and(|(chain, pass)| pass.unread(chain).count() < chain.copies())
     }
 
-    /// Whether the logs that were not read may have the only other copies of what a gap has lost.
+    /// Whether the unread logs and the gaps together may have all copies of a write, so that `complete` cannot rise.
     fn waits_for_gaps(&self) -> bool {
         let both = self.chain.as_ref().zip(self.pass.as_ref());
         both.is_some_and(|(chain, pass)| chain.is_blocked_without(pass.unread(chain)))
@@ -382,7 +377,8 @@ impl Follower {
         }
         chain.note_offset(pass.ahead_ms());
         if !chain.has_begun() {
-            // A late response would put a cursor after records above `since`.
+            // Drop the outstanding requests. A late response would set a cursor to the end of its log, and skip records
+            // above `since`.
             self.open.clear();
             return chain.begin(|node| pass.has_read(node));
         }
@@ -399,7 +395,7 @@ impl Follower {
         if base.is_some()
             || (now >= self.next_file && (has_advanced || self.collector.len_bytes() > 0))
         {
-            // Passes are not exactly one interval apart.
+            // Subtract half a pass, so that jitter does not delay the next file by a whole one.
             self.next_file =
                 now + self.options.file_interval.saturating_sub(self.options.pass_interval / 2);
             self.save(base);
@@ -415,7 +411,7 @@ impl Follower {
         }
     }
 
-    /// Returns the base if it is now complete.
+    /// Advances the next base at the end of a pass. Returns its bounds once it can be saved.
     fn continue_base(&mut self) -> Option<BaseBounds> {
         let Chain { since, complete, newest, .. } = *self.chain.as_ref()?;
         if matches!(self.base, NextBase::Due(due) if due <= newest) {

@@ -1,13 +1,26 @@
 //! The rules of point-in-time backups, without I/O (decision 61).
 //!
-//! The state at a time is each key's last record below it, plus the committed writes of the locks in those records.
+//! A follower outside the cluster copies the records in every node's log into an archive. To restore a time, take each
+//! key's newest record with a version below that time. If the record is locked by a transaction that had committed by
+//! then, apply that transaction's write.
+//!
+//! | term | meaning |
+//! |---|---|
+//! | change file | a numbered file with the records that were read since the previous one, and the follower's state |
+//! | base | a full export, to which later changes are applied |
+//! | chain | consecutive change files that miss no write; a base can be combined only with its own chain |
+//! | pass | one read of every member's status, and then of its log up to the end |
+//! | bound | the timestamp below which all of one node's writes have been archived |
+//! | gap | a part of a node's log that the follower has missed |
+//! | cut | the timestamp to restore: the state includes the records below it |
+//! | version time | the wall-clock part of versions; it is ahead of Unix time after the clocks have been set back |
 //!
 //! | module | job |
 //! |---|---|
 //! | `follower` | reads every member's log once per pass, and decides when to save a file and to export a base |
-//! | `chain` | the follower's saved state: its cursors and gaps, and up to which version it has every write |
-//! | `catalog` | the headers of an archive's files: which seconds they restore, and which files each needs |
-//! | `cut` | turns the records of a key into its values |
+//! | `chain` | the follower's saved state: its cursors and gaps, and the timestamp below which it has every write |
+//! | `catalog` | indexes the headers of an archive: which seconds can be restored, from which files, and what may be deleted |
+//! | `cut` | computes the values that a key had at a cut |
 //!
 //! This crate has no stable API. `quorate-transfer` drives it with files and HTTP, and `quorate-simulator` with simulated nodes.
 

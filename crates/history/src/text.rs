@@ -1,4 +1,4 @@
-//! The forms of timestamps, node ids and cursors in the header of a file.
+//! The JSON representations of timestamps, node ids and cursors in a file's header, for `#[serde(with = "text")]`.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use quorate_node::{LogCursor, internal::HistoryCursor};
 use quorate_record::{NodeId, Timestamp};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 
-/// A type that is stored as another one.
+/// A type that is converted to [`Form`](Self::Form) for serialization.
 pub(crate) trait Stored: Sized {
     type Form: Serialize + for<'a> Deserialize<'a>;
 

@@ -1,4 +1,4 @@
-//! Collects the records for the next file. Each arrives from every owner, and is kept once.
+//! Collects the records for the next change file. Each record arrives from every owner, so duplicates are dropped.
 
 use std::collections::HashSet;
 
@@ -16,24 +16,24 @@ pub struct Batch {
     pub chain: Chain,
     /// Whether this is the first file of its chain.
     pub is_first: bool,
-    /// The records, for [`HistoryRecords`].
+    /// The encoded records. [`HistoryRecords`] decodes them.
     pub records: Bytes,
-    /// Their number.
+    /// The number of records.
     pub count: u64,
     /// The lowest version of a record that is not a journal.
     pub lowest: Option<Timestamp>,
-    /// The highest version of a record.
+    /// The highest version of a record, or of a commit in a journal.
     pub highest: Timestamp,
     /// Set if the latest export becomes a base with this file.
     pub base: Option<BaseBounds>,
 }
 
-/// What a base can be combined with.
+/// The range of versions in which a base is not a consistent state, because writes continued during the export.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BaseBounds {
-    /// The base has the effect of all records below this.
+    /// The base has the effect of all records below this timestamp.
     pub since: Timestamp,
-    /// It has no value above this, and serves only later times.
+    /// The base has no value above this timestamp, and can restore only later times.
     pub end: Timestamp,
 }
 
@@ -42,6 +42,7 @@ pub(super) struct Collector {
     records: Vec<u8>,
     lowest: Option<Timestamp>,
     highest: Timestamp,
+    /// The highest version of a commit in the collected journals.
     highest_commit: Timestamp,
     /// The hashes of these records, and of those in the previous file.
     hashes: HashSet<u128>,
@@ -67,7 +68,8 @@ impl Collector {
                 let version = record.version.timestamp;
                 self.highest = self.highest.max(version);
                 match journal_of(&record) {
-                    // A base must keep the commits of its locks, which can be newer than the journal.
+                    // A commit can be newer than its journal record. It raises `Chain::newest`, which decides the first
+                    // file of a base, so that a restore still reads this journal.
                     Some(journal) => {
                         self.highest_commit = self.highest_commit.max(journal.greatest)
                     }

@@ -8,6 +8,7 @@ use quorate_record::{NodeId, Timestamp};
 
 use crate::chain::Chain;
 
+/// The status of each node whose log has been read to its end.
 #[derive(Debug, Default)]
 pub(super) struct Pass(BTreeMap<NodeId, LogStatus>);
 
@@ -36,8 +37,11 @@ impl Pass {
         offsets.get(offsets.len().saturating_sub(1) / 2).copied().unwrap_or(0)
     }
 
-    /// The version below which each node will have all of its copies by the next pass. That is the lowest of its floor, its oldest
-    /// lock, and the oldest hint for it. A hint may be delivered just after its target was read, so the next pass is needed.
+    /// The bound of each node: the lowest of its write floor, its oldest lock, and the oldest hint that any node holds
+    /// for it. A member that was not read has the bound zero.
+    ///
+    /// A bound is valid only once the next pass has read the node's log again. A hint can be delivered after its target
+    /// was read, and before its holder reports its status, so that this pass sees it in neither place.
     pub(super) fn bounds(&self, chain: &Chain) -> BTreeMap<NodeId, Timestamp> {
         let own = |status: &LogStatus| {
             planted!(FollowerIgnoresLocks, return status.floor);
