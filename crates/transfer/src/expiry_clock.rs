@@ -6,17 +6,18 @@ use quorate_client::{Client, internal::response_date};
 
 use crate::entry::now_ms;
 
-/// A response has the time only to a second, so this machine's clock counts as right within this.
+/// The `Date` header has whole seconds, so this machine's clock is corrected only if it is further ahead than this.
 const TOLERANCE_MS: u64 = 2_000;
 
-/// This machine's clock, or that of a node if it is behind. Either can be wrong, and writing a value that has expired does no harm.
+/// The earlier of this machine's clock and that of a node. Either can be wrong, and writing a value that has expired is
+/// harmless, whereas skipping a live one loses it.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ExpiryClock {
     ahead_ms: u64,
 }
 
 impl ExpiryClock {
-    /// Makes no correction if the cluster does not tell its time. This writes nothing.
+    /// Makes no correction if the cluster does not report its time. This writes nothing.
     pub(crate) async fn read(client: &Client) -> Self {
         let sent_ms = now_ms();
         let date =

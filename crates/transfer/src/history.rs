@@ -1,13 +1,15 @@
 //! Point-in-time backups: drives `quorate-history` with files and HTTP (decision 61).
 //!
+//! That crate defines the terms: base, change file, chain, pass and cut.
+//!
 //! | module | job |
 //! |---|---|
 //! | `source`, `session` | run a follower against a cluster |
-//! | `follow` | writes an archive |
-//! | `snapshot` | follows only until one second can be written out |
+//! | `follow`, `writer` | write an archive, for `backup --follow` |
+//! | `snapshot` | follows a cluster only until one second can be restored, for `backup --all` |
 //! | `files`, `archive` | the format of an archive, and reading it |
-//! | `tape`, `sorter`, `replay` | turn a base and changes into states, in bounded memory |
-//! | `restore`, `undo`, `versions` | what operators do with an archive |
+//! | `tape`, `sorter`, `replay` | apply changes to a base, using temporary files to bound memory |
+//! | `restore`, `undo`, `versions` | implement `import --as-of`, `undo` and `history` |
 
 mod archive;
 mod files;

@@ -14,7 +14,7 @@ use quorate_record::{Key, Record, Sibling};
 use super::files::{BaseFile, BaseLines, FileHeader, Name, check_size, invalid, read_records};
 use crate::{TransferError, entry::exported_values};
 
-/// The contents of an archive up to this size are checked without being asked for, which takes a few seconds.
+/// An archive up to this size is verified even without `--verify`, which takes a few seconds.
 const SMALL_BYTES: u64 = 128 << 20;
 /// The number of lines of a base between two reports of progress.
 const LINES_PER_REPORT: u64 = 4_096;
@@ -39,7 +39,7 @@ pub enum ArchiveError {
     /// A file that is needed cannot be used.
     #[error(transparent)]
     Damaged(Damage),
-    /// The archive lacks a time.
+    /// A requested time cannot be restored.
     #[error(transparent)]
     NotRestorable(#[from] NotRestorable),
     /// A temporary file cannot be written or read.
@@ -66,12 +66,12 @@ pub struct Damage {
     problem: String,
 }
 
-/// How much of the files that are needed has been read.
+/// The progress of reading the files that a command needs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReadProgress {
-    /// The bytes so far.
+    /// The number of bytes that have been read.
     pub read_bytes: u64,
-    /// The size of all of them.
+    /// The total size of the files.
     pub total_bytes: u64,
 }
 
@@ -82,10 +82,12 @@ pub struct Archive {
     pub(super) catalog: Catalog,
     /// The size of each file in the directory.
     pub(super) sizes: BTreeMap<Name, u64>,
+    /// The size and checksum that each base must have according to the headers, by its number.
     pub(super) base_files: BTreeMap<u64, BaseFile>,
     /// The header of the last intact file, and its checksum.
     pub(super) last: Option<(FileHeader, u32)>,
-    /// The files that follow one of another cluster, or of another archive that was copied to the same place.
+    /// The files whose cluster or follower differs from that of the previous file, as when two archives were copied to
+    /// the same place. Numbers may jump there without a file being missing.
     seams: BTreeSet<u64>,
     damages: Vec<Damage>,
 }
@@ -119,7 +121,7 @@ impl Archive {
         for number in archive.numbers().collect::<Vec<_>>() {
             match archive.add_file(number) {
                 Ok(()) => {}
-                // A follower has deleted it with its base.
+                // The retention of a running follower has deleted the file since the directory was listed.
                 Err(error) if error.kind() == ErrorKind::NotFound => {
                     _ = archive.sizes.remove(&Name::Changes(number))
                 }
@@ -200,7 +202,7 @@ impl Archive {
         self.directory.join(name.to_string())
     }
 
-    /// The numbers of the files of changes in the directory, intact or not.
+    /// The numbers of the change files in the directory, intact or not.
     pub(super) fn numbers(&self) -> impl DoubleEndedIterator<Item = u64> {
         self.sizes.keys().filter_map(|name| match name {
             Name::Changes(number) => Some(*number),
@@ -247,6 +249,7 @@ impl Archive {
         self.last = Some((file, checksum));
     }
 
+    /// Records the change files that are missing, from the first one that a base needs.
     fn note_missing_files(&mut self) {
         let present: BTreeSet<u64> = self.numbers().collect();
         let Some(mut next) = self.catalog.first_needed().or(present.first().copied()) else {
@@ -269,7 +272,8 @@ impl Archive {
         }
     }
 
-    /// Gives up a file that is damaged. Fails if the error says nothing about the file's contents.
+    /// Records a file as damaged, and stops using it. Fails instead if `error` does not indicate damage, as with a missing
+    /// permission.
     fn note_failure(&mut self, name: Name, error: io::Error) -> Result<Damage, ArchiveError> {
         let (path, is_bad_sector) =
             (self.path(name), error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error()));
@@ -307,7 +311,8 @@ impl<'a> Reader<'a> {
         Self { archive, done: ReadProgress { read_bytes: 0, total_bytes }, progress }
     }
 
-    /// Passes on the values of each key. They count only if this succeeds, because the checksum is at the end.
+    /// Calls `each` with the values of every key of a base. The checksum is verified only at the end, so the values may
+    /// be corrupt if this fails.
     pub(super) fn read_base(
         &mut self,
         number: u64,
@@ -329,7 +334,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Passes on each record, also in its encoded form, after the checksum has been checked.
+    /// Verifies the checksum of a change file, and then calls `each` with every record, both decoded and encoded.
     pub(super) fn read_changes(
         &mut self,
         number: u64,

@@ -1,6 +1,7 @@
 //! The files of an archive; see `docs/reference/archive.md`.
 //!
-//! A file of changes has two gzip members, so its header has a checksum of its own and can be read alone.
+//! A change file has two gzip members: the header and the records. The header thus has a checksum of its own, and can be
+//! read without the records.
 
 use std::{
     fs::File,
@@ -30,7 +31,7 @@ pub(super) enum Name {
     Base(u64),
 }
 
-/// The first line of a file of changes.
+/// The first line of a change file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct FileHeader {
     #[serde(rename = "quorate_archive")]
@@ -39,7 +40,7 @@ pub(super) struct FileHeader {
     pub(super) follower: u64,
     /// The checksum of the previous file's header, unless this file begins a chain.
     pub(super) previous: Option<u32>,
-    /// The size of the second member.
+    /// The compressed size of the records, which are the second gzip member.
     records_bytes: u64,
     /// Identifies the file of [`Header::base`].
     pub(super) base_file: Option<BaseFile>,
@@ -89,7 +90,7 @@ impl FileHeader {
         Ok(([compressed(&line)?, records].concat(), checksum(&line)))
     }
 
-    /// Reads a header with its checksum, and checks the size of the file. Returns the rest of the file too.
+    /// Reads a header, and checks the size of the file. Returns the header, its checksum, and a reader at the records.
     pub(super) fn read(path: &Path) -> io::Result<(Self, u32, BufReader<File>)> {
         #[derive(Deserialize)]
         struct Format {
@@ -115,7 +116,7 @@ pub(super) fn read_records(path: &Path) -> io::Result<Bytes> {
     Ok(records.into())
 }
 
-/// The lines of a base, without its first and last one.
+/// Reads the lines with the values of a base, and verifies its checksum at the end. It skips the header and the trailer.
 pub(super) struct BaseLines {
     lines: BufReader<GzDecoder<BufReader<File>>>,
     line: Vec<u8>,
@@ -179,7 +180,7 @@ impl BaseWriter for NewBase {
     }
 }
 
-/// Creates a file that only its owner can read, and that is removed unless it is given a name.
+/// Creates a temporary file that only its owner can read. It is removed on drop, unless it has been persisted.
 pub(super) fn unfinished_file(directory: &Path) -> io::Result<NamedTempFile> {
     tempfile::Builder::new().prefix(UNFINISHED_PREFIX).suffix(".unfinished").tempfile_in(directory)
 }

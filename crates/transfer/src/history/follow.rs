@@ -33,7 +33,7 @@ pub enum FollowEvent {
     BaseExported(u64),
     /// The archive does not advance for this reason. The follower keeps trying.
     Stalled(String),
-    /// Something has gone wrong once.
+    /// A single problem, such as a damaged file or a failed export. The follower continues.
     Warning(String),
 }
 
@@ -62,7 +62,8 @@ pub async fn follow(
     Ok(())
 }
 
-/// Follows until `stop` completes, or until another program has changed the file that is returned.
+/// Follows until `stop` completes, and returns `None`. If another process changes a file of the archive, returns its path
+/// instead, and the caller must open the archive again. Only the first run fails if the cluster rejects the follower.
 async fn run(
     source: &impl Source,
     mut writer: Writer,

@@ -21,7 +21,7 @@ use crate::ledger::is_ledger_data;
 /// The keys that a command applies to.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Selection {
-    /// The start of their stored form.
+    /// The prefix of the stored keys, including that of a Redis database.
     pub prefix: Vec<u8>,
     /// Their Redis database; `None` for any.
     pub database: Option<u8>,
@@ -42,11 +42,11 @@ impl Selection {
 pub(super) struct Replay {
     pub(super) directory: PathBuf,
     sorter: Sorter,
-    /// Which of them matter is known only when the locks are.
+    /// All journal records. Which of them are needed is known only after the locked keys have been found.
     journals: Tape,
     /// Changes below this are ignored.
     pub(super) since: Timestamp,
-    /// The versions below which the states are wanted, in order.
+    /// The timestamps to restore, in ascending order. Each state includes the records below its cut.
     pub(super) cuts: Vec<Timestamp>,
 }
 
@@ -54,17 +54,20 @@ pub(super) struct Replay {
 pub(super) struct KeyValues {
     pub(super) key: Key,
     pub(super) at: Vec<Vec<Sibling>>,
-    /// Whether it was added with [`Replay::add_listed`].
+    /// Whether the key was marked with [`Replay::add_listed`].
     pub(super) is_listed: bool,
 }
 
-/// The keys in token order, and then those that were locked at a cut.
+/// Iterates over the keys of a [`Replay`] in token order. Keys that were locked at a cut come last, so that the journals
+/// are read only once.
 pub(super) struct States {
     directory: PathBuf,
     sorted: Sorted,
-    /// `None` once they have been read.
+    /// The journal records; `None` once they have been added to `locks`.
     journals: Option<Recording>,
+    /// The locks at each cut.
     locks: Vec<OpenLocks>,
+    /// The locked keys, each with its state at every cut and its [`KeyValues::is_listed`].
     locked: Vec<(Key, Vec<KeyState>, bool)>,
 }
 
@@ -81,7 +84,8 @@ impl Replay {
         }
     }
 
-    /// Reads what an archive has for these seconds. If a file turns out to be damaged, it tries to do without.
+    /// Reads the base and the changes for these seconds. If a file turns out to be damaged, plans again without it, for
+    /// example with an earlier base.
     pub(super) fn load(
         archive: &mut Archive,
         times_s: &[u64],
@@ -145,6 +149,8 @@ impl Replay {
         }
     }
 
+    /// Marks a key, and includes it in the result even if it has no records. A restore marks the keys that the cluster
+    /// has now, and an undo those that were written after its second cut.
     pub(super) fn add_listed(&mut self, key: &Key) -> io::Result<()> {
         self.sorter.add(key, Part::Listed, &Record::tombstone(Version::buried(Timestamp::ZERO)))
     }
@@ -163,7 +169,7 @@ impl States {
         let next = self.next_states().map_err(scratch(&self.directory))?;
         Ok(next.map(|(key, states, is_listed)| {
             let mut at: Vec<_> = states.into_iter().map(KeyState::values).collect();
-            // The ledger of an import describes the versions of one cluster.
+            // The ledger of imports refers to the versions of the original cluster, which a restore does not keep.
             at.iter_mut().for_each(|values| values.retain(|it| !is_ledger_data(&key, &it.value)));
             KeyValues { key, at, is_listed }
         }))
@@ -216,7 +222,7 @@ pub(super) fn is_live(value: &Sibling, now_ms: u64) -> bool {
 pub(super) fn to_record(Sibling { version, value, media_type, expires_ms, .. }: Sibling) -> Record {
     let mut attributes = Attributes::default();
     attributes.media_type = media_type;
-    // Beside attributes, the time 0 would mean that the value never expires.
+    // In a record with attributes, an expiry time of 0 would mean that the value never expires.
     Record { version, expires_ms: expires_ms.map(|ms| ms.max(1)), value: Some(value) }
         .with_attributes(&attributes)
 }

@@ -1,4 +1,4 @@
-//! The entries that take a cluster to its state at one second.
+//! Produces the entries that an import writes to restore one second of an archive.
 
 use quorate_client::{Client, internal::split_database};
 use quorate_record::Timestamp;
@@ -19,12 +19,13 @@ pub struct Restore {
     states: States,
     at: Timestamp,
     clock: ExpiryClock,
-    /// The number of keys so far whose values have all expired since.
+    /// The number of keys so far that had values in the archive, all of which have expired by now.
     pub expired: u64,
 }
 
 impl Restore {
-    /// Reads and checks all files that are needed. With `replaces`, the entries also delete the other keys of the cluster.
+    /// Reads and checks all files that are needed. With `replaces`, the entries also delete the selected keys that the
+    /// cluster has now, and that have no value to restore.
     ///
     /// # Errors
     /// [`ArchiveError`].
@@ -47,7 +48,7 @@ impl Restore {
                     unreached.join(", ")
                 )));
             }
-            // The store's own tables and the ledger of imports are not data of that time.
+            // Internal keys and the ledger of imports are not user data, so a restore must not delete them.
             let is_data = |key: &[u8]| {
                 split_database(key).is_some() && !key.starts_with(ledger::PREFIX.as_bytes())
             };
@@ -76,7 +77,7 @@ impl Restore {
             self.expired += u64::from(had_values && values.is_empty());
             match Entry::of_siblings(key.clone(), values) {
                 Some((entry, _)) if entry.older.is_empty() => return Ok(Some(entry)),
-                // Parsing drops the siblings that are equal, as an import of a backup does.
+                // The round trip through a line drops duplicate siblings, as the import of a backup file does.
                 Some((entry, version)) => {
                     return Ok(Some(Entry::from_line(&entry.to_line(&version)).unwrap_or(entry)));
                 }

@@ -14,7 +14,7 @@ use crate::Exported;
 pub(super) trait BaseWriter {
     type Finished;
 
-    /// Takes whole lines. `done` includes them.
+    /// Writes whole lines. `done` is the progress of the export, including these lines.
     fn write_lines(&mut self, lines: &[u8], done: Exported) -> io::Result<()>;
 
     /// Ends a complete export.
@@ -28,7 +28,7 @@ pub(super) enum Event<W> {
     /// The latest export is complete.
     Exported(W, Exported),
     ExportFailed(ExportError),
-    /// Store this before the next call.
+    /// Store this batch durably before calling [`Session::next`] again.
     Save(Box<Batch>),
     Notice(Notice),
 }
@@ -110,7 +110,7 @@ impl<'a, S: Source, W: BaseWriter + 'a> Session<'a, S, W> {
         }
     }
 
-    /// The next event that needs no waiting.
+    /// Returns the next event if one is ready, and queues the follower's requests on the way.
     pub(super) fn poll_event(&mut self) -> Option<Event<W::Finished>> {
         loop {
             match self.follower.poll_action()? {
@@ -144,7 +144,7 @@ impl<'a, S: Source, W: BaseWriter + 'a> Session<'a, S, W> {
         self.export = Some(export.boxed_local());
     }
 
-    /// Explains a [`Notice::Unread`].
+    /// The message for a [`Notice::Unread`], with the latest failure as its cause.
     pub(super) fn explain_unread(&self, nodes: &[NodeId]) -> String {
         let reason = self.failure.as_ref().map(|it| format!(": {it}")).unwrap_or_default();
         match nodes.iter().map(NodeId::as_str).collect::<Vec<_>>().join(", ") {

@@ -1,4 +1,5 @@
-//! The state of a running cluster at one second: a short chain in temporary files, which ends at its first restorable second.
+//! A consistent snapshot of a running cluster. It runs a follower that writes to temporary files, and stops as soon as one
+//! second can be restored.
 
 use std::{
     cell::Cell,
@@ -20,14 +21,14 @@ use super::{
 };
 use crate::{Entry, Exported, entry::exported_values};
 
-/// Passes are frequent, because the caller waits for four of them.
+/// Shorter than for an archive, because a snapshot has to wait for four passes.
 const PASS_INTERVAL: Duration = Duration::from_millis(200);
 const FILE_BYTES: usize = 8 << 20;
 /// The nodes keep their logs for this long after the backup has ended.
 const HOLD: Duration = Duration::from_secs(60);
-/// How long too few logs may be readable at the start.
+/// The snapshot fails if it cannot read enough logs to begin within this time.
 const START_PATIENCE: Duration = Duration::from_secs(1);
-/// How long the chain may stand still later. That covers the restart of a node, and the release of its locks.
+/// The snapshot fails if its chain does not advance for this long. It allows for a node to restart and release its locks.
 const MAX_STALL: Duration = Duration::from_secs(20);
 const CHUNK_BYTES: usize = 64 << 10;
 
@@ -52,6 +53,7 @@ pub struct Snapshot {
     states: States,
 }
 
+/// Adds the lines of the export to a [`Replay`].
 struct Base<'a> {
     replay: Replay,
     progress: &'a Cell<Exported>,

@@ -8,16 +8,17 @@ use quorate_record::{Key, Record, decode_record, decode_record_view, encode_reco
 
 use super::tape::{Items, Tape};
 
+/// The size of the records that are sorted in memory, and then written out as one run.
 const RUN_BYTES: usize = 16 << 20;
 
-/// What a record is to its key.
+/// The role of a record among those of its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Part {
-    /// One of its values in the base.
+    /// One of the key's values in the base.
     Base,
-    /// No record: the cluster has the key now.
+    /// A placeholder that marks the key; see [`Replay::add_listed`](super::replay::Replay::add_listed).
     Listed,
-    /// A change below the cut with this index, and not below the previous one. Such records are merged.
+    /// A change between the previous cut and the one with this index. A run merges such records of a key into one.
     Below(u8),
 }
 
@@ -43,9 +44,12 @@ pub(super) struct Sorter {
     run_bytes: usize,
     /// The encoded records of the next run.
     encoded: Vec<u8>,
+    /// The token and the part of each of those records, and its position in `encoded`.
     entries: Vec<(u64, Part, Range<usize>)>,
-    /// Each record is two items: its token, part and key, and then the record. A merge thus holds no values but the current one.
+    /// The sorted runs. Each record takes two items: a head with its token, part and key, and then the record itself.
+    /// Merging thus keeps only one head per run in memory, and not one value.
     tape: Tape,
+    /// The position of each run in `tape`.
     runs: Vec<Range<u64>>,
 }
 
@@ -117,7 +121,7 @@ impl Sorter {
 }
 
 impl Sorted {
-    /// Passes on all records of the next key, and returns that key.
+    /// Calls `each` with every record of the next key, and returns that key.
     pub(super) fn next_key(
         &mut self,
         mut each: impl FnMut(Part, Record),

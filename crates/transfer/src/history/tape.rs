@@ -1,4 +1,5 @@
-//! A temporary sequence of items. It moves from memory to a private file without a name once it is large.
+//! A temporary, append-only sequence of byte strings. It stays in memory while it is small, and then spills to an
+//! anonymous temporary file.
 
 use std::{
     fs::File,
@@ -16,6 +17,7 @@ use crate::spool::private_file;
 const MEMORY_BYTES: usize = 4 << 20;
 const READ_BUFFER_BYTES: usize = 32 << 10;
 
+/// The writing side. Each item is stored after its length, as a little-endian `u64`.
 pub(super) struct Tape {
     directory: PathBuf,
     file: Option<File>,
@@ -24,7 +26,7 @@ pub(super) struct Tape {
     len_bytes: u64,
 }
 
-/// A tape that is complete, and can be read from several places at once.
+/// A finished [`Tape`]. Several readers can use it at different positions.
 #[derive(Clone)]
 pub(super) struct Recording {
     medium: Medium,

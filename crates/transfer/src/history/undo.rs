@@ -1,4 +1,5 @@
-//! Takes back the changes between two seconds, and keeps all later ones.
+//! Reverts the changes between two seconds, and keeps all later ones. Each write is conditional on the version that the
+//! key had at the later second.
 
 use std::{io, sync::Arc};
 
@@ -33,7 +34,7 @@ pub enum UndoOutcome {
     Deleted,
     /// It already has its earlier state.
     Unchanged,
-    /// A conflict: it was changed again after the second time.
+    /// A conflict: it was changed again after the period that is undone.
     ChangedAgain,
     /// A conflict: it has or had siblings, which no condition can compare.
     Siblings,
@@ -45,16 +46,18 @@ pub struct Undo {
     pub cluster: u64,
     /// The number of keys.
     pub keys: u64,
-    /// For each key, [`Change::was_rewritten`] and its values at both times, each list ended by a tombstone. The later ones have no contents.
+    /// The keys that are left, in the format of [`Change::write`].
     items: Items,
     clock: ExpiryClock,
 }
 
+/// A key with its values before and after the period that is undone.
 struct Change {
     key: Key,
     before: Vec<Sibling>,
     after: Vec<Sibling>,
-    /// Whether the archive has a later value. The key may have been deleted again since.
+    /// Whether the archive has a write of the key after that period. If the key is absent now, only this shows that it
+    /// was written and deleted again.
     was_rewritten: bool,
 }
 
@@ -97,7 +100,8 @@ impl Undo {
         Ok(Self { cluster: plan.cluster, keys, items, clock })
     }
 
-    /// Undoes some more keys, or only reads them in a dry run. Returns nothing once all are done. It is safe to start again.
+    /// Undoes the next keys, or only reads them in a dry run. The result is empty once all are done. After a failure, it
+    /// is safe to repeat the whole undo.
     ///
     /// # Errors
     /// [`ArchiveError`].
@@ -157,7 +161,7 @@ impl Change {
         {
             return Ok(outcome);
         }
-        // A retry fails on the effect of its own first attempt.
+        // The condition of a retry also fails if the first attempt has succeeded, so check the key's state.
         let current = read_values(client, &self.key, None, Consistency::Atomic).await?;
         Ok(match self.decide(&current, clock.now_ms()) {
             UndoOutcome::Unchanged => outcome,
@@ -185,6 +189,8 @@ impl Change {
         }
     }
 
+    /// Appends `was_rewritten`, and then the values of `before` and `after`, each list followed by a tombstone. Only the
+    /// versions and expiry times of `after` are needed, so its contents are dropped.
     fn write(self, tape: &mut Tape) -> io::Result<()> {
         let Self { key, before, mut after, was_rewritten } = self;
         after.iter_mut().for_each(|it| it.value.clear());
@@ -217,7 +223,7 @@ impl Change {
     }
 }
 
-/// Identifies the contents of the values that have not expired.
+/// The sorted digests of the values that have not expired, for comparing states regardless of their versions.
 fn digests(values: &[Sibling], now_ms: u64) -> Vec<u64> {
     let mut digests: Vec<_> =
         values.iter().filter(|it| is_live(it, now_ms)).map(sibling_digest).collect();

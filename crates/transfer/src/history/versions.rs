@@ -22,17 +22,20 @@ pub struct KeyVersion {
     pub values: Vec<Sibling>,
 }
 
-/// Orders versions, and drops those that were stored again under a later one.
+/// Buffers changes to sort them by version, and drops duplicates. A write can be archived several times, also under a
+/// later version.
 #[derive(Default)]
 struct Window {
-    /// `None` once a version has been passed on.
+    /// A change becomes `None` once it has been reported. Its entry remains for detecting duplicates.
     versions: BTreeMap<(Version, Key), Option<KeyVersion>>,
-    /// Earlier versions have all been passed on.
+    /// Changes below this timestamp are ignored, because they have all been reported.
     since: Timestamp,
 }
 
-/// Passes on each version of the selected keys within `times_s` once, until `each` returns `false`. The values that a chain begins
-/// with come first, and then its changes by time. Damaged files are skipped, and added to [`Archive::damages`].
+/// Calls `each` once for every version of the selected keys within `times_s`, until it returns `false`.
+///
+/// For each chain, the values of its first base come first, and then its changes in the order of their versions. Damaged
+/// files are skipped, and added to [`Archive::damages`].
 ///
 /// # Errors
 /// [`ArchiveError::Io`].
@@ -87,7 +90,7 @@ pub fn each_version(
 
 impl Window {
     fn add(&mut self, key: &Key, record: &Record, ahead_s: i64) {
-        // A lock and a stripped value repeat an earlier state.
+        // These are not writes of clients: a locked record and a stripped value only repeat an earlier version.
         if record.is_unfinished()
             || record.is_journal()
             || record.expiry_ms() == Some(STRIPPED_EXPIRY_MS)
@@ -98,7 +101,7 @@ impl Window {
         if version.timestamp < self.since || version.is_buried() {
             return;
         }
-        // A copy, so that the file's buffer is freed.
+        // Copy the bytes, so that the window does not keep the whole file's buffer alive.
         let (key, values) = (key.detached(), SiblingSet::from(&record.detached()));
         let values: Vec<Sibling> = values.siblings().collect();
         if !values.iter().any(|it| is_ledger_data(&key, &it.value)) {
@@ -108,7 +111,7 @@ impl Window {
         }
     }
 
-    /// Passes on the versions below `until`. Returns whether more are wanted.
+    /// Reports the changes below `until`. Returns `false` if `each` wants no more.
     fn flush(&mut self, until: Timestamp, each: &mut impl FnMut(&KeyVersion) -> bool) -> bool {
         let due =
             self.versions.iter_mut().take_while(|((version, _), _)| version.timestamp < until);

@@ -21,21 +21,22 @@ use super::{
 use crate::entry::now_ms;
 
 pub(super) const LOCK_FILE: &str = "lock";
-/// With this many files per save, those of a day are checked in 25 minutes.
+/// The number of change files whose existence is checked before each save. At this rate, those of a day take 25 minutes.
 const CHECKED_FILES: u64 = 64;
 
-/// A locked archive.
+/// An archive that is open for writing, and holds the lock on its directory.
 pub(super) struct Writer {
     pub(super) archive: Archive,
     keep: Option<Retention>,
     options: FollowerOptions,
-    /// The number of the first file of a new archive. It is the Unix time, so that a copy cannot overwrite that of an earlier archive.
+    /// The number of the first file of a new archive. It is the Unix time, so that the files can be copied to the same
+    /// place as those of an earlier archive without overwriting them.
     first_number: u64,
     /// The latest export, until a batch makes it a base.
     pub(super) new_base: Option<(NamedTempFile, BaseFile)>,
-    /// That base, while its batch is being retried.
+    /// The new base, from when it has its final name until its change file is saved. A retried save needs it.
     named_base: Option<BaseFile>,
-    /// Whether the chain has a base, and every file since.
+    /// Whether the current chain has an intact base, and every change file since.
     has_base: bool,
     lock: File,
 }
@@ -81,7 +82,7 @@ impl Writer {
         self.archive.numbers().next_back().map_or(self.first_number, |last| last + 1)
     }
 
-    /// A file that another program has replaced, removed or added.
+    /// The path of a file that another process has replaced, removed or added. This checks only a sample of the files.
     pub(super) fn changed_file(&self) -> Option<PathBuf> {
         if self.has_lost_lock() {
             return Some(self.archive.directory.join(LOCK_FILE));
@@ -101,7 +102,7 @@ impl Writer {
         }
     }
 
-    /// The current base, its first file, the last file, and a part of those in between that changes with every save.
+    /// The current base, its first change file, the last change file, and a rotating sample of those in between.
     fn files_to_check(&self) -> impl Iterator<Item = Name> {
         let next = self.next_number();
         let base = self.archive.catalog.last().and_then(|it| it.base).filter(|_| self.has_base);
@@ -155,7 +156,7 @@ impl Writer {
         is_after_base.then(|| last.chain.complete_s())
     }
 
-    /// Deletes the bases that retention has given up, and the files that only they need.
+    /// Deletes the retired bases, and the change files that only they need.
     pub(super) fn delete_old_files(&mut self) -> io::Result<()> {
         let Archive { catalog, sizes, .. } = &mut self.archive;
         let Some((bases, files)) = catalog.take_retired() else { return Ok(()) };
@@ -167,7 +168,7 @@ impl Writer {
             .try_for_each(|name| self.delete(name))
     }
 
-    /// Deletes what a follower has left when it was killed: unfinished files, and a base that no file names.
+    /// Cleans up after a follower that was killed: deletes unfinished files, and a base whose change file was not saved.
     fn delete_leftovers(&mut self) -> io::Result<()> {
         for entry in fs::read_dir(&self.archive.directory)? {
             let entry = entry?;
