@@ -106,7 +106,7 @@ enum NextBase {
 
 /// A request that waits for its response.
 #[derive(Debug)]
-struct Open {
+struct PendingRequest {
     node: Option<NodeId>,
     /// The pass in which the read of this log began.
     pass: u64,
@@ -132,7 +132,7 @@ pub struct Follower {
     previous: BTreeMap<NodeId, Timestamp>,
     /// Whether the next pass first asks any node for the members, because none of the known ones has responded.
     needs_members: bool,
-    open: BTreeMap<u64, Open>,
+    pending: BTreeMap<u64, PendingRequest>,
     last_id: u64,
     base: NextBase,
     next_pass: Instant,
@@ -164,7 +164,7 @@ impl Follower {
             passes: 0,
             passes_without_progress: 0,
             previous: BTreeMap::new(),
-            open: BTreeMap::new(),
+            pending: BTreeMap::new(),
             last_id: 0,
             base: NextBase::Due(due),
             next_pass: now,
@@ -189,7 +189,7 @@ impl Follower {
     pub fn next_wake(&self) -> Option<Instant> {
         let is_waiting = match &self.pass {
             Some(_) => !self.can_end_pass(),
-            None => self.open.values().any(|open| open.node.is_none()),
+            None => self.pending.values().any(|sent| sent.node.is_none()),
         };
         (!is_waiting).then_some(self.next_pass)
     }
@@ -203,8 +203,8 @@ impl Follower {
         self.end_pass(now);
         self.next_pass = now + self.options.pass_interval;
         if self.needs_members {
-            let open = Open { node: None, pass: 0, status: None };
-            self.send(open, HistoryRequest::Status { raises_floor: false });
+            let sent = PendingRequest { node: None, pass: 0, status: None };
+            self.send(sent, HistoryRequest::Status { raises_floor: false });
         } else {
             self.begin_pass();
         }
@@ -212,8 +212,8 @@ impl Follower {
 
     /// Handles the response to a [`Request`](Action::Request); `None` if that has failed.
     pub fn responded(&mut self, id: u64, response: Option<HistoryResponse>, now: Instant) {
-        let Some(open) = self.open.remove(&id) else { return };
-        let outcome = match (open.node, response) {
+        let Some(sent) = self.pending.remove(&id) else { return };
+        let outcome = match (sent.node, response) {
             (None, None) => return self.notify_unread(),
             (None, Some(HistoryResponse::Status(status))) => {
                 let outcome = self.note_members(&status);
@@ -223,16 +223,16 @@ impl Follower {
                 return self.begin_pass();
             }
             (Some(node), Some(HistoryResponse::Status(status))) => {
-                self.status_read(node, open, status)
+                self.status_read(node, sent, status)
             }
-            (Some(node), Some(HistoryResponse::Records(page))) => self.page_read(node, open, &page),
+            (Some(node), Some(HistoryResponse::Records(page))) => self.page_read(node, sent, &page),
             _ => Ok(()),
         };
         outcome.unwrap_or_else(|why| self.end_chain(why));
         if self.collector.len_bytes() >= self.options.file_bytes {
             self.save(None);
         }
-        if self.open_in_pass() == 0 {
+        if self.pending_in_pass() == 0 {
             self.end_pass(now);
         }
     }
@@ -261,10 +261,10 @@ impl Follower {
         let Some(chain) = &self.chain else { return };
         self.passes += 1;
         self.pass = Some(Pass::default());
-        let is_idle = |node: &NodeId| self.open.values().all(|open| open.node != Some(*node));
+        let is_idle = |node: &NodeId| self.pending.values().all(|sent| sent.node != Some(*node));
         for node in chain.logs.keys().copied().filter(is_idle).collect::<Vec<_>>() {
-            let open = Open { node: Some(node), pass: self.passes, status: None };
-            self.send(open, HistoryRequest::Status { raises_floor: true });
+            let sent = PendingRequest { node: Some(node), pass: self.passes, status: None };
+            self.send(sent, HistoryRequest::Status { raises_floor: true });
         }
     }
 
@@ -283,21 +283,26 @@ impl Follower {
             return chain.adopt(members);
         }
         *chain = Chain::new(members);
-        self.open.clear();
+        self.pending.clear();
         Ok(())
     }
 
-    fn status_read(&mut self, node: NodeId, open: Open, status: LogStatus) -> Result<(), ChainEnd> {
+    fn status_read(
+        &mut self,
+        node: NodeId,
+        sent: PendingRequest,
+        status: LogStatus,
+    ) -> Result<(), ChainEnd> {
         // One node may have been started as a new cluster by mistake. The chain ends only if no other member responds.
         if self.chain.as_ref().is_none_or(|chain| chain.cluster != status.members.cluster) {
             return Ok(());
         }
         self.note_members(&status)?;
-        self.request_records(node, Open { status: Some(status), ..open });
+        self.request_records(node, PendingRequest { status: Some(status), ..sent });
         Ok(())
     }
 
-    fn request_records(&mut self, node: NodeId, open: Open) {
+    fn request_records(&mut self, node: NodeId, sent: PendingRequest) {
         let Some(chain) = &self.chain else { return };
         let Some(log) = chain.logs.get(&node) else { return };
         let start = match log.cursor {
@@ -313,10 +318,15 @@ impl Follower {
             saved: self.saved.as_ref().and_then(|saved| saved.get(&node).copied()),
             hold: self.options.hold,
         };
-        self.send(open, HistoryRequest::Records(request));
+        self.send(sent, HistoryRequest::Records(request));
     }
 
-    fn page_read(&mut self, node: NodeId, open: Open, page: &RecordPage) -> Result<(), ChainEnd> {
+    fn page_read(
+        &mut self,
+        node: NodeId,
+        sent: PendingRequest,
+        page: &RecordPage,
+    ) -> Result<(), ChainEnd> {
         let Some(chain) = self.chain.as_mut().filter(|it| it.cluster == page.cluster) else {
             return Ok(());
         };
@@ -331,23 +341,23 @@ impl Follower {
             chain.check_gaps()?;
         }
         if !page.is_end {
-            self.request_records(node, open);
-        } else if let Some(status) = open.status.filter(|it| it.members.epoch == chain.epoch) {
+            self.request_records(node, sent);
+        } else if let Some(status) = sent.status.filter(|it| it.members.epoch == chain.epoch) {
             chain.note_read(node);
-            if let Some(pass) = self.pass.as_mut().filter(|_| open.pass == self.passes) {
+            if let Some(pass) = self.pass.as_mut().filter(|_| sent.pass == self.passes) {
                 pass.add(node, status);
             }
         }
         Ok(())
     }
 
-    fn open_in_pass(&self) -> usize {
-        self.open.values().filter(|open| open.pass == self.passes).count()
+    fn pending_in_pass(&self) -> usize {
+        self.pending.values().filter(|sent| sent.pass == self.passes).count()
     }
 
     /// Whether the pass has read enough logs, or cannot read any more.
     fn can_end_pass(&self) -> bool {
-        self.has_enough_logs() || self.open_in_pass() == 0
+        self.has_enough_logs() || self.pending_in_pass() == 0
     }
 
     /// Whether the pass has read at least one copy of every acknowledged write.
@@ -379,7 +389,7 @@ impl Follower {
         if !chain.has_begun() {
             // Drop the outstanding requests. A late response would set a cursor to the end of its log, and skip records
             // above `since`.
-            self.open.clear();
+            self.pending.clear();
             return chain.begin(|node| pass.has_read(node));
         }
         for (node, bound) in &mut counted {
@@ -453,7 +463,7 @@ impl Follower {
         (self.chain, self.saved, self.pass, self.needs_members) = (None, None, None, true);
         (self.collector, self.base) = (Collector::default(), NextBase::Due(Timestamp::ZERO));
         self.previous.clear();
-        self.open.clear();
+        self.pending.clear();
     }
 
     fn notify_unread(&mut self) {
@@ -462,10 +472,10 @@ impl Follower {
         self.actions.push_back(Action::Notify(Notice::Unread(unread.collect())));
     }
 
-    fn send(&mut self, open: Open, request: HistoryRequest) {
+    fn send(&mut self, sent: PendingRequest, request: HistoryRequest) {
         let id = self.fresh_id();
-        self.actions.push_back(Action::Request { id, node: open.node, request });
-        self.open.insert(id, open);
+        self.actions.push_back(Action::Request { id, node: sent.node, request });
+        self.pending.insert(id, sent);
     }
 
     const fn fresh_id(&mut self) -> u64 {
