@@ -88,7 +88,7 @@ pub struct Archive {
     pub(super) last: Option<(FileHeader, u32)>,
     /// The files whose cluster or follower differs from that of the previous file, as when two archives were copied to
     /// the same place. Numbers may jump there without a file being missing.
-    seams: BTreeSet<u64>,
+    origin_changes: BTreeSet<u64>,
     damages: Vec<Damage>,
 }
 
@@ -108,14 +108,14 @@ impl Archive {
     pub(super) fn open_or_empty(directory: &Path) -> Result<Self, ArchiveError> {
         let sizes = list(directory)
             .map_err(|source| ArchiveError::Io { path: directory.into(), source })?;
-        let (catalog, base_files, seams, damages) = Default::default();
+        let (catalog, base_files, origin_changes, damages) = Default::default();
         let mut archive = Self {
             directory: directory.to_owned(),
             catalog,
             sizes,
             base_files,
             last: None,
-            seams,
+            origin_changes,
             damages,
         };
         for number in archive.numbers().collect::<Vec<_>>() {
@@ -233,7 +233,7 @@ impl Archive {
         }
         let origin = |it: &FileHeader| (it.follower, it.header.chain.cluster);
         if self.last.as_ref().is_some_and(|(last, _)| origin(last) != origin(&file)) {
-            self.seams.insert(number);
+            self.origin_changes.insert(number);
         }
         self.add(file, checksum);
         Ok(())
@@ -256,7 +256,7 @@ impl Archive {
             return;
         };
         for &number in present.range(next..) {
-            if self.seams.contains(&number) {
+            if self.origin_changes.contains(&number) {
                 let needed =
                     self.catalog.bases().map(|base| base.first_file).filter(|it| *it >= next);
                 next = needed.fold(number, u64::min);

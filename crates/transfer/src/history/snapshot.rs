@@ -54,12 +54,12 @@ pub struct Snapshot {
 }
 
 /// Adds the lines of the export to a [`Replay`].
-struct Base<'a> {
+struct ReplayWriter<'a> {
     replay: Replay,
     progress: &'a Cell<Exported>,
 }
 
-impl BaseWriter for Base<'_> {
+impl BaseWriter for ReplayWriter<'_> {
     type Finished = Replay;
 
     fn write_lines(&mut self, lines: &[u8], done: Exported) -> io::Result<()> {
@@ -108,8 +108,10 @@ impl Snapshot {
             let Ok(event) = timeout(PASS_INTERVAL, session.next()).await else { continue };
             let batch = match event {
                 Event::NeedsBase => {
-                    session
-                        .export(Ok(Base { replay: Replay::new(directory), progress: &exported }));
+                    session.export(Ok(ReplayWriter {
+                        replay: Replay::new(directory),
+                        progress: &exported,
+                    }));
                     continue;
                 }
                 Event::Exported(base, _) => {

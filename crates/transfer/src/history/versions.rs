@@ -52,22 +52,22 @@ pub fn each_version(
     let names = files.iter().map(|it| Name::Changes(it.number));
     let names = names.chain(bases.iter().map(|(base, _)| Name::Base(base.number)));
     let mut reader = Reader::new(archive, names, progress);
-    let (mut window, mut is_open, mut bases) =
+    let (mut window, mut wants_more, mut bases) =
         (Window::default(), true, bases.into_iter().peekable());
-    let mut pass_on = |it: &KeyVersion| {
-        is_open = is_open && (!times_s.contains(&(it.at_ms / 1_000)) || each(it));
-        is_open
+    let mut report = |it: &KeyVersion| {
+        wants_more = wants_more && (!times_s.contains(&(it.at_ms / 1_000)) || each(it));
+        wants_more
     };
     for file in files.iter().map(Some).chain([None]) {
         let is_due = |first_file| file.is_none_or(|file| first_file <= file.number);
         while let Some((base, ahead_s)) = bases.next_if(|(base, _)| is_due(base.first_file)) {
-            window.flush(base.since, &mut pass_on);
+            window.flush(base.since, &mut report);
             window.since = base.since;
             skip_damaged(reader.read_base(base.number, |key, values| {
                 let version =
                     values.first().map(|it| it.version).filter(|it| it.timestamp < base.since);
                 if let Some(version) = version.filter(|_| selection.contains(&key)) {
-                    pass_on(&KeyVersion { key, version, at_ms: unix_ms(version, ahead_s), values });
+                    report(&KeyVersion { key, version, at_ms: unix_ms(version, ahead_s), values });
                 }
                 Ok(())
             }))?;
@@ -79,12 +79,12 @@ pub fn each_version(
             }
             Ok(())
         }))?;
-        if !window.flush(file.complete, &mut pass_on) {
+        if !window.flush(file.complete, &mut report) {
             return Ok(());
         }
         window.forget_below(file.since);
     }
-    window.flush(Timestamp::from_bits(u64::MAX), &mut pass_on);
+    window.flush(Timestamp::from_bits(u64::MAX), &mut report);
     Ok(())
 }
 

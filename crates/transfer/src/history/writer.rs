@@ -35,7 +35,7 @@ pub(super) struct Writer {
     /// The latest export, until a batch makes it a base.
     pub(super) new_base: Option<(NamedTempFile, BaseFile)>,
     /// The new base, from when it has its final name until its change file is saved. A retried save needs it.
-    named_base: Option<BaseFile>,
+    persisted_base: Option<BaseFile>,
     /// Whether the current chain has an intact base, and every change file since.
     has_base: bool,
     lock: File,
@@ -62,7 +62,7 @@ impl Writer {
             options,
             first_number: now_ms() / 1_000,
             new_base: None,
-            named_base: None,
+            persisted_base: None,
             has_base,
             lock,
         };
@@ -118,19 +118,19 @@ impl Writer {
     /// Adds a file. After a failure, it can be called again with the same batch.
     pub(super) fn save(&mut self, batch: &Batch) -> io::Result<()> {
         let number = self.next_number();
-        if batch.base.is_some() && self.named_base.is_none() {
+        if batch.base.is_some() && self.persisted_base.is_none() {
             let (file, base) = self.new_base.take().expect("a base follows its export");
             if let Err(failed) = file.persist(self.archive.path(Name::Base(number))) {
                 self.new_base = Some((failed.file, base));
                 return Err(failed.error);
             }
-            self.named_base = Some(base);
+            self.persisted_base = Some(base);
         }
         let directory = File::open(&self.archive.directory)?;
         // The file that names a base must not be durable before the base.
-        self.named_base.map(|_| directory.sync_all()).transpose()?;
+        self.persisted_base.map(|_| directory.sync_all()).transpose()?;
         let last = self.archive.last.as_ref().filter(|_| !batch.is_first);
-        let base_file = self.named_base.or(last.and_then(|(file, _)| file.base_file));
+        let base_file = self.persisted_base.or(last.and_then(|(file, _)| file.base_file));
         let header = self.archive.catalog.header_for(number, batch, self.keep);
         let header = FileHeader::new(self.options.id, last.map(|(_, it)| *it), base_file, header);
         let (bytes, checksum) = header.encode(&batch.records)?;
@@ -142,7 +142,9 @@ impl Writer {
         directory.sync_all()?;
 
         self.archive.sizes.insert(Name::Changes(number), bytes.len() as u64);
-        self.archive.sizes.extend(self.named_base.take().map(|it| (Name::Base(number), it.bytes)));
+        self.archive
+            .sizes
+            .extend(self.persisted_base.take().map(|it| (Name::Base(number), it.bytes)));
         self.archive.add(header, checksum);
         self.has_base = batch.base.is_some() || (self.has_base && !batch.is_first);
         Ok(())
