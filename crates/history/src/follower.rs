@@ -19,10 +19,10 @@ pub use self::batch::{BaseBounds, Batch};
 use self::{batch::Collector, pass::Pass};
 use crate::chain::{Chain, ChainEnd};
 
-/// After this many passes that have read enough logs in vain, the operator is notified.
+/// The operator is notified after this many consecutive passes that read enough logs, but do not raise `complete`.
 const MAX_PASSES_WITHOUT_PROGRESS: u32 = 20;
 
-/// The pace of a [`Follower`].
+/// The identity, intervals and limits of a [`Follower`].
 #[derive(Clone, Copy, Debug)]
 pub struct FollowerOptions {
     /// Identifies the follower to the nodes. It must stay the same after a restart.
@@ -83,40 +83,30 @@ pub enum Action {
 /// An event that an operator should know of.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Notice {
-    /// The times until the next base cannot be restored.
+    /// The chain has ended, and a new one begins. The times until its first base cannot be restored.
     ChainEnded(ChainEnd),
-    /// A pass has not read enough logs. These are the members that it has missed; none if no node has responded yet.
+    /// A pass has not read enough logs. Lists the members that were not read; empty if the request for the members failed.
     Unread(Vec<NodeId>),
     /// Enough logs are read, but their bounds have not risen for a while.
     HeldBack,
 }
 
-/// The progress of the next base.
+/// The progress of the next base. `since` and `start` are the chain's `since` and `newest` when the base became due.
 #[derive(Clone, Copy, Debug)]
 enum NextBase {
-    /// It begins once the newest version has reached this.
+    /// The base becomes due when [`Chain::newest`] reaches this timestamp.
     Due(Timestamp),
-    /// Waits until the writes up to `start` are complete, so that the export finds those below `since`.
-    Waiting {
-        since: Timestamp,
-        start: Timestamp,
-    },
-    Exporting {
-        id: u64,
-        since: Timestamp,
-        start: Timestamp,
-    },
-    /// Waits for a pass that begins after the one with this number.
-    Exported {
-        after_pass: u64,
-        since: Timestamp,
-        start: Timestamp,
-    },
+    /// Waits until the chain is complete beyond `start`, so that the export sees every write below `since`.
+    Waiting { since: Timestamp, start: Timestamp },
+    /// The export with this id is running.
+    Exporting { id: u64, since: Timestamp, start: Timestamp },
+    /// Waits for a pass that begins after the export has ended, so that `newest` covers every exported value.
+    Exported { after_pass: u64, since: Timestamp, start: Timestamp },
 }
 
-/// An open request.
+/// A request that waits for its response.
 #[derive(Debug)]
-struct Open {
+struct PendingRequest {
     node: Option<NodeId>,
     /// The pass in which the read of this log began.
     pass: u64,
@@ -124,23 +114,25 @@ struct Open {
     status: Option<LogStatus>,
 }
 
-/// Copies the changes of a cluster.
+/// The state machine that archives the changes of a cluster. Its driver performs the [`Action`]s.
 #[derive(Debug)]
 pub struct Follower {
     options: FollowerOptions,
     /// `None` until a node has responded.
     chain: Option<Chain>,
-    /// The cursors in the last file; `None` if the chain has no file yet.
+    /// The cursors in the last saved file, up to which nodes may compact their logs; `None` if the chain has no file yet.
     saved: Option<BTreeMap<NodeId, HistoryCursor>>,
     collector: Collector,
     pass: Option<Pass>,
+    /// The number of the latest pass.
     passes: u64,
     passes_without_progress: u32,
-    /// The bounds of the previous pass. They count for the logs that the current one reads too.
+    /// The bounds from the previous pass. Each takes effect only if the current pass reads that node's log too; see
+    /// [`Pass::bounds`].
     previous: BTreeMap<NodeId, Timestamp>,
     /// Whether the next pass first asks any node for the members, because none of the known ones has responded.
     needs_members: bool,
-    open: BTreeMap<u64, Open>,
+    pending: BTreeMap<u64, PendingRequest>,
     last_id: u64,
     base: NextBase,
     next_pass: Instant,
@@ -149,7 +141,8 @@ pub struct Follower {
 }
 
 impl Follower {
-    /// Starts a follower, which continues `chain` if there is one. `base_end` is the end of that chain's latest usable base.
+    /// Starts a follower, which continues `chain` if there is one. `base_end` is the [`end`](BaseBounds::end) of that
+    /// chain's latest usable base. Without one, a base is due at once.
     #[must_use]
     pub fn new(
         options: FollowerOptions,
@@ -157,7 +150,7 @@ impl Follower {
         base_end: Option<Timestamp>,
         now: Instant,
     ) -> Self {
-        // The last file can be that of a chain's end.
+        // The last file may have been saved when gaps ended the chain. Such a chain cannot be resumed.
         let chain = chain.filter(|chain| chain.check_gaps().is_ok());
         let base_end = base_end.filter(|_| chain.is_some());
         let due = base_end.map_or(Timestamp::ZERO, |end| after(end, options.base_interval));
@@ -171,7 +164,7 @@ impl Follower {
             passes: 0,
             passes_without_progress: 0,
             previous: BTreeMap::new(),
-            open: BTreeMap::new(),
+            pending: BTreeMap::new(),
             last_id: 0,
             base: NextBase::Due(due),
             next_pass: now,
@@ -196,12 +189,13 @@ impl Follower {
     pub fn next_wake(&self) -> Option<Instant> {
         let is_waiting = match &self.pass {
             Some(_) => !self.can_end_pass(),
-            None => self.open.values().any(|open| open.node.is_none()),
+            None => self.pending.values().any(|sent| sent.node.is_none()),
         };
         (!is_waiting).then_some(self.next_pass)
     }
 
-    /// Starts a pass if one is due. The current one then ends without the logs that are still being read, unless it needs them.
+    /// Ends the current pass and starts the next one, if that is due. A pass waits for slow nodes only while it has not
+    /// read enough logs.
     pub fn tick(&mut self, now: Instant) {
         if self.next_wake().is_none_or(|at| now < at) {
             return;
@@ -209,8 +203,8 @@ impl Follower {
         self.end_pass(now);
         self.next_pass = now + self.options.pass_interval;
         if self.needs_members {
-            let open = Open { node: None, pass: 0, status: None };
-            self.send(open, HistoryRequest::Status { raises_floor: false });
+            let sent = PendingRequest { node: None, pass: 0, status: None };
+            self.send(sent, HistoryRequest::Status { raises_floor: false });
         } else {
             self.begin_pass();
         }
@@ -218,8 +212,8 @@ impl Follower {
 
     /// Handles the response to a [`Request`](Action::Request); `None` if that has failed.
     pub fn responded(&mut self, id: u64, response: Option<HistoryResponse>, now: Instant) {
-        let Some(open) = self.open.remove(&id) else { return };
-        let outcome = match (open.node, response) {
+        let Some(sent) = self.pending.remove(&id) else { return };
+        let outcome = match (sent.node, response) {
             (None, None) => return self.notify_unread(),
             (None, Some(HistoryResponse::Status(status))) => {
                 let outcome = self.note_members(&status);
@@ -229,16 +223,16 @@ impl Follower {
                 return self.begin_pass();
             }
             (Some(node), Some(HistoryResponse::Status(status))) => {
-                self.status_read(node, open, status)
+                self.status_read(node, sent, status)
             }
-            (Some(node), Some(HistoryResponse::Records(page))) => self.page_read(node, open, &page),
+            (Some(node), Some(HistoryResponse::Records(page))) => self.page_read(node, sent, &page),
             _ => Ok(()),
         };
         outcome.unwrap_or_else(|why| self.end_chain(why));
         if self.collector.len_bytes() >= self.options.file_bytes {
             self.save(None);
         }
-        if self.open_in_pass() == 0 {
+        if self.pending_in_pass() == 0 {
             self.end_pass(now);
         }
     }
@@ -267,14 +261,14 @@ impl Follower {
         let Some(chain) = &self.chain else { return };
         self.passes += 1;
         self.pass = Some(Pass::default());
-        let is_idle = |node: &NodeId| self.open.values().all(|open| open.node != Some(*node));
+        let is_idle = |node: &NodeId| self.pending.values().all(|sent| sent.node != Some(*node));
         for node in chain.logs.keys().copied().filter(is_idle).collect::<Vec<_>>() {
-            let open = Open { node: Some(node), pass: self.passes, status: None };
-            self.send(open, HistoryRequest::Status { raises_floor: true });
+            let sent = PendingRequest { node: Some(node), pass: self.passes, status: None };
+            self.send(sent, HistoryRequest::Status { raises_floor: true });
         }
     }
 
-    /// Adopts a later epoch. Its members need a pass of their own.
+    /// Adopts the epoch in `status` if it is a later one. That discards the current pass, which read the earlier members.
     fn note_members(&mut self, status: &LogStatus) -> Result<(), ChainEnd> {
         let (members, Some(chain)) = (&status.members, &mut self.chain) else { return Ok(()) };
         if members.cluster != chain.cluster {
@@ -289,21 +283,26 @@ impl Follower {
             return chain.adopt(members);
         }
         *chain = Chain::new(members);
-        self.open.clear();
+        self.pending.clear();
         Ok(())
     }
 
-    fn status_read(&mut self, node: NodeId, open: Open, status: LogStatus) -> Result<(), ChainEnd> {
+    fn status_read(
+        &mut self,
+        node: NodeId,
+        sent: PendingRequest,
+        status: LogStatus,
+    ) -> Result<(), ChainEnd> {
         // One node may have been started as a new cluster by mistake. The chain ends only if no other member responds.
         if self.chain.as_ref().is_none_or(|chain| chain.cluster != status.members.cluster) {
             return Ok(());
         }
         self.note_members(&status)?;
-        self.request_records(node, Open { status: Some(status), ..open });
+        self.request_records(node, PendingRequest { status: Some(status), ..sent });
         Ok(())
     }
 
-    fn request_records(&mut self, node: NodeId, open: Open) {
+    fn request_records(&mut self, node: NodeId, sent: PendingRequest) {
         let Some(chain) = &self.chain else { return };
         let Some(log) = chain.logs.get(&node) else { return };
         let start = match log.cursor {
@@ -319,10 +318,15 @@ impl Follower {
             saved: self.saved.as_ref().and_then(|saved| saved.get(&node).copied()),
             hold: self.options.hold,
         };
-        self.send(open, HistoryRequest::Records(request));
+        self.send(sent, HistoryRequest::Records(request));
     }
 
-    fn page_read(&mut self, node: NodeId, open: Open, page: &RecordPage) -> Result<(), ChainEnd> {
+    fn page_read(
+        &mut self,
+        node: NodeId,
+        sent: PendingRequest,
+        page: &RecordPage,
+    ) -> Result<(), ChainEnd> {
         let Some(chain) = self.chain.as_mut().filter(|it| it.cluster == page.cluster) else {
             return Ok(());
         };
@@ -337,31 +341,32 @@ impl Follower {
             chain.check_gaps()?;
         }
         if !page.is_end {
-            self.request_records(node, open);
-        } else if let Some(status) = open.status.filter(|it| it.members.epoch == chain.epoch) {
+            self.request_records(node, sent);
+        } else if let Some(status) = sent.status.filter(|it| it.members.epoch == chain.epoch) {
             chain.note_read(node);
-            if let Some(pass) = self.pass.as_mut().filter(|_| open.pass == self.passes) {
+            if let Some(pass) = self.pass.as_mut().filter(|_| sent.pass == self.passes) {
                 pass.add(node, status);
             }
         }
         Ok(())
     }
 
-    fn open_in_pass(&self) -> usize {
-        self.open.values().filter(|open| open.pass == self.passes).count()
+    fn pending_in_pass(&self) -> usize {
+        self.pending.values().filter(|sent| sent.pass == self.passes).count()
     }
 
     /// Whether the pass has read enough logs, or cannot read any more.
     fn can_end_pass(&self) -> bool {
-        self.has_enough_logs() || self.open_in_pass() == 0
+        self.has_enough_logs() || self.pending_in_pass() == 0
     }
 
+    /// Whether the pass has read at least one copy of every acknowledged write.
     fn has_enough_logs(&self) -> bool {
         let both = self.chain.as_ref().zip(self.pass.as_ref());
         both.is_some_and(|(chain, pass)| pass.unread(chain).count() < chain.copies())
     }
 
-    /// Whether the logs that were not read may have the only other copies of what a gap has lost.
+    /// Whether the unread logs and the gaps together may have all copies of a write, so that `complete` cannot rise.
     fn waits_for_gaps(&self) -> bool {
         let both = self.chain.as_ref().zip(self.pass.as_ref());
         both.is_some_and(|(chain, pass)| chain.is_blocked_without(pass.unread(chain)))
@@ -382,8 +387,9 @@ impl Follower {
         }
         chain.note_offset(pass.ahead_ms());
         if !chain.has_begun() {
-            // A late response would put a cursor after records above `since`.
-            self.open.clear();
+            // Drop the outstanding requests. A late response would set a cursor to the end of its log, and skip records
+            // above `since`.
+            self.pending.clear();
             return chain.begin(|node| pass.has_read(node));
         }
         for (node, bound) in &mut counted {
@@ -399,7 +405,7 @@ impl Follower {
         if base.is_some()
             || (now >= self.next_file && (has_advanced || self.collector.len_bytes() > 0))
         {
-            // Passes are not exactly one interval apart.
+            // Subtract half a pass, so that jitter does not delay the next file by a whole one.
             self.next_file =
                 now + self.options.file_interval.saturating_sub(self.options.pass_interval / 2);
             self.save(base);
@@ -415,7 +421,7 @@ impl Follower {
         }
     }
 
-    /// Returns the base if it is now complete.
+    /// Advances the next base at the end of a pass. Returns its bounds once it can be saved.
     fn continue_base(&mut self) -> Option<BaseBounds> {
         let Chain { since, complete, newest, .. } = *self.chain.as_ref()?;
         if matches!(self.base, NextBase::Due(due) if due <= newest) {
@@ -457,7 +463,7 @@ impl Follower {
         (self.chain, self.saved, self.pass, self.needs_members) = (None, None, None, true);
         (self.collector, self.base) = (Collector::default(), NextBase::Due(Timestamp::ZERO));
         self.previous.clear();
-        self.open.clear();
+        self.pending.clear();
     }
 
     fn notify_unread(&mut self) {
@@ -466,10 +472,10 @@ impl Follower {
         self.actions.push_back(Action::Notify(Notice::Unread(unread.collect())));
     }
 
-    fn send(&mut self, open: Open, request: HistoryRequest) {
+    fn send(&mut self, sent: PendingRequest, request: HistoryRequest) {
         let id = self.fresh_id();
-        self.actions.push_back(Action::Request { id, node: open.node, request });
-        self.open.insert(id, open);
+        self.actions.push_back(Action::Request { id, node: sent.node, request });
+        self.pending.insert(id, sent);
     }
 
     const fn fresh_id(&mut self) -> u64 {
