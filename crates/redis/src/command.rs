@@ -196,8 +196,8 @@ impl Command {
         }
     }
 
-    /// Whether it takes time in proportion to the size of a value. `None` if the sizes of its values and its arguments do not bound
-    /// the time.
+    /// The number of values whose size adds to the running time of the command. `None` if the sizes of its values and its arguments
+    /// do not bound the time.
     pub(crate) fn passes_over_value(&self) -> Option<usize> {
         match (self.spec.family(), self.spec.name()) {
             (Family::Script, _) | (_, "setrange" | "hscan" | "sscan" | "zscan") => None,

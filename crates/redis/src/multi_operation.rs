@@ -10,7 +10,7 @@ use crate::{
     Change, Command, CommandSpec, Database, Environment, Family, MAX_REPLY_BYTES, Operation, Reply,
     Value, Watch, error,
     family::script::{self, ScriptKeys},
-    operation::run_commands,
+    operation::{ReplyLimit, run_commands},
     unsupported,
     workload::Workload,
 };
@@ -214,7 +214,7 @@ impl MultiOperation {
         environment: &Environment<'_>,
     ) -> MultiOutcome {
         let mut keys = AllKeys::new(self, current, environment);
-        let limit = (2 * MAX_REPLY_BYTES, Self::TOO_LARGE);
+        let limit = ReplyLimit { max_bytes: 2 * MAX_REPLY_BYTES, error: Self::TOO_LARGE };
         let replies = run_commands(&self.commands, limit, environment, |command| {
             let reply = match command.spec().family() {
                 Family::Script => script::eval(&mut keys, command, environment),
@@ -250,7 +250,7 @@ impl Scope {
                 _ if spec.keys_handler.is_some() && name != "msetnx" => (index == 0, index == 0),
                 _ => (true, command.may_grow()),
             };
-            let string = match name {
+            let new_value = match name {
                 "mset" | "msetnx" => command.args().get(2 + 2 * index),
                 "set" => command.args().get(2),
                 "setex" | "psetex" => command.args().get(3),
@@ -260,7 +260,7 @@ impl Scope {
                 expects_write: may_write && expects_write,
                 may_grow: may_write && may_grow,
                 reads_value,
-                set_bytes: string.map_or(0, Bytes::len),
+                set_bytes: new_value.map_or(0, Bytes::len),
             };
             keys.extend(key.ok().map(|key| (key, access)));
         }

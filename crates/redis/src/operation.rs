@@ -318,7 +318,7 @@ impl Operation {
         environment: &Environment<'_>,
     ) -> Result<Outcome, Reply> {
         let mut state = KeyState::new(current, environment);
-        let limit = (MAX_REPLY_BYTES, REPLY_TOO_LARGE);
+        let limit = ReplyLimit { max_bytes: MAX_REPLY_BYTES, error: REPLY_TOO_LARGE };
         let replies = run_commands(&self.commands, limit, environment, |command| {
             if command.spec().family() != Family::Script {
                 return Ok(keys::execute(&mut state, command));
@@ -333,10 +333,16 @@ impl Operation {
     }
 }
 
-/// Executes commands in order. Fails if they take too long, or with `too_large` if their replies exceed `max_bytes`.
+/// The maximum total size of the replies of [`run_commands`], and the error for exceeding it.
+pub(crate) struct ReplyLimit {
+    pub(crate) max_bytes: usize,
+    pub(crate) error: Reply,
+}
+
+/// Executes commands in order. Fails if they take too long, or if their replies exceed `limit`.
 pub(crate) fn run_commands(
     commands: &[Command],
-    (max_bytes, too_large): (usize, Reply),
+    limit: ReplyLimit,
     environment: &Environment<'_>,
     mut execute: impl FnMut(&Command) -> Result<Reply, Reply>,
 ) -> Result<Vec<Reply>, Reply> {
@@ -351,8 +357,8 @@ pub(crate) fn run_commands(
         }
         let reply = execute(command)?;
         reply_bytes += reply.size_bytes();
-        if reply_bytes > max_bytes {
-            return Err(too_large);
+        if reply_bytes > limit.max_bytes {
+            return Err(limit.error);
         }
         replies.push(reply);
     }

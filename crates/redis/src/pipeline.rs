@@ -85,7 +85,7 @@ pub struct Batch {
     pub key: Key,
     /// The operation.
     pub operation: Arc<Operation>,
-    /// That of the key's [`Lane`].
+    /// The hash of the key's [`Lane`], which is kept so that it is computed only once.
     hash: u64,
     parts: Parts,
 }
@@ -107,6 +107,13 @@ struct Slot<T> {
     protocol: Protocol,
     bytes: usize,
     state: State,
+}
+
+impl<T> Slot<T> {
+    /// Whether the command has operations that have not ended.
+    const fn is_incomplete(&self) -> bool {
+        matches!(&self.state, State::Running(progress) if progress.remaining > 0)
+    }
 }
 
 #[derive(Debug)]
@@ -237,7 +244,7 @@ impl<T> Pipeline<T> {
         if is_barrier {
             self.set_barrier(slot);
         }
-        self.start_plan(slot, database, (operations, stages), is_held);
+        self.start_plan(slot, database, operations, stages, is_held);
         self.push(State::Running(progress), protocol, label);
     }
 
@@ -246,7 +253,8 @@ impl<T> Pipeline<T> {
         &mut self,
         slot: u64,
         database: Database,
-        (operations, stages): (Vec<Operation>, Vec<usize>),
+        operations: Vec<Operation>,
+        stages: Vec<usize>,
         is_held: bool,
     ) {
         self.split_count += u64::from(operations.len() > 1);
@@ -365,11 +373,9 @@ impl<T> Pipeline<T> {
 
     /// Releases the node's memory for reads while the oldest command is incomplete, because that command may be waiting for it.
     fn detach_waiting_replies(&mut self) {
-        let is_incomplete =
-            |slot: &Slot<T>| matches!(&slot.state, State::Running(it) if it.remaining > 0);
         if self.has_attached_replies
             && self.bytes <= MAX_TOTAL_REPLY_BYTES
-            && self.slots.front().is_some_and(is_incomplete)
+            && self.slots.front().is_some_and(Slot::is_incomplete)
         {
             self.has_attached_replies = false;
             for slot in &mut self.slots {

@@ -41,7 +41,7 @@ pub struct Plan {
 /// How a plan uses a store that has transactions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum AcrossKeys {
-    /// This takes the place of the operations.
+    /// The plan runs as this one transaction, and has no operations of its own.
     Atomic(Arc<MultiOperation>),
     /// The only operation has a script, and becomes a transaction if that uses another key.
     OnDemand(Box<Scope>),
@@ -144,7 +144,8 @@ impl Plan {
     /// Plans one command or a transaction as a single [`MultiOperation`].
     pub(crate) fn atomic(
         scope: Scope,
-        (commands, is_transaction): (Vec<Result<Command, Reply>>, bool),
+        commands: Vec<Result<Command, Reply>>,
+        is_transaction: bool,
         watches: Vec<(Key, Watch)>,
         may_split: bool,
     ) -> Self {
@@ -163,7 +164,7 @@ impl Plan {
         Self { operations: Vec::new(), steps, stages: Vec::new(), is_transaction, across_keys }
     }
 
-    /// Turns an [atomic](Self::atomic) plan into one that runs key by key. `operation` is the one that it had.
+    /// Turns an [atomic](Self::atomic) plan into one that runs key by key. `operation` is its aborted transaction.
     pub(crate) fn split(&mut self, operation: &MultiOperation) -> Self {
         let mut applied = operation.commands().iter().cloned();
         let commands = mem::take(&mut self.steps).into_iter().map(|step| match step {

@@ -139,7 +139,7 @@ impl Transaction {
     pub(crate) fn plan_atomic(self, scope: Scope, watches: Vec<(Key, Watch)>) -> Plan {
         let may_split =
             watches.is_empty() && self.is_divisible() && self.commands().all(is_safe_to_split);
-        Plan::atomic(scope, (self.commands, true), watches, may_split)
+        Plan::atomic(scope, self.commands, true, watches, may_split)
     }
 
     pub(crate) const fn is_aborted(&self) -> bool {

@@ -9,7 +9,7 @@ const MAX_CHUNK: usize = 512;
 /// few hundred chunks, so counting through them is as fast as a tree of counts.
 #[derive(Clone)]
 pub(crate) struct RankedSet<T> {
-    /// None is empty.
+    /// No chunk is empty.
     chunks: Vec<Vec<T>>,
     len: usize,
 }

@@ -23,9 +23,9 @@ enum Operator {
 
 impl Operator {
     fn of(command: &Command) -> Self {
-        match &command.spec().name()[1..5] {
-            "unio" => Self::Union,
-            "inte" => Self::Intersection,
+        match command.spec().name() {
+            name if name.contains("union") => Self::Union,
+            name if name.contains("inter") => Self::Intersection,
             _ => Self::Difference,
         }
     }
@@ -118,7 +118,7 @@ fn intersection_len(keys: &mut dyn KeySet, inputs: Vec<Input<'_>>) -> Result<usi
     }
 }
 
-/// Returns the scores and the members. Those of plain sets are sorted.
+/// Returns the scores and members of the result. If all inputs are plain sets, the result is sorted by member.
 fn combine(
     keys: &mut dyn KeySet,
     operator: Operator,
@@ -170,7 +170,7 @@ fn weighted(keys: &mut dyn KeySet, input: &Input<'_>) -> Result<Vec<(f64, Bytes)
     })
 }
 
-/// Checks the type of each key.
+/// Loads the keys to combine. `len` counts the elements of a key, and fails if it has the wrong type.
 fn inputs<'a>(
     keys: &mut dyn KeySet,
     names: &'a [Bytes],

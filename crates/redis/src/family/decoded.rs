@@ -42,7 +42,7 @@ impl KeyState {
         self.load_with(|state| state.bytes(C::TYPE)?.map_or_else(|| Ok(C::default()), C::decode))
     }
 
-    /// The key's value in this form. `decode` runs unless an earlier command has left it so.
+    /// The key's value, decoded as `D`. `decode` runs only if no earlier command has decoded it as that type.
     pub(super) fn load_with<D: Decoded>(
         &mut self,
         decode: impl FnOnce(&mut Self) -> Result<D, Reply>,

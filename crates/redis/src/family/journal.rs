@@ -5,7 +5,7 @@
 use super::{Checkpoint, KeyState, keys};
 use crate::{Command, Value};
 
-/// The size of the writes after which the next script gets a new checkpoint.
+/// Once the writes since the checkpoint exceed this size, the next script gets a new checkpoint.
 const MAX_BYTES: usize = 256 << 10;
 
 /// A checkpoint, and the writes since.

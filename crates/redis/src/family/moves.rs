@@ -133,20 +133,21 @@ pub(crate) fn lmove(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, R
 
 pub(crate) fn lmpop(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, Reply> {
     let is_empty = |state: &mut KeyState| Ok(state.load::<List>()?.is_empty());
-    pop_from_first(keys, command, (["left", "right"], ["lpop", "rpop"]), is_empty)
+    pop_from_first(keys, command, ["left", "right"], ["lpop", "rpop"], is_empty)
 }
 
 pub(crate) fn zmpop(keys: &mut dyn KeySet, command: &Command) -> Result<Reply, Reply> {
     let is_empty =
         |state: &mut KeyState| Ok(state.load::<SortedSet>()?.iter(false).next().is_none());
-    pop_from_first(keys, command, (["min", "max"], ["zpopmin", "zpopmax"]), is_empty)
+    pop_from_first(keys, command, ["min", "max"], ["zpopmin", "zpopmax"], is_empty)
 }
 
 /// `ends` are the options for the two ends of a collection, and `pops` the commands that pop there.
 fn pop_from_first(
     keys: &mut dyn KeySet,
     command: &Command,
-    (ends, pops): ([&str; 2], [&str; 2]),
+    ends: [&str; 2],
+    pops: [&str; 2],
     is_empty: fn(&mut KeyState) -> Result<bool, Reply>,
 ) -> Result<Reply, Reply> {
     let count = integer::at_least(1, &command.args()[1], super::combine::NO_KEYS)?;

@@ -64,7 +64,10 @@ impl<'a> Range<'a> {
         skip: usize,
     ) -> Box<dyn Iterator<Item = (f64, &'s Bytes)> + 's> {
         let Some(ops::Range { start, end }) = self.ranks(set, is_reversed) else {
-            let is_inside = move |it: &(f64, &Bytes)| matches!(self, Self::Lex(bounds) if bounds.contains(&LexPoint::Member(it.1)));
+            let is_inside = move |it: &(f64, &Bytes)| match self {
+                Self::Lex(bounds) => bounds.contains(&LexPoint::Member(it.1)),
+                _ => false,
+            };
             return Box::new(set.iter(is_reversed).filter(is_inside).skip(skip));
         };
         let ranks = if is_reversed {

@@ -27,7 +27,7 @@ pub(super) struct AllKeys<'a> {
     named: Vec<Option<Entry>>,
     /// The keys that only a script has named.
     found: BTreeMap<Key, Option<Entry>>,
-    /// Only seeds the scripts and the keys.
+    /// Not a key: only its random generator is used, to seed the scripts and the keys.
     random: KeyState,
     /// The keys that the running script may have written.
     written: BTreeMap<Key, ScriptStart>,

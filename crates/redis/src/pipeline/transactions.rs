@@ -18,9 +18,9 @@ use crate::{
     workload::Workload,
 };
 
-/// The size of the transactions that are merged.
+/// The maximum total size of the transactions that are merged into one.
 const MAX_BATCH_BYTES: usize = 256 << 10;
-/// The number of scripts that are remembered.
+/// The [`ScriptHistory`] is cleared when it has this many scripts.
 const MAX_SCRIPTS: usize = 8_192;
 
 #[derive(Debug, Default)]
@@ -44,7 +44,7 @@ struct Waiting {
     slot: u64,
     operation: Arc<MultiOperation>,
     may_merge: bool,
-    /// The lane in which it has begun as an operation on one key. That stays closed to later commands.
+    /// The lane of a script that began as an operation on one key. Later commands for that key wait until the transaction ends.
     lane: Option<Lane>,
 }
 
@@ -234,7 +234,8 @@ impl<T> Pipeline<T> {
         }
     }
 
-    /// Learns from the end of an operation with one part. Returns its lane unless the operation continues as a transaction.
+    /// Records whether the script of a completed operation has used other keys. If it has, queues the operation again as a
+    /// transaction, which keeps the lane. Otherwise returns the lane.
     pub(super) fn note_script(
         &mut self,
         part: &Part,
@@ -262,7 +263,7 @@ impl<T> Pipeline<T> {
         waiting.insert(waiting.partition_point(|it| it.slot < transaction.slot), transaction);
     }
 
-    /// `None` means that it was not started.
+    /// Records the end of a transaction. `completion` is `None` if it was not started.
     fn end_transaction(&mut self, transaction: Waiting, completion: Option<Completion>) {
         let is_write = !transaction.operation.is_read_only();
         self.update(transaction.slot, |progress| progress.finish(0, is_write, completion));
@@ -280,13 +281,13 @@ impl<T> Pipeline<T> {
             (std::mem::take(&mut plan.operations), std::mem::take(&mut plan.stages));
         *progress = Progress::new(plan, &operations, self.discards_replies);
         self.set_barrier(slot);
-        self.start_plan(slot, operation.scope.database, (operations, stages), false);
+        self.start_plan(slot, operation.scope.database, operations, stages, false);
         self.update(slot, |_| {});
     }
 
     /// The first slot from this one on whose command has not completed.
     fn first_incomplete(&self, from: u64) -> u64 {
-        let is_complete = |slot: &&super::Slot<T>| !matches!(&slot.state, State::Running(progress) if progress.remaining > 0);
-        from + self.slots.range(self.index_of(from)..).take_while(is_complete).count() as u64
+        let slots = self.slots.range(self.index_of(from)..);
+        from + slots.take_while(|slot| !slot.is_incomplete()).count() as u64
     }
 }

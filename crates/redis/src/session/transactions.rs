@@ -13,9 +13,9 @@ use crate::{
 /// The keys that `WATCH` has named.
 #[derive(Debug, Default)]
 pub(super) struct Watches {
-    /// At most one more than a transaction can have.
+    /// Holds up to one key more than [`MAX_TRANSACTION_KEYS`], so that `EXEC` can tell that the limit was exceeded.
     keys: Vec<Watched>,
-    /// The number of those at the start that have been read, or were not worth reading.
+    /// The number of leading keys that need no further read: they have been read, or `EXEC` will fail anyway.
     settled: usize,
 }
 
@@ -125,8 +125,7 @@ impl Session {
         };
         match spans_keys.then(|| self.scope(host)).flatten() {
             Some(scope) => {
-                let plan =
-                    Plan::atomic(scope, (vec![Ok(command)], false), Vec::new(), is_divisible);
+                let plan = Plan::atomic(scope, vec![Ok(command)], false, Vec::new(), is_divisible);
                 Ok(Action::Run(self.database, plan))
             }
             None => Ok(self.run(self.database, Plan::new(command)?, host)),
