@@ -1,4 +1,4 @@
-//! Lets the rounds that run the same script share a visit to a worker thread.
+//! Batches the jobs that run the same script, so that they need only one task on a worker thread.
 //!
 //! A short script costs less than waking a thread. Results that return together also share their packets and their sync.
 
@@ -12,12 +12,12 @@ use super::round_memory::RoundMemory;
 /// A batch starts no further job after this time, so that slow scripts run in parallel and take turns with other work.
 const BATCH_DURATION: Duration = Duration::from_millis(2);
 
-/// The result of a visit to a worker.
+/// The outcome of one task on a worker thread.
 #[derive(Default)]
-pub(super) struct Progress {
+pub(super) struct JobResults {
     pub(super) evaluated: Vec<Evaluated>,
-    /// The jobs that must run alone.
-    pub(super) left: Vec<EvaluationJob>,
+    /// The jobs that the batch has not completed. Each then runs alone.
+    pub(super) deferred: Vec<EvaluationJob>,
 }
 
 /// Divides jobs into batches of the same script, and those that run alone.
@@ -35,19 +35,19 @@ pub(super) fn group(
     (batches, alone)
 }
 
-/// Runs jobs until the time of the batch is over. One whose result has to wait for memory is left.
+/// Runs jobs for [`BATCH_DURATION`]. Defers the remaining ones, and any whose result has to wait for memory.
 pub(super) fn run(
     jobs: Vec<EvaluationJob>,
     environment: &Environment<'_>,
     memory: &RoundMemory,
-) -> Progress {
-    let mut progress = Progress::default();
+) -> JobResults {
+    let mut results = JobResults::default();
     for job in jobs {
         let has_time = (environment.elapsed)() < BATCH_DURATION;
         match has_time.then(|| memory.run(job.clone(), environment, None)) {
-            Some(Ok(evaluated)) => progress.evaluated.push(evaluated),
-            _ => progress.left.push(job),
+            Some(Ok(evaluated)) => results.evaluated.push(evaluated),
+            _ => results.deferred.push(job),
         }
     }
-    progress
+    results
 }

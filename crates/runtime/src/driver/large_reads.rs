@@ -191,7 +191,7 @@ impl Driver {
     }
 
     fn begin_or_defer_transaction(&self, state: &mut State, arrived: Arrived, now: Now) {
-        self.expect_stored_values(state);
+        self.detect_large_values(state);
         let large = |key| self.large_value_of(state, key);
         let (mut values, may_split): (Vec<_>, _) = match &*arrived.command {
             _ if !state.large_reads.is_active => (Vec::new(), false),
@@ -238,7 +238,7 @@ impl Driver {
     /// Takes the reads of large values out of a group, and [starts or defers](Self::begin_or_defer) them one by one.
     pub(super) fn separate_large_reads(&self, state: &mut State, group: &mut ReadGroup, now: Now) {
         if group.reads.len() > 1 {
-            self.expect_stored_values(state);
+            self.detect_large_values(state);
         }
         if !state.large_reads.is_active {
             return;
@@ -257,7 +257,7 @@ impl Driver {
 
     /// Checks whether the store has large values, before several reads start at once. Waiting for the first large result would
     /// leave the other reads without a reservation.
-    fn expect_stored_values(&self, state: &mut State) {
+    fn detect_large_values(&self, state: &mut State) {
         if !state.large_reads.is_active {
             let bytes = self.data_dir.store().largest_record_bytes();
             state.large_reads.is_active = bytes > SMALL_VALUE_BYTES as u64;

@@ -21,9 +21,9 @@ pub(super) struct RoundMemory {
 /// The memory that a job has waited for.
 pub(super) type Reserved = Option<OwnedSemaphorePermit>;
 
-/// A result has to wait for this much memory.
+/// The number of bytes that a job must reserve before it runs again.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Lacks(u32);
+pub(super) struct Shortfall(u32);
 
 impl RoundMemory {
     pub(super) fn new(limit_bytes: usize) -> Self {
@@ -37,7 +37,7 @@ impl RoundMemory {
         job: EvaluationJob,
         environment: &Environment<'_>,
         reserved: Reserved,
-    ) -> Result<Evaluated, Lacks> {
+    ) -> Result<Evaluated, Shortfall> {
         let mut evaluated = job.run_in(environment);
         if let (reply_bytes, Some(value)) = evaluated.contents_mut() {
             self.count(value, reply_bytes, reserved)?;
@@ -51,7 +51,7 @@ impl RoundMemory {
         value: &mut Bytes,
         reply_bytes: usize,
         reserved: Reserved,
-    ) -> Result<(), Lacks> {
+    ) -> Result<(), Shortfall> {
         if value.len() + reply_bytes <= SMALL_VALUE_BYTES {
             return Ok(());
         }
@@ -60,16 +60,16 @@ impl RoundMemory {
             u32::try_from(2 * value.len() + reply_bytes).unwrap_or(u32::MAX).min(self.limit_bytes);
         let permit = match reserved.filter(|it| it.num_permits() >= needed as usize) {
             Some(permit) => permit,
-            None => {
-                Arc::clone(&self.free).try_acquire_many_owned(needed).map_err(|_| Lacks(needed))?
-            }
+            None => Arc::clone(&self.free)
+                .try_acquire_many_owned(needed)
+                .map_err(|_| Shortfall(needed))?,
         };
         *value = Counted::bytes(value.clone(), permit);
         Ok(())
     }
 
     /// Waits for memory, in the order of arrival.
-    pub(super) async fn reserve(&self, Lacks(bytes): Lacks) -> Reserved {
+    pub(super) async fn reserve(&self, Shortfall(bytes): Shortfall) -> Reserved {
         Arc::clone(&self.free).acquire_many_owned(bytes).await.ok()
     }
 }

@@ -16,7 +16,7 @@ use tokio::{
 use super::{
     Driver,
     blocking::joined,
-    job_batches::{self, Progress},
+    job_batches::{self, JobResults},
     round_memory::RoundMemory,
     shares::Shares,
 };
@@ -97,16 +97,16 @@ impl Driver {
                     alone
                 }
                 Some(ended) = running.join_next() => {
-                    let Progress { evaluated, left } = joined(ended).await;
+                    let JobResults { evaluated, deferred } = joined(ended).await;
                     self.report_evaluated(evaluated);
-                    left
+                    deferred
                 }
                 else => return,
             };
             for job in alone {
                 let evaluated = Arc::clone(&self).run_job(job);
                 running.spawn(async {
-                    Progress { evaluated: Vec::from_iter(evaluated.await), left: Vec::new() }
+                    JobResults { evaluated: Vec::from_iter(evaluated.await), deferred: Vec::new() }
                 });
             }
         }
@@ -121,7 +121,11 @@ impl Driver {
     }
 
     /// Drops the jobs if no worker is free before the last of their deadlines.
-    async fn run_batch(self: Arc<Self>, workload: Workload, jobs: Vec<EvaluationJob>) -> Progress {
+    async fn run_batch(
+        self: Arc<Self>,
+        workload: Workload,
+        jobs: Vec<EvaluationJob>,
+    ) -> JobResults {
         let deadline = jobs.iter().map(EvaluationJob::deadline).max().expect("a batch has a job");
         let memory = Arc::clone(&self.workers.memory);
         let run = move |environment: Environment<'_>| job_batches::run(jobs, &environment, &memory);
@@ -139,8 +143,10 @@ impl Driver {
             let run = move |environment: Environment<'_>| memory.run(job, &environment, reserved);
             reserved = match self.on_worker(workload, deadline, run).await? {
                 Ok(evaluated) => return Some(evaluated),
-                Err(lack) => {
-                    timeout_at(deadline.into(), self.workers.memory.reserve(lack)).await.ok()?
+                Err(shortfall) => {
+                    timeout_at(deadline.into(), self.workers.memory.reserve(shortfall))
+                        .await
+                        .ok()?
                 }
             };
         }
